@@ -1,0 +1,167 @@
+// Decides under which user each received message reaches the application.
+//
+// On a closed edge, mail must come from a user's pinned key or from a guest. Any other message is
+// held. It stays in the inbox meanwhile, where it counts as unheard, so that it survives a reload
+// and other mail can pass it. Mail from the new key of a verified user waits for the application to
+// approve that key. Mail from an unknown key is refused after a minute, which its sender learns
+// from a `failed` receipt.
+
+import { backoffMs } from '../../protocol/core/base/backoff.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import type { InboxMessage } from '../../protocol/mail/inbox.ts'
+import type { KeyHolder } from '../users/index.ts'
+import type { LeaderContext } from './leader-context.ts'
+import { OrderedTasks } from './ordered-tasks.ts'
+
+/** A sender may still be enrolling, so we ask this many times, which takes about a minute. */
+const UNKNOWN_ANSWERS_MAX = 6
+const RETRY_MS = 2_000
+const RETRY_MAX_MS = 20_000
+
+export interface SenderVerdicts {
+  admit(message: InboxMessage, userId: string | undefined): void
+  hold(message: InboxMessage): void
+  refuse(message: InboxMessage): void
+}
+
+type Context = Pick<LeaderContext, 'host' | 'users' | 'links'>
+
+export class SenderCheck {
+  readonly #context: Context
+  readonly #verdicts: SenderVerdicts
+  readonly #inOrder = new OrderedTasks()
+  readonly #held = new Map<PeerId, Set<InboxMessage>>()
+  readonly #closing = new AbortController()
+
+  constructor(context: Context, verdicts: SenderVerdicts) {
+    this.#context = context
+    this.#verdicts = verdicts
+  }
+
+  check(message: InboxMessage): void {
+    const { from } = message
+    const lookup = this.#namedByRoom(message) ?? this.#lookUp(from)
+
+    void this.#inOrder.run(from, async () => {
+      const holder = await lookup
+      if (this.#closing.signal.aborted) {
+        return
+      }
+
+      const held = this.#held.get(from)
+      if (held === undefined && isAdmitted(holder)) {
+        this.#verdicts.admit(message, userIdOf(holder))
+        return
+      }
+
+      this.#held.set(from, (held ?? new Set<InboxMessage>()).add(message))
+      this.#verdicts.hold(message)
+      if (held === undefined) {
+        void this.#settle(from)
+      }
+    })
+  }
+
+  /** Refuses a message if it is being held, because the inbox needs its space. */
+  withdraw(message: InboxMessage): void {
+    if (this.#held.get(message.from)?.delete(message)) {
+      this.#verdicts.refuse(message)
+    }
+  }
+
+  close(): void {
+    this.#closing.abort()
+  }
+
+  /** A room has named the user of a link, so such a message need not wait for the directory. */
+  #namedByRoom({ from, via }: InboxMessage): KeyHolder | undefined {
+    const { links, users } = this.#context
+    const link = via === 'mailbox' ? undefined : links.find(from)
+    if (link?.userId === undefined) {
+      return link !== undefined && !links.hasLogins ? { kind: 'guest' } : undefined
+    }
+
+    const { userId } = link
+    return users.pins.table.contradicts(userId, from) ? undefined : { kind: 'user', userId }
+  }
+
+  /** Resolves to undefined if the directory could not be asked. */
+  async #lookUp(from: PeerId): Promise<KeyHolder | undefined> {
+    const { host, users } = this.#context
+    try {
+      return await users.holderOf(from)
+    } catch (error) {
+      host.reportFailure("looking up a peer's user")(error)
+      return undefined
+    }
+  }
+
+  async #settle(from: PeerId): Promise<void> {
+    const holder = await this.#awaitVerdict(from)
+    const messages = this.#held.get(from) ?? []
+    this.#held.delete(from)
+    if (this.#closing.signal.aborted) {
+      return
+    }
+
+    for (const message of messages) {
+      if (isAdmitted(holder)) {
+        this.#verdicts.admit(message, userIdOf(holder))
+      } else {
+        this.#verdicts.refuse(message)
+      }
+    }
+  }
+
+  /** A directory that fails is asked for as long as it takes, so that an outage loses no mail. */
+  async #awaitVerdict(from: PeerId): Promise<KeyHolder | undefined> {
+    const { signal } = this.#closing
+    let unknownAnswers = 0
+
+    for (let attempts = 0; !signal.aborted && this.#held.get(from)?.size; attempts++) {
+      const holder = await this.#lookUp(from)
+      if (holder?.kind === 'unknown') {
+        unknownAnswers += 1
+      }
+      if (isAdmitted(holder) || unknownAnswers >= UNKNOWN_ANSWERS_MAX) {
+        return holder
+      }
+
+      if (holder?.kind === 'unapproved') {
+        await this.#whileUnapproved(from)
+      } else {
+        // This rejects only when we close, which ends the loop.
+        await sleep(backoffMs(attempts, RETRY_MS, RETRY_MAX_MS), signal).catch(() => {})
+      }
+    }
+    return undefined
+  }
+
+  async #whileUnapproved(from: PeerId): Promise<void> {
+    const { table, events } = this.#context.users.pins
+    const { signal } = this.#closing
+    const ended = Promise.withResolvers<void>()
+    const check = () => {
+      if (signal.aborted || table.withKey(from)?.change?.id !== from) {
+        ended.resolve()
+      }
+    }
+
+    const stopListening = events.add('change', check)
+    signal.addEventListener('abort', check)
+    check()
+
+    await ended.promise
+    stopListening()
+    signal.removeEventListener('abort', check)
+  }
+}
+
+function isAdmitted(holder: KeyHolder | undefined): boolean {
+  return holder?.kind === 'user' || holder?.kind === 'guest'
+}
+
+function userIdOf(holder: KeyHolder | undefined): string | undefined {
+  return holder?.kind === 'user' ? holder.userId : undefined
+}

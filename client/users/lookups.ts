@@ -1,0 +1,177 @@
+// Asks the directory about users and keys, and passes its answers to the pins. Only the pins say
+// which key a user has. This file remembers just when it has asked, and who is a guest.
+
+import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { UserRecord } from '../../protocol/users/directory.ts'
+import type { Pin } from '../../protocol/users/pins.ts'
+import { type FeatureHost, leaseClockMs } from '../core/index.ts'
+import type { Pins } from './pins.ts'
+import { request } from './requests.ts'
+
+/** How long an answer is reused. Mail looks again sooner if the identity's mailboxes are gone. */
+const FOUND_MS = 60_000
+/** How long a peer counts as unknown. It is short because the peer may be enrolling. */
+const NOT_FOUND_MS = 5_000
+/** How long a lookup waits for the edge before it falls back to the pin. */
+const PINNED_AFTER_MS = 2_000
+const RECENT_MAX = 1_000
+
+type Query = { readonly userId: string } | { readonly peer: string }
+
+interface Answer {
+  readonly user?: UserRecord
+  /** The peer needs no user, because its token names none or the edge is open. */
+  readonly isGuest?: boolean
+}
+
+interface Lookup {
+  untilMs: number
+  readonly answer: Promise<Answer>
+}
+
+/**
+ * Whom a key stands for. `unapproved` is the new key of a verified user, and `unknown` is a key
+ * that has been replaced or has not enrolled.
+ */
+export type KeyHolder =
+  | { readonly kind: 'user'; readonly userId: string }
+  | { readonly kind: 'guest' | 'unapproved' | 'unknown' }
+
+export class Lookups {
+  readonly #host: FeatureHost
+  readonly #pins: Pins
+  readonly #recent = new BoundedMap<string, Lookup>(RECENT_MAX)
+  /** The combinations of a user and a key that have already made us ask the directory. */
+  readonly #checkedKeys = new BoundedMap<string, true>(RECENT_MAX)
+
+  constructor(host: FeatureHost, pins: Pins) {
+    this.#host = host
+    this.#pins = pins
+  }
+
+  /** With `isFresh`, this rejects instead of relying on an earlier answer. */
+  async byUser(userId: string, { isFresh = false } = {}): Promise<Pin | undefined> {
+    if (userId !== this.#host.waypost.userId) {
+      await (isFresh ? this.#ask({ userId }) : this.#lookUp({ userId }))
+    }
+    return this.#pins.table.get(userId)
+  }
+
+  async byKey(peer: string): Promise<KeyHolder> {
+    const isOwn = peer === this.#host.self.id
+    const { isGuest } = isOwn ? { isGuest: true } : await this.#lookUp({ peer })
+
+    const pin = this.#pins.table.withKey(peer)
+    if (pin === undefined) {
+      return { kind: isGuest ? 'guest' : 'unknown' }
+    }
+    return pin.id === peer ? { kind: 'user', userId: pin.userId } : { kind: 'unapproved' }
+  }
+
+  /**
+   * A room or topic may show a pinned user with another key, which is either a new identity or an
+   * ephemeral one. Only the directory can tell.
+   */
+  noticeKey(userId: string, id: string): void {
+    const { table } = this.#pins
+    const key = `${id} ${userId}`
+    const isNews = table.get(userId) !== undefined && table.withKey(id) === undefined
+    if (!isNews || this.#checkedKeys.has(key)) {
+      return
+    }
+
+    this.#checkedKeys.set(key, true)
+    this.byUser(userId, { isFresh: true }).catch((error) => {
+      this.#checkedKeys.delete(key)
+      this.#host.reportFailure("checking a user's key")(error)
+    })
+  }
+
+  /** Concurrent callers share one promise, so that their messages stay in order. */
+  #lookUp(query: Query): Promise<Answer> {
+    const key = JSON.stringify(query)
+    const recent = this.#recent.get(key)
+    if (recent !== undefined && leaseClockMs() < recent.untilMs) {
+      return recent.answer
+    }
+
+    const lookup = { untilMs: leaseClockMs() + FOUND_MS, answer: this.#askOrUsePin(query) }
+    this.#recent.set(key, lookup)
+    lookup.answer.then(
+      () => {
+        if (this.#pinOf(query) === undefined) {
+          const notFoundMs = 'peer' in query ? NOT_FOUND_MS : 0
+          lookup.untilMs = leaseClockMs() + notFoundMs
+        }
+      },
+      () => {
+        lookup.untilMs = 0
+      },
+    )
+    return lookup.answer
+  }
+
+  async #askOrUsePin(query: Query): Promise<Answer> {
+    await this.#pins.refresh()
+    const asking = this.#ask(query)
+    if (this.#pinOf(query) === undefined) {
+      return asking
+    }
+
+    try {
+      return await withDeadline(asking, PINNED_AFTER_MS, () => ({}))
+    } catch (error) {
+      if (error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)) {
+        return {}
+      }
+      throw error
+    }
+  }
+
+  #pinOf(query: Query): Pin | undefined {
+    const { table } = this.#pins
+    return 'peer' in query ? table.withKey(query.peer) : table.get(query.userId)
+  }
+
+  /** Asks the edges in turn, because a user may have enrolled at only one of them so far. */
+  async #ask(query: Query): Promise<Answer> {
+    const { edge, edges, signal } = this.#host
+    signal.throwIfAborted()
+    if (await this.#lacksDirectory(query)) {
+      return { isGuest: 'peer' in query }
+    }
+
+    const failures: unknown[] = []
+    let isGuest = false
+    for (const each of edges.working.length > 0 ? edges.working : [edge]) {
+      try {
+        const answer = await request<Answer>(each, `v1/users?${new URLSearchParams(query)}`)
+        if (answer.user !== undefined) {
+          await this.#pins.observe(answer.user)
+          return answer
+        }
+        isGuest ||= answer.isGuest === true
+      } catch (error) {
+        failures.push(error)
+      }
+    }
+
+    if (failures.length > 0 && !isGuest) {
+      throw failures[0]
+    }
+    return { isGuest }
+  }
+
+  /** A client without a token does not wait for an edge that is probably open. */
+  async #lacksDirectory(query: Query): Promise<boolean> {
+    const { client, edge, waypost } = this.#host
+    if (client.hasToken || waypost.userId !== undefined) {
+      return false
+    }
+
+    const info = await withDeadline(edge.info(), PINNED_AFTER_MS, () => undefined)
+    return info === undefined ? 'peer' in query : !info.isClosed
+  }
+}

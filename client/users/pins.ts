@@ -1,0 +1,166 @@
+// The host of the table of pins (protocol/users/pins.ts), which all tabs of a device share.
+//
+// Each pin is one numbered row, and a changed pin moves to a new number, so a tab catches up by
+// reading the rows after the last one that it knows. It does so under a lock before each write.
+// Otherwise it could move the pin of a user whom another tab has just verified.
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
+import type { UserRecord } from '../../protocol/users/directory.ts'
+import { type Pin, PinTable } from '../../protocol/users/pins.ts'
+import { addressOf, type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
+
+const FOLDER = 'pins/'
+
+export function keyChangedError(userId: string): WaypostError {
+  return new WaypostError('key-changed', `the key of the user '${userId}' has changed`, {
+    hint: 'Show the safety number from `findUser()`, and pass it to `verifyUser()` or `acceptKey()`.',
+  })
+}
+
+export class Pins {
+  readonly table: PinTable
+  /** `change` is emitted when pins were added or changed, by this tab or by another. */
+  readonly events = new Listeners<{ change(): void }>('pins', ['change'])
+  readonly #host: FeatureHost
+  readonly #queue = new SerialQueue()
+  /** The storage key of each user's pin. */
+  readonly #rows = new Map<string, string>()
+  /** The rows of evicted pins, which the next commit deletes. */
+  readonly #obsoleteRows = new Set<string>()
+  #lastRow = 0
+  #otherTabs: BroadcastChannel | undefined
+
+  constructor(host: FeatureHost) {
+    this.#host = host
+    this.table = new PinTable(host.self.id)
+  }
+
+  /** Reads the stored pins, and from then on follows the changes that other tabs make. */
+  open(): Promise<void> {
+    const { storage, signal, self, network } = this.#host
+    signal.throwIfAborted()
+
+    if (storage.processes !== undefined) {
+      const stopWatching = storage.processes.watch(() => void this.refresh())
+      signal.addEventListener('abort', stopWatching)
+    } else if (typeof BroadcastChannel === 'function') {
+      this.#otherTabs = new BroadcastChannel(`waypost pins ${self.id} ${network}`)
+      this.#otherTabs.onmessage = () => void this.refresh()
+      signal.addEventListener('abort', () => {
+        this.#otherTabs?.close()
+        this.#otherTabs = undefined
+      })
+    }
+    return this.#queue.run(() => this.#readNewRows())
+  }
+
+  /** Catches up with the other tabs. If the storage fails, the pins in memory still apply. */
+  async refresh(): Promise<void> {
+    await this.#queue.run(() => this.#readNewRows()).catch(this.#host.reportFailure('reading pins'))
+  }
+
+  setOwnUser(user: Omit<UserRecord, 'id'>): void {
+    this.table.setOwnUser(user)
+    this.#changed()
+  }
+
+  /** Returns the error with which sending to this user or key must fail, if it must. */
+  refusalOf(to: To): WaypostError | undefined {
+    const { id, userId = '' } = addressOf(to)
+    const pin = id === undefined ? this.table.get(userId) : this.table.withKey(id)
+    return pin?.change && keyChangedError(pin.userId)
+  }
+
+  /** Applies an answer of the directory. If the storage fails, it applies to this tab alone. */
+  async observe(record: UserRecord): Promise<void> {
+    if (this.table.observe(record) === undefined) {
+      return
+    }
+
+    try {
+      await this.#update(() => this.table.observe(record))
+    } catch (problem) {
+      this.#host.reportFailure('storing a pin')(problem)
+      const pin = this.table.observe(record)
+      if (pin !== undefined) {
+        this.#set(pin)
+        this.#changed()
+      }
+    }
+  }
+
+  /** Trusts the key `id`. Rejects if the user has a newer one, or if that cannot be stored. */
+  async approve(userId: string, id: string, trust: Pick<Pin, 'isVerified'>): Promise<void> {
+    await this.#update(() => {
+      const pin = this.table.approve(userId, id, trust)
+      if (pin === undefined) {
+        throw keyChangedError(userId)
+      }
+      return pin
+    })
+  }
+
+  #update(decide: () => Pin | undefined): Promise<void> {
+    return this.#queue.run(() =>
+      withLock(this.#host.storage, 'pins', async () => {
+        await this.#readNewRows()
+        const pin = decide()
+        if (pin !== undefined) {
+          await this.#store(pin)
+        }
+      }),
+    )
+  }
+
+  async #store(pin: Pin): Promise<void> {
+    const row = FOLDER + (this.#lastRow + 1)
+    const changes = new Map<string, Uint8Array | undefined>([[row, utf8(JSON.stringify(pin))]])
+    for (const obsolete of [this.#rows.get(pin.userId), ...this.#obsoleteRows]) {
+      if (obsolete !== undefined) {
+        changes.set(obsolete, undefined)
+      }
+    }
+
+    await this.#host.storage.commit(changes)
+    this.#obsoleteRows.clear()
+    this.#setFromRow(row, pin)
+    this.#changed()
+    this.#otherTabs?.postMessage('changed')
+  }
+
+  async #readNewRows(): Promise<void> {
+    const rows = await this.#host.storage.list(FOLDER, { after: FOLDER + this.#lastRow })
+    for (const [row, bytes] of rows) {
+      this.#setFromRow(row, JSON.parse(new TextDecoder().decode(bytes)))
+    }
+    if (rows.length > 0) {
+      this.#changed()
+    }
+  }
+
+  #setFromRow(row: string, pin: Pin): void {
+    this.#lastRow = Number(row.slice(FOLDER.length))
+    this.#rows.set(pin.userId, row)
+    this.#set(pin)
+  }
+
+  #set(pin: Pin): void {
+    const { keyChange, evicted } = this.table.set(pin)
+    if (keyChange !== undefined) {
+      this.#host.client.emit('keychange', keyChange)
+    }
+
+    const evictedRow = evicted === undefined ? undefined : this.#rows.get(evicted)
+    if (evicted !== undefined && evictedRow !== undefined) {
+      this.#rows.delete(evicted)
+      this.#obsoleteRows.add(evictedRow)
+    }
+  }
+
+  #changed(): void {
+    this.#host.client.checkUsers()
+    this.events.emit('change')
+  }
+}

@@ -1,0 +1,192 @@
+// The keys that a device has pinned for users. Every feature that maps a user to a key, or a key to
+// a user, asks this table, and the directory's answers count only as far as the table takes them.
+//
+// `observe` and `approve` only propose a pin, so that the host can store it before it calls `set`.
+//
+// Invariants
+// 1. The device's own user is pinned to its own key, whatever the directory says.
+// 2. A key is pinned for at most one user.
+// 3. The key of a verified user changes only through `approve`, and its pin is never evicted.
+// 4. The directory cannot lead a user back to a key that it has reported as replaced.
+
+import type { PeerId } from '../core/identity/peer-id.ts'
+import { PREVIOUS_IDS_MAX, type UserRecord } from './directory.ts'
+
+/**
+ * A client reads all pins when it starts. Beyond this number, it forgets the unverified user whom
+ * it has not dealt with for longest, and would not notice if that user's key changed.
+ */
+export const UNVERIFIED_PINS_MAX = 4_096
+
+export interface Pin extends UserRecord {
+  readonly isVerified: boolean
+  /** Another key that the directory has reported for a verified user. It awaits approval. */
+  readonly change?: UserRecord | undefined
+}
+
+export interface KeyChange {
+  readonly userId: string
+  readonly id: PeerId
+  readonly previousId: PeerId
+  readonly needsApproval: boolean
+}
+
+export interface PinOutcome {
+  readonly keyChange: KeyChange | undefined
+  /** The user whose pin has made room for the new one. */
+  readonly evicted: string | undefined
+}
+
+/** Returns the last key that the directory has reported, whether or not it has been approved. */
+export function newestOf(pin: Pin): UserRecord {
+  return pin.change ?? pin
+}
+
+export class PinTable {
+  readonly #ownId: PeerId
+  #own: Pin | undefined
+  readonly #pins = new Map<string, Pin>()
+  /** The user of each key that is pinned or awaits approval. */
+  readonly #owners = new Map<string, string>()
+  /** For each unverified user, the value of `#writes` when it was last set. The oldest is first. */
+  readonly #unverified = new Map<string, number>()
+  #writes = 0
+
+  constructor(ownId: PeerId) {
+    this.#ownId = ownId
+  }
+
+  /** Names the device's own user, which is known once the device has enrolled. */
+  setOwnUser({ userId, previousIds }: Omit<UserRecord, 'id'>): void {
+    this.#own = { userId, id: this.#ownId, previousIds, isVerified: true }
+  }
+
+  get(userId: string): Pin | undefined {
+    return userId === this.#own?.userId ? this.#own : this.#pins.get(userId)
+  }
+
+  /** Returns the pin that has this key, either as its own or as a change that awaits approval. */
+  withKey(id: string): Pin | undefined {
+    if (id === this.#ownId) {
+      return this.#own
+    }
+
+    const userId = this.#owners.get(id)
+    return userId === undefined || userId === this.#own?.userId ? undefined : this.get(userId)
+  }
+
+  /** Returns the user for whom this key speaks. */
+  userOf(id: string): string | undefined {
+    const pin = this.withKey(id)
+    return pin?.id === id ? pin.userId : undefined
+  }
+
+  /** The pins of the users to whom nothing may be sent. */
+  get changed(): Pin[] {
+    return [...this.#pins.values()].filter(({ change }) => change !== undefined)
+  }
+
+  /** Returns the user's former keys, without any that turned out to be somebody else's. */
+  formerKeysOf({ userId, previousIds }: UserRecord): PeerId[] {
+    return previousIds.filter((id) => !this.#isForeign(id, userId))
+  }
+
+  /**
+   * Returns true if a peer must be kept out of a room or topic in which the edge calls it `userId`.
+   *
+   * An unverified user may have any new key there, because ephemeral clients are in no directory.
+   * Demanding the pinned key would gain nothing, since the edge can change that pin.
+   */
+  contradicts(userId: string, id: string): boolean {
+    if (this.#isForeign(id, userId)) {
+      return true
+    }
+
+    const pin = this.get(userId)
+    if (pin === undefined || pin.id === id) {
+      return false
+    }
+    return pin.isVerified || pin.previousIds.includes(id as PeerId)
+  }
+
+  /** Returns the pin that follows from an answer of the directory, if any must be stored. */
+  observe({ userId, id, previousIds }: UserRecord): Pin | undefined {
+    if (userId === this.#own?.userId || id === this.#ownId || this.#isForeign(id, userId)) {
+      return undefined
+    }
+
+    const record = { userId, id, previousIds: previousIds.slice(-PREVIOUS_IDS_MAX) }
+    const pin = this.get(userId)
+    if (pin === undefined) {
+      return { ...record, isVerified: false }
+    }
+    if (pin.id === id) {
+      return this.#isAging(userId) ? pin : undefined
+    }
+
+    // An edge that has missed a replacement must not lead us back to a key that may be stolen.
+    const newest = newestOf(pin)
+    if (newest.id === id || [...pin.previousIds, ...newest.previousIds].includes(id)) {
+      return undefined
+    }
+    return pin.isVerified ? { ...pin, change: record } : { ...record, isVerified: false }
+  }
+
+  /** Returns the pin that trusts the key `id`, or undefined unless that is the user's newest key. */
+  approve(userId: string, id: string, { isVerified }: Pick<Pin, 'isVerified'>): Pin | undefined {
+    const pin = this.#pins.get(userId)
+    const newest = pin && newestOf(pin)
+    if (newest?.id !== id) {
+      return undefined
+    }
+    return { userId, id: newest.id, previousIds: newest.previousIds, isVerified }
+  }
+
+  /** Enters a pin that this tab or another has made. */
+  set(pin: Pin): PinOutcome {
+    const { userId } = pin
+    const before = this.#pins.get(userId)
+    this.#delete(userId)
+
+    this.#pins.set(userId, pin)
+    this.#owners.set(pin.id, userId).set(newestOf(pin).id, userId)
+    if (!pin.isVerified) {
+      this.#writes += 1
+      this.#unverified.set(userId, this.#writes)
+    }
+
+    const [evicted] = this.#unverified.size > UNVERIFIED_PINS_MAX ? this.#unverified.keys() : []
+    if (evicted !== undefined) {
+      this.#delete(evicted)
+    }
+    return { keyChange: before && keyChangeBetween(before, pin), evicted }
+  }
+
+  #delete(userId: string): void {
+    const pin = this.#pins.get(userId)
+    if (pin !== undefined) {
+      this.#owners.delete(pin.id)
+      this.#owners.delete(newestOf(pin).id)
+    }
+    this.#pins.delete(userId)
+    this.#unverified.delete(userId)
+  }
+
+  #isForeign(id: string, userId: string): boolean {
+    const owner = this.withKey(id)?.userId
+    return owner !== undefined && owner !== userId
+  }
+
+  /** A pin that is in use is stored again halfway to its eviction, instead of at every use. */
+  #isAging(userId: string): boolean {
+    const writtenAt = this.#unverified.get(userId) ?? this.#writes
+    return this.#writes - writtenAt >= UNVERIFIED_PINS_MAX / 2
+  }
+}
+
+function keyChangeBetween(before: Pin, after: Pin): KeyChange | undefined {
+  const previousId = newestOf(before).id
+  const { userId, id } = newestOf(after)
+  const needsApproval = after.change !== undefined
+  return id === previousId ? undefined : { userId, id, previousId, needsApproval }
+}

@@ -1,0 +1,258 @@
+// Tests that a user stays bound to a key: verified users, the device's own user, and peers that try
+// to appear without their user id.
+
+import { beforeEach, describe, expect, it } from 'vitest'
+import type { UserRecord } from '../../protocol/users/directory.ts'
+import {
+  errorCode,
+  MINUTE,
+  SECOND,
+  startTeam,
+  type Tab,
+  type TabOptions,
+  type Team,
+} from '../sim/clients/team.ts'
+
+const EPHEMERAL = { identity: undefined }
+const BOB = { userId: 'bob' }
+
+let team: Team
+beforeEach(async () => {
+  team = await startTeam()
+})
+
+const open = (userId: string, device?: string, options?: TabOptions) =>
+  team.device(userId, device).open(options)
+const find = (tab: Tab, userId: string) => tab.run((waypost) => team.sdk.findUser(waypost, userId))
+const join = (tab: Tab) => tab.run((waypost) => waypost.join('lobby'))
+const send = (tab: Tab, text: string, to: { userId: string }) =>
+  tab.run((waypost) => waypost.channel('dm').send(text, { to }))
+
+/** Whoever can issue Bob's tokens can do this, whether that is Bob or the edge's operator. */
+const replaceBob = (version = 2) =>
+  open('bob', `device ${version}`, { version, replace: { identity: true } })
+
+async function verify(tab: Tab, userId: string): Promise<void> {
+  const { safetyNumber } = await find(tab, userId)
+  await tab.run((waypost) => team.sdk.verifyUser(waypost, userId, safetyNumber))
+}
+
+async function accept(tab: Tab, userId: string): Promise<void> {
+  const { safetyNumber } = await find(tab, userId)
+  await tab.run((waypost) => team.sdk.acceptKey(waypost, userId, safetyNumber))
+}
+
+async function inboxOf(tab: Tab): Promise<string[]> {
+  const inbox: string[] = []
+  await tab.run((waypost) =>
+    waypost.channel('dm').on('message', (text, { from }) => {
+      inbox.push(`${from.userId}: ${text}`)
+    }),
+  )
+  return inbox
+}
+
+async function receiptsOf(tab: Tab): Promise<string[]> {
+  const states: string[] = []
+  await tab.run((waypost) => waypost.channel('dm').on('receipt', ({ state }) => states.push(state)))
+  return states
+}
+
+/** Makes the directory give this tab a false answer to every lookup that contains `query`. */
+function lie(tab: Tab, query: string, user: UserRecord | undefined): void {
+  for (const edge of team.sdk.hostOf(tab.waypost, 'users').edges.configured) {
+    const honestFetch = edge.fetch
+    edge.fetch = async (path, init) =>
+      path.startsWith('v1/users?') && path.includes(query)
+        ? ({ ok: true, json: async () => ({ user }) } as Response)
+        : honestFetch(path, init)
+  }
+}
+
+describe('after the key of a verified user has changed', () => {
+  let ada: Tab
+  beforeEach(async () => {
+    ada = await open('ada')
+    await open('bob')
+    await verify(ada, 'bob')
+  })
+
+  it('refuses to send and to share, until the application accepts the key', async () => {
+    const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
+    const share = () => ada.run(() => notes.members.add(BOB, 'write'))
+    const stolen = await inboxOf(await replaceBob())
+
+    // Ada's lookup is still cached, so her first message is in the outbox before she finds out.
+    expect(await errorCode(send(ada, 'first', BOB))).toBe('key-changed')
+    expect(await errorCode(send(ada, 'second', BOB))).toBe('key-changed')
+    expect(await errorCode(share())).toBe('key-changed')
+
+    ada = await ada.reload()
+    expect(await errorCode(send(ada, 'third', BOB))).toBe('key-changed')
+    expect(await find(ada, 'bob')).toMatchObject({ verification: 'changed' })
+
+    await accept(ada, 'bob')
+    await send(ada, 'fourth', BOB)
+    await team.advance(MINUTE)
+    expect(stolen).toEqual(['ada: fourth'])
+    expect(await find(ada, 'bob')).toMatchObject({ verification: 'unverified' })
+  })
+
+  it('reports mail that was queued offline as failed', async () => {
+    const receipts = await receiptsOf(ada)
+    ada.device.goOffline()
+    expect(await errorCode(send(ada, 'queued', BOB))).toBe('timeout')
+    const stolen = await inboxOf(await replaceBob())
+
+    ada.device.goOnline()
+    await team.advance(2 * MINUTE)
+    expect({ receipts, stolen }).toEqual({ receipts: ['failed'], stolen: [] })
+  })
+
+  it('holds mail from the new key across a reload, and lets other mail pass', async () => {
+    const bob = await replaceBob()
+    const texts = Array.from({ length: 70 }, (_, index) => `${index}`)
+    const to = { userId: 'ada' }
+    await bob.run((waypost) =>
+      Promise.all(texts.map((text) => waypost.channel('dm').send(text, { to, timeoutMs: MINUTE }))),
+    )
+
+    ada = await ada.reload()
+    const inbox = await inboxOf(ada)
+    await send(await open('carol'), 'hello', to)
+    await team.advance(10 * MINUTE)
+    expect(inbox).toEqual(['carol: hello'])
+
+    await verify(ada, 'bob')
+    await team.advance(SECOND)
+    expect(inbox.slice(1)).toEqual(texts.map((text) => `bob: ${text}`))
+  })
+
+  it('keeps the new key out of a room in every tab, until one tab accepts it', async () => {
+    const otherTab = await open('ada')
+    const bob = await replaceBob()
+    const [room, bobsRoom] = [await join(otherTab), await join(bob)]
+    const inbox = await inboxOf(otherTab)
+    await team.advance(10 * SECOND)
+
+    expect(room.peers).toEqual([])
+    expect(await find(ada, 'bob')).toMatchObject({ verification: 'changed' })
+    for (const to of [BOB, bob.waypost.id]) {
+      const calls = [
+        () => room.channel('dm').send('secret', { to }),
+        () => room.channel('dm').send('secret', { to, reliable: false }),
+        () => room.channel('dm').request('secret', { to }),
+        () => otherTab.waypost.channel('dm').request('secret', { to }),
+        () => otherTab.waypost.channel('dm').sendFile(new Blob(['secret']), { to }),
+      ]
+      for (const call of calls) {
+        expect(await errorCode(otherTab.run(call))).toBe('key-changed')
+      }
+    }
+
+    const to = ada.waypost.id
+    await errorCode(bob.run((waypost) => waypost.channel('dm').request('I am Bob', { to })))
+    expect(inbox).toEqual([])
+
+    await accept(ada, 'bob')
+    await team.until(() => room.peers[0]?.userId === 'bob')
+    await bob.run(() => bobsRoom.channel('dm').send('hello', { to }))
+  })
+
+  it("gives the new key none of Ada's broadcasts in a room that uses a room key", async () => {
+    const tabs = [ada]
+    for (let index = 0; index < 11; index++) {
+      tabs.push(await open(`user${index}`, 'laptop', EPHEMERAL))
+    }
+    tabs.push(await replaceBob())
+
+    const heard = tabs.map((): unknown[] => [])
+    const channels = []
+    for (const [index, tab] of tabs.entries()) {
+      const room = await join(tab)
+      const channel = await tab.run(() => room.channel('chat'))
+      await tab.run(() => channel.on('message', (text) => void heard[index]?.push(text)))
+      channels.push(channel)
+    }
+
+    const [adas, colleagues] = channels
+    for (const round of [1, 2]) {
+      await tabs[1]?.run(() => colleagues?.send(`colleague ${round}`))
+      await team.advance(5 * SECOND)
+      await ada.run(() => adas?.send(`ada ${round}`))
+      await team.advance(5 * SECOND)
+    }
+    expect(heard[0]).toEqual(['colleague 1', 'colleague 2'])
+    expect(heard[2]).toEqual(['colleague 1', 'ada 1', 'colleague 2', 'ada 2'])
+    expect(heard.at(-1)).toEqual(['colleague 1', 'colleague 2'])
+  })
+
+  it('does not verify or accept a key whose safety number was not the one compared', async () => {
+    await replaceBob()
+    await team.advance(2 * MINUTE)
+    const { safetyNumber } = await find(ada, 'bob')
+
+    await replaceBob(3)
+    await team.advance(2 * MINUTE)
+    for (const approve of [team.sdk.verifyUser, team.sdk.acceptKey]) {
+      const approving = ada.run((waypost) => approve(waypost, 'bob', safetyNumber))
+      expect(await errorCode(approving)).toBe('key-changed')
+    }
+  })
+})
+
+it("does not take a stranger for the device's own user", async () => {
+  const ada = await open('ada')
+  const eve = await open('eve')
+  const [inbox, stolen] = [await inboxOf(ada), await inboxOf(eve)]
+  const forged = { userId: 'ada', id: eve.waypost.id, previousIds: [] }
+  lie(ada, eve.waypost.id, forged)
+  lie(ada, 'userId=ada', forged)
+
+  await send(eve, 'a note to myself', { userId: 'ada' })
+  await errorCode(send(ada, 'my secret', { userId: 'ada' }))
+  await team.advance(5 * MINUTE)
+  expect({ inbox, stolen }).toEqual({ inbox: [], stolen: [] })
+})
+
+it('shows the user id of a known user who joins a room without an identity', async () => {
+  const ada = await open('ada')
+  const inbox = await inboxOf(ada)
+  await send(await open('bob'), 'this pins my key', { userId: 'ada' })
+  await team.until(() => inbox.length === 1)
+
+  const room = await join(ada)
+  await join(await open('bob', 'laptop', EPHEMERAL))
+  await team.advance(10 * SECOND)
+  expect(room.peers.map(({ userId }) => userId)).toEqual(['bob'])
+})
+
+it('refuses mail from a key that the directory does not know, but not from a guest', async () => {
+  const ada = await open('ada')
+  const inbox = await inboxOf(ada)
+  const bob = await open('bob')
+  const receipts = await receiptsOf(bob)
+  lie(ada, bob.waypost.id, undefined) // This is the honest answer if Bob's client never enrols.
+  await send(bob, 'I am Carol', { userId: 'ada' })
+
+  const guest = await open('guest', 'laptop', { token: () => team.token({}) })
+  await send(guest, 'hello', { userId: 'ada' })
+  await team.advance(5 * MINUTE)
+  expect(inbox).toEqual(['undefined: hello'])
+  expect(receipts.at(-1)).toBe('failed')
+})
+
+it("does not move queued mail to a user who claims the recipient's key as a former one", async () => {
+  const [ada, bob, eve] = [await open('ada'), await open('bob'), await open('eve')]
+  const [inbox, stolen] = [await inboxOf(bob), await inboxOf(eve)]
+  lie(ada, 'userId=eve', { userId: 'eve', id: eve.waypost.id, previousIds: [bob.waypost.id] })
+  await find(ada, 'eve')
+  await find(ada, 'bob')
+
+  ada.device.goOffline()
+  await errorCode(send(ada, 'for Bob', BOB))
+  await errorCode(send(ada, 'for Eve', { userId: 'eve' }))
+  ada.device.goOnline()
+  await team.advance(2 * MINUTE)
+  expect({ inbox, stolen }).toEqual({ inbox: ['ada: for Bob'], stolen: ['ada: for Eve'] })
+})
