@@ -165,7 +165,7 @@ function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
         access.exclude(
           ({ id, access }) =>
             ledger.isBanned(id) ||
-            ledger.isBanned(access?.userId ?? access?.unconfirmedUserId ?? id),
+            ledger.isBanned(access?.userId ?? id),
         )
     },
   }

@@ -292,6 +292,8 @@ export interface ClientEvents {
     readonly userId: string
     readonly id: PeerId
     readonly previousId: PeerId
+    /** True if the user was verified, and gets nothing until you approve the new key. */
+    readonly needsApproval: boolean
   }): void
 }
 
@@ -581,9 +583,8 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
 export interface Contact {
   readonly id: PeerId
   /**
-   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. For mail,
-   * it comes from the edge's directory of users, and is undefined if the directory does not confirm
-   * one.
+   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. It is
+   * undefined only for a guest, whose token names no user, and on an open edge.
    */
   readonly userId?: string | undefined
   /**

@@ -382,6 +382,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   }
 
   checkRight(to?: To): void {
+    this.features?.extensions.checkKey?.(to)
     for (const room of this.rooms.values())
       if (to && room.members.some((member) => belongsTo(member, to)))
         room.connection.machine.roster.requireRight(this.parts.identity, 'mail')

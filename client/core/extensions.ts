@@ -34,10 +34,14 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
   /** Returns true if the edge has reported that this client's identity replaced another. */
   hasPredecessor?(): boolean
   /**
-   * Returns true if this client remembers another key for the user. The peer then counts as having
-   * no user, whatever the edge says.
+   * Returns true if this key cannot be the user's, whatever the edge says. Such a peer is kept out
+   * of rooms and topics.
    */
-  hasOtherKey?(userId: string | undefined, id: string): boolean
+  isImpostor?(userId: string, id: string): boolean
+  /** Throws if nothing may be sent to this recipient, because its user's key has changed. */
+  checkKey?(to: To | undefined): void
+  /** Returns the user for whom this key is pinned, without asking the edge. */
+  userOfKey?(id: string): string | undefined
   /**
    * Called before a message or request of the client's own channels takes a link to a user. Rejects
    * if it must not, and otherwise resolves to what is left of `timeoutMs`. Calls for one peer
@@ -172,7 +176,7 @@ export interface ClientFeatures {
    */
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void
   linkChanged(link: PeerLink): void
-  /** Applies `hasOtherKey` to a member's access. This must precede any use of that access. */
+  /** Applies `isImpostor` to a member's access. This must precede any use of that access. */
   checkUser(room: Relay, member: KnownMember): void
   membersChanged(): void
   /**

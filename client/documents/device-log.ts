@@ -73,8 +73,6 @@ export const FOLDERS = {
   opened: 'opened/',
   /** The date on which the edge last answered this device about the document. */
   checked: 'checked/',
-  /** The members' user ids, which are shown until the directory has been asked again. */
-  userIds: 'userIds/',
   /** Marks a deleted document, so that opening its name does not create it again. */
   deleted: 'deleted/',
 } as const

@@ -280,7 +280,7 @@ export class OpenDocuments {
     this.erased = Promise.all([this.erased, device.freeze()])
       .then(async () => {
         const changes = await this.#deletionsOf(name, folders)
-        for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.userIds])
+        for (const folder of [FOLDERS.confirmed, FOLDERS.checked])
           changes.set(folder + name, undefined)
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
         this.note(access, { isDeleted: true })

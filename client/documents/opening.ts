@@ -66,7 +66,7 @@ export async function openFound(
     create: async (resource) => {
       const documents = OpenDocuments.of(host)
       await documents.releaseDoc(settings.doc)
-      const { access, replica, note, userIds } = await load(host, settings, await found)
+      const { access, replica, note } = await load(host, settings, await found)
       resource.timeoutError = (timeoutMs) =>
         limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
       // If every caller has given up, this closes the replica again.
@@ -88,7 +88,6 @@ export async function openFound(
       const loadSharing = () => import('./sharing.ts').catch(loadFailed)
       document.enableSharing(
         lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)),
-        userIds,
       )
       document.findName = async () =>
         name ??
@@ -124,10 +123,7 @@ async function load(host: FeatureHost, settings: Settings, { access, origin }: F
   const { doc, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
   const first = initial ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
-  const [replica, userIds] = await Promise.all([
-    documents.load(access, { doc, schema, ...first }),
-    host.storage.get(FOLDERS.userIds + toBase64url(access.id)),
-  ])
+  const replica = await documents.load(access, { doc, schema, ...first })
   const item = {
     schema,
     openedAtMs: Date.now(),
@@ -148,7 +144,7 @@ async function load(host: FeatureHost, settings: Settings, { access, origin }: F
         isUnopened: false,
       })
   }
-  return { access, replica, note, userIds }
+  return { access, replica, note }
 }
 
 /**

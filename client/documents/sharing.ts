@@ -19,6 +19,12 @@ export function sharingOf(documents: OpenDocuments, document: string, ownName?: 
   return {
     userIdOf: (id) => users.userIdOf(id),
     find: (userId) => users.find(userId, { isFresh: true }),
+    async keysOf(userId) {
+      const pin = await users.findPin(userId, { isFresh: true })
+      const records = pin.change === undefined ? [pin] : [pin, pin.change]
+      return records.flatMap((record) => [...users.pins.table.formerKeysOf(record), record.id])
+    },
+    checkKey: (id) => users.checkKey(id),
     withdraw: (id) => deleteShare(documents, document, id),
     async share(user, addMember) {
       const keys = await fetchKeys(host, edge, user)

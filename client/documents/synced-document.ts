@@ -50,6 +50,10 @@ const WITHDRAW_WAIT_MS = 5_000
 export interface Sharing {
   userIdOf(id: PeerId): Promise<string | undefined>
   find(userId: string): Promise<UserRecord>
+  /** Resolves to every key that the user has or had, whether or not it is trusted. */
+  keysOf(userId: string): Promise<string[]>
+  /** Throws if the key belongs to a user whose new key awaits approval. */
+  checkKey(id: PeerId): void
   /**
    * Calls `addMember` with the user's published keys, and then puts the document into the user's
    * list if it resolves to true.
@@ -93,13 +97,10 @@ export class SyncedDocument {
   readonly #closed: () => void
   #reported: Record<'status' | 'members' | 'roster', string>
   #sharing: (() => Promise<Sharing>) | undefined
-  readonly #userIds = new Map<string, string>()
-  /**
-   * The members whose user id comes from this device's storage, and has not been looked up again
-   * yet.
-   */
-  readonly #remembered = new Set<string>()
-  #storedUserIds = '[]'
+  /** The members about whom we have asked the directory since the document was opened. */
+  readonly #lookedUp = new Set<string>()
+  /** The members' user ids after the last lookup, for detecting a change. */
+  #memberUsers = ''
   /** Lookups run one at a time, so that a large document stays within the client's rate limit. */
   readonly #lookups = new SerialQueue()
   #closing: Promise<void> | undefined
@@ -202,15 +203,7 @@ export class SyncedDocument {
    * Enables the member functions that need the user directory. A document that only syncs in the
    * background does without them.
    */
-  enableSharing(load: () => Promise<Sharing>, storedUserIds?: Uint8Array): void {
-    for (const [id, userId] of (storedUserIds ? decodeCbor(storedUserIds) : []) as [
-      string,
-      string,
-    ][]) {
-      this.#userIds.set(id, userId)
-      this.#remembered.add(id)
-    }
-    this.#storedUserIds = JSON.stringify([...this.#userIds])
+  enableSharing(load: () => Promise<Sharing>): void {
     this.#sharing = load
     this.#identifyMembers()
   }
@@ -373,7 +366,7 @@ export class SyncedDocument {
     const problems = `${this.problem} ${this.#replica.log.confirmedProblem}`
     const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
     const { version } = this.#replica.membership.roster
-    const members = `${version} ${this.#hasLostAccess} ${this.#userIds.size}`
+    const members = `${version} ${this.#hasLostAccess} ${this.#memberUsers}`
     return { status, members, roster: `${version} ${this.synced}` }
   }
 
@@ -436,7 +429,7 @@ export class SyncedDocument {
     return (hasPassword || room || this.#hasLostAccess ? [] : roster.members).map(
       ({ id, role }) => ({
         id: peerIdText(id),
-        userId: this.#userIds.get(peerIdText(id)),
+        userId: this.#host.client.userOfKey(peerIdText(id)),
         role,
       }),
     )
@@ -453,37 +446,41 @@ export class SyncedDocument {
   #identifyMembers(): void {
     const identify = async () => {
       for (const { id, userId } of this.#list()) {
-        const isKnown = userId !== undefined && !this.#remembered.has(id)
+        const isKnown = userId !== undefined && this.#lookedUp.has(id)
         const directory = isKnown || this.#closing ? undefined : await this.#directory
-        const found = await directory?.userIdOf(id as PeerId)
-        if (directory && this.#remembered.delete(id) && found === undefined)
-          this.#userIds.delete(id)
-        if (found !== undefined) this.#userIds.set(id, found)
-        this.report()
+        if (directory === undefined) {
+          continue
+        }
+
+        const found = await directory.userIdOf(id as PeerId)
+        this.#lookedUp.add(id)
+        if (found !== userId) {
+          this.#memberUsers = JSON.stringify(this.#list().map((member) => member.userId))
+          this.report()
+        }
       }
-      const userIds = [...this.#userIds]
-      if (this.#closing || JSON.stringify(userIds) === this.#storedUserIds) return
-      await this.#host.storage.commit(
-        new Map([[FOLDERS.userIds + this.id, encodeCbor(userIds, 'members')]]),
-      )
-      this.#storedUserIds = JSON.stringify(userIds)
     }
     this.#lookups.run(identify).catch(this.#host.reportFailure('looking up members'))
   }
 
-  async #find(what: string, who: Person): Promise<UserRecord | undefined> {
-    if (typeof who === 'string' ? !isPeerId(who) : typeof who?.userId !== 'string')
-      throw new TypeError(
-        `${what}: expected { userId } or a peer id${what === 'add' ? '' : ', or a URL from `invite`'}`,
-      )
-    const userId =
-      typeof who === 'string' ? await (await this.#directory)?.userIdOf(who as PeerId) : who.userId
-    return userId === undefined ? undefined : (await this.#sharing?.())?.find(userId)
+  async #find(who: Person): Promise<UserRecord | undefined> {
+    if (typeof who !== 'string') {
+      return (await this.#sharing?.())?.find(who.userId)
+    }
+
+    const directory = await this.#directory
+    const userId = await directory?.userIdOf(who as PeerId)
+    directory?.checkKey(who as PeerId)
+    return userId === undefined ? undefined : directory?.find(userId)
   }
 
   async #add(who: Person, role: Role, limits: CallOptions): Promise<void> {
     this.#requireMemberList('add')
     checkChoice('add: role', role, ROLES)
+    if (typeof who === 'string' ? !isPeerId(who) : typeof who?.userId !== 'string') {
+      throw new TypeError('add: expected { userId } or a peer id')
+    }
+
     const { membership } = this.#replica
     const add = async (identity: PublishedIdentity, previousIds: readonly string[]) => {
       await this.#change(
@@ -494,9 +491,8 @@ export class SyncedDocument {
       // A member that has moved to another key needs no share.
       return membership.roster.find(identity.id) !== undefined
     }
-    const user = await this.#find('add', who)
+    const user = await this.#find(who)
     if (user !== undefined && (typeof who !== 'string' || user.id === who)) {
-      this.#userIds.set(user.id, user.userId)
       return (await this.#sharing?.())?.share(user, (identity) => add(identity, user.previousIds))
     }
     const [member] = membership.roster.follow(parsePeerId(who as string))
@@ -531,10 +527,15 @@ export class SyncedDocument {
     const { suite, self } = this.#host
     const seed = typeof who === 'string' ? parseUrl(who)?.seed : undefined
     const peer = typeof who === 'string' && isPeerId(who) ? who : undefined
-    const user = seed || peer ? undefined : await this.#find('remove', who)
+    const userId = typeof who === 'string' ? undefined : who?.userId
+    if (seed === undefined && peer === undefined && typeof userId !== 'string') {
+      throw new TypeError('remove: expected { userId } or a peer id, or a URL from `invite`')
+    }
+
     // A user may still be a member under identities that it has replaced, and those may have been
     // stolen.
-    const peers = user ? [...user.previousIds, user.id] : peer ? [peer] : []
+    const userKeys = userId === undefined ? [] : await (await this.#sharing?.())?.keysOf(userId)
+    const peers = peer === undefined ? (userKeys ?? []) : [peer]
     if (peers.includes(self.id)) return this.#change('remove', () => membership.leave(), limits)
     const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
     let removed: RosterSlot | undefined

@@ -224,7 +224,9 @@ export class Calls {
           return { to: user.id as PeerId, userId, formerIds: user.previousIds as PeerId[] }
         } catch (error) {
           const endpoint = port.endpointOf({ userId })
-          if (endpoint !== undefined) {
+          const pin = users.pins.table.get(userId)
+          const isTrusted = pin === undefined || (pin.id === endpoint?.id && !pin.change)
+          if (endpoint !== undefined && isTrusted) {
             return { to: endpoint.id, userId, formerIds: [] }
           }
           const isOutage = error instanceof WaypostError && error.code === 'edge-unreachable'

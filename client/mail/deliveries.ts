@@ -212,7 +212,7 @@ export class Deliveries {
       return 'refused'
     }
     await this.#ownCopies.run(async () => {
-      const to = { id: copy.to, userId: copy.userId ?? (await users.userOf(copy.to)) }
+      const to = { id: copy.to, userId: copy.userId ?? (await users.recipientOf(copy.to)) }
       port.deliver({ from, to }, copy.original, via, handling)
     })
     return handled.promise

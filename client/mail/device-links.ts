@@ -71,13 +71,13 @@ export class DeviceLinks {
    * Checks an endpoint's claim to have no device, with which a removed one could avoid the checks.
    */
   async isEphemeral({ peer }: MailLink): Promise<boolean> {
-    const list = this.#hasLogins ? await this.#context.directory.recent(peer) : undefined
+    const list = this.hasLogins ? await this.#context.directory.recent(peer) : undefined
     return list?.removal === undefined
   }
 
   async #isTrusted({ peer, device, userId }: MailLink, watchesRemovals: boolean): Promise<boolean> {
     const { directory, users } = this.#context
-    const list = this.#hasLogins ? await directory.recent(peer, { watchesRemovals }) : undefined
+    const list = this.hasLogins ? await directory.recent(peer, { watchesRemovals }) : undefined
     if (list?.removal === undefined) {
       return true
     }
@@ -89,7 +89,7 @@ export class DeviceLinks {
     return userId !== undefined && userId === (await users.recipientOf(peer))
   }
 
-  get #hasLogins(): boolean {
+  get hasLogins(): boolean {
     const { client, links } = this.#context.host
     return client.hasToken || links.isEdgeClosed
   }

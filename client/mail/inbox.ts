@@ -10,7 +10,7 @@ import {
 } from '../../protocol/mail/inbox.ts'
 import { MachineRunner } from '../core/index.ts'
 import type { LeaderContext } from './leader-context.ts'
-import { OrderedTasks } from './ordered-tasks.ts'
+import { SenderCheck } from './sender-check.ts'
 import { IN_MESSAGES, IN_PARTS, IN_STREAMS } from './storage.ts'
 import type { ToLeader } from './tab-messages.ts'
 
@@ -23,7 +23,7 @@ export class Inbox {
   readonly machine: InboxMachine
   readonly #context: LeaderContext
   readonly #runner: MachineRunner<InboxInput, InboxEffect>
-  readonly #deliveries = new OrderedTasks()
+  readonly #senders: SenderCheck
   /** The messages that the tabs have been given, each with its sender's user. */
   readonly #offered = new Map<InboxMessage, string | undefined>()
   /** Of a stream's acknowledgements that wait for the same commit, only the last is sent. */
@@ -31,10 +31,20 @@ export class Inbox {
   readonly #lastHandled: Pick<InboxMessage, 'from' | 'id'>[] = []
   #undeleted = 0
 
-  constructor(context: LeaderContext, stored: StoredInbox) {
+  /** `onSpace` is called when a message has left the inbox without reaching a tab. */
+  constructor(context: LeaderContext, stored: StoredInbox, onSpace: () => void) {
     this.#context = context
     this.machine = new InboxMachine(stored, context.host.clock.dateMs)
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
+    this.#senders = new SenderCheck(context, {
+      admit: (message, userId) => this.#offer(message, userId),
+      hold: (message) => this.dispatch({ kind: 'unheard', message }),
+      refuse: (message) => {
+        context.host.dropped('stranger')
+        this.dispatch({ kind: 'handled', message, fate: 'refused' })
+        context.state.journal.afterCommit(onSpace)
+      },
+    })
   }
 
   /** The number of messages that would be delivered again after a crash. */
@@ -77,6 +87,7 @@ export class Inbox {
   }
 
   close(): void {
+    this.#senders.close()
     this.#runner.stop()
   }
 
@@ -91,10 +102,13 @@ export class Inbox {
       case 'saveMessage':
         return IN_MESSAGES.write(state.journal, effect.key, effect.value)
       case 'deliver':
-        return state.journal.afterCommit(() => this.#deliver(effect.message))
+        return state.journal.afterCommit(() => this.#senders.check(effect.message))
       case 'withdraw': {
         const { from, id } = effect.message
-        return state.journal.afterCommit(() => announce({ kind: 'withdrawn', from, id }))
+        return state.journal.afterCommit(() => {
+          this.#senders.withdraw(effect.message)
+          announce({ kind: 'withdrawn', from, id })
+        })
       }
       case 'linkAck':
         return start(() => this.#linkAck(effect))
@@ -111,16 +125,6 @@ export class Inbox {
     for (const oldest of this.#lastHandled.splice(0, this.#lastHandled.length - HANDLED_KEPT_MAX)) {
       this.#context.announce({ kind: 'withdrawn', ...oldest })
     }
-  }
-
-  #deliver(message: InboxMessage): void {
-    const { links, users } = this.#context
-    const { from, via } = message
-    // A room has named the user of a link, so such a message need not wait for the directory.
-    const link = via === 'mailbox' ? undefined : links.find(from)
-    const lookup = link === undefined ? users.userOf(from) : link.userId
-
-    void this.#deliveries.run(from, async () => this.#offer(message, await lookup))
   }
 
   #offer(message: InboxMessage, userId: string | undefined): void {

@@ -101,7 +101,7 @@ export class Leader {
 
     this.#receipts = new Receipts(this.#context, stored.receipts)
     this.outbox = new Outbox(this.#context, stored.outbox, this.#receipts)
-    this.inbox = new Inbox(this.#context, stored.inbox)
+    this.inbox = new Inbox(this.#context, stored.inbox, () => this.#reader.resume())
     this.#reader = new EnvelopeReader(this.#context, {
       inbox: this.inbox,
       outbox: this.outbox,
@@ -113,6 +113,7 @@ export class Leader {
 
   start(): void {
     this.mailboxes.start()
+    this.outbox.start()
     this.retryNow()
   }
 

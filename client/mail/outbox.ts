@@ -33,6 +33,7 @@ export class Outbox {
   readonly #linkBatches = new SerialQueue()
   /** The messages whose first commit is still pending. */
   readonly #unsaved = new Set<string>()
+  #stopWatchingPins: (() => void) | undefined
 
   constructor(context: LeaderContext, stored: StoredOutbox, receipts: Receipts) {
     const { host, state } = context
@@ -47,13 +48,26 @@ export class Outbox {
     state.journal.onFailure = (problem) => this.#rejectUnsaved(problem)
   }
 
+  /** From now on, queued mail fails as soon as its recipient has a key that awaits approval. */
+  start(): void {
+    const { table, events } = this.#context.users.pins
+    const failAll = () => {
+      for (const { id } of table.changed) {
+        this.#failIfKeyChanged(id)
+      }
+    }
+
+    this.#stopWatchingPins = events.add('change', failAll)
+    failAll()
+  }
+
   dispatch(input: OutboxInput): void {
     this.#runner.dispatch(input)
   }
 
   add({ data, ttlMs, formerIds, ...fields }: OutgoingMessage): void {
     const { host, state, announce } = this.#context
-    const { id, to } = fields
+    const { id, to, userId } = fields
 
     // A tab hands its messages to each new leader, whose predecessor may have stored them.
     const known = this.machine.find(id)
@@ -66,8 +80,10 @@ export class Outbox {
 
     // Earlier mail to the same user has to follow the user first, or this message would overtake
     // it.
-    for (const former of formerIds) {
-      this.dispatch({ kind: 'replaced', former, to })
+    if (userId !== undefined) {
+      for (const former of formerIds) {
+        this.dispatch({ kind: 'replaced', userId, former, to })
+      }
     }
 
     this.#unsaved.add(id)
@@ -75,6 +91,15 @@ export class Outbox {
     state.journal.afterCommit(() => this.#unsaved.delete(id))
     const expiresAtMs = Math.ceil(host.clock.latestDateMs() + ttlMs)
     this.dispatch({ kind: 'add', message: { ...fields, expiresAtMs, bytes: data.length } })
+    this.#failIfKeyChanged(to)
+  }
+
+  #failIfKeyChanged(to: PeerId): void {
+    const refusal = this.#context.users.pins.refusalOf(to)
+    if (refusal !== undefined) {
+      const { code, message, hint } = refusal
+      this.dispatch({ kind: 'denied', to, failure: { code, message, hint } })
+    }
   }
 
   /** Resolves to false if the envelope is not an acknowledgement of our mail. */
@@ -119,6 +144,7 @@ export class Outbox {
   }
 
   close(): void {
+    this.#stopWatchingPins?.()
     this.#runner.stop()
   }
 
@@ -162,7 +188,7 @@ export class Outbox {
         .find(userId, { isFresh: true })
         .catch(host.reportFailure('looking up a user'))
       if (user !== undefined && user.id !== to) {
-        this.dispatch({ kind: 'replaced', former: to, to: user.id as PeerId })
+        this.dispatch({ kind: 'replaced', userId, former: to, to: user.id as PeerId })
       }
     }
     this.dispatch({ kind: 'listed', stream, listing })

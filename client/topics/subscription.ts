@@ -321,10 +321,11 @@ export class Subscription {
         return
       case 'deliver': {
         if (effect.value === NO_VALUE || this.#host.isBlocked(effect.publisherKey.peer)) return
-        const named = this.#codec.contactOf(effect.publisherKey)
-        const from = this.#host.client.hasOtherKey(named.userId, named.id)
-          ? { ...named, userId: undefined }
-          : named
+        const from = this.#codec.contactOf(effect.publisherKey)
+        if (this.#host.client.isImpostor(from.userId, from.id)) {
+          return this.#host.dropped('wrong-peer')
+        }
+
         const sentAt = new Date(timeOf(effect.message.id, this.#gossip.edgeTime(nowMs())))
         const via = effect.from === RELAY ? 'relay' : 'direct'
         return this.#eachInbox((inbox) => inbox.deliver(effect.value, { from, sentAt, via }))

@@ -1,10 +1,11 @@
-// `waypost/users`: looks up users in the directory of a closed edge, lists and removes the devices
+// `waypost/users`: looks up and verifies the users of a closed edge, lists and removes the devices
 // of this client's identity, and vouches for newcomers.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { safetyNumber } from '../../protocol/users/directory.ts'
+import { newestOf, type Pin } from '../../protocol/users/pins.ts'
 import { hostOf, type PeerId, type Waypost } from '../core/index.ts'
 import { type DeviceReplacement, usersOf } from './index.ts'
 import { request } from './requests.ts'
@@ -26,6 +27,11 @@ export interface User {
    * been swapped by the edge.
    */
   readonly safetyNumber: string
+  /**
+   * `changed` means that the user was verified, and now has another key. Nothing is sent to the
+   * user until you pass its `safetyNumber` to `verifyUser()` or `acceptKey()`.
+   */
+  readonly verification: 'unverified' | 'verified' | 'changed'
 }
 
 /** One of the user's devices, as returned by `listDevices()`. */
@@ -59,8 +65,66 @@ export interface Device {
  * const { safetyNumber } = await findUser(waypost, 'bob')
  */
 export async function findUser(waypost: Waypost, userId: string): Promise<User> {
-  const { id } = await usersOf(waypost).find(userId)
-  return { userId, id, safetyNumber: safetyNumber(waypost.id, id) }
+  const pin = await usersOf(waypost).findPin(userId)
+  const { id } = newestOf(pin)
+  const trust = pin.isVerified ? 'verified' : 'unverified'
+
+  return {
+    userId,
+    id,
+    safetyNumber: safetyNumber(waypost.id, id),
+    verification: pin.change === undefined ? trust : 'changed',
+  }
+}
+
+/**
+ * Marks a user as verified on this device, once the two of you have compared safety numbers. If the
+ * user's key changes later, sending and sharing reject with `key-changed`, and mail from the new
+ * key is held, until you call this function again or `acceptKey()`.
+ *
+ * @throws {WaypostError} `key-changed` if the number is not that of the user's newest key.
+ * @example
+ * const { safetyNumber } = await findUser(waypost, 'bob')
+ * if (confirm(`Does Bob see ${safetyNumber}?`)) await verifyUser(waypost, 'bob', safetyNumber)
+ */
+export function verifyUser(waypost: Waypost, userId: string, safetyNumber: string): Promise<void> {
+  return approve(waypost, userId, safetyNumber, { isVerified: true })
+}
+
+/**
+ * Accepts the key with this safety number without comparing it, which leaves the user unverified.
+ * Sending works again, and the mail that was held is delivered.
+ *
+ * @throws {WaypostError} `key-changed` if the number is not that of the user's newest key.
+ * @example
+ * const { safetyNumber } = await findUser(waypost, 'bob')
+ * if (confirm('Bob has a new key. Send anyway?')) await acceptKey(waypost, 'bob', safetyNumber)
+ */
+export function acceptKey(waypost: Waypost, userId: string, safetyNumber: string): Promise<void> {
+  return approve(waypost, userId, safetyNumber, { isVerified: false })
+}
+
+async function approve(
+  waypost: Waypost,
+  userId: string,
+  compared: string,
+  trust: Pick<Pin, 'isVerified'>,
+): Promise<void> {
+  if (typeof compared !== 'string') {
+    throw new TypeError('the safety number must be a string, as `findUser()` returns it')
+  }
+  if (userId === waypost.userId) {
+    throw new RangeError("a device always trusts its own user's key")
+  }
+
+  const user = await findUser(waypost, userId)
+  const digitsOf = (number: string) => number.replace(/\s/g, '')
+  if (digitsOf(compared) !== digitsOf(user.safetyNumber)) {
+    throw new WaypostError('key-changed', `the user '${userId}' has another safety number`, {
+      hint: 'Call `findUser()` again, and show the number that it returns.',
+    })
+  }
+  await usersOf(waypost).pins.approve(userId, user.id, trust)
 }
 
 /**

@@ -35,5 +35,7 @@ export function usersOf(waypost: Waypost): Users {
   return usersOfHost(hostOf(waypost, 'users'))
 }
 
+export type { KeyHolder } from './lookups.ts'
+export type { Pins } from './pins.ts'
 export { request } from './requests.ts'
 export { fetchKeys, sealingKeysOf, sealingSeedOf, type UserKeys } from './sealing-key.ts'

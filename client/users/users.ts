@@ -3,12 +3,8 @@
 // The first `connect()` on a device waits for the enrolment, so that a device with the wrong
 // identity fails before the application shows empty documents. Later ones resolve from storage, and
 // the enrolment is confirmed in the background once the client is online.
-//
-// Lookups are cached for a minute, and stored. The stored record is used while the edge is
-// unreachable, and reveals when a key changes.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
-import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
@@ -16,14 +12,17 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { EnrolRequest, UserEntry, UserRecord } from '../../protocol/users/directory.ts'
+import type { Pin } from '../../protocol/users/pins.ts'
 import {
   checkOptions,
   type EdgeAccess,
   type FeatureHost,
   Listeners,
-  leaseClockMs,
+  type To,
   withLock,
 } from '../core/index.ts'
+import { type KeyHolder, Lookups } from './lookups.ts'
+import { keyChangedError, Pins } from './pins.ts'
 import { request } from './requests.ts'
 import { publishedKeys } from './sealing-key.ts'
 
@@ -34,13 +33,6 @@ import { publishedKeys } from './sealing-key.ts'
 const ENROL_WAIT_MS = 10_000
 const RETRY_MS = 1_000
 const RETRY_MAX_MS = 60_000
-/** How long a lookup is reused. Mail looks again sooner if the identity's mailboxes are gone. */
-const FOUND_MS = 60_000
-/** How long a peer counts as having no user. It is short because the peer may be enrolling. */
-const NOT_FOUND_MS = 5_000
-/** How long a lookup waits for the edge before it falls back to the stored record. */
-const STORED_AFTER_MS = 2_000
-const CACHED_MAX = 1_000
 
 /** The refusals after which this client must not go on. */
 const FATAL: readonly ErrorCode[] = [
@@ -57,15 +49,6 @@ const FATAL: readonly ErrorCode[] = [
 interface Enrolment {
   readonly user?: Omit<UserEntry, 'tokensFromMs'>
 }
-
-interface Lookup {
-  untilMs: number
-  readonly record: Promise<UserRecord | undefined>
-}
-
-type Query = readonly [by: 'userId' | 'peer', value: string]
-
-const keyOf = ([by, value]: Query) => `${by}/${toBase64url(utf8(`=${value}`))}`
 
 /** A device has taken over the mailbox of another, as reported by `onDeviceReplaced()`. */
 export interface DeviceReplacement {
@@ -84,39 +67,33 @@ export class Users {
   readonly events = new Listeners<UsersEvents>('users', ['deviceReplaced'])
   /** Resolves when `connect()` may, and rejects if it must. */
   readonly ready: Promise<void>
+  readonly pins: Pins
   readonly #host: FeatureHost
+  readonly #lookups: Lookups
   #user: Enrolment['user']
   /** The edges at which the enrolment has succeeded, or is under way. */
   readonly #enrolments = new Map<EdgeAccess, Promise<void>>()
   readonly #retries = new Map<EdgeAccess, ReturnType<typeof setTimeout>>()
-  readonly #lookups = new BoundedMap<string, Lookup>(CACHED_MAX)
-  /**
-   * The records that this tab knows, including all that were stored when it started. Another tab
-   * may have stored newer ones, but this tab must emit `keychange` as well.
-   */
-  readonly #seen = new Map<string | undefined, UserRecord>()
   #isRemovingSelf = false
 
   constructor(host: FeatureHost) {
     this.#host = host
+    this.pins = new Pins(host)
+    this.#lookups = new Lookups(host, this.pins)
     this.ready = host.isPersistent ? this.#start() : Promise.resolve()
     this.ready.catch(() => {}) // `connect()` reports the error.
     host.extend({
       ready: this.ready,
       hasPredecessor: () => Boolean(this.#user?.previousIds.length),
-      hasOtherKey: (userId, id) =>
-        id !==
-        (userId !== undefined && userId === this.userId
-          ? host.self.id
-          : (this.#seen.get(userId)?.id ?? id)),
+      isImpostor: (userId, id) => {
+        this.#lookups.noticeKey(userId, id)
+        return this.pins.table.contradicts(userId, id)
+      },
+      checkKey: (to) => to && this.checkKey(to),
+      userOfKey: (id) => this.pins.table.userOf(id),
       leave: async () => this.#user && this.removeDevice(await this.deviceId()),
     })
     host.signal.addEventListener('abort', () => this.#retries.forEach(clearTimeout))
-    host.onPeer(({ id, access }, isConnected) => {
-      const userId = access?.userId ?? access?.unconfirmedUserId
-      if (isConnected && userId !== undefined)
-        this.#checkKey(userId, id).catch(host.reportFailure("checking a user's key"))
-    })
   }
 
   get userId(): string | undefined {
@@ -193,24 +170,46 @@ export class Users {
   }
 
   /**
-   * Resolves to a user's current identity. With `isFresh`, the answer comes from the edge, and
-   * never from the cache or the storage.
+   * Resolves to the key to which a user's messages and documents go, and rejects with `key-changed`
+   * if the user's new key awaits approval. With `isFresh`, the edge must answer.
    */
-  async find(userId: string, { isFresh = false } = {}): Promise<UserRecord> {
-    if (typeof userId !== 'string') throw new TypeError('userId must be a string')
-    const record = await this.#lookUp(['userId', userId], isFresh)
-    if (record === undefined)
-      throw identityError('user-unknown', `the user '${userId}' has never connected`)
-    return record
+  async find(userId: string, options?: { isFresh?: boolean }): Promise<UserRecord> {
+    const pin = await this.findPin(userId, options)
+    if (pin.change !== undefined) {
+      throw keyChangedError(userId)
+    }
+    return { userId, id: pin.id, previousIds: this.pins.table.formerKeysOf(pin) }
   }
 
-  /** Resolves to the user whose current identity this is, or to undefined if there is none. */
+  /** Like `find`, but for purposes that give the user nothing, and so need no approved key. */
+  async findPin(userId: string, options?: { isFresh?: boolean }): Promise<Pin> {
+    if (typeof userId !== 'string') {
+      throw new TypeError('userId must be a string')
+    }
+
+    const pin = await this.#lookups.byUser(userId, options)
+    if (pin === undefined) {
+      throw identityError('user-unknown', `the user '${userId}' has never connected`)
+    }
+    return pin
+  }
+
+  /** Throws `key-changed` if this is a user, or a key of a user, whose new key awaits approval. */
+  checkKey(to: To): void {
+    const refusal = this.pins.refusalOf(to)
+    if (refusal !== undefined) {
+      throw refusal
+    }
+  }
+
+  holderOf(peer: string): Promise<KeyHolder> {
+    return this.#lookups.byKey(peer)
+  }
+
+  /** Resolves to the user whose pinned key this is, or to undefined if there is none. */
   async userIdOf(peer: string): Promise<string | undefined> {
-    // We know our own user once we have enrolled, and an ephemeral identity has none.
-    if (peer === this.#host.self.id && (this.#user || !this.#host.isPersistent)) return this.userId
-    const record = await this.#lookUp(['peer', peer], false)
-    const newest = record && (this.#seen.get(record.userId) ?? record)
-    return newest?.id === peer ? newest.userId : undefined
+    const holder = await this.holderOf(peer)
+    return holder.kind === 'user' ? holder.userId : undefined
   }
 
   /** Resolves to the most recently seen device of a user's identity, according to the edge. */
@@ -225,13 +224,12 @@ export class Users {
   async #start(): Promise<void> {
     const { client, edges } = this.#host
     checkOptions('connect: replace', client.replace, ['identity', 'note'])
-    const [isRemoved, seen, stored] = await Promise.all([
+    const [isRemoved, stored] = await Promise.all([
       this.#read('removed'),
-      this.#host.storage.list('userId/'),
       this.#read<Enrolment>('enrolment'),
+      this.pins.open(),
     ])
     if (isRemoved) throw identityError('device-removed', 'this device has been removed')
-    for (const [, bytes] of seen) this.#see(JSON.parse(new TextDecoder().decode(bytes)))
     this.#adopt(stored?.user)
     edges.on('online', (isOnline) => {
       if (isOnline)
@@ -312,102 +310,9 @@ export class Users {
   #adopt(user: Enrolment['user']): void {
     this.#user = user
     this.#host.client.setUserId(user?.userId)
-    this.#host.client.checkUsers()
-  }
-
-  // ---- lookups ----------------------------------------------------------------------------------
-
-  /**
-   * A room may show a known user with another id, which is either a new identity or an ephemeral
-   * one. Only the directory can tell.
-   */
-  async #checkKey(userId: string, id: PeerId): Promise<void> {
-    const known = await this.#known(['userId', userId])
-    if (known !== undefined && known.id !== id) await this.#lookUp(['userId', userId], true)
-  }
-
-  /** Concurrent callers share one promise, so that their messages stay in order. */
-  #lookUp(query: Query, isFresh: boolean): Promise<UserRecord | undefined> {
-    const cached = this.#lookups.get(keyOf(query))
-    if (!isFresh && cached !== undefined && leaseClockMs() < cached.untilMs) return cached.record
-    const lookup = { untilMs: leaseClockMs() + FOUND_MS, record: this.#resolve(query, isFresh) }
-    if (!isFresh) this.#lookups.set(keyOf(query), lookup)
-    lookup.record.then(
-      (record) => {
-        if (record === undefined)
-          lookup.untilMs = query[0] === 'peer' ? leaseClockMs() + NOT_FOUND_MS : 0
-      },
-      () => {
-        lookup.untilMs = 0
-      },
-    )
-    return lookup.record
-  }
-
-  async #resolve(query: Query, isFresh: boolean): Promise<UserRecord | undefined> {
-    const known = await this.#known(query)
-    const fetched = this.#fetch(query).then((record) => (record ? this.#remember(record) : known))
-    if (known === undefined || isFresh) return fetched
-    return withDeadline(fetched, STORED_AFTER_MS, () => known).catch((error) => {
-      if (error.code !== 'edge-unreachable' && error.code !== 'quota') throw error
-      return known
-    })
-  }
-
-  /** Asks the edges in turn, because a user may have enrolled at only one of them so far. */
-  async #fetch([by, value]: Query): Promise<UserRecord | undefined> {
-    const { client, edge, edges, signal } = this.#host
-    signal.throwIfAborted()
-    if (!client.hasToken && this.#user === undefined) {
-      const info = await withDeadline(edge.info(), STORED_AFTER_MS, () => undefined)
-      if (info === undefined ? by === 'peer' : !info.isClosed) return undefined
+    if (user !== undefined) {
+      this.pins.setOwnUser(user)
     }
-    const failures: unknown[] = []
-    for (const each of edges.working.length > 0 ? edges.working : [edge]) {
-      const answer = await request<{ user?: UserRecord }>(
-        each,
-        `v1/users?${new URLSearchParams({ [by]: value })}`,
-      ).catch((error) => void failures.push(error))
-      // A record under another name would give the user a new key without a `keychange` event.
-      if (answer?.user !== undefined && (by === 'peer' || answer.user.userId === value))
-        return answer.user
-    }
-    if (failures.length > 0) throw failures[0]
-    return undefined
-  }
-
-  async #known(query: Query): Promise<UserRecord | undefined> {
-    const userId = query[0] === 'userId' ? query[1] : await this.#read<string>(keyOf(query))
-    if (userId === undefined) return undefined
-    const stored =
-      this.#seen.get(userId) ?? (await this.#read<UserRecord>(keyOf(['userId', userId])))
-    if (stored !== undefined && !this.#seen.has(userId)) this.#see(stored)
-    return this.#seen.get(userId)
-  }
-
-  #see(record: UserRecord): void {
-    this.#seen.set(record.userId, record)
-    this.#host.client.checkUsers()
-  }
-
-  /** Stores a record from the edge, and returns the record to use. */
-  async #remember(record: UserRecord): Promise<UserRecord> {
-    const { userId, id } = record
-    const key = keyOf(['userId', userId])
-    await this.#known(['userId', userId])
-    const known = this.#seen.get(userId)
-    // An edge that has missed a replacement must not lead us back to an identity that may have been
-    // stolen.
-    if (known?.id === id || known?.previousIds.includes(id)) return known
-    this.#see(record)
-    if (known !== undefined) {
-      this.#lookups.delete(key)
-      this.#host.client.emit('keychange', { userId, id, previousId: known.id })
-    }
-    await this.#write({ [key]: record, [keyOf(['peer', id])]: userId }).catch(
-      this.#host.reportFailure('storing a user'),
-    )
-    return record
   }
 
   async #read<Value>(key: string): Promise<Value | undefined> {

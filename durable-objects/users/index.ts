@@ -31,6 +31,14 @@ class DirectoryShard implements DirectoryService {
     return this.#storage.kv.get<string>(`keys/${id}`)
   }
 
+  isGuest(id: PeerId) {
+    return this.#storage.kv.get<boolean>(`guest/${id}`) === true
+  }
+
+  addGuest(id: PeerId) {
+    put(this.#storage, `guest/${id}`, true)
+  }
+
   claim(id: PeerId, userId: string, keys?: string) {
     if (keys !== undefined && this.claimant(id) === undefined)
       put(this.#storage, `keys/${id}`, keys)

@@ -136,6 +136,9 @@ export interface DirectoryService {
   /** Records the claim unless there is one already. Returns the user whose claim stands. */
   claim(id: PeerId, userId: string, keys?: string): string
   keysOf(id: PeerId): string | undefined
+  /** Returns true if this identity has enrolled with a token that names no user. */
+  isGuest(id: PeerId): boolean
+  addGuest(id: PeerId): void
   enrol(applicant: Applicant, request: EnrolRequest): UserEntry | EnrolRefusal
   revokeTokens(userId: string, beforeMs: number): void
   /**

@@ -7,7 +7,7 @@ import { meet } from '../../client/core/host/meeting.ts'
 import { hostOf } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
-import { findUser, listDevices, removeDevice, replaceIdentity } from '../../client/users/api.ts'
+import { findUser, listDevices, removeDevice, replaceIdentity, verifyUser } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -129,10 +129,10 @@ it('shows a token only as much of the directory as it needs', async () => {
   expect(await lookUp({ rights: ['mail'] })).toEqual([bobId, bob.id])
 })
 
-it('binds a user to the remembered key, whatever the edge says in a room', async () => {
+it('binds a verified user to the pinned key, whatever the edge says in a room', async () => {
   const [adaId, bobId, name] = [newUser('ada'), newUser('bob'), newRoom()]
   const [first] = [await open(adaId), await open(bobId)]
-  await findUser(first, bobId)
+  await verifyUser(first, bobId, (await findUser(first, bobId)).safetyNumber)
   await first.close()
   const realFetch = fetch
   vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) =>
@@ -141,15 +141,15 @@ it('binds a user to the remembered key, whatever the edge says in a room', async
       : realFetch(url, init),
   )
   const [ada, fake] = [await open(adaId), await openClient(edge.url, withAccess({ userId: bobId }))]
-  const [room] = await Promise.all([ada.join(name), fake.join(name)])
-  await expect.poll(() => room.peers.map(({ userId }) => userId)).toEqual([undefined])
+  await fake.join(name)
+  const room = await ada.join(name)
+  expect(room.peers).toEqual([])
   const [received, stolen, to] = [inboxOf(ada), inboxOf(fake), { userId: bobId }]
   await expect(ada.channel('dm').send('secret', { to })).rejects.toThrow()
   expect(await codeOf(ada.channel('dm').request('secret', { to }))).toBe('peer-unreachable')
   expect(await codeOf(room.channel('dm').send('secret', { to }))).toBe('peer-unreachable')
-  await fake.channel('dm').send('I am Bob', { to: ada.id })
-  await expect.poll(() => received).toEqual([['I am Bob', undefined]])
-  expect(stolen).toEqual([])
+  await expect(fake.channel('dm').send('I am Bob', { to: ada.id })).rejects.toThrow()
+  expect({ received, stolen }).toEqual({ received: [], stolen: [] })
 
   // An honest edge names no users in the rooms of features, so we play one that does.
   const group = `waypost/group/${name}`
@@ -169,7 +169,7 @@ it('binds a user to the remembered key, whatever the edge says in a room', async
   roster.setAccess = (frame) => setAccess({ ...frame, user: JSON.stringify(to) })
 
   meet(hostOf(fake, 'test'), group)
-  expect(await seen.promise).toMatchObject({ userId: undefined, unconfirmedUserId: bobId })
+  expect(await seen.promise).toEqual({ denied: 255, user: '', isImpostor: true })
 })
 
 it("does not take a peer for a user when the edge lists the user's key under that peer's connection id", async () => {
@@ -206,13 +206,12 @@ it("does not take a peer for a user when the edge lists the user's key under tha
   }))
     listener.arrived(member)
 
-  await eve.channel('dm').send('I am Bob', { to: ada.id })
-  await expect.poll(() => received.length).toBe(1)
+  await expect(eve.channel('dm').send('I am Bob', { to: ada.id })).rejects.toThrow()
   const answer = await ada
     .channel('dm')
     .request('secret', { to: { userId: bobId } })
     .catch(({ code }) => code)
-  expect([answer, received]).toEqual(['peer-unreachable', [['I am Bob', undefined]]])
+  expect([answer, received]).toEqual(['peer-unreachable', []])
 })
 
 it('keeps the outbox when secret() gives a wrong answer', async () => {

@@ -122,7 +122,7 @@ it('lets a user who has only a login replace the identity, and then refuses the 
   await joinLobby(ada)
   await joinLobby(bob)
   await team.until(() => changes.length > 0)
-  expect(changes).toEqual([{ userId: 'ada', id: ada.waypost.id, previousId }])
+  expect(changes).toEqual([{ userId: 'ada', id: ada.waypost.id, previousId, needsApproval: false }])
   expect(await find(bob, 'ada')).not.toMatchObject({ safetyNumber })
   expect(await identify(bob, old)).toBeUndefined()
   expect(await old.closeCode()).toBe('identity-replaced')

@@ -105,6 +105,7 @@ const routes: Routes = {
         'The user, if one has enrolled',
         s.object({
           user: s.optional(s.object(record, 'User')),
+          isGuest: s.optional(s.described('The peer may send mail without a user', s.flag)),
           keys,
           deviceId: s.optional(s.peerId),
         }),
@@ -180,7 +181,7 @@ const routes: Routes = {
 
 async function findUser(c: EdgeContext): Promise<Response> {
   const [access, { userId = '', peer, withDevice, keysOf }] = [c.get('access'), c.req.query()]
-  if (access === undefined) return c.json({})
+  if (access === undefined) return c.json({ isGuest: true })
   const { byUser, byPeer } = lookupsOf(access)
   // A client asks for the user of every peer that it deals with. To a token that may not know, such
   // a peer is simply a stranger.
@@ -203,15 +204,37 @@ async function findUser(c: EdgeContext): Promise<Response> {
     ?.filter(({ replacedAtMs }) => replacedAtMs === undefined)
     .sort((a, b) => b.seenAtMs - a.seenAtMs)[0]?.id
   if (peer !== undefined && !byPeer) return c.json({ deviceId })
+  if (peer !== undefined && entry === undefined) {
+    return c.json({ isGuest: await shardOf(c, peer).isGuest(peer as PeerId) })
+  }
   return c.json({
     user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds },
     deviceId,
   })
 }
 
+/**
+ * Mail does not show its sender's token. So we record which keys belong to guests, or a user could
+ * pass for one by writing with a key that it never enrols.
+ */
+async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
+  const access = c.get('access')
+  const mayMail = access !== undefined && (access.rights?.includes('mail') ?? true)
+  if (!mayMail || (await shardOf(c, id).isGuest(id))) {
+    return
+  }
+
+  await new Budget(c.env, Date.now).pay(await payerOf(c), entryCost(0))
+  await shardOf(c, id).addGuest(id)
+}
+
 async function enrolCaller(c: EdgeContext): Promise<Response> {
   const [userId, id, request] = [c.get('userId'), callerOf(c), c.get('body') as EnrolRequest]
-  if (userId === undefined) return c.json({})
+  if (userId === undefined) {
+    await enrolGuest(c, id)
+    return c.json({})
+  }
+
   const applicant = { userId, id, issuedAtMs: issuedAtMs(c), mayReplace: mayReplace(c) }
   const before = await shardOf(c, userId).entry(userId)
   // The rules are applied here first, so that a refused enrolment writes nothing and leaves no

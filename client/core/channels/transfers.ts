@@ -79,6 +79,8 @@ export function notConnectedError(options: { readonly cause?: unknown } = {}): W
 }
 
 export function endpointOf(owner: Owner, to: To): Endpoint {
+  owner.checkRight(to)
+
   try {
     return owner.endpointOf(to)
   } catch (cause) {

@@ -154,8 +154,9 @@ export interface ClientControl {
   keysOf(identity: Identity, feature: string): Pick<FeatureHost, 'self' | 'secret'>
   /** Connects a second client with the identity that is about to replace this one. */
   connectAs(next: OpenIdentity, replace: ConnectOptions['replace']): Promise<Waypost>
-  hasOtherKey(userId: string | undefined, id: string): boolean
-  /** Applies the extension `hasOtherKey` to the members of all rooms again. */
+  isImpostor(userId: string | undefined, id: string): boolean
+  userOfKey(id: string): string | undefined
+  /** Applies the extension `isImpostor` to the members of all rooms again. */
   checkUsers(): void
   setUserId(userId: string | undefined): void
   emit(event: 'keychange', ...args: Parameters<ClientEvents['keychange']>): void

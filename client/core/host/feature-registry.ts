@@ -5,7 +5,7 @@ import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
-import { type KnownMember, lacks } from '../../../protocol/core/room/client/roster.ts'
+import { type KnownMember, lacks, type MemberAccess } from '../../../protocol/core/room/client/roster.ts'
 import {
   encodeFeatureMessage,
   tryDecodeFeatureMessage,
@@ -30,6 +30,9 @@ import { roomAccess } from './room-access.ts'
 
 /** Maximum size of the messages that wait for their sender to join one of our rooms. */
 const STRANGER_BYTES_MAX = 65_536
+
+/** Replaces the access of an impostor, so that its link carries nothing for the application. */
+const IMPOSTOR: MemberAccess = { denied: 255, user: '', isImpostor: true }
 
 interface HeldMessages {
   readonly messages: [Uint8Array, Via, Handling][]
@@ -128,6 +131,8 @@ class FeatureRegistry implements ClientFeatures {
   readonly #early: EarlyMessages
   readonly #hosts = new Map<string, FeatureHost>()
   readonly #features = new Map<string, Feature>()
+  /** For the access of each impostor, the access that the edge has stated. */
+  readonly #statedAccess = new WeakMap<MemberAccess, MemberAccess>()
   readonly #connected = new Set<PeerLink>()
   readonly #linkHandlers: ((endpoint: Endpoint) => void)[] = []
   readonly #memberHandlers: (() => void)[] = []
@@ -271,18 +276,29 @@ class FeatureRegistry implements ClientFeatures {
 
   checkUser(room: Relay, member: KnownMember): void {
     const { access, id, connectionId } = member
-    const named = access?.userId ?? access?.unconfirmedUserId
+    if (access === undefined) {
+      return
+    }
+
     // A link takes its user from this entry, even if a malicious edge has listed the member under
     // the connection id of another peer's link.
+    const stated = this.#statedAccess.get(access) ?? access
     const link = this.#client.links.all.get(connectionId)
     const isOtherPeer = link !== undefined && !link.isUnverified && link.id !== id
-    const userId = isOtherPeer || this.extensions.hasOtherKey?.(named, id) ? undefined : named
-    if (access === undefined || userId === access.userId) return
-    // The roster and the view detect changes by comparing `user`, so it must differ too.
-    const user = JSON.stringify({ userId, claims: access.claims })
-    member.access = { ...access, userId, unconfirmedUserId: named, user }
+    const isImpostor =
+      stated.userId !== undefined &&
+      (isOtherPeer || this.extensions.isImpostor?.(stated.userId, id) === true)
+    const wasImpostor = access !== stated
+    if (isImpostor === wasImpostor) {
+      return
+    }
+
+    member.access = isImpostor ? { ...IMPOSTOR } : stated
+    this.#statedAccess.set(member.access, stated)
     room.machine.roster.access.set(connectionId, member.access)
-    this.#client.views.get(room.name)?.pathChanged(connectionId)
+
+    // The room may be in the middle of announcing its members.
+    queueMicrotask(() => this.#client.views.get(room.name)?.refilter())
   }
 
   membersChanged(): void {
@@ -337,7 +353,9 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
     keysOf: (identity, feature) => featureKeys(client, identity, feature),
     connectAs: (identity, replace) =>
       client.parts.reconnect?.({ identity, replace, signal: undefined }) as Promise<Waypost>,
-    hasOtherKey: (userId, id) => client.features?.extensions.hasOtherKey?.(userId, id) === true,
+    isImpostor: (userId, id) =>
+      userId !== undefined && client.features?.extensions.isImpostor?.(userId, id) === true,
+    userOfKey: (id) => client.features?.extensions.userOfKey?.(id),
     checkUsers: () => {
       for (const room of client.allRooms)
         for (const member of room.members) client.features?.checkUser(room.connection, member)

@@ -31,7 +31,7 @@ export const FIRST = 'identity/first/'
  * The data that belongs to the user rather than to one key: documents, blocked peers, and the keys
  * of other users.
  */
-const LASTING = /^(identity|connections|blocked|documents|users\/[^/]+\/(userId|peer))\//
+const LASTING = /^(identity|connections|blocked|documents|users\/[^/]+\/pins)\//
 const folderOf = (id: string) => `key ${id}/`
 
 /** Returns the storage of one of the identity's keys. */

@@ -120,7 +120,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   readonly channels = new Channels<Peer<Presence>>(this)
   #presence: Partial<Presence> = {}
   #version = 0
-  #isExcluded: (endpoint: Endpoint) => boolean = () => false
+  #isBanned: ((endpoint: Endpoint) => boolean) | undefined
   #hasMissedUnknownSender = false
   /**
    * The handles are told after the members have been updated, so their state can briefly lag behind
@@ -465,7 +465,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         return
       case 'silenced':
         return this.#afterFrames(member, ({ delivery }) =>
-          delivery.forget(endpoint, this.#isHidden(endpoint)),
+          delivery.forget(endpoint, !!this.#isHidden(endpoint)),
         )
       case 'forgotten':
         return this.#afterFrames(member, () => this.#members.delete(effect.member))
@@ -508,10 +508,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
    * Hides the endpoints that the application has blocked or a feature has excluded, and shows the
    * others again.
    */
-  refilter(isExcluded = this.#isExcluded): void {
-    this.#isExcluded = isExcluded
+  refilter(isBanned = this.#isBanned): void {
+    this.#isBanned = isBanned
     for (const endpoint of this.#active.members) {
-      if (isExcluded(endpoint)) {
+      if (this.#isExcluded(endpoint)) {
         this.departed(endpoint, 'revoked')
       } else if (this.#isHidden(endpoint)) {
         this.#setBlocked(endpoint.connectionId, true)
@@ -522,7 +522,12 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     }
   }
 
-  #isHidden(endpoint: Endpoint): boolean {
+  /** Unlike a blocked member, an excluded one does not get the room's key. */
+  #isExcluded(endpoint: Endpoint): boolean | undefined {
+    return endpoint.access?.isImpostor || this.#isBanned?.(endpoint)
+  }
+
+  #isHidden(endpoint: Endpoint): boolean | undefined {
     return this.#client.links.blocked.has(endpoint.id) || this.#isExcluded(endpoint)
   }
 
@@ -670,7 +675,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     return this.channels.unsent
   }
 
-  checkRight(): void {
+  checkRight(to?: To): void {
+    this.#client.features?.extensions.checkKey?.(to)
     this.#active.connection.machine.roster.requireRight(this.#client.parts.identity, 'send')
   }
 

@@ -50,6 +50,7 @@ type LazyCode =
   | 'checkpoint-mismatch'
   | 'mailbox-full'
   | 'identity-conflict'
+  | 'key-changed'
   | 'not-found'
 type SignOutCode = 'signed-out' | 'unsent-work'
 

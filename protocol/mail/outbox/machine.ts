@@ -145,13 +145,15 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
         return this.#cancel(input.id)
       case 'replaced':
         for (const message of this.#streamsTo(input.former).flatMap((stream) =>
-          stream.takeUnsent(),
+          stream.takeUnsent(input.userId),
         )) {
           this.#add({ ...message, to: input.to }, nowMs)
         }
         return this.#streamsTo(input.former)
-      case 'denied':
-        return update(this.#all, (stream) => stream.deny(input.failure))
+      case 'denied': {
+        const streams = input.to === undefined ? this.#all : this.#streamsTo(input.to)
+        return update(streams, (stream) => stream.deny(input.failure))
+      }
       case 'caughtUp':
         this.#caughtUp(input.isComplete, nowMs)
         return this.#all.filter((stream) => stream.needsCatchUp)

@@ -136,10 +136,10 @@ export class OutboxStream {
   }
 
   /** Removes and returns the messages to a user that no device or mailbox has accepted. */
-  takeUnsent(): OutboxMessage[] {
+  takeUnsent(userId: string): OutboxMessage[] {
     const unsent = [...this.messages.values()].filter(
       (message) =>
-        message.userId !== undefined && message.state === 'queued' && !this.#hasLeft(message),
+        message.userId === userId && message.state === 'queued' && !this.#hasLeft(message),
     )
     for (const message of unsent) {
       this.messages.delete(message.id)

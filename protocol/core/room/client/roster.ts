@@ -19,11 +19,8 @@ import type { AccessFrame, RosterMember } from '../../wire/frames.ts'
  */
 export interface MemberAccess extends Pick<AccessFrame, 'denied' | 'user'> {
   readonly userId?: string | undefined
-  /**
-   * The user that the edge has named, if `userId` is unset because we remember another key for that
-   * user.
-   */
-  readonly unconfirmedUserId?: string | undefined
+  /** True if the member's key contradicts the user that the edge has named. It has no rights. */
+  readonly isImpostor?: boolean
   readonly claims?: Record<string, unknown>
 }
 
