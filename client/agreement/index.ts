@@ -163,9 +163,7 @@ function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
     enforce({ key }, ledger) {
       if (key.startsWith('ban/'))
         access.exclude(
-          ({ id, access }) =>
-            ledger.isBanned(id) ||
-            ledger.isBanned(access?.userId ?? id),
+          ({ id, access }) => ledger.isBanned(id) || ledger.isBanned(access?.userId ?? id),
         )
     },
   }

@@ -3,7 +3,6 @@
 
 import type { Awareness } from 'y-protocols/awareness'
 import { applyUpdate, Doc } from 'yjs'
-import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
@@ -25,7 +24,6 @@ import {
   within,
 } from '../core/index.ts'
 import type { DocumentMembers, DocumentVersion, Member, Role, SharedDocument } from './api.ts'
-import { FOLDERS } from './device-log.ts'
 import { formatUrl, parseUrl } from './document-access.ts'
 import type { RosterTask } from './log-sync.ts'
 import type { PublishedIdentity } from './membership.ts'

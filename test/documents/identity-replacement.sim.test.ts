@@ -115,7 +115,12 @@ it('tells a contact about the new key, and delivers its mail there', async () =>
   await bob.send('Hi', { to: { userId: 'ada' } })
 
   await team.until(() => phone.messages.includes('Hi'))
-  expect(keychange).toHaveBeenCalledWith({ userId: 'ada', id, previousId: laptop.waypost.id, needsApproval: false })
+  expect(keychange).toHaveBeenCalledWith({
+    userId: 'ada',
+    id,
+    previousId: laptop.waypost.id,
+    needsApproval: false,
+  })
 })
 
 it('another device asks for the new secret, and keeps its unsent edits and the documents that only it knows', async () => {

@@ -7,7 +7,13 @@ import { meet } from '../../client/core/host/meeting.ts'
 import { hostOf } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
-import { findUser, listDevices, removeDevice, replaceIdentity, verifyUser } from '../../client/users/api.ts'
+import {
+  findUser,
+  listDevices,
+  removeDevice,
+  replaceIdentity,
+  verifyUser,
+} from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

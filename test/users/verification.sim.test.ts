@@ -167,7 +167,7 @@ describe('after the key of a verified user has changed', () => {
     tabs.push(await replaceBob())
 
     const heard = tabs.map((): unknown[] => [])
-    const channels = []
+    const channels: { send(text: string): Promise<unknown> }[] = []
     for (const [index, tab] of tabs.entries()) {
       const room = await join(tab)
       const channel = await tab.run(() => room.channel('chat'))

@@ -5,7 +5,11 @@ import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
-import { type KnownMember, lacks, type MemberAccess } from '../../../protocol/core/room/client/roster.ts'
+import {
+  type KnownMember,
+  lacks,
+  type MemberAccess,
+} from '../../../protocol/core/room/client/roster.ts'
 import {
   encodeFeatureMessage,
   tryDecodeFeatureMessage,

@@ -121,7 +121,12 @@ export type OutboxInput =
   | { readonly kind: 'add'; readonly message: NewMessage }
   | { readonly kind: 'cancel'; readonly id: string }
   /** A user has a new identity. Only mail that has not left yet follows the user there. */
-  | { readonly kind: 'replaced'; readonly userId: string; readonly former: PeerId; readonly to: PeerId }
+  | {
+      readonly kind: 'replaced'
+      readonly userId: string
+      readonly former: PeerId
+      readonly to: PeerId
+    }
   /** Queued messages fail, because the edge refuses our user, or we no longer trust `to`. */
   | { readonly kind: 'denied'; readonly to?: PeerId; readonly failure: Failure }
   | { readonly kind: 'caughtUp'; readonly isComplete: boolean }
