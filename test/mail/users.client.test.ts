@@ -6,9 +6,6 @@ import { hostOf } from '../../client/core/index.ts'
 import type { Contact, MailReceipt, MessageInfo, Room, Waypost } from '../../client/index.ts'
 import { MailboxApi } from '../../client/mail/mailbox-api.ts'
 import { openWithSealingKey } from '../../client/mail/next-login.ts'
-import { UserLookups } from '../../client/mail/user-lookups.ts'
-import type { Users } from '../../client/users/index.ts'
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -106,7 +103,7 @@ it('an offline reply is queued for a user whose message came through a room', as
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
   await meet(ada, bob)
   expect((await ada.dm.send('Hi', { to: bob.user })).via).toBe('relay')
-  await expect.poll(() => hostOf(bob.waypost, 'users').storage.list('userId/')).toHaveLength(1)
+  await expect.poll(() => hostOf(bob.waypost, 'users').storage.list('pins/')).toHaveLength(1)
   await bob.waypost.close()
   const offline = await openUser(edge.url, bob.user.userId, 1, withOutage)
   const sending = offline.channel('dm').send('Hello', { to: ada.user, timeoutMs: 500 })
@@ -393,20 +390,5 @@ describe('when the directory fails', () => {
     await expect
       .poll(() => again.received)
       .toMatchObject(['one', 'two'].map((text) => ({ text, from: ada.contact })))
-  })
-
-  it('the lookup waits while the edge is unreachable, and otherwise gives up after about a minute', async () => {
-    vi.useFakeTimers()
-    onTestFinished(() => void vi.useRealTimers())
-    const host = { signal: new AbortController().signal, reportFailure: () => () => undefined }
-    const users = { userIdOf: () => Promise.reject(new Error('status 503')) } as unknown as Users
-    let isOffline = true
-    const done = vi.fn()
-    void new UserLookups(host as never, users, () => isOffline).userOf('ada' as PeerId).then(done)
-    await vi.advanceTimersByTimeAsync(3_600_000)
-    expect(done).not.toHaveBeenCalled()
-    isOffline = false
-    await vi.advanceTimersByTimeAsync(70_000)
-    expect(done).toHaveBeenCalledWith(undefined)
   })
 })

@@ -2,7 +2,6 @@
 // to appear without their user id.
 
 import { beforeEach, describe, expect, it } from 'vitest'
-import type { UserRecord } from '../../protocol/users/directory.ts'
 import {
   errorCode,
   MINUTE,
@@ -59,7 +58,7 @@ async function receiptsOf(tab: Tab): Promise<string[]> {
 }
 
 /** Makes the directory give this tab a false answer to every lookup that contains `query`. */
-function lie(tab: Tab, query: string, user: UserRecord | undefined): void {
+function lie(tab: Tab, query: string, user: object | undefined): void {
   for (const edge of team.sdk.hostOf(tab.waypost, 'users').edges.configured) {
     const honestFetch = edge.fetch
     edge.fetch = async (path, init) =>
@@ -114,7 +113,9 @@ describe('after the key of a verified user has changed', () => {
     const texts = Array.from({ length: 70 }, (_, index) => `${index}`)
     const to = { userId: 'ada' }
     await bob.run((waypost) =>
-      Promise.all(texts.map((text) => waypost.channel('dm').send(text, { to, timeoutMs: MINUTE }))),
+      Promise.all(
+        texts.map((text) => waypost.channel('dm').send(text, { to, timeoutMs: 4 * MINUTE })),
+      ),
     )
 
     ada = await ada.reload()
@@ -240,6 +241,24 @@ it('refuses mail from a key that the directory does not know, but not from a gue
   await team.advance(5 * MINUTE)
   expect(inbox).toEqual(['undefined: hello'])
   expect(receipts.at(-1)).toBe('failed')
+})
+
+it('holds mail for as long as the directory fails, and then names its sender', async () => {
+  const ada = await open('ada')
+  const inbox = await inboxOf(ada)
+  const bob = await open('bob')
+  const edge = team.sdk.hostOf(ada.waypost, 'users').edges.configured[0]!
+  const honestFetch = edge.fetch
+  edge.fetch = (path, init) =>
+    path.startsWith('v1/users?') ? Promise.reject(new Error('down')) : honestFetch(path, init)
+
+  await send(bob, 'hello', { userId: 'ada' })
+  await team.advance(30 * MINUTE)
+  expect(inbox).toEqual([])
+
+  edge.fetch = honestFetch
+  await team.advance(MINUTE)
+  expect(inbox).toEqual(['bob: hello'])
 })
 
 it("does not move queued mail to a user who claims the recipient's key as a former one", async () => {
