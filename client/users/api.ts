@@ -32,6 +32,11 @@ export interface User {
    * user until you pass its `safetyNumber` to `verifyUser()` or `acceptKey()`.
    */
   readonly verification: 'unverified' | 'verified' | 'changed'
+  /**
+   * After a change, the number that you had verified. If the user still sees this one, the new key
+   * is false, and passing this number to `verifyUser()` dismisses it.
+   */
+  readonly verifiedSafetyNumber?: string
 }
 
 /** One of the user's devices, as returned by `listDevices()`. */
@@ -67,14 +72,13 @@ export interface Device {
 export async function findUser(waypost: Waypost, userId: string): Promise<User> {
   const pin = await usersOf(waypost).findPin(userId)
   const { id } = newestOf(pin)
-  const trust = pin.isVerified ? 'verified' : 'unverified'
+  const user = { userId, id, safetyNumber: safetyNumber(waypost.id, id) }
 
-  return {
-    userId,
-    id,
-    safetyNumber: safetyNumber(waypost.id, id),
-    verification: pin.change === undefined ? trust : 'changed',
+  if (pin.change === undefined) {
+    return { ...user, verification: pin.isVerified ? 'verified' : 'unverified' }
   }
+  const verifiedSafetyNumber = safetyNumber(waypost.id, pin.id)
+  return { ...user, verification: 'changed', verifiedSafetyNumber }
 }
 
 /**
@@ -82,7 +86,8 @@ export async function findUser(waypost: Waypost, userId: string): Promise<User> 
  * user's key changes later, sending and sharing reject with `key-changed`, and mail from the new
  * key is held, until you call this function again or `acceptKey()`.
  *
- * @throws {WaypostError} `key-changed` if the number is not that of the user's newest key.
+ * @throws {WaypostError} `key-changed` if the number is neither that of the user's newest key,
+ * nor the one that was verified before.
  * @example
  * const { safetyNumber } = await findUser(waypost, 'bob')
  * if (confirm(`Does Bob see ${safetyNumber}?`)) await verifyUser(waypost, 'bob', safetyNumber)
@@ -117,14 +122,18 @@ async function approve(
     throw new RangeError("a device always trusts its own user's key")
   }
 
-  const user = await findUser(waypost, userId)
+  const users = usersOf(waypost)
+  const pin = await users.findPin(userId)
   const digitsOf = (number: string) => number.replace(/\s/g, '')
-  if (digitsOf(compared) !== digitsOf(user.safetyNumber)) {
+  const id = [pin.id, newestOf(pin).id].find(
+    (each) => digitsOf(safetyNumber(waypost.id, each)) === digitsOf(compared),
+  )
+  if (id === undefined) {
     throw new WaypostError('key-changed', `the user '${userId}' has another safety number`, {
       hint: 'Call `findUser()` again, and show the number that it returns.',
     })
   }
-  await usersOf(waypost).pins.approve(userId, user.id, trust)
+  await users.pins.approve(userId, id, trust)
 }
 
 /**

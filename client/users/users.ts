@@ -302,9 +302,26 @@ export class Users {
     }
     const init = { method: 'PUT', body: JSON.stringify(body), withNewToken }
     const { user } = await request<Enrolment>(edge, 'v1/users/me', init)
-    // An edge that has missed a replacement knows fewer identities than we do.
-    if ((user?.previousIds.length ?? 0) >= (this.#user?.previousIds.length ?? 0)) this.#adopt(user)
+    if (user !== undefined) {
+      this.#checkOwnUser(user.userId)
+
+      // An edge that has missed a replacement knows fewer identities than we do.
+      if (user.previousIds.length >= (this.#user?.previousIds.length ?? 0)) {
+        this.#adopt(user)
+      }
+    }
     await this.#write({ enrolment: { user: this.#user } })
+  }
+
+  /** By renaming our user, an edge could unpin it, or hide the pin of a verified user. */
+  #checkOwnUser(userId: string): void {
+    const isPossible =
+      this.userId === undefined ? !this.pins.table.get(userId)?.isVerified : this.userId === userId
+    if (!isPossible) {
+      throw new WaypostError('identity-conflict', `this identity is not that of '${userId}'`, {
+        hint: "Name the identity after the user's id, and give each user another secret.",
+      })
+    }
   }
 
   #adopt(user: Enrolment['user']): void {

@@ -132,14 +132,17 @@ export class PinTable {
     return pin.isVerified ? { ...pin, change: record } : { ...record, isVerified: false }
   }
 
-  /** Returns the pin that trusts the key `id`, or undefined unless that is the user's newest key. */
+  /**
+   * Returns the pin that trusts the key `id`, which must be the user's newest. The only exception
+   * is verifying the pinned key again, which dismisses a change that the directory has made up.
+   */
   approve(userId: string, id: string, { isVerified }: Pick<Pin, 'isVerified'>): Pin | undefined {
     const pin = this.#pins.get(userId)
-    const newest = pin && newestOf(pin)
-    if (newest?.id !== id) {
+    const record = isVerified && pin?.id === id ? pin : pin && newestOf(pin)
+    if (record?.id !== id) {
       return undefined
     }
-    return { userId, id: newest.id, previousIds: newest.previousIds, isVerified }
+    return { userId, id: record.id, previousIds: record.previousIds, isVerified }
   }
 
   /** Enters a pin that this tab or another has made. */
@@ -188,5 +191,7 @@ function keyChangeBetween(before: Pin, after: Pin): KeyChange | undefined {
   const previousId = newestOf(before).id
   const { userId, id } = newestOf(after)
   const needsApproval = after.change !== undefined
-  return id === previousId ? undefined : { userId, id, previousId, needsApproval }
+  const isKnown = id === previousId || id === before.id
+
+  return isKnown ? undefined : { userId, id, previousId, needsApproval }
 }

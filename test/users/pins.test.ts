@@ -38,14 +38,14 @@ it('follows an unverified user to a new key, but never back', () => {
   expect(table.contradicts('bob', 'ephemeral')).toBe(false)
 })
 
-it("reports a verified user's change once, and approves only the newest key", () => {
+it("reports a verified user's change once, and uses the new key only once it is approved", () => {
   const table = newTable()
   observe(table, 'bob', 'first')
   verify(table, 'bob', 'first')
 
   expect(observe(table, 'bob', 'second')?.keyChange?.needsApproval).toBe(true)
   expect(observe(table, 'bob', 'second')).toBeUndefined()
-  expect(verify(table, 'bob', 'first')).toBeUndefined()
+  expect(table.approve('bob', 'first', { isVerified: false })).toBeUndefined()
   expect(table.userOf('second')).toBeUndefined()
 
   expect(verify(table, 'bob', 'second')?.keyChange).toBeUndefined()

@@ -57,14 +57,22 @@ async function receiptsOf(tab: Tab): Promise<string[]> {
   return states
 }
 
-/** Makes the directory give this tab a false answer to every lookup that contains `query`. */
-function lie(tab: Tab, query: string, user: object | undefined): void {
-  for (const edge of team.sdk.hostOf(tab.waypost, 'users').edges.configured) {
-    const honestFetch = edge.fetch
-    edge.fetch = async (path, init) =>
-      path.startsWith('v1/users?') && path.includes(query)
-        ? ({ ok: true, json: async () => ({ user }) } as Response)
-        : honestFetch(path, init)
+/**
+ * Gives this tab a false answer to every request of the directory that contains `query`. Returns a
+ * function that ends this.
+ */
+function lie(tab: Tab, query: string, user: object | undefined): () => void {
+  return intercept(tab, query, async () => ({ ok: true, json: async () => ({ user }) }) as Response)
+}
+
+function intercept(tab: Tab, query: string, answer: () => Promise<Response>): () => void {
+  const edge = team.sdk.hostOf(tab.waypost, 'users').edges.configured[0]!
+  const honestFetch = edge.fetch
+  edge.fetch = (path, init) =>
+    path.startsWith('v1/users') && path.includes(query) ? answer() : honestFetch(path, init)
+
+  return () => {
+    edge.fetch = honestFetch
   }
 }
 
@@ -188,6 +196,18 @@ describe('after the key of a verified user has changed', () => {
     expect(heard.at(-1)).toEqual(['colleague 1', 'colleague 2'])
   })
 
+  it('dismisses a false key when the former one is verified again', async () => {
+    const eve = await open('eve')
+    const stopLying = lie(ada, 'userId=bob', { ...BOB, id: eve.waypost.id, previousIds: [] })
+    await team.advance(2 * MINUTE)
+    const { verifiedSafetyNumber = '' } = await find(ada, 'bob')
+    expect(await errorCode(send(ada, 'hello', BOB))).toBe('key-changed')
+
+    stopLying()
+    await ada.run((waypost) => team.sdk.verifyUser(waypost, 'bob', verifiedSafetyNumber))
+    expect(await errorCode(send(ada, 'hello', BOB))).toBe('none')
+  })
+
   it('does not verify or accept a key whose safety number was not the one compared', async () => {
     await replaceBob()
     await team.advance(2 * MINUTE)
@@ -214,6 +234,18 @@ it("does not take a stranger for the device's own user", async () => {
   await errorCode(send(ada, 'my secret', { userId: 'ada' }))
   await team.advance(5 * MINUTE)
   expect({ inbox, stolen }).toEqual({ inbox: [], stolen: [] })
+})
+
+it("closes instead of letting the edge rename the device's own user", async () => {
+  await (await open('ada')).close()
+  const device = team.device('ada')
+  device.goOffline()
+  const ada = await device.open()
+  lie(ada, 'users/me', { userId: 'somebody', id: ada.waypost.id, previousIds: [] })
+
+  device.goOnline()
+  expect(await ada.closeCode()).toBe('identity-conflict')
+  expect(ada.waypost.userId).toBe('ada')
 })
 
 it('shows the user id of a known user who joins a room without an identity', async () => {
@@ -247,16 +279,13 @@ it('holds mail for as long as the directory fails, and then names its sender', a
   const ada = await open('ada')
   const inbox = await inboxOf(ada)
   const bob = await open('bob')
-  const edge = team.sdk.hostOf(ada.waypost, 'users').edges.configured[0]!
-  const honestFetch = edge.fetch
-  edge.fetch = (path, init) =>
-    path.startsWith('v1/users?') ? Promise.reject(new Error('down')) : honestFetch(path, init)
+  const repair = intercept(ada, 'peer=', () => Promise.reject(new Error('down')))
 
   await send(bob, 'hello', { userId: 'ada' })
   await team.advance(30 * MINUTE)
   expect(inbox).toEqual([])
 
-  edge.fetch = honestFetch
+  repair()
   await team.advance(MINUTE)
   expect(inbox).toEqual(['bob: hello'])
 })
