@@ -35,6 +35,8 @@ export function usersOf(waypost: Waypost): Users {
   return usersOfHost(hostOf(waypost, 'users'))
 }
 
+export type { KeyHolder } from './lookups.ts'
+export type { Pins } from './pins.ts'
 export { request } from './requests.ts'
 export {
   fetchKeys,
