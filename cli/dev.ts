@@ -8,6 +8,7 @@ import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
+import { buildForCloud } from './cloud-build.ts'
 import { CommandError } from './command-error.ts'
 import { DEV_VARS, ensureDevVars, readDevVars } from './dev-vars.ts'
 import { type LocalEdge, startLocalEdge } from './local-edge.ts'
@@ -86,9 +87,9 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
   const usesVite = site === undefined && project.hasPage
   // Bare workerd starts much faster than wrangler, but our launcher knows only the edge's bindings.
   const isBare = (site ?? project.functions ?? project.wranglerConfig) === undefined
-  if (isCloud && (project.hasWorker || (site ?? project.functions) !== undefined))
+  if (isCloud && project.hasWorker)
     throw new CommandError(
-      '`--cloud` cannot serve a built folder, functions or a Worker of your own.',
+      '`--cloud` cannot serve a Worker of your own.',
       'Run it in an empty folder, and connect your application to the URL that it prints.',
     )
   if (ensureDevVars(project.folder))
@@ -113,7 +114,7 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
     : choosePort('--port', port ?? chosen.edgePort))
   const started =
     isCloud || isBare
-      ? (isCloud ? startCloudEdge : startBuiltEdge)(project, edgePort)
+      ? (isCloud ? startCloudEdge : startBuiltEdge)(project, edgePort, site)
       : startWrangler(
           project,
           edgePort,
@@ -215,12 +216,14 @@ function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
   return startLocalEdge({ project: wrangler, port, stateFolder, name: project.name, vars })
 }
 
-async function startCloudEdge(project: Project, port: number): Promise<LocalEdge> {
+async function startCloudEdge(project: Project, port: number, site?: string): Promise<LocalEdge> {
   // .dev.vars makes clients report every few seconds. We omit that setting, so that the meters show
   // what a deployment would be billed.
   const { REPORT_EVERY_MS: _, ...local } = readDevVars(project.folder)
   const { vars = {} } = await readSettings(project)
+  const hasApp = (site ?? project.functions) !== undefined
   const { controls, close } = await startMiniflareEdge({
+    ...(hasApp && { build: await buildForCloud(project, site) }),
     port,
     stateFolder: project.workFolder('state'),
     vars: { ...(vars as Record<string, string>), ...local },

@@ -20,6 +20,7 @@ import {
 import { CommandError } from './command-error.ts'
 import { Gateway } from './gateway.ts'
 import { BUILT_ASSETS, BUILT_EDGE, type EdgeConfig, edgeConfig } from './local-edge.ts'
+import { withPrivateYjs } from './yjs-marker.ts'
 
 const CLOUD: Required<CloudOptions> = {
   isolates: 3,
@@ -165,7 +166,8 @@ async function importMiniflare(): Promise<typeof import('miniflare')> {
   }
 }
 
-function packagedBuild(): EdgeBuild {
+/** @hidden */
+export function packagedBuild(): EdgeBuild {
   const read = (name: string) => readFileSync(join(BUILT_EDGE, name), 'utf8')
   return {
     config: edgeConfig(),
@@ -254,10 +256,10 @@ export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['clou
   )
   return `import * as workers from 'cloudflare:workers'
 import { Platform } from './platform.js'
-const require = () => workers
+const require = (name) => (name.startsWith('node:') ? process.getBuiltinModule(name) : workers)
 function load() {
 const module = {};
-${edge}
+${withPrivateYjs(edge)}
 return module.exports
 }
 const platform = new Platform(load, workers.env, ${JSON.stringify(options)})

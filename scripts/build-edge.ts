@@ -10,6 +10,7 @@ import { dirname, join, relative } from 'node:path'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { unstable_readConfig } from 'wrangler'
 import { withoutClasses } from '../cli/edge-classes.ts'
+import { withPrivateYjs } from '../cli/yjs-marker.ts'
 import { OPTIONAL_FEATURES } from '../workers/core/optional-features.ts'
 import { dashboardFiles, replaceFolder, writeDashboardAssets } from './build-dashboard.ts'
 import { browserBundle } from './bundle.ts'
@@ -101,7 +102,7 @@ export async function buildEdge(): Promise<void> {
   })
   const files = new Map<string, Uint8Array>()
   const add = (name: string, text: string) => files.set(name, new TextEncoder().encode(text))
-  for (const { path, text } of outputFiles) add(relative(folder, path), text)
+  for (const { path, text } of outputFiles) add(relative(folder, path), withPrivateYjs(text))
   add('test-edge.cjs', await singleFile('entry:worker', 'cjs'))
   add('test-platform.mjs', await singleFile('workers/testing/platform.ts', 'esm'))
   const addJson = (name: string, value: object) => add(name, `${JSON.stringify(value, null, 2)}\n`)

@@ -208,8 +208,6 @@ export class Platform implements Controls, Housekeeping {
   }
 
   #newIsolate(): Isolate {
-    // Yjs marks the global object, and warns if it is evaluated a second time.
-    Reflect.deleteProperty(globalThis, '__ $YJS$ __')
     const vars = Object.fromEntries(Array.from(this.#vars, ([name, value]) => [name, `${value}`]))
     return {
       module: this.#load(),

@@ -1,0 +1,39 @@
+// Bundles an application's functions together with the edge, so that `waypost dev --cloud` can run
+// both in the simulated platform. Only the edge's bindings exist there.
+
+import { createRequire } from 'node:module'
+import { dirname, join } from 'node:path'
+import { CommandError } from './command-error.ts'
+import { type EdgeBuild, packagedBuild } from './miniflare-edge.ts'
+import type { Project } from './project.ts'
+import { writeWorker } from './worker-config.ts'
+
+/** `site` is the folder of the built site, if there is one. */
+export async function buildForCloud(project: Project, site?: string): Promise<EdgeBuild> {
+  const { path, config } = await writeWorker(project, project.workFolder('dev'), site)
+  const folder = dirname(path)
+  const packaged = packagedBuild()
+
+  // wrangler bundles a deployment with this copy of esbuild, and with the same conditions.
+  const require = createRequire(project.resolve('wrangler/package.json'))
+  const esbuild: typeof import('esbuild') = require('esbuild')
+  const bundling = esbuild.build({
+    entryPoints: [join(folder, config.main)],
+    bundle: true,
+    write: false,
+    format: 'cjs',
+    target: 'es2024',
+    conditions: ['workerd', 'worker', 'browser'],
+    external: ['cloudflare:workers', 'node:*'],
+  })
+  const { outputFiles } = await bundling.catch(() => {
+    throw new CommandError('The functions could not be bundled.', 'Fix the errors above.')
+  })
+
+  return {
+    ...packaged,
+    config: { ...packaged.config, compatibility_flags: config.compatibility_flags },
+    edge: outputFiles.map(({ text }) => text).join(''),
+    assetsFolder: join(folder, config.assets.directory),
+  }
+}
