@@ -24,7 +24,7 @@ const base64url = (bytes: Uint8Array) =>
     .replaceAll('=', '')
 
 /**
- * Returns a JWT (HS256) for `connect(edge, { token })`. `secret` is the edge's TOKEN_SECRET, which
+ * Returns a JWT (HS256) for `connect(edge, { token })`, if you do not use `backend.authorize()`. `secret` is the edge's TOKEN_SECRET, which
  * must never reach a browser.
  *
  * @example
@@ -37,7 +37,7 @@ export async function createToken(secret: string, access: Access): Promise<strin
     )
   const problem = accessProblem(access)
   if (problem !== undefined) throw new TypeError(`createToken: ${problem}`)
-  const { userId: sub, expiresAt, issuedAt = new Date(), ...rest } = access
+  const { userId: sub, expiresAt, loggedInAt, issuedAt = new Date(), ...rest } = access
   const exp = Math.floor((expiresAt?.getTime() ?? Date.now() + LIFETIME_MS) / 1_000)
   const parts = [
     { alg: 'HS256', typ: 'JWT' },
@@ -46,6 +46,7 @@ export async function createToken(secret: string, access: Access): Promise<strin
       sub,
       exp,
       iat: issuedAt.getTime() / 1_000,
+      loggedInAt: loggedInAt && loggedInAt.getTime() / 1_000,
       aud: TOKEN_AUDIENCE,
       jti: crypto.randomUUID(),
     },

@@ -4,6 +4,7 @@
 // This file adds the hooks of the optional features to those of the core. Each one imports its
 // feature when it is first used, so a page downloads only the features that it needs.
 
+import { useEffect, useRef } from 'react'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
@@ -60,30 +61,48 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
       : { state: 'connected', error: waypost.status().error },
 }
 
+/** True if a client has closed although someone may still be logged in, so a new one can open. */
+function mayReconnect(error: HookError | undefined): boolean {
+  const cause = error?.code === 'signed-out' ? error.cause : undefined
+  return (
+    cause instanceof WaypostError && ['identity-replaced', 'identity-conflict'].includes(cause.code)
+  )
+}
+
 /**
- * Creates a client while the component is mounted, and closes it afterwards. Use it instead of
- * `connect()` when the options depend on the user who is signed in. A new `identity` creates a new
- * client. Call it once, near the root of your app, and pass the client down.
+ * Creates a client while the component is mounted, and closes it afterwards. Call it once, near the
+ * root of your app, and pass the client down. `useStatus` tells whether the client is online.
  *
- * `state` is `closed` after a sign-out in any tab, or once this device has been removed.
- * `useStatus` tells whether the client is online. When the login has ended, `error.code` is
- * `not-allowed` while the client stays open. Call `retry()` once the user has signed in again. Use
- * the `signOut` of the status, which also works when there is no open client, but then needs
- * `discardUnsent`.
+ * With `auth`, `error.code` is `signed-out` while nobody is logged in. Show your login page then,
+ * and call `retry()` afterwards. The hook connects again by itself if the user's identity has been
+ * replaced, or another user has logged in. Its `signOut` also works after the client has closed.
  *
  * @example
- * const [waypost, { error }] = useWaypost('/edge', {
- *   token: () => fetch('/api/token'),
- *   identity: user.id,
- * })
+ * const [waypost, { error, retry }] = useWaypost('/edge', { auth: '/api/waypost' })
+ * if (error?.code === 'signed-out') return <button onClick={retry}>I have logged in</button>
  */
 export function useWaypost(
   edge: string | readonly string[] | null | undefined,
   options?: ConnectOptions,
 ): [Waypost | undefined, HandleStatus & Pick<Waypost, 'signOut'>] {
   const [waypost, status] = useHandle(CLIENTS, true, edge, options)
+
+  const isReconnecting = mayReconnect(status.error)
+  useEffect(() => {
+    if (isReconnecting) {
+      status.retry()
+    }
+  }, [isReconnecting, status.retry])
+
+  // With `auth`, only the client knows whose identity it has opened.
+  const lastClient = useRef(waypost)
+  useEffect(() => {
+    lastClient.current = waypost ?? lastClient.current
+  }, [waypost])
+
   const signOut: Waypost['signOut'] = async (how) => {
-    if (waypost !== undefined) return waypost.signOut(how)
+    const client = options?.auth ? (waypost ?? lastClient.current) : waypost
+    if (client !== undefined) return client.signOut(how)
     const name = typeof options?.identity === 'string' ? options.identity : options?.identity?.name
     if (name === undefined)
       throw new WaypostError('closed', 'there is no open client or identity to sign out')
@@ -95,7 +114,11 @@ export function useWaypost(
       hint: 'Only an open client can check that. Ask the user, and then pass `discardUnsent: true`.',
     })
   }
-  return [waypost, { ...status, signOut }]
+
+  const shown = isReconnecting
+    ? { ...status, state: 'connecting' as const, error: undefined }
+    : status
+  return [waypost, { ...shown, signOut }]
 }
 
 const loadDocuments = () => import('./documents/index.ts').catch(loadFailed)

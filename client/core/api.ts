@@ -108,24 +108,55 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    */
   readonly network?: string
   /**
-   * Names a persistent identity, which keeps its id across reloads and is shared by all tabs on
-   * this device. By default, each client gets a new id. In an application with logins, use the
-   * user's id as the name, so that the next user of the browser gets another identity.
+   * The URL of your login handler, which calls `backend.authorize()`. The client gets its user,
+   * tokens and identity from there, so this replaces `token` and `identity`. If your server needs
+   * more than the page's cookies, pass a function that sends the request.
    *
-   * With `secret`, the identity is the same on all of the user's devices. `passphrase` locks the
-   * copy on this device.
+   * If nobody is logged in, `connect()` rejects with `signed-out`. An open client closes with the
+   * same code when its login ends.
+   *
+   * @example
+   * connect('/edge', { auth: '/api/waypost' })
+   * connect('/edge', {
+   *   auth: (init) =>
+   *     fetch('/api/waypost', { ...init, headers: { ...init.headers, Authorization: bearer } }),
+   * })
+   */
+  readonly auth?:
+    | string
+    | ((init: {
+        readonly method: string
+        readonly headers: Readonly<Record<string, string>>
+        readonly body: string
+        readonly signal: AbortSignal
+      }) => Response | Promise<Response>)
+  /**
+   * With `auth`, returns the user's identity secret, so that your server never knows it. It is
+   * called once per device. `isNew` is true if the user has no identity yet.
    *
    * @example
    * connect('/edge', {
-   *   token,
-   *   identity: { name: user.id, secret: () => fetch('/api/identity-secret') },
+   *   auth: '/api/waypost',
+   *   secret: ({ userId, isNew }) => passkeySecret(isNew ? { create: { userName: userId } } : {}),
    * })
+   */
+  secret?(user: { readonly userId: string; readonly isNew: boolean }): ReturnType<IdentitySecret>
+  /**
+   * Names a persistent identity, which keeps its id across reloads and is shared by all tabs on
+   * this device. By default, each client gets a new id. An application with logins uses `auth`
+   * instead.
+   *
+   * With `secret`, the identity is the same on all devices. `passphrase` locks the copy on this
+   * device.
+   *
+   * @example
+   * connect('/edge', { identity: 'ada' })
    */
   readonly identity?:
     | string
     | { readonly name: string; readonly passphrase?: string; readonly secret?: IdentitySecret }
   /**
-   * Returns a token from your server, which a closed edge requires. The client calls this function
+   * Returns a token for a closed edge, if you do not use `auth`. The client calls this function
    * for each new socket, and when a token has expired. It passes the name of the `room` or the id
    * of the shared `document` that the token is for. Both are undefined for mail, the list of
    * documents, the DHT and TURN credentials.
@@ -229,16 +260,17 @@ export interface Waypost extends Closable {
   block(peer: PeerId, blocked?: boolean): Promise<void>
   /**
    * Closes the client in all tabs, removes this device from the user's list if the edge is
-   * reachable, and deletes the identity from this device with its documents and mail. Call it
-   * before you end the login on your server. It also works after the client has closed.
+   * reachable, and deletes the identity from this device with its documents and mail. It also
+   * works after the client has closed.
+   *
+   * With `auth` and `loggedInAt`, it ends the login too. Otherwise, end that on your server
+   * afterwards.
    *
    * @throws {WaypostError} `unsent-work` if edits or mail exist only on this device and cannot be
-   * sent in time. Nothing is deleted then.
+   * sent in time, or `edge-unreachable` if the login handler does not answer. Nothing is deleted
+   * then.
    * @example
-   * await waypost.signOut().catch((error) => {
-   *   if (error.code !== 'unsent-work' || !confirm('Discard your unsent changes?')) throw error
-   *   return waypost.signOut({ discardUnsent: true })
-   * })
+   * await waypost.signOut()
    */
   signOut(options?: SignOutOptions): Promise<void>
   /**
@@ -280,7 +312,7 @@ export interface ClientEvents {
   /** Emitted when the client's status changes, for example when it goes offline. */
   status(status: Status): void
   /**
-   * The client has closed. `error` says why, such as `device-removed`. It is undefined after your
+   * The client has closed. `error` says why, such as `signed-out`. It is undefined after your
    * own call of `close()`.
    */
   close(error: WaypostError | undefined): void
@@ -301,7 +333,8 @@ export interface Status {
   readonly online: boolean
   /**
    * A `not-allowed` error once `token()` has returned status 401, which means that the user must
-   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it.
+   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With `auth`,
+   * the client closes with `signed-out` instead.
    *
    * @example
    * waypost.on('status', ({ error }) => error && location.assign('/login'))

@@ -8,8 +8,9 @@ import type { ConnectOptions, Waypost } from './api.ts'
 import { Failures } from './base/failures.ts'
 import type { IdentityChoice } from './base/types.ts'
 import { Edges } from './edge/edges.ts'
-import type { Tokens } from './edge/tokens.ts'
+import type { TokenProvider } from './edge/tokens.ts'
 import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
+import type { Login } from './identity/login.ts'
 
 export interface ClientOptions {
   readonly network: string
@@ -23,7 +24,9 @@ export interface ClientOptions {
   /** The application's own ICE servers, which replace those of the edge. */
   readonly iceServers: readonly IceServer[] | undefined
   readonly traceparent: (() => string | undefined) | undefined
-  readonly tokens?: Tokens | undefined
+  readonly tokens?: TokenProvider | undefined
+  /** Set if the application has passed `auth` to `connect()`. */
+  readonly login?: Login | undefined
   readonly replace?: ConnectOptions['replace']
   /** Connects another client with the same edges and options, apart from these changes. */
   reconnect?(changes: object): Promise<Waypost>

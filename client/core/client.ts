@@ -474,8 +474,9 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
    * Closes the client. It waits up to a second for our last messages to be delivered before it
    * leaves each room.
    */
-  async close(error?: WaypostError): Promise<void> {
+  async close(reason?: WaypostError): Promise<void> {
     if (this.#isClosed) return
+    const error = this.parts.login?.explain(reason) ?? reason
     this.#isClosed = true
     this.parts.failures.isClosed = true
     for (const stop of this.#stopWatching) stop()

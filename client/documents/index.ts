@@ -274,8 +274,8 @@ export async function dismissDocument(
 }
 
 /**
- * Moves the user's documents to a new identity. Do not call it yourself, but pass it to
- * `replaceIdentity`.
+ * Moves the user's documents to a new identity. `replaceIdentity` does this by default, so do not
+ * call it yourself.
  *
  * @example
  * await replaceIdentity(waypost, { secret, documents: moveDocuments })

@@ -50,7 +50,12 @@ export async function connect(
   const persistent = choice && {
     identity: { ...choice, ...(directory !== undefined && { directory }) },
   }
-  const waypost = await connectClient(edge, { ...shared, ...persistent } as ConnectOptions)
+  const login = shared.auth && { directory }
+  const waypost = await connectClient(edge, {
+    ...shared,
+    ...persistent,
+    ...login,
+  } as ConnectOptions)
   try {
     connectors.set(waypost, await NodeConnector.open(hostOf(waypost, 'node'), options))
   } catch (error) {
@@ -100,7 +105,7 @@ function checkConnect(edge: string | readonly string[], options: NodeOptions): v
     throw new TypeError(
       'connect: in Node, the edge must be an absolute URL, such as http://localhost:8787',
     )
-  checkOptions('connect', options, [...CONNECT_OPTIONS, ...OWN_OPTIONS])
+  checkOptions('connect', options, [...CONNECT_OPTIONS, 'secret', ...OWN_OPTIONS])
   const { port = 0, portMapping = false, tcp = true, relayOnly } = options
   for (const name of ['portPrediction', 'tcp', 'webrtc'] as const)
     if (typeof (options[name] ?? true) !== 'boolean')

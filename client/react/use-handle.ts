@@ -29,12 +29,12 @@ export interface Kind<Parent, Name, Options, Opened, Details> {
 }
 
 /** The options that decide what is opened. Changing one of them opens a new handle. */
-const IDENTIFYING = ['password', 'id', 'version', 'identity', 'network', 'relayOnly']
+const IDENTIFYING = ['password', 'id', 'version', 'auth', 'identity', 'network', 'relayOnly']
 /**
  * The options that are called long after opening. They always call the function from the latest
  * render.
  */
-const CALLBACKS = ['token', 'traceparent', 'approve']
+const CALLBACKS = ['auth', 'secret', 'token', 'traceparent', 'approve']
 /** The error codes that are worth retrying. So is any error that has a `retryAfterMs`. */
 const TEMPORARY = ['edge-unreachable', 'timeout', 'rate-limited', 'quota']
 

@@ -3,14 +3,15 @@
 // Nothing here may import the client or its cryptography, because a Worker's request has only 10 ms
 // of CPU time on the Free plan. That work is done in a Durable Object, by the code in member/.
 
+import { type LoginAccess, type LoginCalls, loginCalls } from './logins.ts'
 import { type MemberCalls, memberCalls } from './member-calls.ts'
 import { type BackendOptions, Transport } from './transport.ts'
 
 export { type Access, createIdentitySecret, createToken } from '../create-token.ts'
-export type { BackendOptions }
+export type { BackendOptions, LoginAccess }
 
 /** Your server's access to its edge. */
-export interface Backend extends MemberCalls {}
+export interface Backend extends LoginCalls, MemberCalls {}
 
 /**
  * Returns your server's access to its edge. It opens nothing, so you can call it in each request.
@@ -21,5 +22,5 @@ export interface Backend extends MemberCalls {}
  */
 export function createBackend(env: object, options: BackendOptions = {}): Backend {
   const transport = new Transport(env, options)
-  return { ...memberCalls(transport) }
+  return { ...loginCalls(transport, env), ...memberCalls(transport) }
 }

@@ -12,7 +12,7 @@ import { request } from './requests.ts'
 export { type PasskeyOptions, passkeySecret } from './passkey.ts'
 export { createRecoveryPhrase, recoveryPhraseSecret } from './recovery-phrase.ts'
 
-export { type ReplaceOptions, replaceIdentity } from './replacement.ts'
+export { type ReplaceOptions, type ReplaceResult, replaceIdentity } from './replacement.ts'
 
 export type { DeviceReplacement }
 
@@ -33,8 +33,8 @@ export interface Device {
   readonly id: string
   /** The browser and the system, such as 'Firefox on Android', as the device reported them. */
   readonly name: string
-  /** The `loginId` of the token with which the device last connected, if your tokens have one. */
-  readonly loginId?: string
+  /** When the user logged in on this device, if your server passes `loggedInAt`. */
+  readonly loggedInAt?: Date
   readonly isCurrent: boolean
   readonly enrolledAt: Date
   /**
@@ -72,7 +72,8 @@ export async function findUser(waypost: Waypost, userId: string): Promise<User> 
  *   console.log(`${name}, last seen ${seenAt}`)
  */
 export async function listDevices(waypost: Waypost): Promise<Device[]> {
-  type Listed = Pick<Device, 'id' | 'name' | 'loginId'> & {
+  type Listed = Pick<Device, 'id' | 'name'> & {
+    loggedInAtMs?: number
     enrolledAtMs: number
     seenAtMs: number
     replacedAtMs?: number
@@ -82,8 +83,9 @@ export async function listDevices(waypost: Waypost): Promise<Device[]> {
     'v1/devices',
   )
   const current = await usersOf(waypost).deviceId()
-  return devices.map(({ enrolledAtMs, seenAtMs, replacedAtMs, ...device }) => ({
+  return devices.map(({ enrolledAtMs, seenAtMs, replacedAtMs, loggedInAtMs, ...device }) => ({
     ...device,
+    ...(loggedInAtMs !== undefined && { loggedInAt: new Date(loggedInAtMs) }),
     isCurrent: device.id === current,
     enrolledAt: new Date(enrolledAtMs),
     seenAt: new Date(seenAtMs),
@@ -114,18 +116,21 @@ export function onDeviceReplaced(
  * `device-removed`. A closed edge also stops accepting the tokens that the user had so far; the
  * user's other devices get new ones by themselves.
  *
- * The device still knows the identity's key, so end its login on your server first. Otherwise it
- * can get a new token and enrol again.
+ * The device's login ends too, so it comes back only if someone logs in there again. It still knows
+ * the identity's key, so after a theft, call `replaceIdentity()`. Without `auth`, give your tokens a
+ * `loggedInAt`, or end that login yourself first.
  *
- * @throws {WaypostError} `not-found` if there is no such device, or `edge-unreachable` if any of
- * the client's edges could not be told.
+ * @throws {WaypostError} `not-found` if there is no such device, `unsupported` if your login handler
+ * gets no `loggedInAt`, or `edge-unreachable` if any of the client's edges could not be told.
  * @example
  * for (const { id, isCurrent } of await listDevices(waypost))
  *   if (!isCurrent) await removeDevice(waypost, id)
  */
 export async function removeDevice(waypost: Waypost, deviceId: string): Promise<void> {
-  persistentHost(waypost, 'removeDevice')
+  const { client } = persistentHost(waypost, 'removeDevice')
   parsePeerId(deviceId) // Throws if the id is malformed.
+  await client.login?.requireRevocable('removing a device')
+
   const users = usersOf(waypost)
   const wasListed = await users.removeDevice(deviceId)
   if (deviceId === (await users.deviceId()))
@@ -134,6 +139,24 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
     throw new WaypostError('not-found', 'there is no such device', {
       hint: 'Pass an `id` from `listDevices()`.',
     })
+}
+
+/**
+ * Ends all of the user's logins, including this one. The client closes with `signed-out`, and so do
+ * those on the other devices. They keep their data until the user logs in again.
+ *
+ * @throws {WaypostError} `unsupported` if your login handler gets no `loggedInAt`, or `signed-out`
+ * if this login had already ended, in which case the others have not.
+ * @example
+ * await signOutEverywhere(waypost)
+ */
+export async function signOutEverywhere(waypost: Waypost): Promise<void> {
+  const { login } = persistentHost(waypost, 'signOutEverywhere').client
+  if (login === undefined) {
+    throw new TypeError('signOutEverywhere: only a client with `auth` can end logins')
+  }
+
+  await login.signOutEverywhere()
 }
 
 /**

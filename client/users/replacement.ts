@@ -15,53 +15,65 @@ import {
   type PeerId,
   type Waypost,
 } from '../core/index.ts'
+import { documentMover } from '../document-mover.ts'
 import { type DocumentMover, request, usersOf } from './index.ts'
 
 /** The options of `replaceIdentity()`. */
 export interface ReplaceOptions {
   /**
-   * Returns the new secret. From now on, `identity.secret` must return the same on the user's other
-   * devices.
+   * Returns the new secret, which the user's other devices must use from now on. With `auth`, the
+   * default is the next secret from your server.
    */
-  readonly secret: IdentitySecret
-  /** `moveDocuments` from `waypost/documents`, or `false` to leave the user's documents behind. */
-  readonly documents: DocumentMover | false
+  readonly secret?: IdentitySecret
+  /** Pass `false` to leave the user's documents behind. Default: `moveDocuments`. */
+  readonly documents?: DocumentMover | false
+}
+
+/** What `replaceIdentity()` resolves to. */
+export interface ReplaceResult {
+  /** The id of the new identity. */
+  readonly id: PeerId
+  /** The URLs of the documents that could not be moved. */
+  readonly lost: string[]
+  /**
+   * The URLs of the documents that have moved, but whose keys an admin has yet to change. Until
+   * then, a thief with the edge's help can still read them.
+   */
+  readonly unrotated: string[]
 }
 
 /**
- * Replaces the user's identity with one from a new secret, and makes the old keys worthless. The
- * client then closes with `identity-replaced`, and the next `connect()` has the new identity. If
- * the call fails, repeat it.
+ * Replaces the user's identity with a new one, moves the user's documents to it, and makes the old
+ * keys worthless. The client then closes, and the next `connect()` has the new identity. If the call
+ * fails, repeat it.
  *
+ * With `auth`, the user must have logged in during the last ten minutes, and all other logins end.
  * On an open edge, the old keys lose only the documents, and you must repeat the call with the same
  * secret on the user's other devices.
  *
- * @returns the new id and two lists of document URLs. Those in `lost` could not be moved. Those in
- * `unrotated` have moved, but an admin has yet to change their keys, so a thief with the edge's
- * help can still read them.
+ * @throws {WaypostError} `not-allowed` if the login is too old, or `unsupported` if your login
+ * handler gets no `loggedInAt`.
  * @example
- * const { lost } = await replaceIdentity(waypost, {
- *   secret: () => fetch('/api/new-secret'),
- *   documents: moveDocuments,
- * })
+ * const { lost } = await replaceIdentity(waypost)
  */
 export async function replaceIdentity(
   waypost: Waypost,
-  options: ReplaceOptions,
-): Promise<{ id: PeerId; lost: string[]; unrotated: string[] }> {
+  options: ReplaceOptions = {},
+): Promise<ReplaceResult> {
   checkOptions('replaceIdentity', options, ['secret', 'documents'])
-  if (typeof options?.secret !== 'function')
-    throw new TypeError('replaceIdentity: secret must be a function')
-  const { secret, documents } = options
-  if (typeof documents !== 'function' && documents !== false)
-    throw new TypeError(
-      "replaceIdentity: documents must be `moveDocuments` from 'waypost/documents', or false",
-    )
   const { client, edge, signal, onClose } = hostOf(waypost, 'users')
+  const isFromServer = options.secret === undefined && client.login !== undefined
+  if (!isFromServer && typeof options.secret !== 'function')
+    throw new TypeError('replaceIdentity: secret must be a function')
+  const { documents = documentMover } = options
+  if (typeof documents !== 'function' && documents !== false)
+    throw new TypeError('replaceIdentity: documents must be `moveDocuments` or false')
   signal.throwIfAborted()
   if (client.replaceIdentity === undefined)
     throw new WaypostError('not-allowed', 'only a persistent identity can be replaced')
   const isUser = (await usersOf(waypost).enrolment()) !== undefined
+  const issued = await client.login?.beginReplacement({ wantsSecret: isFromServer })
+  const secret = options.secret ?? (issued?.secret as IdentitySecret)
   await (isUser ? checkToken(edge) : checkOpen(edge))
   const replacing = client.replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),
@@ -76,6 +88,7 @@ export async function replaceIdentity(
       await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
       return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }
     },
+    issued?.abandoned,
   )
   // The edge closes this client during the last step. The application must not hear of that, and
   // leave the page, before we have finished.

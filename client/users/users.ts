@@ -184,7 +184,7 @@ export class Users {
 
   /**
    * Closes the client. A removal is stored, so that the device does not open the user's data again
-   * while it is offline.
+   * while it is offline. With `auth` the login decides that, because a new one lets the device back.
    */
   close(error: WaypostError): Promise<void> {
     if (error.code === 'device-removed')
@@ -230,7 +230,9 @@ export class Users {
       this.#host.storage.list('userId/'),
       this.#read<Enrolment>('enrolment'),
     ])
-    if (isRemoved) throw identityError('device-removed', 'this device has been removed')
+    if (isRemoved && client.login === undefined) {
+      throw identityError('device-removed', 'this device has been removed')
+    }
     for (const [, bytes] of seen) this.#see(JSON.parse(new TextDecoder().decode(bytes)))
     this.#adopt(stored?.user)
     edges.on('online', (isOnline) => {

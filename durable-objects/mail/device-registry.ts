@@ -4,6 +4,7 @@
 // Each removed device has a small row of its own, which is only ever read by its key. In a bounded
 // list, later removals would push a device out, and so let it back in.
 
+import { NEVER } from '../../protocol/core/base/units.ts'
 import {
   type Admission,
   admitDevice,
@@ -11,6 +12,7 @@ import {
   type DeviceRequest,
   type DeviceRoster,
   EMPTY_ROSTER,
+  removableDevices,
   removeDevice,
   unclearedExcept,
 } from '../../protocol/mail/mailbox/device-roster.ts'
@@ -21,6 +23,8 @@ const REMOVED_PREFIX = 'removed/'
 interface Tombstone {
   /** Like a user's entry in the directory, a removal by that user never expires. */
   readonly outlivesMailbox: boolean
+  /** The login that the removal has ended. A later one lets the device come back. */
+  readonly loggedInAtMs?: number | undefined
 }
 
 export class DeviceRegistry {
@@ -36,7 +40,9 @@ export class DeviceRegistry {
 
   /** Returns what `admit` would do, without writing anything. */
   preview(request: DeviceRequest): Admission & { readonly needsWrite: boolean } {
-    if (this.#kv.get(REMOVED_PREFIX + request.id) !== undefined) {
+    const tombstone = this.#kv.get<Tombstone>(REMOVED_PREFIX + request.id)
+    const hasNewLogin = (request.loggedInAtMs ?? 0) > (tombstone?.loggedInAtMs ?? NEVER)
+    if (tombstone !== undefined && !hasNewLogin) {
       return { kind: 'refused', reason: 'device-removed', needsWrite: false }
     }
 
@@ -49,6 +55,7 @@ export class DeviceRegistry {
     const admission = this.preview(request)
     if (admission.kind !== 'refused' && admission.needsWrite) {
       this.#kv.put(ROSTER_KEY, admission.roster)
+      this.#kv.delete(REMOVED_PREFIX + request.id)
     }
     return admission
   }
@@ -63,7 +70,8 @@ export class DeviceRegistry {
     const { id, isUser, isSelf } = removal
     const key = REMOVED_PREFIX + id
     if (!this.#kv.get<Tombstone>(key)?.outlivesMailbox) {
-      this.#kv.put<Tombstone>(key, { outlivesMailbox: isUser && !isSelf })
+      const { loggedInAtMs } = removableDevices(this.roster).find((each) => each.id === id) ?? {}
+      this.#kv.put<Tombstone>(key, { outlivesMailbox: isUser && !isSelf, loggedInAtMs })
     }
 
     const roster = removeDevice(this.roster, removal, Date.now())

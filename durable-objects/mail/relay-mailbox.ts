@@ -384,9 +384,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     // A known device must always be able to read its mail, so if its budget is used up we just skip
-    // updating its last-seen time.
+    // updating its last-seen time. A new login is always stored, because a removal must end it.
+    const hasNewLogin =
+      this.#registry.roster.devices[preview.slot]?.loggedInAtMs !== request.loggedInAtMs
     const isPaid = preview.needsWrite && (await this.#budget.tryToPay(payer, ownerCost(1)))
-    return isPaid ? this.#registry.admit(request) : preview
+    return isPaid || hasNewLogin ? this.#registry.admit(request) : preview
   }
 
   removeDevice(removal: DeviceRemoval): number {

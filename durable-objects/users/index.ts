@@ -8,9 +8,20 @@ import {
   enrol,
   type UserEntry,
 } from '../../protocol/users/directory.ts'
+import {
+  admitVisit,
+  describeVisit,
+  endAllLogins,
+  endLogin,
+  finishReplacement,
+  hasEnded,
+  type Visit,
+  type VisitOutcome,
+} from '../../protocol/users/logins.ts'
 import { addVoucher } from '../../protocol/users/vouchers.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { markStored } from '../core/storage-events.ts'
+import { changeLogins, readLogins } from './logins.ts'
 
 class DirectoryShard implements DirectoryService {
   readonly #storage: DurableObjectStorage
@@ -38,11 +49,44 @@ class DirectoryShard implements DirectoryService {
   }
 
   enrol(applicant: Applicant, request: EnrolRequest) {
-    const before = this.entry(applicant.userId)
+    const { userId, loggedInAtMs } = applicant
+    if (loggedInAtMs !== undefined && hasEnded(this.logins(userId), loggedInAtMs)) {
+      return 'token-stale'
+    }
+
+    const before = this.entry(userId)
     const after = enrol(before, applicant, request, Date.now())
-    return typeof after === 'string' || after === before
-      ? after
-      : put(this.#storage, userKey(after.userId), after)
+    if (typeof after === 'string' || after === before) {
+      return after
+    }
+
+    // The identity and the version of its secret change in one transaction.
+    changeLogins(this.#storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
+    return put(this.#storage, userKey(userId), after)
+  }
+
+  logins(userId: string) {
+    return readLogins(this.#storage, userId)
+  }
+
+  visit(userId: string, visit: Visit): VisitOutcome {
+    const outcome = changeLogins(this.#storage, userId, (logins) => admitVisit(logins, visit))
+    return typeof outcome === 'string'
+      ? { kind: 'refused', reason: outcome }
+      : describeVisit(outcome, visit, this.entry(userId)?.id)
+  }
+
+  endLogin(userId: string, loggedInAtMs: number) {
+    changeLogins(this.#storage, userId, (logins) => endLogin(logins, loggedInAtMs))
+  }
+
+  endAllLogins(userId: string, nowMs: number) {
+    if (this.logins(userId).isUntracked) {
+      return false
+    }
+
+    changeLogins(this.#storage, userId, (logins) => endAllLogins(logins, nowMs))
+    return true
   }
 
   takeVoucher(accounts: string[], quota: number) {

@@ -1,14 +1,12 @@
-// The user's devices. Removing one takes two steps: our server ends its login, and the edge closes
-// its connections and stops its mail.
+// The user's devices. Removing one ends its login, closes its connections and stops its mail.
 import type { Waypost } from 'waypost'
 import { useDevices } from 'waypost/react'
 import { type Device, removeDevice } from 'waypost/users'
-import { api, Heading, Icon, Problem, timeOf, useAction } from './components.tsx'
+import { Heading, Icon, Problem, timeOf, useAction } from './components.tsx'
 
 export function Devices({ waypost }: { waypost: Waypost }) {
   const [devices, { error, refresh }] = useDevices(waypost)
-  const [remove, removing] = useAction(async ({ id, loginId }: Device) => {
-    await api('DELETE', `/api/logins/${loginId}`)
+  const [remove, removing] = useAction(async ({ id }: Device) => {
     await removeDevice(waypost, id)
     refresh()
   })

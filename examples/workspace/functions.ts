@@ -8,7 +8,7 @@
 // `npx waypost wrangler secret put NAME --name my-app`.
 import { Hono } from 'hono'
 import { deleteCookie, getCookie, setCookie } from 'hono/cookie'
-import { createIdentitySecret, createToken } from 'waypost/server'
+import { createBackend, createIdentitySecret, createToken } from 'waypost/server'
 import { type Login, TEAM } from './team.ts'
 
 interface Env {
@@ -26,10 +26,7 @@ interface Env {
 
 const LOGIN_SECONDS = 30 * 24 * 3600
 
-/**
- * A login's id is the hash of its cookie. The user's other devices see the id, but cannot sign in
- * with it.
- */
+/** A login is stored under the hash of its cookie. */
 async function loginIdOf(cookie: string): Promise<string> {
   const hash = new Uint8Array(
     await crypto.subtle.digest('SHA-256', new TextEncoder().encode(cookie)),
@@ -37,14 +34,14 @@ async function loginIdOf(cookie: string): Promise<string> {
   return Array.from(hash.slice(0, 16), (byte) => byte.toString(16).padStart(2, '0')).join('')
 }
 
-const app = new Hono<{ Bindings: Env; Variables: { userId: string; loginId: string } }>().basePath(
+const app = new Hono<{ Bindings: Env; Variables: { userId: string; loggedInAt: Date } }>().basePath(
   '/api',
 )
 
 app.post('/login', async (c) => {
   const { userId } = await c.req.json<{ userId: string }>()
   if (!TEAM.some(({ id }) => id === userId)) return c.text('There is no such user.', 403)
-  const cookie = crypto.randomUUID()
+  const cookie = `${Date.now()}.${crypto.randomUUID()}`
   await c.env.LOGINS.put(await loginIdOf(cookie), userId, { expirationTtl: LOGIN_SECONDS })
   const secure = new URL(c.req.url).protocol === 'https:'
   setCookie(c, 'login', cookie, {
@@ -66,21 +63,23 @@ app.post('/logout', async (c) => {
 // All routes below need a login. Status 401 tells the client to stop, whereas it retries after
 // other errors.
 app.use(async (c, next) => {
-  const loginId = await loginIdOf(getCookie(c, 'login') ?? '')
-  const userId = await c.env.LOGINS.get(loginId)
-  if (userId === null) return c.text('Sign in first.', 401)
+  const cookie = getCookie(c, 'login') ?? ''
+  const userId = await c.env.LOGINS.get(await loginIdOf(cookie))
+  const loggedInAt = new Date(Number.parseInt(cookie, 10))
+  if (userId === null || (await createBackend(c.env).hasLoginEnded({ userId, loggedInAt })))
+    return c.text('Sign in first.', 401)
   c.set('userId', userId)
-  c.set('loginId', loginId)
+  c.set('loggedInAt', loggedInAt)
   c.header('Cache-Control', 'no-store')
   return next()
 })
 
 app.get('/token', async (c) => {
-  const { userId, loginId } = c.var
+  const { userId, loggedInAt } = c.var
   return c.text(
     await createToken(c.env.TOKEN_SECRET, {
       userId,
-      loginId,
+      loggedInAt,
       rooms: ['team'],
       rights: ['join', 'send', 'presence', 'mail'],
     }),
@@ -90,13 +89,5 @@ app.get('/token', async (c) => {
 app.get('/identity-secret', async (c) =>
   c.text(await createIdentitySecret(c.env.IDENTITY_SECRET, { userId: c.var.userId })),
 )
-
-// Ends the login of another device. Otherwise a removed device could get a new token and add itself
-// again.
-app.delete('/logins/:id', async (c) => {
-  if ((await c.env.LOGINS.get(c.req.param('id'))) === c.var.userId)
-    await c.env.LOGINS.delete(c.req.param('id'))
-  return c.body(null, 204)
-})
 
 export default app

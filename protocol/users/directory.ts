@@ -12,6 +12,7 @@ import { SIZES } from '../core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import { parsePeerId } from '../core/identity/peer-id-codec.ts'
+import type { LoginService } from './logins.ts'
 
 /**
  * A token is fresh for this long after it was issued. The margin allows for a wrong clock on the
@@ -117,6 +118,7 @@ export interface Applicant {
   readonly userId: string
   readonly id: PeerId
   readonly issuedAtMs: number
+  readonly loggedInAtMs?: number | undefined
   readonly mayReplace: boolean
 }
 
@@ -126,7 +128,7 @@ export type EnrolRefusal = 'identity-conflict' | 'identity-replaced' | 'token-st
  * One shard of the directory. It holds the entries of some users, and the reverse entries of some
  * identities.
  */
-export interface DirectoryService {
+export interface DirectoryService extends LoginService {
   entry(userId: string): UserEntry | undefined
   /**
    * Returns the user who has claimed this identity. The claim counts only if that user's entry

@@ -151,3 +151,37 @@ export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal 
   const isRecent = nowMs - loggedInAtMs <= LOGIN_RECENT_MS
   return isRecent ? beginReplacement(tracked, loggedInAtMs, nowMs) : 'not-recent'
 }
+
+/** What the edge tells the login handler about a visit. */
+export type VisitOutcome =
+  | { readonly kind: 'refused'; readonly reason: VisitRefusal }
+  | {
+      readonly kind: 'admitted'
+      /** The peer id of the user's current identity, if the user has enrolled. */
+      readonly id?: string | undefined
+      /** The version of the secret for this visit, which is the next one during a replacement. */
+      readonly version: number
+      readonly abandonedVersions: readonly number[]
+      readonly mayReplace: boolean
+    }
+
+/** The part of a directory shard that stores logins. */
+export interface LoginService {
+  logins(userId: string): Logins
+  visit(userId: string, visit: Visit): VisitOutcome
+  endLogin(userId: string, loggedInAtMs: number): void
+  /** Returns false, and ends nothing, if the application does not say when its logins begin. */
+  endAllLogins(userId: string, nowMs: number): boolean
+}
+
+/** Describes a visit that `admitVisit` has admitted, given the logins that it returned. */
+export function describeVisit(logins: Logins, visit: Visit, id: string | undefined): VisitOutcome {
+  const replacement = visit.wantsReplacement ? logins.replacement : undefined
+  return {
+    kind: 'admitted',
+    id,
+    version: (replacement ?? logins).version,
+    abandonedVersions: replacement ? abandonedVersions(logins) : [],
+    mayReplace: isReplacing(logins, visit.loggedInAtMs, visit.nowMs),
+  }
+}

@@ -65,7 +65,14 @@ const POLICY = {
     'PUT /v1/drain',
     'DELETE /v1/drain',
   ],
-  server: ['POST /v1/server/jobs'],
+  server: [
+    'POST /v1/server/visit',
+    'POST /v1/server/check-login',
+    'POST /v1/server/sign-out',
+    'POST /v1/server/sign-out-everywhere',
+    'POST /v1/server/revoke',
+    'POST /v1/server/jobs',
+  ],
   room: [
     'GET /v1/rooms/:room',
     'POST /v1/rooms/:room/lease',

@@ -10,6 +10,10 @@ export function connect(
   edge: string | readonly string[],
   { directory, identity, ...options }: NodeOptions = {},
 ): Promise<Waypost> {
+  if (options.auth !== undefined) {
+    return connectClient(edge, { ...options, directory } as ConnectOptions)
+  }
+
   if (identity === undefined) return connectClient(edge, options)
   const choice = typeof identity === 'string' ? { name: identity } : identity
   const persistent = { ...choice, ...(directory !== undefined && { directory }) }

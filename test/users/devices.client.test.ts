@@ -29,9 +29,7 @@ const deviceOf = (waypost: Waypost) => usersOf(waypost).deviceId()
 const randomId = () => peerIdText(crypto.getRandomValues(new Uint8Array(32)))
 
 async function withMailbox(userId: string, device: number) {
-  const waypost = await openUser(edge.url, userId, device, {
-    access: { loginId: `login ${device}` },
-  })
+  const waypost = await openUser(edge.url, userId, device)
   await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
   return waypost
 }
@@ -48,10 +46,7 @@ async function send(peer: string, token: string, method: string, path: string, b
 it('closes all tabs of a removed device, keeps refusing it, and delivers mail to the remaining device', async () => {
   const adaId = newUser('ada')
   const [phone, laptop] = [await withMailbox(adaId, 1), await withMailbox(adaId, 2)]
-  const [tab, bob] = [
-    await openUser(edge.url, adaId, 1, { access: { loginId: 'login 1' } }),
-    await openUser(edge.url, newUser('bob')),
-  ]
+  const [tab, bob] = [await openUser(edge.url, adaId, 1), await openUser(edge.url, newUser('bob'))]
   const received: unknown[] = []
   laptop.channel('dm').on('message', (text) => received.push(text))
   await bob.channel('dm').send('before', { to: laptop.id })
@@ -60,11 +55,10 @@ it('closes all tabs of a removed device, keeps refusing it, and delivers mail to
     {
       id: phoneId,
       name: 'Node',
-      loginId: 'login 1',
       isCurrent: false,
       enrolledAt: expect.any(Date),
     },
-    { loginId: 'login 2', isCurrent: true },
+    { isCurrent: true },
   ])
   expect(await usersOf(bob).lastDeviceOf(laptop.id)).toBe(await deviceOf(laptop))
 

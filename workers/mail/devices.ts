@@ -31,7 +31,7 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
   const request = {
     id,
     name: deviceName(c.req.header('User-Agent') ?? ''),
-    loginId: c.get('access')?.loginId,
+    loggedInAtMs: c.get('access')?.loggedInAt?.getTime(),
     issuedAtMs: c.get('userId') === undefined ? undefined : issuedAtMs(c),
   }
 

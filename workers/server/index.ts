@@ -4,8 +4,10 @@ import { JOB_BYTES_MAX } from '../../protocol/server/jobs.ts'
 import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { forwardJob } from './jobs.ts'
+import { loginRoutes } from './logins.ts'
 
 const routes: Routes = {
+  ...loginRoutes,
   'POST /v1/server/jobs': {
     summary: "Have the backend's client do a job, such as sending a message",
     access: 'server',

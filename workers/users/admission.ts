@@ -9,6 +9,7 @@ import {
   shardName,
   type UserEntry,
 } from '../../protocol/users/directory.ts'
+import { hasEnded, type Logins } from '../../protocol/users/logins.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import type { HttpRefusal } from '../core/refusal.ts'
@@ -63,6 +64,7 @@ export function issuedAtMs(c: EdgeContext): number {
 /** An entry with a note takes about 8 kB, so this bounds the isolate's cache to 16 MB. */
 const CACHED_MAX = 2_000
 const copies = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
+const loginCopies = new SharedLoads<Logins>("a user's logins", CACHED_MAX)
 
 function cached(c: EdgeContext, key: string, load: () => Promise<UserEntry | undefined>) {
   const loaded = async () => ({ atMs: Date.now(), value: await load() })
@@ -75,6 +77,19 @@ function cached(c: EdgeContext, key: string, load: () => Promise<UserEntry | und
  */
 export function entryChanged(c: EdgeContext, userId: string, ids: readonly PeerId[] = []): void {
   for (const key of [`user/${userId}`, ...ids]) copies.delete(`${c.get('network')}/${key}`)
+  loginCopies.delete(`${c.get('network')}/${userId}`)
+}
+
+/** A token of an ended login is refused even if it is newer than the revocation that ended it. */
+async function hasLoginEnded(c: EdgeContext): Promise<boolean> {
+  const { userId, loggedInAt } = c.get('access') ?? {}
+  if (userId === undefined || loggedInAt === undefined) {
+    return false
+  }
+
+  const load = async () => ({ atMs: Date.now(), value: await shardOf(c, userId).logins(userId) })
+  const logins = await loginCopies.get(`${c.get('network')}/${userId}`, ENTRY_CACHE_MS, load)
+  return hasEnded(logins, loggedInAt.getTime())
 }
 
 export async function admitUser(
@@ -90,6 +105,7 @@ export async function admitUser(
     userId === undefined
       ? undefined
       : await cached(c, `user/${userId}`, () => shardOf(c, userId).entry(userId))
+  if (await hasLoginEnded(c)) return refusalOf('token-expired')
   const owner = entry?.id === id ? entry : await cached(c, id, () => ownerOf(c, id))
   if (owner !== undefined && owner.id !== id) return refusalOf('identity-replaced')
   if (owner !== undefined && owner.userId !== userId) return refusalOf('identity-foreign')

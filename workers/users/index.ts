@@ -33,13 +33,13 @@ import {
 } from './admission.ts'
 import { type Revocation, revokeAccess } from './revocation.ts'
 
-export { issuedAtMs, type Revocation, refusalOf, revokeAccess }
+export { issuedAtMs, type Revocation, refusalOf, revokeAccess, shardOf }
 
 const Device = s.object(
   {
     id: s.peerId,
     name: s.text(),
-    loginId: s.optional<string | undefined>(s.text()),
+    loggedInAtMs: s.optional<number | undefined>(s.ms),
     enrolledAtMs: s.ms,
     seenAtMs: s.ms,
     replacedAtMs: s.optional(s.described('When another device took its mailbox', s.ms)),
@@ -212,7 +212,13 @@ async function findUser(c: EdgeContext): Promise<Response> {
 async function enrolCaller(c: EdgeContext): Promise<Response> {
   const [userId, id, request] = [c.get('userId'), callerOf(c), c.get('body') as EnrolRequest]
   if (userId === undefined) return c.json({})
-  const applicant = { userId, id, issuedAtMs: issuedAtMs(c), mayReplace: mayReplace(c) }
+  const applicant = {
+    userId,
+    id,
+    issuedAtMs: issuedAtMs(c),
+    loggedInAtMs: c.get('access')?.loggedInAt?.getTime(),
+    mayReplace: mayReplace(c),
+  }
   const before = await shardOf(c, userId).entry(userId)
   // The rules are applied here first, so that a refused enrolment writes nothing and leaves no
   // claim on the identity.
@@ -256,7 +262,12 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
   if (!wasListed) await pay(c, entryCost(0))
   if (userId !== undefined) {
     const reason = c.req.query('isSelf') === '1' ? 'signed-out' : 'device-removed'
-    await revokeAccess(c, { userId, reason, beforeMs: issuedAtMs(c), loginId: listed?.loginId })
+    await revokeAccess(c, {
+      userId,
+      reason,
+      beforeMs: issuedAtMs(c),
+      loggedInAtMs: listed?.loggedInAtMs,
+    })
   }
   await devices?.remove(c, id, device, 'device-removed')
   return c.json({ wasListed })

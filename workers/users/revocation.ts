@@ -22,7 +22,7 @@ export interface Revocation {
    */
   readonly beforeMs: number
   /** The login of the device that was removed or signed out, if its tokens named one. */
-  readonly loginId?: string | undefined
+  readonly loggedInAtMs?: number | undefined
 }
 
 declare module '../core/feature.ts' {
@@ -37,7 +37,12 @@ declare module '../core/feature.ts' {
 
 /** Refuses the user's earlier tokens in the request's network, and then tells all features. */
 export async function revokeAccess(c: EdgeContext, revocation: Revocation): Promise<void> {
-  const { userId, beforeMs } = revocation
+  const { userId, beforeMs, loggedInAtMs } = revocation
+
+  // The login ends first, or it could get a newer token in between.
+  if (loggedInAtMs !== undefined) {
+    await shardOf(c, userId).endLogin(userId, loggedInAtMs)
+  }
 
   await shardOf(c, userId).revokeTokens(userId, beforeMs)
   entryChanged(c, userId)

@@ -242,7 +242,7 @@ export class EdgeSocket {
       const pass = (
         await Promise.all([
           edge.pass(needsPass ? { signal } : { room, signal }),
-          edge.client.tokens?.fresh(room),
+          edge.client.tokens?.fresh(room, this),
         ])
       ).join('')
       if (signal.aborted) return

@@ -25,7 +25,7 @@ import type { HeldPass, PassStore } from '../identity/pass-store.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { EdgeInfo } from './edge-info.ts'
 import type { ChallengeAnswer } from './proof-of-work.ts'
-import type { Tokens } from './tokens.ts'
+import type { TokenProvider } from './tokens.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 import type { TunnelTransport } from './tunnel-transport.ts'
 
@@ -36,7 +36,7 @@ export interface EdgeClient {
   readonly suite: Suite
   storage?: Storage
   readonly failures: Failures
-  readonly tokens?: Tokens | undefined
+  readonly tokens?: TokenProvider | undefined
   /** Set in Node, where closing a WebSocket on a dead connection needs a workaround. */
   readonly nodeSockets?: typeof import('./node-web-socket.ts') | undefined
   readonly passes?: PassStore | undefined

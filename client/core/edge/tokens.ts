@@ -27,11 +27,22 @@ type TokenSource = NonNullable<ConnectOptions['token']>
 /** Timeout for `token()`, so that a call that hangs cannot stop a socket from reconnecting. */
 const TOKEN_TIMEOUT_MS = 15_000
 
-/**
- * `cached` and `fresh` resolve to the suffix that is appended to a pass: a dot, followed by the
- * token in base64url.
- */
-export class Tokens {
+/** Returns what is appended to a pass: a dot, followed by the token in base64url. */
+export const tokenSuffix = (token: string) => `.${toBase64url(utf8(token))}`
+
+/** Supplies a client's tokens, from either `token` or `auth`. Tokens are returned as suffixes. */
+export interface TokenProvider {
+  readonly loginError?: WaypostError | undefined
+  onChange?: () => void
+  cached(room?: string): Promise<string>
+  /** `socket` is set if a socket is about to connect, whose first attempt may share a token. */
+  fresh(room?: string, socket?: object): Promise<string>
+  problem(room?: string): WaypostError | undefined
+  forgetRefusal(): void
+  close(): void
+}
+
+export class Tokens implements TokenProvider {
   /** Set from a response with status 401 until any call succeeds. */
   loginError: WaypostError | undefined
   /** Called when `loginError` changes. */
@@ -101,7 +112,7 @@ export class Tokens {
           throw new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`)
         },
       )
-      const suffix = `.${toBase64url(utf8(token))}`
+      const suffix = tokenSuffix(token)
       this.#last.set(room, suffix)
       this.#failures.delete(room)
       this.#setLoginError(undefined)

@@ -13,6 +13,7 @@ import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
 import type { Extensions } from '../extensions.ts'
 import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/identity.ts'
+import type { Login } from '../identity/login.ts'
 import type { Storage } from '../identity/storage.ts'
 import type { Circuit, Forward } from '../link/circuit.ts'
 import type { DeliveryCounts, LinkSendOptions, PeerLinkSettings } from '../link/peer-link.ts'
@@ -141,8 +142,10 @@ export interface FeatureHost {
 }
 
 export interface ClientControl {
-  /** True if the application has passed `token` to `connect()`. */
+  /** True if the application has passed `token` or `auth` to `connect()`. */
   readonly hasToken: boolean
+  /** Set if the application has passed `auth` to `connect()`. */
+  readonly login: Login | undefined
   readonly replace: ConnectOptions['replace']
   /** The identities that this client's identity has replaced on this device. */
   readonly former: readonly Identity[]

@@ -329,6 +329,7 @@ function routerPort(client: WaypostClient): RouterPort {
 function clientControl(client: WaypostClient): FeatureHost['client'] {
   return {
     hasToken: client.parts.tokens !== undefined,
+    login: client.parts.login,
     replace: client.parts.replace,
     former: client.parts.former ?? [],
     hasPredecessor: () =>

@@ -169,7 +169,7 @@ export async function openPersistentIdentity(
     const lifecycle: IdentityLifecycle = {
       ended,
       signOut: (client, options) => signOut(place, client, { stop, release }, options),
-      replace: (secret, handOver) => replace(place, id, secret, handOver),
+      replace: (...args) => replace(place, id, ...args),
     }
     return { ...opened, lifecycle, release }
   } catch (problem) {
@@ -299,6 +299,7 @@ function replace<Result>(
   id: PeerId,
   secret: IdentitySecret,
   handOver: (next: OpenIdentity) => Promise<Result>,
+  abandoned: readonly string[] = [],
 ): Promise<Result> {
   return withUnlocked(place, async (old, database) => {
     const { storage } = old
@@ -312,7 +313,11 @@ function replace<Result>(
       })
     const secrets = { ...old.secrets, root, isOriginal: false }
     const peer = await identityFromRoot(place.cryptography.suite, root)
+
     // An interrupted attempt may have moved documents to the identity of yet another secret.
+    for (const each of abandoned) {
+      await storeAttempt(place, storage, each)
+    }
     const keys = await withKeys(place, { storage, secrets, peer }, [
       ...used,
       ...(await rootsIn(storage, ATTEMPTED)),
@@ -324,6 +329,34 @@ function replace<Result>(
     await exchangeRoot(place, database, old, root, true)
     return result
   })
+}
+
+async function storeAttempt({ cryptography }: Place, storage: Storage, secret: string) {
+  const root = await rootFromSecret(cryptography.suite.hash, () => secret)
+  const { id } = await identityFromRoot(cryptography.suite, root)
+  await storage.commit(new Map([[ATTEMPTED + peerIdText(id), root]]))
+}
+
+/**
+ * Makes the next `connect()` derive this identity from its secret again, unless it has the id
+ * `unlessId`. Does nothing if the device has no such identity.
+ */
+export async function markOutdated(options: {
+  readonly name: string
+  readonly directory: string | undefined
+  readonly unlessId: string | undefined
+}): Promise<void> {
+  const { name, directory, unlessId } = options
+  const place = { ...(await deviceFor(directory)), name, passphrase: undefined }
+
+  const storedId = describe(name, await read(place.device, name))?.id
+  if (storedId === undefined || storedId === unlessId) {
+    return
+  }
+
+  await withUnlocked(place, ({ storage }) =>
+    storage.commit(new Map([[OUTDATED + storedId, NO_BYTES]])),
+  )
 }
 
 /**
@@ -343,10 +376,15 @@ async function signOut(
       const hasFormer = (await storage.list(FORMER)).length > 0
       await awaitSent(client, await storageOfKey(storage, id, hasFormer), options.timeoutMs)
     })
-  // The other tabs must close first. Otherwise the edge would close them as a removed device.
-  own.stop()
-  announce(device, name)
-  await attemptAtEdge(client.loadFeatures().then((features) => features?.extensions.leave?.()))
+
+  const leave = async () => {
+    // The other tabs must close first. Otherwise the edge would close them as a removed device.
+    own.stop()
+    announce(device, name)
+    await attemptAtEdge(client.loadFeatures().then((features) => features?.extensions.leave?.()))
+  }
+  await (client.parts.login?.signOut(leave) ?? leave())
+
   try {
     await own.release()
     await device.erase(name)

@@ -16,6 +16,7 @@ import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
 import type { IdentitySecret, SignOutOptions } from '../api.ts'
 import { loadFailed } from '../base/lazy-code.ts'
+import type { Login } from './login.ts'
 import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
 
@@ -85,11 +86,13 @@ export interface IdentityLifecycle {
   signOut(client: ManagedClient, options?: SignOutOptions): Promise<void>
   /**
    * Derives the next identity from a secret, and stores it in place of this one once `handOver` has
-   * succeeded. `next` can be passed to `connect()` as its `identity`.
+   * succeeded. `next` can be passed to `connect()` as its `identity`. It also knows the keys of
+   * `abandoned`, which are the secrets of unfinished replacements on other devices.
    */
   replace<Result>(
     secret: IdentitySecret,
     handOver: (next: OpenIdentity) => Promise<Result>,
+    abandoned?: readonly string[],
   ): Promise<Result>
 }
 
@@ -112,7 +115,7 @@ export interface SignOutHooks {
 }
 
 export interface ManagedClient {
-  readonly parts: { readonly network: string }
+  readonly parts: { readonly network: string; readonly login?: Login | undefined }
   readonly isClosed: boolean
   loadFeatures(): Promise<{ readonly extensions: SignOutHooks } | undefined>
   close(reason?: WaypostError): Promise<void>

@@ -15,10 +15,10 @@ export interface Access {
   /** Other members of the user's rooms see this as `peer.userId`. */
   readonly userId?: string | undefined
   /**
-   * Identifies the user's login session on your server. `listDevices()` returns it, so that you can
-   * end the login of a removed device.
+   * When the user logged in, which identifies the login. The edge refuses the tokens of a login
+   * that has ended, for example because its device was removed.
    */
-  readonly loginId?: string | undefined
+  readonly loggedInAt?: Date | undefined
   /** JSON data that other members see as `peer.claims`. */
   readonly claims?: Readonly<Record<string, unknown>> | undefined
   /** The networks that the user may use, as names or as prefixes such as `team-*`. */
@@ -78,13 +78,7 @@ const DATE: Field = ['a Date', (value) => value instanceof Date && !Number.isNaN
 
 const FIELDS = new Map<string, Field>([
   ['userId', ['a string', (value) => typeof value === 'string']],
-  [
-    'loginId',
-    [
-      'a string of at most 128 characters',
-      (value) => typeof value === 'string' && value.length <= 128,
-    ],
-  ],
+  ['loggedInAt', DATE],
   ['claims', ['an object', isObject]],
   ['networks', ['a list of strings', isNames]],
   ['rooms', ['a list of strings', isNames]],

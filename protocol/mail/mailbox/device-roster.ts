@@ -1,7 +1,8 @@
 // Decides which devices of an identity have a mailbox. Decision 78 explains the design.
 //
 // A device can lose its slot in two ways. It is *replaced* when a new device needs the slot, and
-// may enrol again like any new device. It is *removed* by the user, and is refused from then on.
+// may enrol again like any new device. It is *removed* by the user, and is refused until the user logs
+// in there again.
 //
 // Invariants
 // 1. A device that is online is never replaced.
@@ -55,7 +56,7 @@ export interface DeviceRoster {
 
 export const EMPTY_ROSTER: DeviceRoster = { devices: [], replacements: [], tokensFromMs: 0 }
 
-export interface DeviceRequest extends Pick<ListedDevice, 'id' | 'name' | 'loginId'> {
+export interface DeviceRequest extends Pick<ListedDevice, 'id' | 'name' | 'loggedInAtMs'> {
   /** When the caller's token was issued. Undefined unless the caller is a logged-in user. */
   readonly issuedAtMs: number | undefined
   /** The devices that are known to be offline. Only these can be replaced. */
@@ -86,21 +87,22 @@ export type Admission =
   | (Admitted & { readonly kind: 'known' | 'added' | 'reused' })
   | (Admitted & { readonly kind: 'replaced'; readonly replacement: Replacement })
 
-/** Finds a slot for a device. The caller has checked that the device was never removed. */
+/** Finds a slot for a device. The caller has checked that no removal keeps the device out. */
 export function admitDevice(
   roster: DeviceRoster,
   request: DeviceRequest,
   nowMs: number,
 ): Admission {
   const { devices, replacements } = roster
-  const { id, name, loginId, issuedAtMs, offlineIds } = request
+  const { id, name, loggedInAtMs, issuedAtMs, offlineIds } = request
 
-  const known = devices.find((device) => device.id === id)
+  const known = devices.find((device) => device.id === id && !device.isRemoved)
   if (known !== undefined) {
     const slot = devices.indexOf(known)
-    const isCurrent = known.loginId === loginId && nowMs - known.seenAtMs < SEEN_PRECISION_MS
+    const isCurrent =
+      known.loggedInAtMs === loggedInAtMs && nowMs - known.seenAtMs < SEEN_PRECISION_MS
     const isRegular = known.isRegular || nowMs - known.enrolledAtMs >= DAY_MS
-    const seen = { ...known, loginId, seenAtMs: nowMs, isRegular }
+    const seen = { ...known, loggedInAtMs, seenAtMs: nowMs, isRegular }
     return { kind: 'known', slot, roster: isCurrent ? roster : withDevice(roster, slot, seen) }
   }
 
@@ -109,9 +111,11 @@ export function admitDevice(
   }
 
   const isRegular = replacements.some(({ device }) => device.id === id)
-  const newcomer = { id, name, loginId, enrolledAtMs: nowMs, seenAtMs: nowMs, isRegular }
+  const newcomer = { id, name, loggedInAtMs, enrolledAtMs: nowMs, seenAtMs: nowMs, isRegular }
 
-  const vacantSlot = devices.findIndex(({ isRemoved }) => isRemoved)
+  // A removed device that comes back takes its own slot, so that no id is listed twice.
+  const ownSlot = devices.findIndex((device) => device.id === id)
+  const vacantSlot = ownSlot >= 0 ? ownSlot : devices.findIndex(({ isRemoved }) => isRemoved)
   if (vacantSlot >= 0) {
     return { kind: 'reused', slot: vacantSlot, roster: withDevice(roster, vacantSlot, newcomer) }
   }

@@ -34,8 +34,8 @@ export function parseMailboxName(name: string | null | undefined): MailboxAddres
 export interface ListedDevice {
   readonly id: string
   readonly name: string
-  /** The `loginId` of the token with which the device last connected. */
-  readonly loginId?: string | undefined
+  /** Identifies the login with which the device last connected. */
+  readonly loggedInAtMs?: number | undefined
   readonly enrolledAtMs: number
   /** For a removed device, this is the time of its removal. */
   readonly seenAtMs: number

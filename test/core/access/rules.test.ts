@@ -34,11 +34,7 @@ describe('an access', () => {
   it.each(
     Object.entries({
       userId: { valid: ['ada'], invalid: [1], expected: 'a string' },
-      loginId: {
-        valid: ['x'.repeat(128)],
-        invalid: ['x'.repeat(129), []],
-        expected: 'a string of at most',
-      },
+      loggedInAt: date,
       claims: { valid: [{ a: 1 }], invalid: [[], null, 'a'], expected: 'an object' },
       networks: names,
       rooms: names,
@@ -63,7 +59,7 @@ describe('an access', () => {
   it('must be a plain object without unknown fields', () => {
     for (const value of [true, null, [], new Error('refused'), new Response()])
       expect(accessProblem(value)).toBe('the access must be an object')
-    expect(accessProblem({ room: ['a'] })).toContain("unknown field 'room'; use userId, loginId")
+    expect(accessProblem({ room: ['a'] })).toContain("unknown field 'room'; use userId, loggedInAt")
   })
 
   it('limits the size of the user in bytes', () => {
@@ -153,7 +149,7 @@ describe('a lease', () => {
   })
 
   it('reveals the user only in a room of the application', () => {
-    const access = { userId: 'ada', claims: { team: 1 }, loginId: 'secret' }
+    const access = { userId: 'ada', claims: { team: 1 }, loggedInAt: new Date() }
     expect(leaseOf('peer', access, 1, room).user).toBe('{"userId":"ada","claims":{"team":1}}')
     expect(leaseOf('peer', access, 1, NEED).user).toBe('{}')
   })

@@ -32,9 +32,17 @@ describe('a token that is signed with TOKEN_SECRET', () => {
       readOnly: ['o'],
       rights: ['join'],
     }
-    const fields = { ...lists, loginId: 'login', claims: { a: 1 }, mayReplaceIdentity: false }
-    const access = await verify(signed({ ...fields, sub: 'ada', iat: 1.5, unknown: 1 }))
-    expect(access).toEqual({ ...fields, ...ACCEPTED, userId: 'ada', issuedAt: new Date(1_500) })
+    const fields = { ...lists, claims: { a: 1 }, mayReplaceIdentity: false }
+    const access = await verify(
+      signed({ ...fields, sub: 'ada', iat: 1.5, loggedInAt: 1.001, unknown: 1 }),
+    )
+    expect(access).toEqual({
+      ...fields,
+      ...ACCEPTED,
+      userId: 'ada',
+      issuedAt: new Date(1_500),
+      loggedInAt: new Date(1_001),
+    })
   })
 
   it('is refused if it is missing, forged, expired or malformed', async () => {

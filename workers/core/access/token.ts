@@ -119,18 +119,7 @@ export async function verifyToken(
       algorithms,
       requiredClaims: ['exp'],
     })
-    const {
-      sub: userId,
-      loginId,
-      jti,
-      aud,
-      claims,
-      networks,
-      rooms,
-      documents,
-      readOnly,
-      rights,
-    } = payload
+    const { sub: userId, jti, aud, claims, networks, rooms, documents, readOnly, rights } = payload
     // We check the audience, because the same key may also sign tokens for other purposes.
     const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
     if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
@@ -138,7 +127,7 @@ export async function verifyToken(
     if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) return TOKEN_REVOKED
     const access = {
       userId,
-      loginId,
+      loggedInAt: dateOf(payload.loggedInAt),
       claims,
       networks,
       rooms,
@@ -147,7 +136,7 @@ export async function verifyToken(
       rights,
       mayReplaceIdentity: payload.mayReplaceIdentity,
       expiresAt: new Date(Number(payload.exp) * 1_000),
-      issuedAt: payload.iat === undefined ? undefined : new Date(Math.round(payload.iat * 1_000)),
+      issuedAt: dateOf(payload.iat),
     }
     const problem = accessProblem(access)
     return problem === undefined ? (access as Access) : `invalid token: ${problem}`
@@ -158,6 +147,14 @@ export async function verifyToken(
       return `the token needs a valid \`${error.claim}\``
     return 'invalid token; it must be a JWT, signed with TOKEN_SECRET or a key at TOKEN_JWKS_URL'
   }
+}
+
+/** A JWT counts in seconds. Anything but a number gives an invalid date, which is refused. */
+function dateOf(seconds: unknown): Date | undefined {
+  if (seconds === undefined) {
+    return undefined
+  }
+  return new Date(typeof seconds === 'number' ? Math.round(seconds * 1_000) : Number.NaN)
 }
 
 function publicKey(url: string, ...token: Parameters<JWTVerifyGetKey>) {

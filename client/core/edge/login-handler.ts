@@ -1,0 +1,87 @@
+// Sends requests to the application's login handler, which `backend.authorize()` answers.
+
+import type { LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { orAborted } from '../../../protocol/core/base/promises.ts'
+import type { ConnectOptions } from '../api.ts'
+
+export type Auth = NonNullable<ConnectOptions['auth']>
+
+/** A request that hangs must not stop a socket from reconnecting. */
+const ANSWER_TIMEOUT_MS = 15_000
+
+/** `done` confirms a sign-out, whereas `signed-out` means that nobody was logged in. */
+export type LoginAnswer = LoginGrant | 'done' | 'signed-out'
+
+export function checkAuth(auth: Auth): void {
+  const base = typeof location === 'undefined' ? undefined : location.href
+  const isUrl = typeof auth === 'string' && URL.canParse(auth, base)
+  if (!isUrl && typeof auth !== 'function') {
+    throw new TypeError('connect: auth must be a function or a URL, which in Node is absolute')
+  }
+}
+
+/**
+ * Rejects with `not-allowed` if the server refuses the request, and with `edge-unreachable` after
+ * any other failure, which callers take to be temporary.
+ */
+export async function askHandler(
+  auth: Auth,
+  request: LoginRequest,
+  cancel?: AbortSignal,
+): Promise<LoginAnswer> {
+  const timeout = AbortSignal.timeout(ANSWER_TIMEOUT_MS)
+  const signal = cancel ? AbortSignal.any([cancel, timeout]) : timeout
+  const init = {
+    method: 'POST',
+    headers: { 'Content-Type': 'application/json' },
+    body: JSON.stringify(request),
+    signal,
+  }
+
+  try {
+    const response = typeof auth === 'string' ? fetch(auth, init) : auth(init)
+    return await orAborted(Promise.resolve(response).then(readAnswer), signal)
+  } catch (cause) {
+    cancel?.throwIfAborted()
+    throw cause instanceof WaypostError ? cause : failure(cause)
+  }
+}
+
+async function readAnswer(response: Response): Promise<LoginAnswer> {
+  const { ok, status } = response
+  const body: Partial<LoginGrant & LoginRefusal> | null = await response.json().catch(() => null)
+
+  if (status === 401 || status === 204) {
+    return status === 204 ? 'done' : 'signed-out'
+  }
+
+  if (status === 403) {
+    const problem = body?.message ?? 'the login handler refused this user'
+    throw new WaypostError('not-allowed', problem, {
+      hint: body?.hint ?? 'Check what your route does before it calls `backend.authorize()`.',
+    })
+  }
+
+  if (!ok) {
+    throw new Error(`status ${status}`)
+  }
+
+  if (typeof body?.token !== 'string' || typeof body.userId !== 'string') {
+    throw new Error('its response is not that of `backend.authorize()`')
+  }
+  return body as LoginGrant
+}
+
+function failure(cause: unknown): WaypostError {
+  // Without a network, this is merely the first request that fails.
+  if (globalThis.navigator?.onLine === false) {
+    return new WaypostError('edge-unreachable', 'this device is offline', { cause })
+  }
+
+  const why = cause instanceof Error ? cause.message : cause
+  return new WaypostError('edge-unreachable', `the login handler failed: ${why}`, {
+    cause,
+    hint: 'Check the route that `auth` names. It must accept POST, and answer 401 instead of redirecting.',
+  })
+}

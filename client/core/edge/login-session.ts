@@ -1,0 +1,225 @@
+// The login of a client that was connected with `auth`. It supplies the client's tokens, and closes
+// the client with `signed-out` when the login ends.
+//
+// The login handler grants everything in one token, so all sockets and requests share it. We ask
+// again when the edge has refused it, or when a new socket needs a room that it does not list.
+
+import { documentOf, matches } from '../../../protocol/core/access/access.ts'
+import {
+  type LoginGrant,
+  type LoginRequest,
+  NEEDS_LOGIN_TIME,
+} from '../../../protocol/core/access/login.ts'
+import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../../protocol/core/base/names.ts'
+import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
+import { leaseClockMs } from '../base/clock.ts'
+import type { Login, NextSecrets } from '../identity/login.ts'
+import { type Auth, askHandler } from './login-handler.ts'
+import { type TokenProvider, tokenSuffix } from './tokens.ts'
+
+/**
+ * For how long new sockets share a token. The edge enrols a device only with a token of the last
+ * five minutes.
+ */
+const SHARED_FOR_MS = 4 * MINUTE_MS
+
+/** The reasons for closing after which the user has to log in, or the client to connect, again. */
+const ENDINGS: readonly ErrorCode[] = ['device-removed', 'identity-replaced', 'identity-conflict']
+
+export function signedOutError(cause?: WaypostError): WaypostError {
+  return new WaypostError('signed-out', cause?.message ?? 'nobody is logged in', {
+    ...(cause && { cause }),
+    hint: 'Show your login page, and connect again once the user has logged in.',
+  })
+}
+
+export class LoginSession implements Login, TokenProvider {
+  readonly userId: string
+  /** The handler's last grant, without its secrets. It is undefined after an offline start. */
+  grant: LoginGrant | undefined
+  readonly #ending = Promise.withResolvers<WaypostError>()
+  /** Resolves when the client has to close, with the reason. */
+  readonly ended = this.#ending.promise
+  readonly #auth: Auth
+  readonly #closing = new AbortController()
+  /** A socket that asks for a second time may have been refused, and so needs a new token. */
+  readonly #sockets = new WeakSet<object>()
+  #grantedAtMs = 0
+  #renewal: Promise<LoginGrant> | undefined
+  #failure: WaypostError | undefined
+  #isSigningOut = false
+
+  constructor(auth: Auth, userId: string, grant?: LoginGrant) {
+    this.#auth = auth
+    this.userId = userId
+    if (grant !== undefined) {
+      this.#keep(grant)
+    }
+  }
+
+  // ---- tokens -----------------------------------------------------------------------------------
+
+  async cached(): Promise<string> {
+    const { token } = this.grant ?? (await this.#renew())
+    return tokenSuffix(token)
+  }
+
+  async fresh(room?: string, socket?: object): Promise<string> {
+    const isFirstAttempt = socket !== undefined && !this.#sockets.has(socket)
+    if (socket !== undefined) {
+      this.#sockets.add(socket)
+    }
+
+    if (!isFirstAttempt || !this.#canShare(room)) {
+      await this.#renew()
+    }
+    return this.cached()
+  }
+
+  problem(): WaypostError | undefined {
+    const isWaiting = this.#renewal !== undefined && this.#failure === undefined
+    return isWaiting
+      ? new WaypostError('edge-unreachable', 'the login handler has not answered')
+      : this.#failure
+  }
+
+  /** A refusal closes the client, so there is none to forget. */
+  forgetRefusal(): void {}
+
+  close(): void {
+    this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
+  }
+
+  #canShare(room: string | undefined): boolean {
+    if (this.grant === undefined || leaseClockMs() - this.#grantedAtMs > SHARED_FOR_MS) {
+      return false
+    }
+
+    const document = documentOf(room)
+    if (document !== undefined) {
+      return matches(this.grant.documents, document)
+    }
+    return room === undefined || isReservedName(room) || matches(this.grant.rooms, room)
+  }
+
+  /** Callers that need a new token at the same time share one request. */
+  #renew(): Promise<LoginGrant> {
+    this.#renewal ??= this.#requestToken().finally(() => {
+      this.#renewal = undefined
+    })
+    return this.#renewal
+  }
+
+  async #requestToken(): Promise<LoginGrant> {
+    try {
+      return await this.request({ action: 'connect' }, this.#closing.signal)
+    } catch (error) {
+      this.#failure = error as WaypostError
+      if (this.#failure.code === 'not-allowed') {
+        this.#end(this.#failure)
+      }
+      throw error
+    }
+  }
+
+  // ---- the login --------------------------------------------------------------------------------
+
+  /** Resolves to a new grant. Closes the client, and rejects, if this user is not logged in. */
+  async request(request: LoginRequest, signal?: AbortSignal): Promise<LoginGrant> {
+    const answer = await askHandler(this.#auth, { ...request, userId: this.userId }, signal)
+    if (typeof answer !== 'string' && answer.userId === this.userId) {
+      this.#keep(answer)
+      return answer
+    }
+
+    const error = signedOutError(typeof answer === 'string' ? undefined : otherUserError())
+    this.#end(error)
+    throw error
+  }
+
+  explain(error: WaypostError | undefined): WaypostError | undefined {
+    return error !== undefined && ENDINGS.includes(error.code) ? signedOutError(error) : error
+  }
+
+  async requireRevocable(action: string): Promise<void> {
+    const { isRevocable } = this.grant ?? (await this.#renew())
+    if (!isRevocable) {
+      const problem = `${action} would not hold, because this application's logins cannot be ended`
+      throw new WaypostError('unsupported', problem, { hint: NEEDS_LOGIN_TIME })
+    }
+  }
+
+  async signOut(leave: () => Promise<unknown>): Promise<void> {
+    // The caller closes the client once it has deleted the user's data.
+    this.#isSigningOut = true
+
+    try {
+      const grant = await this.request({ action: 'connect' }).catch(ignoreIfSignedOut)
+      await leave()
+
+      // Removing the device has usually ended the login already, but the edge may have missed it.
+      if (grant?.isRevocable) {
+        await this.request({ action: 'sign-out' }).catch(ignoreIfSignedOut)
+      }
+    } finally {
+      this.#isSigningOut = false
+    }
+  }
+
+  async signOutEverywhere(): Promise<void> {
+    await this.requireRevocable('signing out everywhere')
+
+    // A login that has already ended cannot end the others, so its 401 must not count as success.
+    const request = { action: 'sign-out-everywhere', userId: this.userId } as const
+    const answer = await askHandler(this.#auth, request)
+    if (answer !== 'done') {
+      const error = signedOutError(answer === 'signed-out' ? undefined : otherUserError())
+      this.#end(error)
+      throw error
+    }
+
+    this.#end(signedOutError())
+  }
+
+  async beginReplacement({ wantsSecret }: { wantsSecret: boolean }): Promise<NextSecrets> {
+    await this.requireRevocable('replacing the identity')
+
+    const grant = await this.request({ action: 'replace', wantsSecret })
+    return { secret: () => secretIn(grant), abandoned: grant.abandonedSecrets ?? [] }
+  }
+
+  #keep({ secret: _, abandonedSecrets: __, ...grant }: LoginGrant): void {
+    this.grant = grant
+    this.#grantedAtMs = leaseClockMs()
+    this.#failure = undefined
+  }
+
+  #end(error: WaypostError): void {
+    if (!this.#isSigningOut) {
+      this.#ending.resolve(error)
+    }
+  }
+}
+
+export function secretIn({ secret }: LoginGrant): string {
+  if (secret === undefined) {
+    throw new WaypostError('secret-failed', 'the login handler issues no identity secrets', {
+      hint: 'Set IDENTITY_SECRET on your server, or pass a passkey or a recovery phrase as `secret`.',
+    })
+  }
+  return secret
+}
+
+function otherUserError(): WaypostError {
+  return new WaypostError('identity-conflict', 'another user has logged in', {
+    hint: 'Connect again.',
+  })
+}
+
+function ignoreIfSignedOut(error: unknown): undefined {
+  if (error instanceof WaypostError && error.code === 'signed-out') {
+    return undefined
+  }
+  throw error
+}

@@ -1,0 +1,272 @@
+// The login handler, and the calls with which an application's server ends logins. The edge stores
+// which logins have ended, but tokens and identity secrets are made here, so IDENTITY_SECRET does
+// not have to be in the edge's Worker.
+
+import { accessProblem } from '../../protocol/core/access/access.ts'
+import {
+  LOGIN_ACTIONS,
+  type LoginGrant,
+  type LoginRefusal,
+  type LoginRequest,
+  NEEDS_LOGIN_TIME,
+} from '../../protocol/core/access/login.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { readStream } from '../../protocol/core/base/read-stream.ts'
+import { MINUTE_MS } from '../../protocol/core/base/units.ts'
+import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
+import { type Access, createIdentitySecret, createToken } from '../create-token.ts'
+import type { Transport } from './transport.ts'
+
+/** Who is logged in, and what that user may do. Omitting a list allows everything. */
+export interface LoginAccess
+  extends Pick<Access, 'claims' | 'rooms' | 'documents' | 'readOnly' | 'rights' | 'expiresAt'> {
+  /** The user's id in your application. It must never be given to another person. */
+  readonly userId: string
+  /**
+   * When the user logged in. It identifies the login, so it must not change when you extend the
+   * session. Without it no login can be ended, and the calls that need to do so reject.
+   */
+  readonly loggedInAt?: Date | undefined
+}
+
+/** The calls of a `Backend` that concern logins. */
+export interface LoginCalls {
+  /**
+   * Answers the requests of `connect(edge, { auth })` with a token, and with the identity secret if
+   * the device needs it. The status is 401 if `access` is undefined, or if the login has ended.
+   *
+   * @example
+   * const response = await backend.authorize(request, { userId: 'ada', rooms: ['acme/*'] })
+   */
+  authorize(request: Request, access: LoginAccess | null | undefined): Promise<Response>
+  /**
+   * Resolves to true if the user has signed out of this login, removed its device, or signed out
+   * everywhere. Call it where your other routes check the session.
+   *
+   * @example
+   * const isLoggedIn = !(await backend.hasLoginEnded({ userId, loggedInAt }))
+   */
+  hasLoginEnded(login: { readonly userId: string; readonly loggedInAt: Date }): Promise<boolean>
+  /**
+   * Ends all logins that the user has now, with their tokens and sockets. Call it after a change of
+   * password, for example.
+   *
+   * @throws {WaypostError} `unsupported` if you do not pass `loggedInAt` to `authorize`.
+   * @example
+   * await backend.signOutEverywhere('ada')
+   */
+  signOutEverywhere(userId: string): Promise<void>
+  /**
+   * Ends the user's tokens and sockets. Pages that are still logged in get a new token by
+   * themselves, so call it after you have changed what `authorize` grants this user.
+   *
+   * @example
+   * await backend.revoke('ada')
+   */
+  revoke(userId: string): Promise<void>
+}
+
+/** The secrets in the `env` of `createBackend`. */
+interface Secrets {
+  readonly TOKEN_SECRET?: string
+  readonly IDENTITY_SECRET?: string
+}
+
+const REQUEST_BYTES_MAX = 4_096
+
+/** How far the clock that dates logins may be ahead of ours. */
+const CLOCK_SKEW_MS = MINUTE_MS
+
+/** The fields of `Access` that the handler sets by itself. */
+const OWN_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
+
+const NO_STORE = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' }
+
+export function loginCalls(transport: Transport, secrets: Secrets): LoginCalls {
+  return {
+    authorize: (request, access) => authorize(transport, secrets, request, access),
+
+    async hasLoginEnded({ userId, loggedInAt }) {
+      checkUserId('hasLoginEnded', userId)
+      checkLoginTime('hasLoginEnded', loggedInAt)
+
+      const login = { userId, loggedInAtMs: loggedInAt.getTime() }
+      const { hasEnded } = await transport.call<{ hasEnded: boolean }>('check-login', login)
+      return hasEnded
+    },
+
+    async signOutEverywhere(userId) {
+      checkUserId('signOutEverywhere', userId)
+      await signOutEverywhere(transport, userId)
+    },
+
+    async revoke(userId) {
+      checkUserId('revoke', userId)
+      await transport.call('revoke', { userId, nowMs: Date.now() })
+    },
+  }
+}
+
+async function authorize(
+  transport: Transport,
+  secrets: Secrets,
+  httpRequest: Request,
+  access: LoginAccess | null | undefined,
+): Promise<Response> {
+  // The token is dated before anything is awaited, so a revocation during this call refuses it.
+  const nowMs = Date.now()
+
+  const request = await readRequest(httpRequest)
+  if (request instanceof Response) {
+    return request
+  }
+
+  if (access === undefined || access === null) {
+    return refusalOf('ended')
+  }
+  checkAccess(access)
+
+  // A page that was opened for one user must not act on the login of the next.
+  const { userId } = access
+  const isSameUser = (request.userId ?? userId) === userId
+  const { action, wantsSecret }: LoginRequest = isSameUser ? request : { action: 'connect' }
+
+  const loggedInAtMs = access.loggedInAt?.getTime()
+  const visit: Visit = { loggedInAtMs, wantsReplacement: action === 'replace', nowMs }
+  if (action !== 'connect' && loggedInAtMs === undefined) {
+    return refusalOf('untracked')
+  }
+
+  const outcome = await transport.call<VisitOutcome>('visit', { userId, ...visit })
+  if (outcome.kind === 'refused') {
+    return refusalOf(outcome.reason)
+  }
+
+  if (action === 'sign-out' || action === 'sign-out-everywhere') {
+    await (action === 'sign-out'
+      ? transport.call('sign-out', { userId, loggedInAtMs, nowMs })
+      : signOutEverywhere(transport, userId))
+    return new Response(null, { status: 204, headers: NO_STORE })
+  }
+
+  const token = await createToken(secrets.TOKEN_SECRET ?? '', {
+    ...access,
+    networks: [transport.network],
+    issuedAt: new Date(nowMs),
+    mayReplaceIdentity: outcome.mayReplace,
+  })
+  const grant: LoginGrant = {
+    userId,
+    token,
+    id: outcome.id,
+    rooms: access.rooms,
+    documents: access.documents,
+    isRevocable: loggedInAtMs !== undefined,
+    ...(wantsSecret && (await identitySecrets(secrets, userId, outcome))),
+  }
+  return Response.json(grant, { headers: NO_STORE })
+}
+
+/**
+ * Accepts only a POST with JSON. A page of another origin cannot send one without the server's
+ * permission (CORS), and no cache stores the response to one.
+ */
+async function readRequest(request: Request): Promise<LoginRequest | Response> {
+  if (!(request instanceof Request)) {
+    throw new TypeError('authorize: pass a standard `Request`, such as `c.req.raw` in hono')
+  }
+
+  const problem = 'This route answers only `connect(edge, { auth })`.'
+  if (request.method !== 'POST') {
+    return new Response(problem, { status: 405, headers: { ...NO_STORE, Allow: 'POST' } })
+  }
+  if (!/^application\/json\s*(;|$)/i.test(request.headers.get('Content-Type') ?? '')) {
+    return new Response(problem, { status: 415, headers: NO_STORE })
+  }
+
+  const body = await readStream(request.body, REQUEST_BYTES_MAX)
+  const parsed = body && parseRequest(new TextDecoder().decode(body))
+  return parsed ?? new Response(problem, { status: 400, headers: NO_STORE })
+}
+
+function parseRequest(text: string): LoginRequest | undefined {
+  try {
+    const { action, userId, wantsSecret } = JSON.parse(text)
+    return LOGIN_ACTIONS.includes(action)
+      ? { action, userId, wantsSecret: wantsSecret === true }
+      : undefined
+  } catch {
+    return undefined
+  }
+}
+
+async function identitySecrets(
+  { IDENTITY_SECRET }: Secrets,
+  userId: string,
+  { version, abandonedVersions }: Extract<VisitOutcome, { kind: 'admitted' }>,
+): Promise<Pick<LoginGrant, 'secret' | 'abandonedSecrets'>> {
+  if (IDENTITY_SECRET === undefined) {
+    return {}
+  }
+
+  const secretOf = (version: number) => createIdentitySecret(IDENTITY_SECRET, { userId, version })
+  return {
+    secret: await secretOf(version),
+    abandonedSecrets: await Promise.all(abandonedVersions.map(secretOf)),
+  }
+}
+
+async function signOutEverywhere(transport: Transport, userId: string): Promise<void> {
+  const user = { userId, nowMs: Date.now() }
+  const { hasEnded } = await transport.call<{ hasEnded: boolean }>('sign-out-everywhere', user)
+
+  if (!hasEnded) {
+    const problem = `the tokens of '${userId}' were revoked, but the logins cannot be ended`
+    throw new WaypostError('unsupported', problem, { hint: NEEDS_LOGIN_TIME })
+  }
+}
+
+const REFUSALS: Readonly<Record<VisitRefusal, LoginRefusal>> = {
+  ended: { message: 'nobody is logged in', hint: 'Show your login page.' },
+  'not-recent': {
+    message: 'only a login of the last ten minutes can replace the identity',
+    hint: 'Ask the user to log in again, and then repeat the call.',
+  },
+  untracked: { message: 'the server did not say when this login began', hint: NEEDS_LOGIN_TIME },
+}
+
+function refusalOf(reason: VisitRefusal): Response {
+  const status = reason === 'ended' ? 401 : 403
+  return Response.json(REFUSALS[reason], { status, headers: NO_STORE })
+}
+
+function checkAccess(access: LoginAccess): void {
+  const problem = accessProblem(access)
+  if (problem !== undefined) {
+    throw new TypeError(`authorize: ${problem}`)
+  }
+
+  const ownField = OWN_FIELDS.find((name) => name in access)
+  if (ownField !== undefined) {
+    throw new TypeError(`authorize: leave out \`${ownField}\`, which the handler sets by itself`)
+  }
+
+  checkUserId('authorize', access.userId)
+  if (access.loggedInAt !== undefined) {
+    checkLoginTime('authorize', access.loggedInAt)
+  }
+}
+
+function checkUserId(caller: string, userId: string): void {
+  if (typeof userId !== 'string' || userId === '') {
+    throw new TypeError(`${caller}: userId must be a string that is not empty`)
+  }
+}
+
+/** A login from the future would survive signing out everywhere. */
+function checkLoginTime(caller: string, loggedInAt: Date): void {
+  const timeMs = loggedInAt instanceof Date ? loggedInAt.getTime() : Number.NaN
+  if (!(timeMs > 0 && timeMs <= Date.now() + CLOCK_SKEW_MS)) {
+    throw new TypeError(`${caller}: loggedInAt must be the Date at which the user logged in`)
+  }
+}

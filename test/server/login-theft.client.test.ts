@@ -1,0 +1,142 @@
+// Tests recovery from a theft in an application whose only route is the login handler. The thief
+// has a device with its cookie, and can call the handler without a client.
+
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { moveDocuments, openDocument } from '../../client/documents/index.ts'
+import type { Waypost } from '../../client/index.ts'
+import { createToken } from '../../client/server/index.ts'
+import { listDevices, removeDevice, replaceIdentity } from '../../client/users/api.ts'
+import { usersOf } from '../../client/users/index.ts'
+import { HOUR_MS } from '../../protocol/core/base/units.ts'
+import { codeOf, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { TOKEN_SECRET } from '../support/tokens.ts'
+import { closeCodeOf, newUser } from '../support/users.ts'
+import { Browser } from './login-app.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+}, 90_000)
+afterAll(() => edge.stop())
+
+const loggedIn = (userId: string, access = {}) => new Browser(edge.url).logIn(userId, access)
+
+async function writeNotes(waypost: Waypost): Promise<void> {
+  const notes = await openDocument(waypost, 'notes')
+  notes.doc.getText().insert(0, 'the plan')
+  await notes.sync()
+  await notes.close()
+}
+
+async function readNotes(waypost: Waypost): Promise<string> {
+  const notes = await openDocument(waypost, 'notes')
+  await notes.sync()
+  return notes.doc.getText().toString()
+}
+
+it('does not let a removed device enrol again with its old cookie, or with a token from just before', async () => {
+  const adaId = newUser('ada')
+  const [laptop, stolen] = [await loggedIn(adaId), await loggedIn(adaId)]
+  const [ada, thief] = [await laptop.connect(), await stolen.connect()]
+
+  await removeDevice(ada, await usersOf(thief).deviceId())
+
+  const copy = Object.assign(new Browser(edge.url), { session: stolen.session })
+  expect(await codeOf(copy.connect())).toBe('signed-out')
+
+  // A thief who polls the handler has a token that is newer than the one which removed the device.
+  const racer = await openClient(edge.url, {
+    token: () => createToken(TOKEN_SECRET, { ...stolen.session }),
+  })
+  expect(await codeOf(racer.join('acme/board'))).toBe('not-allowed')
+})
+
+it('leaves no hidden login to a thief who takes the device off the list', async () => {
+  const adaId = newUser('ada')
+  const [laptop, stolen] = [await loggedIn(adaId), await loggedIn(adaId)]
+  const [ada, thief] = [await laptop.connect(), await stolen.connect()]
+
+  // This is the part of `signOut()` that a modified client would keep.
+  await usersOf(thief).removeDevice(await usersOf(thief).deviceId())
+
+  expect(await listDevices(ada)).toMatchObject([{ isCurrent: true }])
+  expect(await stolen.ask({ action: 'connect' })).toMatchObject({ status: 401 })
+})
+
+it('replaces the identity with restricted tokens, and gives the new secret only to later logins', async () => {
+  const adaId = newUser('ada')
+  const stolen = await loggedIn(adaId, { loggedInAt: new Date(Date.now() - HOUR_MS) })
+  const [phone, laptop] = [await loggedIn(adaId), await loggedIn(adaId)]
+  const [thief, ada] = [await stolen.connect(), await laptop.connect()]
+  await (await phone.connect()).close()
+  await writeNotes(ada)
+  expect(await codeOf(replaceIdentity(thief))).toBe('not-allowed')
+
+  const closed = Promise.all([thief, ada].map(closeCodeOf))
+  const { id, lost } = await replaceIdentity(ada)
+
+  expect(await closed).toEqual(['signed-out', 'signed-out'])
+  expect(lost).toEqual([])
+  expect(id).not.toBe(thief.id)
+  expect((await laptop.connect()).id).toBe(id)
+  expect(await stolen.ask({ action: 'connect', wantsSecret: true })).toMatchObject({ status: 401 })
+  expect(await codeOf(phone.connect())).toBe('signed-out')
+
+  const returned = await (await phone.logIn(adaId)).connect()
+  expect(returned.id).toBe(id)
+  expect(await readNotes(returned)).toBe('the plan')
+})
+
+it('does not use a secret that a thief with a recent login has fetched in advance', async () => {
+  const adaId = newUser('ada')
+  const [laptop, stolen] = [await loggedIn(adaId), await loggedIn(adaId)]
+  await (await laptop.connect()).close()
+  const prefetched = await stolen.ask({ action: 'replace', wantsSecret: true })
+
+  await replaceIdentity(await (await laptop.logIn(adaId)).connect())
+
+  const { secret } = await laptop.ask({ action: 'connect', wantsSecret: true })
+  expect(new Set([secret, prefetched.secret, undefined]).size).toBe(3)
+  expect(await stolen.ask({ action: 'replace', wantsSecret: true })).toMatchObject({ status: 401 })
+})
+
+it.each(['the same', 'another'])(
+  'finishes an interrupted replacement on %s device',
+  async (which) => {
+    const adaId = newUser('ada')
+    const laptop = await loggedIn(adaId)
+    const ada = await laptop.connect()
+    await writeNotes(ada)
+
+    const interrupted = replaceIdentity(ada, {
+      async documents(...clients) {
+        await moveDocuments(...clients)
+        throw new Error('the battery is empty')
+      },
+    })
+    await expect(interrupted).rejects.toThrow('battery')
+    await ada.close()
+
+    const second = which === 'the same' ? laptop : await loggedIn(adaId)
+    const { lost } = await replaceIdentity(await second.connect())
+
+    expect(lost).toEqual([])
+    expect(await readNotes(await (await loggedIn(adaId)).connect())).toBe('the plan')
+  },
+)
+
+it('takes the account back from a thief who has replaced the identity with a key of its own', async () => {
+  const adaId = newUser('ada')
+  const [laptop, stolen] = [await loggedIn(adaId), await loggedIn(adaId)]
+  await (await laptop.connect()).close()
+  const secret = () => crypto.getRandomValues(new Uint8Array(32))
+  await replaceIdentity(await stolen.connect(), { secret, documents: false })
+  await laptop.logIn(adaId)
+  expect(await codeOf(laptop.connect())).toBe('identity-conflict')
+
+  const ada = await laptop.connect({ replace: { identity: true } })
+
+  expect(await stolen.ask({ action: 'connect' })).toMatchObject({ status: 401 })
+  expect((await (await loggedIn(adaId)).connect()).id).toBe(ada.id)
+})

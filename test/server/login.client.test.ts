@@ -1,0 +1,253 @@
+// Tests `connect(edge, { auth })` against `backend.authorize()`. login-theft.client.test.ts covers
+// stolen devices, and login.browser.test.ts covers pages.
+
+import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { openDocument } from '../../client/documents/index.ts'
+import { connect as connectNode } from '../../client/node/index.ts'
+import {
+  listDevices,
+  removeDevice,
+  replaceIdentity,
+  signOutEverywhere,
+} from '../../client/users/api.ts'
+import { usersOf } from '../../client/users/index.ts'
+import { codeOf } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { reportOf } from '../support/report.ts'
+import { TOKEN_SECRET } from '../support/tokens.ts'
+import { closeCodeOf, newUser } from '../support/users.ts'
+import { Browser } from './login-app.ts'
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+}, 90_000)
+afterAll(() => edge.stop())
+
+const loggedIn = (userId: string, access = {}) => new Browser(edge.url).logIn(userId, access)
+
+describe('a page load', () => {
+  it('asks the handler once for a room, three documents and mail, and for the secret only the first time', async () => {
+    const adaId = newUser('ada')
+    const browser = await loggedIn(adaId)
+
+    for (const _load of ['first', 'second']) {
+      const waypost = await browser.connect()
+      const opening = ['a', 'b', 'c'].map((name) => openDocument(waypost, name))
+      await waypost.join('acme/board')
+      await Promise.all((await Promise.all(opening)).map((document) => document.sync()))
+      await expect.poll(() => reportOf(waypost).mail?.state).toBe('open')
+
+      expect(waypost.userId).toBe(adaId)
+      await waypost.close()
+    }
+
+    expect(browser.requests.map(({ wantsSecret }) => wantsSecret)).toEqual([true, false])
+    expect(await browser.ask({ action: 'connect' })).not.toHaveProperty('secret')
+  })
+
+  it('asks again for a room that its token does not list', async () => {
+    const browser = await loggedIn(newUser())
+    const waypost = await browser.connect()
+    expect(await codeOf(waypost.join('new-team'))).toBe('not-allowed')
+
+    Object.assign(browser.session ?? {}, { rooms: ['new-team'] })
+
+    expect(await codeOf(waypost.join('new-team'))).toBe('none')
+  })
+
+  it('starts offline as the last user, unless there is none', async () => {
+    const adaId = newUser('a user id with spaces, ü')
+    const [laptop, phone] = [await loggedIn(adaId), await loggedIn(adaId)]
+    const before = await laptop.connect()
+    await before.close()
+    laptop.isOffline = phone.isOffline = true
+
+    const offline = await laptop.connect()
+
+    expect(offline).toMatchObject({ id: before.id, userId: adaId })
+    expect(await codeOf(phone.connect())).toBe('edge-unreachable')
+
+    laptop.isOffline = false
+    await offline.join('acme/board')
+  })
+
+  it('rejects with signed-out if nobody is logged in', async () => {
+    expect(await codeOf(new Browser(edge.url).connect())).toBe('signed-out')
+  })
+
+  it('gives the next user of a browser another identity, and closes the page of the first', async () => {
+    const [adaId, bobId] = [newUser('ada'), newUser('b'.repeat(100))]
+    const browser = await loggedIn(adaId)
+    const ada = await browser.connect()
+    const closed = closeCodeOf(ada)
+
+    await browser.logIn(bobId)
+    const bob = await browser.connect()
+    await codeOf(ada.join('elsewhere'))
+
+    expect(bob.userId).toBe(bobId)
+    expect(bob.id).not.toBe(ada.id)
+    expect(await closed).toBe('signed-out')
+
+    // Ada's page must not be able to end Bob's login.
+    await ada.signOut()
+    expect((await browser.ask({ action: 'sign-out', userId: adaId })).userId).toBe(bobId)
+    await bob.join('acme/board')
+  })
+
+  it('takes the secret from the page if the server has none', async () => {
+    const adaId = newUser('ada')
+    const open = () => new Browser(edge.url, { TOKEN_SECRET }).logIn(adaId)
+    const [laptop, phone] = [await open(), await open()]
+    const asked: boolean[] = []
+    const passkey = (byte: number) => ({
+      secret({ isNew }: { isNew: boolean }) {
+        asked.push(isNew)
+        return new Uint8Array(32).fill(byte)
+      },
+    })
+
+    expect(await codeOf(laptop.connect())).toBe('secret-failed')
+    const { id } = await laptop.connect(passkey(1))
+    expect(await codeOf(phone.connect(passkey(2)))).toBe('identity-conflict')
+
+    expect((await phone.connect(passkey(1))).id).toBe(id)
+    expect(asked).toEqual([true, false, false])
+  })
+
+  it('works with `waypost/node`', async () => {
+    const { auth, directory, session } = await loggedIn(newUser())
+
+    await using waypost = await connectNode(edge.url, {
+      auth,
+      directory,
+      tcp: false,
+      webrtc: false,
+    })
+
+    expect(waypost.userId).toBe(session?.userId)
+  })
+})
+
+describe('the handler', () => {
+  it.each([
+    [405, { method: 'GET' }],
+    [415, { method: 'POST', body: '{"action":"sign-out"}' }],
+    [
+      415,
+      { method: 'POST', body: '{}', headers: { 'Content-Type': 'text/plain;application/json' } },
+    ],
+    [400, { method: 'POST', body: 'null', headers: { 'Content-Type': 'application/json' } }],
+  ])('answers %i to a request that a form or an image could send', async (status, init) => {
+    const { backend, session } = await loggedIn(newUser())
+
+    const response = await backend.authorize(new Request('https://app.example', init), session)
+
+    expect(response.status).toBe(status)
+    expect(response.headers.get('Cache-Control')).toBe('no-store')
+  })
+
+  it('forbids caching a grant, and rejects a login that is dated in the future', async () => {
+    const browser = await loggedIn(newUser())
+    const headers = { 'Content-Type': 'application/json' }
+    const init = { method: 'POST', headers, body: '{"action":"connect"}' }
+    expect((await browser.auth(init)).headers.get('Cache-Control')).toBe('no-store')
+
+    await browser.logIn(newUser(), { loggedInAt: new Date(Date.now() * 1_000) })
+
+    await expect(browser.auth(init)).rejects.toThrow('loggedInAt')
+  })
+})
+
+describe('ending a login', () => {
+  it('signs out only if the login can be ended, and leaves the other logins alone', async () => {
+    const adaId = newUser('ada')
+    const [laptop, phone] = [await loggedIn(adaId), await loggedIn(adaId)]
+    const [leaving, staying] = [await laptop.connect(), await phone.connect()]
+    const login = { userId: adaId, loggedInAt: laptop.session?.loggedInAt as Date }
+
+    laptop.isOffline = true
+    expect(await codeOf(leaving.signOut())).toBe('edge-unreachable')
+    expect(await laptop.backend.hasLoginEnded(login)).toBe(false)
+
+    laptop.isOffline = false
+    const closed = closeCodeOf(leaving)
+    await leaving.signOut()
+
+    expect(await closed).toBe('signed-out')
+    expect(await laptop.backend.hasLoginEnded(login)).toBe(true)
+    expect(await codeOf(laptop.connect())).toBe('signed-out')
+    expect(await listDevices(staying)).toMatchObject([{ isCurrent: true }])
+  })
+
+  it('lets a removed device back in after a new login, with its data and its mail', async () => {
+    const adaId = newUser('ada')
+    const [laptop, phone] = [await loggedIn(adaId), await loggedIn(adaId)]
+    const [ada, removed] = [await laptop.connect(), await phone.connect()]
+    const bob = await (await loggedIn(newUser('bob'))).connect()
+    const send = (text: string) => bob.channel('dm').send(text, { to: { userId: adaId } })
+    const received: unknown[] = []
+    removed.channel('dm').on('message', (text) => void received.push(text))
+    await expect.poll(() => reportOf(removed).mail?.state).toBe('open')
+    await send('before')
+    await expect.poll(() => received).toEqual(['before'])
+
+    const deviceId = await usersOf(removed).deviceId()
+    const closed = closeCodeOf(removed)
+    await removeDevice(ada, deviceId)
+    expect(await closed).toBe('signed-out')
+    await send('meanwhile')
+
+    const returned = await (await phone.logIn(adaId)).connect()
+    returned.channel('dm').on('message', (text) => void received.push(text))
+    await expect.poll(() => reportOf(returned).mail?.state).toBe('open')
+    await send('after')
+
+    await expect.poll(() => received).toEqual(['before', 'after'])
+    expect(await usersOf(returned).deviceId()).toBe(deviceId)
+    expect(await listDevices(ada)).toHaveLength(2)
+  })
+
+  it.each(['a page', 'the server'])('signs out everywhere from %s', async (caller) => {
+    const adaId = newUser('ada')
+    const [laptop, phone] = [await loggedIn(adaId), await loggedIn(adaId)]
+    const clients = [await laptop.connect(), await phone.connect()] as const
+    const closed = Promise.all(clients.map(closeCodeOf))
+    await Promise.all(clients.map((each) => each.join('acme/board')))
+
+    await (caller === 'a page'
+      ? signOutEverywhere(clients[0])
+      : laptop.backend.signOutEverywhere(adaId))
+
+    expect(await closed).toEqual(['signed-out', 'signed-out'])
+    expect(await codeOf(phone.connect())).toBe('signed-out')
+    expect((await (await phone.logIn(adaId)).connect()).id).toBe(clients[0].id)
+  })
+
+  it('closes only the rooms that a revoked user has lost', async () => {
+    const adaId = newUser('ada')
+    const browser = await loggedIn(adaId)
+    const waypost = await browser.connect()
+    const [lost, kept] = [await waypost.join('acme/lost'), await waypost.join('acme/kept')]
+
+    Object.assign(browser.session ?? {}, { rooms: ['acme/kept'] })
+    await browser.backend.revoke(adaId)
+
+    await expect.poll(() => lost.error?.code).toBe('not-allowed')
+    await expect.poll(() => kept.state).toBe('connected')
+  })
+
+  it('says so if it cannot be done without `loggedInAt`', async () => {
+    const adaId = newUser('ada')
+    const open = () => loggedIn(adaId, { loggedInAt: undefined })
+    const browser = await open()
+    const [laptop, phone] = [await browser.connect(), await (await open()).connect()]
+
+    expect(await codeOf(removeDevice(laptop, await usersOf(phone).deviceId()))).toBe('unsupported')
+    expect(await codeOf(replaceIdentity(laptop))).toBe('unsupported')
+    expect(await codeOf(signOutEverywhere(laptop))).toBe('unsupported')
+    expect(await codeOf(browser.backend.signOutEverywhere(adaId))).toBe('unsupported')
+    await laptop.join('acme/board')
+  })
+})

@@ -1,0 +1,119 @@
+// The routes behind the login handler of `waypost/server`. They use only the user's shard of the
+// directory, so a page load never wakes the backend's object.
+//
+// Every time in a request is by the application's clock, which also dates its logins and tokens.
+
+import { hasEnded, type Visit } from '../../protocol/users/logins.ts'
+import type { EdgeContext, Routes } from '../core/feature.ts'
+import * as s from '../core/schema.ts'
+import { revokeAccess, shardOf } from '../users/index.ts'
+
+const userId = s.text({ maxLength: 512 })
+const BODY_BYTES_MAX = 4_096
+const shared = {
+  access: 'server',
+  priority: 'high',
+  query: { network: s.networkName },
+  bytesMax: BODY_BYTES_MAX,
+} as const
+
+const VisitBody = s.object({
+  userId,
+  loggedInAtMs: s.optional(s.ms),
+  wantsReplacement: s.flag,
+  nowMs: s.ms,
+})
+const VisitAnswer = s.anyOf(
+  s.object({ kind: s.only('refused'), reason: s.oneOf(['ended', 'not-recent', 'untracked']) }),
+  s.object({
+    kind: s.only('admitted'),
+    id: s.optional(s.peerId),
+    version: s.count,
+    abandonedVersions: s.list(s.count),
+    mayReplace: s.flag,
+  }),
+)
+const LoginBody = s.object({ userId, loggedInAtMs: s.ms })
+const SignOutBody = s.object({ userId, loggedInAtMs: s.ms, nowMs: s.ms })
+const UserBody = s.object({ userId, nowMs: s.ms })
+
+export const loginRoutes: Routes = {
+  'POST /v1/server/visit': {
+    ...shared,
+    summary: 'Decide whether a login gets a token, and which version of the identity secret',
+    body: s.json('The login', VisitBody),
+    responses: { 200: s.json('The decision', VisitAnswer) },
+    handler: visit,
+  },
+  'POST /v1/server/check-login': {
+    ...shared,
+    summary: 'Check whether a login has ended',
+    body: s.json('The login', LoginBody),
+    responses: { 200: s.json('The state of the login', s.object({ hasEnded: s.flag })) },
+    handler: checkLogin,
+  },
+  'POST /v1/server/sign-out': {
+    ...shared,
+    summary: 'End one login',
+    body: s.json('The login', SignOutBody),
+    responses: { 200: s.json('The login has ended', s.object({})) },
+    handler: signOut,
+  },
+  'POST /v1/server/sign-out-everywhere': {
+    ...shared,
+    summary: "End all of a user's logins, tokens and sockets",
+    body: s.json('The user', UserBody),
+    responses: { 200: s.json('Whether the logins could be ended', s.object({ hasEnded: s.flag })) },
+    handler: signOutEverywhere,
+  },
+  'POST /v1/server/revoke': {
+    ...shared,
+    summary: "End a user's tokens and sockets, but not the logins",
+    body: s.json('The user', UserBody),
+    responses: { 200: s.json('The earlier tokens are refused', s.object({})) },
+    handler: revoke,
+  },
+}
+
+async function visit(c: EdgeContext): Promise<Response> {
+  const { userId, ...visit } = c.get('body') as Visit & { userId: string }
+  const outcome = await shardOf(c, userId).visit(userId, visit)
+
+  // A replacement begins by ending the other logins, so that a thief cannot disturb it.
+  if (outcome.kind === 'admitted' && visit.wantsReplacement) {
+    await revokeAccess(c, { userId, reason: 'signed-out-everywhere', beforeMs: visit.nowMs })
+  }
+
+  return c.json(outcome)
+}
+
+async function checkLogin(c: EdgeContext): Promise<Response> {
+  const { userId, loggedInAtMs } = c.get('body') as s.TypeOf<typeof LoginBody>
+  const logins = await shardOf(c, userId).logins(userId)
+
+  return c.json({ hasEnded: hasEnded(logins, loggedInAtMs) })
+}
+
+async function signOut(c: EdgeContext): Promise<Response> {
+  const { userId, loggedInAtMs, nowMs } = c.get('body') as s.TypeOf<typeof SignOutBody>
+  await revokeAccess(c, { userId, reason: 'signed-out', beforeMs: nowMs, loggedInAtMs })
+
+  return c.json({})
+}
+
+async function signOutEverywhere(c: EdgeContext): Promise<Response> {
+  const { userId, nowMs } = c.get('body') as s.TypeOf<typeof UserBody>
+  const hasEnded = await shardOf(c, userId).endAllLogins(userId, nowMs)
+  await revokeAccess(c, { userId, reason: 'signed-out-everywhere', beforeMs: nowMs + 1 })
+
+  return c.json({ hasEnded })
+}
+
+async function revoke(c: EdgeContext): Promise<Response> {
+  const { userId, nowMs } = c.get('body') as s.TypeOf<typeof UserBody>
+
+  // A token from this very millisecond may already carry the old rights.
+  await revokeAccess(c, { userId, reason: 'user-revoked', beforeMs: nowMs + 1 })
+
+  return c.json({})
+}
