@@ -16,6 +16,7 @@ import { connect, identities } from './index.ts'
 import {
   type Follow,
   type HandleStatus,
+  type HookError,
   type Kind,
   type ListStatus,
   type Pending,

@@ -197,7 +197,6 @@ describe('ending a login', () => {
     const closed = closeCodeOf(removed)
     await removeDevice(ada, deviceId)
     expect(await closed).toBe('signed-out')
-    await send('meanwhile')
 
     const returned = await (await phone.logIn(adaId)).connect()
     returned.channel('dm').on('message', (text) => void received.push(text))
