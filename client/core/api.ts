@@ -324,6 +324,8 @@ export interface ClientEvents {
     readonly userId: string
     readonly id: PeerId
     readonly previousId: PeerId
+    /** True if the user was verified, and gets nothing until you approve the new key. */
+    readonly needsApproval: boolean
   }): void
 }
 
@@ -456,6 +458,11 @@ export interface Room<Presence extends object = Fields> extends Handle {
   readonly name: string
   /** All other peers in the room, with their presence. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
+  /**
+   * Your server, during the moment in which it visits the room for `backend.send()`. It can then
+   * read the room's messages like any member, but it is not in `peers` and never becomes the host.
+   */
+  readonly servers: readonly Peer<Presence>[]
   /** You, as the other peers see you. Each change produces a new object. */
   readonly self: RoomSelf<Presence>
   /**
@@ -567,6 +574,8 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
   leave(peer: Peer<Presence>): void
   /** A peer's `presence`, `state`, `via` or user changed. */
   update(peer: Peer<Presence>): void
+  /** Your server arrived or left, so `room.servers` has changed. */
+  server(server: Peer<Presence>): void
   /** Your own presence changed, through this handle or another one. */
   presence(presence: Partial<Presence>): void
   /**
@@ -614,9 +623,8 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
 export interface Contact {
   readonly id: PeerId
   /**
-   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. For mail,
-   * it comes from the edge's directory of users, and is undefined if the directory does not confirm
-   * one.
+   * Set by your server, in the peer's token or by `authorize`. The peer cannot choose it. It is
+   * undefined only for a guest, whose token names no user, and on an open edge.
    */
   readonly userId?: string | undefined
   /**

@@ -17,6 +17,7 @@ import {
   type Endpoint,
   type FeatureHost,
   oncePer,
+  openTabChannel,
   REAL_TIME,
   wallClockMs,
 } from '../core/index.ts'
@@ -254,7 +255,7 @@ export class OpenDocuments {
     const { isPersistent, network, self } = this.host
     // The backend's Durable Object has no such channels, and no other tabs.
     return isPersistent && typeof BroadcastChannel === 'function'
-      ? new BroadcastChannel(`waypost discards ${network} ${self.id} ${name}`)
+      ? openTabChannel(`waypost discards ${network} ${self.id} ${name}`)
       : undefined
   }
 
@@ -280,7 +281,7 @@ export class OpenDocuments {
     this.erased = Promise.all([this.erased, device.freeze()])
       .then(async () => {
         const changes = await this.#deletionsOf(name, folders)
-        for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.userIds])
+        for (const folder of [FOLDERS.confirmed, FOLDERS.checked])
           changes.set(folder + name, undefined)
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
         this.note(access, { isDeleted: true })

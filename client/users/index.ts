@@ -35,5 +35,13 @@ export function usersOf(waypost: Waypost): Users {
   return usersOfHost(hostOf(waypost, 'users'))
 }
 
+export type { KeyHolder } from './lookups.ts'
+export type { Pins } from './pins.ts'
 export { request } from './requests.ts'
-export { fetchKeys, sealingKeysOf, sealingSeedOf, type UserKeys } from './sealing-key.ts'
+export {
+  fetchKeys,
+  publishedKeys,
+  sealingKeysOf,
+  sealingSeedOf,
+  type UserKeys,
+} from './sealing-key.ts'

@@ -42,6 +42,14 @@ class DirectoryShard implements DirectoryService {
     return this.#storage.kv.get<string>(`keys/${id}`)
   }
 
+  isGuest(id: PeerId) {
+    return this.#storage.kv.get<boolean>(`guest/${id}`) === true
+  }
+
+  addGuest(id: PeerId) {
+    put(this.#storage, `guest/${id}`, true)
+  }
+
   claim(id: PeerId, userId: string, keys?: string) {
     if (keys !== undefined && this.claimant(id) === undefined)
       put(this.#storage, `keys/${id}`, keys)
@@ -61,7 +69,9 @@ class DirectoryShard implements DirectoryService {
     }
 
     // The identity and the version of its secret change in one transaction.
-    changeLogins(this.#storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
+    if (request.replaces === 'any') {
+      changeLogins(this.#storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
+    }
     return put(this.#storage, userKey(userId), after)
   }
 
