@@ -9,7 +9,14 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import { type Pin, PinTable } from '../../protocol/users/pins.ts'
-import { addressOf, type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
+import {
+  addressOf,
+  type FeatureHost,
+  Listeners,
+  openTabChannel,
+  type To,
+  withLock,
+} from '../core/index.ts'
 
 const FOLDER = 'pins/'
 
@@ -38,22 +45,25 @@ export class Pins {
   }
 
   /** Reads the stored pins, and from then on follows the changes that other tabs make. */
-  open(): Promise<void> {
+  async open(): Promise<void> {
     const { storage, signal, self, network } = this.#host
     signal.throwIfAborted()
 
     if (storage.processes !== undefined) {
       const stopWatching = storage.processes.watch(() => void this.refresh())
       signal.addEventListener('abort', stopWatching)
-    } else if (typeof BroadcastChannel === 'function') {
-      this.#otherTabs = new BroadcastChannel(`waypost pins ${self.id} ${network}`)
+    } else {
+      this.#otherTabs = openTabChannel(`waypost pins ${self.id} ${network}`)
+    }
+
+    if (this.#otherTabs !== undefined) {
       this.#otherTabs.onmessage = () => void this.refresh()
       signal.addEventListener('abort', () => {
         this.#otherTabs?.close()
         this.#otherTabs = undefined
       })
     }
-    return this.#queue.run(() => this.#readNewRows())
+    await this.#queue.run(() => this.#readNewRows())
   }
 
   /** Catches up with the other tabs. If the storage fails, the pins in memory still apply. */

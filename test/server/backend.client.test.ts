@@ -9,7 +9,7 @@ import {
   createToken,
   SERVER_USER_ID,
 } from '../../client/server/index.ts'
-import { listDevices } from '../../client/users/api.ts'
+import { findUser, listDevices, verifyUser } from '../../client/users/api.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, TOKEN_SECRET, withAccess } from '../support/tokens.ts'
@@ -64,6 +64,20 @@ describe('mail', () => {
 
     const inbox = inboxOf(await openUser(edge.url, bob))
     await expect.poll(() => inbox.map(({ message }) => message).sort()).toEqual(sent)
+  })
+
+  it('comes from a key that a page can verify, and that outlasts a restart', async () => {
+    const bob = newUser('bob')
+    const waypost = await openUser(edge.url, bob)
+    const inbox = inboxOf(waypost)
+    await backend.send('alerts', 'before', { to: { userId: bob } })
+    const { safetyNumber } = await findUser(waypost, SERVER_USER_ID)
+    await verifyUser(waypost, SERVER_USER_ID, safetyNumber)
+
+    await edge.kill()
+    await edge.up()
+    await backend.send('alerts', 'after', { to: { userId: bob } })
+    await expect.poll(() => inbox).toEqual(['before', 'after'].map(fromServer))
   })
 
   it('cannot be answered', async () => {

@@ -220,6 +220,15 @@ it("does not take a peer for a user when the edge lists the user's key under tha
   expect([answer, received]).toEqual(['peer-unreachable', []])
 })
 
+it('shares its pins with the other clients of a directory in Node', async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const [first, second] = [await open(adaId), await openUser(edge.url, adaId)]
+  await openUser(edge.url, bobId)
+
+  await verifyUser(first, bobId, (await findUser(first, bobId)).safetyNumber)
+  await expect.poll(() => usersOf(second).pins.table.get(bobId)?.isVerified).toBe(true)
+})
+
 it('keeps the outbox when secret() gives a wrong answer', async () => {
   const [adaId, bobId] = [newUser('ada'), newUser('bob')]
   const [first, received] = [await open(adaId), inboxOf(await open(bobId))]
