@@ -253,6 +253,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     batch: Uint8Array,
     address?: string,
     payer?: Payer,
+    isFromBackend = false,
   ): Promise<PutResult> {
     const requests = (trySplitPutBatch(batch) ?? []).map(tryDecodePutRequest)
     if (requests[0] === undefined) return refused('malformed')
@@ -271,7 +272,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         this.#reporter.changed(payer)
         if (puts.length === 0) return refused(refusal)
       }
-      return await this.#payAndStore(puts, payer)
+      const asContact = (put: Put): Put => ({ ...put, sender: 'contact' })
+      return await this.#payAndStore(isFromBackend ? puts.map(asContact) : puts, payer)
     } finally {
       this.#verifying--
     }
@@ -384,9 +386,11 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     // A known device must always be able to read its mail, so if its budget is used up we just skip
-    // updating its last-seen time.
+    // updating its last-seen time. A new login is always stored, because a removal must end it.
+    const hasNewLogin =
+      this.#registry.roster.devices[preview.slot]?.loggedInAtMs !== request.loggedInAtMs
     const isPaid = preview.needsWrite && (await this.#budget.tryToPay(payer, ownerCost(1)))
-    return isPaid ? this.#registry.admit(request) : preview
+    return isPaid || hasNewLogin ? this.#registry.admit(request) : preview
   }
 
   /** Opens the mailbox of a user who has never logged in, so that mail can wait in it. */

@@ -66,6 +66,11 @@ const POLICY = {
     'DELETE /v1/drain',
   ],
   server: [
+    'POST /v1/server/visit',
+    'POST /v1/server/check-login',
+    'POST /v1/server/sign-out',
+    'POST /v1/server/sign-out-everywhere',
+    'POST /v1/server/revoke',
     'POST /v1/server/jobs',
     'POST /v1/server/online',
     'POST /v1/server/users',

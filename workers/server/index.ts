@@ -4,10 +4,12 @@ import { JOB_BYTES_MAX } from '../../protocol/server/jobs.ts'
 import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { forwardJob } from './jobs.ts'
+import { loginRoutes } from './logins.ts'
 import { onlineRoute } from './online.ts'
 import { userRoutes } from './users.ts'
 
 const routes: Routes = {
+  ...loginRoutes,
   ...userRoutes,
   'POST /v1/server/online': onlineRoute,
   'POST /v1/server/jobs': {

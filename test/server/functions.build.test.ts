@@ -1,0 +1,66 @@
+// Tests the packaged `waypost/server` in an application's functions, under each command that runs
+// them.
+
+import { mkdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, expect, it, onTestFinished } from 'vitest'
+import { SERVER_USER_ID } from '../../client/index.ts'
+import { root } from '../../scripts/paths.ts'
+import { ExampleApp } from '../examples/example-app.ts'
+import { ServedEdge } from '../support/served-edge.ts'
+import { TOKEN_SECRET } from '../support/tokens.ts'
+import { IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
+
+const FUNCTIONS = `import { createBackend } from 'waypost/server'
+export default {
+  async fetch(request, env) {
+    const userId = new URL(request.url).searchParams.get('user')
+    if (userId === null) return new Response(null, { status: 404 })
+
+    const backend = createBackend(env)
+    await backend.send('alerts', 'The build failed', { to: { userId } })
+    await backend.editDocument(userId, (doc) => doc.getArray('cards').push(['Fix it']))
+    const cards = (await backend.readDocument(userId)).getArray('cards')
+    return Response.json({ cards, online: await backend.online(userId) })
+  },
+}`
+
+const app = new ExampleApp('chat')
+rmSync(join(app.folder, 'index.html'))
+mkdirSync(join(app.folder, 'site'))
+app.write('site/index.html', '<h1>Hello</h1>')
+app.write('functions.js', FUNCTIONS)
+app.write('.dev.vars', `TOKEN_SECRET="${TOKEN_SECRET}"\nIDENTITY_SECRET="${IDENTITY_SECRET}"\n`)
+afterAll(() => app.remove())
+
+async function expectWorkingBot(origin: string): Promise<void> {
+  const bob = newUser('bob')
+  expect(await (await fetch(origin)).text()).toContain('Hello')
+  const response = await fetch(`${origin}/api/bot?user=${bob}`)
+  expect(await response.text()).toBe(JSON.stringify({ cards: ['Fix it'], online: [] }))
+
+  const senders: unknown[] = []
+  const waypost = await openUser(`${origin}/edge`, bob)
+  waypost.channel('alerts').on('message', (_, { from }) => senders.push(from.userId))
+  await expect.poll(() => senders).toEqual([SERVER_USER_ID])
+  await waypost.close()
+}
+
+it.for(['dev site', 'dev site --cloud'])('works under `waypost %s`', async (command) => {
+  const { url, stop } = await app.dev(...command.split(' ').slice(1))
+  onTestFinished(async () => {
+    await stop()
+  })
+  await expectWorkingBot(url)
+})
+
+it('works under `waypost serve`', async () => {
+  await using edge = await ServedEdge.start({
+    folder: app.folder,
+    cli: join(root, 'dist/cli/index.js'),
+    args: ['site'],
+    env: { TOKEN_SECRET, IDENTITY_SECRET },
+  })
+  await expectWorkingBot(edge.origin)
+  expect(edge.output).not.toContain('Yjs was already imported')
+})
