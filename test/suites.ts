@@ -85,11 +85,7 @@ const INTEGRATION = [
   'core/{access,admission,secure-link}/*.client',
   'documents/{attachments,evasion,peer-rights,sharing,tokens}.client',
   'project/{removed-device,stale-sockets}.client',
-<<<<<<< HEAD
   'server/*.{build,client}',
-=======
-  'server/login*.client',
->>>>>>> next
   'users/*.client',
 
   // Data that must survive outages and crashes.

@@ -35,7 +35,7 @@ export interface MailboxStub extends LeaseStub {
     batch: Uint8Array,
     address: string | undefined,
     payer: Payer,
-    isFromBackend: boolean,
+    isFromBackend?: boolean,
   ): Promise<PutResult>
   /** Returns undefined if the cursor is invalid. */
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>

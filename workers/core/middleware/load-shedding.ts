@@ -10,6 +10,7 @@ import { IN_FLIGHT_MAX, LoadShedder } from '../../../protocol/core/edge/rate-lim
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
+import { localAccessOf } from '../access/local-requests.ts'
 import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { counters, isSlow } from '../metrics/counters.ts'
@@ -81,6 +82,12 @@ export async function passHolderOf(request: Request, env: Env): Promise<string |
 
 /** Runs the rest of the request, unless too many requests of its priority are already in flight. */
 export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | undefined> {
+  // The backend's own requests must not wait behind the calls that are waiting for them.
+  if (localAccessOf(c.req.raw) !== undefined) {
+    await next()
+    return undefined
+  }
+
   const priority = c.get('priority')
   const nowMs = Date.now()
   const retryAfterMs = shedder.enter(priority, isSlow(nowMs), nowMs, IN_FLIGHT_MAX)
