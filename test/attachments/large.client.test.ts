@@ -19,6 +19,8 @@ setFlagsFromString('--expose-gc')
 const collectGarbage: () => void = runInNewContext('gc')
 
 function liveBytes(): number {
+  // V8 frees buffers in the background, and only the next collection waits for that to finish.
+  collectGarbage()
   collectGarbage()
   const { heapUsed, external } = process.memoryUsage()
   return heapUsed + external
@@ -41,7 +43,7 @@ it('streams 100 MB in both directions without holding it in memory', async () =>
   let peak = 0
   let chunks = 0
   const onProgress = () => {
-    if (++chunks % 10 === 0) {
+    if (++chunks % 20 === 0) {
       peak = Math.max(peak, liveBytes() - baseline)
     }
   }

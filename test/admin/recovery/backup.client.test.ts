@@ -5,6 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openDocument } from '../../../client/documents/index.ts'
+import { attachments } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { body, saved, shows } from '../../documents/helpers.ts'
 import { hasMailbox, openMailPeer } from '../../mail/clients.ts'
@@ -30,7 +31,7 @@ const blacklist = async (init: RequestInit = {}) => {
   return (await fetch(`${edge.url}/network/blacklist`, { headers, ...init })).text()
 }
 
-it('restore recovers mail, documents and the blacklist after the edge has lost its storage', async () => {
+it('restore recovers mail, documents, attachments and the blacklist after the edge has lost its storage', async () => {
   const [ada, bob] = [await person('ada'), await person('bob')]
   await hasMailbox(bob)
   await bob.waypost.close()
@@ -38,6 +39,7 @@ it('restore recovers mail, documents and the blacklist after the edge has lost i
   const document = await openDocument(ada.waypost, 'notes')
   body(document).insert(0, 'a shared text')
   const link = await document.members.invite('read')
+  const photo = await document.attach(new Blob([new Uint8Array(5_000_000)]))
   await saved(document)
   await ada.waypost.close()
   const spammer = peerIdText(new Uint8Array(32).fill(1))
@@ -64,6 +66,7 @@ it('restore recovers mail, documents and the blacklist after the edge has lost i
   expect(await blacklist()).toContain(spammer)
   await shows(await openDocument(await openClient(edge.url), link), 'a shared text')
   const back = await person('bob')
+  expect((await attachments.download(back.waypost, photo)).size).toBe(5_000_000)
   await expect.poll(() => back.messages()).toEqual(['before the backup'])
 
   expect((await runCli(['restore', edge.url, file, '--only', 'blacklist'])).output).toContain(
