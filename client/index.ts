@@ -4,6 +4,7 @@ import type { Attachments } from './attachments/index.ts'
 import type { Identities } from './core/api.ts'
 import { loadFailed } from './core/base/lazy-code.ts'
 
+export { SERVER_USER_ID } from '../protocol/core/access/server-user.ts'
 export { type ErrorCode, WaypostError } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
 export type {

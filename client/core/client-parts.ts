@@ -8,8 +8,9 @@ import type { ConnectOptions, Waypost } from './api.ts'
 import { Failures } from './base/failures.ts'
 import type { IdentityChoice } from './base/types.ts'
 import { Edges } from './edge/edges.ts'
-import type { Tokens } from './edge/tokens.ts'
+import type { TokenProvider } from './edge/tokens.ts'
 import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
+import type { Login } from './identity/login.ts'
 
 export interface ClientOptions {
   readonly network: string
@@ -23,7 +24,9 @@ export interface ClientOptions {
   /** The application's own ICE servers, which replace those of the edge. */
   readonly iceServers: readonly IceServer[] | undefined
   readonly traceparent: (() => string | undefined) | undefined
-  readonly tokens?: Tokens | undefined
+  readonly tokens?: TokenProvider | undefined
+  /** Set if the application has passed `auth` to `connect()`. */
+  readonly login?: Login | undefined
   readonly replace?: ConnectOptions['replace']
   /** Connects another client with the same edges and options, apart from these changes. */
   reconnect?(changes: object): Promise<Waypost>
@@ -60,10 +63,10 @@ export async function openParts(
   ])
   const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process
     ?.getBuiltinModule
-  const nodeSockets = isNode ? await import('./edge/node-web-socket.ts') : undefined
+  const sockets = isNode ? await import('./edge/node-web-socket.ts') : undefined
   const opened = manager
     ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)
     : await newIdentity(suite)
   const client = { ...options, ...opened, suite, isPersistent, failures: new Failures() }
-  return { ...client, edges: new Edges(urls, { ...client, nodeSockets }) }
+  return { ...client, edges: new Edges(urls, { ...client, sockets }) }
 }

@@ -17,6 +17,7 @@ import {
   type Endpoint,
   type FeatureHost,
   oncePer,
+  openTabChannel,
   REAL_TIME,
   wallClockMs,
 } from '../core/index.ts'
@@ -254,7 +255,7 @@ export class OpenDocuments {
     const { isPersistent, network, self } = this.host
     // The backend's Durable Object has no such channels, and no other tabs.
     return isPersistent && typeof BroadcastChannel === 'function'
-      ? new BroadcastChannel(`waypost discards ${network} ${self.id} ${name}`)
+      ? openTabChannel(`waypost discards ${network} ${self.id} ${name}`)
       : undefined
   }
 

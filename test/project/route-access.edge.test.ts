@@ -65,7 +65,17 @@ const POLICY = {
     'PUT /v1/drain',
     'DELETE /v1/drain',
   ],
-  server: ['POST /v1/server/jobs'],
+  server: [
+    'POST /v1/server/visit',
+    'POST /v1/server/check-login',
+    'POST /v1/server/sign-out',
+    'POST /v1/server/sign-out-everywhere',
+    'POST /v1/server/revoke',
+    'POST /v1/server/jobs',
+    'POST /v1/server/online',
+    'POST /v1/server/users',
+    'POST /v1/server/users/unknown',
+  ],
   room: [
     'GET /v1/rooms/:room',
     'POST /v1/rooms/:room/lease',

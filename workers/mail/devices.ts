@@ -31,7 +31,7 @@ async function addDevice(c: EdgeContext, owner: PeerId, id: string): Promise<Adm
   const request = {
     id,
     name: deviceName(c.req.header('User-Agent') ?? ''),
-    loginId: c.get('access')?.loginId,
+    loggedInAtMs: c.get('access')?.loggedInAt?.getTime(),
     issuedAtMs: c.get('userId') === undefined ? undefined : issuedAtMs(c),
   }
 
@@ -108,6 +108,8 @@ export const devices: DeviceStore = {
     const admission = await addDevice(c, owner, device)
     return admission.kind === 'refused' ? admission.reason : undefined
   },
+
+  prepare: (c, owner) => mailbox(c, owner).prepareForFirstDevice(),
 
   async remove(c, owner, device, reason) {
     const slot = await mailbox(c, owner).removeDevice({
