@@ -34,6 +34,7 @@ export async function connectWithLogin(
     usesServerSecret: secret === undefined && !isReplacing,
     signal: options.signal,
   })
+  session.hasServerSecret = secret === undefined
   const { userId } = session
   const name = await identityNameOf(userId)
 

@@ -718,11 +718,11 @@ export interface MailOptions extends SendOptions {
    */
   readonly copyToSelf?: boolean
   /**
-   * If the user has signed out of every device, the message waits at the edge for their next login,
-   * for at most 7 days. Without this option, `send()` rejects with `peer-unreachable` in that case.
-   * Such a message is encrypted with the user's long-term key, so it has no forward secrecy. A
-   * dishonest edge can force that for any message with this option, but still cannot read it.
-   * Default: false.
+   * If the user has no device, the message waits at the edge for their next login, for at most 7
+   * days, instead of failing with `peer-unreachable`. Such a message is encrypted with the user's
+   * long-term key, so it has no forward secrecy, and a dishonest edge can force that for any message
+   * with this option. Default: true if your server holds the users' secrets, as it does with `auth`
+   * and no `secret`, and otherwise false.
    *
    * @example
    * await dm.send('Hi', { to: { userId: 'bob' }, keepForNextLogin: true })

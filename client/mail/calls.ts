@@ -189,7 +189,9 @@ export class Calls {
   async #open(routed: RoutedMessage, deadlineMs: number): Promise<Call> {
     const { host, port } = this.#context
     const { channel, data, options } = routed
-    const { priority = 'normal', ttlMs = MAIL_TTL_MS, keepForNextLogin = false, signal } = options
+    const { priority = 'normal', ttlMs = MAIL_TTL_MS, signal } = options
+    // An edge that holds the users' secrets gains nothing by claiming that a user has no device.
+    const keepForNextLogin = options.keepForNextLogin ?? host.client.login?.hasServerSecret ?? false
     const { id: peer, userId } = addressOf(routed.to)
     const recipient =
       peer === undefined

@@ -4,7 +4,7 @@
 // place of the signed prekey. It waits in the user's first mailbox, which the next device takes
 // over. Every past and future device can derive that key, so both sides discard the session at
 // once, and no other mail ever depends on it. Only the edge says that a user has no device, which
-// is why the sender must opt in.
+// is why the sender must opt in, unless the application's server holds the users' keys anyway.
 
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'

@@ -24,5 +24,5 @@ export interface Backend extends LoginCalls, MemberCalls {}
  */
 export function createBackend(env: object, options: BackendOptions = {}): Backend {
   const transport = new Transport(env, options)
-  return { ...loginCalls(transport, env), ...memberCalls(transport) }
+  return { ...loginCalls(transport, env), ...memberCalls(transport, env) }
 }

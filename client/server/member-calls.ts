@@ -3,7 +3,10 @@
 
 import type { Doc } from 'yjs'
 import { accessProblem } from '../../protocol/core/access/access.ts'
-import { USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
+import { type JobInput, USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
+import { createIdentitySecret } from '../create-token.ts'
 import type { Transport } from './transport.ts'
 
 /** Someone who is connected to a room. `userId` and `claims` are those that your server gave. */
@@ -40,7 +43,7 @@ export interface MemberCalls {
    * `from.userId` is `SERVER_USER_ID`. The call resolves when the message is in the user's mailbox,
    * or has been delivered to the room.
    *
-   * @throws {WaypostError} `user-unknown` if the user has never logged in, and the edge has no
+   * @throws {WaypostError} `user-unknown` if the user has never logged in, and `env` has no
    * IDENTITY_SECRET. After a `timeout`, mail is still delivered, so do not send it again.
    * @example
    * await backend.send('alerts', { text: 'The build failed' }, { to: { userId: 'bob' } })
@@ -63,32 +66,38 @@ export interface MemberCalls {
    * @throws {WaypostError} the document's errors, such as `quota` or `timeout`. The backend may then
    * still store the changes later.
    * @example
-   * await backend.editDocument('acme/board', (doc) => doc.getArray('cards').push([card]))
+   * await backend.editDocument('acme/board', (doc) => doc.getArray('cards').push(['Ship it']))
    */
   editDocument<Result>(room: string, edit: (doc: Doc) => Result): Promise<Awaited<Result>>
   /**
    * Makes users known before their first login, so that pages can already send them mail and add
    * them to documents. Users who are known already are left as they are.
    *
-   * @throws {WaypostError} `user-unknown` if the edge has no IDENTITY_SECRET.
+   * @throws {WaypostError} `user-unknown` if `env` has no IDENTITY_SECRET.
    * @example
-   * await backend.addUsers(team.map(({ id }) => id))
+   * await backend.addUsers(['ada', 'bob'])
    */
   addUsers(userIds: readonly string[]): Promise<void>
 }
 
-export function memberCalls(transport: Transport): MemberCalls {
+interface Server {
+  readonly transport: Transport
+  readonly identitySecret: string | undefined
+}
+
+export function memberCalls(transport: Transport, env: object): MemberCalls {
+  const server = { transport, identitySecret: Reflect.get(env, 'IDENTITY_SECRET') }
   return {
     online: (room) => transport.call('online', { room }),
-    send: (channel, message, options) => send(transport, channel, message, options),
+    send: (channel, message, options) => send(server, channel, message, options),
     readDocument: (room) => readDocument(transport, room),
     editDocument: (room, edit) => editDocument(transport, room, edit),
-    addUsers: (userIds) => addUsers(transport, userIds),
+    addUsers: (userIds) => addUsers(server, userIds),
   }
 }
 
 async function send(
-  transport: Transport,
+  server: Server,
   channel: string,
   message: unknown,
   sendOptions: BackendSendOptions,
@@ -101,16 +110,33 @@ async function send(
 
   const { userId, room } = (to ?? {}) as { userId?: string; room?: string }
   if (room !== undefined && userId === undefined) {
-    return { id: await transport.run('sendToRoom', { channel, message, room, options }) }
+    return { id: await server.transport.run('sendToRoom', { channel, message, room, options }) }
   }
   if (userId !== undefined && room === undefined) {
     checkUserId('send', userId)
-    return { id: await transport.run('sendToUser', { channel, message, userId, options }) }
+    return { id: await sendToUser(server, { channel, message, userId, options }) }
   }
   throw new TypeError('send: `to` must be either { userId } or { room }')
 }
 
+async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise<string> {
+  try {
+    return await server.transport.run('sendToUser', mail)
+  } catch (error) {
+    if (!(error instanceof WaypostError && error.code === 'user-unknown')) {
+      throw error
+    }
+  }
+
+  await enrol(server, [mail.userId])
+  return server.transport.run('sendToUser', mail)
+}
+
 async function readDocument(transport: Transport, room: string): Promise<Doc> {
+  if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
+    throw new TypeError(`invalid room name: ${JSON.stringify(room)}`)
+  }
+
   // A server that never touches a document should not have to evaluate Yjs.
   const [Y, state] = await Promise.all([import('yjs'), transport.run('readDocument', { room })])
   const doc = new Y.Doc()
@@ -139,7 +165,7 @@ async function editDocument<Result>(
   return result
 }
 
-async function addUsers(transport: Transport, userIds: readonly string[]): Promise<void> {
+async function addUsers(server: Server, userIds: readonly string[]): Promise<void> {
   if (!Array.isArray(userIds)) {
     throw new TypeError('addUsers: pass a list of user ids')
   }
@@ -149,8 +175,30 @@ async function addUsers(transport: Transport, userIds: readonly string[]): Promi
 
   const distinct = [...new Set(userIds)]
   for (let start = 0; start < distinct.length; start += USERS_PER_JOB_MAX) {
-    await transport.run('addUsers', { userIds: distinct.slice(start, start + USERS_PER_JOB_MAX) })
+    const batch = distinct.slice(start, start + USERS_PER_JOB_MAX)
+    const unknown = await server.transport.run('findUnknownUsers', { userIds: batch })
+    if (unknown.length > 0) {
+      await enrol(server, unknown)
+    }
   }
+}
+
+/** The secrets are derived here, so that they are the ones that this server's logins get. */
+async function enrol({ transport, identitySecret }: Server, userIds: string[]): Promise<void> {
+  if (!identitySecret) {
+    const problem = `the user '${userIds[0]}' has never logged in, and this server cannot derive their keys`
+    throw new WaypostError('user-unknown', problem, {
+      hint: "Set IDENTITY_SECRET on this server, or wait for the user's first login.",
+    })
+  }
+
+  const users = await Promise.all(
+    userIds.map(async (userId) => ({
+      userId,
+      secret: await createIdentitySecret(identitySecret, { userId }),
+    })),
+  )
+  await transport.run('enrolUsers', { users })
 }
 
 function checkUserId(call: string, userId: string): void {

@@ -8,7 +8,11 @@ import { MIB } from '../core/base/units.ts'
 
 /** The input and the result of each job. client/server/member/jobs.ts implements them. */
 export interface Jobs {
-  addUsers(input: { readonly userIds: readonly string[] }): undefined
+  findUnknownUsers(input: { readonly userIds: readonly string[] }): string[]
+  /** `secret` is the identity secret that the user will get at the first login. */
+  enrolUsers(input: {
+    readonly users: readonly { readonly userId: string; readonly secret: string }[]
+  }): undefined
   /** Resolves to the whole state of the room's document, as a Yjs update. */
   readDocument(input: { readonly room: string }): Uint8Array
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): undefined

@@ -16,6 +16,7 @@ declare global {
   const room: Room
   const files: RoomChannel<unknown, unknown, unknown>
   const bob: PeerId
+  const backend: import('waypost/server').Backend
 }
 `
 

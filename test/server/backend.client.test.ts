@@ -18,6 +18,7 @@ import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 import { deviceDirectory, IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
+import { Browser } from './login-app.ts'
 
 const vars = { ...CLOSED, ADMIN_TOKEN, IDENTITY_SECRET }
 let edge: LocalEdge
@@ -25,7 +26,7 @@ let backend: Backend
 
 beforeAll(async () => {
   edge = await LocalEdge.start({ vars })
-  backend = createBackend({ TOKEN_SECRET }, { edge: edge.url })
+  backend = createBackend({ TOKEN_SECRET, IDENTITY_SECRET }, { edge: edge.url })
 })
 afterAll(() => edge.stop())
 
@@ -95,9 +96,12 @@ describe('mail', () => {
 describe('users who have never logged in', () => {
   it('get mail and documents from a page, once the server has added them', async () => {
     const bob = newUser('bob')
-    const ada = await openUser(edge.url, newUser('ada'))
-    const write = () =>
-      ada.channel('alerts').send('Hi', { to: { userId: bob }, keepForNextLogin: true })
+    const logIn = async (userId: string) => {
+      const browser = new Browser(edge.url, { TOKEN_SECRET, IDENTITY_SECRET })
+      return (await browser.logIn(userId)).connect()
+    }
+    const ada = await logIn(newUser('ada'))
+    const write = () => ada.channel('alerts').send('Hi', { to: { userId: bob } })
     expect(await codeOf(write())).toBe('user-unknown')
 
     await backend.addUsers([bob, ada.userId as string])
@@ -109,7 +113,7 @@ describe('users who have never logged in', () => {
     await notes.sync()
     await ada.close()
 
-    const waypost = await openUser(edge.url, bob)
+    const waypost = await logIn(bob)
     const inbox = inboxOf(waypost)
     const shared = await openDocument(waypost, notes.url)
     await expect.poll(() => shared.doc.getText().toString()).toBe('welcome')

@@ -1,4 +1,4 @@
-// A clock that tests can move forward. Importing this file replaces `Date.now()` and the timer
+// A clock that tests can move forward. Importing this file replaces both clocks and the timer
 // functions for the whole edge.
 //
 // workerd runs a timer's callback only in the request or object that created it, so a jump cannot
@@ -90,7 +90,10 @@ const timerFunction =
   (callback: (...args: unknown[]) => void, delayMs = 0, ...args: unknown[]) =>
     startTimer(() => callback(...args), delayMs, repeats)
 
+const systemPerformanceNow = performance.now.bind(performance)
+
 Date.now = () => system.now() + clock.aheadMs
+performance.now = () => systemPerformanceNow() + clock.aheadMs
 scheduler.wait = (delayMs) => new Promise((resolve) => startTimer(resolve, delayMs, false))
 Object.assign(globalThis, {
   setTimeout: timerFunction(false),

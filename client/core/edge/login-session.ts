@@ -36,6 +36,7 @@ export function signedOutError(cause?: WaypostError): WaypostError {
 
 export class LoginSession implements Login, TokenProvider {
   readonly userId: string
+  hasServerSecret = false
   /** The handler's last grant, without its secrets. It is undefined after an offline start. */
   grant: LoginGrant | undefined
   readonly #ending = Promise.withResolvers<WaypostError>()

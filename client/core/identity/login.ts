@@ -13,6 +13,8 @@ export interface NextSecrets {
 }
 
 export interface Login {
+  /** True if the application's server derives this user's identity, and so holds its keys. */
+  readonly hasServerSecret: boolean
   /** Returns the error that the application sees when the client closes with this one. */
   explain(error: WaypostError | undefined): WaypostError | undefined
   /** Rejects unless the application's logins can be ended. `action` describes what needs that. */

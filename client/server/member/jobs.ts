@@ -4,7 +4,7 @@ import type { JobInput, JobName, JobResult } from '../../../protocol/server/jobs
 import { editDocument, readDocument } from './documents.ts'
 import type { MemberAccess } from './member-access.ts'
 import { sendToRoom, sendToUser } from './messages.ts'
-import { addUsers } from './users.ts'
+import { enrolUsers, findUnknownUsers } from './users.ts'
 
 type Implementations = {
   readonly [Name in JobName]: (
@@ -14,8 +14,9 @@ type Implementations = {
 }
 
 export const JOBS: Implementations = {
-  addUsers,
   editDocument,
+  enrolUsers,
+  findUnknownUsers,
   readDocument,
   sendToRoom,
   sendToUser,

@@ -3,34 +3,24 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { JobInput } from '../../../protocol/server/jobs.ts'
 import type { MemberAccess } from './member-access.ts'
-import { addUsers } from './users.ts'
 
-export async function sendToUser(
+export function sendToUser(
   member: MemberAccess,
   { channel, message, userId, options }: JobInput<'sendToUser'>,
 ): Promise<string> {
-  const send = () =>
-    member.withSession(async ({ waypost }) => {
-      const limits = { ...options, to: { userId }, keepForNextLogin: true }
-      const { id } = await waypost.channel(channel).send(message, limits)
+  return member.withSession(async ({ waypost }) => {
+    try {
+      const mailOptions = { ...options, to: { userId }, keepForNextLogin: true }
+      const { id } = await waypost.channel(channel).send(message, mailOptions)
       return id
-    })
-
-  return send()
-    .catch(async (error: unknown) => {
-      if (!hasCode(error, 'user-unknown')) {
-        throw error
+    } catch (error) {
+      if (error instanceof WaypostError && error.code === 'timeout') {
+        const hint = 'The backend keeps trying, so do not send the message again.'
+        throw new WaypostError('timeout', error.message, { hint })
       }
-      await addUsers(member, { userIds: [userId] })
-      return send()
-    })
-    .catch((error: unknown) => {
-      if (!hasCode(error, 'timeout')) {
-        throw error
-      }
-      const hint = 'The backend has stored the message and keeps trying, so do not send it again.'
-      throw new WaypostError('timeout', error.message, { hint })
-    })
+      throw error
+    }
+  })
 }
 
 export function sendToRoom(
@@ -43,8 +33,4 @@ export function sendToRoom(
       return id
     }),
   )
-}
-
-function hasCode(error: unknown, code: WaypostError['code']): error is WaypostError {
-  return error instanceof WaypostError && error.code === code
 }

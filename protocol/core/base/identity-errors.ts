@@ -13,7 +13,7 @@ export const IDENTITY_HINTS: Readonly<Record<IdentityCode, string>> = {
   'device-removed': 'Call `signOut()` or `identities.forget(name)`, and connect again.',
   'too-many-devices': 'Close the application on another device, and connect again.',
   'storage-evicted': 'Tell the user, and connect again. Without a `secret`, import a backup first.',
-  'user-unknown': 'The user must connect with an `identity` once.',
+  'user-unknown': 'The user must log in once, or your server must call `backend.addUsers()`.',
   'wrong-passphrase': 'Ask the user for the passphrase again.',
   'backup-damaged': 'Copy the whole backup, and import it with the same version of the package.',
 }
