@@ -232,6 +232,9 @@ export class Users {
     if (isRemoved && client.login === undefined) {
       throw identityError('device-removed', 'this device has been removed')
     }
+    if (client.login !== undefined) {
+      this.pins.setOwnUser({ userId: client.login.userId, previousIds: [] })
+    }
     this.#adopt(stored?.user)
     edges.on('online', (isOnline) => {
       if (isOnline)
@@ -317,8 +320,9 @@ export class Users {
 
   /** By renaming our user, an edge could unpin it, or hide the pin of a verified user. */
   #checkOwnUser(userId: string): void {
+    const expected = this.userId ?? this.#host.client.login?.userId
     const isPossible =
-      this.userId === undefined ? !this.pins.table.get(userId)?.isVerified : this.userId === userId
+      expected === undefined ? !this.pins.table.get(userId)?.isVerified : expected === userId
     if (!isPossible) {
       throw new WaypostError('identity-conflict', `this identity is not that of '${userId}'`, {
         hint: "Name the identity after the user's id, and give each user another secret.",

@@ -13,6 +13,8 @@ export interface NextSecrets {
 }
 
 export interface Login {
+  /** The user whom the application's server has named. */
+  readonly userId: string
   /** Returns the error that the application sees when the client closes with this one. */
   explain(error: WaypostError | undefined): WaypostError | undefined
   /** Rejects unless the application's logins can be ended. `action` describes what needs that. */
