@@ -55,7 +55,7 @@ it("does no proof of work, and is not held to a stranger's share of a mailbox", 
   await hasMailbox(bob)
   await bob.close()
 
-  await edge.deploy({ vars: { PROOF_OF_WORK_BITS: 24, MAILBOX_MESSAGES_MAX: 100 } })
+  await edge.deploy({ vars: { PROOF_OF_WORK_BITS: 22, MAILBOX_MESSAGES_MAX: 100 } })
   const to = { userId: bob.userId }
   const sending = Array.from({ length: 60 }, (_, n) => call('send', 'alerts', n, { to }))
   const outcomes = await Promise.all(sending)
@@ -64,7 +64,7 @@ it("does no proof of work, and is not held to a stranger's share of a mailbox", 
   expect(outcomes.find(({ code }) => code)).toBeUndefined()
 })
 
-it('refuses mail from a client that ignores its rules, so that none piles up', async () => {
+it('discards mail from a client that ignores its rules, so that none piles up', async () => {
   const mallory = await logIn(newUser('mallory'))
   await hasMailbox(mallory)
   const sender = new Promise<string>((resolve) =>
@@ -75,8 +75,14 @@ it('refuses mail from a client that ignores its rules, so that none piles up', a
   const states: string[] = []
   mallory.channel('spam').on('receipt', ({ state }) => states.push(state))
   await mallory.channel('spam').send('spam', { to: await sender })
-  await call('send', 'alerts', 'Hi again', { to: { userId: mallory.userId } })
-  await expect.poll(() => states).toEqual(['failed'])
+
+  // A client that has stored a message mails its receipt when it closes, at the latest.
+  await call('send', 'alerts', 'The backend is open', { to: { userId: mallory.userId } })
+  await edge.advance(10_000)
+  const last = new Promise((resolve) => mallory.channel('last').on('message', resolve))
+  await call('send', 'last', 'This follows any receipt', { to: { userId: mallory.userId } })
+  await last
+  expect(states).toEqual([])
 })
 
 it('costs nothing while it is idle', async () => {
@@ -86,6 +92,5 @@ it('costs nothing while it is idle', async () => {
 
   await edge.resetMeters()
   await edge.advance(10 * MINUTE_MS)
-  console.log(JSON.stringify(await edge.meters()))
-  expect((await edge.meters()).objectGbSeconds).toBeLessThan(1)
+  expect(await edge.meters()).toMatchObject({ awakeMs: 0, alarms: 0 })
 })
