@@ -335,8 +335,8 @@ export interface Status {
   readonly online: boolean
   /**
    * A `not-allowed` error once `token()` has returned status 401, which means that the user must
-   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With `auth`,
-   * the client closes with `signed-out` instead.
+   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With
+   * `auth`, the client closes with `signed-out` instead.
    *
    * @example
    * waypost.on('status', ({ error }) => error && location.assign('/login'))
@@ -720,9 +720,9 @@ export interface MailOptions extends SendOptions {
   /**
    * If the user has no device, the message waits at the edge for their next login, for at most 7
    * days, instead of failing with `peer-unreachable`. Such a message is encrypted with the user's
-   * long-term key, so it has no forward secrecy, and a dishonest edge can force that for any message
-   * with this option. Default: true if your server holds the users' secrets, as it does with `auth`
-   * and no `secret`, and otherwise false.
+   * long-term key, so it has no forward secrecy, and a dishonest edge can force that for any
+   * message with this option. Default: true if your server holds the users' secrets, as it does
+   * with `auth` and no `secret`, and otherwise false.
    *
    * @example
    * await dm.send('Hi', { to: { userId: 'bob' }, keepForNextLogin: true })

@@ -88,8 +88,8 @@ export interface Bindings extends Env {
 }
 
 /**
- * Nobody writes to the application's server, so it never gets an access key. It counts as everyone's
- * contact instead, and does no proof of work.
+ * Nobody writes to the application's server, so it never gets an access key. It counts as
+ * everyone's contact instead, and does no proof of work.
  */
 export function isFromBackend(c: EdgeContext): boolean {
   return c.get('userId') === SERVER_USER_ID

@@ -12,14 +12,11 @@ export interface NextSecrets {
   readonly abandoned: readonly string[]
 }
 
-export interface Login {
-<<<<<<< HEAD
+export type Login = {}
   /** True if the application's server derives this user's identity, and so holds its keys. */
   readonly hasServerSecret: boolean
-=======
   /** The user whom the application's server has named. */
   readonly userId: string
->>>>>>> next
   /** Returns the error that the application sees when the client closes with this one. */
   explain(error: WaypostError | undefined): WaypostError | undefined
   /** Rejects unless the application's logins can be ended. `action` describes what needs that. */
