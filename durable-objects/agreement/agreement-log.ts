@@ -29,13 +29,8 @@ import { type RawValuesOf, readSettings } from '../../protocol/core/edge/setting
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
-import {
-  BUSY,
-  LeasedSockets,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../core/sockets.ts'
+import { LeasedSockets } from '../core/leased-sockets.ts'
+import { BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { Outbox } from './outbox.ts'
 import { type BanChanges, userIdOf } from './room-bans.ts'
@@ -76,6 +71,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   readonly #settings = readSettings(AGREEMENT_SETTINGS, this.env)
   readonly #alarm = new Alarm(this.ctx, true)
   protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
+binding: 'AGREEMENT_LOGS',
     version: 1,
     unreadMax: AGREEMENT_UNREAD_MAX,
     // Browsers throttle timers in background tabs, so a client may ping only once a minute.

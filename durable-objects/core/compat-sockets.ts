@@ -3,6 +3,7 @@
 // (protocol/core/edge/compat/limits.ts) and their access expires at a fixed time. There is no
 // timer: an expired or silent socket is closed the next time the object uses it.
 
+import type { Grant, RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { SocketCaller } from '../../protocol/core/access/socket-caller.ts'
 import { type JsonFields, parseJsonFields } from '../../protocol/core/base/json.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
@@ -19,12 +20,13 @@ import { answerClose } from './websocket.ts'
 export interface CompatState<Saved> {
   saved?: Saved
   activeAtMs: number
+  readonly grant?: Grant | undefined
 }
 
 /**
  * Increment this whenever `CompatState`, or the value that any object saves in it, changes shape.
  */
-export const COMPAT_VERSION = 2
+export const COMPAT_VERSION = 3
 /**
  * Saving an attachment is slow, so the time of a socket's last frame is updated only when the saved
  * time is older than this fraction of the idle timeout.
@@ -46,6 +48,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   constructor(
     ctx: DurableObjectState,
     env: SocketSettings,
+    binding: string,
     limits: SocketLimits,
     onLeave?: (socket: WebSocket, saved: Saved, closure: Closure) => void,
     network?: string,
@@ -54,7 +57,7 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     const onClose = (socket: WebSocket, { saved }: CompatState<Saved>, closure: Closure) => {
       if (saved !== undefined) onLeave?.(socket, saved, closure)
     }
-    super(ctx, env, { version: COMPAT_VERSION, unreadMax, silenceMs, onClose }, network)
+    super(ctx, env, { binding, version: COMPAT_VERSION, unreadMax, silenceMs, onClose }, network)
     this.#limits = limits
     this.#floods = new BucketTable(limits.socketsMax)
     this.#copies = new BucketTable(limits.socketsMax)
@@ -72,10 +75,30 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
       for (const socket of this.all.keys()) this.isAlive(socket)
       if (!this.admits(upgrade.caller)) return new Response(null, { status: 503 })
     }
-    this.add(upgrade, { activeAtMs: Date.now() })
+    this.add(upgrade, { activeAtMs: Date.now(), grant: upgrade.caller.grant })
     onOpen?.(upgrade.socket)
     void this.closeIfBanned(upgrade.socket)
+    void this.closeIfRevoked(upgrade.socket)
     return undefined
+  }
+
+  /** These clients cannot bring a new token, so each socket depends on the one that it came with. */
+  async recheckSockets({ userId }: RevokedUser): Promise<boolean> {
+    this.grants.noteRevocation(userId)
+
+    await Promise.all(this.socketsOf(userId).map((socket) => this.closeIfRevoked(socket)))
+    return this.hasSocketsOf(userId)
+  }
+
+  protected async closeIfRevoked(socket: WebSocket): Promise<void> {
+    const grant = this.grantOf(socket)
+    if (grant !== undefined) {
+      await this.checkGrant(socket, grant)
+    }
+  }
+
+  protected override grantOf(socket: WebSocket): Grant | undefined {
+    return this.of(socket)?.grant
   }
 
   savedOf(socket: WebSocket): Saved | undefined {

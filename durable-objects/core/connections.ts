@@ -18,7 +18,8 @@ import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
-import { LeasedSockets, type SocketOptions, type SocketSettings, type Upgrade } from './sockets.ts'
+import { type LeaseOptions, LeasedSockets } from './leased-sockets.ts'
+import { type SocketSettings, type Upgrade } from './sockets.ts'
 
 export interface Connection {
   readonly member: Member
@@ -54,10 +55,11 @@ export class Connections implements Members {
   constructor(
     ctx: DurableObjectState,
     env: SocketSettings,
-    callbacks: Pick<SocketOptions<Connection>, 'beforeClose' | 'onPeerClosed'>,
+    callbacks: Omit<LeaseOptions<Connection>, 'binding' | 'version' | 'restore'>,
   ) {
     this.#ctx = ctx
     this.sockets = new LeasedSockets(ctx, env, {
+binding: 'ROOMS',
       version: RECORD_VERSION,
       restore: (attachment, socket) => {
         const [record, note] = attachment as [Uint8Array, string?]

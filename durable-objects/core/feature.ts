@@ -1,10 +1,12 @@
 // The interface between Durable Objects and features. `durable-objects/features.ts` lists the
 // features.
 
+import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { DropReason } from '../../protocol/core/base/drops.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
 import type { RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
@@ -22,6 +24,11 @@ export interface ObjectFeature {
     Record<string, new (ctx: DurableObjectState, env: never, name: string) => object>
   >
   admit?(object: ConnectedObject): PeerAdmission
+  /**
+   * Says whether a grant has been revoked. If it is valid, the feature must call `recheckSockets`
+   * on the object at the user's next revocation.
+   */
+  checkGrant?(question: GrantQuestion): Promise<GrantStatus>
   /** Returns undefined if the feature has nothing to do in this room. */
   observeRoom?(room: ObservedRoom): RoomObserver | undefined
   /**
@@ -29,6 +36,13 @@ export interface ObjectFeature {
    * one.
    */
   attach?(ctx: DurableObjectState, env: unknown, objectClass: object): ObjectPart | undefined
+}
+
+export interface GrantQuestion {
+  readonly env: ServiceEnv
+  readonly network: string
+  readonly object: ObjectAddress
+  readonly grant: Grant
 }
 
 export interface ObjectPart {

@@ -10,6 +10,7 @@ import {
   type Draw,
   Ledger,
   type LedgerState,
+  type RefillCause,
 } from '../../protocol/core/edge/budget/machine.ts'
 import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { AuditLog } from './audit/audit-log.ts'
@@ -56,6 +57,12 @@ class StoredBudget implements BudgetService {
     const draw = this.#ledger.draw(payer, cost, advance, Date.now())
     if ('advance' in draw) this.#save()
     return draw
+  }
+
+  refillReserve(payer: number, cause: RefillCause): void {
+    if (this.#ledger.refillReserve(payer, cause, Date.now())) {
+      this.#save()
+    }
   }
 
   release(bytes: number): void {

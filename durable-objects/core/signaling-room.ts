@@ -2,6 +2,9 @@
 // (protocol/core/room/server/machine.ts) and performs the resulting effects. All state lives in the
 // sockets' attachments, so the room writes nothing to storage.
 
+import type { RevokedUser } from '../../protocol/core/access/grant.ts'
+import { parseJsonFields } from '../../protocol/core/base/json.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
@@ -30,16 +33,8 @@ import { EdgeObject } from './edge-object.ts'
 import type { BanTest, Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
-import {
-  ABNORMAL_CLOSURE,
-  BAD_REQUEST,
-  BUSY,
-  type Closure,
-  type LeasedSockets,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from './sockets.ts'
+import { type LeasedSockets } from './leased-sockets.ts'
+import { ABNORMAL_CLOSURE, BAD_REQUEST, BUSY, type Closure, SocketObject, type SocketSettings, type Upgrade } from './sockets.ts'
 
 interface Settings extends RoomSettings, PassSecrets, SocketSettings {}
 
@@ -62,6 +57,8 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#connections = new Connections(ctx, env, {
       beforeClose: (connection, closure) => this.#closed(connection, closure),
       onPeerClosed: (peer) => this.#receive({ kind: 'ban', peer }),
+      onAccessChanged: (connection, lease) => this.#announceNewAccess(connection, lease),
+      onRevoked: (user) => this.#excludeAbsent(user),
     })
     this.sockets = this.#connections.sockets
     const name = ctx.id.name ?? ''
@@ -130,6 +127,18 @@ export class SignalingRoom extends SocketObject<Settings> {
       }
     }
 
+    this.#banAbsentWhere(isBanned)
+  }
+
+  /** Without this, a removed device could keep its links and its key by dropping its socket. */
+  #excludeAbsent({ userId, peerIds }: RevokedUser): void {
+    this.#banAbsentWhere(
+      (peer, lease) =>
+        peerIds.includes(peerIdText(peer)) || parseJsonFields(lease?.user ?? '')?.userId === userId,
+    )
+  }
+
+  #banAbsentWhere(isBanned: BanTest): void {
     this.#receive({
       kind: 'banWhere',
       isBanned: (peer, access) => {
@@ -151,9 +160,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#observers.get(feature)?.call?.(data)
   }
 
-  override renewLease(id: string, lease: Lease): void {
-    const connection = this.sockets.renew(id, lease)
-    if (connection === undefined) return
+  #announceNewAccess(connection: Connection, lease: Lease): void {
     this.#batcher.begin(Date.now())
     this.#batcher.sendAll(undefined, accessFrame(connection.member, lease), false)
     this.#batcher.end()

@@ -16,10 +16,15 @@
 // its clients recover from this as they would from a crash.
 
 import {
+  type Grant,
+  type GrantStatus,
+  type RevokedUser,
+  type SocketHolder,
+} from '../../protocol/core/access/grant.ts'
+import {
   LEASE_HEADER,
   type Lease,
   parseLease,
-  renewalMarginMs,
 } from '../../protocol/core/access/lease.ts'
 import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
@@ -30,15 +35,16 @@ import {
   connectionsMax,
   type ProtectionSettings,
 } from '../../protocol/core/edge/rate-limit/limits.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import {
-  RENEW_LEASE,
   type RefusalCode,
   SUBPROTOCOL,
 } from '../../protocol/core/wire/frame-registry.ts'
 import { EdgeObject, type TraceSettings, tracedFetch } from './edge-object.ts'
 import type { ConnectedObject, PeerAdmission, Refusal } from './feature.ts'
+import { GrantChecks } from './grant-checks.ts'
 import { UnreadBytes } from './unread-bytes.ts'
-import { answerClose, answerKeepAlives, closeWith, sendTo } from './websocket.ts'
+import { answerClose, closeWith, sendTo } from './websocket.ts'
 
 /** Combines the admission checks of all enabled features, such as the blacklist. */
 export class Admissions implements PeerAdmission {
@@ -67,6 +73,8 @@ export class Admissions implements PeerAdmission {
 export interface SocketSettings extends ProtectionSettings, TraceSettings {}
 
 export interface SocketOptions<State> {
+  /** The binding of the object's class, through which a revocation reaches it. */
+  readonly binding: string
   /**
    * The version of the attachment format. Increment it when the format changes, so that sockets
    * from before the deployment are closed.
@@ -100,7 +108,7 @@ export interface Closure {
   readonly wasClean?: boolean
 }
 
-export interface Tags extends SocketCaller {
+export interface Tags extends Omit<SocketCaller, 'grant'> {
   readonly version?: number
   readonly openedAtMs?: number
   readonly leaseId?: string | undefined
@@ -169,6 +177,7 @@ export class Upgrade {
 
 export class Sockets<State> {
   readonly admissions: Admissions
+  protected readonly grants: GrantChecks
   protected readonly ctx: DurableObjectState
   protected readonly env: SocketSettings
   readonly #options: SocketOptions<State>
@@ -202,6 +211,9 @@ export class Sockets<State> {
     this.#fingerprint = admissionFingerprint(env)
     this.#unread = new UnreadBytes(ctx, options.unreadMax ?? Infinity)
     this.admissions = new Admissions({ ctx, env, network, close: this.closePeer.bind(this) })
+
+    const object = { binding: options.binding, name: ctx.id.name ?? '' }
+    this.grants = new GrantChecks({ env: env as SocketSettings & ServiceEnv, network, object })
   }
 
   /** Returns undefined if the socket has been removed. */
@@ -271,6 +283,7 @@ export class Sockets<State> {
     const { version } = this.#options
     const all = {
       ...caller,
+      grant: undefined,
       fingerprint: this.#fingerprint,
       version,
       openedAtMs: Date.now(),
@@ -396,6 +409,27 @@ export class Sockets<State> {
     }
   }
 
+  hasSocketsOf(userId: string): boolean {
+    return this.socketsOf(userId).length > 0
+  }
+
+  protected socketsOf(userId: string): WebSocket[] {
+    return [...this.all.keys()].filter((socket) => this.grantOf(socket)?.userId === userId)
+  }
+
+  /** Closes the socket unless its grant is valid. Resolves to the grant's status. */
+  protected async checkGrant(socket: WebSocket, grant: Grant): Promise<GrantStatus> {
+    const status = await this.grants.statusOf(grant)
+    if (status !== 'valid') {
+      this.close(socket, status === 'revoked' ? 'token-expired' : 'edge-busy')
+    }
+    return status
+  }
+
+  protected grantOf(_socket: WebSocket): Grant | undefined {
+    return undefined
+  }
+
   /**
    * Removes a socket without notifying the object. If `code` is given, the socket is also closed.
    */
@@ -512,111 +546,10 @@ export class Sockets<State> {
   }
 }
 
-interface HeldLease extends Lease {
-  readonly untilMs: number
-}
-
-/**
- * The sockets of Waypost's own clients. These clients send Waypost's pings, and on a closed edge
- * they also renew their leases.
- *
- * Leases need no alarms and no storage writes. They are stored with the attachments. A socket whose
- * lease has ended is closed at the object's next event, before the client can send or receive
- * anything.
- */
-export class LeasedSockets<State> extends Sockets<State> {
-  readonly #leases = new WeakMap<WebSocket, HeldLease>()
-  /**
-   * A lower bound for the next lease expiry. It is 0 after waking, when the expiry times are not
-   * yet known.
-   */
-  #nextEndMs = 0
-
-  constructor(ctx: DurableObjectState, env: SocketSettings, options: SocketOptions<State>) {
-    super(ctx, env, options)
-    answerKeepAlives(ctx)
-  }
-
-  override add(upgrade: Upgrade, state: State, tags: Tags = {}, attachment: unknown = state): void {
-    const { lease, socket } = upgrade
-    if (lease !== undefined) this.#grant(socket, lease)
-    super.add(
-      upgrade,
-      state,
-      { ...tags, leaseId: lease && (tags.leaseId ?? crypto.randomUUID()) },
-      attachment,
-    )
-    this.#announceRenewal(socket)
-  }
-
-  /** Returns the socket's lease, or undefined on an open edge. */
-  leaseOf(socket: WebSocket): HeldLease | undefined {
-    return this.#leases.get(socket)
-  }
-
-  /**
-   * Renews a lease, unless the renewal comes too early or from a different peer. Returns the
-   * socket's state if its user or its rights have changed.
-   */
-  renew(id: string, lease: Lease): State | undefined {
-    this.closeExpired()
-    const [socket] = this.find('leaseId', id)
-    const before = socket && this.#leases.get(socket)
-    if (socket === undefined || before?.peer !== lease.peer) return undefined
-    const isDue = Date.now() >= before.untilMs - renewalMarginMs(before)
-    if (isDue) {
-      const attachment = this.attachmentOf(socket)
-      this.#grant(socket, lease)
-      this.attach(socket, attachment)
-    }
-    this.#announceRenewal(socket)
-    return isDue && (before.user !== lease.user || before.denied !== lease.denied)
-      ? this.of(socket)
-      : undefined
-  }
-
-  /**
-   * Call this first in every event that reads from a socket or writes to one. It closes the sockets
-   * whose leases have ended, and returns immediately if there are none.
-   */
-  closeExpired(): void {
-    const nowMs = Date.now()
-    if (nowMs < this.#nextEndMs) return
-    this.#nextEndMs = Infinity
-    // Either all sockets have leases or none has, so a large room on an open edge needs to restore
-    // only one socket here.
-    const first = this.held().find((socket) => this.of(socket) !== undefined)
-    if (first === undefined || !this.#leases.has(first)) return
-    for (const socket of this.all.keys()) {
-      const untilMs = this.#leases.get(socket)?.untilMs ?? 0
-      if (untilMs <= nowMs) this.close(socket, 'lease-ended')
-      else this.#nextEndMs = Math.min(this.#nextEndMs, untilMs)
-    }
-  }
-
-  protected override attach(socket: WebSocket, attachment: unknown): void {
-    super.attach(socket, [attachment, this.#leases.get(socket)])
-  }
-
-  protected override attachmentOf(socket: WebSocket): unknown {
-    const stored = super.attachmentOf(socket)
-    if (!Array.isArray(stored)) return stored
-    if (stored[1] !== undefined) this.#leases.set(socket, stored[1])
-    return stored[0]
-  }
-
-  #grant(socket: WebSocket, lease: Lease): void {
-    const untilMs = Date.now() + lease.lifetimeMs
-    this.#leases.set(socket, { ...lease, untilMs })
-    this.#nextEndMs = Math.min(this.#nextEndMs, untilMs)
-  }
-
-  #announceRenewal(socket: WebSocket): void {
-    const lease = this.#leases.get(socket)
-    if (lease === undefined) return
-    const delayMs = Math.ceil(lease.untilMs - renewalMarginMs(lease) - Date.now())
-    sendTo(socket, `${RENEW_LEASE}${this.tagsOf(socket).leaseId} ${delayMs}`)
-  }
+/** What leased-sockets.ts adds to `Sockets`. */
+interface Leases {
+  closeExpired(): void
+  renew(id: string, lease: Lease): Promise<boolean>
 }
 
 /**
@@ -625,7 +558,8 @@ export class LeasedSockets<State> extends Sockets<State> {
  */
 export abstract class SocketObject<Settings extends SocketSettings> extends EdgeObject<Settings> {
   protected abstract readonly sockets: Pick<Sockets<unknown>, 'closed' | 'admissions'> &
-    Partial<Pick<LeasedSockets<unknown>, 'closeExpired' | 'renew'>>
+    SocketHolder &
+    Partial<Leases>
   /**
    * The name used in the object's trace spans. The name of the class itself does not survive
    * minification.
@@ -674,9 +608,20 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
     this.webSocketClose(socket, ABNORMAL_CLOSURE, '', false)
   }
 
-  /** Called by the Worker, after it has checked a client's access again. */
-  renewLease(id: string, lease: Lease): void {
-    this.sockets.renew?.(id, lease)
+  /**
+   * Called by the Worker, after it has checked a client's access again. Resolves to false if the
+   * token has been revoked, which the Worker may not know yet.
+   */
+  async renewLease(id: string, lease: Lease): Promise<boolean> {
+    return (await this.sockets.renew?.(id, lease)) ?? true
+  }
+
+  hasSocketsOf(userId: string): boolean {
+    return this.sockets.hasSocketsOf(userId)
+  }
+
+  recheckSockets(user: RevokedUser): boolean | Promise<boolean> {
+    return this.sockets.recheckSockets(user)
   }
 }
 

@@ -29,13 +29,8 @@ import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documen
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
 import { suite } from '../core/native-suite.ts'
-import {
-  BUSY,
-  LeasedSockets,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../core/sockets.ts'
+import { LeasedSockets } from '../core/leased-sockets.ts'
+import { BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { type LogClient, LogServer, NEW_DOCUMENT_COST, type SocketRecord } from './log-server.ts'
 
@@ -79,6 +74,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
   readonly #alarm = new Alarm(this.ctx, true)
   protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
+binding: 'DOCUMENT_LOGS',
     version: 1,
     unreadMax: DOCUMENT_UNREAD_MAX,
     silenceMs: DOCUMENT_SILENCE_MS,

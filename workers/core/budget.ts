@@ -3,7 +3,7 @@
 
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
-import type { Cost } from '../../protocol/core/edge/budget/machine.ts'
+import { type Cost, withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { EdgeContext, Env } from './feature.ts'
 import { keyedHash, limitedAddress } from './middleware/client-address.ts'
 
@@ -12,17 +12,21 @@ import { keyedHash, limitedAddress } from './middleware/client-address.ts'
  * the client's address if there is none. The hash is keyed, so an attacker cannot choose a user id
  * or address that shares someone else's budget.
  */
-export function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
-  return payerOfRequest(c.req.raw, c.env, userId)
+export async function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
+  const payer = await payerOfRequest(c.req.raw, c.env, userId)
+  return c.get('mayUseReserve') ? withReserve(payer) : payer
 }
 
 export async function payerOfRequest(request: Request, env: Env, userId?: string): Promise<Payer> {
   const address = limitedAddress(request, env)
   if (address === undefined) return undefined
-  const hash = await keyedHash(
-    env,
-    userId === undefined ? `payer at ${address}` : `payer named ${userId}`,
-  )
+  return userId === undefined ? payerCalled(env, `payer at ${address}`) : payerOfUser(env, userId)
+}
+
+export const payerOfUser = (env: Env, userId: string) => payerCalled(env, `payer named ${userId}`)
+
+async function payerCalled(env: Env, name: string): Promise<number> {
+  const hash = await keyedHash(env, name)
   return new DataView(hash.buffer, hash.byteOffset).getUint32(0) % PAYERS
 }
 

@@ -2,6 +2,7 @@
 // are patched in place, so the application does not have to change its exports. The objects run the
 // same script as the Worker, so they use the patched classes too.
 
+import type { Grant, RevokedUser, SocketHolder } from '../../../protocol/core/access/grant.ts'
 import { socketCallerOf } from '../../../protocol/core/access/socket-caller.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { MIB } from '../../../protocol/core/base/units.ts'
@@ -34,7 +35,7 @@ interface Connection extends WebSocket {
  * The parts of `Server` that are used here. The edge does not import partyserver: the application
  * brings its own version.
  */
-interface Party {
+interface Party extends SocketHolder {
   readonly ctx: DurableObjectState
   readonly env: SocketSettings
   getConnections(): Iterable<Connection>
@@ -70,8 +71,8 @@ class PartySockets extends CompatSockets<never> {
   readonly #party: Party
   readonly #removed = new WeakSet<WebSocket>()
 
-  constructor(party: Party, limits: SocketLimits) {
-    super(party.ctx, party.env, limits, undefined, DEFAULT_NETWORK)
+  constructor(party: Party, binding: string, limits: SocketLimits) {
+    super(party.ctx, party.env, binding, limits, undefined, DEFAULT_NETWORK)
     this.#party = party
   }
 
@@ -84,7 +85,18 @@ class PartySockets extends CompatSockets<never> {
     }
   }
 
+  /** Called for a new connection, but not for those that are adopted after hibernation. */
+  adoptNew(connection: WebSocket): void {
+    this.adopt(connection)
+    void this.closeIfRevoked(connection)
+  }
+
   override save(): void {}
+
+  protected override grantOf(socket: WebSocket): Grant | undefined {
+    const { uri } = socket as Connection
+    return uri ? socketCallerOf(uri).grant : undefined
+  }
 
   protected override held(name?: string, value?: string | number): WebSocket[] {
     if (name === undefined) return [...this.#party.getConnections()]
@@ -93,7 +105,7 @@ class PartySockets extends CompatSockets<never> {
 
   protected override readTags(socket: WebSocket): Tags {
     const { uri } = socket as Connection
-    return { ...(uri ? socketCallerOf(uri) : {}), version: COMPAT_VERSION }
+    return { ...(uri ? socketCallerOf(uri) : {}), grant: undefined, version: COMPAT_VERSION }
   }
 
   protected override attachmentOf(socket: WebSocket): unknown {
@@ -108,9 +120,9 @@ class PartySockets extends CompatSockets<never> {
 const guards = new WeakMap<Party, PartySockets>()
 const lengthOf = (frame: Frame) => (typeof frame === 'string' ? frame.length : frame.byteLength)
 
-function guardParty({ prototype, socketLimits }: PartyClass): void {
+function guardParty(binding: string, { prototype, socketLimits }: PartyClass): void {
   const limits = { ...PARTY_LIMITS, ...socketLimits, silenceMs: PARTY_LIMITS.silenceMs }
-  const guardOf = (party: Party) => guards.get(party) ?? installGuard(party, limits)
+  const guardOf = (party: Party) => guards.get(party) ?? installGuard(party, binding, limits)
   for (const name of ENTRY_POINTS) {
     const original = Reflect.get(prototype, name)
     Reflect.set(prototype, name, function (this: Party, ...args: unknown[]) {
@@ -118,6 +130,13 @@ function guardParty({ prototype, socketLimits }: PartyClass): void {
       return original.apply(this, args)
     })
   }
+  prototype.hasSocketsOf = function (userId: string) {
+    return guardOf(this).hasSocketsOf(userId)
+  }
+  prototype.recheckSockets = function (user: RevokedUser) {
+    return guardOf(this).recheckSockets(user)
+  }
+
   const { fetch } = prototype
   prototype.fetch = async function (request) {
     const guard = guardOf(this)
@@ -130,13 +149,13 @@ function guardParty({ prototype, socketLimits }: PartyClass): void {
  * Wraps the handlers on the instance rather than on the prototype, because a class may define its
  * handlers as fields.
  */
-function installGuard(party: Party, limits: SocketLimits): PartySockets {
+function installGuard(party: Party, binding: string, limits: SocketLimits): PartySockets {
   const { onConnect, onMessage, onClose, onError } = party
-  const guard = new PartySockets(party, limits)
+  const guard = new PartySockets(party, binding, limits)
   guards.set(party, guard)
   for (const connection of [...guard.all.keys()]) guard.adopt(connection)
   party.onConnect = async (connection, context) => {
-    guard.adopt(connection)
+    guard.adoptNew(connection)
     try {
       await onConnect.call(party, connection, context)
     } catch (error) {
@@ -173,7 +192,7 @@ export const parties: ObjectFeature = {
         throw new TypeError(
           `edge: parties.${binding} must be a class that extends Server of partyserver`,
         )
-      guardParty(each)
+      guardParty(binding, each)
     }
   },
 }

@@ -121,6 +121,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
   protected readonly sockets = new CompatSockets<Claim>(
     this.ctx,
     this.env,
+    'PEERJS_SHARDS',
     SIGNALING_LIMITS,
     (_, claim, closure) => this.#leave(claim, closure),
   )

@@ -52,6 +52,7 @@ export class Tracker extends SocketObject<Bindings> {
   protected readonly sockets = new CompatSockets<Saved>(
     this.ctx,
     this.env,
+    'TRACKERS',
     TRACKER_LIMITS,
     (_, { id, joined }) => {
       this.#socketOf.delete(id)

@@ -23,6 +23,7 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   protected readonly sockets = new CompatSockets<readonly string[]>(
     this.ctx,
     this.env,
+    'Y_WEBRTC_HUBS',
     Y_WEBRTC_LIMITS,
     (socket, topics) => this.#unsubscribe(socket, topics),
   )

@@ -143,6 +143,7 @@ export class YWebsocketRoom extends SocketObject<Settings> {
   protected readonly sockets = new CompatSockets<readonly AwarenessClock[]>(
     this.ctx,
     this.env,
+    'Y_WEBSOCKET_ROOMS',
     Y_WEBSOCKET_LIMITS,
     (socket, clocks) => {
       this.#awareness.restore(socket, clocks)

@@ -5,6 +5,7 @@ import { RECONNECT_GRACE_MS } from '../base/timeouts.ts'
 import { integer } from '../edge/settings/setting-types.ts'
 import { DENIED } from '../wire/frame-registry.ts'
 import { type Access, type AccessNeed, isReadOnly, type Right, userJson } from './access.ts'
+import type { Grant } from './grant.ts'
 
 export const ACCESS_LEASE_MS = integer(
   'On a closed edge, the longest time that a socket keeps working after its token expires or the `authorize` hook refuses it, in ms',
@@ -21,12 +22,13 @@ export interface Lease {
   readonly denied: number
   readonly user: string
   readonly lifetimeMs: number
+  /** Absent for a guest, whose token cannot be revoked. */
+  readonly grant?: Grant
 }
 
 /**
  * Maximum time before a token is verified again. The limit is needed because the token's signing
- * key may have been removed from `TOKEN_JWKS_URL`, and because removing a device revokes the user's
- * tokens. An operator who lowers `ACCESS_LEASE_MS` lowers it too.
+ * key may have been removed from `TOKEN_JWKS_URL`. An operator who lowers `ACCESS_LEASE_MS` lowers it too.
  */
 const tokenLeaseMaxMs = (accessLeaseMs: number) => Math.min(600_000, 10 * accessLeaseMs)
 

@@ -1,6 +1,8 @@
 // The information that the Worker passes to a Durable Object about the client of an admitted
 // socket.
 
+import type { Grant } from './grant.ts'
+
 export interface SocketCaller {
   /**
    * The fingerprint of the settings under which the client was admitted
@@ -21,6 +23,8 @@ export interface SocketCaller {
    * clients use leases instead.
    */
   readonly untilMs?: number | undefined
+  /** The grant of a user's client of another library. Waypost clients have theirs in the lease. */
+  readonly grant?: Grant | undefined
 }
 
 /**

@@ -295,7 +295,7 @@ describe('on a closed edge', () => {
   })
 
   it("a renewal passes the caller's new lease to the socket's object", async () => {
-    const renewLease = vi.fn(async () => {})
+    const renewLease = vi.fn(async () => true)
     const socket = { access: {}, path: {}, query: {} }
     const route = leaseRoute(socket, () => ({ renewLease }))
     expect(await outcomeOf({}, { route, bearer: await passFor(ada) })).toBe(204)

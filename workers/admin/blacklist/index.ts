@@ -81,6 +81,17 @@ function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
   )
 }
 
+/** An administrator's ban stays. */
+async function pardon(c: EdgeContext, peer: Uint8Array): Promise<void> {
+  const network = c.get('network')
+  const listing = await blacklistOf(c, network).listing(peer)
+
+  if (listing?.source === 'automatic') {
+    await blacklistOf(c, network).unlist(peer)
+    await refreshList(c, network)
+  }
+}
+
 /**
  * If the list cannot be read, the old copy stays in force. Refusing requests instead would let the
  * failure of one object take down the whole network.
@@ -165,6 +176,7 @@ export const blacklist: EdgeFeature = {
   name: 'blacklist',
   admit,
   offended,
+  pardon,
   routes: {
     'GET /network/blacklist': {
       ...admin,

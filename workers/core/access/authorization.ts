@@ -16,6 +16,7 @@ import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import type { EdgeContext, LeaseStub, Route } from '../feature.ts'
+import { refuse } from '../refusal.ts'
 import * as s from '../schema.ts'
 import { localAccessOf } from './local-requests.ts'
 import { verifyToken } from './token.ts'
@@ -147,8 +148,10 @@ export function leaseRoute(
     },
     async handler(c) {
       const lease = c.get('lease')
-      if (lease !== undefined)
-        await (await objectOf(c))?.renewLease(c.req.query('lease') ?? '', lease)
+      const object = lease && (await objectOf(c))
+      if (lease && object && !(await object.renewLease(c.req.query('lease') ?? '', lease))) {
+        return refuse(c, 403, 'token-expired', 'the token has been revoked')
+      }
       return c.body(null, 204)
     },
   }

@@ -7,16 +7,13 @@ import { admissionFingerprint } from '../../../protocol/core/admission/fingerpri
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { sha256Of } from '../admission-context.ts'
 import { payerOf } from '../budget.ts'
-import { admitPeer, type CompatAccess, type EdgeContext } from '../feature.ts'
+import { admitPeer, checkGrantedAccess, type CompatAccess, type EdgeContext } from '../feature.ts'
 import { hashAddress } from '../middleware/client-address.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import type { HttpRefusal } from '../refusal.ts'
 import { accessMode, allowedAccess, OPEN_EDGE } from './authorization.ts'
 
-/**
- * Maximum lifetime of a socket, and therefore the maximum time for which a revoked user stays
- * connected.
- */
+/** Maximum lifetime of a socket, and so the longest delay before its access is decided again. */
 const SOCKET_LIFETIME_MS = 3_600_000
 
 /**
@@ -39,6 +36,8 @@ export async function admitCompatClient(
   if (typeof access === 'string') return [403, 'not-allowed', `${access} (room ${room})`]
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
   const user = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
+  const revoked = user && (await checkGrantedAccess(c, user))
+  if (revoked !== undefined) return revoked
   const retryAfterMs = user === undefined ? 0 : peerWaitMs(c, user)
   if (retryAfterMs > 0)
     return [429, 'rate-limited', 'too many requests from this user', { retryAfterMs }]
@@ -51,6 +50,7 @@ export async function admitCompatClient(
   const client = {
     fingerprint: admissionFingerprint(c.env),
     untilMs,
+    grant: c.get('grant'),
     payer,
     address: address && toBase64url(address),
     peer: peer && toBase64url(peer),

@@ -10,7 +10,7 @@ import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
 import { authenticateRequest, authenticateSocket } from '../admission.ts'
-import { admitPeer, type EdgeContext, type PeerAccess, type Route } from '../feature.ts'
+import { admitPeer, checkGrantedAccess, type EdgeContext, type PeerAccess, type Route } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import { bearerOf, type HttpRefusal, refuse } from '../refusal.ts'
@@ -42,7 +42,7 @@ export async function checkAccess(c: EdgeContext, route: Route): Promise<Respons
 
 async function admitCaller(
   c: EdgeContext,
-  { right, anonymous, owner, scope }: PeerAccess,
+  { right, anonymous, owner, scope, isForRecovery }: PeerAccess,
   { responses, onDenied }: Route,
 ): Promise<HttpRefusal | undefined> {
   const isSocket = 101 in responses
@@ -79,20 +79,26 @@ async function admitCaller(
     }
     return [403, code, lease, { detail: lease }]
   }
-  const retryAfterMs = peerWaitMs(c, pass.subject)
-  if (retryAfterMs > 0)
-    return [
-      429,
-      'rate-limited',
-      'too many requests from this peer; try again later',
-      { retryAfterMs },
-    ]
-  const refusal = await admitPeer(c, pass.subject)
+
+  const refusal =
+    (await checkGrantedAccess(c, pass.subject)) ??
+    (isForRecovery ? undefined : await limitPeer(c, pass.subject))
   if (refusal !== undefined) return refusal
+
+  const grant = c.get('grant')
   if (c.get('newPass') !== undefined) counters.passes.add('')
   c.set('pass', pass)
-  c.set('lease', lease)
+  c.set('lease', lease && grant ? { ...lease, grant } : lease)
   return undefined
+}
+
+async function limitPeer(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
+  const retryAfterMs = peerWaitMs(c, peer)
+  if (retryAfterMs > 0) {
+    const message = 'too many requests from this peer; try again later'
+    return [429, 'rate-limited', message, { retryAfterMs }]
+  }
+  return admitPeer(c, peer)
 }
 
 /** True if the credentials have the form `pass.token`, even if the token is empty. */

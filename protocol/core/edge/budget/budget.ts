@@ -12,7 +12,7 @@
 import { SerialQueue } from '../../base/promises.ts'
 import { type ServiceEnv, serviceClient } from '../service-object.ts'
 import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
-import { type Amount, type Cost, covers, type Draw, dayOf, NOTHING, plus } from './machine.ts'
+import { type Amount, type Cost, covers, type Draw, dayOf, hasReserve, NOTHING, plus, type RefillCause } from './machine.ts'
 import { quotaError } from './quota.ts'
 
 /**
@@ -31,6 +31,7 @@ export interface BudgetStatus {
 
 export interface BudgetService {
   draw(payer: number, cost: Cost, advance: Amount): Draw
+  refillReserve(payer: number, cause: RefillCause): void
   release(bytes: number): void
   restored(bytes: number): void
   status(): BudgetStatus
@@ -134,6 +135,12 @@ export class Budget {
     return bytes <= 0 ? Promise.resolve() : this.#service.release(bytes).catch(() => {})
   }
 
+  async refillReserve(payer: Payer, cause: RefillCause): Promise<void> {
+    if (payer !== undefined) {
+      await this.#service.refillReserve(payer, cause)
+    }
+  }
+
   #pay(payer: number, cost: Cost): Promise<void> | undefined {
     const allowance = this.#allowanceOf(payer, cost)
     const { left, spent, refusal } = allowance
@@ -158,7 +165,10 @@ export class Budget {
       allowance.left = plus(allowance.left, 'advance' in draw ? draw.advance : minus(cost, missing))
       if ('advance' in draw) return
       allowance.spent = minus(allowance.spent, cost)
-      allowance.refusal = { ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS }
+      // A reserve can be refilled at any moment.
+      if (!hasReserve(payer)) {
+        allowance.refusal = { ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS }
+      }
       throw quotaError(draw.exhausted)
     })
   }

@@ -5,7 +5,7 @@ import { text } from '../settings/setting-types.ts'
 
 const MB = 1_000_000
 
-/** Each of the four limits below is multiplied by this setting. */
+/** The budgets, reserves and the storage limit below are multiplied by this setting. */
 export const BUDGET_SCALE = text<number>(
   'Multiplier for the [storage budgets](operations.md#budgets). 1 fits the Free plan. Writes beyond a budget fail with `quota`',
   '1',
@@ -24,6 +24,18 @@ export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
  * plan's limits.
  */
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
+/**
+ * What a payer may write in addition once a budget is used up, but only to take access away from
+ * someone or to recover from a theft. It moves about 250 documents to a new identity.
+ */
+export const PAYER_RESERVE = { rows: 1_500, bytes: 10 * MB } as const
+/** The sum of all payers' reserves. One payer cannot use it up, even with all of its refills. */
+export const DEPLOYMENT_RESERVE = { rows: 10_000, bytes: 60 * MB } as const
+/**
+ * A thief can use up its victim's reserve, so a revocation refills it. Each of the two causes does
+ * that this often in a day: once for the thief, who loses its login by it, and once for the owner.
+ */
+export const REFILLS_PER_DAY = 2
 /**
  * Number of metrics rows that a payer may cause per day, in addition to its budget. Beyond that,
  * the payer's reports are coalesced into one row per minute.

@@ -10,13 +10,20 @@
 // Full storage must not block all writes for months. As storage fills up, the daily byte budgets
 // therefore shrink to a sustainable rate.
 //
+// An exhausted budget must not keep anyone from shutting a thief out. Such writes name their payer
+// `withReserve`, and fall back on a small reserve that no other write can touch.
+//
 // The whole state is one small value, so a draw costs one written row. The ledger charges that row
 // to the payer too.
 
 import { DAY_MS } from '../../base/units.ts'
 import {
   DEPLOYMENT_BUDGET,
+  DEPLOYMENT_RESERVE,
   PAYER_BUDGET,
+  PAYER_RESERVE,
+  PAYERS,
+  REFILLS_PER_DAY,
   RETENTION_DAYS_MAX,
   STORED_BYTES_MAX,
   STORED_RESERVE_BYTES,
@@ -45,7 +52,26 @@ export interface LedgerState {
   payers: Map<number, Amount>
   /** The number of stored bytes that expire on each day. */
   expiring: Map<number, number>
+  /** What has been drawn from the reserves today. It is not part of `total`. */
+  reserveTotal: Amount
+  reserves: Map<number, Reserve>
 }
+
+/** Whether one of the user's devices has made a revocation, or the application's server. */
+export type RefillCause = 'device' | 'server'
+
+interface Reserve {
+  readonly used: Amount
+  readonly refills: readonly RefillCause[]
+}
+
+const FULL_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
+
+/** Returns the number under which a payer may also draw on its reserve. */
+export const withReserve = (payer: number | undefined) =>
+  payer === undefined ? undefined : (payer % PAYERS) + PAYERS
+
+export const hasReserve = (payer: number) => payer >= PAYERS
 
 /**
  * The result of a draw. On success, `advance` is the amount granted in addition to the cost. On
@@ -64,32 +90,85 @@ export const plus = (a: Amount, b: Amount): Amount => ({
 })
 export const covers = (a: Amount, b: Amount) => a.rows >= b.rows && a.bytes >= b.bytes
 
+const unusedBudgets = () => ({
+  total: NOTHING,
+  payers: new Map<number, Amount>(),
+  reserveTotal: NOTHING,
+  reserves: new Map<number, Reserve>(),
+})
+
 export class Ledger {
   readonly state: LedgerState
   readonly #scale: number
 
   constructor(scale: number, state?: LedgerState) {
     this.#scale = scale
-    this.state = state ?? { day: 0, total: NOTHING, payers: new Map(), expiring: new Map() }
+    this.state = { day: 0, expiring: new Map(), ...unusedBudgets(), ...state }
   }
 
   /**
    * Grants the cost if the budgets can cover it, and adds the requested advance if they can cover
    * both. The host must store the state before it reports a grant.
    */
-  draw(payer: number, cost: Cost, wanted: Amount, nowMs: number): Draw {
+  draw(account: number, cost: Cost, wanted: Amount, nowMs: number): Draw {
     this.#turnTo(nowMs)
+    const payer = account % PAYERS
     const needed = plus(cost, LEDGER_ROW)
+
     const exhausted = this.#exhausted(payer, needed)
-    if (exhausted !== undefined) return { exhausted }
+    if (exhausted !== undefined) {
+      if (!hasReserve(account) || !this.#drawReserve(payer, needed)) {
+        return { exhausted }
+      }
+
+      this.#noteStored(needed.bytes, cost.retentionDays)
+      return { advance: NOTHING }
+    }
+
     const advance = this.#exhausted(payer, plus(needed, wanted)) === undefined ? wanted : NOTHING
     const granted = plus(needed, advance)
     const { state } = this
-    const expiresOn = state.day + cost.retentionDays + 1
     state.total = plus(state.total, granted)
     state.payers.set(payer, plus(state.payers.get(payer) ?? NOTHING, granted))
-    state.expiring.set(expiresOn, (state.expiring.get(expiresOn) ?? 0) + granted.bytes)
+    this.#noteStored(granted.bytes, cost.retentionDays)
     return { advance }
+  }
+
+  /** Returns true if the state has changed. */
+  refillReserve(payer: number, cause: RefillCause, nowMs: number): boolean {
+    this.#turnTo(nowMs)
+    const { used, refills } = this.state.reserves.get(payer) ?? FULL_RESERVE
+    if (used.rows === 0 || refills.filter((each) => each === cause).length >= REFILLS_PER_DAY) {
+      return false
+    }
+
+    this.state.reserves.set(payer, { used: NOTHING, refills: [...refills, cause] })
+    return true
+  }
+
+  #drawReserve(payer: number, amount: Amount): boolean {
+    const { state } = this
+    const reserve = state.reserves.get(payer) ?? FULL_RESERVE
+    const used = plus(reserve.used, amount)
+    const total = plus(state.reserveTotal, amount)
+
+    const scaled = ({ rows, bytes }: Amount) => ({
+      rows: rows * this.#scale,
+      bytes: bytes * this.#scale,
+    })
+    if (!covers(scaled(PAYER_RESERVE), used) || !covers(scaled(DEPLOYMENT_RESERVE), total)) {
+      return false
+    }
+
+    state.reserves.set(payer, { ...reserve, used })
+    state.reserveTotal = total
+    return true
+  }
+
+  #noteStored(bytes: number, retentionDays: number): void {
+    const { day, expiring } = this.state
+    const expiresOn = day + retentionDays + 1
+    expiring.set(expiresOn, (expiring.get(expiresOn) ?? 0) + bytes)
   }
 
   /**
@@ -147,7 +226,7 @@ export class Ledger {
     const { state } = this
     const day = dayOf(nowMs)
     if (day <= state.day) return
-    Object.assign(state, { day, total: NOTHING, payers: new Map() })
+    Object.assign(state, { day, ...unusedBudgets() })
     for (const expiresOn of state.expiring.keys())
       if (expiresOn <= day) state.expiring.delete(expiresOn)
   }

@@ -1,0 +1,209 @@
+// The sockets of Waypost's own clients. These clients send Waypost's pings, and on a closed edge
+// they also renew their leases.
+//
+// Leases need no alarms and no storage writes. They are stored with the attachments. A socket whose
+// lease has ended is closed at the object's next event, before the client can send or receive
+// anything.
+//
+// A user's devices share a key, so after a revocation we cannot tell which of the user's sockets it
+// concerns. All of them are then *in doubt*: their leases end within seconds, unless they are
+// renewed with a token that is still valid.
+
+import { type Grant, RENEWAL_GRACE_MS, type RevokedUser } from '../../protocol/core/access/grant.ts'
+import { type Lease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
+import { RENEW_LEASE } from '../../protocol/core/wire/frame-registry.ts'
+import { type SocketOptions, type SocketSettings, Sockets, type Tags, type Upgrade } from './sockets.ts'
+import { answerKeepAlives, sendTo } from './websocket.ts'
+
+export interface LeaseOptions<State> extends SocketOptions<State> {
+  /** Called when a renewal has changed the socket's user or its rights. */
+  onAccessChanged?(state: State, lease: Lease): void
+  /** Called once a user's revoked sockets have been closed, even if there were none. */
+  onRevoked?(user: RevokedUser): void
+}
+
+interface HeldLease extends Lease {
+  readonly untilMs: number
+  readonly isInDoubt?: boolean
+}
+
+const startingNow = (lease: Lease) => ({ ...lease, untilMs: Date.now() + lease.lifetimeMs })
+
+const renewAtMs = (lease: HeldLease) =>
+  lease.isInDoubt ? 0 : lease.untilMs - renewalMarginMs(lease)
+
+export class LeasedSockets<State> extends Sockets<State> {
+  readonly #options: LeaseOptions<State>
+  readonly #leases = new WeakMap<WebSocket, HeldLease>()
+  /** The checks of new sockets' grants. An object cannot hibernate while one is under way. */
+  readonly #firstChecks = new WeakMap<WebSocket, Promise<void>>()
+  /**
+   * A lower bound for the next lease expiry. It is 0 after waking, when the expiry times are not
+   * yet known.
+   */
+  #nextEndMs = 0
+
+  constructor(ctx: DurableObjectState, env: SocketSettings, options: LeaseOptions<State>) {
+    super(ctx, env, options)
+    this.#options = options
+    answerKeepAlives(ctx)
+  }
+
+  override add(upgrade: Upgrade, state: State, tags: Tags = {}, attachment: unknown = state): void {
+    const { lease, socket } = upgrade
+    if (lease !== undefined) this.#hold(socket, startingNow(lease))
+    super.add(
+      upgrade,
+      state,
+      { ...tags, leaseId: lease && (tags.leaseId ?? crypto.randomUUID()) },
+      attachment,
+    )
+    this.#announceRenewal(socket)
+
+    if (lease?.grant !== undefined) {
+      this.#firstChecks.set(socket, this.#checkNewSocket(socket, lease.peer, lease.grant))
+    }
+  }
+
+  async #checkNewSocket(socket: WebSocket, peer: string, grant: Grant): Promise<void> {
+    if ((await this.checkGrant(socket, grant)) === 'revoked') {
+      this.#options.onRevoked?.({ userId: grant.userId, peerIds: [peer] })
+    }
+  }
+
+  /** Returns the socket's lease, or undefined on an open edge. */
+  leaseOf(socket: WebSocket): HeldLease | undefined {
+    return this.#leases.get(socket)
+  }
+
+  /**
+   * Renews a lease, unless the renewal comes too early or from a different peer. Resolves to false
+   * if its token has been revoked.
+   */
+  async renew(id: string, lease: Lease): Promise<boolean> {
+    this.closeExpired()
+    const [socket] = this.find('leaseId', id)
+    const before = socket && this.#leases.get(socket)
+    if (socket === undefined || before?.peer !== lease.peer) {
+      return true
+    }
+
+    if (Date.now() < renewAtMs(before)) {
+      this.#announceRenewal(socket)
+      return true
+    }
+
+    const { grant } = lease
+    if (grant !== undefined && (before.isInDoubt || grant.userId !== before.grant?.userId)) {
+      const status = await this.grants.statusOf(grant)
+      if (status !== 'valid') {
+        return status !== 'revoked'
+      }
+    }
+
+    const state = this.of(socket)
+    if (state !== undefined) {
+      this.#replaceLease(socket, startingNow(lease))
+      this.#announceRenewal(socket)
+      if (before.user !== lease.user || before.denied !== lease.denied) {
+        this.#options.onAccessChanged?.(state, lease)
+      }
+    }
+    return true
+  }
+
+  /** Puts the user's sockets in doubt, and returns true if there are any. */
+  recheckSockets(user: RevokedUser): boolean {
+    this.closeExpired()
+    this.grants.noteRevocation(user.userId)
+
+    const sockets = this.socketsOf(user.userId)
+    for (const socket of sockets) {
+      const lease = this.#leases.get(socket) as HeldLease
+      const untilMs = Math.min(lease.untilMs, Date.now() + RENEWAL_GRACE_MS)
+      this.#replaceLease(socket, { ...lease, untilMs, isInDoubt: true })
+      this.#announceRenewal(socket)
+    }
+
+    if (sockets.length === 0) {
+      this.#options.onRevoked?.(user)
+      return false
+    }
+
+    // An idle room must notice too, so that its members end their direct links with the device.
+    setTimeout(() => {
+      this.closeExpired()
+      this.#options.onRevoked?.(user)
+    }, RENEWAL_GRACE_MS)
+    return true
+  }
+
+  isInDoubt(socket: WebSocket): boolean {
+    return this.#leases.get(socket)?.isInDoubt === true
+  }
+
+  /**
+   * Resolves to true if no revocation can concern this socket. Call it right before a change that
+   * a removed device must not make. Otherwise it closes the socket, and an honest client repeats
+   * its request on the next one.
+   */
+  async confirmAccess(socket: WebSocket): Promise<boolean> {
+    await this.#firstChecks.get(socket)
+    if (this.isInDoubt(socket)) {
+      this.close(socket, 'token-expired')
+    }
+    return this.of(socket) !== undefined
+  }
+
+  /**
+   * Call this first in every event that reads from a socket or writes to one. It closes the sockets
+   * whose leases have ended, and returns immediately if there are none.
+   */
+  closeExpired(): void {
+    const nowMs = Date.now()
+    if (nowMs < this.#nextEndMs) return
+    this.#nextEndMs = Infinity
+    // Either all sockets have leases or none has, so a large room on an open edge needs to restore
+    // only one socket here.
+    const first = this.held().find((socket) => this.of(socket) !== undefined)
+    if (first === undefined || !this.#leases.has(first)) return
+    for (const socket of this.all.keys()) {
+      const { untilMs = 0, isInDoubt } = this.#leases.get(socket) ?? {}
+      if (untilMs <= nowMs) this.close(socket, isInDoubt ? 'token-expired' : 'lease-ended')
+      else this.#nextEndMs = Math.min(this.#nextEndMs, untilMs)
+    }
+  }
+
+  protected override grantOf(socket: WebSocket): Grant | undefined {
+    return this.#leases.get(socket)?.grant
+  }
+
+  protected override attach(socket: WebSocket, attachment: unknown): void {
+    super.attach(socket, [attachment, this.#leases.get(socket)])
+  }
+
+  protected override attachmentOf(socket: WebSocket): unknown {
+    const stored = super.attachmentOf(socket)
+    if (!Array.isArray(stored)) return stored
+    if (stored[1] !== undefined) this.#leases.set(socket, stored[1])
+    return stored[0]
+  }
+
+  #hold(socket: WebSocket, lease: HeldLease): void {
+    this.#leases.set(socket, lease)
+    this.#nextEndMs = Math.min(this.#nextEndMs, lease.untilMs)
+  }
+
+  #replaceLease(socket: WebSocket, lease: HeldLease): void {
+    const attachment = this.attachmentOf(socket)
+    this.#hold(socket, lease)
+    this.attach(socket, attachment)
+  }
+
+  #announceRenewal(socket: WebSocket): void {
+    const lease = this.#leases.get(socket)
+    if (lease === undefined) return
+    const delayMs = Math.max(0, Math.ceil(renewAtMs(lease) - Date.now()))
+    sendTo(socket, `${RENEW_LEASE}${this.tagsOf(socket).leaseId} ${delayMs}`)
+  }
+}

@@ -1,0 +1,122 @@
+// Remembers in which objects each user of a shard may have sockets, so that a revocation can reach
+// them.
+//
+// A user's list is one row, which is written only when an object is new to it. Objects do not
+// report that a socket has closed, so returning to the same rooms and documents writes nothing.
+// Instead, we drop the objects that say they have no socket when the list is full, or at a
+// revocation.
+//
+// Invariant: an object that has a socket with a confirmed grant is on its user's list.
+
+import type { ObjectAddress, RevokedUser, SocketHolder } from '../../protocol/core/access/grant.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { Remote } from '../../protocol/core/edge/service-object.ts'
+import { retryOnce } from '../core/object-calls.ts'
+
+/**
+ * In how many objects a user can have sockets at once. Further sockets are closed with `edge-busy`.
+ * A revocation calls each object at most twice, and the Free plan allows a thousand calls.
+ */
+export const OBJECTS_PER_USER_MAX = 400
+/** How many objects of a full list are asked whether they still belong on it. */
+const SAMPLE_SIZE = 32
+/** This is shorter than the time for which the Worker waits for us. */
+const CALL_TIMEOUT_MS = 8_000
+
+type Holder = Remote<SocketHolder>
+
+export type HolderBindings = Readonly<Record<string, { getByName(name: string): Holder }>>
+
+/** A round of calls to some of a user's objects. */
+interface Survey {
+  readonly userId: string
+  /** Objects that have gained a socket meanwhile, which their answers may not include. */
+  readonly added: ObjectAddress[]
+}
+
+const isAmong = (objects: readonly ObjectAddress[], { binding, name }: ObjectAddress) =>
+  objects.some((each) => each.name === name && each.binding === binding)
+
+export class SocketIndex {
+  readonly #kv: SyncKvStorage
+  readonly #env: HolderBindings
+  readonly #surveys = new Set<Survey>()
+
+  constructor(kv: SyncKvStorage, env: HolderBindings) {
+    this.#kv = kv
+    this.#env = env
+  }
+
+  /** Returns false if the user's list is full. */
+  add(userId: string, object: ObjectAddress): boolean {
+    for (const survey of this.#surveys) {
+      if (survey.userId === userId) {
+        survey.added.push(object)
+      }
+    }
+
+    const objects = this.#objectsOf(userId)
+    if (isAmong(objects, object)) {
+      return true
+    }
+    if (objects.length >= OBJECTS_PER_USER_MAX) {
+      return false
+    }
+
+    this.#kv.put(keyOf(userId), [...objects, object])
+    return true
+  }
+
+  /** The sample is random, so that long-lived sockets cannot hide the unused entries. */
+  async makeRoom(userId: string): Promise<void> {
+    const objects = this.#objectsOf(userId)
+    const start = Math.floor(Math.random() * objects.length)
+    const sample = [...objects, ...objects].slice(start, start + SAMPLE_SIZE)
+
+    await this.#survey(userId, sample, (holder) => holder.hasSocketsOf(userId))
+  }
+
+  /** Resolves to the number of objects that could not be told. */
+  recheck(user: RevokedUser): Promise<number> {
+    const { userId } = user
+    return this.#survey(userId, this.#objectsOf(userId), (holder) => holder.recheckSockets(user))
+  }
+
+  /** Calls the objects, drops those without a socket, and resolves to the number of failures. */
+  async #survey(
+    userId: string,
+    objects: readonly ObjectAddress[],
+    hasSockets: (holder: Holder) => Promise<boolean>,
+  ): Promise<number> {
+    const ask = async ({ binding, name }: ObjectAddress) => {
+      // The feature of this object may have been switched off since.
+      const namespace = this.#env[binding]
+      return namespace !== undefined && retryOnce(() => hasSockets(namespace.getByName(name)))
+    }
+
+    const survey: Survey = { userId, added: [] }
+    this.#surveys.add(survey)
+    const answers = await Promise.all(
+      objects.map((object) =>
+        withDeadline(ask(object), CALL_TIMEOUT_MS, () => undefined).catch(() => undefined),
+      ),
+    )
+    this.#surveys.delete(survey)
+
+    const unused = objects.filter(
+      (object, index) => answers[index] === false && !isAmong(survey.added, object),
+    )
+    if (unused.length > 0) {
+      const remaining = this.#objectsOf(userId).filter((object) => !isAmong(unused, object))
+      this.#kv.put(keyOf(userId), remaining)
+    }
+
+    return answers.filter((answer) => answer === undefined).length
+  }
+
+  #objectsOf(userId: string): ObjectAddress[] {
+    return this.#kv.get(keyOf(userId)) ?? []
+  }
+}
+
+const keyOf = (userId: string) => `sockets/${JSON.stringify(userId)}`
