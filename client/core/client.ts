@@ -356,18 +356,6 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       return link?.via ?? 'relay'
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    if (link?.access?.userId && !options.isUnordered) {
-      // Without its features, the client cannot tell whether the user has removed this device.
-      await this.#openFeatures().catch((cause) => {
-        this.parts.failures.reporter('opening features')(cause)
-        if (!this.features?.extensions.checkRecipient) {
-          throw new WaypostError('peer-unreachable', 'opening features failed', { cause })
-        }
-      })
-      limits.timeoutMs =
-        (await this.features?.extensions.checkRecipient?.(link, limits)) ?? limits.timeoutMs
-    }
-
     return (
       link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ??
       this.#unreachable(to)

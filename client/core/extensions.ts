@@ -39,15 +39,6 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    */
   hasOtherKey?(userId: string | undefined, id: string): boolean
   /**
-   * Called before a message or request of the client's own channels takes a link to a user. Rejects
-   * if it must not, and otherwise resolves to what is left of `timeoutMs`. Calls for one peer
-   * settle in order.
-   */
-  checkRecipient?(
-    peer: Endpoint,
-    limits: { timeoutMs: number; signal?: AbortSignal | undefined },
-  ): Promise<number>
-  /**
    * Implements `room.addMedia`, with the metadata encoded as CBOR. Resolves to a function that
    * stops sharing the stream.
    */

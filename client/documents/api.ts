@@ -118,7 +118,8 @@ export interface SharedDocument extends Handle {
   /**
    * Deletes the document for all members, at the edge and on their devices, and closes its handles
    * with the error `deleted`. Only admins can do this, so a password-protected document cannot be
-   * deleted. The name of a deleted document cannot be used again.
+   * deleted. An admin can undo it for a week with `undeleteDocument()`. After that, the edge erases
+   * the content, and the document's name cannot be used again.
    *
    * @throws {WaypostError} `not-allowed` unless this client is an admin whose token allows writing,
    * or `timeout` without the edge.
@@ -267,6 +268,14 @@ export interface ListedDocument {
   readonly bytes: number
   /** Undefined for a shared document that this identity has not opened yet. */
   readonly openedAt: Date | undefined
+  /** When one of the user's devices learned of the deletion. Set only in a list of deleted ones. */
+  readonly deletedAt?: Date
+}
+
+/** The options of `listDocuments()`. */
+export interface ListOptions extends CallOptions {
+  /** Lists the documents that were deleted in the last week, instead of the others. */
+  readonly deleted?: boolean
 }
 
 /** The options of `fields()`. */

@@ -17,6 +17,7 @@ import {
   planRound,
   type RoundOutcome,
 } from '../../protocol/documents/background-sync.ts'
+import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { type Storage, wallClockMs } from '../core/index.ts'
 import type { ListedDocument, ListListener } from './api.ts'
 import { FOLDERS } from './device-log.ts'
@@ -39,6 +40,8 @@ interface Contents {
    * The ids of the documents that are reported as deleted, and of which this device has no copy.
    */
   readonly deleted: ReadonlySet<string>
+  /** Those of them that an admin may still be able to undelete. */
+  readonly recentlyDeleted: Map<string, CatalogueItem>
   /** The documents that this identity has opened and is still a member of, by id. */
   readonly items: Map<string, CatalogueItem>
   readonly unopened: readonly ReceivedShare[]
@@ -63,8 +66,18 @@ const idOf = (name: string) => fromBase64url(name) ?? NO_BYTES
 export async function listCatalogue(
   documents: OpenDocuments,
   edgeWaitMs: number,
+  { deleted = false } = {},
 ): Promise<ListedDocument[]> {
-  return listOf(await readCatalogue(documents, edgeWaitMs))
+  const contents = await readCatalogue(documents, edgeWaitMs)
+  if (!deleted) {
+    return listOf(contents)
+  }
+
+  const items = contents.recentlyDeleted
+  return listOf({ items, unopened: [] }).map((listed) => ({
+    ...listed,
+    deletedAt: new Date(items.get(listed.id)?.deletedAtMs ?? 0),
+  }))
 }
 
 /** Resolves to the name under which a document is listed, or to an empty string. */
@@ -138,7 +151,7 @@ export async function watchCatalogue(
 /**
  * The shares come first, newest first, and then the other documents, most recently opened first.
  */
-function listOf({ items, unopened }: Contents): ListedDocument[] {
+function listOf({ items, unopened }: Pick<Contents, 'items' | 'unopened'>): ListedDocument[] {
   const listed = [...items].filter(([, item]) => !item.isUnlisted)
   const opened = listed.sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
   const shared = unopened.toReversed().map((share) => [share.document, share] as const)
@@ -309,7 +322,11 @@ class Catalogue {
       const days = [...new Set([...(before?.days ?? []), Number(day)])]
         .sort((a, b) => a - b)
         .slice(-HISTORY_DAYS)
-      items.set(name, { ...before, ...(decodeCbor(bytes)[0] as CatalogueNote), days })
+      const item = { ...before, ...(decodeCbor(bytes)[0] as CatalogueNote), days }
+
+      // Each attempt to open a deleted document reports the deletion again.
+      const deletedAtMs = before?.isDeleted ? before.deletedAtMs : undefined
+      items.set(name, deletedAtMs === undefined ? item : { ...item, deletedAtMs })
     }
     await device.commit()
     if (device.isStored && notes.length > 0)
@@ -333,6 +350,7 @@ class Catalogue {
     const items = new Map(
       all.filter(([id, item]) => (item.isDeleted ? !deleted.has(id) : !item.isRemoved)),
     )
+    const deletedAtMs = new Map(all.map(([id, item]) => [id, deleted.has(id) ? (item.deletedAtMs ?? 0) : 0]))
     const ownNames = new Map(
       all.filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]),
     )
@@ -340,7 +358,9 @@ class Catalogue {
     for (const share of shares) {
       const { document: id, atMs, ...origin } = share
       const item = items.get(id)
-      if (item === undefined && !deleted.has(id)) unopened.set(id, unopened.get(id) ?? share)
+      // A share from after a deletion means that the document has been undeleted.
+      const isNew = item === undefined && atMs > (deletedAtMs.get(id) ?? 0)
+      if (isNew) unopened.set(id, unopened.get(id) ?? share)
       else if (item && item.name === undefined && !origins.has(id)) origins.set(id, origin)
       // We delete a share only when the edge has the catalogue entry that replaces it. If that
       // fails, the next sync tries again.
@@ -349,13 +369,11 @@ class Catalogue {
         deleteShare(this.#documents, id).catch(host.reportFailure('deleting a share'))
       }
     }
-    const stored = new Map(await host.storage.list(FOLDERS.seed))
-    const seeds = new Map<string, Uint8Array>()
     for (const [id, item] of items) {
       items.set(id, { ...origins.get(id), ...item })
-      if (item.seed && !stored.has(FOLDERS.seed + id)) seeds.set(FOLDERS.seed + id, item.seed)
     }
-    if (seeds.size > 0) await host.storage.commit(seeds)
+    await this.#storeSeeds(items)
+
     const sync = document && {
       synced: document.synced,
       saved: document.saved,
@@ -365,12 +383,34 @@ class Catalogue {
     return {
       items,
       deleted,
+      recentlyDeleted: new Map(all.filter(([id, item]) => deleted.has(id) && !unopened.has(id) && isRecentlyDeleted(item))),
       unopened: [...unopened.values()],
       ownNames,
       isInherited: doc.getMap('flags').has('isInherited'),
       sync,
     }
   }
+
+  /** Lets the URL of a password-protected document open it on all of the user's devices. */
+  async #storeSeeds(items: ReadonlyMap<string, CatalogueItem>): Promise<void> {
+    const { storage } = this.#documents.host
+    const stored = new Map(await storage.list(FOLDERS.seed))
+    const seeds = new Map<string, Uint8Array>()
+
+    for (const [id, { seed }] of items) {
+      if (seed && !stored.has(FOLDERS.seed + id)) {
+        seeds.set(FOLDERS.seed + id, seed)
+      }
+    }
+
+    if (seeds.size > 0) {
+      await storage.commit(seeds)
+    }
+  }
+}
+
+function isRecentlyDeleted({ deletedAtMs = 0, isRemoved }: CatalogueItem): boolean {
+  return !isRemoved && wallClockMs() < deletedAtMs + UNDELETE_PERIOD_MS
 }
 
 /** Resolves to undefined if this device has no key, and the user may no longer get one. */

@@ -16,7 +16,7 @@ import {
   within,
 } from '../core/index.ts'
 import type { DocumentMover } from '../users/index.ts'
-import type { DocumentOptions, ListedDocument, ListListener, SharedDocument } from './api.ts'
+import type { DocumentOptions, ListedDocument, ListListener, ListOptions, SharedDocument } from './api.ts'
 import { syncInBackground } from './background-sync.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'
 import {
@@ -30,7 +30,6 @@ import {
 import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { checkSettings, type FoundDocument, openFound } from './opening.ts'
-import { problemError } from './problems.ts'
 
 export type {
   DocumentEvents,
@@ -40,6 +39,7 @@ export type {
   FieldsOptions,
   ListedDocument,
   ListListener,
+  ListOptions,
   Member,
   Role,
   SharedDocument,
@@ -168,7 +168,17 @@ async function findAccess(
   if (seed !== undefined) {
     return { access: await sharedAccess(host, seed), origin: { ...origin, seed } }
   }
-  return { access: await (url ? urlAccess(host, url) : ownAccess(documents, name)), origin }
+  if (url !== undefined) {
+    return { access: await urlAccess(host, url), origin }
+  }
+
+  // A name would create its document again, so we ask the edge whether it has been undeleted.
+  const { creation, ...access } = await ownAccess(documents, name)
+  const id = toBase64url(access.id)
+  if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id))) {
+    return { access, origin, wasDeleted: true }
+  }
+  return { access: { ...access, ...(creation && { creation }) }, origin }
 }
 
 async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
@@ -178,17 +188,12 @@ async function ownAccess(documents: OpenDocuments, name: string): Promise<Docume
     host.client.hasPredecessor() || host.storage.get(SUCCESSOR + host.self.id),
   ])
 
-  let access = own
-  if (isSuccessor) {
-    const { inheritedAccess } = await import('./replacement.ts').catch(loadFailed)
-    access = await inheritedAccess(documents, name, own)
+  if (!isSuccessor) {
+    return own
   }
 
-  const id = toBase64url(access.id)
-  if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id))) {
-    throw problemError('deleted')
-  }
-  return access
+  const { inheritedAccess } = await import('./replacement.ts').catch(loadFailed)
+  return inheritedAccess(documents, name, own)
 }
 
 /**
@@ -203,16 +208,16 @@ async function ownAccess(documents: OpenDocuments, name: string): Promise<Docume
  */
 export async function listDocuments(
   waypost: Waypost,
-  options: CallOptions = {},
+  options: ListOptions = {},
 ): Promise<ListedDocument[]> {
-  checkOptions('listDocuments', options, ['timeoutMs', 'signal'])
+  checkOptions('listDocuments', options, ['deleted', 'timeoutMs', 'signal'])
   const host = hostOf(waypost, 'documents')
   const documents = OpenDocuments.of(host)
   host.edges.forgetRefusal()
   syncInBackground(documents)
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () =>
-    (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(documents, edgeWaitMs),
+    (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(documents, edgeWaitMs, options),
   )
 }
 
@@ -271,6 +276,36 @@ export async function dismissDocument(
       toBase64url(id),
     ),
   )
+}
+
+/**
+ * Undoes the deletion of a document, with its content and its members. An admin can do this for a
+ * week. Members who are logged-in users find it in their lists again, and others reopen its URL.
+ *
+ * @throws {WaypostError} `deleted` if the week is over, or `not-allowed` unless this client is an
+ * admin. After any other error, repeat the call, because some members may not have been told.
+ * @example
+ * for (const { url } of await listDocuments(waypost, { deleted: true }))
+ *   await undeleteDocument(waypost, url)
+ */
+export async function undeleteDocument(
+  waypost: Waypost,
+  nameOrUrl: string,
+  options: CallOptions = {},
+): Promise<void> {
+  checkOptions('undeleteDocument', options, ['timeoutMs', 'signal'])
+  if (typeof nameOrUrl !== 'string' || nameOrUrl === '') {
+    throw new TypeError('undeleteDocument: expected a name or a URL, as a non-empty string')
+  }
+
+  const host = hostOf(waypost, 'documents')
+  host.edges.forgetRefusal()
+
+  await within('undeleteDocument', { ...options, closed: host.signal }, async (signal) => {
+    const { undelete } = await import('./undelete.ts').catch(loadFailed)
+    const found = await findAccess(host, targetOf(nameOrUrl), undefined)
+    await undelete(OpenDocuments.of(host), found, { ...options, signal })
+  })
 }
 
 /**

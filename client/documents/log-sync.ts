@@ -412,8 +412,9 @@ export class LogSync {
       throw this.#rosterFailure('unverified')
     membership.confirm(page.version)
     this.#options.appends.setEpoch(roster.epoch)
-    if (roster.isDeleted)
-      return this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
+    if (roster.isDeleted) {
+      return this.#readDeleted(connection, page)
+    }
 
     if (page.version === roster.version && page.completeVersion > roster.completeVersion) {
       return connection.send(this.#readFrom(roster.completeVersion))
@@ -451,6 +452,27 @@ export class LogSync {
     this.isSynced = true
     this.#setConflict(false)
     await this.#sendDue(connection)
+  }
+
+  /** A deleted document still moves to a new identity, which may want to undelete it. */
+  async #readDeleted(connection: LogConnection, page: LogPage): Promise<void> {
+    const { membership } = this.#options
+
+    const takeOver = membership.lacksEnvelope ? undefined : await membership.takeOver()
+    if (takeOver !== undefined) {
+      return this.#takeOver(connection, page, takeOver)
+    }
+
+    const undeletion = await membership.undelete()
+    const result = undeletion && (await connection.append(undeletion))
+    if (result === 'ok' || result === 'stale') {
+      return connection.send(this.readFrame)
+    }
+    if (result === 'quota') {
+      throw new SyncFailure(result)
+    }
+
+    this.#pause('deleted', { error: problemError('deleted'), isPermanent: true })
   }
 
   #reviewPendingEdits(page: LogPage): void {

@@ -84,6 +84,8 @@ export class Membership {
   readonly former: readonly MemberKeys[]
   /** The invitation that this client can join with. Cleared once the edge has refused it. */
   invitation: MemberKeys | undefined
+  /** True if this client undoes a deletion, instead of erasing its copy. */
+  wantsUndelete = false
   /** The keys of each epoch, indexed by epoch number. */
   epochs: EpochKeys[] = []
   onChange = () => {}
@@ -427,6 +429,11 @@ export class Membership {
   async delete(): Promise<LogEntry> {
     this.#adminKeys('delete the document')
     return this.sign('delete', NO_BYTES)
+  }
+
+  async undelete(): Promise<LogEntry | undefined> {
+    const isDue = this.wantsUndelete && this.slot?.role === 'admin'
+    return isDue ? this.sign('undelete', NO_BYTES) : undefined
   }
 
   /**

@@ -92,6 +92,8 @@ export interface CatalogueNote {
    * on devices that have no copy.
    */
   readonly isDeleted?: boolean
+  /** When a device first saw the deletion. */
+  readonly deletedAtMs?: number
   readonly sharedBy?: string
   /** True for a share that was moved to a new identity, until the user opens it. */
   readonly isUnopened?: boolean
@@ -283,7 +285,7 @@ export class OpenDocuments {
         for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.userIds])
           changes.set(folder + name, undefined)
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
-        this.note(access, { isDeleted: true })
+        this.note(access, { isDeleted: true, deletedAtMs: wallClockMs() })
       })
       .catch(this.host.reportFailure('erasing a deleted document'))
     return true

@@ -18,6 +18,8 @@ export interface FoundDocument {
   readonly access: DocumentAccess
   /** How the user has found the document, for the catalogue. Undefined if no user has. */
   readonly origin?: Pick<CatalogueNote, 'name' | 'invitedTo' | 'seed' | 'room'>
+  /** True if this device has erased the document, which therefore needs no initial content. */
+  readonly wasDeleted?: boolean
 }
 
 type Settings = ReturnType<typeof checkSettings>
@@ -120,10 +122,10 @@ export async function openFound(
 }
 
 /** Loads a document from this device. The returned `note` function records it in the catalogue. */
-async function load(host: FeatureHost, settings: Settings, { access, origin }: FoundDocument) {
+async function load(host: FeatureHost, settings: Settings, { access, origin, wasDeleted }: FoundDocument) {
   const { doc, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
-  const first = initial ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
+  const first = initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
   const [replica, userIds] = await Promise.all([
     documents.load(access, { doc, schema, ...first }),
     host.storage.get(FOLDERS.userIds + toBase64url(access.id)),

@@ -180,9 +180,16 @@ export class PeerSync {
   }
 
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
-    // A deletion cannot be undone, so it must never be provisional.
+    // A deletion erases this device's copy, so it must never be provisional.
     if (entry.kind === 'delete') return false
-    if (needsSendRight(entry)) return !((peer.denied() ?? ~0) & DENIED.send)
+
+    // While we are connected, an admin's entry comes from the edge, which refuses those of a
+    // removed device. A removal that we took from such a device could not be discarded again.
+    if (needsSendRight(entry)) {
+      const isOnlySource = this.#isOffline || peer.name === ''
+      return isOnlySource && !((peer.denied() ?? ~0) & DENIED.send)
+    }
+
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
     if (invitation === undefined || this.#roleOf(peer) === 'admin') return true
     return this.#options.dateMs() <= invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS

@@ -19,7 +19,7 @@ const PROBLEMS = {
   ],
   deleted: [
     'an admin has deleted the document',
-    'Its name cannot be used again, so choose another.',
+    'An admin can undo that for a week, with `undeleteDocument()`.',
   ],
   discarded: [
     'this copy of the document contains discarded edits',

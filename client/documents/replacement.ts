@@ -8,7 +8,7 @@ import * as Y from 'yjs'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { hostOf, type OpenIdentity, type Waypost, within } from '../core/index.ts'
+import { hostOf, type OpenIdentity, type Waypost, wallClockMs, within } from '../core/index.ts'
 import { usersOf } from '../users/index.ts'
 import { readCatalogue } from './catalogue.ts'
 import { formatUrl, memberOf, urlAccess } from './document-access.ts'
@@ -28,12 +28,12 @@ const notSynced = (cause?: WaypostError) =>
 
 export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const documents = OpenDocuments.of(hostOf(waypost, 'documents'))
-  const { items, deleted, unopened, sync } = await readCatalogue(documents, STEP_TIMEOUT_MS)
+  const { items, deleted, recentlyDeleted, unopened, sync } = await readCatalogue(documents, STEP_TIMEOUT_MS)
   // A thief may have taken the catalogue itself. We then go on with this device's copy.
   if (!sync?.synced && sync?.problem === undefined) throw notSynced()
   // Anyone can send the user a share, so shares are moved last, when they can no longer use up the
   // quota that the other documents need.
-  const queue = [...items]
+  const queue = [...items, ...recentlyDeleted]
     .filter(([, { seed, room }]) => seed === undefined && room === undefined)
     .map(([name, { schema, isUnopened = false }]) => ({ name, schema, isUnopened }))
     .concat(unopened.map(({ document }) => ({ name: document, schema: 0, isUnopened: true })))
@@ -54,15 +54,16 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   )
   await Promise.allSettled(workers)
   await Promise.all(workers)
-  // The new identity is not a member of the deleted documents, so it must not inherit their names.
+  // The new identity is not a member of the erased documents, so it must not inherit their names.
   for (const name of deleted)
-    documents.note({ id: idOf(name) }, { isRemoved: true, isDeleted: true })
+    if (!recentlyDeleted.has(name) && !unopened.some(({ document }) => document === name))
+      documents.note({ id: idOf(name) }, { isRemoved: true, isDeleted: true })
   // Shares are addressed to the old identity, so they become items of the catalogue.
   for (const { document, atMs, ...origin } of unopened)
     if (!lost.has(document))
       documents.note(
         { id: idOf(document) },
-        { ...origin, schema: 0, bytes: 0, openedAtMs: atMs, isUnopened: true },
+        { ...origin, schema: 0, bytes: 0, openedAtMs: atMs, isUnopened: true, ...(deleted.has(document) && { isDeleted: false }) },
       )
   const finish = async (successor: Waypost) => {
     const inheriting = OpenDocuments.of(hostOf(successor, 'documents'))
@@ -99,12 +100,13 @@ async function move(
   const { membership, log } = replica
   const { roster } = membership
   const { promise, resolve, reject } = Promise.withResolvers<Outcome>()
+  const hasMoved = () => membership.slot !== undefined && !former.some(({ id }) => roster.find(id))
   replica.onChange = () => {
-    const hasMoved = membership.slot !== undefined && !former.some((keys) => roster.find(keys.id))
     const rotates =
       membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
-    if (hasMoved && !roster.needsNewKeys) resolve('moved')
-    else if (hasMoved && !rotates) resolve('unrotated')
+    // A deleted document gets new keys when it is undeleted.
+    if (hasMoved() && (!roster.needsNewKeys || roster.isDeleted)) resolve('moved')
+    else if (hasMoved() && !rotates) resolve('unrotated')
     else if (log.problem === 'quota')
       reject(new WaypostError('quota', 'a quota of the edge is used up'))
     else if (
@@ -125,9 +127,11 @@ async function move(
     if (isUnopened && !host.signal.aborted) return 'lost'
     throw error
   } finally {
-    const isDeleted = log.problem === 'deleted'
-    if (isDeleted || log.problem === 'removed')
-      documents.note({ id }, { isRemoved: true, isDeleted })
+    if (roster.isDeleted) {
+      documents.note({ id }, { isRemoved: !hasMoved(), isDeleted: true, deletedAtMs: wallClockMs() })
+    } else if (log.problem === 'removed') {
+      documents.note({ id }, { isRemoved: true, isDeleted: false })
+    }
     await replica.close()
   }
 }

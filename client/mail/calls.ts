@@ -309,12 +309,7 @@ export class Calls {
         },
         (error: WaypostError) => {
           this.#unreadDirect.delete(id)
-          // The tab may belong to a removed device, so its user's other devices get the message.
-          if (error.cause === 'device-removed' && data.length <= MAIL_MESSAGE_BYTES_MAX) {
-            this.#mail(call)
-          } else {
-            this.#fail(call, error)
-          }
+          this.#fail(call, error)
         },
       )
     this.#unreadDirect.set(id, { receipt, sending })

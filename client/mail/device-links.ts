@@ -72,13 +72,13 @@ export class DeviceLinks {
    */
   async isEphemeral({ peer }: MailLink): Promise<boolean> {
     const list = this.#hasLogins ? await this.#context.directory.recent(peer) : undefined
-    return list?.removal === undefined
+    return !list?.hasRemovals
   }
 
   async #isTrusted({ peer, device, userId }: MailLink, watchesRemovals: boolean): Promise<boolean> {
     const { directory, users } = this.#context
     const list = this.#hasLogins ? await directory.recent(peer, { watchesRemovals }) : undefined
-    if (list?.removal === undefined) {
+    if (!list?.hasRemovals) {
       return true
     }
     if (list.isMailOnly || !list.devices.includes(device as PeerId)) {

@@ -64,7 +64,7 @@ export class DeviceDirectory {
 
   lacksMailbox(peer: PeerId): boolean {
     const list = this.#lists.get(peer)
-    return list?.devices.length === 0 && !list.removal
+    return list?.devices.length === 0 && !list.hasRemovals
   }
 
   async #request(peer: PeerId): Promise<DeviceList | undefined> {
@@ -76,7 +76,7 @@ export class DeviceDirectory {
       if (list?.devices.length !== 0) {
         return list
       }
-      if (list.removal) {
+      if (list.hasRemovals) {
         empty = list
       }
     }

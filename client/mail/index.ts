@@ -5,7 +5,6 @@ import { type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
 import { usersOf } from '../users/index.ts'
 import { installRouter } from './channel-router.ts'
 import type { MailStatus } from './mail.ts'
-import { recipientCheck } from './removed-devices.ts'
 
 export type { MailStatus }
 
@@ -22,7 +21,6 @@ declare module '../core/index.ts' {
  */
 export async function openMail(waypost: Waypost): Promise<void> {
   const host = hostOf(waypost, 'mail')
-  host.extend({ checkRecipient: recipientCheck(host) })
   if (!host.isPersistent) {
     declineMail(host)
     return

@@ -114,7 +114,7 @@ export class Outbox {
     return {
       devices: list.devices.filter((id) => id !== ownDevice && id !== to) as PeerId[],
       version: list.version ?? '',
-      hadDevices: list.removal !== undefined || list.devices.includes(ownDevice),
+      hadDevices: list.hasRemovals === true || list.devices.includes(ownDevice),
     }
   }
 

@@ -224,7 +224,7 @@ export class MailState {
       if (isBroken) {
         const sessionRecord = abandonSessions(known.sessionRecord, this.dateMs())
         this.setPeer(address, { sessionRecord, envelopeIds: [] }, changes)
-      } else if (list.removal && !known.sessionRecord.isStrict) {
+      } else if (list.hasRemovals && !known.sessionRecord.isStrict) {
         // After a removal, a session that the peer began may be a thief's.
         this.setPeer(
           address,

@@ -5,7 +5,10 @@
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
 
-import type { Lease } from '../../protocol/core/access/lease.ts'
+import { networkOfRoom } from '../../protocol/core/base/names.ts'
+import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { findOwner } from '../../protocol/users/shards.ts'
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
@@ -33,7 +36,7 @@ import { LeasedSockets } from '../core/leased-sockets.ts'
 import { BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { AttachmentList } from './attachment-list.ts'
-import { type LogClient, LogServer, NEW_DOCUMENT_COST, type SocketRecord } from './log-server.ts'
+import { type KeyStanding, type LogClient, LogServer, NEW_DOCUMENT_COST, type SocketRecord } from './log-server.ts'
 
 /**
  * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a
@@ -84,6 +87,7 @@ binding: 'DOCUMENT_LOGS',
     silenceMs: DOCUMENT_SILENCE_MS,
     restore: (record, socket) => this.#connect(socket, record as SocketRecord),
     onClose: (_, client) => this.#server.remove(client),
+    onAccessChanged: (client) => this.#server.reviewRole(client),
   })
   readonly #budget = new Budget(this.env, Date.now)
   readonly #attachments = new AttachmentList(this.ctx, this.env)
@@ -103,13 +107,6 @@ binding: 'DOCUMENT_LOGS',
   /** Answers GET /health. */
   probe(): number {
     return this.#server.log.head.seq
-  }
-
-  override renewLease(id: string, lease: Lease): void {
-    const changed = this.sockets.renew(id, lease)
-    if (changed !== undefined) {
-      this.#server.reviewRole(changed)
-    }
   }
 
   isReadable(): boolean {
@@ -208,6 +205,9 @@ binding: 'DOCUMENT_LOGS',
   override async alarm(): Promise<void> {
     this.#alarm.fired()
     this.sockets.closeExpired()
+    await this.#budget.release(await this.#server.eraseIfDue())
+    this.#scheduleErasure()
+
     if (this.#idleMs === 0 || [...this.sockets.all.values()].some(({ record }) => record.isPresent))
       this.#postponeExpiry()
     const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY)
@@ -231,6 +231,13 @@ binding: 'DOCUMENT_LOGS',
     this.#alarm.noLaterThan(Date.now() + SECOND_MS)
   }
 
+  #scheduleErasure(): void {
+    const { erasesAtMs, head } = this.#server.log
+    if (head.seq > 0 || !this.#server.isPastUndeleting) {
+      this.#alarm.noLaterThan(erasesAtMs)
+    }
+  }
+
   get #idleMs(): number {
     return DOCUMENT_IDLE_MS.read('DOCUMENT_IDLE_MS', this.env.DOCUMENT_IDLE_MS)
   }
@@ -249,6 +256,7 @@ binding: 'DOCUMENT_LOGS',
       used: ({ payer }) => {
         markStored(this.ctx.storage)
         this.#noteUse(payer?.())
+        this.#scheduleErasure()
       },
     })
   }
@@ -300,6 +308,8 @@ binding: 'DOCUMENT_LOGS',
       !this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)
     )
       return
+    // Other members would append this edit, even if it comes from a removed device.
+    if (frame.kind === 'edit' && this.sockets.isInDoubt(socket)) return
     if (frame.kind === 'sweep') return void this.sockets.sweep()
     // After a failed write, memory may no longer match storage, so restart the object.
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
@@ -313,13 +323,31 @@ binding: 'DOCUMENT_LOGS',
       peer: () => fromBase64url(this.sockets.tagsOf(socket).peer ?? ''),
       denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
       send: (frame) => void this.sockets.send(socket, frame),
-      pay: (amount) => this.#budget.pay(payer(), { ...amount, retentionDays: RETENTION_DAYS_MAX }),
+      pay: (amount, options) =>
+        this.#budget.pay(options?.mayUseReserve ? withReserve(payer()) : payer(), {
+          ...amount,
+          retentionDays: RETENTION_DAYS_MAX,
+        }),
+      confirmAccess: () => this.sockets.confirmAccess(socket),
+      standingOf: async (id) => {
+        const lease = this.sockets.leaseOf(socket)
+        return lease === undefined ? 'usable' : this.#standingOf(id, lease.grant?.userId)
+      },
       release: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
       save: () => this.sockets.save(socket, record),
       close: (refusal) => this.sockets.close(socket, refusal),
     }
     this.#server.clients.add(client)
     return client
+  }
+
+  async #standingOf(key: Uint8Array, userId: string | undefined): Promise<KeyStanding> {
+    const id = peerIdText(key)
+    const owner = await findOwner(this.env, networkOfRoom(this.ctx.id.name ?? ''), id)
+    if (owner === undefined || owner.userId === userId) {
+      return 'usable'
+    }
+    return owner.isKeyExposed || owner.id !== id ? 'exposed' : 'foreign'
   }
 
   /**

@@ -14,9 +14,10 @@ import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
-import { EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
+import { CATALOGUE_SALT, documentId, EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
 import {
   blobOf,
+  type EntryKind,
   isEdit,
   type LogEntry,
   needsSendRight,
@@ -52,6 +53,9 @@ import { type BlobKind, LogStore, type Rows, storedBytes } from './log-store.ts'
  */
 export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
 
+/** The roster entries with which users shut a thief out, or undo what it has done. */
+const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
+
 /** The state of a socket that survives hibernation. */
 export interface SocketRecord {
   readonly address: number
@@ -65,7 +69,15 @@ export interface SocketRecord {
    * True once the socket has caught up for the first time. Live frames are relayed to such sockets.
    */
   isPresent?: boolean
+  /** True if this socket has uploaded the first entry, and so may be restoring lost data. */
+  hasCreated?: boolean
 }
+
+/**
+ * How an identity's key relates to a socket's user. It is `foreign` if it belongs to another user,
+ * and `exposed` if that user has also removed a device that has it, or has replaced it.
+ */
+export type KeyStanding = 'usable' | 'foreign' | 'exposed'
 
 export interface LogClient {
   readonly record: SocketRecord
@@ -75,13 +87,14 @@ export interface LogClient {
   save(): void
   close(refusal: RefusalCode): void
   /** Charges a write to the client's storage budget. Rejects if the budget is used up. */
-  pay?(amount: Amount): Promise<void>
+  pay?(amount: Amount, options?: { readonly mayUseReserve: boolean }): Promise<void>
+  /** Resolves to false, and closes the socket, if its user may have lost access. */
+  confirmAccess?(): Promise<boolean>
+  standingOf?(id: Uint8Array): Promise<KeyStanding>
   payer?(): Payer
   /** The peer id that the socket's pass proves. */
   peer?(): Uint8Array | undefined
-  /**
-   * Credits the storage budget with the bytes that a checkpoint, a removal or a deletion has freed.
-   */
+  /** Credits the storage budget with the bytes that a checkpoint or a removal has freed. */
   release?(bytes: number): void
 }
 
@@ -158,6 +171,18 @@ export class LogServer {
     this.#endPresence(client)
   }
 
+  /** True once a deleted document can no longer be undeleted. */
+  get isPastUndeleting(): boolean {
+    return this.#options.nowMs() >= (this.log.erasesAtMs ?? Number.POSITIVE_INFINITY)
+  }
+
+  /** Erases the content if the document was deleted a week ago. Resolves to the bytes freed. */
+  eraseIfDue(): Promise<number> {
+    return this.#requests.run(async () =>
+      this.isPastUndeleting && this.log.head.seq > 0 ? this.log.deleteContent() : 0,
+    )
+  }
+
   /** Call this when a client's rights have changed. */
   reviewRole(client: LogClient): void {
     const slot = this.#memberOf(client)
@@ -188,6 +213,22 @@ export class LogServer {
     return typeof slot === 'object' && this.#hasContentFor(slot) && slot.role !== 'read'
   }
 
+  /**
+   * A removed device still has its user's keys, and its thief may have an account of its own. So on
+   * a closed edge, a member's keys work only with a token of that member's user.
+   */
+  async standingOf(
+    slot: RosterSlot,
+    caller: Pick<LogClient, 'peer' | 'standingOf'>,
+  ): Promise<KeyStanding> {
+    const isPassword = slot.number === 0 && slot.role !== 'admin'
+    const isIdentity = !isPassword && !slot.isGroup && slot.invitation === undefined
+    if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
+      return 'usable'
+    }
+    return (await caller.standingOf?.(slot.id)) ?? 'usable'
+  }
+
   #denialOf(ended: RosterSlot | undefined): Denial {
     if (ended === undefined) return 'unknown'
     return this.log.roster.successorOf(ended) ? 'replaced' : 'removed'
@@ -196,6 +237,12 @@ export class LogServer {
   async #request(client: LogClient, { kind, number, payload }: DocumentFrame): Promise<void> {
     const respond = (result: RequestResult, bytes?: Uint8Array) =>
       client.send(documentFrame('result', RESULTS.indexOf(result), bytes))
+
+    const isWrite = kind === 'append' || kind === 'appendRun'
+    if (isWrite && (await client.confirmAccess?.()) === false) {
+      return
+    }
+
     switch (kind) {
       case 'read':
         return this.#read(client, parseRead(payload))
@@ -252,8 +299,12 @@ export class LogServer {
   }
 
   async #read(client: LogClient, request: ReadRequest): Promise<void> {
-    const slot = await this.slotOf(request.accessKey, client.peer?.())
     const { record } = client
+    let slot = await this.slotOf(request.accessKey, client.peer?.())
+    if (typeof slot === 'object' && slot.number !== record.slot) {
+      slot = (await this.standingOf(slot, client)) === 'usable' ? slot : 'unknown'
+    }
+
     if (!this.clients.has(client)) return
     if (typeof slot !== 'object') return this.#deny(client, slot)
     if (hasWrongRole(client, slot)) {
@@ -402,12 +453,10 @@ export class LogServer {
 
     const { kind } = entry
     const change = await signatures.verifyChange(entry, run)
-    // Admins are exempt from the expiry check, because after a restore from backup they may have to
-    // upload a join whose invitation has since expired.
-    const isLate =
-      kind === 'join' && !this.#isAdmin(client) && this.#hasExpired(log.roster.signerOf(entry))
-    if (change === undefined || isLate) return 'not-allowed'
-    if (needsSendRight(entry) && client.denied() & DENIED.send) return 'not-allowed'
+    if (change === undefined || !(await this.#mayBring(client, entry))) {
+      return 'not-allowed'
+    }
+
     const { bytesMax, nowMs } = this.#options
     // A removal lists the entries that stay valid, so its author must know the checkpoint and the
     // whole log.
@@ -422,12 +471,24 @@ export class LogServer {
     // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer
     // cannot block its own removal by filling the log.
     const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
-    if ((isOptional ? log.bytes : log.rosterBytes / 2) + storedBytes(run) > bytesMax)
+    const usedBytes = isOptional ? log.bytes : log.rosterBytes / 2
+    if (kind !== 'undelete' && usedBytes + storedBytes(run) > bytesMax) {
       return 'over-quota'
+    }
 
-    // A deletion that frees storage must work even when the budget is used up.
-    if (kind !== 'delete' || log.head.seq === 0) {
-      await client.pay?.(storageCost(run, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING))
+    const cost = storageCost(run, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING)
+    const isDemotion = run.length === 1 && change.added?.isDemoted === true
+    const mayUseReserve = isDemotion || run.every((each) => RESERVE_KINDS.includes(each.kind))
+    await client.pay?.(cost, { mayUseReserve })
+
+    // The device may have been removed while we were verifying and paying.
+    if ((await client.confirmAccess?.()) === false) {
+      return 'not-allowed'
+    }
+
+    if (kind === 'create') {
+      client.record.hasCreated = true
+      client.save()
     }
 
     this.#applyChange(client, entry, change)
@@ -439,6 +500,39 @@ export class LogServer {
       this.#applyChange(client, next, nextChange)
     }
     return 'ok'
+  }
+
+  /** Applies the rules for a roster entry that depend on the socket or on the time. */
+  async #mayBring(client: LogClient, entry: LogEntry): Promise<boolean> {
+    const { roster } = this.log
+    const signer = roster.signerOf(entry)
+
+    if (needsSendRight(entry) && client.denied() & DENIED.send) {
+      return false
+    }
+
+    // Admins are exempt from the expiry check, because after a restore from backup they may have to
+    // upload a join whose invitation has since expired.
+    if (entry.kind === 'join' && !this.#isAdmin(client) && this.#hasExpired(signer)) {
+      return false
+    }
+    if (entry.kind === 'undelete' && this.isPastUndeleting) {
+      return false
+    }
+    if (entry.kind === 'delete' && (await this.#isCatalogue(client))) {
+      return false
+    }
+
+    // Members pass on each other's entries, and would do so for a removed device too.
+    const isVouchedFor = signer === undefined || client.record.hasCreated
+    return isVouchedFor || (await this.standingOf(signer, client)) !== 'exposed'
+  }
+
+  /** A user finds deleted documents in the catalogue, so that must not be deleted itself. */
+  async #isCatalogue({ record }: LogClient): Promise<boolean> {
+    const creator = this.log.roster.slots[0]?.id ?? NO_BYTES
+    const id = await documentId(this.#options.suite.hash, creator, CATALOGUE_SALT)
+    return equalBytes(id, record.id)
   }
 
   async #addEnvelopes(
@@ -458,10 +552,7 @@ export class LogServer {
 
   #applyChange(client: LogClient, entry: LogEntry, change: RosterChange): void {
     const { log } = this
-    let freedBytes = log.changeRoster(entry, change, this.#options.nowMs())
-    if (entry.kind === 'delete') {
-      freedBytes += log.deleteContent() - storedBytes([entry])
-    }
+    const freedBytes = log.changeRoster(entry, change, this.#options.nowMs())
     if (freedBytes > 0) {
       client.release?.(freedBytes)
     }

@@ -24,7 +24,7 @@ import {
   splitIntoRuns,
 } from '../../protocol/documents/entry.ts'
 import type { VersionPage } from '../../protocol/documents/frames.ts'
-import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
+import { CHUNK_BYTES, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { DocumentRoster, type RosterChange } from '../../protocol/documents/roster.ts'
 
 /** A Durable Object's synchronous key-value storage, or the simulator's equivalent. */
@@ -128,6 +128,12 @@ export class LogStore {
   get bytes(): number {
     const { checkpointBytes, tailBytes } = this.size
     return this.rosterBytes + checkpointBytes + tailBytes
+  }
+
+  /** When the content of a deleted document is erased. Nobody can bring that time forward. */
+  get erasesAtMs(): number | undefined {
+    const { deletion } = this.roster
+    return deletion && this.storedAtMs(deletion.version + 1) + UNDELETE_PERIOD_MS
   }
 
   /** Returns when the edge stored the entry that created this version of the roster. */

@@ -19,6 +19,7 @@ const KINDS = [
   'replace',
   'delete',
   'group',
+  'undelete',
 ] as const
 export const ROLES = ['read', 'write', 'admin'] as const
 /**
@@ -182,4 +183,4 @@ export const readRole = t.oneOf(...ROLES).read
  * only rotates the keys, because its author could lock the others out with useless envelopes.
  */
 export const needsSendRight = ({ kind }: Pick<EntryFields, 'kind'>): boolean =>
-  ['create', 'invite', 'add', 'remove', 'delete', 'group'].includes(kind)
+  ['create', 'invite', 'add', 'remove', 'delete', 'undelete', 'group'].includes(kind)

@@ -27,6 +27,8 @@ export const DOCUMENT_IDLE_MS = /* @__PURE__ */ integer(
  */
 export const DOCUMENT_MEMBERS_MAX = 256
 export const INVITATION_LIFETIME_MS = 7 * DAY_MS
+/** How long the edge keeps a deleted document, so that an admin can undelete it. */
+export const UNDELETE_PERIOD_MS = 7 * DAY_MS
 /**
  * Maximum time for which the edge pauses edits after rejecting a removal as stale, so that the
  * admin can retry the removal.

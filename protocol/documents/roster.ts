@@ -10,6 +10,7 @@ import { SIZES } from '../core/crypto/suite.ts'
 import {
   type DocumentRole,
   type EntryFields,
+  type EntryKind,
   isEdit,
   type LogEntry,
   type MemberRecord,
@@ -32,6 +33,9 @@ const INVITATIONS_MAX = 10_000
  * the entry, and an admin has to add the member's new identity.
  */
 export const REPLACEMENTS_MAX = 8
+
+/** How often a document can be deleted, so that its roster's versions keep fitting in 16 bits. */
+const DELETIONS_MAX = 100
 
 const PREVIOUS_KEY_BYTES = SIZES.nonce + SIZES.aeadKey + SIZES.tag
 
@@ -99,6 +103,9 @@ export interface RosterChange {
   }
 }
 
+/** A user who replaces a stolen identity must keep the right to undelete what the thief deleted. */
+const isChangeOfKey = (kind: EntryKind) => kind === 'replace' || kind === 'leave'
+
 export class DocumentRoster {
   readonly entries: LogEntry[] = []
   readonly slots: RosterSlot[] = []
@@ -115,11 +122,21 @@ export class DocumentRoster {
   }
 
   /**
-   * True once an admin has deleted the document. The slots stay active, so that their holders can
-   * still read the entry that proves it.
+   * True while the document is deleted. The slots stay active, so that their holders can still read
+   * the entry that proves it, and are members again after an `undelete`.
    */
   get isDeleted(): boolean {
-    return this.entries.at(-1)?.kind === 'delete'
+    return this.deletion !== undefined
+  }
+
+  /** The entry that has deleted the document. Only a change of a member's key can follow it. */
+  get deletion(): LogEntry | undefined {
+    const last = this.entries.findLast(({ kind }) => !isChangeOfKey(kind))
+    return last?.kind === 'delete' ? last : undefined
+  }
+
+  get deletions(): number {
+    return this.entries.filter(({ kind }) => kind === 'delete').length
   }
 
   /** True for a room's document. Its creator stays the only admin, and adds only groups. */
@@ -304,7 +321,12 @@ export class DocumentRoster {
           }
         : undefined
     const signer = this.signerOf(entry)
-    if (signer === undefined || this.isDeleted) return undefined
+    if (signer === undefined) return undefined
+    if (this.isDeleted && !isChangeOfKey(kind)) {
+      const isAdmin = signer.role === 'admin' && signer.invitation === undefined
+      return kind === 'undelete' && isAdmin ? {} : undefined
+    }
+
     if (signer.invitation !== undefined)
       return kind === 'join' ? this.#join(signer, from) : undefined
     // The roster of a password-protected document never changes, because all its users share a
@@ -321,7 +343,7 @@ export class DocumentRoster {
     if (kind === 'leave') return { ended: [signer] }
     if (kind === 'replace') return this.#replace(signer, from)
     if (signer.role !== 'admin') return undefined
-    if (kind === 'delete') return {}
+    if (kind === 'delete') return this.deletions < DELETIONS_MAX ? {} : undefined
     if (kind === 'invite') return this.#invite(signer, from)
     if (kind === 'add') return this.#add(signer, from)
     if (kind === 'group') return this.#group(from)

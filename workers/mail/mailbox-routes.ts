@@ -1,7 +1,6 @@
 // The routes for a mailbox's socket, for the prekeys that its owner publishes, and for the rules
 // that say who may send to it.
 
-import { leaseLifetimeMs } from '../../protocol/core/access/lease.ts'
 import { makeChallenge } from '../../protocol/core/admission/challenge.ts'
 import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -93,9 +92,7 @@ const DeviceList = s.object(
     isMailOnly: s.optional(
       s.described('A removed device may still be in rooms, so do not use links', s.flag),
     ),
-    removal: s.optional(
-      s.described('Whether a device has ever been removed', s.oneOf(['recent', 'past'])),
-    ),
+    hasRemovals: s.optional(s.described('Whether a device has ever been removed', s.flag)),
     unreadable: s.described(
       'The latest envelopes that a device could not decrypt',
       s.list(s.base64url),
@@ -229,6 +226,12 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
   return device.stub.fetch(await socketRequest(c, headers))
 }
 
+/**
+ * For how long after a removal senders mail everything. A removed device loses its links within
+ * seconds, but a sender that is reconnecting learns of that later.
+ */
+const MAIL_ONLY_MS = MINUTE_MS
+
 async function listDevices(c: EdgeContext): Promise<Response> {
   const listing = await mailboxOf(c).stub.listing()
   const { all, removedAtMs, unreadable } = listing
@@ -238,13 +241,11 @@ async function listDevices(c: EdgeContext): Promise<Response> {
     first: all[0]?.id ?? null,
     unreadable,
   }
-  const sinceMs =
-    Date.now() - leaseLifetimeMs(Infinity, c.get('settings').ACCESS_LEASE_MS) - MINUTE_MS
-  const isMailOnly =
-    c.get('access') && all.some(({ isRemoved, seenAtMs }) => isRemoved && seenAtMs > sinceMs)
-  const isRecent = c.get('access') && (removedAtMs ?? 0) > sinceMs
-  const removal = removedAtMs === undefined ? undefined : isRecent ? 'recent' : 'past'
-  return c.json({ ...body, isMailOnly: isMailOnly || isRecent || undefined, removal })
+
+  const hasRemovals = removedAtMs !== undefined
+  const isRecent = Date.now() - (removedAtMs ?? 0) < MAIL_ONLY_MS
+  const isMailOnly = isRecent && c.get('access') !== undefined
+  return c.json({ ...body, ...(hasRemovals && { hasRemovals }), ...(isMailOnly && { isMailOnly }) })
 }
 
 const PUBLICATION_ERRORS: Readonly<Record<PrekeyDrop, HttpRefusal>> = {

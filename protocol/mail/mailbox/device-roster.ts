@@ -41,10 +41,7 @@ export interface DeviceRoster {
    * only after its cache has expired.
    */
   readonly tokensFromMs: number
-  /**
-   * When a device was last removed by another one. It is 0 if devices have only signed themselves
-   * out.
-   */
+  /** When a device was last removed or signed out. */
   readonly removedAtMs?: number
   /**
    * The devices whose mailbox may still hold what was stored for the device that they replaced.
@@ -157,7 +154,7 @@ function withDevice(roster: DeviceRoster, slot: number, device: ListedDevice): D
  */
 export function removeDevice(
   roster: DeviceRoster,
-  { id, issuedAtMs, isSelf }: DeviceRemoval,
+  { id, issuedAtMs }: DeviceRemoval,
   nowMs: number,
 ): DeviceRoster {
   const known = [...roster.devices, ...roster.replacements.map(({ device }) => device)]
@@ -172,7 +169,7 @@ export function removeDevice(
     devices: roster.devices.map(mark),
     replacements: roster.replacements.map((each) => ({ ...each, device: mark(each.device) })),
     tokensFromMs: Math.max(roster.tokensFromMs, issuedAtMs),
-    removedAtMs: isSelf ? (roster.removedAtMs ?? 0) : nowMs,
+    removedAtMs: nowMs,
     unclearedIds: unclearedExcept(roster, id),
   }
 }

@@ -55,12 +55,10 @@ export interface DeviceList {
   readonly version?: string
   /** One for each device. It changes if the device has lost its mailbox and got an empty one. */
   readonly mailboxTags?: readonly string[]
+  /** True while a removed device may still have links, on which it could pose as another. */
   readonly isMailOnly?: boolean
-  /**
-   * Set if a device has ever been removed or has signed out. It is `recent` while a device that
-   * another one removed may still be in rooms.
-   */
-  readonly removal?: 'recent' | 'past'
+  /** True if a device has ever been removed or has signed out. */
+  readonly hasRemovals?: boolean
   /** The ids of the latest envelopes that a device could not decrypt. */
   readonly unreadable?: readonly string[]
 }

@@ -1,0 +1,90 @@
+// Brings a deleted document back, and tells its members. This file is loaded on demand.
+
+import * as Y from 'yjs'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
+import { type CallOptions, wallClockMs } from '../core/index.ts'
+import type { DocumentAccess, Membership } from './membership.ts'
+import type { OpenDocuments } from './open-documents.ts'
+import type { FoundDocument } from './opening.ts'
+import type { Replica } from './replica.ts'
+import { sharingOf } from './sharing.ts'
+
+export async function undelete(
+  documents: OpenDocuments,
+  { access: { creation: _, ...access }, origin }: FoundDocument,
+  limits: CallOptions,
+): Promise<void> {
+  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
+  const { membership } = replica
+  membership.wantsUndelete = true
+
+  await waitForEdge(documents, access, replica, limits).catch((error) => {
+    throw error.code === 'deleted' ? refusalOf(membership) : error
+  })
+
+  const name = origin?.name
+  documents.note(access, { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs(), ...(name && { name }) })
+  if (membership.role === 'admin' && membership.roster.deletions > 0) {
+    await tellMembers(documents, replica.id, membership, name)
+  }
+}
+
+/** A replica is synced only once the edge no longer counts the document as deleted. */
+async function waitForEdge(
+  documents: OpenDocuments,
+  access: DocumentAccess,
+  replica: Replica,
+  limits: CallOptions,
+): Promise<void> {
+  const document = await documents.connect(access, replica, limits)
+
+  try {
+    const hasAnswer = () => document.synced || document.syncError !== undefined
+    await document.until('undeleteDocument', hasAnswer, limits)
+    if (!document.synced) {
+      throw document.syncError
+    }
+  } finally {
+    await document.close()
+  }
+}
+
+function refusalOf({ role }: Membership): WaypostError {
+  if (role !== 'admin') {
+    return new WaypostError('not-allowed', 'only an admin can undelete the document')
+  }
+  return new WaypostError('deleted', 'the edge refused to undelete the document', {
+    hint: 'A deletion can be undone for a week, with a token that allows writing.',
+  })
+}
+
+/** The members' devices have erased their copies, so the document reaches them as a new share. */
+async function tellMembers(
+  documents: OpenDocuments,
+  id: string,
+  { roster }: Membership,
+  name: string | undefined,
+): Promise<void> {
+  if (documents.host.waypost.userId === undefined) {
+    return
+  }
+
+  const sharing = sharingOf(documents, id, name)
+  const failures: unknown[] = []
+
+  for (const member of roster.members) {
+    const tell = async () => {
+      const userId = await sharing.userIdOf(peerIdText(member.id))
+      const user = userId === undefined ? undefined : await sharing.find(userId)
+      if (user !== undefined) {
+        await sharing.share(user, async () => true)
+      }
+    }
+    await tell().catch((error) => failures.push(error))
+  }
+
+  if (failures.length > 0) {
+    throw failures[0]
+  }
+}

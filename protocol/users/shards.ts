@@ -1,0 +1,25 @@
+// How the Worker and other objects reach the shards of the user directory.
+
+import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
+import type { PeerId } from '../core/identity/peer-id.ts'
+import { type DirectoryService, shardName, type UserEntry } from './directory.ts'
+
+/** `key` is a user id or a peer id. */
+export function directoryShard(env: ServiceEnv, network: string, key: string) {
+  return serviceClient<DirectoryService>(env, 'users', shardName(network, key))
+}
+
+/** Resolves to the entry of the user whose current or replaced identity this is. */
+export async function findOwner(
+  env: ServiceEnv,
+  network: string,
+  id: PeerId,
+): Promise<UserEntry | undefined> {
+  const userId = await directoryShard(env, network, id).claimant(id)
+  if (userId === undefined) {
+    return undefined
+  }
+
+  const entry = await directoryShard(env, network, userId).entry(userId)
+  return entry?.id === id || entry?.previousIds.includes(id) ? entry : undefined
+}
