@@ -350,7 +350,9 @@ class Catalogue {
     const items = new Map(
       all.filter(([id, item]) => (item.isDeleted ? !deleted.has(id) : !item.isRemoved)),
     )
-    const deletedAtMs = new Map(all.map(([id, item]) => [id, deleted.has(id) ? (item.deletedAtMs ?? 0) : 0]))
+    const deletedAtMs = new Map(
+      all.map(([id, item]) => [id, deleted.has(id) ? (item.deletedAtMs ?? 0) : 0]),
+    )
     const ownNames = new Map(
       all.filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]),
     )
@@ -383,7 +385,9 @@ class Catalogue {
     return {
       items,
       deleted,
-      recentlyDeleted: new Map(all.filter(([id, item]) => deleted.has(id) && !unopened.has(id) && isRecentlyDeleted(item))),
+      recentlyDeleted: new Map(
+        all.filter(([id, item]) => deleted.has(id) && !unopened.has(id) && isRecentlyDeleted(item)),
+      ),
       unopened: [...unopened.values()],
       ownNames,
       isInherited: doc.getMap('flags').has('isInherited'),

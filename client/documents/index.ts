@@ -16,7 +16,13 @@ import {
   within,
 } from '../core/index.ts'
 import type { DocumentMover } from '../users/index.ts'
-import type { DocumentOptions, ListedDocument, ListListener, ListOptions, SharedDocument } from './api.ts'
+import type {
+  DocumentOptions,
+  ListedDocument,
+  ListListener,
+  ListOptions,
+  SharedDocument,
+} from './api.ts'
 import { syncInBackground } from './background-sync.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'
 import {
@@ -217,7 +223,11 @@ export async function listDocuments(
   syncInBackground(documents)
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () =>
-    (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(documents, edgeWaitMs, options),
+    (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(
+      documents,
+      edgeWaitMs,
+      options,
+    ),
   )
 }
 

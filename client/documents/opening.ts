@@ -122,10 +122,15 @@ export async function openFound(
 }
 
 /** Loads a document from this device. The returned `note` function records it in the catalogue. */
-async function load(host: FeatureHost, settings: Settings, { access, origin, wasDeleted }: FoundDocument) {
+async function load(
+  host: FeatureHost,
+  settings: Settings,
+  { access, origin, wasDeleted }: FoundDocument,
+) {
   const { doc, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
-  const first = initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
+  const first =
+    initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
   const [replica, userIds] = await Promise.all([
     documents.load(access, { doc, schema, ...first }),
     host.storage.get(FOLDERS.userIds + toBase64url(access.id)),

@@ -28,7 +28,10 @@ const notSynced = (cause?: WaypostError) =>
 
 export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   const documents = OpenDocuments.of(hostOf(waypost, 'documents'))
-  const { items, deleted, recentlyDeleted, unopened, sync } = await readCatalogue(documents, STEP_TIMEOUT_MS)
+  const { items, deleted, recentlyDeleted, unopened, sync } = await readCatalogue(
+    documents,
+    STEP_TIMEOUT_MS,
+  )
   // A thief may have taken the catalogue itself. We then go on with this device's copy.
   if (!sync?.synced && sync?.problem === undefined) throw notSynced()
   // Anyone can send the user a share, so shares are moved last, when they can no longer use up the
@@ -63,7 +66,14 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
     if (!lost.has(document))
       documents.note(
         { id: idOf(document) },
-        { ...origin, schema: 0, bytes: 0, openedAtMs: atMs, isUnopened: true, ...(deleted.has(document) && { isDeleted: false }) },
+        {
+          ...origin,
+          schema: 0,
+          bytes: 0,
+          openedAtMs: atMs,
+          isUnopened: true,
+          ...(deleted.has(document) && { isDeleted: false }),
+        },
       )
   const finish = async (successor: Waypost) => {
     const inheriting = OpenDocuments.of(hostOf(successor, 'documents'))
@@ -128,7 +138,10 @@ async function move(
     throw error
   } finally {
     if (roster.isDeleted) {
-      documents.note({ id }, { isRemoved: !hasMoved(), isDeleted: true, deletedAtMs: wallClockMs() })
+      documents.note(
+        { id },
+        { isRemoved: !hasMoved(), isDeleted: true, deletedAtMs: wallClockMs() },
+      )
     } else if (log.problem === 'removed') {
       documents.note({ id }, { isRemoved: true, isDeleted: false })
     }

@@ -24,7 +24,12 @@ export async function undelete(
   })
 
   const name = origin?.name
-  documents.note(access, { isDeleted: false, isRemoved: false, openedAtMs: wallClockMs(), ...(name && { name }) })
+  documents.note(access, {
+    isDeleted: false,
+    isRemoved: false,
+    openedAtMs: wallClockMs(),
+    ...(name && { name }),
+  })
   if (membership.role === 'admin' && membership.roster.deletions > 0) {
     await tellMembers(documents, replica.id, membership, name)
   }

@@ -71,7 +71,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   readonly #settings = readSettings(AGREEMENT_SETTINGS, this.env)
   readonly #alarm = new Alarm(this.ctx, true)
   protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
-binding: 'AGREEMENT_LOGS',
+    binding: 'AGREEMENT_LOGS',
     version: 1,
     unreadMax: AGREEMENT_UNREAD_MAX,
     // Browsers throttle timers in background tabs, so a client may ping only once a minute.

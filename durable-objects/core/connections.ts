@@ -18,8 +18,8 @@ import { REGION_HEADER } from '../../protocol/core/room/upgrade-headers.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { encode } from '../../protocol/core/wire/frames.ts'
 import { slotOf } from '../../protocol/core/wire/member-address.ts'
-import { type LeaseOptions, LeasedSockets } from './leased-sockets.ts'
-import { type SocketSettings, type Upgrade } from './sockets.ts'
+import { LeasedSockets, type LeaseOptions } from './leased-sockets.ts'
+import type { SocketSettings, Upgrade } from './sockets.ts'
 
 export interface Connection {
   readonly member: Member
@@ -59,7 +59,7 @@ export class Connections implements Members {
   ) {
     this.#ctx = ctx
     this.sockets = new LeasedSockets(ctx, env, {
-binding: 'ROOMS',
+      binding: 'ROOMS',
       version: RECORD_VERSION,
       restore: (attachment, socket) => {
         const [record, note] = attachment as [Uint8Array, string?]

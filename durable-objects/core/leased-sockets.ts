@@ -12,7 +12,13 @@
 import { type Grant, RENEWAL_GRACE_MS, type RevokedUser } from '../../protocol/core/access/grant.ts'
 import { type Lease, renewalMarginMs } from '../../protocol/core/access/lease.ts'
 import { RENEW_LEASE } from '../../protocol/core/wire/frame-registry.ts'
-import { type SocketOptions, type SocketSettings, Sockets, type Tags, type Upgrade } from './sockets.ts'
+import {
+  type SocketOptions,
+  type SocketSettings,
+  Sockets,
+  type Tags,
+  type Upgrade,
+} from './sockets.ts'
 import { answerKeepAlives, sendTo } from './websocket.ts'
 
 export interface LeaseOptions<State> extends SocketOptions<State> {

@@ -3,15 +3,15 @@
 // sockets' attachments, so the room writes nothing to storage.
 
 import type { RevokedUser } from '../../protocol/core/access/grant.ts'
-import { parseJsonFields } from '../../protocol/core/base/json.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 import { connectionsMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import {
   ROOM_SETTINGS,
@@ -32,9 +32,17 @@ import { accessFrame, type Connection, Connections } from './connections.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { BanTest, Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
+import type { LeasedSockets } from './leased-sockets.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
-import { type LeasedSockets } from './leased-sockets.ts'
-import { ABNORMAL_CLOSURE, BAD_REQUEST, BUSY, type Closure, SocketObject, type SocketSettings, type Upgrade } from './sockets.ts'
+import {
+  ABNORMAL_CLOSURE,
+  BAD_REQUEST,
+  BUSY,
+  type Closure,
+  SocketObject,
+  type SocketSettings,
+  type Upgrade,
+} from './sockets.ts'
 
 interface Settings extends RoomSettings, PassSecrets, SocketSettings {}
 

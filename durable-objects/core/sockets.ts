@@ -15,17 +15,13 @@
 // that socket is stale, all sockets are closed before the object sees any of them. The object and
 // its clients recover from this as they would from a crash.
 
-import {
-  type Grant,
-  type GrantStatus,
-  type RevokedUser,
-  type SocketHolder,
+import type {
+  Grant,
+  GrantStatus,
+  RevokedUser,
+  SocketHolder,
 } from '../../protocol/core/access/grant.ts'
-import {
-  LEASE_HEADER,
-  type Lease,
-  parseLease,
-} from '../../protocol/core/access/lease.ts'
+import { LEASE_HEADER, type Lease, parseLease } from '../../protocol/core/access/lease.ts'
 import { type SocketCaller, socketCallerOf } from '../../protocol/core/access/socket-caller.ts'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -36,10 +32,7 @@ import {
   type ProtectionSettings,
 } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import {
-  type RefusalCode,
-  SUBPROTOCOL,
-} from '../../protocol/core/wire/frame-registry.ts'
+import { type RefusalCode, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { EdgeObject, type TraceSettings, tracedFetch } from './edge-object.ts'
 import type { ConnectedObject, PeerAdmission, Refusal } from './feature.ts'
 import { GrantChecks } from './grant-checks.ts'

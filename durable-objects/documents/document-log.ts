@@ -5,19 +5,19 @@
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
 
-import { networkOfRoom } from '../../protocol/core/base/names.ts'
-import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
-import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
-import { findOwner } from '../../protocol/users/shards.ts'
+import type { Lease } from '../../protocol/core/access/lease.ts'
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
+import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, KIB, MIB, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   DOCUMENT_HEADERS,
   documentFrame,
@@ -29,14 +29,21 @@ import {
   DOCUMENT_IDLE_MS,
 } from '../../protocol/documents/limits.ts'
 import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documents/shares.ts'
+import { findOwner } from '../../protocol/users/shards.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
-import { suite } from '../core/native-suite.ts'
 import { LeasedSockets } from '../core/leased-sockets.ts'
+import { suite } from '../core/native-suite.ts'
 import { BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { AttachmentList } from './attachment-list.ts'
-import { type KeyStanding, type LogClient, LogServer, NEW_DOCUMENT_COST, type SocketRecord } from './log-server.ts'
+import {
+  type KeyStanding,
+  type LogClient,
+  LogServer,
+  NEW_DOCUMENT_COST,
+  type SocketRecord,
+} from './log-server.ts'
 
 /**
  * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a
@@ -81,7 +88,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
   readonly #alarm = new Alarm(this.ctx, true)
   protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
-binding: 'DOCUMENT_LOGS',
+    binding: 'DOCUMENT_LOGS',
     version: 1,
     unreadMax: DOCUMENT_UNREAD_MAX,
     silenceMs: DOCUMENT_SILENCE_MS,
@@ -114,8 +121,9 @@ binding: 'DOCUMENT_LOGS',
     return roster.version > 0 && !roster.isDeleted
   }
 
-  isWriter(accessKey: Uint8Array, peer: Uint8Array): Promise<boolean> {
-    return this.#server.isWriter(accessKey, peer)
+  isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean> {
+    const caller = { peer: () => peer, standingOf: (id: Uint8Array) => this.#standingOf(id, lease) }
+    return this.#server.isWriter(accessKey, caller)
   }
 
   /** Resolves to false if the upload or the document has ceased to exist. */
@@ -206,6 +214,9 @@ binding: 'DOCUMENT_LOGS',
     this.#alarm.fired()
     this.sockets.closeExpired()
     await this.#budget.release(await this.#server.eraseIfDue())
+    if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
+      return this.#deleteAttachments()
+    }
     this.#scheduleErasure()
 
     if (this.#idleMs === 0 || [...this.sockets.all.values()].some(({ record }) => record.isPresent))
@@ -329,10 +340,7 @@ binding: 'DOCUMENT_LOGS',
           retentionDays: RETENTION_DAYS_MAX,
         }),
       confirmAccess: () => this.sockets.confirmAccess(socket),
-      standingOf: async (id) => {
-        const lease = this.sockets.leaseOf(socket)
-        return lease === undefined ? 'usable' : this.#standingOf(id, lease.grant?.userId)
-      },
+      standingOf: (id) => this.#standingOf(id, this.sockets.leaseOf(socket)),
       release: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
       save: () => this.sockets.save(socket, record),
       close: (refusal) => this.sockets.close(socket, refusal),
@@ -341,10 +349,14 @@ binding: 'DOCUMENT_LOGS',
     return client
   }
 
-  async #standingOf(key: Uint8Array, userId: string | undefined): Promise<KeyStanding> {
+  async #standingOf(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {
+    if (lease === undefined) {
+      return 'usable'
+    }
+
     const id = peerIdText(key)
     const owner = await findOwner(this.env, networkOfRoom(this.ctx.id.name ?? ''), id)
-    if (owner === undefined || owner.userId === userId) {
+    if (owner === undefined || owner.userId === lease.grant?.userId) {
       return 'usable'
     }
     return owner.isKeyExposed || owner.id !== id ? 'exposed' : 'foreign'

@@ -14,7 +14,11 @@ import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import { DENIED, type RefusalCode } from '../../protocol/core/wire/frame-registry.ts'
 import { isCheckpointDue } from '../../protocol/documents/compaction.ts'
-import { CATALOGUE_SALT, documentId, EntrySignatures } from '../../protocol/documents/crypto/signatures.ts'
+import {
+  CATALOGUE_SALT,
+  documentId,
+  EntrySignatures,
+} from '../../protocol/documents/crypto/signatures.ts'
 import {
   blobOf,
   type EntryKind,
@@ -97,6 +101,8 @@ export interface LogClient {
   /** Credits the storage budget with the bytes that a checkpoint or a removal has freed. */
   release?(bytes: number): void
 }
+
+type Caller = Pick<LogClient, 'peer' | 'standingOf'>
 
 export interface LogServerOptions {
   readonly rows: Rows
@@ -208,8 +214,8 @@ export class LogServer {
   }
 
   /** For requests that do not come over a socket. */
-  async isWriter(accessKey: Uint8Array, peer: Uint8Array): Promise<boolean> {
-    const slot = await this.slotOf(accessKey, peer)
+  async isWriter(accessKey: Uint8Array, caller: Caller): Promise<boolean> {
+    const slot = await this.#slotFor(accessKey, caller)
     return typeof slot === 'object' && this.#hasContentFor(slot) && slot.role !== 'read'
   }
 
@@ -217,10 +223,19 @@ export class LogServer {
    * A removed device still has its user's keys, and its thief may have an account of its own. So on
    * a closed edge, a member's keys work only with a token of that member's user.
    */
-  async standingOf(
-    slot: RosterSlot,
-    caller: Pick<LogClient, 'peer' | 'standingOf'>,
-  ): Promise<KeyStanding> {
+  async #slotFor(
+    accessKey: Uint8Array,
+    caller: Caller,
+    checkedSlot?: number,
+  ): Promise<RosterSlot | Denial> {
+    const slot = await this.slotOf(accessKey, caller.peer?.())
+    if (typeof slot !== 'object' || slot.number === checkedSlot) {
+      return slot
+    }
+    return (await this.#standingOf(slot, caller)) === 'usable' ? slot : 'unknown'
+  }
+
+  async #standingOf(slot: RosterSlot, caller: Caller): Promise<KeyStanding> {
     const isPassword = slot.number === 0 && slot.role !== 'admin'
     const isIdentity = !isPassword && !slot.isGroup && slot.invitation === undefined
     if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
@@ -300,11 +315,7 @@ export class LogServer {
 
   async #read(client: LogClient, request: ReadRequest): Promise<void> {
     const { record } = client
-    let slot = await this.slotOf(request.accessKey, client.peer?.())
-    if (typeof slot === 'object' && slot.number !== record.slot) {
-      slot = (await this.standingOf(slot, client)) === 'usable' ? slot : 'unknown'
-    }
-
+    const slot = await this.#slotFor(request.accessKey, client, record.slot)
     if (!this.clients.has(client)) return
     if (typeof slot !== 'object') return this.#deny(client, slot)
     if (hasWrongRole(client, slot)) {
@@ -525,7 +536,7 @@ export class LogServer {
 
     // Members pass on each other's entries, and would do so for a removed device too.
     const isVouchedFor = signer === undefined || client.record.hasCreated
-    return isVouchedFor || (await this.standingOf(signer, client)) !== 'exposed'
+    return isVouchedFor || (await this.#standingOf(signer, client)) !== 'exposed'
   }
 
   /** A user finds deleted documents in the catalogue, so that must not be deleted itself. */

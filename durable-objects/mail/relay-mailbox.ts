@@ -69,10 +69,16 @@ import type {
 import type { Subscription } from '../../protocol/mail/push.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
+import { LeasedSockets } from '../core/leased-sockets.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { renewedPassFrame } from '../core/pass-renewal.ts'
-import { LeasedSockets } from '../core/leased-sockets.ts'
-import { BAD_REQUEST, BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
+import {
+  BAD_REQUEST,
+  BUSY,
+  SocketObject,
+  type SocketSettings,
+  type Upgrade,
+} from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
 import { DeviceRegistry } from './device-registry.ts'
 import { MailboxExpiry, type MailboxNamespace } from './lifecycle.ts'
@@ -150,7 +156,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     super(ctx, env)
     this.#mailbox = parseMailboxName(ctx.id.name)
     this.sockets = new LeasedSockets(ctx, env, {
-binding: 'MAILBOXES',
+      binding: 'MAILBOXES',
       version: 1,
       silenceMs: 3 * KEEP_ALIVE_MS,
       onClose: (socket) => this.#ownerLeft(this.sockets.tagsOf(socket).payer),

@@ -44,11 +44,17 @@ import {
 import { hasDrifted, type StoredTree, type Tally } from '../../protocol/topics/relay/tree.ts'
 import { TOPIC_LISTED_MS, type TopicSummary } from '../../protocol/topics/summary.ts'
 import { Alarm } from '../core/alarm.ts'
+import { LeasedSockets } from '../core/leased-sockets.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
 import { subtle, suite } from '../core/native-suite.ts'
 import { OrderedCalls } from '../core/object-calls.ts'
-import { LeasedSockets } from '../core/leased-sockets.ts'
-import { type AcceptResult, BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
+import {
+  type AcceptResult,
+  BUSY,
+  SocketObject,
+  type SocketSettings,
+  type Upgrade,
+} from '../core/sockets.ts'
 import { sendTo } from '../core/websocket.ts'
 
 /**
@@ -179,7 +185,7 @@ export class TopicRelay extends SocketObject<Settings> {
     const { topic, node } = parseRelayObjectName(ctx.id.name ?? '')
     this.#alarm = new Alarm(ctx, ctx.getWebSockets().length > 0)
     this.sockets = new LeasedSockets(ctx, env, {
-binding: 'TOPIC_RELAYS',
+      binding: 'TOPIC_RELAYS',
       version: 1,
       silenceMs: TOPIC_SILENCE_MS,
       // If a close event woke the object, the machine has never seen that socket. We pass the

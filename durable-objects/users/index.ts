@@ -1,5 +1,6 @@
 // Stores one shard of a network's user directory. protocol/users/directory.ts has the rules.
 
+import type { Grant, GrantStatus, ObjectAddress } from '../../protocol/core/access/grant.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type Applicant,
@@ -8,15 +9,19 @@ import {
   enrol,
   type UserEntry,
 } from '../../protocol/users/directory.ts'
+import { directoryShard } from '../../protocol/users/shards.ts'
 import { addVoucher } from '../../protocol/users/vouchers.ts'
 import type { ObjectFeature } from '../core/feature.ts'
 import { markStored } from '../core/storage-events.ts'
+import { type HolderBindings, SocketIndex } from './socket-index.ts'
 
 class DirectoryShard implements DirectoryService {
   readonly #storage: DurableObjectStorage
+  readonly #sockets: SocketIndex
 
-  constructor(ctx: DurableObjectState) {
+  constructor(ctx: DurableObjectState, env: HolderBindings) {
     this.#storage = ctx.storage
+    this.#sockets = new SocketIndex(ctx.storage.kv, env)
   }
 
   entry(userId: string) {
@@ -50,15 +55,55 @@ class DirectoryShard implements DirectoryService {
     return issued !== undefined && put(this.#storage, 'vouchers', issued).length > 0
   }
 
-  revokeTokens(userId: string, beforeMs: number) {
+  standing(userId: string) {
     const entry = this.entry(userId)
-    if (entry !== undefined && entry.tokensFromMs < beforeMs)
-      put(this.#storage, userKey(userId), { ...entry, tokensFromMs: beforeMs })
+    const beforeEnrolment = this.#storage.kv.get<number>(revokedKey(userId)) ?? 0
+    return { entry, tokensFromMs: Math.max(beforeEnrolment, entry?.tokensFromMs ?? 0) }
+  }
+
+  revokeTokens(userId: string, beforeMs: number, options: { isKeyExposed: boolean }) {
+    const before = this.standing(userId)
+    const tokensFromMs = Math.max(before.tokensFromMs, beforeMs)
+    const { entry } = before
+
+    if (entry === undefined) {
+      if (tokensFromMs > before.tokensFromMs) {
+        put(this.#storage, revokedKey(userId), tokensFromMs)
+      }
+    } else if (tokensFromMs > entry.tokensFromMs || (options.isKeyExposed && !entry.isKeyExposed)) {
+      const isKeyExposed = entry.isKeyExposed || options.isKeyExposed
+      put(this.#storage, userKey(userId), { ...entry, tokensFromMs, isKeyExposed })
+    }
+  }
+
+  async checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus> {
+    const status = this.#checkGrantNow(grant, object)
+    if (status !== 'busy') {
+      return status
+    }
+
+    await this.#sockets.makeRoom(grant.userId)
+    return this.#checkGrantNow(grant, object)
+  }
+
+  /** This is synchronous, so that no revocation can come between the check and the listing. */
+  #checkGrantNow({ userId, issuedAtMs }: Grant, object: ObjectAddress): GrantStatus {
+    if (issuedAtMs < this.standing(userId).tokensFromMs) {
+      return 'revoked'
+    }
+    return this.#sockets.add(userId, object) ? 'valid' : 'busy'
+  }
+
+  recheckSockets(userId: string) {
+    const entry = this.entry(userId)
+    const peerIds = entry === undefined ? [] : [entry.id, ...entry.previousIds.slice(-1)]
+    return this.#sockets.recheck({ userId, peerIds })
   }
 }
 
 /** JSON escapes lone surrogates, which would otherwise give two different user ids the same key. */
 const userKey = (userId: string) => `user/${JSON.stringify(userId)}`
+const revokedKey = (userId: string) => `revoked/${JSON.stringify(userId)}`
 
 function put<Value>(storage: DurableObjectStorage, key: string, value: Value): Value {
   storage.kv.put(key, value)
@@ -66,4 +111,9 @@ function put<Value>(storage: DurableObjectStorage, key: string, value: Value): V
   return value
 }
 
-export const users: ObjectFeature = { name: 'users', services: { users: DirectoryShard } }
+export const users: ObjectFeature = {
+  name: 'users',
+  services: { users: DirectoryShard },
+  checkGrant: ({ env, network, grant, object }) =>
+    directoryShard(env, network, grant.userId).checkGrant(grant, object),
+}

@@ -5,6 +5,7 @@
 // replaced identity never comes back.
 
 import type { Access } from '../core/access/access.ts'
+import type { Grant, GrantStatus, ObjectAddress } from '../core/access/grant.ts'
 import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { KIB } from '../core/base/units.ts'
@@ -23,6 +24,11 @@ export const TOKEN_FRESH_MS = 300_000
  * token or a replaced identity.
  */
 export const ENTRY_CACHE_MS = 10_000
+/**
+ * For this long after a replacement, all of the user's writes may draw on its reserve, because the
+ * new identity needs a mailbox, prekeys and a list of documents.
+ */
+export const SETTLING_MS = 600_000
 /** Maximum size of the note that a replacement leaves for the user's other devices. */
 export const NOTE_BYTES_MAX = 4 * KIB
 /**
@@ -54,6 +60,17 @@ export interface UserEntry extends UserRecord {
    * Tokens that were issued before this time are refused. It is measured by the clock that issues
    * the tokens.
    */
+  readonly tokensFromMs: number
+  /** True once a device that has this identity's key has lost its access. */
+  readonly isKeyExposed?: boolean
+  /** When this identity replaced the previous one, by the edge's clock. */
+  readonly replacedAtMs?: number
+}
+
+/** What decides whether a user's request is admitted. */
+export interface UserStanding {
+  readonly entry: UserEntry | undefined
+  /** A user's tokens can be revoked before it has enrolled. */
   readonly tokensFromMs: number
 }
 
@@ -137,7 +154,12 @@ export interface DirectoryService {
   claim(id: PeerId, userId: string, keys?: string): string
   keysOf(id: PeerId): string | undefined
   enrol(applicant: Applicant, request: EnrolRequest): UserEntry | EnrolRefusal
-  revokeTokens(userId: string, beforeMs: number): void
+  standing(userId: string): UserStanding
+  revokeTokens(userId: string, beforeMs: number, options: { isKeyExposed: boolean }): void
+  /** If the grant is valid, records that its user has a socket in this object. */
+  checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus>
+  /** Makes the user's sockets prove their access. Resolves to the number of unreachable objects. */
+  recheckSockets(userId: string): Promise<number>
   /**
    * Counts a voucher. Returns false, and writes nothing, if that would exceed a quota. One shard
    * counts for the whole network.
@@ -170,7 +192,7 @@ export function enrol(
   // Whoever stole the old identity may have stolen a token with it, so a replacement also revokes
   // all earlier tokens.
   const previousIds = [...entry.previousIds, entry.id].slice(-PREVIOUS_IDS_MAX)
-  return { userId, id, previousIds, note, tokensFromMs: issuedAtMs }
+  return { userId, id, previousIds, note, tokensFromMs: issuedAtMs, replacedAtMs: nowMs }
 }
 
 /** The number of shards in each network. Changing it would hide the existing entries. */

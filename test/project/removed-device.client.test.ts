@@ -97,5 +97,8 @@ it('replaces an identity whose budget the thief has used up', async () => {
   const { lost, unrotated } = await replaceIdentity(laptop, { secret, documents: moveDocuments })
 
   expect([lost, unrotated]).toEqual([[], []])
-  await shows(await openDocument(await openUser(edge.url, userId, 4, { version: 2 }), 'notes'), 'kept')
+  await shows(
+    await openDocument(await openUser(edge.url, userId, 4, { version: 2 }), 'notes'),
+    'kept',
+  )
 })

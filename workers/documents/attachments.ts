@@ -4,6 +4,7 @@
 
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import { ACCESS_KEY_HEADER, attachmentAt } from '../../protocol/attachments/service.ts'
+import type { Lease } from '../../protocol/core/access/lease.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
@@ -16,7 +17,7 @@ import * as s from '../core/schema.ts'
 /** The methods of a document's object that concern its attachments. */
 export interface AttachmentOwner {
   isReadable(): Promise<boolean>
-  isWriter(accessKey: Uint8Array, peer: Uint8Array): Promise<boolean>
+  isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean>
   adoptAttachment(id: string): Promise<boolean>
   deleteAttachment(id: string): Promise<void>
 }
@@ -103,7 +104,7 @@ function idOf(c: EdgeContext): string {
 async function refuseUnlessWriter(c: EdgeContext, log: AttachmentOwner) {
   const maySend = ((c.get('lease')?.denied ?? 0) & DENIED.send) === 0
   const accessKey = fromBase64url(c.req.header(ACCESS_KEY_HEADER) ?? '') ?? NO_BYTES
-  if (maySend && (await log.isWriter(accessKey, c.get('pass').subject))) {
+  if (maySend && (await log.isWriter(accessKey, c.get('pass').subject, c.get('lease')))) {
     return undefined
   }
 

@@ -1,14 +1,14 @@
 // Reads the user directory, and refuses replaced identities and revoked tokens on every route of a
 // closed edge.
 
-import { serviceClient } from '../../protocol/core/edge/service-object.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
-  type DirectoryService,
   ENTRY_CACHE_MS,
-  shardName,
+  SETTLING_MS,
   type UserEntry,
+  type UserStanding,
 } from '../../protocol/users/directory.ts'
+import { directoryShard, findOwner } from '../../protocol/users/shards.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext } from '../core/feature.ts'
 import type { HttpRefusal } from '../core/refusal.ts'
@@ -42,14 +42,12 @@ export function refusalOf(code: UserRefusal): HttpRefusal {
 }
 
 export function shardOf(c: EdgeContext, key: string) {
-  return serviceClient<DirectoryService>(c.env, 'users', shardName(c.get('network'), key))
+  return directoryShard(c.env, c.get('network'), key)
 }
 
 /** Returns the entry of the user whose current or replaced identity this is. */
-export async function ownerOf(c: EdgeContext, id: PeerId): Promise<UserEntry | undefined> {
-  const userId = await shardOf(c, id).claimant(id)
-  const entry = userId === undefined ? undefined : await shardOf(c, userId).entry(userId)
-  return entry?.id === id || entry?.previousIds.includes(id) ? entry : undefined
+export function ownerOf(c: EdgeContext, id: PeerId): Promise<UserEntry | undefined> {
+  return findOwner(c.env, c.get('network'), id)
 }
 
 /**
@@ -60,11 +58,17 @@ export function issuedAtMs(c: EdgeContext): number {
   return c.get('access')?.issuedAt?.getTime() ?? (accessMode(c) === 'hook' ? Date.now() : 0)
 }
 
-/** An entry with a note takes about 8 kB, so this bounds the isolate's cache to 16 MB. */
-const CACHED_MAX = 2_000
-const copies = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
+/** An entry with a note takes about 8 kB, so this bounds each of the isolate's caches to 8 MB. */
+const CACHED_MAX = 1_000
+const standings = new SharedLoads<UserStanding>('the user directory', CACHED_MAX)
+const owners = new SharedLoads<UserEntry | undefined>('the user directory', CACHED_MAX)
 
-function cached(c: EdgeContext, key: string, load: () => Promise<UserEntry | undefined>) {
+function cached<Value>(
+  c: EdgeContext,
+  copies: SharedLoads<Value>,
+  key: string,
+  load: () => Promise<Value>,
+) {
   const loaded = async () => ({ atMs: Date.now(), value: await load() })
   return copies.get(`${c.get('network')}/${key}`, ENTRY_CACHE_MS, loaded)
 }
@@ -74,24 +78,53 @@ function cached(c: EdgeContext, key: string, load: () => Promise<UserEntry | und
  * `ENTRY_CACHE_MS`.
  */
 export function entryChanged(c: EdgeContext, userId: string, ids: readonly PeerId[] = []): void {
-  for (const key of [`user/${userId}`, ...ids]) copies.delete(`${c.get('network')}/${key}`)
+  standings.delete(`${c.get('network')}/${userId}`)
+  for (const id of ids) {
+    owners.delete(`${c.get('network')}/${id}`)
+  }
 }
 
 export async function admitUser(
   c: EdgeContext,
   peer: Uint8Array,
 ): Promise<HttpRefusal | undefined> {
-  if (c.get('access') === undefined) return undefined
-  const [id, userId] = [peerIdText(peer), c.get('access')?.userId]
-  // The owner of a mailbox is checked without the cache, or a thief could reopen it just after a
-  // removal has closed it.
-  if (userId !== undefined && c.req.param('id') === id) entryChanged(c, userId)
-  const entry =
+  const access = c.get('access')
+  if (access === undefined) {
+    return undefined
+  }
+
+  const { userId } = access
+  const id = peerIdText(peer)
+
+  // A device that has just been removed must neither delete anything nor reopen its mailbox.
+  const needsFreshCheck = c.req.method === 'DELETE' || c.req.param('id') === id
+  if (userId !== undefined && needsFreshCheck) {
+    entryChanged(c, userId)
+  }
+
+  const standing =
     userId === undefined
       ? undefined
-      : await cached(c, `user/${userId}`, () => shardOf(c, userId).entry(userId))
-  const owner = entry?.id === id ? entry : await cached(c, id, () => ownerOf(c, id))
-  if (owner !== undefined && owner.id !== id) return refusalOf('identity-replaced')
-  if (owner !== undefined && owner.userId !== userId) return refusalOf('identity-foreign')
-  return issuedAtMs(c) < (entry?.tokensFromMs ?? 0) ? refusalOf('token-expired') : undefined
+      : await cached(c, standings, userId, () => shardOf(c, userId).standing(userId))
+  const owner =
+    standing?.entry?.id === id ? standing.entry : await cached(c, owners, id, () => ownerOf(c, id))
+
+  if (owner !== undefined && owner.id !== id) {
+    return refusalOf('identity-replaced')
+  }
+  if (owner !== undefined && owner.userId !== userId) {
+    return refusalOf('identity-foreign')
+  }
+  if (userId === undefined || standing === undefined) {
+    return undefined
+  }
+
+  const grant = { userId, issuedAtMs: issuedAtMs(c) }
+  if (grant.issuedAtMs < standing.tokensFromMs) {
+    return refusalOf('token-expired')
+  }
+
+  c.set('grant', grant)
+  c.set('mayUseReserve', Date.now() < (owner?.replacedAtMs ?? 0) + SETTLING_MS)
+  return undefined
 }

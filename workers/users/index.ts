@@ -1,7 +1,6 @@
 // The routes of the user directory, and those with which an identity lists and removes its devices,
 // or vouches for a newcomer.
 
-import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -31,7 +30,7 @@ import {
   shardOf,
   type UserRefusal,
 } from './admission.ts'
-import { type Revocation, revokeAccess } from './revocation.ts'
+import { type Revocation, revokeAccess, undoAbuse } from './revocation.ts'
 
 export { issuedAtMs, type Revocation, refusalOf, revokeAccess }
 
@@ -141,7 +140,8 @@ const routes: Routes = {
   },
   'GET /v1/devices': {
     summary: "List the devices of the caller's identity",
-    access: {},
+    access: { isForRecovery: true },
+    priority: 'high',
     query,
     responses: {
       200: s.json('The devices', s.object({ devices: s.list(Device), mayReplace: s.flag })),
@@ -154,7 +154,7 @@ const routes: Routes = {
   },
   'DELETE /v1/devices/:id': {
     summary: "Remove a device of the caller's identity, and revoke the user's earlier tokens",
-    access: {},
+    access: { isForRecovery: true },
     priority: 'high',
     path: { id: s.peerId },
     query: {
@@ -214,14 +214,14 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   if (userId === undefined) return c.json({})
   const applicant = { userId, id, issuedAtMs: issuedAtMs(c), mayReplace: mayReplace(c) }
   const before = await shardOf(c, userId).entry(userId)
+  // The owner of a stolen device needs a new device and a new identity, whatever the thief spends.
+  c.set('mayUseReserve', before !== undefined)
+
   // The rules are applied here first, so that a refused enrolment writes nothing and leaves no
   // claim on the identity.
   let entry = enrol(before, applicant, request, Date.now())
   if (typeof entry !== 'string' && entry !== before) {
-    // Replacements have an account of their own, because a thief could block one by using up the
-    // user's usual budget.
-    const payer = await payerOf(c, before === undefined ? userId : `replacement of ${userId}`)
-    await new Budget(c.env, Date.now).pay(payer, entryCost(c.get('bytes').length))
+    await pay(c, entryCost(c.get('bytes').length))
     if ((await shardOf(c, id).claim(id, userId, request.keys)) !== userId)
       return refuse(c, ...refusalOf('identity-foreign'))
     entry = await shardOf(c, userId).enrol(applicant, request)
@@ -259,6 +259,13 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
     await revokeAccess(c, { userId, reason, beforeMs: issuedAtMs(c), loginId: listed?.loginId })
   }
   await devices?.remove(c, id, device, 'device-removed')
+
+  // A thief who has only one token can revoke nothing with it for a second time.
+  const hasRevokedMore = entry !== undefined && entry.tokensFromMs < issuedAtMs(c)
+  if (wasListed && hasRevokedMore && c.req.query('isSelf') !== '1') {
+    await undoAbuse(c, entry.userId, 'device')
+  }
+
   return c.json({ wasListed })
 }
 
@@ -294,5 +301,5 @@ export const users: EdgeFeature = {
   name: 'users',
   routes,
   settings: VOUCHER_SETTINGS,
-  admit: admitUser,
+  checkAccess: admitUser,
 }

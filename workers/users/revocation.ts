@@ -1,7 +1,12 @@
 // Ends the access that a user has been granted so far. Removing a device, replacing an identity and
 // the calls of the application's server all go through `revokeAccess`.
 
+import { Budget } from '../../protocol/core/edge/budget/budget.ts'
+import type { RefillCause } from '../../protocol/core/edge/budget/machine.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { payerOfUser } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
+import { Unavailable } from '../core/refusal.ts'
 import { entryChanged, shardOf } from './admission.ts'
 
 export interface Revocation {
@@ -35,12 +40,39 @@ declare module '../core/feature.ts' {
   }
 }
 
-/** Refuses the user's earlier tokens in the request's network, and then tells all features. */
-export async function revokeAccess(c: EdgeContext, revocation: Revocation): Promise<void> {
-  const { userId, beforeMs } = revocation
+const RETRY_MS = 1_000
 
-  await shardOf(c, userId).revokeTokens(userId, beforeMs)
+/**
+ * Refuses the user's earlier tokens in the request's network, and tells all features. Once it has
+ * resolved, the sockets of those tokens can change nothing, and they close within seconds.
+ */
+export async function revokeAccess(c: EdgeContext, revocation: Revocation): Promise<void> {
+  const { userId, beforeMs, reason } = revocation
+
+  // A sign-out deletes the device's key, and after a replacement the entry has the new one.
+  const isKeyExposed = reason !== 'signed-out' && reason !== 'identity-replaced'
+  await shardOf(c, userId).revokeTokens(userId, beforeMs, { isKeyExposed })
   entryChanged(c, userId)
 
+  const unreached = await shardOf(c, userId).recheckSockets(userId)
   await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
+
+  // A thief can cause these two at will, so `removeDevice` decides about them.
+  if (reason !== 'device-removed' && reason !== 'signed-out') {
+    await undoAbuse(c, userId, 'server')
+  }
+
+  if (unreached > 0) {
+    throw new Unavailable(`${unreached} objects with the user's sockets did not answer`, RETRY_MS)
+  }
+}
+
+/** Gives a user back what a thief may have used up to prevent the recovery. */
+export async function undoAbuse(c: EdgeContext, userId: string, cause: RefillCause): Promise<void> {
+  await new Budget(c.env, Date.now).refillReserve(await payerOfUser(c.env, userId), cause)
+
+  const entry = await shardOf(c, userId).entry(userId)
+  if (entry !== undefined) {
+    await Promise.all(c.get('features').map(({ pardon }) => pardon?.(c, parsePeerId(entry.id))))
+  }
 }

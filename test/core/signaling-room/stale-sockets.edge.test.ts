@@ -59,7 +59,9 @@ it('a room that wakes after an unrelated change keeps its sockets', async () => 
 it('sockets are closed if their stored attachments have a different format version', async () => {
   const member = await enter('version')
   await runInDurableObject(roomObject('version'), (_, ctx) => {
-    expect(new Sockets(ctx, env as object, { binding: 'ROOMS', version: RECORD_VERSION + 1 }).all.size).toBe(0)
+    expect(
+      new Sockets(ctx, env as object, { binding: 'ROOMS', version: RECORD_VERSION + 1 }).all.size,
+    ).toBe(0)
   })
   expect((await member.closing()).reason).toBe('edge-changed')
 })

@@ -7,7 +7,7 @@ import { admissionFingerprint } from '../../../protocol/core/admission/fingerpri
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { sha256Of } from '../admission-context.ts'
 import { payerOf } from '../budget.ts'
-import { admitPeer, checkGrantedAccess, type CompatAccess, type EdgeContext } from '../feature.ts'
+import { admitPeer, type CompatAccess, checkGrantedAccess, type EdgeContext } from '../feature.ts'
 import { hashAddress } from '../middleware/client-address.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import type { HttpRefusal } from '../refusal.ts'

@@ -10,7 +10,13 @@ import { EXPIRED } from '../../../protocol/core/access/access.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { isViewOpen, refuseUnlessAdmin } from '../admin-token.ts'
 import { authenticateRequest, authenticateSocket } from '../admission.ts'
-import { admitPeer, checkGrantedAccess, type EdgeContext, type PeerAccess, type Route } from '../feature.ts'
+import {
+  admitPeer,
+  checkGrantedAccess,
+  type EdgeContext,
+  type PeerAccess,
+  type Route,
+} from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
 import { peerWaitMs } from '../middleware/rate-limit.ts'
 import { bearerOf, type HttpRefusal, refuse } from '../refusal.ts'

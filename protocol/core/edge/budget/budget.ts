@@ -12,7 +12,17 @@
 import { SerialQueue } from '../../base/promises.ts'
 import { type ServiceEnv, serviceClient } from '../service-object.ts'
 import { ADVANCE_MAX, REFUSAL_CACHE_MS } from './limits.ts'
-import { type Amount, type Cost, covers, type Draw, dayOf, hasReserve, NOTHING, plus, type RefillCause } from './machine.ts'
+import {
+  type Amount,
+  type Cost,
+  covers,
+  type Draw,
+  dayOf,
+  hasReserve,
+  NOTHING,
+  plus,
+  type RefillCause,
+} from './machine.ts'
 import { quotaError } from './quota.ts'
 
 /**
