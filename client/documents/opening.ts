@@ -7,7 +7,6 @@ import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { checkOptions, type FeatureHost, loadFailed, openHandle } from '../core/index.ts'
 import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
 import { syncInBackground } from './background-sync.ts'
-import { FOLDERS } from './device-log.ts'
 import type { DocumentUrl } from './document-access.ts'
 import { apiOf, type DocumentApi, reportLossOnClose, reportTo } from './document-handle.ts'
 import type { DocumentAccess } from './membership.ts'
@@ -68,7 +67,7 @@ export async function openFound(
     create: async (resource) => {
       const documents = OpenDocuments.of(host)
       await documents.releaseDoc(settings.doc)
-      const { access, replica, note, userIds } = await load(host, settings, await found)
+      const { access, replica, note } = await load(host, settings, await found)
       resource.timeoutError = (timeoutMs) =>
         limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
       // If every caller has given up, this closes the replica again.
@@ -90,7 +89,6 @@ export async function openFound(
       const loadSharing = () => import('./sharing.ts').catch(loadFailed)
       document.enableSharing(
         lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)),
-        userIds,
       )
       document.findName = async () =>
         name ??
@@ -129,12 +127,8 @@ async function load(
 ) {
   const { doc, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
-  const first =
-    initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
-  const [replica, userIds] = await Promise.all([
-    documents.load(access, { doc, schema, ...first }),
-    host.storage.get(FOLDERS.userIds + toBase64url(access.id)),
-  ])
+  const first = initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
+  const replica = await documents.load(access, { doc, schema, ...first })
   const item = {
     schema,
     openedAtMs: Date.now(),
@@ -155,7 +149,7 @@ async function load(
         isUnopened: false,
       })
   }
-  return { access, replica, note, userIds }
+  return { access, replica, note }
 }
 
 /**

@@ -340,7 +340,11 @@ export class DocumentRoster {
       return undefined
     }
 
-    if (kind === 'leave') return { ended: [signer] }
+    if (kind === 'leave') {
+      // Without an admin, nobody could rotate the keys or undo a deletion.
+      const hasOtherAdmin = this.members.some((slot) => slot !== signer && slot.role === 'admin')
+      return hasOtherAdmin ? { ended: [signer] } : undefined
+    }
     if (kind === 'replace') return this.#replace(signer, from)
     if (signer.role !== 'admin') return undefined
     if (kind === 'delete') return this.deletions < DELETIONS_MAX ? {} : undefined
