@@ -11,13 +11,9 @@
 import type { ObjectAddress, RevokedUser, SocketHolder } from '../../protocol/core/access/grant.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { Remote } from '../../protocol/core/edge/service-object.ts'
+import { OBJECTS_PER_USER_MAX } from '../../protocol/users/directory.ts'
 import { retryOnce } from '../core/object-calls.ts'
 
-/**
- * In how many objects a user can have sockets at once. Further sockets are closed with `edge-busy`.
- * A revocation calls each object at most twice, and the Free plan allows a thousand calls.
- */
-export const OBJECTS_PER_USER_MAX = 400
 /** How many objects of a full list are asked whether they still belong on it. */
 const SAMPLE_SIZE = 32
 /** This is shorter than the time for which the Worker waits for us. */

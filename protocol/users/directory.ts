@@ -29,6 +29,11 @@ export const ENTRY_CACHE_MS = 10_000
  * new identity needs a mailbox, prekeys and a list of documents.
  */
 export const SETTLING_MS = 600_000
+/**
+ * In how many objects a user can have sockets at once. Further sockets are closed with `edge-busy`.
+ * A revocation calls each object at most twice, and the Free plan allows a thousand calls.
+ */
+export const OBJECTS_PER_USER_MAX = 400
 /** Maximum size of the note that a replacement leaves for the user's other devices. */
 export const NOTE_BYTES_MAX = 4 * KIB
 /**

@@ -3,7 +3,7 @@
 import { beforeEach, expect, it, vi } from 'vitest'
 import { openCorrespondent } from '../sim/clients/correspondent.ts'
 import { listNames, openCopy } from '../sim/clients/document-copy.ts'
-import { errorCode, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
+import { DAY, errorCode, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 
 let team: Team
 let laptop: Tab
@@ -183,9 +183,13 @@ it('refuses the old secret, and lets a user who has lost it start afresh only ex
   expect((await write(fresh, 'spec')).url).not.toBe(url)
 })
 
-it('frees the names of documents that were deleted before the replacement, but not after it', async () => {
+it('frees the names of documents that were erased before the replacement, but not after it', async () => {
   const before = await write(laptop, 'before')
   await before.run((document) => document.delete())
+  await laptop.close()
+  await team.advance(7 * DAY)
+
+  laptop = await open('laptop')
   await write(laptop, 'after')
   await replace(laptop)
 

@@ -12,7 +12,7 @@ import {
   type LogEntry,
 } from '../../protocol/documents/entry.ts'
 import { documentFrame, parseDocumentFrame, RESULTS } from '../../protocol/documents/frames.ts'
-import { REMOVAL_PAUSE_MS } from '../../protocol/documents/limits.ts'
+import { REMOVAL_PAUSE_MS, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { link, type SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 import { HostileDevice, harmfulUpdate } from './simulation/hostile-device.ts'

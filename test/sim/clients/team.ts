@@ -12,6 +12,7 @@ import type * as Y from 'yjs'
 import type { hostOf } from '../../../client/core/index.ts'
 import type * as Tokens from '../../../client/create-token.ts'
 import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
+import type * as DocumentAccess from '../../../client/documents/document-access.ts'
 import type * as Documents from '../../../client/documents/index.ts'
 import type { OpenDocuments } from '../../../client/documents/open-documents.ts'
 import type {
@@ -52,6 +53,7 @@ const ENTRY = `
   export { usersOf } from './client/users/index.ts'
   export { OpenDocuments } from './client/documents/open-documents.ts'
   export { syncClosedDocuments } from './client/documents/catalogue.ts'
+  export * from './client/documents/document-access.ts'
   export * as Y from 'yjs'
   export { worker }
   export const objects = Object.fromEntries(
@@ -72,6 +74,7 @@ interface Internals {
 
 /** The functions of the simulated product. Those that a test imports itself run in real time. */
 export type Sdk = typeof Documents &
+  typeof DocumentAccess &
   typeof Users &
   typeof Tokens &
   Internals & { readonly connect: typeof connect; readonly identities: typeof identities }
