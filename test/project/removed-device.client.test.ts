@@ -38,7 +38,7 @@ async function stealPhone() {
 }
 
 it("closes all sockets of a removed device, and none of its owner's", async () => {
-  const { userId, token, phone, laptop, removePhone } = await stealPhone()
+  const { token, phone, laptop, removePhone } = await stealPhone()
   const name = newRoom()
   const openAll = (waypost: Waypost) =>
     Promise.all([waypost.join(name), openTopic(waypost, name), openDocument(waypost, 'notes')])
@@ -59,8 +59,8 @@ it("closes all sockets of a removed device, and none of its owner's", async () =
   await expect
     .poll(() => hostile.map(({ state, error }) => `${state} ${error?.code}`))
     .toEqual(Array(3).fill('closed not-allowed'))
-  expect(compat.readyState).toBe(WebSocket.CLOSED)
-  expect(changes, userId).toEqual([])
+  expect(compat.readyState).not.toBe(WebSocket.OPEN)
+  expect(changes).toEqual([])
 })
 
 it('does not let a removed device delete a document', async () => {

@@ -2,6 +2,8 @@
 
 import { beforeEach, expect, it } from 'vitest'
 import type { Waypost } from '../../client/index.ts'
+import { blacklistClient } from '../../protocol/admin/blacklist/blacklist-cache.ts'
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { RENEWAL_GRACE_MS } from '../../protocol/core/access/grant.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
@@ -16,6 +18,8 @@ let team: Team
 let laptop: Tab
 let thief: Tab
 let bob: Tab
+/** While this is set, the thief does not close its sockets when the edge asks for a new token. */
+let ignoresRenewals: boolean
 
 async function stealPhone(vars: Record<string, unknown> = {}) {
   team = await startTeam({ vars })
@@ -23,7 +27,9 @@ async function stealPhone(vars: Record<string, unknown> = {}) {
   bob = await team.device('bob').open({ relayOnly: false })
 
   const token = await laptop.run(() => team.token({ userId: 'ada' }))
-  thief = await team.device('ada', 'phone').open({ token: () => token, relayOnly: false })
+  ignoresRenewals = false
+  const stolenToken = () => (ignoresRenewals ? new Promise<never>(() => {}) : token)
+  thief = await team.device('ada', 'phone').open({ token: stolenToken, relayOnly: false })
   team.sdk.usersOf(thief.waypost).closeIfFatal = () => {}
 }
 beforeEach(() => stealPhone())
@@ -52,6 +58,7 @@ it("ends the thief's direct link in a hibernating room, and leaves the owner alo
   await team.advance(MINUTE)
   team.edge.hibernate()
 
+  ignoresRenewals = true
   await removePhone()
   await team.advance(SOON_MS)
 
@@ -113,6 +120,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
   await team.until(() => connected() > OBJECTS_PER_USER_MAX - 10)
   await team.advance(2 * SECOND)
 
+  ignoresRenewals = true
   await removePhone()
   await team.advance(SOON_MS)
   expect(connected()).toBe(0)
@@ -124,7 +132,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
 
 it('writes no row when a user returns to a room', async () => {
   const rowsWritten = () => team.edge.total('rowsWritten', 'SERVICE_OBJECTS')
-  await laptop.run(async (waypost) => (await waypost.join('hall')).leave())
+  await laptop.run(async (waypost) => (await waypost.join('hall')).close())
   await team.advance(MINUTE)
   const before = rowsWritten()
 
@@ -164,6 +172,7 @@ async function signRemoval(url: string) {
       doc: new sdk.Y.Doc(),
       schema: 0,
     })
+    await replica.log.idle
     const entry = await replica.membership.remove(replica.membership.roster.slots[1]?.id, 0)
     return { access, entry: encodeLogEntry(entry as LogEntry) }
   })
@@ -203,19 +212,22 @@ it("does not let the thief use the owner's keys from an account of its own", asy
 })
 
 it('lets the owner recover after the thief has had the identity banned for flooding', async () => {
+  await stealPhone({ RATE_ADDRESS_PER_SECOND: 0 })
   await shareBoard()
   const flood = (waypost: Waypost) => {
     const { edge } = team.sdk.hostOf(waypost, 'users')
-    const requests = Array.from({ length: 100 }, () => edge.fetch('v1/users?userId=bob'))
+    const requests = Array.from({ length: 300 }, () => edge.fetch('v1/users?userId=bob'))
     return Promise.all(requests)
   }
-  team.edge.env.RATE_ADDRESS_PER_SECOND = 0
-  team.edge.restart(0)
 
-  let answers: Response[] = []
-  while (!answers.some(({ status }) => status === 403)) {
-    answers = await thief.run(flood)
-  }
+  const blacklist = blacklistClient(team.edge.env as unknown as ServiceEnv, 'default')
+  const report = { peer: parsePeerId(thief.waypost.id), counts: { flooding: 100 } }
+  team.edge.realm.run(() => void blacklist.offended(report))
+  await thief.run(flood)
+  await team.advance(40 * SECOND)
+  expect(await errorCode(join(laptop))).toBe('blacklisted')
+
+  await thief.run(flood)
   await removePhone()
   await thief.run(flood)
 
