@@ -127,7 +127,8 @@ async function load(
 ) {
   const { doc, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
-  const first = initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
+  const first =
+    initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
   const replica = await documents.load(access, { doc, schema, ...first })
   const item = {
     schema,

@@ -13,6 +13,7 @@ import { SIZES } from '../core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import { parsePeerId } from '../core/identity/peer-id-codec.ts'
+import { hasEnded, type LoginService, type Logins } from './logins.ts'
 
 /**
  * A token is fresh for this long after it was issued. The margin allows for a wrong clock on the
@@ -77,6 +78,13 @@ export interface UserStanding {
   readonly entry: UserEntry | undefined
   /** A user's tokens can be revoked before it has enrolled. */
   readonly tokensFromMs: number
+  readonly logins: Logins
+}
+
+/** A token of an ended login is refused even if it is newer than the revocation that ended it. */
+export function isRevoked({ issuedAtMs, loggedInAtMs }: Grant, standing: UserStanding): boolean {
+  const hasLoginEnded = loggedInAtMs !== undefined && hasEnded(standing.logins, loggedInAtMs)
+  return hasLoginEnded || issuedAtMs < standing.tokensFromMs
 }
 
 /** The context in which an identity signs its sealing key. */
@@ -139,6 +147,7 @@ export interface Applicant {
   readonly userId: string
   readonly id: PeerId
   readonly issuedAtMs: number
+  readonly loggedInAtMs?: number | undefined
   readonly mayReplace: boolean
 }
 
@@ -148,7 +157,7 @@ export type EnrolRefusal = 'identity-conflict' | 'identity-replaced' | 'token-st
  * One shard of the directory. It holds the entries of some users, and the reverse entries of some
  * identities.
  */
-export interface DirectoryService {
+export interface DirectoryService extends LoginService {
   entry(userId: string): UserEntry | undefined
   /**
    * Returns the user who has claimed this identity. The claim counts only if that user's entry

@@ -120,7 +120,7 @@ describe('who may change the roster', () => {
     drafts(roster).flatMap((draft) => (roster.accepts(signer, draft) ? [draft[0]] : []))
 
   it.each([
-    ['an admin', ADMIN, ['invite', 'add', 'remove', 'replace', 'leave']],
+    ['the only admin', ADMIN, ['invite', 'add', 'remove', 'replace']],
     ['a writer', WRITER, ['replace', 'leave']],
     ['a reader', READER, ['replace', 'leave']],
     ['an invitation', INVITATION, ['join']],

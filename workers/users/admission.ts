@@ -4,6 +4,7 @@
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   ENTRY_CACHE_MS,
+  isRevoked,
   SETTLING_MS,
   type UserEntry,
   type UserStanding,
@@ -119,8 +120,8 @@ export async function admitUser(
     return undefined
   }
 
-  const grant = { userId, issuedAtMs: issuedAtMs(c) }
-  if (grant.issuedAtMs < standing.tokensFromMs) {
+  const grant = { userId, issuedAtMs: issuedAtMs(c), loggedInAtMs: access.loggedInAt?.getTime() }
+  if (isRevoked(grant, standing)) {
     return refusalOf('token-expired')
   }
 

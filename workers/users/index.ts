@@ -32,13 +32,13 @@ import {
 } from './admission.ts'
 import { type Revocation, revokeAccess, undoAbuse } from './revocation.ts'
 
-export { issuedAtMs, type Revocation, refusalOf, revokeAccess }
+export { issuedAtMs, type Revocation, refusalOf, revokeAccess, shardOf }
 
 const Device = s.object(
   {
     id: s.peerId,
     name: s.text(),
-    loginId: s.optional<string | undefined>(s.text()),
+    loggedInAtMs: s.optional<number | undefined>(s.ms),
     enrolledAtMs: s.ms,
     seenAtMs: s.ms,
     replacedAtMs: s.optional(s.described('When another device took its mailbox', s.ms)),
@@ -54,6 +54,8 @@ export interface DeviceStore {
   list(c: EdgeContext, owner: PeerId): Promise<readonly s.TypeOf<typeof Device>[]>
   /** Adds a device, unless it is listed already. Resolves to the reason if it is refused. */
   add(c: EdgeContext, owner: PeerId, device: string): Promise<UserRefusal | undefined>
+  /** Opens a mailbox in which mail waits for the first device of an identity that has none. */
+  prepare(c: EdgeContext, owner: PeerId): Promise<void>
   /** Removes a device, deletes its mail, and closes its mailbox's socket with `reason`. */
   remove(
     c: EdgeContext,
@@ -235,7 +237,13 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
     return c.json({})
   }
 
-  const applicant = { userId, id, issuedAtMs: issuedAtMs(c), mayReplace: mayReplace(c) }
+  const applicant = {
+    userId,
+    id,
+    issuedAtMs: issuedAtMs(c),
+    loggedInAtMs: c.get('access')?.loggedInAt?.getTime(),
+    mayReplace: mayReplace(c),
+  }
   const before = await shardOf(c, userId).entry(userId)
   // The owner of a stolen device needs a new device and a new identity, whatever the thief spends.
   c.set('mayUseReserve', before !== undefined)
@@ -262,6 +270,26 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })
 }
 
+export async function isEnrolled(c: EdgeContext, userId: string): Promise<boolean> {
+  return (await shardOf(c, userId).entry(userId)) !== undefined
+}
+
+/**
+ * Enrols a user on behalf of the application's server. A user who has enrolled in the meantime
+ * stays as it is. The entry is written last, so that an interrupted call can be repeated.
+ */
+export async function enrolWithoutDevice(
+  c: EdgeContext,
+  { userId, id, keys }: { readonly userId: string; readonly id: PeerId; readonly keys: string },
+): Promise<void> {
+  await devicesOf(c)?.prepare(c, id)
+  await shardOf(c, id).claim(id, userId, keys)
+
+  const applicant = { userId, id, issuedAtMs: Date.now(), mayReplace: false }
+  await shardOf(c, userId).enrol(applicant, { device: id, replaces: [] })
+  entryChanged(c, userId, [id])
+}
+
 async function removeDevice(c: EdgeContext): Promise<Response> {
   const [userId, id, device, devices] = [
     c.get('userId'),
@@ -279,7 +307,12 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
   if (!wasListed) await pay(c, entryCost(0))
   if (userId !== undefined) {
     const reason = c.req.query('isSelf') === '1' ? 'signed-out' : 'device-removed'
-    await revokeAccess(c, { userId, reason, beforeMs: issuedAtMs(c), loginId: listed?.loginId })
+    await revokeAccess(c, {
+      userId,
+      reason,
+      beforeMs: issuedAtMs(c),
+      loggedInAtMs: listed?.loggedInAtMs,
+    })
   }
   await devices?.remove(c, id, device, 'device-removed')
 

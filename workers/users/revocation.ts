@@ -27,7 +27,7 @@ export interface Revocation {
    */
   readonly beforeMs: number
   /** The login of the device that was removed or signed out, if its tokens named one. */
-  readonly loginId?: string | undefined
+  readonly loggedInAtMs?: number | undefined
 }
 
 declare module '../core/feature.ts' {
@@ -47,7 +47,12 @@ const RETRY_MS = 1_000
  * resolved, the sockets of those tokens can change nothing, and they close within seconds.
  */
 export async function revokeAccess(c: EdgeContext, revocation: Revocation): Promise<void> {
-  const { userId, beforeMs, reason } = revocation
+  const { userId, beforeMs, loggedInAtMs, reason } = revocation
+
+  // The login ends first, or it could get a newer token in between.
+  if (loggedInAtMs !== undefined) {
+    await shardOf(c, userId).endLogin(userId, loggedInAtMs)
+  }
 
   // A sign-out deletes the device's key, and after a replacement the entry has the new one.
   const isKeyExposed = reason !== 'signed-out' && reason !== 'identity-replaced'

@@ -5,6 +5,7 @@
 export interface Grant {
   readonly userId: string
   readonly issuedAtMs: number
+  readonly loggedInAtMs?: number | undefined
 }
 
 /** `busy` means that the user has sockets in too many objects. */
