@@ -89,7 +89,8 @@ it("the edge refuses to delete a user's list of documents", async () => {
 
   const url = await ada.run(async (waypost) => {
     const host = team.sdk.hostOf(waypost, 'documents')
-    return team.sdk.formatUrl(await team.sdk.privateAccess(host, 'catalogue'))
+    const { id } = await team.sdk.privateAccess(host, 'catalogue')
+    return team.sdk.formatUrl({ id })
   })
   const catalogue = await openCopy(ada, url)
   expect(await errorCode(catalogue.run((document) => document.delete()))).toBe('not-allowed')

@@ -9,7 +9,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { encodeLogEntry, type LogEntry } from '../../protocol/documents/entry.ts'
 import { OBJECTS_PER_USER_MAX } from '../../protocol/users/directory.ts'
 import { directoryShard } from '../../protocol/users/shards.ts'
-import { openCopy, SETTLE_MS } from '../sim/clients/document-copy.ts'
+import { listNames, openCopy, SETTLE_MS } from '../sim/clients/document-copy.ts'
 import { errorCode, MINUTE, SECOND, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 
 const SOON_MS = RENEWAL_GRACE_MS + SECOND
@@ -64,7 +64,7 @@ it("ends the thief's direct link in a hibernating room, and leaves the owner alo
 
   expect(stolen.state).not.toBe('connected')
   expect(directLinks(bob)).toBe(0)
-  expect(hall.peers.flatMap(({ connections }) => connections)).toHaveLength(1)
+  expect(hall.peers).toHaveLength(1)
   expect(changes).toEqual([])
 })
 
@@ -225,7 +225,7 @@ it('lets the owner recover after the thief has had the identity banned for flood
   team.edge.realm.run(() => void blacklist.offended(report))
   await thief.run(flood)
   await team.advance(40 * SECOND)
-  expect(await errorCode(join(laptop))).toBe('blacklisted')
+  expect(await errorCode(join(laptop))).toBe('not-allowed')
 
   await thief.run(flood)
   await removePhone()
@@ -274,6 +274,8 @@ it('recovers although the thief fights back at each step', async () => {
   expect([lost, unrotated]).toEqual([[], []])
 
   const ada = await laptop.device.open({ version: 2 })
+  expect(await listNames(ada)).toContain('board')
+  await team.advance(SETTLE_MS)
   const deleted = await ada.run((waypost) => sdk.listDocuments(waypost, { deleted: true }))
   expect(deleted.map(({ name }) => name)).toEqual(['diary'])
   await ada.run((waypost) => sdk.undeleteDocument(waypost, 'diary'))

@@ -2,7 +2,7 @@
 // has a device with its cookie, and can call the handler without a client.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { moveDocuments, openDocument } from '../../client/documents/index.ts'
+import { moveDocuments, openDocument, undeleteDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { listDevices, removeDevice, replaceIdentity } from '../../client/users/api.ts'
@@ -50,6 +50,35 @@ it('does not let a removed device enrol again with its old cookie, or with a tok
     token: () => createToken(TOKEN_SECRET, { ...stolen.session }),
   })
   expect(await codeOf(racer.join('acme/board'))).toBe('not-allowed')
+})
+
+it('recovers from a thief who keeps its login until the last moment, and ignores its removal', async () => {
+  const adaId = newUser('ada')
+  const [laptop, stolen] = [await loggedIn(adaId), await loggedIn(adaId)]
+  const [ada, thief] = [await laptop.connect(), await stolen.connect()]
+  const bob = await (await loggedIn(newUser('bob'))).connect()
+  await writeNotes(ada)
+  await (await openDocument(thief, 'notes')).delete()
+
+  // This socket has a token that is newer than the removal's, and never answers the edge.
+  const issuedAt = new Date(Date.now() + 30_000)
+  const token = await createToken(TOKEN_SECRET, { ...stolen.session, issuedAt })
+  let isSilent = false
+  const lurker = await openClient(edge.url, {
+    token: () => (isSilent ? new Promise<never>(() => {}) : token),
+  })
+  const [room] = await Promise.all([bob.join('acme/hall'), lurker.join('acme/hall')])
+  await expect.poll(() => room.peers.length).toBe(1)
+
+  isSilent = true
+  await removeDevice(ada, await usersOf(thief).deviceId())
+  await expect.poll(() => room.peers).toEqual([])
+
+  expect(await replaceIdentity(ada)).toMatchObject({ lost: [] })
+  const renewed = await laptop.connect()
+  await undeleteDocument(renewed, 'notes')
+  expect(await readNotes(renewed)).toBe('the plan')
+  expect(await stolen.ask({ action: 'connect', wantsSecret: true })).toMatchObject({ status: 401 })
 })
 
 it('leaves no hidden login to a thief who takes the device off the list', async () => {

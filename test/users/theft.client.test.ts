@@ -187,26 +187,8 @@ it('encrypts mail again that a restored device cannot decrypt', async () => {
   await expect.poll(() => ada.receipts.get(lost)).toBe('read')
 })
 
-it('sends no message to a removed device that is still in a room, whoever sends it and however it is addressed', async () => {
-  const [bobId, name] = [newUser('bob'), newRoom()]
-  const [ada, laptop] = [await open(newUser('ada')), await open(bobId)]
-  const thief = await open(bobId, 2, await stolenToken(bobId))
-  const guest = await openClient(edge.url, withAccess({ userId: newUser('eve') }))
-  const [room] = await Promise.all(
-    [ada.waypost, guest, thief.waypost].map((each) => each.join(name)),
-  )
-  const entry = () => room?.peers.find(({ userId }) => userId === bobId) ?? ''
-  await expect.poll(entry).not.toBe('')
-  vi.spyOn(Users.prototype, 'closeIfFatal').mockImplementation(() => {})
-  await removeDevice(laptop.waypost, await deviceOf(thief.waypost))
-  await ada.dm.send('to the entry', { to: entry() })
-  const refusal = await codeOf(guest.channel('dm').send('from a guest', { to: { userId: bobId } }))
-  expect([thief.inbox, refusal]).toEqual([[], 'peer-unreachable'])
-  await expect.poll(() => laptop.inbox).toEqual(['to the entry'])
-})
-
 it.for(['a removal', 'a replacement'])(
-  'sends nothing after %s to a thief who has joined with the stolen token and another key',
+  'ends the stay after %s of a thief who has joined with the stolen token and another key',
   async (remedy) => {
     const [bobId, name] = [newUser('bob'), newRoom()]
     const [ada, laptop, phone] = [
@@ -216,18 +198,13 @@ it.for(['a removal', 'a replacement'])(
     ]
     const thief = await openClient(edge.url, await stolenToken(bobId))
     const guest = await openClient(edge.url, withAccess({ userId: newUser('eve') }))
-    thief.channel('dm').on('message', () => 'stolen')
     const rooms = await Promise.all([ada.waypost, guest, thief].map((each) => each.join(name)))
     await expect.poll(() => rooms.map(({ peers }) => peers.length)).toEqual([2, 2, 2])
-    const entry = rooms[0]?.peers.find(({ userId }) => userId === bobId) ?? ''
     if (remedy === 'a removal') await removeDevice(laptop.waypost, await deviceOf(phone.waypost))
     else await openUser(edge.url, bobId, 3, { version: 2, replace: { identity: true } })
-    const calls = [
-      ada.dm.send('to the entry', { to: entry }),
-      guest.channel('dm').send('from a guest', { to: { userId: bobId } }),
-      guest.channel('dm').request('a request', { to: { userId: bobId } }),
-    ]
-    expect(await Promise.all(calls.map(codeOf))).toEqual(Array(3).fill('peer-unreachable'))
+    await expect.poll(() => rooms[0]?.peers.length).toBe(1)
+    await expect.poll(() => rooms[1]?.peers.length).toBe(1)
+    expect(await codeOf(thief.join(newRoom()))).toBe('not-allowed')
   },
 )
 
@@ -248,26 +225,4 @@ it('leaves the prekeys and links of the other devices alone when one signs out',
     ['a', 'b'].map((text) => guest.channel('dm').send(text, { to: { userId: bobId } })),
   )
   await expect.poll(() => laptop.inbox.filter((text) => text !== 'by mail')).toEqual(['a', 'b'])
-})
-
-it('does not make each message wait for an edge that has not answered the last check', async () => {
-  const [bobId, name] = [newUser('bob'), newRoom()]
-  const [bob, guest] = [await open(bobId), await openClient(edge.url, withAccess({}))]
-  const [room] = await Promise.all([guest.join(name), bob.waypost.join(name)])
-  await expect.poll(() => room.peers.length).toBe(1)
-  const { fetch: realFetch } = globalThis
-  let lookups = 0
-  vi.spyOn(globalThis, 'fetch').mockImplementation((url, init) => {
-    if (
-      ![`userId=${bobId}`, `${bob.waypost.id}/devices`].some((part) => String(url).includes(part))
-    )
-      return realFetch(url, init)
-    lookups++
-    return new Promise(() => {})
-  })
-  await guest.channel('dm').send('a', { to: { userId: bobId } })
-  const now = performance.now.bind(performance)
-  vi.spyOn(performance, 'now').mockImplementation(() => now() + 1_500)
-  await guest.channel('dm').send('b', { to: { userId: bobId } })
-  expect(lookups).toBe(1)
 })

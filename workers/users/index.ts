@@ -226,7 +226,7 @@ async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
     return
   }
 
-  await new Budget(c.env, Date.now).pay(await payerOf(c), entryCost(0))
+  await pay(c, entryCost(0))
   await shardOf(c, id).addGuest(id)
 }
 

@@ -1,0 +1,63 @@
+// Tests the reserve from which users shut a thief out after their budget is used up.
+
+import { expect, it } from 'vitest'
+import { DAY_MS } from '../../../protocol/core/base/units.ts'
+import {
+  DEPLOYMENT_RESERVE,
+  PAYER_RESERVE,
+  REFILLS_PER_DAY,
+} from '../../../protocol/core/edge/budget/limits.ts'
+import { Ledger, NOTHING, withReserve } from '../../../protocol/core/edge/budget/machine.ts'
+
+/** With the ledger's own row, each draw takes ten rows. */
+const COST = { rows: 9, bytes: 0, retentionDays: 1 }
+
+/** Draws until the ledger refuses, and returns the number of rows granted. */
+function drain(ledger: Ledger, payer: number | undefined, nowMs = 0): number {
+  let rows = 0
+  while ('advance' in ledger.draw(payer as number, COST, NOTHING, nowMs)) {
+    rows += 10
+  }
+  return rows
+}
+
+function exhaustedLedger(): Ledger {
+  const ledger = new Ledger(1)
+  for (let payer = 100; ledger.exhausted(0) === undefined; payer++) {
+    drain(ledger, payer)
+  }
+  drain(ledger, 1)
+  return ledger
+}
+
+it("is untouched by ordinary writes, even once the deployment's budget is used up", () => {
+  const ledger = exhaustedLedger()
+
+  expect(drain(ledger, 1)).toBe(0)
+  expect(drain(ledger, withReserve(1))).toBe(PAYER_RESERVE.rows)
+})
+
+it('is refilled only a few times a day, so that one payer leaves enough for another', () => {
+  const ledger = exhaustedLedger()
+  let rows = drain(ledger, withReserve(1))
+
+  for (const cause of ['device', 'server'] as const) {
+    while (ledger.refillReserve(1, cause, 0)) {
+      rows += drain(ledger, withReserve(1))
+    }
+  }
+
+  expect(rows).toBe((1 + 2 * REFILLS_PER_DAY) * PAYER_RESERVE.rows)
+  expect(drain(ledger, withReserve(2))).toBe(PAYER_RESERVE.rows)
+})
+
+it('is limited for all payers together, until the next day', () => {
+  const ledger = exhaustedLedger()
+  const payers = Array.from({ length: 20 }, (_, payer) => withReserve(payer))
+
+  expect(payers.reduce<number>((sum, payer) => sum + drain(ledger, payer), 0)).toBe(
+    DEPLOYMENT_RESERVE.rows,
+  )
+  drain(ledger, 1, DAY_MS)
+  expect(drain(ledger, withReserve(1), DAY_MS)).toBe(PAYER_RESERVE.rows)
+})
