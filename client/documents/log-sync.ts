@@ -47,6 +47,8 @@ export interface Refusal {
    * now.
    */
   readonly isPermanent: boolean
+  /** True if the edge has banned this peer, which says nothing about the document. */
+  readonly isBan?: boolean
 }
 
 export interface SocketListener {

@@ -54,7 +54,12 @@ function openLogSocket(
       listener.received(frame)
     },
     lost: () => listener.lost(),
-    ended: (error, reason) => listener.lost({ error, isPermanent: !TEMPORARY.includes(reason) }),
+    ended: (error, reason) =>
+      listener.lost({
+        error,
+        isPermanent: !TEMPORARY.includes(reason),
+        isBan: reason === 'blacklisted',
+      }),
   })
   socket.start()
   return socket

@@ -117,6 +117,8 @@ async function move(
     // A deleted document gets new keys when it is undeleted.
     if (hasMoved() && (!roster.needsNewKeys || roster.isDeleted)) resolve('moved')
     else if (hasMoved() && !rotates) resolve('unrotated')
+    // A thief can get the identity banned, which must not make us give its documents up.
+    else if (log.refusal?.isBan) reject(log.refusal.error)
     else if (log.problem === 'quota')
       reject(new WaypostError('quota', 'a quota of the edge is used up'))
     else if (

@@ -3,6 +3,7 @@
 import { beforeEach, expect, it } from 'vitest'
 import type { Waypost } from '../../client/index.ts'
 import { blacklistClient } from '../../protocol/admin/blacklist/blacklist-cache.ts'
+import { COPY_FRESH_MS } from '../../protocol/admin/blacklist/limits.ts'
 import { RENEWAL_GRACE_MS } from '../../protocol/core/access/grant.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -227,15 +228,19 @@ it('lets the owner recover after the thief has had the identity banned for flood
   await team.advance(40 * SECOND)
   expect(await errorCode(join(laptop))).toBe('not-allowed')
 
+  const secret = () => team.secret('ada', 2)
+  const replace = () =>
+    laptop.run((waypost) =>
+      team.sdk.replaceIdentity(waypost, { secret, documents: team.sdk.moveDocuments }),
+    )
+  expect(await errorCode(replace())).toBe('not-allowed')
+
   await thief.run(flood)
   await removePhone()
+  await team.advance(COPY_FRESH_MS)
   await thief.run(flood)
 
-  const secret = () => team.secret('ada', 2)
-  const { lost } = await laptop.run((waypost) =>
-    team.sdk.replaceIdentity(waypost, { secret, documents: team.sdk.moveDocuments }),
-  )
-  expect(lost).toEqual([])
+  expect(await replace()).toMatchObject({ lost: [] })
 })
 
 it('recovers although the thief fights back at each step', async () => {
