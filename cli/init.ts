@@ -15,10 +15,16 @@ import { INSTALL_SCRIPTS, isNodeRecent, npmInstall, OWN_PACKAGE, testedVersion }
  */
 const TOOLS = ['miniflare', 'node', 'typescript', 'vite', 'wrangler']
 
-/** The secrets that the examples' servers need. */
-export const SECRETS: Readonly<Record<string, readonly string[]>> = {
+/** The secrets that an example's server needs for itself. */
+const OWN_SECRETS: Readonly<Record<string, readonly string[]>> = {
   functions: ['JWT_SECRET'],
-  workspace: ['TOKEN_SECRET', 'IDENTITY_SECRET', 'CHAT_PASSWORD'],
+  workspace: ['CHAT_PASSWORD'],
+}
+
+/** Returns the secrets that an example needs, including those of `waypost/server` if it uses that. */
+export function secretsOf(example: string): string[] {
+  const hasBackend = [...filesOf(example).values()].some((text) => text.includes("'waypost/server'"))
+  return [...(hasBackend ? ['TOKEN_SECRET', 'IDENTITY_SECRET'] : []), ...(OWN_SECRETS[example] ?? [])]
 }
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
@@ -50,7 +56,10 @@ export function init(project: Project, example: string): void {
     ...(files.has('tsconfig.worker.json') ? ['@cloudflare/workers-types'] : []),
   ])
   if (!project.hasWorker) writeWorkerConfig(project, files.get('worker.ts'))
-  if (example in SECRETS) ensureDevVars(folder, SECRETS[example])
+  const secrets = secretsOf(example)
+  if (secrets.length > 0) {
+    ensureDevVars(folder, secrets)
+  }
   ignoreInGit(folder, IGNORED)
   process.stdout.write(
     'Installing Vite, wrangler and Node. This downloads several hundred megabytes …\n',

@@ -1,0 +1,98 @@
+// Tests `useWaypost` with `auth` in Chromium, where the tabs of a browser share a cookie and storage.
+
+import type { Page } from 'playwright-core'
+import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { TestBrowser } from '../support/browser.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { pageScript } from '../support/page-script.ts'
+import { TOKEN_SECRET } from '../support/tokens.ts'
+import { newUser } from '../support/users.ts'
+import { Browser } from './login-app.ts'
+
+let edge: LocalEdge
+let chromium: TestBrowser
+let script = ''
+
+beforeAll(async () => {
+  ;[edge, chromium, script] = await Promise.all([
+    LocalEdge.start({ vars: { TOKEN_SECRET } }),
+    TestBrowser.launch(),
+    pageScript('app', "export * from './test/server/login-page.ts'"),
+  ])
+}, 90_000)
+afterEach(() => chromium?.closePages())
+afterAll(() => chromium?.close().then(() => edge.stop()))
+
+const shows = (page: Page, text: string) => expect.poll(() => page.textContent('p')).toBe(text)
+
+async function load(page: Page): Promise<Page> {
+  await page.addScriptTag({ content: script })
+  await page.evaluate(`app.render('${edge.url}')`)
+  return page
+}
+
+async function openFirstTab(browser: Browser): Promise<Page> {
+  const page = await chromium.page()
+
+  await page.context().route('**/api/waypost', async (route) => {
+    if (browser.isOffline) {
+      return route.abort()
+    }
+
+    const request = route.request()
+    const init = { method: request.method(), headers: request.headers(), body: request.postData() }
+    const response = await browser.auth(init)
+    return route.fulfill({ status: response.status, body: await response.text() })
+  })
+
+  return load(page)
+}
+
+async function openTabBeside(first: Page): Promise<Page> {
+  const page = await first.context().newPage()
+  await page.goto(first.url())
+  return load(page)
+}
+
+it('follows a login, a second user in another tab, an offline start and a sign-out', async () => {
+  const [adaId, bobId] = [newUser('ada'), newUser('bob')]
+  const browser = new Browser(edge.url)
+  const first = await openFirstTab(browser)
+  await shows(first, 'signed-out')
+
+  await browser.logIn(adaId)
+  await first.evaluate('retry()')
+  await shows(first, adaId)
+
+  await browser.logIn(bobId)
+  await shows(await openTabBeside(first), bobId)
+  await shows(first, bobId)
+
+  browser.isOffline = true
+  const offline = await openTabBeside(first)
+  await shows(offline, bobId)
+
+  browser.isOffline = false
+  await first.evaluate('signOut()')
+  await shows(first, 'signed-out')
+  await shows(offline, 'signed-out')
+
+  // Ada's identity is still stored, but she is not the last user.
+  browser.isOffline = true
+  await shows(await openTabBeside(first), 'edge-unreachable')
+})
+
+it('goes on in all tabs after a replacement, without showing the login page', async () => {
+  const adaId = newUser('ada')
+  const first = await openFirstTab(await new Browser(edge.url).logIn(adaId))
+  await shows(first, adaId)
+  const second = await openTabBeside(first)
+  await shows(second, adaId)
+
+  const { id } = await first.evaluate<{ id: string }>('replace()')
+
+  for (const tab of [first, second]) {
+    await expect.poll(() => tab.evaluate('waypost?.id')).toBe(id)
+    expect(await tab.evaluate('app.shown')).not.toContain('signed-out')
+  }
+})
