@@ -76,7 +76,7 @@ const OPTIONAL = {
  * may later be down, or may have replaced its files with a new release.
  */
 const LATER =
-  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|edge\/tunnel))/
+  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|edge\/(login|tunnel)))/
 /** The reports, which load at the same time. */
 const STANDBY = /\/client\/standby\.ts$/
 
