@@ -21,10 +21,17 @@ const OWN_SECRETS: Readonly<Record<string, readonly string[]>> = {
   workspace: ['CHAT_PASSWORD'],
 }
 
-/** Returns the secrets that an example needs, including those of `waypost/server` if it uses that. */
+/**
+ * Returns the secrets that an example needs, including those of `waypost/server` if it uses that.
+ */
 export function secretsOf(example: string): string[] {
-  const hasBackend = [...filesOf(example).values()].some((text) => text.includes("'waypost/server'"))
-  return [...(hasBackend ? ['TOKEN_SECRET', 'IDENTITY_SECRET'] : []), ...(OWN_SECRETS[example] ?? [])]
+  const hasBackend = [...filesOf(example).values()].some((text) =>
+    text.includes("'waypost/server'"),
+  )
+  return [
+    ...(hasBackend ? ['TOKEN_SECRET', 'IDENTITY_SECRET'] : []),
+    ...(OWN_SECRETS[example] ?? []),
+  ]
 }
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']

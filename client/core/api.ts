@@ -335,8 +335,8 @@ export interface Status {
   readonly online: boolean
   /**
    * A `not-allowed` error once `token()` has returned status 401, which means that the user must
-   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With `auth`,
-   * the client closes with `signed-out` instead.
+   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With
+   * `auth`, the client closes with `signed-out` instead.
    *
    * @example
    * waypost.on('status', ({ error }) => error && location.assign('/login'))

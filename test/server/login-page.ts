@@ -19,5 +19,7 @@ function Session({ edge }: { edge: string }) {
 }
 
 export function render(edge: string): void {
-  createRoot(document.body).render(createElement(StrictMode, null, createElement(Session, { edge })))
+  createRoot(document.body).render(
+    createElement(StrictMode, null, createElement(Session, { edge })),
+  )
 }

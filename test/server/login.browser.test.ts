@@ -1,4 +1,5 @@
-// Tests `useWaypost` with `auth` in Chromium, where the tabs of a browser share a cookie and storage.
+// Tests `useWaypost` with `auth` in Chromium, where the tabs of a browser share a cookie and
+// storage.
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
