@@ -4,7 +4,6 @@
 // This file adds the hooks of the optional features to those of the core. Each one imports its
 // feature when it is first used, so a page downloads only the features that it needs.
 
-import { useEffect, useRef } from 'react'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
@@ -16,12 +15,13 @@ import { connect, identities } from './index.ts'
 import {
   type Follow,
   type HandleStatus,
-  type HookError,
   type Kind,
   type ListStatus,
   type Pending,
   useHandle,
+  useLastClient,
   useList,
+  useReconnection,
   useSelected,
   useStatus,
 } from './react/index.ts'
@@ -64,14 +64,6 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
       : { state: 'connected', error: waypost.status().error },
 }
 
-/** True if a client has closed although someone may still be logged in, so a new one can open. */
-function mayReconnect(error: HookError | undefined): boolean {
-  const cause = error?.code === 'signed-out' ? error.cause : undefined
-  return (
-    cause instanceof WaypostError && ['identity-replaced', 'identity-conflict'].includes(cause.code)
-  )
-}
-
 /**
  * Creates a client while the component is mounted, and closes it afterwards. Call it once, near the
  * root of your app, and pass the client down. `useStatus` tells whether the client is online.
@@ -88,23 +80,13 @@ export function useWaypost(
   edge: string | readonly string[] | null | undefined,
   options?: ConnectOptions,
 ): [Waypost | undefined, HandleStatus & Pick<Waypost, 'signOut'>] {
-  const [waypost, status] = useHandle(CLIENTS, true, edge, options)
-
-  const isReconnecting = mayReconnect(status.error)
-  useEffect(() => {
-    if (isReconnecting) {
-      status.retry()
-    }
-  }, [isReconnecting, status.retry])
-
-  // With `auth`, only the client knows whose identity it has opened.
-  const lastClient = useRef(waypost)
-  useEffect(() => {
-    lastClient.current = waypost ?? lastClient.current
-  }, [waypost])
+  const [waypost, handleStatus] = useHandle(CLIENTS, true, edge, options)
+  const status = useReconnection(handleStatus)
+  const lastClient = useLastClient(waypost)
 
   const signOut: Waypost['signOut'] = async (how) => {
-    const client = options?.auth ? (waypost ?? lastClient.current) : waypost
+    // With `auth`, only the client knows whose identity it has opened.
+    const client = options?.auth ? lastClient : waypost
     if (client !== undefined) return client.signOut(how)
     const name = typeof options?.identity === 'string' ? options.identity : options?.identity?.name
     if (name === undefined)
@@ -118,10 +100,7 @@ export function useWaypost(
     })
   }
 
-  const shown = isReconnecting
-    ? { ...status, state: 'connecting' as const, error: undefined }
-    : status
-  return [waypost, { ...shown, signOut }]
+  return [waypost, { ...status, signOut }]
 }
 
 const loadDocuments = () => import('./documents/index.ts').catch(loadFailed)

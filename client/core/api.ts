@@ -119,7 +119,7 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * connect('/edge', { auth: '/api/waypost' })
    * connect('/edge', {
    *   auth: (init) =>
-   *     fetch('/api/waypost', { ...init, headers: { ...init.headers, Authorization: bearer } }),
+   *     fetch('/api/waypost', { ...init, headers: { ...init.headers, Authorization: env.JWT } }),
    * })
    */
   readonly auth?:

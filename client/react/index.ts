@@ -23,6 +23,7 @@ import { useLatest, useResolved, useSelected } from './values.ts'
 export type { HandleStatus, HookError, ListStatus, Pending } from './types.ts'
 export { type AttachmentStatus, useAttachment } from './use-attachment.ts'
 export { type Follow, type Kind, useHandle, useList } from './use-handle.ts'
+export { useLastClient, useReconnection } from './use-login.ts'
 export { type FileTransfer, useTransfers } from './use-transfers.ts'
 export { useSelected } from './values.ts'
 

@@ -36,7 +36,8 @@ export interface LoginCalls {
    * the device needs it. The status is 401 if `access` is undefined, or if the login has ended.
    *
    * @example
-   * const response = await backend.authorize(request, { userId: 'ada', rooms: ['acme/*'] })
+   * const handle = (request: Request) =>
+   *   createBackend(env).authorize(request, { userId: user.id, rooms: ['acme/*'] })
    */
   authorize(request: Request, access: LoginAccess | null | undefined): Promise<Response>
   /**
@@ -44,7 +45,8 @@ export interface LoginCalls {
    * everywhere. Call it where your other routes check the session.
    *
    * @example
-   * const isLoggedIn = !(await backend.hasLoginEnded({ userId, loggedInAt }))
+   * const isValid = async (login: { userId: string; loggedInAt: Date }) =>
+   *   !(await createBackend(env).hasLoginEnded(login))
    */
   hasLoginEnded(login: { readonly userId: string; readonly loggedInAt: Date }): Promise<boolean>
   /**
@@ -53,7 +55,7 @@ export interface LoginCalls {
    *
    * @throws {WaypostError} `unsupported` if you do not pass `loggedInAt` to `authorize`.
    * @example
-   * await backend.signOutEverywhere('ada')
+   * await createBackend(env).signOutEverywhere('ada')
    */
   signOutEverywhere(userId: string): Promise<void>
   /**
@@ -61,7 +63,7 @@ export interface LoginCalls {
    * themselves, so call it after you have changed what `authorize` grants this user.
    *
    * @example
-   * await backend.revoke('ada')
+   * await createBackend(env).revoke('ada')
    */
   revoke(userId: string): Promise<void>
 }

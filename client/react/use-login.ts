@@ -1,0 +1,42 @@
+// The part of `useWaypost` that follows the login of a client with the option `auth`.
+
+import { useEffect, useRef } from 'react'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import type { Waypost } from '../core/index.ts'
+import type { HandleStatus, HookError } from './types.ts'
+
+/** True if a client has closed although someone may still be logged in. */
+function mayReconnect(error: HookError | undefined): boolean {
+  const cause = error?.code === 'signed-out' ? error.cause : undefined
+  return (
+    cause instanceof WaypostError && ['identity-replaced', 'identity-conflict'].includes(cause.code)
+  )
+}
+
+/**
+ * Connects again after a replacement or a change of user. The returned status hides that closing,
+ * or the application would show its login page for a moment.
+ */
+export function useReconnection(status: HandleStatus): HandleStatus {
+  const { error, retry } = status
+  const isReconnecting = mayReconnect(error)
+
+  useEffect(() => {
+    if (isReconnecting) {
+      retry()
+    }
+  }, [isReconnecting, retry])
+
+  return isReconnecting ? { state: 'connecting', error: undefined, retry } : status
+}
+
+/** Returns the open client, or else the one that was open last. */
+export function useLastClient(waypost: Waypost | undefined): Waypost | undefined {
+  const last = useRef(waypost)
+
+  useEffect(() => {
+    last.current = waypost ?? last.current
+  }, [waypost])
+
+  return waypost ?? last.current
+}
