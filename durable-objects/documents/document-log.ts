@@ -218,6 +218,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return this.#deleteAttachments()
     }
     this.#scheduleErasure()
+    if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
+      return this.#deleteAttachments()
+    }
 
     if (this.#idleMs === 0 || [...this.sockets.all.values()].some(({ record }) => record.isPresent))
       this.#postponeExpiry()

@@ -4,7 +4,7 @@ import { randomBytes, randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { remove, upload } from '../../client/attachments/index.ts'
-import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
+import { openDocument, type SharedDocument, undeleteDocument } from '../../client/documents/index.ts'
 import { type Attachment, attachments, type Waypost } from '../../client/index.ts'
 import type { Access } from '../../client/server/index.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
@@ -135,6 +135,27 @@ it('attachments last as long as their document, and go when an open edge deletes
   await ada.close()
 
   await edge.advance(39 * DAY_MS)
+  expect(await storedBytesAt(edge)).toBe(storedBytes)
+
+  await edge.advance(2 * DAY_MS)
+  await expect.poll(() => storedBytesAt(edge)).toBe(0)
+})
+
+it('attachments come back with an undeleted document, and are erased with it after a week', async () => {
+  await using edge = await startCloudEdge({ cloud })
+  const ada = await openClient(edge.url)
+  const notes = await openDocument(ada, 'notes')
+  const attachment = await notes.attach(photo)
+  const storedBytes = await storedBytesAt(edge)
+
+  await notes.delete()
+  expect(await codeOf(attachments.download(ada, attachment))).toBe('not-found')
+  await undeleteDocument(ada, notes.url)
+  await expectPhoto(ada, attachment)
+
+  await (await openDocument(ada, notes.url)).delete()
+  await ada.close()
+  await edge.advance(6 * DAY_MS)
   expect(await storedBytesAt(edge)).toBe(storedBytes)
 
   await edge.advance(2 * DAY_MS)
