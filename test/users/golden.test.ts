@@ -13,11 +13,15 @@ it('matches the golden safety number, from either side', () => {
   const bob = peerIdText(random(32))
 
   expect(safetyNumber(bob, ada)).toBe(safetyNumber(ada, bob))
-  expect(safetyNumber(ada, bob)).toMatchInlineSnapshot()
+  expect(safetyNumber(ada, bob)).toMatchInlineSnapshot(
+    `"36319 96103 99593 10841 48530 94314 37380 07600"`,
+  )
 })
 
 it('matches the golden secret of a replaced identity', async () => {
   const secret = await createIdentitySecret('k'.repeat(32), { userId: 'ada', version: 2 })
 
-  expect(secret).toMatchInlineSnapshot()
+  expect(secret).toMatchInlineSnapshot(
+    `"waypost-secret-rll_AikVweU2LVcaxM2e74hDoBCz7qOmWOvXqBksmTg"`,
+  )
 })
