@@ -119,7 +119,7 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * connect('/edge', { auth: '/api/waypost' })
    * connect('/edge', {
    *   auth: (init) =>
-   *     fetch('/api/waypost', { ...init, headers: { ...init.headers, Authorization: bearer } }),
+   *     fetch('/api/waypost', { ...init, headers: { ...init.headers, Authorization: env.JWT } }),
    * })
    */
   readonly auth?:
@@ -335,8 +335,8 @@ export interface Status {
   readonly online: boolean
   /**
    * A `not-allowed` error once `token()` has returned status 401, which means that the user must
-   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With `auth`,
-   * the client closes with `signed-out` instead.
+   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With
+   * `auth`, the client closes with `signed-out` instead.
    *
    * @example
    * waypost.on('status', ({ error }) => error && location.assign('/login'))

@@ -5,6 +5,7 @@
 // replaced identity never comes back.
 
 import type { Access } from '../core/access/access.ts'
+import type { Grant, GrantStatus, ObjectAddress } from '../core/access/grant.ts'
 import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { KIB } from '../core/base/units.ts'
@@ -12,7 +13,7 @@ import { SIZES } from '../core/crypto/suite.ts'
 import { RETENTION_DAYS_MAX } from '../core/edge/budget/limits.ts'
 import type { PeerId } from '../core/identity/peer-id.ts'
 import { parsePeerId } from '../core/identity/peer-id-codec.ts'
-import type { LoginService } from './logins.ts'
+import { hasEnded, type LoginService, type Logins } from './logins.ts'
 
 /**
  * A token is fresh for this long after it was issued. The margin allows for a wrong clock on the
@@ -24,6 +25,16 @@ export const TOKEN_FRESH_MS = 300_000
  * token or a replaced identity.
  */
 export const ENTRY_CACHE_MS = 10_000
+/**
+ * For this long after a replacement, all of the user's writes may draw on its reserve, because the
+ * new identity needs a mailbox, prekeys and a list of documents.
+ */
+export const SETTLING_MS = 600_000
+/**
+ * In how many objects a user can have sockets at once. Further sockets are closed with `edge-busy`.
+ * A revocation calls each object at most twice, and the Free plan allows a thousand calls.
+ */
+export const OBJECTS_PER_USER_MAX = 400
 /** Maximum size of the note that a replacement leaves for the user's other devices. */
 export const NOTE_BYTES_MAX = 4 * KIB
 /**
@@ -56,6 +67,24 @@ export interface UserEntry extends UserRecord {
    * the tokens.
    */
   readonly tokensFromMs: number
+  /** True once a device that has this identity's key has lost its access. */
+  readonly isKeyExposed?: boolean
+  /** When this identity replaced the previous one, by the edge's clock. */
+  readonly replacedAtMs?: number
+}
+
+/** What decides whether a user's request is admitted. */
+export interface UserStanding {
+  readonly entry: UserEntry | undefined
+  /** A user's tokens can be revoked before it has enrolled. */
+  readonly tokensFromMs: number
+  readonly logins: Logins
+}
+
+/** A token of an ended login is refused even if it is newer than the revocation that ended it. */
+export function isRevoked({ issuedAtMs, loggedInAtMs }: Grant, standing: UserStanding): boolean {
+  const hasLoginEnded = loggedInAtMs !== undefined && hasEnded(standing.logins, loggedInAtMs)
+  return hasLoginEnded || issuedAtMs < standing.tokensFromMs
 }
 
 /** The context in which an identity signs its sealing key. */
@@ -142,7 +171,12 @@ export interface DirectoryService extends LoginService {
   isGuest(id: PeerId): boolean
   addGuest(id: PeerId): void
   enrol(applicant: Applicant, request: EnrolRequest): UserEntry | EnrolRefusal
-  revokeTokens(userId: string, beforeMs: number): void
+  standing(userId: string): UserStanding
+  revokeTokens(userId: string, beforeMs: number, options: { isKeyExposed: boolean }): void
+  /** If the grant is valid, records that its user has a socket in this object. */
+  checkGrant(grant: Grant, object: ObjectAddress): Promise<GrantStatus>
+  /** Makes the user's sockets prove their access. Resolves to the number of unreachable objects. */
+  recheckSockets(userId: string): Promise<number>
   /**
    * Counts a voucher. Returns false, and writes nothing, if that would exceed a quota. One shard
    * counts for the whole network.
@@ -175,7 +209,7 @@ export function enrol(
   // Whoever stole the old identity may have stolen a token with it, so a replacement also revokes
   // all earlier tokens.
   const previousIds = [...entry.previousIds, entry.id].slice(-PREVIOUS_IDS_MAX)
-  return { userId, id, previousIds, note, tokensFromMs: issuedAtMs }
+  return { userId, id, previousIds, note, tokensFromMs: issuedAtMs, replacedAtMs: nowMs }
 }
 
 /** The number of shards in each network. Changing it would hide the existing entries. */
