@@ -16,6 +16,7 @@ import { type ErrorStatus, refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import {
   deviceMailbox,
+  isFromBackend,
   type MailboxStub,
   mailboxOf,
   mailboxQuery,
@@ -189,6 +190,7 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
     c.get('bytes'),
     await addressTag(c.req.raw, c.env),
     await payerOf(c),
+    isFromBackend(c),
   )
   if (!result.ok) {
     const { reason, retryAfterMs } = result
