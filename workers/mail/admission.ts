@@ -2,6 +2,7 @@
 // have the mailbox id as its subject. Senders need no pass, because each envelope carries its own
 // proof.
 
+import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -34,6 +35,7 @@ export interface MailboxStub extends LeaseStub {
     batch: Uint8Array,
     address: string | undefined,
     payer: Payer,
+    isFromBackend?: boolean,
   ): Promise<PutResult>
   /** Returns undefined if the cursor is invalid. */
   page(cursor: Uint8Array | undefined, limit: number, payer: Payer): Promise<Page | undefined>
@@ -83,6 +85,14 @@ export const SENDER: PeerAccess = { right: 'mail', anonymous: true }
 
 export interface Bindings extends Env {
   readonly MAILBOXES: Namespace<MailboxStub>
+}
+
+/**
+ * Nobody writes to the application's server, so it never gets an access key. It counts as
+ * everyone's contact instead, and does no proof of work.
+ */
+export function isFromBackend(c: EdgeContext): boolean {
+  return c.get('userId') === SERVER_USER_ID
 }
 
 /** Returns the mailbox that a request addresses. It may not exist yet. */
