@@ -7,8 +7,8 @@ import type { CallOptions, Handle, HandleEvents, On } from '../core/index.ts'
 
 /**
  * The options of `openDocument()`. `timeoutMs` (default: 30 seconds) and `signal` apply to opening
- * the document. The call waits for the edge only when this device opens the document by its URL for
- * the first time.
+ * the document. The call waits for the edge only the first time that this device opens a URL, or a
+ * room's document without a password.
  */
 export interface DocumentOptions extends CallOptions {
   /**
@@ -172,8 +172,8 @@ export interface Member {
 }
 
 /**
- * Manages who can access a document. Changes require a connection to the edge. Password-protected
- * documents have no member list.
+ * Manages who can access a document. Changes require a connection to the edge. A room's document
+ * and a password-protected document have no member list.
  */
 export interface DocumentMembers {
   /**

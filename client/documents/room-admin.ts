@@ -70,8 +70,9 @@ export async function withRoomRoster<Result>(
   }
 
   try {
-    // Problems with writing, such as a newer data model, must not prevent a rotation.
-    await document.until("reading a room's document", () => log.isSynced || !!document.syncError)
+    // Problems with the content, which any writer can cause, must not prevent a rotation.
+    const hasAnswer = () => log.isSynced || log.confirmedProblem !== undefined
+    await document.until("reading a room's document", hasAnswer)
     if (!log.isSynced) {
       throw document.syncError
     }

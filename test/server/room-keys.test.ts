@@ -1,0 +1,209 @@
+// The backend's records of who has which key of a room's document, with the rosters faked.
+
+import { expect, it } from 'vitest'
+import type { RoomRoster } from '../../client/documents/room-admin.ts'
+import { ROTATION_RETRY_MS, RoomKeys } from '../../client/server/member/room-keys.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { DAY_MS } from '../../protocol/core/base/units.ts'
+import type { GroupRole } from '../../protocol/documents/entry.ts'
+import type { RoomKey, RoomKeyName } from '../../protocol/documents/room-key.ts'
+import { NARROWINGS_BURST, ROTATIONS_BURST } from '../../protocol/server/key-holders.ts'
+
+class Backend {
+  readonly rows = new Map<string, Uint8Array>()
+  readonly rosters = new Map<string, { epoch: number; roles: GroupRole[] }>()
+  readonly unreachable = new Set<string>()
+  readonly connections = { total: 0, open: 0, peak: 0 }
+  nowMs = DAY_MS
+  alarmAtMs = Infinity
+  keys = this.start()
+
+  start(): RoomKeys {
+    return new RoomKeys({
+      storage: {
+        get: async (key) => this.rows.get(key),
+        list: async (folder) => [...this.rows].filter(([key]) => key.startsWith(folder)),
+        commit: async (changes) => {
+          for (const [key, value] of changes) {
+            value === undefined ? this.rows.delete(key) : this.rows.set(key, value)
+          }
+        },
+      },
+      nowMs: () => this.nowMs,
+      wakeAt: async (atMs) => {
+        this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
+      },
+      withRoster: (room, work) => this.#connect(room, work),
+      seedOf: async ({ generation }, role) => utf8(`${generation} ${role}`),
+    })
+  }
+
+  async grant(userId: string, role: GroupRole, room = 'board', denied?: RoomKeyName) {
+    return (await this.keys.grant({ room, userId, role, denied, mayCreate: true })) as RoomKey
+  }
+
+  epochOf(room = 'board'): number | undefined {
+    return this.rosters.get(room)?.epoch
+  }
+
+  async ringAlarm(): Promise<void> {
+    this.nowMs = this.alarmAtMs
+    this.alarmAtMs = Infinity
+    await this.keys.rotateDue()
+  }
+
+  async #connect<Result>(room: string, work: (roster: RoomRoster) => Promise<Result>) {
+    if (this.unreachable.has(room)) {
+      throw new Error('unreachable')
+    }
+
+    const state = this.rosters.get(room) ?? { epoch: 0, roles: [] }
+    this.rosters.set(room, state)
+    const roster: RoomRoster = {
+      get epoch() {
+        return { id: room, generation: `${room} ${state.epoch}`, roles: state.roles }
+      },
+      async addGroup(role) {
+        state.roles = [...new Set([...state.roles, role])]
+      },
+      async rotate() {
+        state.epoch += Math.min(1, state.roles.length)
+        state.roles = []
+      },
+    }
+
+    const { connections } = this
+    connections.total += 1
+    connections.open += 1
+    connections.peak = Math.max(connections.peak, connections.open)
+    return work(roster).finally(() => {
+      connections.open -= 1
+    })
+  }
+}
+
+it('gives a room of 1,000 its key, and then the next, with three connections', async () => {
+  const backend = new Backend()
+  const users = Array.from({ length: 1_000 }, (_, index) => `user ${index}`)
+  const first = await Promise.all(users.map((user) => backend.grant(user, 'write')))
+
+  await backend.keys.revoke('user 0')
+  const second = await Promise.all(
+    users.slice(1).map((user) => backend.grant(user, 'write', 'board', first[0])),
+  )
+
+  const seeds = [...first, ...second].map(({ seed }) => seed)
+  expect(new Set(seeds).size).toBe(2)
+  expect(backend.connections.total).toBe(3)
+})
+
+it('rotates all 500 rooms of a revoked user, a few at a time, and no other room', async () => {
+  const backend = new Backend()
+  const rooms = Array.from({ length: 500 }, (_, index) => String(index))
+  for (const room of rooms) {
+    await backend.grant('mallory', 'read', room)
+  }
+  await backend.grant('mallory/2', 'write')
+
+  await backend.keys.revoke('mallory')
+  await backend.keys.revoke('mallory')
+
+  expect(rooms.filter((room) => backend.epochOf(room) !== 1)).toEqual([])
+  expect(backend.epochOf('board')).toBe(0)
+  expect(backend.connections.peak).toBeLessThanOrEqual(4)
+})
+
+it('rejects a revocation that it could not finish, and finishes it after a restart', async () => {
+  const backend = new Backend()
+  await backend.grant('mallory', 'write', 'board')
+  await backend.grant('mallory', 'write', 'plan')
+
+  backend.unreachable.add('plan')
+  await expect(backend.keys.revoke('mallory')).rejects.toThrow('unreachable')
+  await expect(backend.keys.revoke('mallory')).rejects.toThrow('unreachable')
+  await expect(backend.grant('bob', 'write', 'plan')).rejects.toThrow('unreachable')
+  expect(backend.epochOf('board')).toBe(1)
+  expect(backend.alarmAtMs).toBe(backend.nowMs + ROTATION_RETRY_MS)
+
+  backend.keys = backend.start()
+  await expect(backend.ringAlarm()).rejects.toThrow('unreachable')
+  backend.unreachable.clear()
+  await backend.ringAlarm()
+  expect(backend.epochOf('plan')).toBe(1)
+
+  await backend.ringAlarm()
+  expect(backend.alarmAtMs).toBe(Infinity)
+})
+
+it('rotates when a writer turns out to be a reader, or a room to be withdrawn', async () => {
+  const backend = new Backend()
+  await backend.grant('bob', 'read')
+  await backend.grant('bob', 'write')
+  await backend.keys.withdraw('stranger', 'board')
+  expect(backend.epochOf()).toBe(0)
+
+  expect(await backend.grant('bob', 'read')).toMatchObject({ generation: 'board 1' })
+  await backend.keys.withdraw('bob', 'board')
+  expect(backend.epochOf()).toBe(2)
+})
+
+it('does not rotate again and again for a user who has a device with each role', async () => {
+  const backend = new Backend()
+  const display = await backend.grant('bob', 'read')
+  const laptop = await backend.grant('bob', 'write')
+  await backend.grant('mallory', 'read')
+  await backend.keys.revoke('mallory')
+
+  await backend.grant('bob', 'write', 'board', laptop)
+  await backend.grant('bob', 'read', 'board', display)
+  expect(backend.epochOf()).toBe(1)
+})
+
+it("postpones the rotations of a user who keeps switching tokens, but not another's", async () => {
+  const backend = new Backend()
+  for (let round = 0; round < 100; round++) {
+    await backend.grant('mallory', 'write')
+    await backend.grant('mallory', 'read')
+  }
+  expect(backend.epochOf()).toBe(NARROWINGS_BURST)
+
+  await backend.ringAlarm()
+  await backend.ringAlarm()
+  expect(backend.epochOf()).toBe(NARROWINGS_BURST + 1)
+
+  await backend.grant('bob', 'write')
+  await backend.grant('bob', 'read')
+  expect(backend.epochOf()).toBe(NARROWINGS_BURST + 2)
+})
+
+it('never postpones a revocation, and instead makes a user who causes many wait for keys', async () => {
+  const backend = new Backend()
+  for (let round = 0; round <= ROTATIONS_BURST; round++) {
+    await backend.grant('mallory', 'read')
+    await backend.keys.revoke('mallory')
+    expect(backend.epochOf()).toBe(round + 1)
+  }
+
+  await expect(backend.grant('mallory', 'read')).rejects.toMatchObject({ code: 'rate-limited' })
+  backend.nowMs += DAY_MS
+  await expect(backend.grant('mallory', 'read')).resolves.toBeDefined()
+})
+
+it('rotates a key whose holders it has forgotten, after losing its storage or a restore', async () => {
+  const backend = new Backend()
+  await backend.grant('mallory', 'write')
+  const backup = new Map(backend.rows)
+
+  backend.rows.clear()
+  expect(await backend.grant('bob', 'write')).toMatchObject({ generation: 'board 1' })
+
+  backend.rows.clear()
+  for (const [key, value] of backup) {
+    backend.rows.set(key, value)
+  }
+  backend.nowMs += DAY_MS
+  const outdated = await backend.grant('carol', 'write')
+  expect(await backend.grant('carol', 'write', 'board', outdated)).toMatchObject({
+    generation: 'board 2',
+  })
+})

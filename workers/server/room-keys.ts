@@ -1,0 +1,116 @@
+// Gives a user the key of a room's document, and has the key rotated when that user's access ends.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { isReservedName } from '../../protocol/core/base/names.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
+import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
+import {
+  GROUP_ROLES,
+  type RoomKey,
+  type RoomKeyRequest,
+} from '../../protocol/documents/room-key.ts'
+import { checkAccess } from '../core/access/route-access.ts'
+import { pay } from '../core/budget.ts'
+import type { EdgeContext, EdgeFeature, Route } from '../core/feature.ts'
+import { refuse } from '../core/refusal.ts'
+import * as s from '../core/schema.ts'
+import { reportRoomDenial } from '../documents/index.ts'
+import { entryChanged } from '../users/index.ts'
+import { runJob } from './jobs.ts'
+
+/** The first visitor pays for the document's object, and for its roster there and in the backend. */
+const NEW_ROOM_COST = { rows: 32, bytes: 64 * KIB, retentionDays: RETENTION_DAYS_MAX }
+
+const hash = s.base64urlOf(SIZES.hash)
+const keyName = { generation: hash, role: s.oneOf(GROUP_ROLES) }
+
+export const roomKeyRoute: Route = {
+  summary: "Get the key of a room's document, for the role that the user has in the room",
+  access: { right: 'join' },
+  path: { room: s.roomName },
+  query: { network: s.networkName },
+  body: s.json(
+    'The key that the edge has just denied, if any',
+    s.object({ denied: s.optional(s.object(keyName)) }),
+  ),
+  responses: { 200: s.json('The key', s.object({ ...keyName, id: hash, seed: hash })) },
+  errors: { 400: ['bad-name'], 403: ['open-edge'], 429: ['rate-limited'], 503: ['edge-busy'] },
+  onDenied: (c) => reportRoomDenial(c, c.req.param('room')),
+  handler: grantKey,
+}
+
+export const roomKeyHooks: Pick<EdgeFeature, 'onAccessRevoked' | 'onRoomDenied'> = {
+  async onAccessRevoked(c, { userId, reason }) {
+    // A device that signs out has erased its keys.
+    if (reason !== 'signed-out') {
+      await runJob(c, 'revokeRoomKeys', { userId })
+    }
+  },
+  onRoomDenied: (c, userId, room) => runJob(c, 'withdrawRoomKey', { userId, room }),
+}
+
+async function grantKey(c: EdgeContext): Promise<Response> {
+  const room = c.req.param('room') ?? ''
+  const lease = c.get('lease')
+  if (lease === undefined) {
+    return refuse(c, 403, 'open-edge', 'an open edge has no keys, because anyone could ask for them')
+  }
+  // Tokens need not list such rooms.
+  if (isReservedName(room)) {
+    return refuse(c, 400, 'bad-name', 'an internal room has no document')
+  }
+
+  let key: RoomKey | undefined
+  try {
+    key = await requestKey(c, room, lease.denied & DENIED.send ? 'read' : 'write')
+  } catch (error) {
+    return refuseFailure(c, error)
+  }
+
+  return (await checkAccessAgain(c, lease.denied)) ?? c.json(key)
+}
+
+async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
+  const { denied } = c.get('body') as RoomKeyRequest
+  const request = { room, userId: c.get('userId'), role, denied }
+
+  const key = await runJob(c, 'grantRoomKey', { ...request, mayCreate: false })
+  if (key !== undefined) {
+    return key
+  }
+
+  await pay(c, NEW_ROOM_COST)
+  return runJob(c, 'grantRoomKey', { ...request, mayCreate: true })
+}
+
+/**
+ * The first check may have used a cache, or come before a revocation whose rotation is already
+ * over. The backend now has the user on record, so a revocation after this check rotates the key.
+ */
+async function checkAccessAgain(c: EdgeContext, denied: number): Promise<Response | undefined> {
+  const userId = c.get('userId')
+  if (userId !== undefined) {
+    entryChanged(c, userId)
+  }
+
+  const refusal = await checkAccess(c, roomKeyRoute)
+  if (refusal === undefined && c.get('lease')?.denied !== denied) {
+    return refuse(c, 503, 'edge-busy', "the user's rights changed during the request")
+  }
+  return refusal
+}
+
+/** The backend's own refusals must not look as if the user had been refused. */
+function refuseFailure(c: EdgeContext, error: unknown): Response {
+  if (!(error instanceof WaypostError) || error.code === 'quota') {
+    throw error
+  }
+
+  const { code, message, retryAfterMs } = error
+  if (code === 'rate-limited') {
+    return refuse(c, 429, code, message, { retryAfterMs: retryAfterMs ?? 0 })
+  }
+  return refuse(c, 503, 'edge-busy', `the backend could not supply the room's key: ${message}`)
+}
