@@ -85,6 +85,7 @@ const INTEGRATION = [
   'core/{access,admission,secure-link}/*.client',
   'documents/{evasion,peer-rights,sharing,tokens}.client',
   'project/{removed-device,stale-sockets}.client',
+  'server/room-document.client',
   'users/*.client',
 
   // Data that must survive outages and crashes.

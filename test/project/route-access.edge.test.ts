@@ -77,6 +77,7 @@ const POLICY = {
   join: [
     'GET /v1/documents/:id',
     'POST /v1/documents/:id/lease',
+    'POST /v1/rooms/:room/document',
     'PUT /v1/documents/:id/shares/:peer',
     'DELETE /v1/documents/:id/shares/:peer',
     'GET /v1/turn',

@@ -43,6 +43,16 @@ function Board({ edge, name }: Props) {
   })
 }
 
+function RoomNotes({ edge, name }: Props) {
+  const [room] = hooks.useRoom(clientFor(edge), name, { password: 'correct horse' })
+  const [joined, { role }] = hooks.useDocument(room)
+  const [named] = hooks.useDocument(clientFor(edge), name ? { room: name } : undefined, {
+    password: 'correct horse',
+  })
+  const text = hooks.useContent(named, (doc) => doc.getText().toString())
+  return button(`${role} [${text}]`, () => joined?.doc.getText().insert(0, 'ours'))
+}
+
 function News({ edge, name }: Props) {
   const [headline, setHeadline] = useState('')
   const [news, { size }] = hooks.useTopic<string>(clientFor(edge), name)
@@ -110,7 +120,7 @@ function Login({ edge, name = '' }: Props) {
   return button(`${isOnline} ${error?.code}`, retry)
 }
 
-const COMPONENTS = { Notes, Board, News, Owner, Failing, Account, Devices, Login }
+const COMPONENTS = { Notes, Board, RoomNotes, News, Owner, Failing, Account, Devices, Login }
 
 /** Renders a component `count` times. */
 export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {

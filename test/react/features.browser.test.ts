@@ -80,6 +80,14 @@ describe('a component', () => {
     await expect.poll(cursors).toEqual([{ x: 1 }])
   })
 
+  it("opens a room's document by the room or by its name", async () => {
+    const { page, render, shows } = await open()
+    await render('RoomNotes', 'team')
+    await shows('write []')
+    await page.click('button')
+    await shows('write [ours]')
+  })
+
   it("shows a topic's size and messages, and the client's status", async () => {
     const { render, shows } = await open()
     await render('News', 'news')

@@ -55,7 +55,12 @@ async function grantKey(c: EdgeContext): Promise<Response> {
   const room = c.req.param('room') ?? ''
   const lease = c.get('lease')
   if (lease === undefined) {
-    return refuse(c, 403, 'open-edge', 'an open edge has no keys, because anyone could ask for them')
+    return refuse(
+      c,
+      403,
+      'open-edge',
+      'an open edge has no keys, because anyone could ask for them',
+    )
   }
   // Tokens need not list such rooms.
   if (isReservedName(room)) {

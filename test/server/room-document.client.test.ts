@@ -1,0 +1,223 @@
+// A room's document with a real edge and its backend. The simulator covers the attacks on links, in
+// test/documents/room-document.sim.test.ts.
+
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import type * as Y from 'yjs'
+import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
+import { listDocuments, openDocument } from '../../client/documents/index.ts'
+import { OpenDocuments } from '../../client/documents/open-documents.ts'
+import { roomAccess } from '../../client/documents/room-document.ts'
+import type { Waypost } from '../../client/index.ts'
+import { connect } from '../../client/node.ts'
+import { type Access, createBackend, createToken } from '../../client/server/index.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { body, rawSocket, shows, text } from '../documents/helpers.ts'
+import { closeDiscarding, codeOf, newRoom, openClient } from '../support/clients.ts'
+import { FlakyProxy } from '../support/flaky-proxy.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+import { newUser, openUser, withOutage } from '../support/users.ts'
+
+let edge: LocalEdge
+let openEdge: LocalEdge
+
+beforeAll(async () => {
+  ;[edge, openEdge] = await Promise.all([
+    LocalEdge.start({ vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 2_000 } }),
+    LocalEdge.start(),
+  ])
+})
+afterAll(() => Promise.all([edge.stop(), openEdge.stop()]))
+
+const backend = () => createBackend({ TOKEN_SECRET }, { edge: edge.url })
+const visitor = (access: Access) => openClient(edge.url, withAccess(access))
+
+/** Resolves to the key that this client has for the room's document. */
+const keyOf = (waypost: Waypost, name: string) =>
+  roomAccess(OpenDocuments.of(hostOf(waypost, 'documents')), { name }, {})
+
+/** Tries an access key with a token that may enter every room. */
+async function answerTo(key: Awaited<ReturnType<typeof keyOf>>, room: string) {
+  const path = `${toBase64url(key.id)}?${new URLSearchParams({ room })}`
+  const token = await createToken(TOKEN_SECRET, {})
+  const { socket, frames } = await rawSocket(edge.url, key, { token, path })
+
+  await expect.poll(() => frames('page').length + frames('denied').length).toBeGreaterThan(0)
+  socket.close()
+  return frames('denied').length > 0 ? 'denied' : 'content'
+}
+
+it('belongs to everyone who may enter the room, with the role of their token', async () => {
+  const name = `acme/${newRoom()} ?&%`
+  const initial = (doc: Y.Doc) => doc.getText('body').insert(0, 'agenda')
+  const open = async (access: Access) => {
+    const waypost = await visitor({ rooms: ['acme/*'], documents: [], ...access })
+    return openDocument(await waypost.join(name), { initial })
+  }
+
+  const [ada, bob] = await Promise.all([open({ userId: 'ada' }), open({})])
+  body(ada).insert(0, 'the ')
+  await ada.sync()
+  const readers = [await open({ readOnly: ['acme/*'] }), await open({ rights: ['join'] })]
+
+  for (const document of [ada, bob, ...readers]) {
+    await shows(document, 'the agenda')
+  }
+  expect([ada, bob, ...readers].map(({ role }) => role)).toEqual(['write', 'write', 'read', 'read'])
+  expect(readers.map(({ error }) => error)).toEqual([undefined, undefined])
+
+  expect(ada.members.list()).toEqual([])
+  await expect(ada.members.invite('read')).rejects.toThrow('no admins or member list')
+  await expect(ada.members.add({ userId: 'eve' }, 'read')).rejects.toThrow('no admins')
+  await expect(ada.delete()).rejects.toThrow('no admins')
+})
+
+it('gives neither key nor socket to a user whose token does not cover the room', async () => {
+  const room = newRoom()
+  const ada = await visitor({})
+  await openDocument(ada, { room })
+  const key = await keyOf(ada, room)
+  const id = toBase64url(key.id)
+
+  const outsider = { rooms: ['other'] }
+  expect(await codeOf(openDocument(await visitor(outsider), { room }))).toBe('not-allowed')
+
+  const token = await createToken(TOKEN_SECRET, outsider)
+  const path = `${id}?${new URLSearchParams({ room })}`
+  const refused = await rawSocket(edge.url, key, { token, path })
+  expect(await refused.closed).toContain('not-allowed')
+
+  for (const path of [id, `${id}?room=other`, `${id}?room=waypost/other`]) {
+    const { socket, frames } = await rawSocket(edge.url, key, { token, path })
+    await expect.poll(() => frames('denied').length).toBe(1)
+    socket.close()
+  }
+})
+
+it('has a new key when a revocation resolves, and the others go on with the same handle', async () => {
+  const [room, userId] = [newRoom(), newUser('mallory')]
+  const token = await createToken(TOKEN_SECRET, { userId, issuedAt: new Date(Date.now() - 2_000) })
+  const mallory = await openClient(edge.url, { token: () => token })
+  const stolen = await openDocument(mallory, { room })
+  const oldKey = await keyOf(mallory, room)
+  const ada = await openDocument(await visitor({ userId: 'ada' }), { room })
+  const reader = await openDocument(await visitor({ readOnly: ['*'] }), { room })
+  expect(await answerTo(oldKey, room)).toBe('content')
+
+  body(ada).insert(0, 'before')
+  await shows(stolen, 'before')
+  await backend().revoke(userId)
+  expect(await answerTo(oldKey, room)).toBe('denied')
+
+  body(ada).insert(0, 'after ')
+  await ada.sync()
+  await shows(reader, 'after before')
+  await expect.poll(() => stolen.error).toBeDefined()
+  expect(text(stolen)).toBe('before')
+  expect((await keyOf(mallory, room)).self.id).toEqual(oldKey.self.id)
+})
+
+it('rotates when a writer becomes a reader, and again when the room is withdrawn', async () => {
+  const [room, userId] = [newRoom(), newUser('bob')]
+  let access: Access = {}
+  const token = () =>
+    createToken(TOKEN_SECRET, { userId, expiresAt: new Date(Date.now() + 2_000), ...access })
+  const bob = await openClient(edge.url, { token })
+  const document = await openDocument(bob, { room })
+  const writerKey = await keyOf(bob, room)
+
+  access = { readOnly: [room] }
+  await expect.poll(() => document.role, { timeout: 15_000 }).toBe('read')
+  await document.sync()
+  expect(await answerTo(writerKey, room)).toBe('denied')
+
+  const ada = await visitor({})
+  await openDocument(ada, { room })
+  const adasKey = await keyOf(ada, room)
+  access = { rooms: [] }
+  await expect.poll(() => document.error?.code, { timeout: 15_000 }).toBe('not-allowed')
+  await expect.poll(() => answerTo(adasKey, room)).toBe('denied')
+})
+
+it('reopens offline, asks for no key on a reload, and sends old edits in the background', async () => {
+  const [room, ada] = [newRoom(), newUser('ada')]
+  const first = await openUser(edge.url, ada)
+  const original = await openDocument(await first.join(room))
+  body(original).insert(0, 'online')
+  await original.sync()
+  await first.close()
+
+  const requests = vi.spyOn(globalThis, 'fetch')
+  onTestFinished(() => requests.mockRestore())
+  const reloaded = await openUser(edge.url, ada)
+  const [listed] = await listDocuments(reloaded)
+  expect(listed).toMatchObject({ name: room, url: original.url })
+  await (await openDocument(reloaded, original.url)).sync()
+  await reloaded.close()
+  expect(requests.mock.calls.filter(([url]) => /\/document\?/.test(String(url)))).toEqual([])
+
+  const offline = await openUser(edge.url, ada, 1, withOutage)
+  const copy = await openDocument(offline, { room })
+  expect([text(copy), copy.role]).toEqual(['online', 'write'])
+  body(copy).insert(0, 'offline, ')
+  await offline.close()
+
+  for (const userId of [newUser(), newUser()]) {
+    await openDocument(await visitor({ userId }), { room })
+    await backend().revoke(userId)
+  }
+
+  const back = await openUser(edge.url, ada)
+  await syncClosedDocuments(OpenDocuments.of(hostOf(back, 'documents')))
+  await shows(await openDocument(await visitor({}), { room }), 'offline, online')
+})
+
+it("syncs over the room's direct links while the edge is down", async () => {
+  const proxy = await FlakyProxy.before(Number(new URL(edge.url).port))
+  const name = newRoom()
+  const open = async (access: Access) => {
+    const waypost = await connect(proxy.url, {
+      iceServers: [],
+      webrtc: false,
+      ...withAccess(access),
+    })
+    onTestFinished(() => closeDiscarding(waypost))
+    return { waypost, document: await openDocument(await waypost.join(name)) }
+  }
+  const [writer, reader] = [await open({}), await open({ readOnly: [name] })]
+  onTestFinished(() => proxy.close())
+  await expect.poll(() => writer.waypost.status().links.map(({ via }) => via)).toEqual(['direct'])
+
+  proxy.refuse()
+  await expect.poll(() => writer.document.synced || reader.document.synced).toBe(false)
+  body(writer.document).insert(0, 'direct')
+  await shows(reader.document, 'direct')
+})
+
+it("takes its key from the room's password, also where there are tokens", async () => {
+  const [name, password] = [newRoom(), crypto.randomUUID()]
+  for (const connectTo of [() => openClient(openEdge.url), () => visitor({ documents: [] })]) {
+    const first = await openDocument(await (await connectTo()).join(name, { password }))
+    body(first).insert(0, 'secret')
+    await first.sync()
+
+    const second = await openDocument(await connectTo(), { room: name }, { password })
+    await shows(second, 'secret')
+    expect(second.role).toBe('write')
+  }
+
+  expect(text(await openDocument(await visitor({}), { room: name }))).toBe('')
+})
+
+it('says what is missing in a room with neither a password nor tokens', async () => {
+  const room = await (await openClient(openEdge.url)).join(newRoom())
+  await expect(openDocument(room)).rejects.toMatchObject({
+    code: 'not-allowed',
+    message: expect.stringContaining('neither a password nor tokens'),
+    hint: expect.stringContaining('password'),
+  })
+
+  await room.close()
+  expect(await codeOf(openDocument(room))).toBe('closed')
+})
