@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import type { RoomRoster } from '../../client/documents/room-admin.ts'
-import { ROTATION_RETRY_MS, RoomKeys } from '../../client/server/member/room-keys.ts'
+import { RoomKeys } from '../../client/server/member/room-keys.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
@@ -15,7 +15,6 @@ class Backend {
   readonly unreachable = new Set<string>()
   readonly connections = { total: 0, open: 0, peak: 0 }
   nowMs = DAY_MS
-  alarmAtMs = Infinity
   keys = this.start()
 
   start(): RoomKeys {
@@ -30,9 +29,6 @@ class Backend {
         },
       },
       nowMs: () => this.nowMs,
-      wakeAt: async (atMs) => {
-        this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
-      },
       withRoster: (room, work) => this.#connect(room, work),
       seedOf: async ({ generation }, role) => utf8(`${generation} ${role}`),
     })
@@ -47,8 +43,7 @@ class Backend {
   }
 
   async ringAlarm(): Promise<void> {
-    this.nowMs = this.alarmAtMs
-    this.alarmAtMs = Infinity
+    this.nowMs = Math.max(this.nowMs, await this.keys.nextRotationAtMs())
     await this.keys.rotateDue()
   }
 
@@ -105,8 +100,11 @@ it('rotates all 500 rooms of a revoked user, a few at a time, and no other room'
   }
   await backend.grant('mallory/2', 'write')
 
-  await backend.keys.revoke('mallory')
-  await backend.keys.revoke('mallory')
+  const calls: boolean[] = []
+  for (let call = 0; call < 6; call++) {
+    calls.push((await backend.keys.revoke('mallory')).isDone)
+  }
+  expect(calls).toEqual([false, false, false, false, true, true])
 
   expect(rooms.filter((room) => backend.epochOf(room) !== 1)).toEqual([])
   expect(backend.epochOf('board')).toBe(0)
@@ -123,16 +121,14 @@ it('rejects a revocation that it could not finish, and finishes it after a resta
   await expect(backend.keys.revoke('mallory')).rejects.toThrow('unreachable')
   await expect(backend.grant('bob', 'write', 'plan')).rejects.toThrow('unreachable')
   expect(backend.epochOf('board')).toBe(1)
-  expect(backend.alarmAtMs).toBe(backend.nowMs + ROTATION_RETRY_MS)
+  expect(await backend.keys.nextRotationAtMs()).toBe(backend.nowMs)
 
   backend.keys = backend.start()
   await expect(backend.ringAlarm()).rejects.toThrow('unreachable')
   backend.unreachable.clear()
   await backend.ringAlarm()
   expect(backend.epochOf('plan')).toBe(1)
-
-  await backend.ringAlarm()
-  expect(backend.alarmAtMs).toBe(Infinity)
+  expect(await backend.keys.nextRotationAtMs()).toBe(Infinity)
 })
 
 it('rotates when a writer turns out to be a reader, or a room to be withdrawn', async () => {
@@ -167,7 +163,6 @@ it("postpones the rotations of a user who keeps switching tokens, but not anothe
   }
   expect(backend.epochOf()).toBe(NARROWINGS_BURST)
 
-  await backend.ringAlarm()
   await backend.ringAlarm()
   expect(backend.epochOf()).toBe(NARROWINGS_BURST + 1)
 

@@ -44,8 +44,10 @@ export const roomKeyRoute: Route = {
 export const roomKeyHooks: Pick<EdgeFeature, 'onAccessRevoked' | 'onRoomDenied'> = {
   async onAccessRevoked(c, { userId, reason }) {
     // A device that signs out has erased its keys.
-    if (reason !== 'signed-out') {
-      await runJob(c, 'revokeRoomKeys', { userId })
+    let isDone = reason === 'signed-out'
+    while (!isDone) {
+      const progress = await runJob(c, 'revokeRoomKeys', { userId })
+      isDone = progress.isDone
     }
   },
   onRoomDenied: (c, userId, room) => runJob(c, 'withdrawRoomKey', { userId, room }),

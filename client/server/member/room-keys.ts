@@ -2,7 +2,7 @@
 //
 // A rotation is stored as an intent before it begins, and the intent is deleted only once the edge
 // has the new roster. No key is handed out while a rotation is due, and none before its holder has
-// been stored.
+// been stored. The object's alarm finishes the rotations that were postponed or interrupted.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -23,16 +23,14 @@ import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
 
 /** Each rotation holds a document in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4
-/** An intent that is still stored after this time has been interrupted, and is tried again. */
-export const ROTATION_RETRY_MS = 30_000
+/** A rotation takes a few calls to other objects, of which one request may make 1,000. */
+const ROTATIONS_PER_JOB = 100
 /** Clients whose key was denied make us read a document again at most this often. */
 const REREAD_INTERVAL_MS = 10_000
 
 export interface RoomKeyPorts {
   readonly storage: Pick<Storage, 'get' | 'list' | 'commit'>
   nowMs(): number
-  /** Resolves once it is certain that `rotateDue` will be called by this time. */
-  wakeAt(atMs: number): Promise<void>
   withRoster<Result>(room: string, work: (roster: RoomRoster) => Promise<Result>): Promise<Result>
   seedOf(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
 }
@@ -100,9 +98,11 @@ export class RoomKeys {
     })
   }
 
-  /** Resolves once every key that the user has been given is out of use. */
-  async revoke(userId: string): Promise<void> {
-    await this.#rotateAll(await this.#recordChange(userId, 'revoked'))
+  /** Takes the user's keys out of use. Call it again until it is done, if there are many. */
+  async revoke(userId: string): Promise<{ readonly isDone: boolean }> {
+    const rooms = await this.#recordChange(userId, 'revoked')
+    await this.#rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
+    return { isDone: rooms.length <= ROTATIONS_PER_JOB }
   }
 
   /** Call this when the user has been refused access to the room. */
@@ -113,8 +113,14 @@ export class RoomKeys {
   /** Finishes the rotations that were postponed or interrupted. */
   async rotateDue(): Promise<void> {
     const intents = await this.#list<Intent>(INTENTS)
-    await this.#watch(intents)
-    await this.#rotateAll(intents.map(({ room }) => room))
+    const due = intents.filter(({ atMs }) => atMs <= this.#ports.nowMs())
+    await this.#rotateAll(due.slice(0, ROTATIONS_PER_JOB).map(({ room }) => room))
+  }
+
+  /** Resolves to the time at which `rotateDue` next has work, which may be in the past. */
+  async nextRotationAtMs(): Promise<number> {
+    const intents = await this.#list<Intent>(INTENTS)
+    return intents.reduce((earliest, { atMs }) => Math.min(earliest, atMs), Infinity)
   }
 
   async #checkRate(userId: string, room: string): Promise<void> {
@@ -149,7 +155,6 @@ export class RoomKeys {
       }
 
       if (intents.length > 0) {
-        await this.#watch(intents)
         await this.#ports.storage.commit(changes)
       }
       return intents.map(({ room }) => room)
@@ -163,14 +168,6 @@ export class RoomKeys {
 
     const holder = await this.#get<HolderRow>(holderKey(userId, room))
     return holder === undefined ? [] : [holder]
-  }
-
-  async #watch(intents: readonly Intent[]): Promise<void> {
-    const nowMs = this.#ports.nowMs()
-    const times = intents.map(({ atMs }) => (atMs > nowMs ? atMs : nowMs + ROTATION_RETRY_MS))
-    if (times.length > 0) {
-      await this.#ports.wakeAt(Math.min(...times))
-    }
   }
 
   /** A room that fails does not keep the others from being rotated. */
