@@ -38,4 +38,10 @@ export function usersOf(waypost: Waypost): Users {
 export type { KeyHolder } from './lookups.ts'
 export type { Pins } from './pins.ts'
 export { request } from './requests.ts'
-export { fetchKeys, sealingKeysOf, sealingSeedOf, type UserKeys } from './sealing-key.ts'
+export {
+  fetchKeys,
+  publishedKeys,
+  sealingKeysOf,
+  sealingSeedOf,
+  type UserKeys,
+} from './sealing-key.ts'
