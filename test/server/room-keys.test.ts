@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import type { RoomRoster } from '../../client/documents/room-admin.ts'
-import { RoomKeys } from '../../client/server/member/room-keys.ts'
+import { ROTATION_RETRY_MS, RoomKeys } from '../../client/server/member/room-keys.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
@@ -15,20 +15,26 @@ class Backend {
   readonly unreachable = new Set<string>()
   readonly connections = { total: 0, open: 0, peak: 0 }
   nowMs = DAY_MS
+  alarmAtMs = Infinity
   keys = this.start()
 
   start(): RoomKeys {
     return new RoomKeys({
-      storage: {
-        get: async (key) => this.rows.get(key),
-        list: async (folder) => [...this.rows].filter(([key]) => key.startsWith(folder)),
-        commit: async (changes) => {
+      store: {
+        read: (from, to) =>
+          [...this.rows]
+            .filter(([key]) => key >= from && key < to)
+            .map(([key, bytes]) => ({ key, bytes })),
+        write: (changes) => {
           for (const [key, value] of changes) {
             value === undefined ? this.rows.delete(key) : this.rows.set(key, value)
           }
         },
       },
       nowMs: () => this.nowMs,
+      wakeAt: (atMs) => {
+        this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
+      },
       withRoster: (room, work) => this.#connect(room, work),
       seedOf: async ({ generation }, role) => utf8(`${generation} ${role}`),
     })
@@ -43,7 +49,8 @@ class Backend {
   }
 
   async ringAlarm(): Promise<void> {
-    this.nowMs = Math.max(this.nowMs, await this.keys.nextRotationAtMs())
+    this.nowMs = this.alarmAtMs
+    this.alarmAtMs = Infinity
     await this.keys.rotateDue()
   }
 
@@ -121,14 +128,16 @@ it('rejects a revocation that it could not finish, and finishes it after a resta
   await expect(backend.keys.revoke('mallory')).rejects.toThrow('unreachable')
   await expect(backend.grant('bob', 'write', 'plan')).rejects.toThrow('unreachable')
   expect(backend.epochOf('board')).toBe(1)
-  expect(await backend.keys.nextRotationAtMs()).toBe(backend.nowMs)
+  expect(backend.alarmAtMs).toBe(backend.nowMs + ROTATION_RETRY_MS)
 
   backend.keys = backend.start()
   await expect(backend.ringAlarm()).rejects.toThrow('unreachable')
   backend.unreachable.clear()
   await backend.ringAlarm()
   expect(backend.epochOf('plan')).toBe(1)
-  expect(await backend.keys.nextRotationAtMs()).toBe(Infinity)
+
+  await backend.ringAlarm()
+  expect(backend.alarmAtMs).toBe(Infinity)
 })
 
 it('rotates when a writer turns out to be a reader, or a room to be withdrawn', async () => {
@@ -163,6 +172,7 @@ it("postpones the rotations of a user who keeps switching tokens, but not anothe
   }
   expect(backend.epochOf()).toBe(NARROWINGS_BURST)
 
+  await backend.ringAlarm()
   await backend.ringAlarm()
   expect(backend.epochOf()).toBe(NARROWINGS_BURST + 1)
 

@@ -5,10 +5,12 @@ import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { forwardJob } from './jobs.ts'
 import { onlineRoute } from './online.ts'
+import { roomKeyHooks, roomKeyRoute } from './room-keys.ts'
 import { userRoutes } from './users.ts'
 
 const routes: Routes = {
   ...userRoutes,
+  'POST /v1/rooms/:room/document': roomKeyRoute,
   'POST /v1/server/online': onlineRoute,
   'POST /v1/server/jobs': {
     summary: "Have the backend's client do a job, such as sending a message",
@@ -28,4 +30,5 @@ export const server: EdgeFeature = {
   name: 'server',
   routes,
   objects: { BACKENDS: 'BackendMember' },
+  ...roomKeyHooks,
 }

@@ -4,6 +4,7 @@ import type { JobInput, JobName, JobResult } from '../../../protocol/server/jobs
 import { editDocument, readDocument } from './documents.ts'
 import type { MemberAccess } from './member-access.ts'
 import { sendToRoom, sendToUser } from './messages.ts'
+import { grantRoomKey, revokeRoomKeys, rotateRoomKeys, withdrawRoomKey } from './room-key-jobs.ts'
 import { addUsers } from './users.ts'
 
 type Implementations = {
@@ -16,7 +17,11 @@ type Implementations = {
 export const JOBS: Implementations = {
   addUsers,
   editDocument,
+  grantRoomKey,
   readDocument,
+  revokeRoomKeys,
+  rotateRoomKeys,
   sendToRoom,
   sendToUser,
+  withdrawRoomKey,
 }

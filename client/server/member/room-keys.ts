@@ -7,7 +7,6 @@
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { GroupRole } from '../../../protocol/documents/entry.ts'
 import type { RoomKey } from '../../../protocol/documents/room-key.ts'
 import type { JobInput } from '../../../protocol/server/jobs.ts'
@@ -18,19 +17,23 @@ import {
   type KeyHolder,
   rotationAfter,
 } from '../../../protocol/server/key-holders.ts'
-import type { Storage } from '../../core/index.ts'
+import type { MemberStore } from '../../../protocol/server/member.ts'
 import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
 
 /** Each rotation holds a document in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4
 /** A rotation takes a few calls to other objects, of which one request may make 1,000. */
 const ROTATIONS_PER_JOB = 100
+/** An intent that is still stored after this time has been interrupted, and is tried again. */
+export const ROTATION_RETRY_MS = 30_000
 /** Clients whose key was denied make us read a document again at most this often. */
 const REREAD_INTERVAL_MS = 10_000
 
 export interface RoomKeyPorts {
-  readonly storage: Pick<Storage, 'get' | 'list' | 'commit'>
+  readonly store: MemberStore
   nowMs(): number
+  /** Durably schedules a call of `rotateDue`, unless an earlier one is scheduled. */
+  wakeAt(atMs: number): void
   withRoster<Result>(room: string, work: (roster: RoomRoster) => Promise<Result>): Promise<Result>
   seedOf(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
 }
@@ -48,19 +51,16 @@ interface Intent {
   readonly atMs: number
 }
 
-// The quotes keep a name from being taken for a number.
-const segment = (name: string) => encodeURIComponent(JSON.stringify(name))
-const INTENTS = 'intents/'
-const intentKey = (room: string) => INTENTS + segment(room)
-const roomKey = (room: string) => `rooms/${segment(room)}`
-const holderFolder = (userId: string) => `holders/${segment(userId)}/`
-const holderKey = (userId: string, room: string) => holderFolder(userId) + segment(room)
+const INTENTS = 'room-keys/intents/'
+const intentKey = (room: string) => INTENTS + room
+const roomKey = (room: string) => `room-keys/rooms/${room}`
+// As JSON, no user's folder is the beginning of another's.
+const holderFolder = (userId: string) => `room-keys/holders/${JSON.stringify(userId)}/`
+const holderKey = (userId: string, room: string) => holderFolder(userId) + room
 const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")
 
 export class RoomKeys {
   readonly #ports: RoomKeyPorts
-  /** Serializes the changes of rows that depend on other rows. It never waits for the network. */
-  readonly #records = new SerialQueue()
   /** The last task of each room that has any. */
   readonly #lastTasks = new Map<string, Promise<unknown>>()
 
@@ -72,26 +72,24 @@ export class RoomKeys {
   grant(request: JobInput<'grantRoomKey'>): Promise<RoomKey | undefined> {
     const { room, userId, role, denied, mayCreate } = request
     return this.#inTurn(room, async () => {
-      if (!mayCreate && (await this.#get(roomKey(room))) === undefined) {
+      if (!mayCreate && this.#get(roomKey(room)) === undefined) {
         return undefined
       }
 
       if (userId !== undefined) {
-        await this.#checkRate(userId, room)
+        this.#checkRate(userId, room)
         // A user can have a device with each role. One that already reads is no sign of a change.
         if (denied?.role !== 'read') {
-          await this.#recordChange(userId, role, room)
+          this.#recordChange(userId, role, room)
         }
       }
 
       const epoch = await this.#epochFor(request)
       const name = { generation: epoch.generation, role }
       if (userId !== undefined) {
-        await this.#records.run(async () => {
-          const key = holderKey(userId, room)
-          const holder = afterGrant(await this.#get<HolderRow>(key), name)
-          await this.#ports.storage.commit(new Map([[key, encodeRow({ ...holder, room })]]))
-        })
+        const key = holderKey(userId, room)
+        const holder = afterGrant(this.#get<HolderRow>(key), name)
+        this.#ports.store.write(new Map([[key, encodeRow({ ...holder, room })]]))
       }
 
       return { ...name, id: epoch.id, seed: toBase64url(await this.#ports.seedOf(epoch, role)) }
@@ -100,31 +98,27 @@ export class RoomKeys {
 
   /** Takes the user's keys out of use. Call it again until it is done, if there are many. */
   async revoke(userId: string): Promise<{ readonly isDone: boolean }> {
-    const rooms = await this.#recordChange(userId, 'revoked')
+    const rooms = this.#recordChange(userId, 'revoked')
     await this.#rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
     return { isDone: rooms.length <= ROTATIONS_PER_JOB }
   }
 
   /** Call this when the user has been refused access to the room. */
   async withdraw(userId: string, room: string): Promise<void> {
-    await this.#rotateAll(await this.#recordChange(userId, 'none', room))
+    await this.#rotateAll(this.#recordChange(userId, 'none', room))
   }
 
   /** Finishes the rotations that were postponed or interrupted. */
   async rotateDue(): Promise<void> {
-    const intents = await this.#list<Intent>(INTENTS)
+    const intents = this.#list<Intent>(INTENTS)
+    this.#watch(intents)
+
     const due = intents.filter(({ atMs }) => atMs <= this.#ports.nowMs())
     await this.#rotateAll(due.slice(0, ROTATIONS_PER_JOB).map(({ room }) => room))
   }
 
-  /** Resolves to the time at which `rotateDue` next has work, which may be in the past. */
-  async nextRotationAtMs(): Promise<number> {
-    const intents = await this.#list<Intent>(INTENTS)
-    return intents.reduce((earliest, { atMs }) => Math.min(earliest, atMs), Infinity)
-  }
-
-  async #checkRate(userId: string, room: string): Promise<void> {
-    const holder = await this.#get<HolderRow>(holderKey(userId, room))
+  #checkRate(userId: string, room: string): void {
+    const holder = this.#get<HolderRow>(holderKey(userId, room))
     const retryAfterMs = grantWaitMs(holder, this.#ports.nowMs())
     if (retryAfterMs > 0) {
       const message = "this user has caused too many rotations of the room's key"
@@ -133,41 +127,48 @@ export class RoomKeys {
   }
 
   /** Stores an intent for each room whose key the user must lose, and returns those rooms. */
-  #recordChange(userId: string, change: AccessChange, onlyRoom?: string): Promise<string[]> {
-    return this.#records.run(async () => {
-      const nowMs = this.#ports.nowMs()
-      const changes = new Map<string, Uint8Array>()
-      const intents: Intent[] = []
+  #recordChange(userId: string, change: AccessChange, onlyRoom?: string): string[] {
+    const nowMs = this.#ports.nowMs()
+    const changes = new Map<string, Uint8Array>()
+    const intents: Intent[] = []
 
-      for (const holder of await this.#holders(userId, onlyRoom)) {
-        const { room } = holder
-        const current = await this.#get<RoomRow>(roomKey(room))
-        const rotation = current && rotationAfter(change, holder, current.generation, nowMs)
-        if (rotation === undefined) {
-          continue
-        }
-
-        const earlier = await this.#get<Intent>(intentKey(room))
-        const intent = { room, atMs: Math.min(rotation.atMs, earlier?.atMs ?? Infinity) }
-        intents.push(intent)
-        changes.set(intentKey(room), encodeRow(intent))
-        changes.set(holderKey(userId, room), encodeRow({ ...rotation.holder, room }))
+    for (const holder of this.#holders(userId, onlyRoom)) {
+      const { room } = holder
+      const current = this.#get<RoomRow>(roomKey(room))
+      const rotation = current && rotationAfter(change, holder, current.generation, nowMs)
+      if (rotation === undefined) {
+        continue
       }
 
-      if (intents.length > 0) {
-        await this.#ports.storage.commit(changes)
-      }
-      return intents.map(({ room }) => room)
-    })
+      const earlier = this.#get<Intent>(intentKey(room))
+      const intent = { room, atMs: Math.min(rotation.atMs, earlier?.atMs ?? Infinity) }
+      intents.push(intent)
+      changes.set(intentKey(room), encodeRow(intent))
+      changes.set(holderKey(userId, room), encodeRow({ ...rotation.holder, room }))
+    }
+
+    if (intents.length > 0) {
+      this.#watch(intents)
+      this.#ports.store.write(changes)
+    }
+    return intents.map(({ room }) => room)
   }
 
-  async #holders(userId: string, room: string | undefined): Promise<HolderRow[]> {
+  #holders(userId: string, room: string | undefined): HolderRow[] {
     if (room === undefined) {
       return this.#list<HolderRow>(holderFolder(userId))
     }
 
-    const holder = await this.#get<HolderRow>(holderKey(userId, room))
+    const holder = this.#get<HolderRow>(holderKey(userId, room))
     return holder === undefined ? [] : [holder]
+  }
+
+  #watch(intents: readonly Intent[]): void {
+    const nowMs = this.#ports.nowMs()
+    const times = intents.map(({ atMs }) => (atMs > nowMs ? atMs : nowMs + ROTATION_RETRY_MS))
+    if (times.length > 0) {
+      this.#ports.wakeAt(times.reduce((earliest, atMs) => Math.min(earliest, atMs)))
+    }
   }
 
   /** A room that fails does not keep the others from being rotated. */
@@ -189,21 +190,21 @@ export class RoomKeys {
 
   #rotateIfDue(room: string): Promise<void> {
     return this.#inTurn(room, async () => {
-      if (await this.#isDue(room)) {
+      if (this.#isDue(room)) {
         await this.#update(room)
       }
     })
   }
 
-  async #isDue(room: string): Promise<boolean> {
-    const intent = await this.#get<Intent>(intentKey(room))
+  #isDue(room: string): boolean {
+    const intent = this.#get<Intent>(intentKey(room))
     return intent !== undefined && intent.atMs <= this.#ports.nowMs()
   }
 
   /** Usually answers from storage, so a full room can fetch the next key without a socket. */
   async #epochFor({ room, role, denied }: JobInput<'grantRoomKey'>): Promise<RoomEpoch> {
-    const known = await this.#get<RoomRow>(roomKey(room))
-    if (known === undefined || !known.roles.includes(role) || (await this.#isDue(room))) {
+    const known = this.#get<RoomRow>(roomKey(room))
+    if (known === undefined || !known.roles.includes(role) || this.#isDue(room)) {
       return this.#update(room, role)
     }
 
@@ -216,10 +217,10 @@ export class RoomKeys {
   /** Reads the roster, rotates the keys if necessary, and then adds the role's group. */
   #update(room: string, role?: GroupRole): Promise<RoomEpoch> {
     return this.#ports.withRoster(room, async (roster) => {
-      const known = await this.#get<RoomRow>(roomKey(room))
+      const known = this.#get<RoomRow>(roomKey(room))
 
       // Without a record of this generation, we cannot know who has its keys.
-      const mustRotate = known?.generation !== roster.epoch.generation || (await this.#isDue(room))
+      const mustRotate = known?.generation !== roster.epoch.generation || this.#isDue(room)
       if (mustRotate) {
         await roster.rotate()
       }
@@ -232,7 +233,7 @@ export class RoomKeys {
       if (mustRotate) {
         changes.set(intentKey(room), undefined)
       }
-      await this.#records.run(() => this.#ports.storage.commit(changes))
+      this.#ports.store.write(changes)
       return roster.epoch
     })
   }
@@ -250,13 +251,14 @@ export class RoomKeys {
     }
   }
 
-  async #get<Row>(key: string): Promise<Row | undefined> {
-    const bytes = await this.#ports.storage.get(key)
-    return bytes && (decodeCbor(bytes)[0] as Row)
+  #get<Row>(key: string): Row | undefined {
+    const [first] = this.#ports.store.read(key, `${key} `, 1)
+    return first?.key === key ? (decodeCbor(first.bytes)[0] as Row) : undefined
   }
 
-  async #list<Row>(folder: string): Promise<Row[]> {
-    const entries = await this.#ports.storage.list(folder)
-    return entries.map(([, bytes]) => decodeCbor(bytes)[0] as Row)
+  #list<Row>(folder: string): Row[] {
+    // '0' is the character after '/'.
+    const entries = this.#ports.store.read(folder, `${folder.slice(0, -1)}0`)
+    return entries.map(({ bytes }) => decodeCbor(bytes)[0] as Row)
   }
 }

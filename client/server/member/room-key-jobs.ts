@@ -1,0 +1,38 @@
+// Connects room-keys.ts to the backend's storage, alarm and client.
+//
+// Its records bypass the client's storage, so that revoking a user who has no room's key, which is
+// the usual case, does not have to open the client.
+
+import type { JobInput } from '../../../protocol/server/jobs.ts'
+import { oncePer, wallClockMs } from '../../core/index.ts'
+import { groupSeed, withRoomRoster } from '../../documents/room-admin.ts'
+import type { MemberAccess } from './member-access.ts'
+import { RoomKeys } from './room-keys.ts'
+
+const roomKeysOf = oncePer(
+  (member: MemberAccess) =>
+    new RoomKeys({
+      store: member.host.store,
+      nowMs: wallClockMs,
+      wakeAt: (atMs) => member.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
+      withRoster: (room, work) =>
+        member.withSession(({ waypost }) => withRoomRoster(waypost, room, work)),
+      seedOf: (epoch, role) => member.withSession(({ waypost }) => groupSeed(waypost, epoch, role)),
+    }),
+)
+
+export function grantRoomKey(member: MemberAccess, request: JobInput<'grantRoomKey'>) {
+  return roomKeysOf(member).grant(request)
+}
+
+export function revokeRoomKeys(member: MemberAccess, { userId }: JobInput<'revokeRoomKeys'>) {
+  return roomKeysOf(member).revoke(userId)
+}
+
+export function withdrawRoomKey(member: MemberAccess, input: JobInput<'withdrawRoomKey'>) {
+  return roomKeysOf(member).withdraw(input.userId, input.room)
+}
+
+export function rotateRoomKeys(member: MemberAccess) {
+  return roomKeysOf(member).rotateDue()
+}
