@@ -86,6 +86,7 @@ const INTEGRATION = [
   'documents/{attachments,evasion,peer-rights,sharing,tokens}.client',
   'project/{removed-device,stale-sockets}.client',
   'server/room-document.client',
+  'server/login*.client',
   'users/*.client',
 
   // Data that must survive outages and crashes.

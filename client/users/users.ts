@@ -161,7 +161,7 @@ export class Users {
 
   /**
    * Closes the client. A removal is stored, so that the device does not open the user's data again
-   * while it is offline.
+   * while it is offline. With `auth` the login decides that, because a new one lets the device back.
    */
   close(error: WaypostError): Promise<void> {
     if (error.code === 'device-removed')
@@ -229,7 +229,9 @@ export class Users {
       this.#read<Enrolment>('enrolment'),
       this.pins.open(),
     ])
-    if (isRemoved) throw identityError('device-removed', 'this device has been removed')
+    if (isRemoved && client.login === undefined) {
+      throw identityError('device-removed', 'this device has been removed')
+    }
     this.#adopt(stored?.user)
     edges.on('online', (isOnline) => {
       if (isOnline)

@@ -4,11 +4,13 @@ import { JOB_BYTES_MAX } from '../../protocol/server/jobs.ts'
 import type { EdgeFeature, Routes } from '../core/feature.ts'
 import * as s from '../core/schema.ts'
 import { forwardJob } from './jobs.ts'
+import { loginRoutes } from './logins.ts'
 import { onlineRoute } from './online.ts'
 import { roomKeyHooks, roomKeyRoute } from './room-keys.ts'
 import { userRoutes } from './users.ts'
 
 const routes: Routes = {
+  ...loginRoutes,
   ...userRoutes,
   'POST /v1/rooms/:room/document': roomKeyRoute,
   'POST /v1/server/online': onlineRoute,
