@@ -193,6 +193,7 @@ it("syncs over the room's direct links while the edge is down", async () => {
   await expect.poll(() => writer.document.synced || reader.document.synced).toBe(false)
   body(writer.document).insert(0, 'direct')
   await shows(reader.document, 'direct')
+  await writer.document.discardUnsent() // Or closing would wait for the edge.
 })
 
 it("takes its key from the room's password, also where there are tokens", async () => {
