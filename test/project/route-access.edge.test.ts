@@ -79,6 +79,7 @@ const POLICY = {
   room: [
     'GET /v1/rooms/:room',
     'POST /v1/rooms/:room/lease',
+    'POST /v1/rooms/:room/document',
     'GET /v1/topics/:room',
     'POST /v1/topics/:room/lease',
     'GET /v1/agreements/:room',
@@ -87,7 +88,6 @@ const POLICY = {
   join: [
     'GET /v1/documents/:id',
     'POST /v1/documents/:id/lease',
-    'POST /v1/rooms/:room/document',
     'PUT /v1/documents/:id/shares/:peer',
     'DELETE /v1/documents/:id/shares/:peer',
     'PUT /v1/documents/:id/attachments/:attachment/:index',
