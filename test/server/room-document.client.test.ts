@@ -3,6 +3,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import type * as Y from 'yjs'
+import { download } from '../../client/attachments/index.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
@@ -11,11 +12,13 @@ import { roomAccess } from '../../client/documents/room-document.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect } from '../../client/node.ts'
 import { type Access, createBackend, createToken } from '../../client/server/index.ts'
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { body, rawSocket, shows, text } from '../documents/helpers.ts'
 import { closeDiscarding, codeOf, newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { passFor } from '../support/passes.ts'
 import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 import { newUser, openUser, withOutage } from '../support/users.ts'
 
@@ -116,6 +119,43 @@ it('has a new key when a revocation resolves, and the others go on with the same
   await expect.poll(() => stolen.error).toBeDefined()
   expect(text(stolen)).toBe('before')
   expect((await keyOf(mallory, room)).self.id).toEqual(oldKey.self.id)
+})
+
+it('does not give the next key to a request that was admitted before the revocation', async () => {
+  const [room, userId] = [newRoom(), newUser('mallory')]
+  const token = await createToken(TOKEN_SECRET, { userId, issuedAt: new Date(Date.now() - 2_000) })
+  await (await openDocument(await openClient(edge.url, { token: () => token }), { room })).close()
+
+  // The edge checks access before it reads the body, which the attacker holds back.
+  const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>()
+  const writer = writable.getWriter()
+  const pass = await passFor(crypto.getRandomValues(new Uint8Array(32)))
+  const headers = { Authorization: `Bearer ${pass}.${toBase64url(utf8(token))}` }
+  const init = { method: 'POST', headers, body: readable, duplex: 'half' }
+  const response = fetch(`${edge.url}/v1/rooms/${encodeURIComponent(room)}/document`, init)
+  await writer.write(utf8('{'))
+  await fetch(`${edge.url}/health`)
+
+  await backend().revoke(userId)
+  await writer.write(utf8('}'))
+  await writer.close()
+  expect((await response).status).toBe(403)
+})
+
+it('keeps its attachments readable after a rotation, but only for the room', async () => {
+  const [room, userId] = [newRoom(), newUser('bob')]
+  const board = await openDocument(await visitor({ userId: 'ada' }), { room })
+  const photo = await board.attach(new Blob(['a photo']))
+  await (await openDocument(await visitor({ userId }), { room })).close()
+  await backend().revoke(userId)
+  await board.sync()
+  const later = await board.attach(new Blob(['another']))
+
+  const reader = await visitor({ readOnly: ['*'] })
+  await openDocument(reader, { room })
+  expect(await (await download(reader, photo)).text()).toBe('a photo')
+  expect(await (await download(reader, later)).text()).toBe('another')
+  expect(await codeOf(download(await visitor({ rooms: [] }), photo))).toBe('not-allowed')
 })
 
 it('rotates when a writer becomes a reader, and again when the room is withdrawn', async () => {
@@ -221,4 +261,27 @@ it('says what is missing in a room with neither a password nor tokens', async ()
 
   await room.close()
   expect(await codeOf(openDocument(room))).toBe('closed')
+})
+
+it('keeps the document and the record of its holders when TOKEN_SECRET is replaced', async () => {
+  const own = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+  onTestFinished(() => own.stop())
+  const [room, userId] = [newRoom(), newUser('mallory')]
+  const mallory = await openClient(own.url, withAccess({ userId }))
+  const before = await openDocument(mallory, { room })
+  body(before).insert(0, 'kept')
+  await before.sync()
+  const oldKey = await keyOf(mallory, room)
+  await mallory.close()
+
+  const secrets = { TOKEN_SECRET: `${TOKEN_SECRET}, replaced` }
+  await own.restart(secrets)
+  const server = createBackend(secrets, { edge: own.url })
+  await server.revoke(userId)
+  await server.editDocument(room, (doc) => doc.getText('body').insert(4, ' and edited'))
+
+  const ada = await openClient(own.url, { token: () => createToken(secrets.TOKEN_SECRET, {}) })
+  expect(text(await openDocument(ada, { room }))).toBe('kept and edited')
+  expect((await keyOf(ada, room)).self.id).not.toEqual(oldKey.self.id)
+  await ada.close()
 })
