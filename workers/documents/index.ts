@@ -46,9 +46,7 @@ const path = {
   id: s.described("The document's id", s.base64urlOf(SIZES.hash)),
 }
 const query = { network: s.networkName }
-const roomOfDocument = s.optional(
-  s.described("The room's name, if this is a room's document", s.roomName),
-)
+const roomOfDocument = s.described("The room's name, if this is a room's document", s.roomName)
 const share = {
   path: { ...path, peer: s.peerId },
   query,

@@ -20,7 +20,9 @@ import { reportRoomDenial } from '../documents/index.ts'
 import { entryChanged } from '../users/index.ts'
 import { runJob } from './jobs.ts'
 
-/** The first visitor pays for the document's object, and for its roster there and in the backend. */
+/**
+ * The first visitor pays for the document's object, and for its roster there and in the backend.
+ */
 const NEW_ROOM_COST = { rows: 32, bytes: 64 * KIB, retentionDays: RETENTION_DAYS_MAX }
 
 const hash = s.base64urlOf(SIZES.hash)

@@ -38,7 +38,10 @@ export async function admitServer(c: EdgeContext): Promise<HttpRefusal | undefin
 
 async function isSigned(secret: string, signedAtMs: number, signature: string): Promise<boolean> {
   const algorithm = { name: 'HMAC', hash: 'SHA-256' }
-  const key = await crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['verify'])
+  const key = await crypto.subtle.importKey('raw', utf8(secret).slice(), algorithm, false, [
+    'verify',
+  ])
   const presented = fromBase64url(signature) ?? new Uint8Array()
-  return crypto.subtle.verify('HMAC', key, presented, utf8(serverCredentialText(signedAtMs)))
+  const signed = utf8(serverCredentialText(signedAtMs))
+  return crypto.subtle.verify('HMAC', key, presented.slice(), signed.slice())
 }
