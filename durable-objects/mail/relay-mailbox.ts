@@ -254,6 +254,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     batch: Uint8Array,
     address?: string,
     payer?: Payer,
+    isFromBackend = false,
   ): Promise<PutResult> {
     const requests = (trySplitPutBatch(batch) ?? []).map(tryDecodePutRequest)
     if (requests[0] === undefined) return refused('malformed')
@@ -272,7 +273,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         this.#reporter.changed(payer)
         if (puts.length === 0) return refused(refusal)
       }
-      return await this.#payAndStore(puts, payer)
+      const asContact = (put: Put): Put => ({ ...put, sender: 'contact' })
+      return await this.#payAndStore(isFromBackend ? puts.map(asContact) : puts, payer)
     } finally {
       this.#verifying--
     }

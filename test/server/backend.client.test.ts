@@ -1,8 +1,11 @@
 // Tests `waypost/server` from Node, against a real edge whose backend is killed and restarted.
 
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
+import { PrekeyPublisher } from '../../client/mail/prekeys.ts'
 import {
   type Backend,
   createBackend,
@@ -10,17 +13,20 @@ import {
   SERVER_USER_ID,
 } from '../../client/server/index.ts'
 import { findUser, listDevices, verifyUser } from '../../client/users/api.ts'
+import { ADMIN_TOKEN, runCli } from '../support/cli.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { CLOSED, TOKEN_SECRET, withAccess } from '../support/tokens.ts'
-import { IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
+import { deviceDirectory, IDENTITY_SECRET, newUser, openUser } from '../support/users.ts'
+import { Browser } from './login-app.ts'
 
+const vars = { ...CLOSED, ADMIN_TOKEN, IDENTITY_SECRET }
 let edge: LocalEdge
 let backend: Backend
 
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { ...CLOSED, IDENTITY_SECRET } })
-  backend = createBackend({ TOKEN_SECRET }, { edge: edge.url })
+  edge = await LocalEdge.start({ vars })
+  backend = createBackend({ TOKEN_SECRET, IDENTITY_SECRET }, { edge: edge.url })
 })
 afterAll(() => edge.stop())
 
@@ -90,9 +96,12 @@ describe('mail', () => {
 describe('users who have never logged in', () => {
   it('get mail and documents from a page, once the server has added them', async () => {
     const bob = newUser('bob')
-    const ada = await openUser(edge.url, newUser('ada'))
-    const write = () =>
-      ada.channel('alerts').send('Hi', { to: { userId: bob }, keepForNextLogin: true })
+    const logIn = async (userId: string) => {
+      const browser = new Browser(edge.url, { TOKEN_SECRET, IDENTITY_SECRET })
+      return (await browser.logIn(userId)).connect()
+    }
+    const ada = await logIn(newUser('ada'))
+    const write = () => ada.channel('alerts').send('Hi', { to: { userId: bob } })
     expect(await codeOf(write())).toBe('user-unknown')
 
     await backend.addUsers([bob, ada.userId as string])
@@ -104,7 +113,7 @@ describe('users who have never logged in', () => {
     await notes.sync()
     await ada.close()
 
-    const waypost = await openUser(edge.url, bob)
+    const waypost = await logIn(bob)
     const inbox = inboxOf(waypost)
     const shared = await openDocument(waypost, notes.url)
     await expect.poll(() => shared.doc.getText().toString()).toBe('welcome')
@@ -201,4 +210,47 @@ describe('nobody else can act as the server', () => {
     const creating = createToken(TOKEN_SECRET, { userId: SERVER_USER_ID })
     await expect(creating).rejects.toThrow('reserved')
   })
+})
+
+it('the alarm sends what was in the outbox when the edge was killed', async () => {
+  // A device that has published no prekeys cannot be written to yet.
+  const publish = vi.spyOn(PrekeyPublisher.prototype, 'publish').mockRejectedValue(new Error('off'))
+  const bob = newUser('bob')
+  await (await openUser(edge.url, bob)).close()
+  publish.mockRestore()
+
+  // Messages are stored in order, so the first is on disk once the second has been sent.
+  const ada = newUser('ada')
+  await backend.addUsers([ada])
+  const stuck = codeOf(backend.send('alerts', 'stuck', { to: { userId: bob } }))
+  for (const text of ['one', 'two']) {
+    await backend.send('alerts', text, { to: { userId: ada } })
+  }
+  await edge.kill()
+  expect(await stuck).toBe('edge-unreachable')
+
+  await edge.up()
+  const inbox = inboxOf(await openUser(edge.url, bob))
+  await expect.poll(() => inbox, { timeout: 40_000 }).toEqual([fromServer('stuck')])
+}, 60_000)
+
+it('a backup restores the backend, which goes on where it was', async () => {
+  const [room, bob] = [newRoom(), newUser('bob')]
+  await backend.editDocument(room, (doc) => doc.getText().insert(0, 'kept'))
+  await backend.send('alerts', 'before', { to: { userId: bob } })
+
+  const file = join(deviceDirectory(1), 'backup.gz')
+  await runCli(['backup', edge.url, file])
+  await edge.kill()
+  for (const name of readdirSync(edge.objects)) {
+    rmSync(join(edge.objects, name), { recursive: true })
+  }
+  // With another secret, only the backup can give the backend its identity.
+  await edge.restart({ ...vars, IDENTITY_SECRET: `not ${IDENTITY_SECRET}` })
+  await runCli(['restore', edge.url, file])
+
+  expect((await backend.readDocument(room)).getText().toString()).toBe('kept')
+  await backend.send('alerts', 'after', { to: { userId: bob } })
+  const inbox = inboxOf(await openUser(edge.url, bob))
+  await expect.poll(() => inbox).toEqual(['before', 'after'].map(fromServer))
 })

@@ -70,7 +70,7 @@ export class BackendClient implements Member {
     await this.#later.runDue((job) => this.#do(job), logFailure('doing a stored job'))
     if (isMailDue) {
       await this.#access
-        .withSession((session) => session.settleMail())
+        .withSession((session) => this.#settleMail(session))
         .catch(logFailure('sending its stored mail'))
     }
     this.#setAlarm()
@@ -83,6 +83,14 @@ export class BackendClient implements Member {
 
     const implementation = JOBS[name] as (member: MemberAccess, input: unknown) => Promise<unknown>
     return implementation(this.#access, input)
+  }
+
+  /** A busy client may never close, and must not be taken for one that keeps failing. */
+  async #settleMail(session: Session): Promise<void> {
+    await session.settleMail()
+    if (session.backlog !== 'unsent') {
+      this.#reschedule(scheduleWhileOpen(NO_MAIL, wallClockMs()))
+    }
   }
 
   #open(): Promise<Session> {

@@ -5,7 +5,7 @@ import { editDocument, readDocument } from './documents.ts'
 import type { MemberAccess } from './member-access.ts'
 import { sendToRoom, sendToUser } from './messages.ts'
 import { grantRoomKey, revokeRoomKeys, rotateRoomKeys, withdrawRoomKey } from './room-key-jobs.ts'
-import { addUsers } from './users.ts'
+import { enrolUsers, findUnknownUsers } from './users.ts'
 
 type Implementations = {
   readonly [Name in JobName]: (
@@ -15,8 +15,9 @@ type Implementations = {
 }
 
 export const JOBS: Implementations = {
-  addUsers,
   editDocument,
+  enrolUsers,
+  findUnknownUsers,
   grantRoomKey,
   readDocument,
   revokeRoomKeys,
