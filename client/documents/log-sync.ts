@@ -572,7 +572,9 @@ export class LogSync {
       }
 
       connection.check()
-      const isPermanent = error.code === 'not-allowed' || error.code === 'identity-replaced'
+      // Right after a revocation, even a new token of a user who is still admitted can be too old.
+      const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
+      const isPermanent = isRefused || error.code === 'identity-replaced'
       const waitMs = backoffMs(this.#renewals - 1, RESTART_MS, DOCUMENT_RETRY_MS)
       return this.#pause('refused', { error, isPermanent }, waitMs)
     }

@@ -4,6 +4,7 @@ import type { JobInput, JobName, JobResult } from '../../../protocol/server/jobs
 import { editDocument, readDocument } from './documents.ts'
 import type { MemberAccess } from './member-access.ts'
 import { sendToRoom, sendToUser } from './messages.ts'
+import { grantRoomKey, revokeRoomKeys, rotateRoomKeys, withdrawRoomKey } from './room-key-jobs.ts'
 import { enrolUsers, findUnknownUsers } from './users.ts'
 
 type Implementations = {
@@ -17,7 +18,11 @@ export const JOBS: Implementations = {
   editDocument,
   enrolUsers,
   findUnknownUsers,
+  grantRoomKey,
   readDocument,
+  revokeRoomKeys,
+  rotateRoomKeys,
   sendToRoom,
   sendToUser,
+  withdrawRoomKey,
 }
