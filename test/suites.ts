@@ -86,6 +86,7 @@ const INTEGRATION = [
   'documents/{attachments,evasion,peer-rights,sharing,tokens}.client',
   'project/{removed-device,stale-sockets}.client',
   'server/*.{build,client}',
+  'server/room-attachments.client',
   'users/*.client',
 
   // Data that must survive outages and crashes.
