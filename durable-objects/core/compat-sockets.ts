@@ -82,7 +82,9 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
     return undefined
   }
 
-  /** These clients cannot bring a new token, so each socket depends on the one that it came with. */
+  /**
+   * These clients cannot bring a new token, so each socket depends on the one that it came with.
+   */
   async recheckSockets({ userId }: RevokedUser): Promise<boolean> {
     this.grants.noteRevocation(userId)
 

@@ -10,16 +10,16 @@ export function directoryShard(env: ServiceEnv, network: string, key: string) {
 }
 
 /** Resolves to the entry of the user whose current or replaced identity this is. */
-export async function findOwner(
+export function findOwner(
   env: ServiceEnv,
   network: string,
   id: PeerId,
 ): Promise<UserEntry | undefined> {
-  const userId = await directoryShard(env, network, id).claimant(id)
-  if (userId === undefined) {
-    return undefined
-  }
+  const entryOf = (userId: string | undefined) =>
+    userId === undefined ? undefined : directoryShard(env, network, userId).entry(userId)
 
-  const entry = await directoryShard(env, network, userId).entry(userId)
-  return entry?.id === id || entry?.previousIds.includes(id) ? entry : undefined
+  return directoryShard(env, network, id)
+    .claimant(id)
+    .then(entryOf)
+    .then((entry) => (entry?.id === id || entry?.previousIds.includes(id) ? entry : undefined))
 }

@@ -28,7 +28,8 @@ export interface Lease {
 
 /**
  * Maximum time before a token is verified again. The limit is needed because the token's signing
- * key may have been removed from `TOKEN_JWKS_URL`. An operator who lowers `ACCESS_LEASE_MS` lowers it too.
+ * key may have been removed from `TOKEN_JWKS_URL`. An operator who lowers `ACCESS_LEASE_MS` lowers
+ * it too.
  */
 const tokenLeaseMaxMs = (accessLeaseMs: number) => Math.min(600_000, 10 * accessLeaseMs)
 

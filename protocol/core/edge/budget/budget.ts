@@ -145,10 +145,8 @@ export class Budget {
     return bytes <= 0 ? Promise.resolve() : this.#service.release(bytes).catch(() => {})
   }
 
-  async refillReserve(payer: Payer, cause: RefillCause): Promise<void> {
-    if (payer !== undefined) {
-      await this.#service.refillReserve(payer, cause)
-    }
+  refillReserve(payer: number, cause: RefillCause): Promise<void> {
+    return this.#service.refillReserve(payer, cause)
   }
 
   #pay(payer: number, cost: Cost): Promise<void> | undefined {
