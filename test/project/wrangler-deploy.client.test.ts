@@ -9,10 +9,12 @@ import { delimiter, join } from 'node:path'
 import { promisify } from 'node:util'
 import { convertV4MiniflareOptions, Miniflare } from 'miniflare'
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { createBackend } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { root } from '../../scripts/paths.ts'
 import { hasMailbox, openMailPeer } from '../mail/clients.ts'
 import { openClient } from '../support/clients.ts'
+import { TOKEN_SECRET } from '../support/tokens.ts'
 import { CloudflareApi, type Upload } from './cloudflare-api.ts'
 import { trackedFiles } from './repository-files.ts'
 
@@ -163,4 +165,12 @@ it('takes secrets of any format later, and hides the generated one even from an 
   }
   expect(await backupStatus('default/#blacklist')).toBe(200)
   expect(await backupStatus('#pass-secret')).toBe(400)
+})
+
+it('runs the backend for a server in Node, once it has a TOKEN_SECRET', async () => {
+  await start({ TOKEN_SECRET })
+  const backend = createBackend({ TOKEN_SECRET }, { edge: url })
+
+  await backend.editDocument('board', (doc) => doc.getText().insert(0, 'from Node'))
+  expect((await backend.readDocument('board')).getText().toString()).toBe('from Node')
 })

@@ -41,6 +41,7 @@ import { socketRequest, socketRoute } from '../core/routes/socket.ts'
 import * as s from '../core/schema.ts'
 import {
   deviceMailbox,
+  isFromBackend,
   mailboxOf,
   mailboxQuery,
   OWNER,
@@ -298,7 +299,8 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   const { head, oneTime, proofOfWorkNeeded = false }: PrekeyDrawResult = drawn
 
   const nowMs = Date.now()
-  const difficulty = bits(nowMs, extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs))
+  const extra = extraBits(c.env, limitedAddress(c.req.raw, c.env), network, nowMs)
+  const difficulty = isFromBackend(c) ? 0 : bits(nowMs, extra)
   const terms = { scope: SCOPE.mail, resource: await mailResource(hash, audience, id) }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
   const bundle = head === undefined ? null : toBase64url(joinBundle(head, oneTime))
