@@ -79,6 +79,7 @@ const POLICY = {
   room: [
     'GET /v1/rooms/:room',
     'POST /v1/rooms/:room/lease',
+    'POST /v1/rooms/:room/document',
     'GET /v1/topics/:room',
     'POST /v1/topics/:room/lease',
     'GET /v1/agreements/:room',

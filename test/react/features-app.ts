@@ -43,6 +43,16 @@ function Board({ edge, name }: Props) {
   })
 }
 
+function RoomNotes({ edge, name }: Props) {
+  const [room] = hooks.useRoom(clientFor(edge), name, { password: 'correct horse' })
+  const [joined, { role }] = hooks.useDocument(room)
+  const [named] = hooks.useDocument(clientFor(edge), name ? { room: name } : undefined, {
+    password: 'correct horse',
+  })
+  const text = hooks.useContent(named, (doc) => doc.getText().toString())
+  return button(`${role} [${text}]`, () => joined?.doc.getText().insert(0, 'ours'))
+}
+
 function News({ edge, name }: Props) {
   const [headline, setHeadline] = useState('')
   const [news, { size }] = hooks.useTopic<string>(clientFor(edge), name)
@@ -117,7 +127,7 @@ function Photo({ edge, name = 'null' }: Props) {
   return button(`${url?.slice(0, 5)} ${progress} ${error?.code}`, () => {})
 }
 
-const COMPONENTS = { Photo, Notes, Board, News, Owner, Failing, Account, Devices, Login }
+const COMPONENTS = { Photo, Notes, Board, RoomNotes, News, Owner, Failing, Account, Devices, Login }
 
 /** Renders a component `count` times. */
 export function render(component: keyof typeof COMPONENTS, props: Props, count = 1): void {

@@ -32,7 +32,7 @@ import {
 } from './admission.ts'
 import { type Revocation, revokeAccess, undoAbuse } from './revocation.ts'
 
-export { issuedAtMs, type Revocation, refusalOf, revokeAccess, shardOf }
+export { entryChanged, issuedAtMs, type Revocation, refusalOf, revokeAccess, shardOf }
 
 const Device = s.object(
   {
