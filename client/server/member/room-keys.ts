@@ -1,0 +1,264 @@
+// Supplies the keys of the rooms' documents, remembers who has them, and rotates them.
+//
+// A rotation is stored as an intent before it begins, and the intent is deleted only once the edge
+// has the new roster. No key is handed out while a rotation is due, and none before its holder has
+// been stored. The object's alarm finishes the rotations that were postponed or interrupted.
+
+import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { GroupRole } from '../../../protocol/documents/entry.ts'
+import type { RoomKey } from '../../../protocol/documents/room-key.ts'
+import type { JobInput } from '../../../protocol/server/jobs.ts'
+import {
+  type AccessChange,
+  afterGrant,
+  grantWaitMs,
+  type KeyHolder,
+  rotationAfter,
+} from '../../../protocol/server/key-holders.ts'
+import type { MemberStore } from '../../../protocol/server/member.ts'
+import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
+
+/** Each rotation holds a document in memory, and a socket. */
+const PARALLEL_ROTATIONS = 4
+/** A rotation takes a few calls to other objects, of which one request may make 1,000. */
+const ROTATIONS_PER_JOB = 100
+/** An intent that is still stored after this time has been interrupted, and is tried again. */
+export const ROTATION_RETRY_MS = 30_000
+/** Clients whose key was denied make us read a document again at most this often. */
+const REREAD_INTERVAL_MS = 10_000
+
+export interface RoomKeyPorts {
+  readonly store: MemberStore
+  nowMs(): number
+  /** Durably schedules a call of `rotateDue`, unless an earlier one is scheduled. */
+  wakeAt(atMs: number): void
+  withRoster<Result>(room: string, work: (roster: RoomRoster) => Promise<Result>): Promise<Result>
+  seedOf(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
+}
+
+interface RoomRow extends RoomEpoch {
+  readonly readAtMs: number
+}
+
+interface HolderRow extends KeyHolder {
+  readonly room: string
+}
+
+interface Intent {
+  readonly room: string
+  readonly atMs: number
+}
+
+const INTENTS = 'room-keys/intents/'
+const intentKey = (room: string) => INTENTS + room
+const roomKey = (room: string) => `room-keys/rooms/${room}`
+// As JSON, no user's folder is the beginning of another's.
+const holderFolder = (userId: string) => `room-keys/holders/${JSON.stringify(userId)}/`
+const holderKey = (userId: string, room: string) => holderFolder(userId) + room
+const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")
+
+export class RoomKeys {
+  readonly #ports: RoomKeyPorts
+  /** The last task of each room that has any. */
+  readonly #lastTasks = new Map<string, Promise<unknown>>()
+
+  constructor(ports: RoomKeyPorts) {
+    this.#ports = ports
+  }
+
+  /** Resolves to undefined if the room is new, and `mayCreate` is false. */
+  grant(request: JobInput<'grantRoomKey'>): Promise<RoomKey | undefined> {
+    const { room, userId, role, denied, mayCreate } = request
+    return this.#inTurn(room, async () => {
+      if (!mayCreate && this.#get(roomKey(room)) === undefined) {
+        return undefined
+      }
+
+      if (userId !== undefined) {
+        this.#checkRate(userId, room)
+        // A user can have a device with each role. One that already reads is no sign of a change.
+        if (denied?.role !== 'read') {
+          this.#recordChange(userId, role, room)
+        }
+      }
+
+      const epoch = await this.#epochFor(request)
+      const name = { generation: epoch.generation, role }
+      if (userId !== undefined) {
+        const key = holderKey(userId, room)
+        const holder = afterGrant(this.#get<HolderRow>(key), name)
+        this.#ports.store.write(new Map([[key, encodeRow({ ...holder, room })]]))
+      }
+
+      return { ...name, id: epoch.id, seed: toBase64url(await this.#ports.seedOf(epoch, role)) }
+    })
+  }
+
+  /** Takes the user's keys out of use. Call it again until it is done, if there are many. */
+  async revoke(userId: string): Promise<{ readonly isDone: boolean }> {
+    const rooms = this.#recordChange(userId, 'revoked')
+    await this.#rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
+    return { isDone: rooms.length <= ROTATIONS_PER_JOB }
+  }
+
+  /** Call this when the user has been refused access to the room. */
+  async withdraw(userId: string, room: string): Promise<void> {
+    await this.#rotateAll(this.#recordChange(userId, 'none', room))
+  }
+
+  /** Finishes the rotations that were postponed or interrupted. */
+  async rotateDue(): Promise<void> {
+    const intents = this.#list<Intent>(INTENTS)
+    this.#watch(intents)
+
+    const due = intents.filter(({ atMs }) => atMs <= this.#ports.nowMs())
+    await this.#rotateAll(due.slice(0, ROTATIONS_PER_JOB).map(({ room }) => room))
+  }
+
+  #checkRate(userId: string, room: string): void {
+    const holder = this.#get<HolderRow>(holderKey(userId, room))
+    const retryAfterMs = grantWaitMs(holder, this.#ports.nowMs())
+    if (retryAfterMs > 0) {
+      const message = "this user has caused too many rotations of the room's key"
+      throw new WaypostError('rate-limited', message, { retryAfterMs })
+    }
+  }
+
+  /** Stores an intent for each room whose key the user must lose, and returns those rooms. */
+  #recordChange(userId: string, change: AccessChange, onlyRoom?: string): string[] {
+    const nowMs = this.#ports.nowMs()
+    const changes = new Map<string, Uint8Array>()
+    const intents: Intent[] = []
+
+    for (const holder of this.#holders(userId, onlyRoom)) {
+      const { room } = holder
+      const current = this.#get<RoomRow>(roomKey(room))
+      const rotation = current && rotationAfter(change, holder, current.generation, nowMs)
+      if (rotation === undefined) {
+        continue
+      }
+
+      const earlier = this.#get<Intent>(intentKey(room))
+      const intent = { room, atMs: Math.min(rotation.atMs, earlier?.atMs ?? Infinity) }
+      intents.push(intent)
+      changes.set(intentKey(room), encodeRow(intent))
+      changes.set(holderKey(userId, room), encodeRow({ ...rotation.holder, room }))
+    }
+
+    if (intents.length > 0) {
+      this.#watch(intents)
+      this.#ports.store.write(changes)
+    }
+    return intents.map(({ room }) => room)
+  }
+
+  #holders(userId: string, room: string | undefined): HolderRow[] {
+    if (room === undefined) {
+      return this.#list<HolderRow>(holderFolder(userId))
+    }
+
+    const holder = this.#get<HolderRow>(holderKey(userId, room))
+    return holder === undefined ? [] : [holder]
+  }
+
+  #watch(intents: readonly Intent[]): void {
+    const nowMs = this.#ports.nowMs()
+    const times = intents.map(({ atMs }) => (atMs > nowMs ? atMs : nowMs + ROTATION_RETRY_MS))
+    if (times.length > 0) {
+      this.#ports.wakeAt(times.reduce((earliest, atMs) => Math.min(earliest, atMs)))
+    }
+  }
+
+  /** A room that fails does not keep the others from being rotated. */
+  async #rotateAll(rooms: readonly string[]): Promise<void> {
+    const waiting = [...rooms]
+    const errors: unknown[] = []
+
+    const work = async () => {
+      for (let room = waiting.pop(); room !== undefined; room = waiting.pop()) {
+        await this.#rotateIfDue(room).catch((error) => errors.push(error))
+      }
+    }
+    await Promise.all(Array.from({ length: PARALLEL_ROTATIONS }, work))
+
+    if (errors.length > 0) {
+      throw errors[0]
+    }
+  }
+
+  #rotateIfDue(room: string): Promise<void> {
+    return this.#inTurn(room, async () => {
+      if (this.#isDue(room)) {
+        await this.#update(room)
+      }
+    })
+  }
+
+  #isDue(room: string): boolean {
+    const intent = this.#get<Intent>(intentKey(room))
+    return intent !== undefined && intent.atMs <= this.#ports.nowMs()
+  }
+
+  /** Usually answers from storage, so a full room can fetch the next key without a socket. */
+  async #epochFor({ room, role, denied }: JobInput<'grantRoomKey'>): Promise<RoomEpoch> {
+    const known = this.#get<RoomRow>(roomKey(room))
+    if (known === undefined || !known.roles.includes(role) || this.#isDue(room)) {
+      return this.#update(room, role)
+    }
+
+    // If the edge denies the current key, either it or we have lost data.
+    const isDenied = denied?.generation === known.generation && denied.role === role
+    const mayReread = this.#ports.nowMs() >= known.readAtMs + REREAD_INTERVAL_MS
+    return isDenied && mayReread ? this.#update(room, role) : known
+  }
+
+  /** Reads the roster, rotates the keys if necessary, and then adds the role's group. */
+  #update(room: string, role?: GroupRole): Promise<RoomEpoch> {
+    return this.#ports.withRoster(room, async (roster) => {
+      const known = this.#get<RoomRow>(roomKey(room))
+
+      // Without a record of this generation, we cannot know who has its keys.
+      const mustRotate = known?.generation !== roster.epoch.generation || this.#isDue(room)
+      if (mustRotate) {
+        await roster.rotate()
+      }
+      if (role !== undefined) {
+        await roster.addGroup(role)
+      }
+
+      const row = encodeRow({ ...roster.epoch, readAtMs: this.#ports.nowMs() })
+      const changes = new Map<string, Uint8Array | undefined>([[roomKey(room), row]])
+      if (mustRotate) {
+        changes.set(intentKey(room), undefined)
+      }
+      this.#ports.store.write(changes)
+      return roster.epoch
+    })
+  }
+
+  async #inTurn<Result>(room: string, task: () => Promise<Result>): Promise<Result> {
+    const result = (this.#lastTasks.get(room) ?? Promise.resolve()).then(task, task)
+    this.#lastTasks.set(room, result)
+
+    try {
+      return await result
+    } finally {
+      if (this.#lastTasks.get(room) === result) {
+        this.#lastTasks.delete(room)
+      }
+    }
+  }
+
+  #get<Row>(key: string): Row | undefined {
+    const [first] = this.#ports.store.read(key, `${key} `, 1)
+    return first?.key === key ? (decodeCbor(first.bytes)[0] as Row) : undefined
+  }
+
+  #list<Row>(folder: string): Row[] {
+    // '0' is the character after '/'.
+    const entries = this.#ports.store.read(folder, `${folder.slice(0, -1)}0`)
+    return entries.map(({ bytes }) => decodeCbor(bytes)[0] as Row)
+  }
+}
