@@ -64,9 +64,10 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
     'protocol/core/edge/settings/filter-lists.ts#parseOrigins',
     'protocol/core/edge/settings/setting-types.ts',
     'protocol/core/identity/peer-id-codec.ts#parsePeerId',
+    'protocol/server/jobs.ts#decodeJob',
   ],
   'It takes numbers from a hash or an id, or it is an encoder.': [
-    'client/documents/index.ts',
+    'client/documents/opening.ts',
     'client/monitoring/message-traces.ts',
     'protocol/agreement/crypto/signatures.ts',
     'protocol/core/admission/proof-of-work-solver.ts',

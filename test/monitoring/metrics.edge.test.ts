@@ -1,6 +1,7 @@
 // Tests the per-network metrics in GET /metrics.
 
-import { describe, expect, it, vi } from 'vitest'
+import { describe, expect, it, onTestFinished, vi } from 'vitest'
+import { MetricsService } from '../../durable-objects/monitoring/metrics-service.ts'
 import { deployedWith } from '../core/signaling-room/rooms.edge.ts'
 import { keyOf, peerOf, valueRecord } from '../dht/sample-records.ts'
 import { askShard } from '../dht/shard-objects.edge.ts'
@@ -8,6 +9,7 @@ import { allows, put } from '../mail/http.edge.ts'
 import { contactPut, newOwner } from '../mail/participants.ts'
 import { Metrics } from '../support/edge/metrics.ts'
 import { fetchEdge } from '../support/edge/request.ts'
+import { freezeClock } from '../support/frozen-clock.ts'
 import { service, tell } from './network.edge.ts'
 import { summaryOf } from './summaries.ts'
 
@@ -47,9 +49,13 @@ describe('GET /metrics', () => {
       async () => expect((await service.status(network)).health.dht.records).toBe(1),
       20_000,
     )
-    const calls = (of: Metrics) =>
-      of.value('waypost_object_calls_total', { class: 'ServiceObject', outcome: 'succeeded' })
-    const before = calls(await Metrics.read())
+
+    // Other objects report to the same class at any time, so we count only this method. The clock
+    // stands still, so that the shared answer does not expire on a slow machine.
+    freezeClock()
+    const status = vi.spyOn(MetricsService.prototype, 'status')
+    onTestFinished(() => status.mockRestore())
+
     const metrics = await Metrics.read(`?network=${network}`)
     const value = (name: string, more = {}) =>
       metrics.value(`waypost_network_${name}`, { network, ...more })
@@ -62,8 +68,8 @@ describe('GET /metrics', () => {
     expect([value('dht_records'), value('dht_bytes') > 1_000]).toEqual([1, true])
     expect(value('health', { status: 'healthy' })).toBe(1)
     expect(value('health')).toBe(1)
+
     await Metrics.read(`?network=${network}`)
-    // A metrics response does not include the calls that were made to produce it.
-    expect(calls(await Metrics.read()) - before).toBe(1)
+    expect(status.mock.calls).toEqual([[network]])
   })
 })
