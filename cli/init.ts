@@ -18,7 +18,7 @@ const TOOLS = ['miniflare', 'node', 'typescript', 'vite', 'wrangler']
 /** The secrets that an example's server needs for itself. */
 const OWN_SECRETS: Readonly<Record<string, readonly string[]>> = {
   functions: ['JWT_SECRET'],
-  workspace: ['CHAT_PASSWORD'],
+  workspace: ['SESSION_SECRET'],
 }
 
 /**

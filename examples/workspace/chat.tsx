@@ -1,65 +1,56 @@
-// The team chat. Its history is a shared document, so people who come late see it, and messages
-// written offline are sent later. Everyone in the team can edit that document, so the names in it
-// are not verified. Those of direct messages are.
-import type { Room } from 'waypost'
+// The team chat. Its history is in the room's document, so people who come late see it, and
+// messages written offline are sent later. Everyone in the team can edit that document, so the
+// names in it are not verified. Those of direct messages are.
+import type { Room, Waypost } from 'waypost'
 import type { SharedDocument } from 'waypost/documents'
-import {
-  type DocumentDetails,
-  type HandleStatus,
-  useContent,
-  usePeers,
-  usePresence,
-} from 'waypost/react'
-import { Composer, Heading, type Message, Messages, Problem } from './components.tsx'
+import { useContent, usePeers, usePresence } from 'waypost/react'
+import { Heading } from './components.tsx'
+import { Composer, type Message, Messages } from './posts.tsx'
 import { type Presence, person } from './team.ts'
 
 const MESSAGES_MAX = 500
 
-export function Chat({
-  room,
-  chat,
-  status,
-  me,
-}: {
+interface Props {
+  waypost: Waypost
   room: Room<Presence> | undefined
-  chat: SharedDocument | undefined
-  status: HandleStatus & Partial<DocumentDetails>
+  /** The room's document. */
+  team: SharedDocument
   me: string
-}) {
+}
+
+export function Chat({ waypost, room, team, me }: Props) {
   // Messages that were written offline, or before the history arrived, can be anywhere in the
   // array. So we sort them by time.
-  const messages = useContent(chat, (doc) =>
-    doc
-      .getArray<Message>('messages')
-      .toArray()
-      .sort((a, b) => a.sentAt - b.sentAt),
-  )
+  const stored = team.doc.getArray<Message>('messages')
+  const messages = useContent(team, () => stored.toArray().sort((a, b) => a.sentAt - b.sentAt))
+
   const [, updatePresence] = usePresence(room)
-  const typist = usePeers(
-    room,
-    ({ userId, presence }) => presence.isTyping && userId !== me && userId,
-  ).find(Boolean)
+  const typists = usePeers(room, ({ userId, presence }) => (presence.isTyping ? userId : undefined))
+  const typist = typists.find((userId) => userId !== undefined && userId !== me)
+
   const send = (text: string) => {
     updatePresence({ isTyping: false })
-    const list = chat?.doc.getArray<Message>('messages')
-    list?.push([{ id: crypto.randomUUID(), from: me, text, sentAt: Date.now() }])
-    if (list && list.length > MESSAGES_MAX) list.delete(0, list.length - MESSAGES_MAX)
+    stored.push([{ id: crypto.randomUUID(), from: me, text, sentAt: Date.now() }])
+
+    if (stored.length > MESSAGES_MAX) {
+      stored.delete(0, stored.length - MESSAGES_MAX)
+    }
   }
+
   return (
     <>
       <Heading title="Team chat">
         Everyone in the team can read the last {MESSAGES_MAX} messages.
       </Heading>
-      <Problem error={status.error} />
       <Messages
+        waypost={waypost}
         messages={messages}
-        empty={status.synced ? 'No messages yet. Say hello.' : 'Loading…'}
+        empty={team.synced ? 'No messages yet. Say hello.' : 'Loading…'}
         isShared
       />
       <small className="typing">{typist && `${person(typist).name} is typing…`}</small>
       <Composer
         label="Message the team"
-        disabled={!chat || status.state === 'closed'}
         onSend={send}
         onTyping={(isTyping) => updatePresence({ isTyping })}
       />

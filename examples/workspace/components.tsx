@@ -16,6 +16,9 @@ export function Avatar({ userId, isOnline }: { userId: string | undefined; isOnl
 }
 
 const ICONS = {
+  board: 'M4 5h4v14H4zM10 5h4v9h-4zM16 5h4v6h-4z',
+  photo: 'M4 5h16v14H4zM4 16l5-5 4 4 2-2 5 5M15 9h.01',
+  close: 'M7 7l10 10M17 7L7 17',
   chat: 'M4 6a2 2 0 0 1 2-2h12a2 2 0 0 1 2 2v9a2 2 0 0 1-2 2H9l-5 4z',
   files: 'M3 7a2 2 0 0 1 2-2h4l2 3h8a2 2 0 0 1 2 2v8a2 2 0 0 1-2 2H5a2 2 0 0 1-2-2z',
   devices: 'M5 16V7a2 2 0 0 1 2-2h10a2 2 0 0 1 2 2v9zM2 19.5h20',
@@ -42,7 +45,10 @@ export function Empty({ icon, children }: { icon: keyof typeof ICONS; children: 
 }
 
 export function Problem({ error, children }: { error: Error | undefined; children?: ReactNode }) {
-  if (error === undefined) return null
+  if (error === undefined) {
+    return null
+  }
+
   return (
     <p role="alert" className="notice row wrap">
       <span className="grow sentence">{error.message}</span>
@@ -51,21 +57,22 @@ export function Problem({ error, children }: { error: Error | undefined; childre
   )
 }
 
-export function Heading({ title, children }: { title: string; children?: ReactNode }) {
-  return (
-    <header className="heading">
-      <h1>{title}</h1>
-      <p className="muted">{children}</p>
-    </header>
-  )
+interface HeadingProps {
+  title: string
+  action?: ReactNode
+  children?: ReactNode
 }
 
-export interface Message {
-  readonly id: string
-  readonly from: string
-  readonly text: string
-  readonly sentAt: number
-  readonly note?: string | undefined
+export function Heading({ title, action, children }: HeadingProps) {
+  return (
+    <header className="heading row wrap">
+      <div className="grow">
+        <h1>{title}</h1>
+        <p className="muted">{children}</p>
+      </div>
+      {action}
+    </header>
+  )
 }
 
 export function timeOf(time: Date | number): string {
@@ -74,68 +81,7 @@ export function timeOf(time: Date | number): string {
   return date.toLocaleString([], { timeStyle: 'short', ...(!isToday && { dateStyle: 'medium' }) })
 }
 
-/** With `isShared`, everyone's cursor can point at the messages. */
-export function Messages({
-  messages,
-  empty,
-  isShared,
-}: {
-  messages: readonly Message[] | undefined
-  empty: string
-  isShared?: boolean
-}) {
-  return (
-    // biome-ignore lint/a11y/noNoninteractiveTabindex: keyboard users must be able to scroll the log
-    <div className="log" role="log" aria-label="Messages" tabIndex={0}>
-      {!messages?.length && <Empty icon="chat">{messages ? empty : 'Loading…'}</Empty>}
-      <ul className="stack">
-        {messages?.map(({ id, from, text, sentAt, note }) => (
-          <li key={id} className="post row" data-anchor={isShared ? id : undefined}>
-            <Avatar userId={from} />
-            <div className="grow">
-              <b>{person(from).name}</b>{' '}
-              <small>{[timeOf(sentAt), note].filter(Boolean).join(' · ')}</small>
-              <p>{text}</p>
-            </div>
-          </li>
-        ))}
-      </ul>
-    </div>
-  )
-}
-
-export function Composer({
-  label,
-  disabled,
-  onSend,
-  onTyping,
-}: {
-  label: string
-  disabled: boolean
-  onSend(text: string): void
-  onTyping?(isTyping: boolean): void
-}) {
-  return (
-    <form className="row" action={(form) => onSend(String(form.get('text')))}>
-      <input
-        name="text"
-        className="grow"
-        aria-label={label}
-        placeholder={label}
-        autoComplete="off"
-        maxLength={4000}
-        required
-        onChange={({ target }) => onTyping?.(target.value !== '')}
-        onBlur={() => onTyping?.(false)}
-      />
-      <button type="submit" className="primary" disabled={disabled}>
-        Send
-      </button>
-    </form>
-  )
-}
-
-export interface ActionState {
+interface ActionState {
   readonly isPending: boolean
   readonly error?: Error & { readonly code?: string }
 }
@@ -143,6 +89,7 @@ export interface ActionState {
 /** Runs what a button does, and tracks whether it is in progress or has failed. */
 export function useAction<Args extends unknown[]>(action: (...args: Args) => Promise<unknown>) {
   const [state, setState] = useState<ActionState>({ isPending: false })
+
   const run = (...args: Args) => {
     setState({ isPending: true })
     action(...args).then(
@@ -150,18 +97,20 @@ export function useAction<Args extends unknown[]>(action: (...args: Args) => Pro
       (error) => setState({ isPending: false, error }),
     )
   }
+
   return [run, state] as const
 }
 
 /** Calls the application's own server. */
-export async function api(method: string, path: string, body?: object): Promise<Response> {
-  const response = await fetch(path, { method, body: body ? JSON.stringify(body) : null }).catch(
-    (cause) => {
-      throw new Error('The server cannot be reached.', { cause })
-    },
-  )
-  if (!response.ok) throw new Error(await response.text())
-  return response
+export async function post(path: string, body: object = {}): Promise<void> {
+  const request = { method: 'POST', body: JSON.stringify(body) }
+  const response = await fetch(path, request).catch((cause) => {
+    throw new Error('The server cannot be reached.', { cause })
+  })
+
+  if (!response.ok) {
+    throw new Error(await response.text())
+  }
 }
 
 /** The address of a view, such as `#messages/bob`. */
@@ -170,7 +119,7 @@ export const hrefOf = (view: string, target = '') => `#${view}/${encodeURICompon
 export function useRoute() {
   const hash = useSyncExternalStore(onHashChange, () => location.hash)
   const [view, target = ''] = hash.slice(1).split('/')
-  return { view: view || 'chat', target: decodeURIComponent(target) }
+  return { view: view || 'board', target: decodeURIComponent(target) }
 }
 
 function onHashChange(listener: () => void) {

@@ -9,10 +9,16 @@ import { type Presence, person } from './team.ts'
 
 export function Cursors({ room }: { room: Room<Presence> | undefined }) {
   const [, updatePresence] = usePresence(room)
+
   useEffect(() => {
+    const leave = () => updatePresence({ cursor: null })
     const move = ({ target, clientX, clientY }: PointerEvent) => {
       const element = (target as Element).closest<HTMLElement>('[data-anchor]')
-      if (!element?.dataset.anchor) return updatePresence({ cursor: null })
+      if (!element?.dataset.anchor) {
+        leave()
+        return
+      }
+
       const { left, top, width, height } = element.getBoundingClientRect()
       updatePresence({
         cursor: {
@@ -22,7 +28,7 @@ export function Cursors({ room }: { room: Room<Presence> | undefined }) {
         },
       })
     }
-    const leave = () => updatePresence({ cursor: null })
+
     const unmounted = new AbortController()
     document.body.addEventListener('pointermove', move, { signal: unmounted.signal })
     document.body.addEventListener('pointerleave', leave, { signal: unmounted.signal })
@@ -34,9 +40,13 @@ export function Cursors({ room }: { room: Room<Presence> | undefined }) {
     userId,
     cursor: presence.cursor,
   }))
+
   return peers.map(({ connectionId, userId, cursor }) => {
     const element = cursor && document.querySelector(`[data-anchor="${CSS.escape(cursor.anchor)}"]`)
-    if (!element) return null
+    if (!element) {
+      return null
+    }
+
     const { name, color } = person(userId)
     return createPortal(
       <div

@@ -1,5 +1,5 @@
-// A shared document with a TipTap editor and a list of members. It works offline, and the edge
-// cannot read it.
+// A private document with a TipTap editor. Unlike the room's document, it has a list of members,
+// and its owner decides who is on it.
 import { Editor } from '@tiptap/core'
 import Collaboration from '@tiptap/extension-collaboration'
 import Caret from '@tiptap/extension-collaboration-caret'
@@ -27,6 +27,7 @@ export function DocumentView({
 }) {
   const [page, { state, error, role, saved, members = [] }] = useDocument(waypost, nameOrUrl)
   const isClosed = state === 'closed'
+
   return (
     <>
       <Heading title={title}>{isClosed ? 'Closed' : saved ? SAVED[saved] : 'Opening…'}</Heading>
@@ -55,6 +56,7 @@ function TextEditor({
   isEditable: boolean
 }) {
   const element = useRef<HTMLDivElement>(null)
+
   useEffect(() => {
     const { name, color } = person(me)
     const editor = new Editor({
@@ -71,6 +73,7 @@ function TextEditor({
     })
     return () => editor.destroy()
   }, [page, me, isEditable])
+
   return (
     <div data-anchor={page.id}>
       <div ref={element} />
@@ -89,8 +92,10 @@ function Members({
 }) {
   const [change, { isPending, error }] = useAction((action: () => Promise<unknown>) => action())
   const others = TEAM.filter(({ id }) => !members.some(({ userId }) => userId === id))
+
   const add = (form: FormData) =>
     change(() => page.members.add({ userId: String(form.get('userId')) }, form.get('role') as Role))
+
   return (
     <section className="card stack" aria-label="Members">
       <h2>Members</h2>
@@ -137,7 +142,9 @@ function Members({
           </button>
         </form>
       )}
-      <Problem error={error} />
+      <Problem error={error}>
+        {error?.code === 'key-changed' && 'Approve the new key in your direct messages.'}
+      </Problem>
     </section>
   )
 }

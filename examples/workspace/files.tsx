@@ -19,10 +19,14 @@ export function Files({ room, transfers, sendFile }: Props) {
     connectionId,
     device: presence.device,
   }))
+
   const send = (form: FormData) => {
     const to = peers.find(({ connectionId }) => connectionId === form.get('to'))
-    if (to) sendFile(form.get('file') as File, { to, offerTimeoutMs: 5 * 60_000 })
+    if (to) {
+      sendFile(form.get('file') as File, { to, offerTimeoutMs: 5 * 60_000 })
+    }
   }
+
   return (
     <>
       <Heading title="Files">
@@ -66,8 +70,9 @@ function Transfer({ transfer }: { transfer: FileTransfer }) {
     done: from ? 'Received' : 'Sent',
     failed: 'Failed',
   }
+
   return (
-    <li className="card stack">
+    <li className="transfer card stack">
       <div className="row wrap">
         <Icon name="document" />
         <span className="grow">

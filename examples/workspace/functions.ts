@@ -1,93 +1,91 @@
-// The application's server. It signs users in, and gives their browsers tokens and identity
-// secrets.
+// The application's server, which runs in the same Worker as the edge. It has a login, the handler
+// that tells Waypost who is signed in, and a bot.
 //
-// DEMO LOGIN: `/api/login` believes whoever claims to be Ada. Replace that route with your own
-// login before you deploy. The other routes are what a real server does too.
+// DEMO LOGIN: `/api/login` believes whoever claims to be Ada. Replace it before you deploy.
 //
 // `npx waypost init` puts the three secrets into .dev.vars. For a deploy, set each with
 // `npx waypost wrangler secret put NAME --name my-app`.
-import { Hono } from 'hono'
-import { deleteCookie, getCookie, setCookie } from 'hono/cookie'
-import { createBackend, createIdentitySecret, createToken } from 'waypost/server'
-import { type Login, TEAM } from './team.ts'
+import { type Context, Hono } from 'hono'
+import { getSignedCookie, setSignedCookie } from 'hono/cookie'
+import { createBackend } from 'waypost/server'
+import { BOT, type Card, person, ROOM, TEAM } from './team.ts'
 
 interface Env {
   readonly TOKEN_SECRET: string
-  /** Every user's keys follow from this secret, so never change it. */
+  /** Every user's keys are derived from this secret, so never change it. */
   readonly IDENTITY_SECRET: string
-  readonly CHAT_PASSWORD: string
-  /** Workers KV. A deletion can take a minute to reach other locations. */
-  readonly LOGINS: {
-    get(key: string): Promise<string | null>
-    put(key: string, value: string, options: { expirationTtl: number }): Promise<void>
-    delete(key: string): Promise<void>
-  }
+  /** Signs the cookie. Waypost does not use it. */
+  readonly SESSION_SECRET: string
 }
 
 const LOGIN_SECONDS = 30 * 24 * 3600
 
-/** A login is stored under the hash of its cookie. */
-async function loginIdOf(cookie: string): Promise<string> {
-  const hash = new Uint8Array(
-    await crypto.subtle.digest('SHA-256', new TextEncoder().encode(cookie)),
-  )
-  return Array.from(hash.slice(0, 16), (byte) => byte.toString(16).padStart(2, '0')).join('')
-}
-
-const app = new Hono<{ Bindings: Env; Variables: { userId: string; loggedInAt: Date } }>().basePath(
-  '/api',
-)
+const app = new Hono<{ Bindings: Env }>().basePath('/api')
 
 app.post('/login', async (c) => {
   const { userId } = await c.req.json<{ userId: string }>()
-  if (!TEAM.some(({ id }) => id === userId)) return c.text('There is no such user.', 403)
-  const cookie = `${Date.now()}.${crypto.randomUUID()}`
-  await c.env.LOGINS.put(await loginIdOf(cookie), userId, { expirationTtl: LOGIN_SECONDS })
-  const secure = new URL(c.req.url).protocol === 'https:'
-  setCookie(c, 'login', cookie, {
+  const userIds = TEAM.map(({ id }) => id)
+  if (!userIds.includes(userId)) {
+    return c.text('There is no such user.', 403)
+  }
+
+  // This lets you write to colleagues who have never signed in. A real application calls it when
+  // it creates an account.
+  await createBackend(c.env).addUsers(userIds)
+
+  const session = JSON.stringify({ userId, loggedInAtMs: Date.now() })
+  await setSignedCookie(c, 'session', session, c.env.SESSION_SECRET, {
     httpOnly: true,
-    secure,
     sameSite: 'Strict',
+    secure: c.req.url.startsWith('https:'),
     maxAge: LOGIN_SECONDS,
   })
-  return c.json({ userId, chatPassword: c.env.CHAT_PASSWORD } satisfies Login)
-})
-
-// This also succeeds if the login has already ended, so that the page can repeat it.
-app.post('/logout', async (c) => {
-  await c.env.LOGINS.delete(await loginIdOf(getCookie(c, 'login') ?? ''))
-  deleteCookie(c, 'login')
   return c.body(null, 204)
 })
 
-// All routes below need a login. Status 401 tells the client to stop, whereas it retries after
-// other errors.
-app.use(async (c, next) => {
-  const cookie = getCookie(c, 'login') ?? ''
-  const userId = await c.env.LOGINS.get(await loginIdOf(cookie))
-  const loggedInAt = new Date(Number.parseInt(cookie, 10))
-  if (userId === null || (await createBackend(c.env).hasLoginEnded({ userId, loggedInAt })))
+/** Reads the cookie. Waypost remembers which logins have ended, so we need no table of sessions. */
+async function loginOf(c: Context<{ Bindings: Env }>) {
+  const session = await getSignedCookie(c, c.env.SESSION_SECRET, 'session')
+  if (!session) {
+    return undefined
+  }
+
+  const { userId, loggedInAtMs }: { userId: string; loggedInAtMs: number } = JSON.parse(session)
+  const hasExpired = Date.now() > loggedInAtMs + LOGIN_SECONDS * 1000
+  return hasExpired ? undefined : { userId, loggedInAt: new Date(loggedInAtMs) }
+}
+
+// The one route that Waypost needs.
+app.all('/waypost', async (c) => {
+  const login = await loginOf(c)
+  return createBackend(c.env).authorize(c.req.raw, login && { ...login, rooms: [ROOM] })
+})
+
+// The bot puts a stand-up on the board. A webhook or a cron job would make the same calls.
+app.post('/bot', async (c) => {
+  const backend = createBackend(c.env)
+  const login = await loginOf(c)
+  if (login === undefined || (await backend.hasLoginEnded(login))) {
     return c.text('Sign in first.', 401)
-  c.set('userId', userId)
-  c.set('loggedInAt', loggedInAt)
-  c.header('Cache-Control', 'no-store')
-  return next()
-})
+  }
 
-app.get('/token', async (c) => {
-  const { userId, loggedInAt } = c.var
-  return c.text(
-    await createToken(c.env.TOKEN_SECRET, {
-      userId,
-      loggedInAt,
-      rooms: ['team'],
-      rights: ['join', 'send', 'presence', 'mail'],
-    }),
-  )
-})
+  const online = await backend.online(ROOM)
+  const names = online.map(({ userId }) => person(userId).name).sort()
 
-app.get('/identity-secret', async (c) =>
-  c.text(await createIdentitySecret(c.env.IDENTITY_SECRET, { userId: c.var.userId })),
-)
+  await backend.editDocument(ROOM, (doc) => {
+    const cards = doc.getMap<Card>('cards')
+    const open = [...cards.values()].filter(({ id, column }) => id !== BOT.id && column !== 'done')
+
+    // With a fixed key, a repeated call replaces the card instead of adding another.
+    cards.set(BOT.id, {
+      id: BOT.id,
+      text: `Stand-up with ${names.join(', ') || 'nobody'}. Open cards: ${open.length}.`,
+      column: 'todo',
+      from: BOT.id,
+      createdAt: Date.now(),
+    })
+  })
+  return c.body(null, 204)
+})
 
 export default app

@@ -1,11 +1,20 @@
-// Direct messages. They are mail, so they reach all of a user's devices, online or not. Mail keeps
-// no history, so we file each message in a private document, which is the same on each of the
-// user's devices.
+// Direct messages. They are mail, so they wait for a user who is offline or has never signed in.
+//
+// Mail keeps no history, so we file each message in a private document, which is the same on each
+// of the user's devices. That gives up mail's forward secrecy: whoever gets the user's keys can
+// read the history, and that includes our server.
 import { useEffect } from 'react'
-import type { Waypost, WaypostError } from 'waypost'
+import { type Attachment, attachments, type Waypost, type WaypostError } from 'waypost'
 import { useChannel, useContent, useDocument, useListener } from 'waypost/react'
-import { Composer, Heading, type Message, Messages, Problem, useAction } from './components.tsx'
+import { Heading, Problem, useAction } from './components.tsx'
+import { Composer, type Message, Messages } from './posts.tsx'
 import { person } from './team.ts'
+import { Verification } from './verification.tsx'
+
+interface Mail {
+  readonly text: string
+  readonly photo?: Attachment | undefined
+}
 
 interface DirectMessage extends Message {
   /** The other person in the conversation. */
@@ -19,35 +28,54 @@ const RECEIPTS = {
   expired: 'Expired',
 }
 
+export type DirectMessages = ReturnType<typeof useDirectMessages>
+
 export function useDirectMessages(waypost: Waypost, me: string) {
   const [history, { error }] = useDocument(waypost, 'direct-messages', { listed: false })
-  // Mail waits until the history is open.
-  const [mail] = useChannel<string>(waypost, history && 'direct-messages')
   const stored = history?.doc.getMap<DirectMessage>('messages')
   const notes = history?.doc.getMap<string>('notes')
   const seen = history?.doc.getMap<boolean>('seen')
 
-  useListener(mail, 'message', (text, { id, from: { userId }, sentAt }) => {
-    if (userId === undefined || typeof text !== 'string') return
+  // Mail waits until the history is open.
+  const [mail] = useChannel<Mail>(waypost, history && 'direct-messages')
+
+  useListener(mail, 'message', ({ text, photo }, { id, from: { userId }, sentAt }) => {
+    if (userId === undefined || typeof text !== 'string') {
+      return
+    }
+
     // Each of our devices gets the message. They all use the same key, so it is stored once.
     const key = `${userId} ${id}`
-    stored?.set(key, { id: key, from: userId, partner: userId, text, sentAt: sentAt.getTime() })
+    stored?.set(key, {
+      id: key,
+      from: userId,
+      partner: userId,
+      text,
+      photo,
+      sentAt: sentAt.getTime(),
+    })
   })
-  useListener(mail, 'receipt', ({ id, state }) => void notes?.set(`${me} ${id}`, RECEIPTS[state]))
 
-  const send = async (userId: string, text: string) => {
-    if (mail === undefined) return
-    const sending = mail.send(text, { to: { userId }, keepForNextLogin: true })
+  useListener(mail, 'receipt', ({ id, state }) => {
+    notes?.set(`${me} ${id}`, RECEIPTS[state])
+  })
+
+  const send = async (userId: string, content: Mail) => {
+    if (mail === undefined) {
+      throw new Error('Your messages are still loading.')
+    }
+
+    const sending = mail.send(content, { to: { userId } })
     const key = `${me} ${sending.id}`
-    stored?.set(key, { id: key, from: me, partner: userId, text, sentAt: Date.now() })
+    stored?.set(key, { ...content, id: key, from: me, partner: userId, sentAt: Date.now() })
+
     await sending.catch((error: WaypostError) => {
-      if (error.messageId) {
-        // The call has timed out, but the message stays in the outbox, even across a reload, and
-        // its receipt comes later.
-        return
+      // After a timeout the message stays in the outbox, and its receipt comes later.
+      const isStillQueued = error.messageId !== undefined
+      if (!isStillQueued) {
+        notes?.set(key, RECEIPTS.failed)
+        throw error
       }
-      notes?.set(key, RECEIPTS.failed)
-      throw error
     })
   }
 
@@ -60,32 +88,51 @@ export function useDirectMessages(waypost: Waypost, me: string) {
         isUnread: message.from !== me && !seen?.has(message.id),
       })),
   )
-  const unread = (userId?: string) =>
-    all?.filter(({ isUnread, partner }) => isUnread && partner === (userId ?? partner)).length ?? 0
-  return { all, error, unread, send, markSeen: (id: string) => seen?.set(id, true) }
+
+  const unread = all?.filter(({ isUnread }) => isUnread) ?? []
+  return { all, unread, error, send, markSeen: (id: string) => seen?.set(id, true) }
 }
 
-export function Conversation({
-  messages,
-  userId,
-}: {
-  messages: ReturnType<typeof useDirectMessages>
+interface Props {
+  waypost: Waypost
+  messages: DirectMessages
   userId: string
-}) {
+}
+
+export function Conversation({ waypost, messages, userId }: Props) {
   const { name } = person(userId)
   const shown = messages.all?.filter(({ partner }) => partner === userId)
-  const [send, { error }] = useAction((text: string) => messages.send(userId, text))
+
+  const [send, { error }] = useAction((text: string, photo?: Attachment) =>
+    messages.send(userId, { text, photo }),
+  )
+
   useEffect(() => {
-    for (const { id, isUnread } of shown ?? []) if (isUnread) messages.markSeen(id)
+    for (const { id, partner } of messages.unread) {
+      if (partner === userId) {
+        messages.markSeen(id)
+      }
+    }
   })
+
   return (
     <>
       <Heading title={name}>
-        Messages reach all of {name}’s devices, even those that are offline now.
+        Messages wait up to a week for {name}, even before the first sign-in. Photos last a week.
       </Heading>
-      <Messages messages={shown} empty={`This is the start of your conversation with ${name}.`} />
+      <Verification waypost={waypost} userId={userId} />
+      <Messages
+        waypost={waypost}
+        messages={shown}
+        empty={`This is the start of your conversation with ${name}.`}
+      />
       <Problem error={error ?? messages.error} />
-      <Composer label={`Message ${name}`} disabled={shown === undefined} onSend={send} />
+      <Composer
+        label={`Message ${name}`}
+        disabled={shown === undefined}
+        upload={(file) => attachments.upload(waypost, file)}
+        onSend={send}
+      />
     </>
   )
 }

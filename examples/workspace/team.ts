@@ -1,4 +1,5 @@
-// The people of this workspace. A real application gets them from its own database.
+// What the page and the server both know. A real application has its people in a database.
+import type { Attachment } from 'waypost'
 
 export const TEAM = [
   { id: 'ada', name: 'Ada', color: '#6741d9' },
@@ -6,26 +7,30 @@ export const TEAM = [
   { id: 'cy', name: 'Cy', color: '#c2410c' },
 ]
 
+export const BOT = { id: 'bot', name: 'Bot', color: '#1971c2' }
+
 export function person(userId: string | undefined) {
-  return (
-    TEAM.find(({ id }) => id === userId) ?? {
-      id: userId,
-      name: userId ?? 'Someone',
-      color: '#5c5c6c',
-    }
-  )
+  const known = [...TEAM, BOT].find(({ id }) => id === userId)
+  return known ?? { id: userId, name: userId ?? 'Someone', color: '#5c5c6c' }
 }
 
-/** What the server tells the page at sign-in. */
-export interface Login {
-  readonly userId: string
-  /** Opens the document that holds the team chat. */
-  readonly chatPassword: string
+/** The team meets in this room, whose document holds the board and the chat. */
+export const ROOM = 'team'
+
+/** An entry of the map 'cards' in the room's document. */
+export interface Card {
+  readonly id: string
+  readonly text: string
+  readonly column: 'todo' | 'doing' | 'done'
+  /** Everyone in the team can edit the document, so this name is not verified. */
+  readonly from: string
+  readonly createdAt: number
+  readonly photo?: Attachment | undefined
 }
 
 /**
- * What each tab shows to the others in the team's room. Who the user is comes from the token
- * instead, so nobody can fake it.
+ * What each tab shows to the others in the team's room. Who the user is comes from the server
+ * instead, so a peer cannot fake it.
  */
 export interface Presence {
   readonly device: string

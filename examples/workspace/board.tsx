@@ -1,0 +1,115 @@
+// The team's board. Its cards are in the room's document, which everyone who may enter the room can
+// edit, and so can the bot in functions.ts. A card's photo is an attachment of that document.
+import { useState } from 'react'
+import type { Attachment, Waypost } from 'waypost'
+import type { SharedDocument } from 'waypost/documents'
+import { useContent } from 'waypost/react'
+import { Avatar, Heading, Icon, Problem, post, useAction } from './components.tsx'
+import { Composer, Photo } from './posts.tsx'
+import { type Card, person } from './team.ts'
+
+const COLUMNS = [
+  { id: 'todo', title: 'To do', action: 'Start', next: 'doing' },
+  { id: 'doing', title: 'Doing', action: 'Finish', next: 'done' },
+  { id: 'done', title: 'Done', action: 'Reopen', next: 'todo' },
+] as const
+
+interface Props {
+  waypost: Waypost
+  /** The room's document. */
+  team: SharedDocument
+  me: string
+}
+
+export function Board({ waypost, team, me }: Props) {
+  const stored = team.doc.getMap<Card>('cards')
+  const cards =
+    useContent(team, () => [...stored.values()].sort((a, b) => a.createdAt - b.createdAt)) ?? []
+
+  // A moved card is a new element, so we give the keyboard's focus back to it.
+  const [movedId, setMovedId] = useState<string>()
+
+  const add = (text: string, photo?: Attachment) => {
+    const id = crypto.randomUUID()
+    stored.set(id, { id, text, photo, column: 'todo', from: me, createdAt: Date.now() })
+  }
+
+  const move = (card: Card, column: Card['column']) => {
+    stored.set(card.id, { ...card, column })
+    setMovedId(card.id)
+  }
+
+  const [remove, removing] = useAction(async ({ id, photo }: Card) => {
+    // The edge cannot see which photos are still in use, so we tell it.
+    if (photo) {
+      await team.detach(photo)
+    }
+    stored.delete(id)
+  })
+
+  const [askBot, asking] = useAction(() => post('/api/bot'))
+
+  return (
+    <>
+      <Heading
+        title="Board"
+        action={
+          <button type="button" disabled={asking.isPending} onClick={() => askBot()}>
+            Ask the bot for a stand-up
+          </button>
+        }
+      >
+        Everyone in the team can edit it, even offline.
+      </Heading>
+      <Composer
+        label="New card"
+        submitLabel="Add card"
+        upload={(file) => team.attach(file)}
+        onSend={add}
+      />
+      <Problem error={removing.error ?? asking.error} />
+      <div className="board">
+        {COLUMNS.map(({ id, title, action, next }) => (
+          <section key={id} className="stack" aria-label={title}>
+            <h2>{title}</h2>
+            <ul className="stack">
+              {cards
+                .filter(({ column }) => column === id)
+                .map((card) => (
+                  <li key={card.id} className="card stack" data-anchor={card.id}>
+                    {card.photo && <Photo waypost={waypost} photo={card.photo} />}
+                    {card.text && <p>{card.text}</p>}
+                    <div className="row">
+                      <Avatar userId={card.from} />
+                      <small className="grow">{person(card.from).name}</small>
+                      <button
+                        type="button"
+                        ref={card.id === movedId ? focusIfLost : undefined}
+                        onClick={() => move(card, next)}
+                      >
+                        {action}
+                      </button>
+                      <button
+                        type="button"
+                        className="quiet"
+                        aria-label="Delete"
+                        onClick={() => remove(card)}
+                      >
+                        <Icon name="close" />
+                      </button>
+                    </div>
+                  </li>
+                ))}
+            </ul>
+          </section>
+        ))}
+      </div>
+    </>
+  )
+}
+
+function focusIfLost(element: HTMLElement | null) {
+  if (document.activeElement === document.body) {
+    element?.focus()
+  }
+}

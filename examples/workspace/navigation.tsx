@@ -1,0 +1,203 @@
+// The top bar and the sidebar, which is a menu on a phone.
+import { type ReactNode, useState } from 'react'
+import type { HandleState, Room, Waypost } from 'waypost'
+import { useDocuments, usePeers, useStatus } from 'waypost/react'
+import { STATUS } from '../shared/ui.ts'
+import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'
+import type { DirectMessages } from './messages.tsx'
+import { type Presence, person, TEAM } from './team.ts'
+
+type View = 'board' | 'chat' | 'files' | 'devices' | 'document' | 'messages'
+
+interface Props {
+  waypost: Waypost
+  me: string
+  room: Room<Presence> | undefined
+  state: HandleState
+  documents: ReturnType<typeof usePages>
+  unread: DirectMessages['unread']
+  /** The number of files that wait to be accepted. */
+  offers: number
+}
+
+export function Navigation({ waypost, me, room, state, documents, unread, offers }: Props) {
+  const { view, target } = useRoute()
+  const [isMenuOpen, setMenuOpen] = useState(false)
+  const news = offers + unread.length
+  const unreadFrom = (userId: string) => unread.filter(({ from }) => from === userId).length
+
+  const link = (label: ReactNode, to: View, toTarget = '', count = 0) => (
+    <a
+      key={to + toTarget}
+      className="row"
+      href={hrefOf(to, toTarget)}
+      aria-current={view === to && target === toTarget ? 'page' : undefined}
+      onClick={() => setMenuOpen(false)}
+    >
+      {to !== 'messages' && <Icon name={to} />}
+      <span className="grow row">{label}</span>
+      {count > 0 && <span className="badge">{count} new</span>}
+    </a>
+  )
+
+  return (
+    <>
+      <header className="bar">
+        <button
+          type="button"
+          className="menu quiet"
+          aria-label="Menu"
+          aria-expanded={isMenuOpen}
+          onClick={() => setMenuOpen(!isMenuOpen)}
+        >
+          <Icon name="menu" /> {news > 0 && <span className="badge">{news}</span>}
+        </button>
+        <b className="brand">Workspace</b>
+        <ConnectionStatus waypost={waypost} state={state} />
+        <People room={room} me={me} />
+      </header>
+      <nav aria-label="Workspace">
+        {link('Board', 'board')}
+        {link('Team chat', 'chat')}
+        {link('Files', 'files', '', offers)}
+        {link('Your devices', 'devices')}
+        <DocumentLinks {...documents} link={link} onCreated={() => setMenuOpen(false)} />
+        <h2>Direct messages</h2>
+        {TEAM.filter(({ id }) => id !== me).map(({ id }) =>
+          link(<Teammate room={room} userId={id} />, 'messages', id, unreadFrom(id)),
+        )}
+        <Account waypost={waypost} me={me} />
+      </nav>
+    </>
+  )
+}
+
+function Account({ waypost, me }: { waypost: Waypost; me: string }) {
+  const [signOut, { isPending, error }] = useAction((discardUnsent: boolean) =>
+    waypost.signOut({ discardUnsent }),
+  )
+
+  return (
+    <footer className="stack">
+      <Problem error={error} />
+      {error?.code === 'unsent-work' && (
+        <button type="button" onClick={() => signOut(true)}>
+          Discard it and sign out
+        </button>
+      )}
+      <div className="row">
+        <Avatar userId={me} />
+        <b className="grow">{person(me).name}</b>
+        <button type="button" className="quiet" disabled={isPending} onClick={() => signOut(false)}>
+          {isPending ? 'Signing out…' : 'Sign out'}
+        </button>
+      </div>
+    </footer>
+  )
+}
+
+function ConnectionStatus({ waypost, state }: { waypost: Waypost; state: HandleState }) {
+  const [unsent = 0] = useStatus(waypost, (status) => status.unsent)
+  return (
+    <span role="status" className={`status ${state}`}>
+      {STATUS[state]}
+      {state !== 'connected' && unsent > 0 && ` · ${unsent} unsent`}
+    </span>
+  )
+}
+
+function People({ room, me }: { room: Room<Presence> | undefined; me: string }) {
+  const userIds = [...new Set([me, ...usePeers(room, (peer) => peer.userId)])]
+  return (
+    <div className="people">
+      {userIds.map((userId) => (
+        <Avatar key={userId} userId={userId} />
+      ))}
+      <small>{userIds.length} here</small>
+    </div>
+  )
+}
+
+function Teammate({ room, userId }: { room: Room<Presence> | undefined; userId: string }) {
+  const isOnline = usePeers(
+    room,
+    (peer) => peer.userId === userId && peer.state === 'connected',
+  ).includes(true)
+  return (
+    <>
+      <Avatar userId={userId} isOnline={isOnline} /> {person(userId).name}{' '}
+      {isOnline && <small>online</small>}
+    </>
+  )
+}
+
+/**
+ * With this prefix, a page that a user calls 'direct-messages' does not open the history of that
+ * name.
+ */
+const PAGE = 'pages/'
+
+export function usePages(waypost: Waypost) {
+  const [documents = [], { error }] = useDocuments(waypost)
+
+  const pages = documents
+    .flatMap(({ name, url, sharedBy }) =>
+      // A name opens one of our own documents, so we open those of other people by their URL.
+      name?.startsWith(PAGE)
+        ? { title: name.slice(PAGE.length), target: sharedBy ? url : name, sharedBy }
+        : [],
+    )
+    .sort((a, b) => a.title.localeCompare(b.title))
+
+  const titleOf = (target: string) =>
+    target.startsWith(PAGE)
+      ? target.slice(PAGE.length)
+      : (pages.find((page) => page.target === target)?.title ?? 'Document')
+
+  return { pages, error, titleOf }
+}
+
+function DocumentLinks({
+  pages,
+  error,
+  link,
+  onCreated,
+}: ReturnType<typeof usePages> & {
+  link(label: ReactNode, view: View, target: string): ReactNode
+  onCreated(): void
+}) {
+  const create = (form: FormData) => {
+    location.hash = hrefOf('document', PAGE + form.get('title'))
+    onCreated()
+  }
+
+  return (
+    <>
+      <h2>Private documents</h2>
+      {pages.map(({ title, target, sharedBy }) =>
+        link(
+          <span className="grow">
+            {title} {sharedBy && <small>from {person(sharedBy).name}</small>}
+          </span>,
+          'document',
+          target,
+        ),
+      )}
+      <Problem error={error?.code === 'edge-unreachable' ? undefined : error} />
+      <form className="row" action={create}>
+        <input
+          name="title"
+          className="grow"
+          aria-label="New document"
+          placeholder="New document"
+          autoComplete="off"
+          maxLength={60}
+          required
+        />
+        <button type="submit" className="quiet" aria-label="Add">
+          <Icon name="add" />
+        </button>
+      </form>
+    </>
+  )
+}

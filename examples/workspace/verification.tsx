@@ -1,0 +1,71 @@
+// Verifying a colleague. Once two people have compared their safety number, nobody can slip another
+// key between them: if the key changes, nothing is sent or shared until the user approves it.
+import { useCallback, useEffect, useState } from 'react'
+import type { Waypost, WaypostError } from 'waypost'
+import { useListener } from 'waypost/react'
+import { acceptKey, findUser, type User, verifyUser } from 'waypost/users'
+import { Problem, useAction } from './components.tsx'
+import { person } from './team.ts'
+
+export function Verification({ waypost, userId }: { waypost: Waypost; userId: string }) {
+  const [user, setUser] = useState<User>()
+  const [lookupError, setLookupError] = useState<WaypostError>()
+
+  const refresh = useCallback(() => {
+    findUser(waypost, userId).then(setUser, setLookupError)
+  }, [waypost, userId])
+  useEffect(refresh, [refresh])
+  useListener(waypost, 'keychange', refresh)
+
+  const [approve, { error }] = useAction((how: typeof verifyUser, safetyNumber: string) =>
+    how(waypost, userId, safetyNumber).finally(refresh),
+  )
+
+  if (user === undefined) {
+    // The bar at the top already says when we are offline.
+    return <Problem error={lookupError?.code === 'edge-unreachable' ? undefined : lookupError} />
+  }
+
+  const { name } = person(userId)
+  const { verification, safetyNumber, verifiedSafetyNumber } = user
+  const hasChanged = verification === 'changed'
+  const summary = {
+    unverified: `Verify ${name}`,
+    verified: `${name} is verified on this device`,
+    changed: `${name} has a new key. Nothing is sent or shared until you approve it.`,
+  }
+
+  return (
+    <details className={`verification ${verification}`} open={hasChanged}>
+      <summary>{summary[verification]}</summary>
+      <div className="stack">
+        <p>Ask {name}, in person or in a call, whether this number is the same on their screen.</p>
+        <code>{safetyNumber}</code>
+        {verification !== 'verified' && (
+          <div className="row wrap">
+            <button type="button" onClick={() => approve(verifyUser, safetyNumber)}>
+              It is the same
+            </button>
+            {hasChanged && (
+              <button type="button" onClick={() => approve(acceptKey, safetyNumber)}>
+                Accept without comparing
+              </button>
+            )}
+          </div>
+        )}
+        {verifiedSafetyNumber && (
+          <>
+            <p>If {name} still sees the old number, the new key belongs to someone else.</p>
+            <code>{verifiedSafetyNumber}</code>
+            <div className="row">
+              <button type="button" onClick={() => approve(verifyUser, verifiedSafetyNumber)}>
+                Keep the old key
+              </button>
+            </div>
+          </>
+        )}
+        <Problem error={error} />
+      </div>
+    </details>
+  )
+}
