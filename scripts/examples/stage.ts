@@ -72,7 +72,10 @@ export async function furnishWorkspace(open: Open): Promise<[Page, Page]> {
   const [ada, bob] = [await open('Ada'), await open('Bob')]
   await click(ada, 'Continue as Ada')
   await click(bob, 'Continue as Bob')
-  for (const page of [ada, bob]) await shows(page, '2 here')
+  for (const page of [ada, bob]) {
+    await shows(page, '2 here')
+    await page.getByRole('link', { name: 'Team chat' }).click()
+  }
   await converse('Message the team', [
     [ada, 'Good morning! Shall we finish the launch plan?'],
     [bob, 'Yes. I’ll meet you in the document.'],

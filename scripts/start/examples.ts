@@ -10,7 +10,7 @@ export interface Example {
 export const GALLERY: readonly Example[] = [
   {
     name: 'workspace',
-    summary: 'A team app with logins, chat, documents and files.',
+    summary: 'A team app with logins, a board, chat, documents and a bot.',
     hasServer: true,
   },
   { name: 'chat', summary: 'Messages, reactions and typing indicators in a room.' },

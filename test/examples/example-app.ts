@@ -2,10 +2,19 @@
 // this repository's tools.
 
 import { execFile, spawn } from 'node:child_process'
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  copyFileSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { DEV_VARS } from '../../cli/dev-vars.ts'
 import { filesOf } from '../../cli/examples.ts'
 import { writeWorkerConfig } from '../../cli/init.ts'
 import { installFolder } from '../../scripts/install-folder.ts'
@@ -19,6 +28,11 @@ const env = {
   NODE_ENV: undefined,
   CLOUDFLARE_CF_FETCH_ENABLED: 'false',
   WRANGLER_LOG: 'log',
+}
+
+export interface RunningApp {
+  readonly url: string
+  stop(): Promise<unknown>
 }
 
 export class ExampleApp {
@@ -83,10 +97,23 @@ export class ExampleApp {
   }
 
   /** Runs `waypost dev`. Resolves when it has printed the address of the app. */
-  async dev(...args: string[]): Promise<{ readonly url: string; stop(): Promise<unknown> }> {
+  async dev(...args: string[]): Promise<RunningApp> {
     const port = await freePort()
-    const all = [CLI, 'dev', ...args, '--port', `${port}`, '--edge-port', `${await freePort()}`]
-    const child = spawn(process.execPath, all, {
+    const ports = ['--port', `${port}`, '--edge-port', `${await freePort()}`]
+    return this.#start(['dev', ...args, ...ports], port)
+  }
+
+  /** Runs `waypost serve` with the settings of .dev.vars. */
+  async serve(...args: string[]): Promise<RunningApp> {
+    const data = mkdtempSync(join(this.folder, '.serve-'))
+    copyFileSync(join(this.folder, DEV_VARS), join(data, 'settings.env'))
+
+    const port = await freePort()
+    return this.#start(['serve', ...args, '--data', data, '--listen', `127.0.0.1:${port}`], port)
+  }
+
+  #start(args: readonly string[], port: number): Promise<RunningApp> {
+    const child = spawn(process.execPath, [CLI, ...args], {
       cwd: this.folder,
       env,
       stdio: ['ignore', 'pipe', 'pipe'],
@@ -101,11 +128,11 @@ export class ExampleApp {
     return new Promise((resolve, reject) => {
       child.stdout.on('data', (chunk: Buffer) => {
         output += chunk.toString()
-        const url = /your app +(\S+)\/ /.exec(output)?.[1]
+        const url = /your app +(\S+)\/\s/.exec(output)?.[1]
         if (url?.endsWith(`:${port}`)) resolve({ url, stop })
         else if (url !== undefined) void stop()
       })
-      void ended.then(() => reject(new Error(`waypost dev exited:\n${output}`)))
+      void ended.then(() => reject(new Error(`waypost ${args[0]} exited:\n${output}`)))
     })
   }
 

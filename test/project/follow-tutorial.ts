@@ -89,8 +89,8 @@ async function withDev<Result>(
   }
 }
 
-/** Steps 2 to 4, on an open edge. Resolves to the URL fragment of the to-do list. */
-async function asGuests(app: string, browser: Browser, url: string): Promise<string> {
+/** Steps 2 and 3, on an open edge. */
+async function asGuests(app: string, browser: Browser, url: string): Promise<void> {
   const context = await browser.newContext()
   const [one, two] = [await open(context, url), await open(context, url)]
   const met = () => Promise.all([one, two].map((page) => see(page, /\(you\), Guest \d+$/)))
@@ -100,79 +100,54 @@ async function asGuests(app: string, browser: Browser, url: string): Promise<str
   await met()
   await submit(one, 'chat', { text: 'hello' })
   await see(two, /Guest \d+: hello/)
-
-  await editMain(app, [one, two], (code) => code + blocks(4, 'ts')[0])
-  await two.locator('#add').waitFor()
-  await submit(one, 'add', { text: 'Buy milk' })
-  const listUrl = one.url()
-  await two.goto(listUrl)
-  await two.getByLabel('Buy milk').check()
-  await one.locator('#tasks input:checked').waitFor()
-  for (const page of [one, two]) await page.close({ runBeforeUnload: true })
-  await see(await open(context, listUrl), 'Buy milk')
-  return new URL(listUrl).hash
 }
 
-/** Steps 6 and 7, on a closed edge. The list that the guests made must still be there. */
-async function asUsers(app: string, browser: Browser, listUrl: string): Promise<void> {
-  const ada = await open(await browser.newContext(), listUrl)
-  await submit(ada, 'login', { user: 'ada', password: 'wrong' })
+const logIn = (page: Page, user: string, password = `${user}-password`) =>
+  submit(page, 'login', { user, password })
+
+/** Steps 5 to 7, on a closed edge. */
+async function asUsers(app: string, browser: Browser, url: string): Promise<void> {
+  const ada = await open(await browser.newContext(), url)
+  await logIn(ada, 'ada', 'wrong')
   await see(ada, 'The user name or password is wrong.')
-  await submit(ada, 'login', { user: 'ada', password: 'ada-password' })
-  await see(ada, 'Buy milk')
-  const bob = await open(await browser.newContext(), listUrl)
-  await submit(bob, 'login', { user: 'bob', password: 'bob-password' })
+  await logIn(ada, 'ada')
+  await see(ada, 'ada (you)')
+  const bob = await open(await browser.newContext(), url)
+  await logIn(bob, 'bob')
   await see(ada, 'ada (you), bob')
+
+  await editMain(app, [ada, bob], (code) => code + blocks(6, 'ts')[0])
+  await submit(ada, 'add', { text: 'Buy milk' })
+  await bob.getByLabel('Buy milk').check()
+  await ada.locator('#tasks input:checked').waitFor()
 
   await editMain(
     app,
     [ada, bob],
     (code) => code.replace(/^onSubmit\('chat'.*?^\}\)$/ms, '') + blocks(7, 'ts')[0],
   )
-  await see(bob, 'bob (you), ada')
-  await ada.close({ runBeforeUnload: true })
-  await see(bob, /\(you\)$/)
-  await submit(bob, 'chat', { text: '@ada See you tomorrow' })
-  await see(bob, 'You: @ada See you tomorrow')
-  await see(await open(ada.context(), listUrl), 'bob, to you only: See you tomorrow')
+  await see(bob, 'Buy milk')
+  await submit(bob, 'chat', { text: '@cy Welcome to the team' })
+  await see(bob, 'You: @cy Welcome to the team')
 
-  const tabs = [bob, await open(bob.context(), listUrl)]
-  for (const tab of tabs) await see(tab, 'Buy milk')
-  await bob.route('**/api/logout', (route) => route.abort())
-  await Promise.all([bob.waitForRequest('**/api/logout'), bob.click('#logout')])
-  for (const tab of tabs) {
-    await see(tab, 'You are still logged in')
-    await tab.getByText('signed out').waitFor({ state: 'hidden' })
-  }
-  await bob.unroute('**/api/logout')
-  for (const tab of tabs) await seeLoggedOut(tab)
-}
-
-async function seeLoggedOut(page: Page): Promise<void> {
-  await page.locator('dialog[open]').waitFor()
-  const status = await page.evaluate(async () => (await fetch('/api/token')).status)
-  if (status !== 401) throw new Error(`the login form is shown, but /api/token answers ${status}`)
-}
-
-/**
- * A user whose name is not a valid identity name logs in on five devices, and then returns to the
- * one that had to make room.
- */
-async function onFiveDevices(browser: Browser, listUrl: string): Promise<void> {
-  const logIn = (page: Page) => submit(page, 'login', { user: 'Zoë Lee', password: 'zoe-password' })
-  const pages: Page[] = []
-  for (let count = 0; count < 5; count++) {
-    const page = await open(await browser.newContext(), listUrl)
-    await logIn(page)
-    await see(page, 'Buy milk')
-    await page.goto('about:blank')
-    pages.push(page)
+  const otherTab = await open(bob.context(), url)
+  await see(otherTab, 'Buy milk')
+  await bob.click('#logout')
+  for (const tab of [bob, otherTab]) {
+    await tab.locator('dialog[open]').waitFor()
   }
 
-  const replaced = pages[0] as Page
-  await replaced.goto(listUrl)
-  await see(replaced, 'Online: Zoë Lee (you)')
-  await see(replaced, 'Buy milk')
+  await logIn(bob, 'cy')
+  await see(bob, 'bob, to you only: Welcome to the team')
+  await see(bob, 'Buy milk')
+}
+
+/** A user id may contain spaces and letters beyond ASCII. */
+async function asZoe(browser: Browser, url: string): Promise<void> {
+  const page = await open(await browser.newContext(), url)
+  await logIn(page, 'Zoë Lee', 'zoe-password')
+  await see(page, 'Online: Zoë Lee (you)')
+  await see(page, 'Buy milk')
 }
 
 /** Rejects at the first step that does not work as the tutorial describes. */
@@ -191,18 +166,18 @@ export async function followTutorial(): Promise<void> {
     write('tsconfig.json', blocks(1, 'json')[0])
     write('client.ts', blocks(2, 'ts')[0])
     write('main.ts', blocks(2, 'ts')[1])
-    const list = await withDev(app, browser, (url) => asGuests(app, browser, url))
+    await withDev(app, browser, (url) => asGuests(app, browser, url))
 
-    run(blocks(5, 'sh')[0], app)
+    run(blocks(4, 'sh')[0], app)
     appendFileSync(
       join(app, '.dev.vars'),
-      blocks(5, 'ini')[0].replace('}', ',"Zoë Lee":"zoe-password"}'),
+      blocks(4, 'ini')[0].replace('}', ',"Zoë Lee":"zoe-password"}'),
     )
-    write('functions.ts', blocks(5, 'ts')[0])
-    write('client.ts', blocks(6, 'ts')[0])
+    write('functions.ts', blocks(4, 'ts')[0])
+    write('client.ts', blocks(5, 'ts')[0])
     await withDev(app, browser, async (url) => {
-      await asUsers(app, browser, url + list)
-      await onFiveDevices(browser, url + list)
+      await asUsers(app, browser, url)
+      await asZoe(browser, url)
     })
 
     execFileSync(process.execPath, [join(root, 'node_modules/typescript/bin/tsc'), '-p', app], {

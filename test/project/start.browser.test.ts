@@ -58,7 +58,7 @@ it('runs an example on its own edge, and one with a server until it is stopped',
 
   await page.goto(`${url}/examples/workspace/`)
   await page.getByRole('button', { name: 'Continue as Ada' }).click(SLOW)
-  await page.getByRole('textbox', { name: 'Message the team' }).waitFor()
+  await page.getByRole('textbox', { name: 'New card' }).waitFor()
 
   child.kill()
   await expect.poll(() => fetch(page.url()).catch(() => 'stopped')).toBe('stopped')
