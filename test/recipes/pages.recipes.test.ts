@@ -5,7 +5,7 @@ import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
-import { createIdentitySecret, createToken } from '../../client/server/index.ts'
+import { createBackend, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { newRoom, openClient } from '../support/clients.ts'
@@ -217,19 +217,30 @@ it('a Vue component waits for the login, follows a topic, and unsubscribes', asy
   onTestFinished(() => closed.stop())
   const script = `import { createApp } from 'vue'
     import Score from './Score.vue'
-    import { connectAs } from './client'
-    Object.assign(globalThis, { connectAs, app: createApp(Score), edgeUrl: '${closed.url}' })
+    import { connectUser } from './client'
+    Object.assign(globalThis, { connectUser, app: createApp(Score), edgeUrl: '${closed.url}' })
     app.mount(document.body)`
   const app = await serveRecipe('vue', script)
   onTestFinished(app.close)
   const page = await open(app.url)
-  await page.route('**/api/*', (route) => route.fulfill({ status: 401 }))
-  expect(await page.evaluate("connectAs('ada').catch((error) => error.code)")).toBe('not-allowed')
-  await page.route('**/api/*', async (route) => {
-    const create = route.request().url().endsWith('token') ? createToken : createIdentitySecret
-    await route.fulfill({ body: await create(secret, { userId: 'ada' }) })
+
+  const secrets = { TOKEN_SECRET: secret, IDENTITY_SECRET: crypto.randomUUID() }
+  const backend = createBackend(secrets, { edge: closed.url })
+  let login: { userId: string } | undefined
+  await page.route('**/api/waypost', async (route) => {
+    const request = new Request(route.request().url(), {
+      method: 'POST',
+      headers: { 'Content-Type': 'application/json' },
+      body: route.request().postData(),
+    })
+    const response = await backend.authorize(request, login)
+    await route.fulfill({ status: response.status, json: await response.json() })
   })
-  await page.evaluate("connectAs('ada')")
+
+  expect(await page.evaluate('connectUser().catch((error) => error.code)')).toBe('signed-out')
+  login = { userId: 'Zoë Lee' }
+  await page.evaluate('connectUser()')
+
   const bob = await openClient(closed.url, { token: () => createToken(secret, { userId: 'bob' }) })
   const topic = await openTopic(bob, 'score')
   await expect.poll(() => topic.size).toBe(2)
@@ -237,30 +248,6 @@ it('a Vue component waits for the login, follows a topic, and unsubscribes', asy
   await shows(page, 'output', '1:0')
   await page.evaluate('app.unmount()')
   await expect.poll(() => topic.size).toBe(1)
-})
-
-it('the Vue login accepts any user name, and works on a fifth device', async () => {
-  const secret = crypto.randomUUID()
-  const closed = await LocalEdge.start({ vars: { TOKEN_SECRET: secret } })
-  onTestFinished(() => closed.stop())
-  const script = `import { identities } from 'waypost'
-    import { connectAs } from './client'
-    Object.assign(globalThis, { connectAs, identities, edgeUrl: '${closed.url}' })`
-  const app = await serveRecipe('vue', script)
-  onTestFinished(app.close)
-  const page = await open(app.url)
-  await page.route('**/api/*', async (route) => {
-    const create = route.request().url().endsWith('token') ? createToken : createIdentitySecret
-    await route.fulfill({ body: await create(secret, { userId: 'Zoë Lee' }) })
-  })
-  const logIn = () =>
-    page.evaluate("connectAs('Zoë Lee').then(() => 'connected', (error) => error.code)")
-  for (let count = 0; count < 4; count++) {
-    expect(await logIn()).toBe('connected')
-    // The edge still lists the device.
-    await page.evaluate("identities.forget(encodeURIComponent('Zoë Lee'))")
-  }
-  expect(await logIn()).toBe('connected')
 })
 
 const MAIN = "import './main.ts'"
