@@ -335,8 +335,8 @@ describe('two people with two devices each', () => {
       expect.poll(progress, { timeout: 200_000, interval: 250 }).toBeGreaterThan(fraction)
     for (const device of [adaLaptop, bobLaptop]) await goTo(device, 'Files')
     await adaLaptop.page.getByLabel('File', { exact: true }).setInputFiles(path)
-    // The phones have closed their pages, but they have the same label as the laptop until they have
-    // left the room.
+    // The phones have closed their pages, but they have the same label as the laptop until they
+    // have left the room.
     await expect.poll(() => adaLaptop.page.getByRole('option').count(), { timeout: 60_000 }).toBe(1)
     await adaLaptop.page.getByLabel('Recipient').selectOption({ label: 'Bob’s computer' })
     await button(adaLaptop, 'Send file').click()
