@@ -47,7 +47,11 @@ export function Board({ waypost, team, me }: Props) {
     stored.delete(id)
   })
 
-  const [askBot, asking] = useAction(() => post('/api/bot'))
+  const [askBot, asking] = useAction(async () => {
+    // The bot reads what the edge has stored, so our latest edits must be there first.
+    await team.sync()
+    await post('/api/bot')
+  })
 
   return (
     <>

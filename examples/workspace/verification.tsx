@@ -1,5 +1,6 @@
-// Verifying a colleague. Once two people have compared their safety number, nobody can slip another
-// key between them: if the key changes, nothing is sent or shared until the user approves it.
+// Verifying a colleague. Once two people have compared their safety number, a change of key stops
+// all sending and sharing until the user approves it. This guards against someone who takes over
+// the colleague's login, but not against our own server, which can derive everyone's keys.
 import { useCallback, useEffect, useState } from 'react'
 import type { Waypost, WaypostError } from 'waypost'
 import { useListener } from 'waypost/react'

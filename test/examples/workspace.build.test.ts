@@ -136,16 +136,8 @@ describe.each([
     await button(ada, 'Start').click()
     await expect.poll(() => ada.page.locator(':focus').textContent()).toBe('Finish')
 
-    // The bot sees the card once the edge has stored it.
-    await expect
-      .poll(
-        async () => {
-          await button(ada, 'Ask the bot for a stand-up').click()
-          return ada.page.getByText('Stand-up with').textContent()
-        },
-        { timeout: 30_000, interval: 1_000 },
-      )
-      .toBe('Stand-up with Ada. Open cards: 1.')
+    await button(ada, 'Ask the bot for a stand-up').click()
+    await shows(ada, 'Stand-up with Ada. Open cards: 1.')
   })
 
   it('shares a document with a colleague who has never signed in, and sends him a photo', async () => {
