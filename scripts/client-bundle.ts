@@ -2,7 +2,6 @@
 
 import { join, win32 } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
-import { SIZES } from '../protocol/core/crypto/suite.ts'
 import { root, withForwardSlashes } from './paths.ts'
 
 const CORE = join(root, 'client', 'index.ts')
@@ -39,8 +38,6 @@ const SMALL = /\/tokens\.ts$/
  * the first room is being joined.
  */
 const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
-/** The room key, the outbox and the inbox, which also load while the first room is being joined. */
-const ROOM_KEY = /\/room\/traffic-parts\.ts$/
 /**
  * Noble keeps SHA-256 in one module with SHA-512, which other chunks need. An application's bundler
  * would send both to every page, so the package includes the part that this module uses.
@@ -80,76 +77,6 @@ const LATER =
 /** The reports, which load at the same time. */
 const STANDBY = /\/client\/standby\.ts$/
 
-/**
- * The package keeps its names, layout and doc comments, but its constants are folded into the code
- * that uses them. An application's bundler cannot do that later, because it turns each top-level
- * `const` into a `var` first.
- */
-const FOLD_CONSTANTS = {
-  compress: { sequences: false, joinVars: false },
-  mangle: false,
-  codegen: { removeWhitespace: false },
-}
-
-/**
- * Bundlers fold only plain constants. The sizes of keys and signatures are fields of an object, so
- * their table and all layouts that derive from it would otherwise be computed by each page.
- */
-const FOLD_SIZES: Plugin = {
-  name: 'fold-sizes',
-  transform: {
-    filter: { code: /\bSIZES\b[^}]*\} from '[^']*\/suite\.ts'/ },
-    handler: (code) =>
-      code.replace(
-        /\bSIZES\.(\w+)/g,
-        (field, name: keyof typeof SIZES) => `${SIZES[name] ?? field}`,
-      ),
-  },
-}
-
-/**
- * The order of the core's main modules in its script, each preceded by its dependencies. Gzip looks
- * back only 32 kB, so the script is about 1% smaller if related code stays together. Every module
- * listed here becomes part of the core, so remove one that should load later.
- */
-const CORE_ORDER = [
-  'protocol/core/base/cbor.ts',
-  'client/core/base/page-events.ts',
-  'protocol/core/wire/frames.ts',
-  'protocol/core/admission/pass-request.ts',
-  'protocol/core/crypto/webcrypto.ts',
-  'protocol/core/base/names.ts',
-  'protocol/core/session/handshake/responder.ts',
-  'protocol/core/room/upgrade-headers.ts',
-  'protocol/core/room/key/credentials.ts',
-  'protocol/core/session/handshake/initiator.ts',
-  'protocol/core/session/key-exchange/handshake-load.ts',
-  'protocol/core/room/membership/pacing.ts',
-  'protocol/core/room/client/send-queue.ts',
-  'protocol/core/session/records/record-layer.ts',
-  'client/core/link/secure-link.ts',
-  'client/core/link/links.ts',
-  'protocol/core/room/client/roster.ts',
-  'protocol/core/room/client/machine.ts',
-  'client/core/room/active-room.ts',
-  'client/core/base/listeners.ts',
-  'protocol/core/room/host-election.ts',
-  'protocol/core/room/membership/machine.ts',
-  'client/core/channels/channels.ts',
-  'client/core/edge/edges.ts',
-  'client/core/room/room-view.ts',
-]
-
-const ORDER_CORE: Plugin = {
-  name: 'order-core',
-  transform(code, id) {
-    if (id !== CORE) {
-      return undefined
-    }
-    return [...CORE_ORDER.map((path) => `import '../${path}'`), code].join('\n')
-  },
-}
-
 /** Rolldown also asks about resolved paths, which begin with a letter on Windows. */
 export const isPackageImport = (id: string): boolean => /^[\w@]/.test(id) && !win32.isAbsolute(id)
 
@@ -159,9 +86,6 @@ export function pathMatcher(pattern: RegExp): (id: string) => boolean {
 }
 
 const isLater = pathMatcher(LATER)
-const isRoomKey = pathMatcher(ROOM_KEY)
-/** It imports the key schedule, so in the `later` chunk it would pull in the room key. */
-const isPasswordFilter = pathMatcher(/\/password-filter\.ts$/)
 const isOptional = (id: string) =>
   Object.values(OPTIONAL).some((pattern) => pathMatcher(pattern)(id))
 
@@ -204,13 +128,8 @@ export async function bundleClient({
     platform: 'browser',
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
-    // Without this, the initial script would have to export every constant that only later chunks
-    // need.
-    optimization: { inlineConst: { mode: 'all', pass: 2 } },
     plugins: [
       ...plugins,
-      FOLD_SIZES,
-      ORDER_CORE,
       {
         name: 'core',
         buildEnd() {
@@ -226,7 +145,7 @@ export async function bundleClient({
   })
   const { output } = await bundle.generate({
     format: 'es',
-    minify: isPage || FOLD_CONSTANTS,
+    minify: isPage,
     ...(isPage && { postBanner: COMPILE_AHEAD }),
     chunkFileNames: chunkNames,
     codeSplitting: {
@@ -240,7 +159,6 @@ export async function bundleClient({
         ...(isPage ? [{ name: 'sha2', test: pathMatcher(SHA2) }] : []),
         { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY) },
         { name: 'direct', test: pathMatcher(DIRECT) },
-        { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },
         {
           name: 'later',
           test: (id) => isLater(id) && (isPage || !isOptional(id)),

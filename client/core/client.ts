@@ -56,7 +56,6 @@ import type { Handling, PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type RoomRegistry, type StayOptions } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
 import { wrongPasswordError } from './room/room-connection.ts'
-import { TrafficLoader } from './room/room-traffic.ts'
 import { mergePresence, RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
 
@@ -100,7 +99,6 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   readonly room = ''
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
-  readonly trafficLoader: TrafficLoader = new TrafficLoader(this)
   updateCounter = 0
   readonly views = new Map<string, RoomView<Fields>>()
   readonly channels = new Channels<Contact>(this)

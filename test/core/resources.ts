@@ -50,8 +50,6 @@ const ROOM_DELIVERY: Resources = [
   { '#outbox.#machine': ROOM_OUTBOX, '#inbox.#machine': ROOM_INBOX },
 ]
 
-const ROOM_TRAFFIC: Resources = ['#earlySends', { '#parts.delivery': ROOM_DELIVERY }]
-
 const PEER_LINK: Resources = [
   { '#deliveries': ['#open'] },
   { '#link': ['bytesInFlight', { '#held.*': ['bytes'] }] },
@@ -61,8 +59,7 @@ const PEER_LINK: Resources = [
 /** A client that is still in its rooms, and whose calls have all settled. */
 export const IDLE_CLIENT: Resources = [
   '#leaving',
-  { trafficLoader: ['#queued'] },
-  { 'views.*': [{ channels: CHANNELS, traffic: ROOM_TRAFFIC, '#machine': MEMBERSHIP }] },
+  { 'views.*': [{ channels: CHANNELS, delivery: ROOM_DELIVERY, '#machine': MEMBERSHIP }] },
   { 'allRooms.*.connection': ['#sealing', { 'machine.outgoing': SEND_QUEUE }] },
   { 'links.all.*': PEER_LINK },
   { 'streams.#links.*': ['#open', { '#machine': STREAMS }] },

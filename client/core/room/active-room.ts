@@ -58,7 +58,7 @@ export interface ApplicationView {
   /** If the room closed although we did not leave it, `error` is the cause. */
   stateChanged(state: HandleState, error?: WaypostError): void
   receiveKeyMessage(from: Endpoint, message: Uint8Array): void
-  readonly traffic: {
+  readonly delivery: {
     throttled(): void
     end(error: WaypostError): void
   }
@@ -284,7 +284,7 @@ export class ActiveRoom {
       },
       resumed: (resumption) => this.view?.resumed(resumption),
       logged: (entry) => this.view?.logged(entry),
-      throttled: () => this.view?.traffic.throttled(),
+      throttled: () => this.view?.delivery.throttled(),
       received: (as, member, payload) => {
         const link = links.all.get(member.connectionId)
         if (as === 'relay') {
@@ -313,7 +313,7 @@ export class ActiveRoom {
 
   #ended(reason: EndReason, error: WaypostError): void {
     this.#entering.reject(error)
-    this.view?.traffic.end(error)
+    this.view?.delivery.end(error)
     this.#become('closed', reason === 'left' ? undefined : error)
     if (this.view && !this.#leaving) void this.#owner.streams?.closeRoom(this.name)
     this.#owner.roomEnded(this)

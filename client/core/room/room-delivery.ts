@@ -12,11 +12,7 @@ import {
   RoomInbox,
 } from '../../../protocol/core/room/delivery/inbox.ts'
 import { encodeLogged } from '../../../protocol/core/room/delivery/logged-message.ts'
-import {
-  isStream,
-  type LoggedMessage,
-  type Position,
-} from '../../../protocol/core/room/delivery/messages.ts'
+import { isStream, type LoggedMessage } from '../../../protocol/core/room/delivery/messages.ts'
 import {
   type Handover,
   type LinkMessage,
@@ -34,7 +30,7 @@ import type { Via } from '../api.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { Endpoint } from '../base/types.ts'
 import { type ReceivedMessage, readMessage, reject } from '../channels/messages.ts'
-import { UNACKNOWLEDGED } from '../link/peer-link.ts'
+import { type LinkSendOptions, UNACKNOWLEDGED } from '../link/peer-link.ts'
 import type { RoomConnection } from './room-connection.ts'
 import type { FramesClient, RoomFrames } from './room-frames.ts'
 import { senderName, sendOverLink, setSendDeadline, type TimedOptions } from './sending.ts'
@@ -52,12 +48,8 @@ export interface DeliveryListener {
   encodePresence(): Uint8Array
 }
 
-/** The outcome of each link message that the head start has sent already, by member. */
-type SentAhead = Map<string, Promise<Via>>
-
 interface PendingSend {
   readonly options: TimedOptions
-  readonly sentAhead: SentAhead | undefined
   readonly resolve: (via: Via) => void
   readonly reject: (error: unknown) => void
   /** The error from the most recent failed attempt to send the message over a link. */
@@ -108,7 +100,6 @@ export class RoomDelivery {
   readonly #unfinished = new Set<Promise<unknown>>()
   /** The connection ids of the members that hold the room key although we have blocked them. */
   readonly #blocked = new Set<string>()
-  readonly #deliveredAhead = new WeakSet<ReceivedMessage>()
   /** Aborts the frames that are waiting for a key. */
   #seals = new AbortController()
   /** Set while we are leaving, and wait for the outbox to become idle. */
@@ -140,16 +131,16 @@ export class RoomDelivery {
 
   // ---- members and the edge ---------------------------------------------------------------------
 
-  added({ connectionId, credentials }: KnownMember, alias?: number): void {
+  added({ connectionId, credentials }: KnownMember): void {
     // The credentials contain a number that the member draws for each join.
-    this.#dispatch({ kind: 'added', member: connectionId, stay: toBase64url(credentials), alias })
+    this.#dispatch({ kind: 'added', member: connectionId, stay: toBase64url(credentials) })
   }
 
   /** Stops sending to the member. */
-  removed(member: string, hasTimedOut: boolean, hasEnded: boolean): void {
+  removed(member: string, hasTimedOut: boolean): void {
     // If the edge has removed us, all members are reported as departed before the room closes. The
     // outbox must not mistake that for an empty room.
-    if (hasEnded) {
+    if (this.#connection.machine.state === 'ended') {
       this.#dispatch({ kind: 'online', isOnline: false })
     }
     this.#dispatch({ kind: 'removed', member, hasTimedOut })
@@ -199,8 +190,8 @@ export class RoomDelivery {
    * nobody else is in the room. A message `to` one member resolves when that member has it, and
    * stays in order relative to our room-wide messages.
    */
-  send(data: Uint8Array, options: TimedOptions, to?: string, sentAhead?: SentAhead): Promise<Via> {
-    const { token, stream, sending } = this.#begin(options, sentAhead)
+  send(data: Uint8Array, options: TimedOptions, to?: string): Promise<Via> {
+    const { token, stream, sending } = this.#begin(options)
     if (to !== undefined) {
       this.#dispatch({ kind: 'sendTo', member: to, token, stream, data })
       return sending
@@ -212,13 +203,18 @@ export class RoomDelivery {
       this.#dispatch({ kind: 'cancel', token })
     })
 
-    return this.track(sending).finally(cancelDeadline)
+    return this.#track(sending).finally(cancelDeadline)
   }
 
-  #begin(options: TimedOptions, sentAhead: SentAhead | undefined) {
+  /** The message does not wait for room-wide messages or for a slow listener. */
+  sendUnordered(data: Uint8Array, options: LinkSendOptions, to: string): Promise<Via> {
+    return this.#track(sendOverLink(this.#client.links, to, 'replies', data, options))
+  }
+
+  #begin(options: TimedOptions) {
     const token = ++this.#lastToken
     const sending = new Promise<Via>((resolve, reject) =>
-      this.#pending.set(token, { options, sentAhead, resolve, reject }),
+      this.#pending.set(token, { options, resolve, reject }),
     )
     return { token, stream: PRIORITIES.indexOf(options.priority ?? 'normal'), sending }
   }
@@ -230,7 +226,7 @@ export class RoomDelivery {
   }
 
   /** Makes `flush` wait for the send. */
-  track<Result>(sending: Promise<Result>): Promise<Result> {
+  #track<Result>(sending: Promise<Result>): Promise<Result> {
     const finished = () => void this.#unfinished.delete(sending)
     this.#unfinished.add(sending)
     sending.then(finished, finished)
@@ -292,14 +288,11 @@ export class RoomDelivery {
       ),
     }
 
-    const sending =
-      pending?.sentAhead?.get(member) ??
-      sendOverLink(this.#client.links, member, 'control', bytes, options)
-    pending?.sentAhead?.delete(member)
+    const sending = sendOverLink(this.#client.links, member, 'control', bytes, options)
 
     const settled = (outcome: LinkOutcome) =>
       this.#dispatch({ kind: 'linkSettled', message, outcome })
-    this.track(sending).then(
+    this.#track(sending).then(
       (via) => {
         if (isRoomWide && pending !== undefined) {
           pending.via = via // The outbox decides whether this copy is enough.
@@ -346,10 +339,14 @@ export class RoomDelivery {
 
   // ---- receiving --------------------------------------------------------------------------------
 
-  /** `isDelivered` is true if the head start has delivered the message already. */
-  receiveByLink(message: ReceivedMessage, position: Position, isDelivered = false): void {
-    if (isDelivered) {
-      this.#deliveredAhead.add(message)
+  receiveByLink(message: ReceivedMessage): void {
+    const { position, handling } = message
+    if (position === undefined) {
+      return this.#listener.deliver(message)
+    }
+    if (handling === UNACKNOWLEDGED) {
+      // A datagram counts against no window, so nothing would limit how many wait in the inbox.
+      return this.#client.dropped('malformed')
     }
 
     const sender = senderName(message.endpoint)
@@ -401,10 +398,6 @@ export class RoomDelivery {
   }
 
   #performInbox(effect: InboxEffect<ReceivedMessage>): void {
-    if (effect.kind !== 'missed' && this.#deliveredAhead.has(effect.message)) {
-      return
-    }
-
     switch (effect.kind) {
       case 'deliver':
         return this.#listener.deliver(effect.message)
@@ -421,12 +414,12 @@ export class RoomDelivery {
 
   /**
    * Gives the log what members have not acknowledged yet. Resolves when every pending send has
-   * either been delivered or failed. `isLate` is true if the call has waited for this code to load.
+   * either been delivered or failed.
    */
-  async flush(isLate: boolean): Promise<void> {
+  async flush(): Promise<void> {
     await new Promise<void>((resolve) => {
       this.#onIdle = resolve
-      this.#dispatch({ kind: 'closing', isLate })
+      this.#dispatch({ kind: 'closing' })
     })
 
     while (this.#unfinished.size > 0 && !this.#hasEnded) {

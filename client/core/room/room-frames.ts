@@ -17,7 +17,6 @@ import type { Links } from '../link/links.ts'
 import type { ActiveRoom } from './active-room.ts'
 import type { RoomConnection } from './room-connection.ts'
 import { RoomKeys } from './room-keys.ts'
-import type { Moment } from './room-keys-interface.ts'
 
 export interface FramesClient {
   readonly parts: ClientParts
@@ -32,7 +31,6 @@ export interface FramesClient {
 
 export interface FramesListener {
   readonly holders: WeakSet<KnownMember>
-  moment(): Moment
   opened(sender: KnownMember, frame: FrameContent): void
   /** A frame of the log has a valid signature, but we have no key for it. */
   unreadable(sender: KnownMember, label: FrameLabel, isForUs: boolean): void
@@ -75,7 +73,7 @@ export class RoomFrames {
       },
       appendNotice: (frame) => this.#append(frame),
       resealPresence: () => listener.resealPresence(),
-      moment: () => listener.moment(),
+      logId: () => connection.machine.log.id,
     })
   }
 
@@ -89,7 +87,7 @@ export class RoomFrames {
   }
 
   entered(): void {
-    const { self } = this.#listener.moment()
+    const { self } = this.#connection.machine
     const { log, hasGap } = this.#resumption
     const continuity = { first: 'first', same: 'continued', new: 'restarted' } as const
 

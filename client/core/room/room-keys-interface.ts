@@ -25,15 +25,7 @@ export interface RoomKeysPort {
   appendNotice(frame: Uint8Array): void
   /** Our presence must be sealed again, because its key is many epochs old. */
   resealPresence(): void
-  moment(): Moment
-}
-
-/** When an event happened. That is in the past if the event had to wait for code to load. */
-export interface Moment {
-  readonly atMs: number
-  readonly logId: number
-  /** Our own place in the room. */
-  readonly self: Pick<KnownMember, 'address' | 'joinPosition'> | undefined
+  logId(): number
 }
 
 export type KeyMember = Pick<

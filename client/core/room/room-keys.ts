@@ -5,6 +5,7 @@
 import type { Departure } from '../../../protocol/core/room/client/roster.ts'
 import { isGuest } from '../../../protocol/core/room/key/credentials.ts'
 import type { Continuity, FrameContent, OpenResult } from '../../../protocol/core/room/key/types.ts'
+import { nowMs } from '../base/clock.ts'
 import type { Endpoint } from '../base/types.ts'
 import { KeySession } from './key-session.ts'
 import type {
@@ -35,16 +36,15 @@ export class RoomKeys {
 
   /**
    * Called when a member joins, loses or regains its socket, or has a new place after a restart. It
-   * becomes a holder of the key, so the application must be told about it. `snapshot` is its entry
-   * in the roster at that time.
+   * becomes a holder of the key, so the application must be told about it.
    */
-  update(member: KeyMember, snapshot: KeyMember): void {
-    const placement = this.#placementOf(snapshot, snapshot.attendance === 'present')
+  update(member: KeyMember): void {
+    const placement = this.#placementOf(member, member.attendance === 'present')
     this.#run((session) => session?.update(member, placement))
   }
 
   left(member: KeyMember, departure: Departure): void {
-    const atMs = this.#port.moment().atMs
+    const atMs = nowMs()
     const isRevoked = departure === 'revoked'
 
     if (!isGuest(member)) {
@@ -60,7 +60,7 @@ export class RoomKeys {
 
   /** Call this after the members of the roster, or the replayed entries, have been reported. */
   entered(self: Pick<KeyMember, 'address' | 'joinPosition'>, continuity: Continuity): void {
-    const atMs = this.#port.moment().atMs
+    const atMs = nowMs()
     const placement = this.#placementOf(self, true)
     this.#run((session) => session?.entered(placement, continuity, atMs))
 
@@ -71,12 +71,12 @@ export class RoomKeys {
   }
 
   interrupted(): void {
-    const atMs = this.#port.moment().atMs
+    const atMs = nowMs()
     this.#run((session) => session?.interrupted(atMs))
   }
 
   recordAppended(position: number): void {
-    const at = { log: this.#port.moment().logId, index: position }
+    const at = { log: this.#port.logId(), index: position }
     this.#run((session) => session?.recordAppended(at))
   }
 
@@ -105,8 +105,7 @@ export class RoomKeys {
    * sender are returned in the order of the calls. Pass `position` for an entry of the log.
    */
   open(sender: KeyMember, frame: Uint8Array, position?: number): Promise<OpenResult> {
-    const at =
-      position === undefined ? undefined : { log: this.#port.moment().logId, index: position }
+    const at = position === undefined ? undefined : { log: this.#port.logId(), index: position }
 
     return new Promise((resolve) => {
       this.#run((session) => {
@@ -133,7 +132,7 @@ export class RoomKeys {
     isReachable: boolean,
   ): Placement {
     const { address, joinPosition } = member
-    return { address, joinPosition, log: this.#port.moment().logId, isReachable }
+    return { address, joinPosition, log: this.#port.logId(), isReachable }
   }
 
   #run(call: (session: KeySession | undefined) => void): void {

@@ -43,9 +43,10 @@ import {
 import type { ClientFeatures } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
+import type { RoomDelivery } from './room-delivery.ts'
+import type { FramesClient, RoomFrames } from './room-frames.ts'
 import { RoomRoles } from './room-roles.ts'
-import { RoomTraffic, type TrafficClient } from './room-traffic.ts'
-import type { TrafficParts } from './traffic-parts.ts'
+import { openTraffic } from './room-traffic.ts'
 
 /**
  * Maximum size of a peer's presence data. The data is sent in full with each change, and must fit
@@ -78,7 +79,7 @@ export function mergePresence<Presence extends object>(
   return merged
 }
 
-export interface ViewServices extends TrafficClient {
+export interface ViewServices extends FramesClient {
   readonly features: ClientFeatures | undefined
   loadFeatures(): Promise<ClientFeatures | undefined>
   openStream(endpoint: Endpoint): Promise<PeerStream>
@@ -100,7 +101,8 @@ interface Member<Presence extends object> {
 
 export class RoomView<Presence extends object> implements ChannelOwner, ApplicationView {
   readonly room: string
-  readonly traffic: RoomTraffic
+  readonly delivery: RoomDelivery
+  readonly frames: RoomFrames
   /** Marks the roster's members that may hold the key, which includes the blocked ones. */
   readonly #holders = new WeakSet<KnownMember>()
   readonly #ready = Promise.withResolvers<void>()
@@ -136,7 +138,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     this.#roles = new RoomRoles(active.connection, client.parts.identity, (host) =>
       queueMicrotask(() => this.#roles.host === host && this.shared.emit('host', host)),
     )
-    this.traffic = new RoomTraffic(active, client, {
+    const traffic = openTraffic(active, client, {
       holders: this.#holders,
       admit: (arrival) => this.admit(arrival),
       presence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
@@ -145,6 +147,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       missed: (member) => this.#missed(member),
       encodePresence: () => this.#encodePresence(),
     })
+    this.delivery = traffic.delivery
+    this.frames = traffic.frames
+
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
     const events = ['join', 'leave', 'update', 'presence', 'host', 'missed', 'media'] as const
@@ -227,14 +232,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       this.#roles.update(endpoint)
     }
 
-    this.#setBlocked(member, links.blocked.has(peer))
+    this.delivery.setBlocked(member, links.blocked.has(peer))
     if (links.blocked.has(peer)) {
-      this.traffic.run(({ delivery }) => delivery.forget(endpoint, true))
+      this.delivery.forget(endpoint, true)
       return this.#addHolder(endpoint)
     }
 
     // The outbox learns of the member first, so that it can withdraw frames that wait for a key.
-    this.traffic.added(endpoint)
+    this.delivery.added(endpoint)
     this.#addHolder(endpoint)
 
     const snapshot = this.#snapshot(endpoint, 'connected', {})
@@ -255,28 +260,23 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   #addHolder(endpoint: KnownMember): void {
     if (!isGuest(endpoint) && !this.#holders.has(endpoint)) {
       this.#holders.add(endpoint)
-      this.#updateHolder(endpoint)
+      this.frames.keys.update(endpoint)
     }
-  }
-
-  #updateHolder(endpoint: KnownMember): void {
-    const snapshot = { ...endpoint }
-    this.traffic.run(({ frames }) => frames.keys.update(endpoint, snapshot))
   }
 
   departed(endpoint: KnownMember, departure: Departure): void {
     this.#roles.departed(endpoint)
     if (this.#holders.delete(endpoint) || isGuest(endpoint)) {
-      this.traffic.run(({ frames }) => frames.keys.left(endpoint, departure))
+      this.frames.keys.left(endpoint, departure)
     }
 
-    this.#setBlocked(endpoint.connectionId, false)
+    this.delivery.setBlocked(endpoint.connectionId, false)
     this.#remove(endpoint, departure)
   }
 
   #remove(endpoint: KnownMember, departure: Departure): void {
     const member = endpoint.connectionId
-    this.traffic.removed(member, departure === 'timeout')
+    this.delivery.removed(member, departure === 'timeout')
     if (this.#isMember(member)) {
       this.channels.endpointLeft(endpoint)
       this.#dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
@@ -284,14 +284,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     }
   }
 
-  #setBlocked(member: string, isBlocked: boolean): void {
-    this.traffic.run(({ delivery }) => delivery.setBlocked(member, isBlocked))
-  }
-
   reachChanged(endpoint: KnownMember): void {
     if (this.#holders.has(endpoint)) {
       this.#roles.update(endpoint)
-      this.#updateHolder(endpoint)
+      this.frames.keys.update(endpoint)
     }
     this.linkChanged(endpoint.connectionId)
   }
@@ -303,11 +299,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   resumed(resumption: Resumption): void {
-    this.traffic.run(({ frames }) => frames.resumed(resumption))
+    this.frames.resumed(resumption)
   }
 
   logged(entry: LogEntry): void {
-    this.traffic.run(({ frames }) => frames.logged(entry))
+    this.frames.logged(entry)
   }
 
   described(endpoint: KnownMember): void {
@@ -372,19 +368,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       this.#stop(error ?? this.shared.closedError())
     } else if (state === 'connected') {
       this.#roles.entered()
-      this.traffic.run(({ frames }) => frames.entered())
-      if (this.#machine.isLarge) {
-        // All presence is sealed here, so the wait for it begins when we have the code to open it.
-        this.traffic.run(() => this.#enter())
-      } else {
-        this.#enter()
-      }
-      this.traffic.setOnline(true)
+      this.frames.entered()
+      this.#dispatch({ kind: 'entered' })
+      this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
+      this.delivery.setOnline(true)
     } else {
       this.#roles.interrupted()
-      this.traffic.run(({ frames }) => frames.keys.interrupted())
+      this.frames.keys.interrupted()
       this.#dispatch({ kind: 'interrupted' })
-      this.traffic.setOnline(false)
+      this.delivery.setOnline(false)
     }
 
     for (const { connectionId } of this.everyone) {
@@ -396,13 +388,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   // ---- the membership machine -------------------------------------------------------------------
-
-  #enter(): void {
-    if (this.#state === 'connected') {
-      this.#dispatch({ kind: 'entered' })
-      this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
-    }
-  }
 
   #dispatch(input: MembershipInput<Arrival>): void {
     this.#runner.dispatch(input)
@@ -418,18 +403,16 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       case 'refuse':
         return effect.message.refuse(effect.reason)
       case 'publishPresence':
-        return this.traffic.run(({ frames }) =>
-          frames.publishPresence(this.#version, this.#presence),
-        )
+        void this.frames.publishPresence(this.#version, this.#presence)
+        return
       case 'sendDatagrams':
         for (const { connectionId } of this.everyone) {
           this.#sendDatagram(connectionId, effect.data)
         }
         return
       case 'sendUnreliableFrame':
-        return this.traffic.isLoading
-          ? this.dropped('no-key')
-          : this.traffic.run(({ frames }) => frames.sendUnreliable(effect.data))
+        void this.frames.sendUnreliable(effect.data)
+        return
       case 'dropUnreliable':
         return this.dropped('rate-limited')
     }
@@ -464,8 +447,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         this.shared.emit('leave', member.peer)
         return
       case 'silenced':
-        return this.#afterFrames(member, ({ delivery }) =>
-          delivery.forget(endpoint, this.#isHidden(endpoint)),
+        return this.#afterFrames(member, () =>
+          this.delivery.forget(endpoint, this.#isHidden(endpoint)),
         )
       case 'forgotten':
         return this.#afterFrames(member, () => this.#members.delete(effect.member))
@@ -475,15 +458,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
-  #afterFrames(member: Member<Presence>, next: (parts: TrafficParts) => void): void {
+  #afterFrames(member: Member<Presence>, next: () => void): void {
     const { connectionId } = member.endpoint
-    this.traffic.run((parts) =>
-      parts.frames.afterFrames(connectionId, () => {
-        if (this.#members.get(connectionId) === member) {
-          next(parts)
-        }
-      }),
-    )
+    this.frames.afterFrames(connectionId, () => {
+      if (this.#members.get(connectionId) === member) {
+        next()
+      }
+    })
   }
 
   #isMember(connectionId: string): boolean {
@@ -514,7 +495,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       if (isExcluded(endpoint)) {
         this.departed(endpoint, 'revoked')
       } else if (this.#isHidden(endpoint)) {
-        this.#setBlocked(endpoint.connectionId, true)
+        this.delivery.setBlocked(endpoint.connectionId, true)
         this.#remove(endpoint, 'revoked')
       } else if (!this.#isMember(endpoint.connectionId)) {
         this.arrived(endpoint)
@@ -562,7 +543,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         this.#dispatch({ kind: 'presenceSettled', member, isDelivered })
       }
     }
-    this.traffic
+    this.delivery
       .sendUnordered(bytes, { priority: 'critical' }, member)
       .then(settled(true), settled(false))
   }
@@ -571,7 +552,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   #readRoster(endpoint: KnownMember): void {
     const { metadata } = endpoint
     if (metadata.length > 0 && this.#isMember(endpoint.connectionId)) {
-      this.traffic.run(({ frames }) => frames.open('presence', endpoint, metadata))
+      void this.frames.open('presence', endpoint, metadata)
     }
   }
 
@@ -588,7 +569,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   receive(message: ReceivedMessage): void {
     const proceed = () => {
       if (message.kind !== 'presence') {
-        return this.traffic.receiveByLink(message)
+        return this.delivery.receiveByLink(message)
       }
 
       const { endpoint, version, presence, handling } = message
@@ -607,11 +588,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   receiveUnreliable(from: KnownMember, frame: Uint8Array): void {
-    this.traffic.run(({ frames }) => frames.open('unreliable', from, frame))
+    void this.frames.open('unreliable', from, frame)
   }
 
   receiveKeyMessage(from: Endpoint, message: Uint8Array): void {
-    this.traffic.run(({ frames }) => frames.keys.receive(from, message))
+    this.frames.keys.receive(from, message)
   }
 
   /**
@@ -690,13 +671,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       return links.all.get(endpoints[0]?.connectionId ?? '')?.via ?? 'relay'
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    if (to === undefined) return this.traffic.send(bytes, limits)
+    if (to === undefined) return this.delivery.send(bytes, limits)
     const method = options.isUnordered ? 'sendUnordered' : 'send'
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.
     const sending = this.#endpointsOf(to).map(({ connectionId: member }) => {
       this.#dispatch({ kind: 'addressing', member })
-      return this.traffic[method](bytes, limits, member)
+      return this.delivery[method](bytes, limits, member)
     })
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
   }
@@ -765,7 +746,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
     if (this.#state === 'closed') return
     // Release the room's name first, because a `state` listener may join the room again.
-    const leaving = this.#active.leave(Promise.all([this.traffic.flush(), sending]))
+    const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
   }
@@ -775,7 +756,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     this.#peers = undefined
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())
-    this.traffic.stopReceiving()
+    this.delivery.stopReceiving()
     this.#ready.reject(error)
     this.channels.close(error)
     this.#client.features?.membersChanged()

@@ -1,4 +1,4 @@
-// What room-delivery.ts shares with room-traffic.ts, which sends messages before it has loaded.
+// Helpers for room-delivery.ts: sending over a link, deadlines, and the names of senders.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { Lane } from '../../../protocol/core/wire/frames.ts'

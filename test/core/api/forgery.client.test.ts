@@ -6,7 +6,6 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
 import { UNACKNOWLEDGED } from '../../../client/core/link/peer-link.ts'
-import type { RoomKeys } from '../../../client/core/room/room-keys.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
@@ -46,10 +45,7 @@ it("the edge cannot pass off one member's broadcasts or presence as another's", 
 
   // It then puts a presence that Eve has sealed into Ada's entry of the roster.
   const plaintext = encodeCbor([{ vote: 'no' }], 'presence')
-  const { traffic } = clientOf(eve).views.get(name)!
-  const keys = await new Promise<RoomKeys>((resolve) =>
-    traffic.run(({ frames }) => resolve(frames.keys)),
-  )
+  const { keys } = clientOf(eve).views.get(name)!.frames
   adaAtBob.metadata = (await keys.seal({ kind: 'presence', stream: 0, counter: 99, plaintext }))!
   listener.described(adaAtBob)
   await expect.poll(forgeries).toBe(2)

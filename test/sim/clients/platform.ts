@@ -150,7 +150,7 @@ function randomUUID(): string {
 
 function downloadModule(name: string): Promise<void> {
   const here = realm()
-  if (here.downloadMs === 0) return here.downloads.get(name) ?? Promise.resolve()
+  if (here.downloadMs === 0) return Promise.resolve()
   const download =
     here.downloads.get(name) ??
     new Promise<void>((resolve) => here.after(here.random.below(here.downloadMs), resolve))

@@ -90,16 +90,8 @@ export type OutboxInput =
   | ({ readonly kind: 'sendTo'; readonly member: string } & Send)
   /** The caller has stopped waiting for the result. The message may still arrive. */
   | { readonly kind: 'cancel'; readonly token: number }
-  /**
-   * `stay` differs each time that the member's application joins the room. `alias` is set if the
-   * head start has already chosen one.
-   */
-  | {
-      readonly kind: 'added'
-      readonly member: string
-      readonly stay: string
-      readonly alias?: number | undefined
-    }
+  /** `stay` differs each time that the member's application joins the room. */
+  | { readonly kind: 'added'; readonly member: string; readonly stay: string }
   | { readonly kind: 'removed'; readonly member: string; readonly hasTimedOut?: boolean }
   /** Whether the room has members that we have blocked. They hold the room key too. */
   | { readonly kind: 'blockedChanged'; readonly hasBlocked: boolean }
@@ -109,11 +101,8 @@ export type OutboxInput =
   | { readonly kind: 'appended'; readonly append: number }
   /** The edge has dropped something that we sent. */
   | { readonly kind: 'throttled' }
-  /**
-   * We are about to leave, so members cannot count on our links any longer. `isLate` means that
-   * part of the room's last second has passed already.
-   */
-  | { readonly kind: 'closing'; readonly isLate?: boolean }
+  /** We are about to leave, so members cannot count on our links any longer. */
+  | { readonly kind: 'closing' }
   | { readonly kind: 'wake' }
 
 /**
@@ -322,7 +311,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         this.#unsent = this.#unsent.filter(({ token }) => token !== input.token)
         return this.#forgetSend(input.token)
       case 'added':
-        return this.#add(input.member, input.stay, input.alias)
+        return this.#add(input.member, input.stay)
       case 'removed':
         if (input.hasTimedOut && !this.#isOnline) {
           this.#timedOut.add(input.member)
@@ -344,7 +333,6 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         return this.#restartAppends(() => true)
       case 'closing':
         this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
-        this.#canReportLoss = !input.isLate
         for (const stream of this.#streams) {
           stream.dueThrough = stream.count
         }
@@ -356,7 +344,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   // ---- members and the edge ---------------------------------------------------------------------
 
-  #add(id: string, stay: string, chosenAlias?: number): void {
+  #add(id: string, stay: string): void {
     this.#timedOut.delete(id)
     if (this.#members.get(id)?.stay === stay) {
       return
@@ -372,7 +360,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       lastCopied: 0,
     }))
 
-    const alias = chosenAlias ?? randomU32(this.#random)
+    const alias = randomU32(this.#random)
     this.#members.set(id, { id, stay, alias, streams, knowsAlias: false, pendingBytes: 0 })
     this.#audienceChanged()
   }

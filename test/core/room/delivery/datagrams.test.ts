@@ -4,22 +4,28 @@ import { expect, it } from 'vitest'
 import type { Endpoint } from '../../../../client/core/base/types.ts'
 import { type ReceivedMessage, readMessage } from '../../../../client/core/channels/messages.ts'
 import { UNACKNOWLEDGED } from '../../../../client/core/link/peer-link.ts'
-import { RoomTraffic, TrafficLoader } from '../../../../client/core/room/room-traffic.ts'
+import { FormerRooms, RoomDelivery } from '../../../../client/core/room/room-delivery.ts'
 import { encodeMessage } from '../../../../protocol/core/channels/messages.ts'
 import { withPosition } from '../../../../protocol/core/room/delivery/messages.ts'
 
 it('drops a datagram that claims a place in the order of reliable messages', () => {
   const events: string[] = []
   const client = {
-    trafficLoader: new TrafficLoader({ isClosed: true, allRooms: new Set() } as never),
+    parts: { identity: { connectionId: 'ada' } },
     dropped: (reason: string) => events.push(reason),
   }
   const listener = { deliver: () => events.push('delivered') }
-  const traffic = new RoomTraffic({} as never, client as never, listener as never)
+  const delivery = new RoomDelivery(
+    { name: 'lobby' } as never,
+    {} as never,
+    client as never,
+    new FormerRooms(),
+    listener as never,
+  )
 
   const eve = { id: 'eve', connectionId: 'eve' } as Endpoint
   const receive = (bytes: Uint8Array) =>
-    traffic.receiveByLink(readMessage(eve, bytes, 'direct', UNACKNOWLEDGED) as ReceivedMessage)
+    delivery.receiveByLink(readMessage(eve, bytes, 'direct', UNACKNOWLEDGED) as ReceivedMessage)
   const message = encodeMessage('lobby', {
     kind: 'message',
     channel: 'chat',
