@@ -37,7 +37,7 @@ const PRIVATE_FIELD = /^ +(#\w+)(?= =|;)/gm
 const REPLACED: readonly (readonly [RegExp, string])[] = [
   [
     /^cloudflare:workers$/,
-    'export const env = {}; export class DurableObject { constructor(ctx, env) { this.ctx = ctx; this.env = env } }',
+    'export const env = {}, waitUntil = () => {}; export class DurableObject { constructor(ctx, env) { this.ctx = ctx; this.env = env } }',
   ],
   [
     /\/webcrypto\.ts$/,
