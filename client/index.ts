@@ -2,7 +2,8 @@
 
 import type { Attachments } from './attachments/index.ts'
 import type { Identities } from './core/api.ts'
-import { loadFailed } from './core/base/lazy-code.ts'
+import { loadCode } from './core/base/lazy-code.ts'
+import { loadIdentities } from './core/client-parts.ts'
 
 export { type ErrorCode, WaypostError } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
@@ -22,6 +23,7 @@ export type {
   Claims,
   ConnectOptions,
   Contact,
+  Feature,
   Fields,
   FileOptions,
   FileResult,
@@ -57,7 +59,7 @@ export type {
   Waypost,
 } from './core/api.ts'
 
-const load = async () => (await import('./core/identity/identity-manager.ts')).identitiesIn()
+const load = async () => (await loadIdentities()).identitiesIn()
 
 /**
  * The persistent identities on this device. An identity is created the first time its name is
@@ -73,7 +75,7 @@ export const identities: Identities = {
   forget: async (name) => (await load()).forget(name),
 }
 
-const loadAttachments = () => import('./attachments/index.ts').catch(loadFailed)
+const loadAttachments = () => loadCode(() => import('./attachments/index.ts'))
 
 /**
  * Encrypted files that wait at the edge, so that their sender need not stay online.

@@ -1,32 +1,77 @@
-// Opens the features that are listed in features.ts. This module is loaded together with those
-// features.
+// Loads a client's features, and creates the client with them. The application chooses most of
+// them by importing them. The checks of users and the reports are not optional.
 
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
-import type { Waypost } from './core/api.ts'
-import { oncePer } from './core/base/once-per.ts'
-import type { WaypostClient } from './core/client.ts'
+import type { Feature, Waypost } from './core/api.ts'
+import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
+import { WaypostClient } from './core/client.ts'
+import type { ClientParts } from './core/client-parts.ts'
+import { loadRequests } from './core/edge/edge.ts'
 import { BLOCKED, setBlocked } from './core/room/blocked-peers.ts'
-import * as features from './features.ts'
 
-const openedOf = oncePer((_: Waypost) => new Set<unknown>())
+/** `open` is missing if the feature has been deleted from the repository. */
+interface FeatureCode {
+  open?(waypost: Waypost): unknown
+}
+
+export interface LoadedFeatures {
+  readonly names: readonly string[]
+  readonly code: readonly FeatureCode[]
+}
+
+const loadUserChecks = () => loadCode<FeatureCode>(() => import('./user-checks.ts'))
+const loadReports = (options: LoadOptions) =>
+  loadCode<FeatureCode>(() => import('./reports.ts'), options)
+
+/** `mayHaveUser` is true if the client has a token or a persistent identity. */
+export async function loadFeatures(
+  features: readonly Feature[],
+  mayHaveUser: boolean,
+): Promise<LoadedFeatures> {
+  const byName = new Map(features.map((feature) => [feature.name, feature]))
+  const downloads = [...byName.values()].map((feature) =>
+    loadCode<FeatureCode>(() => feature.load()),
+  )
+  if (mayHaveUser) {
+    downloads.unshift(loadUserChecks())
+  }
+
+  return { names: [...byName.keys()], code: await Promise.all(downloads) }
+}
+
+/** All features are open when this returns, so none of them can miss a message. */
+export function createClient(parts: ClientParts, features: LoadedFeatures): WaypostClient {
+  const client = new WaypostClient(parts, {
+    chosen: features.names,
+    async openUsers(waypost) {
+      const code = await loadUserChecks()
+      code.open?.(waypost)
+    },
+  })
+
+  for (const code of features.code) {
+    code.open?.(client.api)
+  }
+  return client
+}
 
 /**
- * Opens all features that are not open yet. If one fails, the others still open, and the
- * call then rejects with that error.
+ * Once a socket is open, starts the reports, and downloads what the client needs to recover from an
+ * outage. By the time of an outage, the site may be unreachable too.
  */
-export async function openFeatures(waypost: Waypost): Promise<void> {
-  const opened = openedOf(waypost)
-  const missing = Object.values<(waypost: Waypost) => unknown>(features).filter(
-    (open) => !opened.has(open),
-  )
-  const results = await Promise.allSettled(
-    missing.map(async (open) => {
-      await open(waypost)
-      opened.add(open)
-    }),
-  )
-  for (const result of results) if (result.status === 'rejected') throw result.reason
+export function startBackgroundWork(client: WaypostClient): void {
+  const { edges, failures } = client.parts
+  const options = { retryWhile: () => !client.isClosed }
+
+  const stopWaiting = edges.events.add('online', () => {
+    stopWaiting()
+
+    loadRequests(options).catch(failures.reporter('preparing for outages'))
+    loadReports(options)
+      .then((code) => client.isClosed || code.open?.(client.api))
+      .catch(failures.reporter('starting the reports'))
+  })
 }
 
 async function restoreBlocked(client: WaypostClient): Promise<void> {

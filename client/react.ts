@@ -9,7 +9,7 @@ import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
 import type { ConnectOptions, Room, Waypost } from './core/api.ts'
-import { loadFailed } from './core/base/lazy-code.ts'
+import { loadCode } from './core/base/lazy-code.ts'
 import { oncePer } from './core/base/once-per.ts'
 import type { DocumentOptions, ListedDocument, Member, SharedDocument } from './documents/index.ts'
 import { connect, identities } from './index.ts'
@@ -123,7 +123,7 @@ export function useWaypost(
   return [waypost, { ...shown, signOut }]
 }
 
-const loadDocuments = () => import('./documents/index.ts').catch(loadFailed)
+const loadDocuments = () => loadCode(() => import('./documents/index.ts'))
 
 /** The status and members of a document, which `useDocument` returns beside it. */
 export type DocumentDetails = Pick<SharedDocument, 'role' | 'synced' | 'saved'> & {
@@ -289,7 +289,7 @@ export function useDocuments(
 const DEVICES_REFRESH_MS = 15_000
 
 const followDevices: Follow<Waypost, Device> = async (waypost, show, signal) => {
-  const { listDevices } = await import('./users/api.ts').catch(loadFailed)
+  const { listDevices } = await loadCode(() => import('./users/api.ts'))
   for (;;) {
     show(await listDevices(waypost))
     do await sleep(DEVICES_REFRESH_MS, signal)
@@ -312,7 +312,7 @@ export function useDevices(waypost: Pending<Waypost>): [readonly Device[] | unde
 
 const TOPICS: Kind<Waypost, string, TopicOptions<unknown>, Topic, Pick<Topic, 'size'>> = {
   open: async (waypost, name, options) =>
-    (await import('./topics/index.ts').catch(loadFailed)).openTopic(waypost, name, options),
+    (await loadCode(() => import('./topics/index.ts'))).openTopic(waypost, name, options),
   watch: (topic, changed) => [topic.on('state', changed), topic.on('size', changed)],
   read: ({ state, error, size }) => ({ state, error, size }),
 }
@@ -344,7 +344,7 @@ export type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
 
 const AGREEMENTS: Kind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> = {
   open: async (scope, _, options) =>
-    (await import('./agreement/index.ts').catch(loadFailed)).openAgreement(scope, options),
+    (await loadCode(() => import('./agreement/index.ts'))).openAgreement(scope, options),
   watch: (agreement, changed) => [
     agreement.on('state', changed),
     agreement.on('decision', changed),

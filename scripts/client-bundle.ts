@@ -2,9 +2,8 @@
 
 import { join, win32 } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
-import { root, withForwardSlashes } from './paths.ts'
-
-const CORE = join(root, 'client', 'index.ts')
+import manifest from '../package.json' with { type: 'json' }
+import { root } from './paths.ts'
 
 /**
  * Chromium compiles a function when it is first called, on the page's main thread. If a file begins
@@ -14,83 +13,59 @@ const CORE = join(root, 'client', 'index.ts')
 const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 
 /**
- * An application may import these modules without `connect`. They get a separate chunk, because
- * bundlers are best at removing unused code when it fills a whole file.
+ * The module behind each chunk of the core. A chunk contains its module, and whatever that imports
+ * statically and no earlier chunk has. Without this, bundlers would put everything that two chunks
+ * share into further small files.
  */
-const WITHOUT_CONNECT = /\/base\/(errors|version)\.ts$/
-/**
- * JavaScript implementations of the cryptographic algorithms, for browsers that lack native
- * support.
- */
-const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
-/**
- * Servers import this module through `waypost/server`, and should not have to load the client with
- * it.
- */
-const TOKEN_RULES = /\/access\/access\.ts$/
-/**
- * Small modules that some pages need early. They get a separate chunk, so that those pages do not
- * have to load a large one.
- */
-const SMALL = /\/tokens\.ts$/
-/**
- * What a page needs to connect directly, and to find out why a socket has failed. It loads while
- * the first room is being joined.
- */
-const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
+const CHUNKS = {
+  core: 'client/connect.ts',
+  requests: 'client/core/edge/requests.ts',
+  direct: 'client/core/webrtc/direct-connections.ts',
+  cryptography: 'protocol/core/crypto/suite-selector.ts',
+  streams: 'client/core/channels/streaming.ts',
+  measurements: 'client/core/host/link-measurements.ts',
+  'feature-host': 'client/core/host/feature-registry.ts',
+}
+
+/** A server imports these without `connect`, and should not have to load the client with them. */
+const PACKAGE_CHUNKS = {
+  errors: 'protocol/core/base/errors.ts',
+  version: 'protocol/core/base/version.ts',
+  ...CHUNKS,
+}
+
 /**
  * Noble keeps SHA-256 in one module with SHA-512, which other chunks need. An application's bundler
  * would send both to every page, so the package includes the part that this module uses.
  */
-const KEY_SCHEDULE = /\/room\/key\/crypto\/schedule\.ts$/
-/**
- * The parts of noble that the key schedule shares with the fallback cryptography and with features.
- * The bundle that an edge serves has only one copy of them, so they need chunks of their own.
- */
-const HASH_HELPERS = /\/@noble\/hashes\/(utils|_u64)\.js$/
-const SHA2 = /\/@noble\/hashes\/(sha2|hmac)\.js$/
-/**
- * What the room key shares with features. It is separate, so that a page which joins no room does
- * not download the room key for it.
- */
-const SHARED_WITH_KEY =
-  /\/core\/(base\/(codec|bounded-map|once-per|random|platform)|crypto\/equal-macs|identity\/compact-signatures)\.ts$/
-/**
- * Code that only some applications use, in chunks of its own. This does not apply to the bundle
- * that an edge serves, whose pages could not download these chunks during an outage of that edge.
- */
-const OPTIONAL = {
-  'feature-helpers':
-    /\/core\/.*\/(admit-content|bucket-table|frame-splitter|hpke|identity-errors|json|meeting|open-handle|passphrase-key|relay-score|traffic|within)\.ts$/,
-  streams:
-    /\/core\/(streams\/|channels\/(files\/|transfers|stream-router|waiting-streams)|host\/open-stream)/,
-  extras:
-    /\/(password-filter|room-password|password\/machine|debug-log|node-web-socket|node-stun)\.ts$/,
+const KEY_SCHEDULE = 'protocol/core/room/key/crypto/schedule.ts'
+
+/** `waypost.js` exports these entry points of the package, because a page imports only one URL. */
+const PAGE_EXPORTS = ['.', './calls', './failover', './mail', './peer-exchange']
+const PAGE_ENTRY = '\0waypost'
+
+const pageEntry: Plugin = {
+  name: 'page-entry',
+  resolveId: (id) => (id === PAGE_ENTRY ? id : undefined),
+  load(id) {
+    if (id !== PAGE_ENTRY) {
+      return undefined
+    }
+
+    return Object.entries<string | { default: string }>(manifest.exports)
+      .filter(([name]) => PAGE_EXPORTS.includes(name))
+      .map(([, target]) => (typeof target === 'string' ? target : target.default))
+      .map((built) => join(root, built.replace('dist/', '').replace(/js$/, 'ts')))
+      .map((source) => `export * from ${JSON.stringify(source)}`)
+      .join('\n')
+  },
 }
-/**
- * The rest of the core, which a page can come to need without any call from the application:
- * failover and the host of features. It loads five seconds after the first join, because the site
- * may later be down, or may have replaced its files with a new release.
- */
-const LATER =
-  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|edge\/tunnel))/
-/** The reports, which load at the same time. */
-const STANDBY = /\/client\/standby\.ts$/
 
 /** Rolldown also asks about resolved paths, which begin with a letter on Windows. */
 export const isPackageImport = (id: string): boolean => /^[\w@]/.test(id) && !win32.isAbsolute(id)
 
-/** Returns a test of module IDs, which are paths with the system's own separators. */
-export function pathMatcher(pattern: RegExp): (id: string) => boolean {
-  return (id) => pattern.test(withForwardSlashes(id))
-}
-
-const isLater = pathMatcher(LATER)
-const isOptional = (id: string) =>
-  Object.values(OPTIONAL).some((pattern) => pathMatcher(pattern)(id))
-
 function isLeftToApplication(id: string, importer = ''): boolean {
-  return isPackageImport(id) && !pathMatcher(KEY_SCHEDULE)(importer)
+  return isPackageImport(id) && importer !== join(root, KEY_SCHEDULE)
 }
 
 export interface ClientBundleOptions {
@@ -107,11 +82,6 @@ export interface ClientBundleOptions {
   readonly plugins?: readonly Plugin[]
 }
 
-/**
- * Puts everything that `client/index.ts` imports statically into one file, so that a page loads it
- * with one request. By default, bundlers would split the code that it shares with lazily loaded
- * chunks into many small files.
- */
 export async function bundleClient({
   entries,
   chunkNames,
@@ -119,56 +89,29 @@ export async function bundleClient({
   plugins = [],
 }: ClientBundleOptions): Promise<readonly OutputChunk[]> {
   const isPage = use === 'page'
-  const [entry = ''] = Object.keys(entries).filter((each) => entries[each] === 'client/index.ts')
-  const name = isPage ? entry : 'core'
-  const core = new Set<string>()
+  const chunks = isPage ? CHUNKS : PACKAGE_CHUNKS
+
   await using bundle = await rolldown({
     cwd: root,
     input: entries,
     platform: 'browser',
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
-    plugins: [
-      ...plugins,
-      {
-        name: 'core',
-        buildEnd() {
-          const add = (id: string) => {
-            if (core.has(id)) return
-            core.add(id)
-            for (const imported of this.getModuleInfo(id)?.importedIds ?? []) add(imported)
-          }
-          add(CORE)
-        },
-      },
-    ],
+    plugins: [...plugins, pageEntry],
   })
+
   const { output } = await bundle.generate({
     format: 'es',
     minify: isPage,
     ...(isPage && { postBanner: COMPILE_AHEAD }),
     chunkFileNames: chunkNames,
     codeSplitting: {
-      groups: [
-        ...(isPage ? [] : [{ name: 'errors', test: pathMatcher(WITHOUT_CONNECT) }]),
-        { name, test: (id) => core.has(id) && (isPage || id !== CORE) },
-        ...(isPage ? [] : [{ name: 'access', test: pathMatcher(TOKEN_RULES) }]),
-        { name: 'small', test: pathMatcher(SMALL) },
-        ...(isPage ? [{ name: 'hash-helpers', test: pathMatcher(HASH_HELPERS) }] : []),
-        { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
-        ...(isPage ? [{ name: 'sha2', test: pathMatcher(SHA2) }] : []),
-        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY) },
-        { name: 'direct', test: pathMatcher(DIRECT) },
-        {
-          name: 'later',
-          test: (id) => isLater(id) && (isPage || !isOptional(id)),
-        },
-        ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
-          name,
-          test: pathMatcher(pattern),
-        })),
-        { name: 'standby', test: pathMatcher(STANDBY) },
-      ],
+      groups: Object.entries(chunks).map(([name, path]) => ({
+        // A page finds the core in its first file.
+        name: isPage && name === 'core' ? 'waypost' : name,
+        test: (id) => id === join(root, path) || (isPage && name === 'core' && id === PAGE_ENTRY),
+        includeDependenciesRecursively: true,
+      })),
     },
   })
   return output.filter((file) => file.type === 'chunk')
@@ -179,7 +122,7 @@ export async function bundleClient({
  */
 export function bundlePageClient(plugins: readonly Plugin[] = []): Promise<readonly OutputChunk[]> {
   return bundleClient({
-    entries: { waypost: 'client/index.ts' },
+    entries: { waypost: PAGE_ENTRY },
     chunkNames: 'waypost-[name]-[hash].js',
     use: 'page',
     plugins,

@@ -1,13 +1,15 @@
 // `waypost/connections` manages a client's direct links and divides its bandwidth. The
-// implementation is loaded on demand, so a page that only chats never downloads it.
+// implementation is loaded on demand.
 
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import {
   type Contact,
+  type Feature,
   type FeatureHost,
   hostOf,
+  loadCode,
   nowMs,
   oncePer,
   type PeerId,
@@ -95,11 +97,11 @@ export async function joinOverlay(
   name: string,
   listener: OverlayListener,
 ): Promise<Overlay> {
-  const [connections, { ManagedOverlay }] = await Promise.all([
+  const [manager, { ManagedOverlay }] = await Promise.all([
     loaderOf(waypost).load(),
-    import('./overlay.ts'),
+    loadCode(() => import('./overlay.ts')),
   ])
-  return new ManagedOverlay(name, listener, connections)
+  return new ManagedOverlay(name, listener, manager)
 }
 
 /**
@@ -123,11 +125,23 @@ export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
 }
 
 /**
- * Installs the feature. Every client does this automatically.
+ * Installs the feature.
  * @hidden
  */
 export function openConnections(waypost: Waypost): void {
   loaderOf(waypost)
+}
+
+/**
+ * Makes this client's streams and files yield to its unreliable messages, as a game needs, and lets
+ * it cooperate with peers that manage their links. The other functions here also turn that on.
+ *
+ * @example
+ * const waypost = await connect('/edge', { features: [connections] })
+ */
+export const connections: Feature = {
+  name: 'connections',
+  load: async () => ({ open: openConnections }),
 }
 
 const loaderOf = oncePer((waypost: Waypost) => new Loader(hostOf(waypost, 'connections')))
@@ -141,7 +155,7 @@ class Loader {
   chatRequests = 0
   readonly #host: FeatureHost
   readonly load = lazy(() =>
-    import('./connections.ts').then(
+    loadCode(() => import('./connections.ts')).then(
       ({ Connections }) => new Connections(this.#host, () => this.#isLive()),
       (error) => {
         this.#host.reportFailure('loading')(error)

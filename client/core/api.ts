@@ -98,8 +98,30 @@ export interface Handle extends Closable {
 
 // ---- the client ---------------------------------------------------------------------------------
 
+/**
+ * A part of Waypost that runs in the background, and that a page contains only if it imports it.
+ * Pass it to `connect()` in `features`.
+ */
+export interface Feature {
+  readonly name: string
+  /** Downloads the feature's code. `connect()` calls this, and then `open` with the new client. */
+  load(): Promise<{ open(waypost: Waypost): void }>
+}
+
 /** The options of `connect()`. */
 export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
+  /**
+   * The features that this client runs: `mail`, `calls`, `failover`, `peerExchange` and
+   * `connections`. Each is imported from its own entry point. The checks of users, keys and logins
+   * are not among them, because they always run.
+   *
+   * @example
+   * import { calls } from 'waypost/calls'
+   * import { mail } from 'waypost/mail'
+   *
+   * const waypost = await connect('/edge', { identity: 'ada', features: [mail, calls] })
+   */
+  readonly features?: readonly Feature[]
   /** The default `timeoutMs` of this client's `join` calls. Default: 30 seconds. */
   readonly joinTimeoutMs?: number
   /**
@@ -514,7 +536,7 @@ export interface Room<Presence extends object = Fields> extends Handle {
    * add video. `metadata` can be anything that a message can hold, up to 3 kB, and receivers get it
    * with the `media` event.
    *
-   * @throws {WaypostError} `unsupported` if the platform has no WebRTC.
+   * @throws {WaypostError} `unsupported` without the feature `calls`, or without WebRTC.
    * @example
    * const stopSharing = room.addMedia(
    *   await navigator.mediaDevices.getUserMedia({ audio: true, video: true }),

@@ -6,11 +6,15 @@ import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { DeclineReason } from '../../protocol/core/wire/frame-registry.ts'
 import type { ConnectOptions, Waypost } from './api.ts'
 import { Failures } from './base/failures.ts'
+import { loadCode } from './base/lazy-code.ts'
 import type { IdentityChoice } from './base/types.ts'
 import { Edges } from './edge/edges.ts'
 import type { TokenProvider } from './edge/tokens.ts'
 import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
 import type { Login } from './identity/login.ts'
+
+export const loadIdentities = () => loadCode(() => import('./identity/identity-manager.ts'))
+const loadNodeSockets = () => loadCode(() => import('./edge/node-web-socket.ts'))
 
 export interface ClientOptions {
   readonly network: string
@@ -57,13 +61,10 @@ export async function openParts(
   const isPersistent = choice !== undefined
   // Most browsers have to download cryptography in JavaScript. Loading both at once saves them a
   // round trip.
-  const [suite, manager] = await Promise.all([
-    openSuite(),
-    isPersistent && import('./identity/identity-manager.ts'),
-  ])
+  const [suite, manager] = await Promise.all([openSuite(), isPersistent && loadIdentities()])
   const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process
     ?.getBuiltinModule
-  const nodeSockets = isNode ? await import('./edge/node-web-socket.ts') : undefined
+  const nodeSockets = isNode ? await loadNodeSockets() : undefined
   const opened = manager
     ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)
     : await newIdentity(suite)

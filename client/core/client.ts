@@ -6,13 +6,13 @@
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
-import { lazy } from '../../protocol/core/base/promises.ts'
+import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
 import { JOIN_WITHIN_MS, TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
-import { lacks } from '../../protocol/core/room/client/roster.ts'
+import { type KnownMember, lacks } from '../../protocol/core/room/client/roster.ts'
 import { newCredentials } from '../../protocol/core/room/key/credentials.ts'
 import {
   DENIED,
@@ -25,6 +25,7 @@ import type {
   Contact,
   Fields,
   JoinOptions,
+  MailOptions,
   Room,
   Status,
   To,
@@ -32,13 +33,13 @@ import type {
   Waypost,
 } from './api.ts'
 import { nowMs } from './base/clock.ts'
-import { loadPersistently } from './base/lazy-code.ts'
 import { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
+import { type FeatureName, importHint, missingFeatureError } from './base/missing-feature.ts'
 import { checkOptions } from './base/options.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { addressOf, belongsTo, type ClientReport, type Endpoint } from './base/types.ts'
-import { Channels } from './channels/channels.ts'
+import { Channels, loadStreams } from './channels/channels.ts'
 import {
   type ChannelOwner,
   type OwnerSendOptions,
@@ -50,25 +51,26 @@ import {
 import type { StreamHandler, Streams } from './channels/stream-router.ts'
 import type { ClientParts } from './client-parts.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
-import { type ClientFeatures, ROUTER_OPTIONS } from './extensions.ts'
+import { type ClientFeatures, type Monitor, ROUTER_OPTIONS } from './extensions.ts'
+import { declineMail } from './link/decline-mail.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
 import { ActiveRoom, type RoomRegistry, type StayOptions } from './room/active-room.ts'
 import { block } from './room/blocked-peers.ts'
+import type { RoomConnection } from './room/room-connection.ts'
 import { wrongPasswordError } from './room/room-connection.ts'
 import { mergePresence, RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
 
-/** Delay between the first join and loading the code that must be there before an outage. */
-const STANDBY_AFTER_MS = 5_000
-
-/** The core imports no feature, so `connect()` supplies these. */
-interface FeatureLoaders {
-  /** Loads and opens the features that every client has. */
-  openAll(waypost: Waypost): Promise<unknown>
-  /** Loads and opens only what runs without being asked for. */
-  standBy(client: WaypostClient): Promise<unknown>
+/** The core imports no feature, so `connect()` supplies this. */
+export interface FeatureSetup {
+  /** The names of the features that the application has chosen. */
+  readonly chosen: readonly string[]
+  /** Loads and opens the checks of users and their keys. */
+  openUsers(waypost: Waypost): Promise<void>
 }
+
+const OFFLINE_HINT = `Only mail reaches a peer that is offline. ${importHint('mail')}`
 
 const clients = new WeakMap<object, WaypostClient>()
 
@@ -93,6 +95,8 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   streams: Streams | undefined
   /** Undefined until the first feature is open. */
   features: ClientFeatures | undefined
+  /** Undefined until the reports have started. */
+  monitor: Monitor | undefined
   /**
    * The client's own channels belong to no room, so every message on them needs the `to` option.
    */
@@ -104,21 +108,28 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
-  readonly #openFeatures: () => Promise<unknown>
-  readonly #standBy: () => void
-  #loadTimer: ReturnType<typeof setTimeout> | undefined
+  readonly #chosen: readonly string[]
+  readonly #openUsers: Lazy<void>
   readonly #stopWatching: readonly (() => void)[]
   /** When we last left a room, or failed to join one. */
   #forgotRoomAtMs = Number.NEGATIVE_INFINITY
   #isClosed = false
 
-  constructor(parts: ClientParts, loaders: FeatureLoaders) {
+  constructor(parts: ClientParts, setup: FeatureSetup) {
     this.parts = parts
     this.wantsReceipts = parts.isPersistent
     this.links = new Links(parts, this)
-    this.#openFeatures = lazy(() => loaders.openAll(this.api))
-    const standBy = lazy(() => loaders.standBy(this))
-    this.#standBy = () => standBy().catch(parts.failures.reporter('opening features'))
+    this.#chosen = setup.chosen
+    this.#openUsers = lazy(async () => {
+      await setup.openUsers(this.api)
+      this.checkUsers()
+    })
+    this.channels.onListen = (event) => {
+      if (event === 'receipt') {
+        this.requireFeature('mail', "the event 'receipt'")
+      }
+    }
+
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
@@ -129,8 +140,6 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     parts.edges.events.add('online', this.#statusChanged)
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
     if (parts.tokens) parts.tokens.onChange = this.#statusChanged
-    // A feature may know of other edges to fail over to.
-    parts.edges.events.add('outage', this.#standBy)
     const close = () => this.close()
     this.api = {
       id: parts.identity.id,
@@ -155,7 +164,6 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       [Symbol.asyncDispose]: close,
     } as Waypost
     clients.set(this.api, this)
-    if (parts.isPersistent) void this.loadFeatures() // Features may have stored work to resume.
   }
 
   get isClosed(): boolean {
@@ -168,17 +176,29 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     if (this.listeners.has('status')) this.listeners.emit('status', statusOf(this))
   })
 
-  /** Opens the features that every client has. If any fail to open, the next call tries again. */
-  async loadFeatures(): Promise<ClientFeatures | undefined> {
-    await this.#openFeatures().catch(this.parts.failures.reporter('opening features'))
-    return this.features
+  /** `what` names the call or the option that needs the feature. */
+  requireFeature(feature: FeatureName, what: string): void {
+    if (!this.#chosen.includes(feature)) {
+      throw missingFeatureError(what, feature)
+    }
   }
 
-  #standByLater(): void {
-    if (this.#loadTimer !== undefined || this.#isClosed) return
-    this.#loadTimer = setTimeout(this.#standBy, STANDBY_AFTER_MS)
-    // This timer must not keep a Node process alive.
-    ;(this.#loadTimer as { unref?: () => void }).unref?.()
+  checkUser(room: RoomConnection, member: KnownMember): void {
+    // With an `authorize` hook, an edge names users even to a client that has no token.
+    if (member.access?.userId !== undefined) {
+      this.#openUsers().catch(this.parts.failures.reporter('loading the checks of users'))
+    }
+
+    this.features?.checkUser(room, member)
+  }
+
+  /** Checks the members of all rooms again. */
+  checkUsers(): void {
+    for (const room of this.allRooms) {
+      for (const member of room.members) {
+        this.features?.checkUser(room.connection, member)
+      }
+    }
   }
 
   // ---- rooms ------------------------------------------------------------------------------------
@@ -217,7 +237,6 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
         void handle.close()
         throw error
       })
-    this.#standByLater()
     return handle
   }
 
@@ -305,12 +324,14 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
         consumed() // From here on, the streams' own flow control applies.
         streams.receive(from, bytes)
       }, consumed)
-    else if (bytes[0] === SERVICE_FEATURE)
-      void this.loadFeatures().then((features) => {
-        features?.receive(from, bytes)
-        consumed()
-      })
-    else {
+    else if (bytes[0] === SERVICE_FEATURE) {
+      if (this.features?.extensions.messageRouter === undefined) {
+        declineMail(from, bytes).catch(this.parts.failures.reporter('declining mail'))
+      }
+
+      this.features?.receive(from, bytes)
+      consumed()
+    } else {
       consumed()
       this.#receiveKeyMessage(from, bytes)
     }
@@ -344,6 +365,12 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     channel = '',
   ): Promise<Via> {
     if (to === undefined) throw new TypeError('send: `to` is missing; name a peer')
+
+    const mailOption = ROUTER_OPTIONS.find((name) => (options as MailOptions)[name] !== undefined)
+    if (mailOption !== undefined) {
+      this.requireFeature('mail', `send: ${mailOption}`)
+    }
+
     const router = this.features?.extensions.messageRouter
     if (router && id && options.reliable !== false)
       return router.send({ to, channel, id, data: bytes, options })
@@ -355,20 +382,14 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     if (link?.access?.userId && !options.isUnordered) {
-      // Without its features, the client cannot tell whether the user has removed this device.
-      await this.#openFeatures().catch((cause) => {
-        this.parts.failures.reporter('opening features')(cause)
-        if (!this.features?.extensions.checkRecipient) {
-          throw new WaypostError('peer-unreachable', 'opening features failed', { cause })
-        }
-      })
+      await this.#openUsers()
       limits.timeoutMs =
         (await this.features?.extensions.checkRecipient?.(link, limits)) ?? limits.timeoutMs
     }
 
     return (
       link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ??
-      this.#unreachable(to)
+      this.#unreachable(to, this.#chosen.includes('mail') ? undefined : OFFLINE_HINT)
     )
   }
 
@@ -405,11 +426,12 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     return link?.isVisible ? link : undefined
   }
 
-  #unreachable(to: To): never {
+  #unreachable(to: To, hint?: string): never {
     const { id, userId } = addressOf(to)
     throw new WaypostError(
       'peer-unreachable',
       `the peer ${id ?? userId} is in no room with this client`,
+      hint === undefined ? {} : { hint },
     )
   }
 
@@ -425,11 +447,11 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
    */
   readonly #openStreams = lazy(async () => {
     // Dropping a message because the download has failed would corrupt every stream on its link.
-    const code = await loadPersistently(
-      () => import('./channels/stream-router.ts'),
-      () => this.#isClosed,
-    )
-    if (code === undefined) throw new WaypostError('closed', 'this Waypost is closed')
+    const code = await loadStreams({ retryWhile: () => !this.#isClosed }).catch(() => undefined)
+    if (code === undefined || this.#isClosed) {
+      throw new WaypostError('closed', 'this Waypost is closed')
+    }
+
     this.streams ??= new code.Streams(this)
     return this.streams
   })
@@ -439,6 +461,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   pathChanged(link: PeerLink): void {
     this.streams?.linkChanged(link)
     this.features?.linkChanged(link)
+    this.monitor?.linkChanged(link)
     for (const view of this.views.values()) view.pathChanged(link.connectionId)
     this.#statusChanged()
     if (!link.isReachable && !link.isKnown) this.endpointLeft(link)
@@ -478,7 +501,6 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     this.#isClosed = true
     this.parts.failures.isClosed = true
     for (const stop of this.#stopWatching) stop()
-    clearTimeout(this.#loadTimer)
     this.features?.abort(error)
     // Rooms stop receiving now, but keep their sockets open until the peers have been notified that
     // our streams have ended.

@@ -62,16 +62,21 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    * links.
    */
   hasRealtimeTraffic?(): boolean
+}
+
+/** Watches a client for its reports to the edge. host/report-source.ts implements it. */
+export interface Monitor {
+  linkChanged(link: PeerLink): void
   /**
    * Observes each message in a room. `outcome` is the result of sending it, or the route by which
    * it has arrived.
    */
-  traceMessage?(channel: string, id: Uint8Array, outcome: Promise<Via> | Via): void
+  traceMessage(channel: string, id: Uint8Array, outcome: Promise<Via> | Via): void
 }
 
 /**
- * Options of `send()` that the core passes on to the message router, which validates them. Without
- * a router, they have no effect.
+ * Options of `send()` that the core passes on to the message router, which validates them. They
+ * need the feature `mail`.
  */
 export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = [
   'ttlMs',

@@ -11,6 +11,7 @@ export type { FeatureHost, LinkControl, RoomLink } from './host/feature-host.ts'
 export { hostOf, perPeer } from './host/feature-registry.ts'
 export { type Meeting, meet } from './host/meeting.ts'
 export { openStream } from './host/open-stream.ts'
+export { type ReportSource, reportSource } from './host/report-source.ts'
 export { accessOf, type ApplicationRoom } from './host/room-access.ts'
 
 // Types that the host takes and returns.
@@ -60,6 +61,7 @@ export type {
   Closable,
   ConnectOptions,
   Contact,
+  Feature,
   Handle,
   HandleEvents,
   IdentitySecret,
@@ -78,7 +80,8 @@ export type {
 export type { OpenHandle } from './base/handles.ts'
 export { openHandle, type Resource } from './host/open-handle.ts'
 export { compress, decompress } from './base/deflate.ts'
-export { loadFailed } from './base/lazy-code.ts'
+export { loadCode } from './base/lazy-code.ts'
+export { missingFeatureError } from './base/missing-feature.ts'
 export { Listeners } from './base/listeners.ts'
 export { oncePer } from './base/once-per.ts'
 export { checkChoice, checkDuration, checkOptions, refuseUnknown } from './base/options.ts'

@@ -7,7 +7,7 @@ import {
   BackgroundSchedule,
   type RoundOutcome,
 } from '../../protocol/documents/background-sync.ts'
-import { leaseClockMs, oncePer } from '../core/index.ts'
+import { leaseClockMs, loadCode, oncePer } from '../core/index.ts'
 import type { OpenDocuments } from './open-documents.ts'
 
 /** Timers stand still while the device sleeps, so we look at the clock at least this often. */
@@ -66,7 +66,7 @@ class BackgroundSync {
 
   async #runRound(round: { isRefresh: boolean }): Promise<RoundOutcome> {
     try {
-      const { syncClosedDocuments } = await import('./catalogue.ts')
+      const { syncClosedDocuments } = await loadCode(() => import('./catalogue.ts'))
       return await syncClosedDocuments(this.#documents, round)
     } catch (error) {
       this.#documents.host.reportFailure('syncing in the background')(error)

@@ -12,7 +12,7 @@ import {
   passwordSeed,
 } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
-import { type FeatureHost, type Identity, loadFailed, subtleFor } from '../core/index.ts'
+import { type FeatureHost, type Identity, loadCode, subtleFor } from '../core/index.ts'
 import type { DocumentAccess } from './membership.ts'
 
 const MARK = '#waypost='
@@ -93,7 +93,7 @@ export async function memberOf(host: FeatureHost, id: Uint8Array, identity?: Ide
     id: self.bytes,
     key: self.key,
     published: async () =>
-      (await import('../users/index.ts').catch(loadFailed)).sealingKeysOf(host, identity),
+      (await loadCode(() => import('../users/index.ts'))).sealingKeysOf(host, identity),
   })
 }
 

@@ -8,7 +8,7 @@
 import type { Transaction } from 'yjs'
 import {
   type Handle,
-  loadFailed,
+  loadCode,
   type OpenHandle,
   type Resource,
   type Waypost,
@@ -129,7 +129,7 @@ function attachmentCalls(
   waypost: Waypost,
   document: SyncedDocument,
 ): Pick<SharedDocument, 'attach' | 'detach'> {
-  const load = () => import('./attachments.ts').catch(loadFailed)
+  const load = () => loadCode(() => import('./attachments.ts'))
   return {
     async attach(file, options) {
       const { upload, ownerOf } = await load()

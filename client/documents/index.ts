@@ -10,7 +10,7 @@ import {
   checkOptions,
   type FeatureHost,
   hostOf,
-  loadFailed,
+  loadCode,
   type Room,
   type Waypost,
   within,
@@ -161,7 +161,7 @@ async function findAccess(
 
   const origin = url ? { invitedTo: url.name ?? '' } : { name }
   if (room !== undefined) {
-    const { roomAccess } = await import('./room-document.ts').catch(loadFailed)
+    const { roomAccess } = await loadCode(() => import('./room-document.ts'))
     const access = await roomAccess(documents, { name: room, password }, { id: url?.id, seed })
     return { access, origin: { room, ...(seed && { seed }) } }
   }
@@ -180,7 +180,7 @@ async function ownAccess(documents: OpenDocuments, name: string): Promise<Docume
 
   let access = own
   if (isSuccessor) {
-    const { inheritedAccess } = await import('./replacement.ts').catch(loadFailed)
+    const { inheritedAccess } = await loadCode(() => import('./replacement.ts'))
     access = await inheritedAccess(documents, name, own)
   }
 
@@ -212,7 +212,7 @@ export async function listDocuments(
   syncInBackground(documents)
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () =>
-    (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(documents, edgeWaitMs),
+    (await loadCode(() => import('./catalogue.ts'))).listCatalogue(documents, edgeWaitMs),
   )
 }
 
@@ -238,8 +238,7 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
   const signal = AbortSignal.any([host.signal, stopped.signal])
   host.edges.forgetRefusal()
   syncInBackground(documents)
-  import('./catalogue.ts')
-    .catch(loadFailed)
+  loadCode(() => import('./catalogue.ts'))
     .then((code) => code.watchCatalogue(documents, signal, listener))
     .catch((error) => stopped.signal.aborted || listener([], error))
   return () => stopped.abort()
@@ -266,7 +265,7 @@ export async function dismissDocument(
     throw new TypeError('dismissDocument: expected the `url` of a listed document')
   const host = hostOf(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () =>
-    (await import('./catalogue.ts').catch(loadFailed)).dismissShare(
+    (await loadCode(() => import('./catalogue.ts'))).dismissShare(
       OpenDocuments.of(host),
       toBase64url(id),
     ),
@@ -281,4 +280,4 @@ export async function dismissDocument(
  * await replaceIdentity(waypost, { secret, documents: moveDocuments })
  */
 export const moveDocuments: DocumentMover = async (waypost, next) =>
-  (await import('./replacement.ts').catch(loadFailed)).moveAll(waypost, next)
+  (await loadCode(() => import('./replacement.ts'))).moveAll(waypost, next)

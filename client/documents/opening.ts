@@ -4,7 +4,7 @@ import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { checkOptions, type FeatureHost, loadFailed, openHandle } from '../core/index.ts'
+import { checkOptions, type FeatureHost, loadCode, openHandle } from '../core/index.ts'
 import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
 import { syncInBackground } from './background-sync.ts'
 import { FOLDERS } from './device-log.ts'
@@ -85,14 +85,14 @@ export async function openFound(
       }
 
       const { name } = origin
-      const loadSharing = () => import('./sharing.ts').catch(loadFailed)
+      const loadSharing = () => loadCode(() => import('./sharing.ts'))
       document.enableSharing(
         lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)),
         userIds,
       )
       document.findName = async () =>
         name ??
-        (await import('./catalogue.ts').catch(loadFailed)).listedName(documents, document.id, 0)
+        (await loadCode(() => import('./catalogue.ts'))).listedName(documents, document.id, 0)
       void documents.syncWithPeers(document)
       note()
       if (host.isPersistent) {

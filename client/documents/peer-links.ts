@@ -10,6 +10,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
+import { loadCode } from '../core/index.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 
@@ -145,7 +146,7 @@ export class PeerLinks {
       return
     }
 
-    this.#leaveRoom ??= import('./member-room.ts')
+    this.#leaveRoom ??= loadCode(() => import('./member-room.ts'))
       .then((code) =>
         code.joinMemberRoom(
           this.#host,

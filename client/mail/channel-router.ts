@@ -24,12 +24,9 @@ import type { Mail } from './mail.ts'
 /** Mail gets at least this long to load, so that a message with a short timeout is still sent. */
 const LOAD_WAIT_MIN_MS = 1_000
 
-const routers = new WeakMap<FeatureHost, ChannelRouter>()
-
-/** Returns the router of this client, and installs it the first time. */
-export function installRouter(host: FeatureHost): ChannelRouter {
-  const messageRouter = routers.get(host) ?? new ChannelRouter(host)
-  routers.set(host, messageRouter)
+/** `ready` resolves when mail has opened, or has failed to. */
+export function installRouter(host: FeatureHost, ready: () => Promise<void>): ChannelRouter {
+  const messageRouter = new ChannelRouter(host, ready)
   host.extend({ messageRouter })
   return messageRouter
 }
@@ -40,12 +37,14 @@ class ChannelRouter implements MessageRouter {
   /** Why the last attempt to open mail failed. */
   problem: unknown
   readonly #host: FeatureHost
+  readonly #ready: () => Promise<void>
   readonly #receiving = new SerialQueue()
   /** The number of messages that wait for mail to load. Later ones must not pass them. */
   #waiting = 0
 
-  constructor(host: FeatureHost) {
+  constructor(host: FeatureHost, ready: () => Promise<void>) {
     this.#host = host
+    this.#ready = ready
   }
 
   install(port: RouterPort): void {
@@ -77,7 +76,7 @@ class ChannelRouter implements MessageRouter {
     if (this.mail === undefined || this.#waiting > 0) {
       this.#waiting += 1
       try {
-        await within('loading mail', limits, () => this.#host.allOpen)
+        await within('loading mail', limits, this.#ready)
       } finally {
         this.#waiting -= 1
       }
@@ -103,7 +102,7 @@ class ChannelRouter implements MessageRouter {
 
   receive(message: LinkedMessage, deliver: (handling: Handling) => void): void {
     void this.#receiving.run(async () => {
-      await this.#host.allOpen
+      await this.#ready()
       const handling = await this.mail?.deliveries.receiveDirect(message)
       deliver(handling ?? message.handling)
     })

@@ -1,13 +1,7 @@
-// The mail feature, which delivers messages to peers that are offline.
+// The entry point of `waypost/mail`.
 
-import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
-import { usersOf } from '../users/index.ts'
-import { installRouter } from './channel-router.ts'
+import type { Feature } from '../core/index.ts'
 import type { MailStatus } from './mail.ts'
-import { recipientCheck } from './removed-devices.ts'
-
-export type { MailStatus }
 
 declare module '../core/index.ts' {
   interface FeatureStatus {
@@ -17,54 +11,10 @@ declare module '../core/index.ts' {
 }
 
 /**
- * Starts mail if the identity is persistent, since peers could not reply to a temporary identity.
- * The mailbox is opened right away, because messages may be waiting in it.
+ * Delivers the messages of `waypost.channel()` to peers that are offline, and receives those that were sent while this client was. It needs a persistent identity, from `auth` or `identity`.
+ *
+ * @example
+ * const waypost = await connect('/edge', { auth: '/api/waypost', features: [mail] })
+ * await waypost.channel('notes').send('See you tomorrow', { to: { userId: 'bob' } })
  */
-export async function openMail(waypost: Waypost): Promise<void> {
-  const host = hostOf(waypost, 'mail')
-  host.extend({ checkRecipient: recipientCheck(host) })
-  if (!host.isPersistent) {
-    declineMail(host)
-    return
-  }
-
-  // Signing out must not erase unsent mail just because the mailbox has failed to open.
-  host.extend({
-    async describeUnsent(storageOf) {
-      const { describeUnsentMail } = await import('./mail.ts')
-      return describeUnsentMail(storageOf('mail'))
-    },
-  })
-
-  const router = installRouter(host)
-  try {
-    const users = usersOf(waypost)
-    // A device that the edge refuses to enrol must not open a mailbox.
-    const [{ Mail }] = await Promise.all([import('./mail.ts'), users.ready])
-    const device = (await users.deviceId()) as PeerId
-    if (host.signal.aborted) {
-      return
-    }
-
-    const mail = new Mail(host, router.port, users, device)
-    router.mail = mail
-    host.extend({ flushReceipts: () => mail.flush() })
-    host.showStatus(() => mail.status)
-    host.onClose(() => mail.close())
-  } catch (error) {
-    router.problem = error
-    throw error
-  }
-}
-
-/** Answers a peer's greeting without naming a device, so that it sends its messages directly. */
-function declineMail(host: FeatureHost): void {
-  // This is a `hello` frame that wants no reply. Writing it out saves loading mail's codecs.
-  const hello = Uint8Array.of(0, 0)
-
-  host.onMessage((from, [kind, wantsReply]) => {
-    if (kind === hello[0] && wantsReply) {
-      host.send(from, hello).catch(host.reportFailure('answering a greeting'))
-    }
-  })
-}
+export const mail: Feature = { name: 'mail', load: () => import('./open.ts') }

@@ -113,6 +113,7 @@ async function mailboxOf(waypost: Waypost, caller: string) {
   const host = hostOf(waypost, 'push')
   if (!host.isPersistent)
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)
+  host.client.requireFeature('mail', caller)
   return {
     edges: host.edges.configured,
     path: `v1/mailboxes/${host.self.id}/push?${await usersOf(waypost).deviceQuery()}`,

@@ -16,7 +16,14 @@
 //    rejects the commits of earlier leaders. Mail always commits before it sends or acknowledges an
 //    envelope, so a former leader can do no harm.
 
-import { type Alarm, type FeatureHost, nowMs, type Storage, setAlarm } from '../core/index.ts'
+import {
+  type Alarm,
+  type FeatureHost,
+  loadCode,
+  nowMs,
+  type Storage,
+  setAlarm,
+} from '../core/index.ts'
 import type { TabMessage } from './tab-messages.ts'
 
 export interface MailTabs {
@@ -43,7 +50,7 @@ export function connectTabs(
   let isClosed = false
   const local = connectByBroadcast(`${self.id} ${network} ${PROCESS_ID}`, device, receive)
   const failed = host.reportFailure('reaching other processes')
-  const remote = import('./processes.ts')
+  const remote = loadCode(() => import('./processes.ts'))
     .then(
       ({ ProcessChannel }) =>
         new ProcessChannel({ storage, processId: PROCESS_ID, receive, failed }),

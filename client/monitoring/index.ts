@@ -18,11 +18,10 @@ import {
 } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
 import {
-  type Endpoint,
-  type FeatureHost,
-  hostOf,
-  oncePer,
+  type ReportSource,
   type RoomLink,
+  reportSource,
+  type Via,
   type Waypost,
 } from '../core/index.ts'
 import { MessageTraces } from './message-traces.ts'
@@ -43,31 +42,26 @@ let errors: Record<string, number> = {}
 
 /** Counts a client's offline time, its errors, and how long its links stay on each path. */
 class ClientCounters {
-  readonly #host: FeatureHost
-  readonly #paths = new Map<
-    string,
-    { readonly path: 'direct' | 'relay'; readonly sinceMs: number }
-  >()
+  readonly #source: ReportSource
+  readonly #paths = new Map<string, { readonly path: Via; readonly sinceMs: number }>()
   #counts: ClientCounts = {}
   #sinceMs = performance.now()
   #offlineSinceMs: number | undefined
   #traffic: ClientCounts = {}
 
-  constructor(host: FeatureHost) {
-    this.#host = host
+  constructor(source: ReportSource) {
+    this.#source = source
     WaypostError.onError = (code) => {
       errors[code] = (errors[code] ?? 0) + 1
     }
-    host.edges.on('online', (isOnline, hadFailed) => this.#onlineChanged(isOnline, hadFailed))
-    host.links.onChange((endpoint) => this.#linkChanged(endpoint))
-    for (const { endpoint } of host.links.all) this.#linkChanged(endpoint)
+    source.onEdge('online', (isOnline, hadFailed) => this.#onlineChanged(isOnline, hadFailed))
   }
 
   /** Returns the counts and resets them. */
   take(): ClientCounts {
     this.#add('watchedMs', performance.now() - this.#sinceMs)
     for (const code of COUNTED_ERRORS) this.#add(code, errors[code] ?? 0)
-    const traffic = this.#host.links.activity
+    const traffic = this.#source.counts
     for (const name of TRAFFIC_COUNTS) this.#add(name, traffic[name] - (this.#traffic[name] ?? 0))
     this.#traffic = traffic
     const counts = this.#counts
@@ -89,17 +83,11 @@ class ClientCounters {
     this.#offlineSinceMs = undefined
   }
 
-  #linkChanged(endpoint: Endpoint): void {
-    const link = this.#host.links.of(endpoint)
-    const path = link?.isReachable
-      ? link.receivedAtMs === undefined
-        ? 'relay'
-        : 'direct'
-      : undefined
-    const before = this.#paths.get(endpoint.connectionId)
+  pathChanged(connectionId: string, path: Via | undefined): void {
+    const before = this.#paths.get(connectionId)
     if (before?.path === path) return
-    if (path === undefined) this.#paths.delete(endpoint.connectionId)
-    else this.#paths.set(endpoint.connectionId, { path, sinceMs: performance.now() })
+    if (path === undefined) this.#paths.delete(connectionId)
+    else this.#paths.set(connectionId, { path, sinceMs: performance.now() })
     const seconds = before === undefined ? 0 : (performance.now() - before.sinceMs) / 1_000
     if (before === undefined || seconds < PATH_SECONDS_MIN) return
     this.#add(`${before.path}Ended`, 1)
@@ -123,12 +111,9 @@ const ALONE_MS = 5_000
  */
 const FIRST_REPORT_MS_MAX = 60_000
 
-/** Starts reporting. Later calls for the same client do nothing. */
-export const openReports = oncePer(startReports)
-
-function startReports(waypost: Waypost): Reports {
-  const host = hostOf(waypost, 'network')
-  const reports = new Reports(host)
+export function startReports(waypost: Waypost): void {
+  const source = reportSource(waypost, 'network')
+  const reports = new Reports(source)
   let timer: ReturnType<typeof setTimeout> | undefined
   const wait = (ms: number, next: () => void) => {
     clearTimeout(timer)
@@ -137,9 +122,9 @@ function startReports(waypost: Waypost): Reports {
     ;(timer as { unref?: () => void }).unref?.()
   }
   const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
-    const { reportEveryMs = 0, traceSample = 0 } = (await host.edge.info()) ?? {}
+    const { reportEveryMs = 0, traceSample = 0 } = (await source.edgeInfo()) ?? {}
     reports.traces.sample = traceSample
-    if (reportEveryMs === 0 || host.signal.aborted) return
+    if (reportEveryMs === 0 || source.signal.aborted) return
     wait(Math.min(reportEveryMs, periodMsMax) * periods, () => {
       reports.send()
       void schedule(1 + REPORT_SPREAD * (2 * Math.random() - 1))
@@ -153,22 +138,28 @@ function startReports(waypost: Waypost): Reports {
     isStarted = true
   }
   wait(ALONE_MS, start)
-  host.onPeer(start)
-  host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
-  return reports
+  source.watch({
+    traceMessage: reports.traces.trace,
+    pathChanged(connectionId, path) {
+      reports.counters.pathChanged(connectionId, path)
+      if (path !== undefined) {
+        start()
+      }
+    },
+  })
+  source.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
 }
 
 class Reports {
   readonly traces = new MessageTraces()
-  readonly #host: FeatureHost
-  readonly #counters: ClientCounters
+  readonly #source: ReportSource
+  readonly counters: ClientCounters
   #period = 0
   #reported = { delivered: 0, failed: 0 }
 
-  constructor(host: FeatureHost) {
-    this.#host = host
-    this.#counters = new ClientCounters(host)
-    host.extend({ traceMessage: this.traces.trace })
+  constructor(source: ReportSource) {
+    this.#source = source
+    this.counters = new ClientCounters(source)
   }
 
   /**
@@ -176,12 +167,12 @@ class Reports {
    * client's own counters.
    */
   send(): void {
-    const { links, suite } = this.#host
+    const { counts, suite } = this.#source
     // The groups of topic meshes come last, so that the application's rooms report all their links.
     const keyOf = (name: string) => `${Number(name.startsWith(GROUP_PREFIX))}${name}`
-    const rooms = [...links.rooms].sort((a, b) => (keyOf(a.name) < keyOf(b.name) ? -1 : 1))
+    const rooms = [...this.#source.rooms].sort((a, b) => (keyOf(a.name) < keyOf(b.name) ? -1 : 1))
     if (rooms.length === 0) return
-    const { delivered, failed } = links.activity
+    const { delivered, failed } = counts
     let messages = {
       delivered: delivered - this.#reported.delivered,
       failed: failed - this.#reported.failed,
@@ -198,7 +189,7 @@ class Reports {
       for (const { peer } of room.links) known.add(peer)
       const isEmpty = reported.length === 0 && messages.delivered + messages.failed === 0
       if (isEmpty && isSilentPeriod) continue
-      const own = isFirst && { counts: this.#counters.take(), spans: this.traces.take() }
+      const own = isFirst && { counts: this.counters.take(), spans: this.traces.take() }
       room.sendToEdge(encodeReport({ native, ...messages, ...own, links: reported }))
       isFirst = false
       messages = { delivered: 0, failed: 0 }
@@ -207,10 +198,10 @@ class Reports {
 
   /** Chooses which links to report if there are too many. Both ends rank a link the same way. */
   #choose(links: readonly RoomLink[]): ReportedLink[] {
-    const { self } = this.#host
+    const { self } = this.#source
     return links
       .filter(({ via }) => via !== undefined)
-      .map((link) => ({ rank: pairRank(self.bytes, parsePeerId(link.peer)), link }))
+      .map((link) => ({ rank: pairRank(self, parsePeerId(link.peer)), link }))
       .sort((a, b) => a.rank - b.rank)
       .slice(0, REPORT_LINKS_MAX)
       .map(({ link }) => ({ ...link, direct: link.via === 'direct' }))

@@ -292,7 +292,6 @@ export class Finder {
       setInterval(() => this.#poll(), SOURCE_PERIOD_MS),
       setInterval(() => this.#retry(), REDIAL_MS),
     ]
-    void host.allOpen // A proof is delivered only after all features have loaded.
     this.#poll()
     const found = this.#found
     const close = async () => this.#close()

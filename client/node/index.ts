@@ -4,7 +4,11 @@
 import { isIPv4 } from 'node:net'
 import { parseAddress } from '../../protocol/node/addresses.ts'
 import { CONNECT_OPTIONS, connect as connectClient } from '../connect.ts'
+import { connections } from '../connections/index.ts'
 import { type ConnectOptions, checkOptions, hostOf, type Waypost } from '../core/index.ts'
+import { failover } from '../failover.ts'
+import { mail } from '../mail/index.ts'
+import { peerExchange } from '../peer-exchange/index.ts'
 import type { FindPeersOptions, NodeOptions, NodeStatus, PeerFinder } from './api.ts'
 import { NodeConnector } from './connector.ts'
 import { Finder } from './finder.ts'
@@ -29,11 +33,14 @@ declare module '../core/index.ts' {
 
 const OWN_OPTIONS = ['directory', 'port', 'portMapping', 'portPrediction', 'tcp', 'webrtc']
 
+/** A process downloads nothing, so it has every feature that works in Node unless it chooses. */
+const DEFAULT_FEATURES = [connections, failover, mail, peerExchange]
+
 const connectors = new WeakMap<Waypost, NodeConnector>()
 
 /**
  * Connects to an edge, like `connect()` in a browser. Links to other Node peers use TCP where
- * possible, and links to browsers use WebRTC.
+ * possible, and links to browsers use WebRTC. `features` defaults to all of them except `calls`.
  *
  * @example
  * import { connect } from 'waypost/node'
@@ -52,6 +59,7 @@ export async function connect(
   }
   const login = shared.auth && { directory }
   const waypost = await connectClient(edge, {
+    features: DEFAULT_FEATURES,
     ...shared,
     ...persistent,
     ...login,

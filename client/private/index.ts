@@ -26,6 +26,7 @@ import {
   type HandleEvents,
   hostOf,
   isServer,
+  loadCode,
   lockLostError,
   openHandle,
   type Resource,
@@ -269,7 +270,7 @@ export async function openPrivateRoutes(
       AddressBook.open(host),
       Inbox.restore(host),
     ])
-    const hopCode = hop === false ? undefined : await import('./hop.ts')
+    const hopCode = hop === false ? undefined : await loadCode(() => import('./hop.ts'))
     closed.throwIfAborted()
     const context = { host, closed, directory, book, links: new HopLinks(host, closed) }
     const running =

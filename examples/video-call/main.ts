@@ -1,5 +1,6 @@
 // A video call for a few people. Everyone who has the page's link can join.
 import { connect, type Room } from 'waypost'
+import { calls } from 'waypost/calls'
 import {
   $,
   avatar,
@@ -43,7 +44,7 @@ async function join() {
       throw new Error(`The camera or the microphone is not available: ${cause.message}`, { cause })
     })
   showStatus('connecting')
-  const room = await connect('/edge')
+  const room = await connect('/edge', { features: [calls] })
     .then((waypost) =>
       waypost.join<Presence>(roomName, { password, presence: { name: nameInput.value } }),
     )

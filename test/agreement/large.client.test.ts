@@ -3,8 +3,9 @@
 import { expect, it, onTestFinished } from 'vitest'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
-import { connect, type Waypost } from '../../client/index.ts'
+import type { Waypost } from '../../client/index.ts'
 import { quorumOf } from '../../protocol/agreement/ledger.ts'
+import { connect } from '../support/connect.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { verdictOn } from './signed-history.ts'
 

@@ -4,7 +4,8 @@
 import { on } from 'node:events'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
-import { connect, type Waypost } from '../../client/index.ts'
+import type { Waypost } from '../../client/index.ts'
+import { connect } from '../support/connect.ts'
 
 /**
  * Each command gets one response. `decide` responds with a proof once all of the thread's clients

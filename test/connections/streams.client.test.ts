@@ -3,7 +3,6 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { configure, hold, joinOverlay } from '../../client/connections/index.ts'
-import { clientOf } from '../../client/core/client.ts'
 import type { Room, Waypost } from '../../client/index.ts'
 import { codeOf, openClient, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -17,7 +16,6 @@ afterAll(() => edge?.stop())
 
 async function pair() {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
-  await Promise.all(clients.map((waypost) => clientOf(waypost).loadFeatures()))
   const [[ada, bob], [from, to]] = [clients as [Waypost, Waypost], rooms as [Room, Room]]
   /** Sends a file, checks that it arrives intact, and returns the duration of the transfer. */
   const sendFile = async (length: number) => {

@@ -1,12 +1,13 @@
 // Tests the shell around the dashboard's pages on a closed edge, and the captions of the demo.
 
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { connect, type Waypost } from '../../client/index.ts'
+import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { Narrator } from '../../scripts/demo/narrator.ts'
 import { startTourServer } from '../../scripts/demo/tour-server.ts'
 import { read } from '../project/repository-files.ts'
 import { TestBrowser } from '../support/browser.ts'
+import { connect } from '../support/connect.ts'
 import { freePort, type LocalEdge } from '../support/local-edge.ts'
 import { seriousFindings } from './axe.ts'
 import { startEdgeWithDashboard } from './edge-with-dashboard.ts'

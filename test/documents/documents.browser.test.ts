@@ -6,7 +6,7 @@ import { TestBrowser } from '../support/browser.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { pageScript } from '../support/page-script.ts'
 
-const APP = `import { connect } from './client/index.ts'
+const APP = `import { connect } from './test/support/connect.ts'
 import { openDocument } from './client/documents/index.ts'
 export async function open(edge, name) {
   globalThis.waypost = await connect(edge, { identity: 'me' })

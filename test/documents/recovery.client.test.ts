@@ -73,7 +73,7 @@ it('a document reports why the edge refused it, and does not retry', async () =>
 })
 
 it('a document retries importing its code after a failed load', async () => {
-  const restoreImports = failImportsOf('client/core/edge/pass-request.ts')
+  const restoreImports = failImportsOf('client/core/edge/requests.ts')
   const document = await openDocument(await openClient(edge.url, withAccess({})), 'notes')
   const invite = () => document.members.invite('read', { timeoutMs: 20 }).catch(String)
   await expect.poll(invite).toContain('a part of the client did not load')

@@ -5,9 +5,6 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, it, vi } from 'vitest'
-import { WaypostClient } from '../../client/core/client.ts'
-import { openParts } from '../../client/core/client-parts.ts'
-import { openMail } from '../../client/mail/index.ts'
 import { MailboxApi } from '../../client/mail/mailbox-api.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -40,20 +37,6 @@ async function awayPeer(name: string): Promise<string> {
   return peer.id
 }
 
-function partsOfAlice() {
-  return openParts(
-    [new URL(`${edge.url}/`)],
-    { name: 'alice', directory },
-    {
-      network: 'default',
-      notDirect: 'no-webrtc',
-      iceServers: undefined,
-      joinTimeoutMs: undefined,
-      traceparent: undefined,
-    },
-  )
-}
-
 const wasRead = ({ receipts }: MailPeer) => expect.poll(() => receipts.at(-1)?.state).toBe('read')
 
 describe('mail', () => {
@@ -64,34 +47,6 @@ describe('mail', () => {
     await alice.mail.send('a message', { to })
     const bob = await open('bob')
     await expect.poll(() => bob.messages()).toEqual(['a message'])
-  })
-
-  it('still works if another feature fails to load', async () => {
-    const to = await awayPeer('bob')
-    const client = new WaypostClient(await partsOfAlice(), {
-      async openAll(waypost) {
-        await openMail(waypost)
-        throw new Error('a feature that does not open')
-      },
-      standBy: async () => {},
-    })
-    expect((await client.api.channel('mail').send('hello', { to })).via).toBe('mailbox')
-    await client.api.close()
-  })
-
-  it('sends nothing to a user while the check for removed devices cannot be loaded', async () => {
-    const openAll = vi.fn<() => Promise<void>>().mockRejectedValue(new Error('download failed'))
-    const client = new WaypostClient(await partsOfAlice(), { openAll, standBy: async () => {} })
-    const link = { access: { userId: 'bob' }, send: vi.fn(async () => 'relay') }
-    vi.spyOn(client, 'linkTo').mockReturnValue(link as never)
-    const send = () => client.send(new Uint8Array(1), { to: { userId: 'bob' } })
-
-    expect(await codeOf(send())).toBe('peer-unreachable')
-    expect(link.send).not.toHaveBeenCalled()
-
-    openAll.mockResolvedValue()
-    expect(await send()).toBe('relay')
-    await client.api.close()
   })
 
   it('is stored for an offline peer, and its sender is notified when it is read', async () => {

@@ -38,7 +38,6 @@ async function member(
   port = 0,
 ): Promise<Member> {
   const waypost = await openNode(edge, { webrtc: false, port })
-  await hostOf(waypost, 'node').allOpen // Loading the code is slow in tests.
   const finder = findPeers(waypost, name, { mdns: false, edge: false, ...options })
   const events: string[] = []
   for (const event of ['join', 'leave'] as const)

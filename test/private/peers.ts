@@ -2,7 +2,7 @@
 // edge.
 
 import { openSuite } from '../../client/core/identity/identity.ts'
-import { type ConnectOptions, connect, type Waypost } from '../../client/index.ts'
+import type { ConnectOptions, Waypost } from '../../client/index.ts'
 import {
   openPrivateRoutes,
   type PrivateChannel,
@@ -11,6 +11,7 @@ import {
 } from '../../client/private/index.ts'
 import { pureHash } from '../../protocol/core/crypto/noble-classical.ts'
 import { toySuite } from '../sim/toy-suite.ts'
+import { connect } from '../support/connect.ts'
 
 export interface PrivatePeer {
   readonly waypost: Waypost

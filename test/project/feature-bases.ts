@@ -12,8 +12,9 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   dht: ['connections'],
   documents: ['attachments', 'connections', 'users'],
   mail: ['users'],
+  media: ['connections'],
   monitoring: ['admin/blacklist', 'dht', 'mail'],
-  node: ['connections', 'dht', 'documents', 'private', 'topics'],
+  node: ['connections', 'dht', 'documents', 'mail', 'peer-exchange', 'private', 'topics'],
   'peer-exchange': ['dht'],
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */

@@ -41,7 +41,6 @@ it.each([
       dht: await openClient(edge.url, withAccess({ rights: ['join', 'dht'] })),
       mail: await openClient(edge.url, withAccess({ rights: ['join', 'mail'] })),
     }
-    await hostOf(victim, 'test').allOpen
     await (await openDht(victim)).put(new Uint8Array(1))
     await openPrivateRoutes(victim)
     for (const waypost of [victim, senders.dht, senders.mail]) await join(waypost, name)

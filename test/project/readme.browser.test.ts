@@ -25,7 +25,7 @@ beforeAll(async () => {
     TestBrowser.launch(),
     pageScript(
       'api',
-      "export { connect, identities } from './client/index.ts'; export { openDht } from './client/dht/index.ts'",
+      "export { connect } from './test/support/connect.ts'; export { identities } from './client/index.ts'; export { openDht } from './client/dht/index.ts'",
     ),
   ])
 })

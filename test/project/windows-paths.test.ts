@@ -1,7 +1,7 @@
 // Tests the build's decisions about modules with the paths that the bundler passes on Windows.
 
 import { expect, it } from 'vitest'
-import { isPackageImport, pathMatcher } from '../../scripts/client-bundle.ts'
+import { isPackageImport } from '../../scripts/client-bundle.ts'
 
 it.each([
   'C:\\waypost\\client\\index.ts',
@@ -15,12 +15,4 @@ it.each([
 
 it.each(['yjs', '@noble/hashes/sha2.js', 'node:fs'])('keeps %s as an import', (id) => {
   expect(isPackageImport(id)).toBe(true)
-})
-
-it('assigns a module to the same chunk with either separator', () => {
-  const isInChunk = pathMatcher(/\/crypto\/noble\.ts$/)
-
-  expect(isInChunk('/waypost/crypto/noble.ts')).toBe(true)
-  expect(isInChunk('C:\\waypost\\crypto\\noble.ts')).toBe(true)
-  expect(isInChunk('C:\\waypost\\other\\noble.ts')).toBe(false)
 })

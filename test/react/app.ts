@@ -2,7 +2,6 @@
 
 import { Activity, type ActivityProps, createElement as h, StrictMode, useState } from 'react'
 import { createRoot, type Root } from 'react-dom/client'
-import { connect } from '../../client/index.ts'
 import {
   useChannel,
   useListener,
@@ -10,6 +9,7 @@ import {
   usePresence,
   useRoom,
 } from '../../client/react/index.ts'
+import { connect } from '../support/connect.ts'
 
 interface Cursor {
   readonly name: string

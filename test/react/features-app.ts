@@ -3,8 +3,9 @@
 
 import { createElement as h, StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
-import { connect, type Waypost } from '../../client/index.ts'
+import type { Waypost } from '../../client/index.ts'
 import * as hooks from '../../client/react.ts'
+import { connect } from '../support/connect.ts'
 
 export const root = createRoot(document.body)
 

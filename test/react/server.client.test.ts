@@ -6,9 +6,10 @@ import { join } from 'node:path'
 import { createElement } from 'react'
 import { renderToString } from 'react-dom/server'
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { connect, type Waypost } from '../../client/index.ts'
+import type { Waypost } from '../../client/index.ts'
 import * as hooks from '../../client/react.ts'
 import { createIdentitySecret } from '../../client/server/index.ts'
+import { connect } from '../support/connect.ts'
 
 function App({
   waypost,

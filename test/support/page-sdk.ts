@@ -3,4 +3,5 @@
 
 export { hostOf } from '../../client/core/host/feature-registry.ts'
 export { meet } from '../../client/core/host/meeting.ts'
-export { connect, identities, WaypostError } from '../../client/index.ts'
+export { identities, WaypostError } from '../../client/index.ts'
+export { connect } from './connect.ts'

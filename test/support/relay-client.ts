@@ -1,6 +1,7 @@
 // A Node client that stores its identities in a folder and sends all traffic through the relay.
 
-import { type ConnectOptions, connect as connectClient, type Waypost } from '../../client/index.ts'
+import type { ConnectOptions, Waypost } from '../../client/index.ts'
+import { connect as connectClient } from './connect.ts'
 
 export interface NodeOptions extends ConnectOptions {
   readonly directory?: string

@@ -4,7 +4,7 @@ import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { TestBrowser } from '../support/browser.ts'
 import { pageScript } from '../support/page-script.ts'
 
-const APP = `import { connect, identities } from './client/index.ts'
+const APP = `import { connect } from './test/support/connect.ts'; import { identities } from './client/index.ts'
 import { passkeySecret } from './client/users/passkey.ts'
 export const list = () => identities.list()
 export async function signIn(options) {

@@ -1,41 +1,47 @@
-// Helpers for loading code on demand, which can fail if the network is down or a new release has
-// replaced the site's scripts.
+// Downloads the parts of the client that a page needs only later, or not at all. That can fail if
+// the network is down, or if a new release has replaced the site's scripts.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 
-/**
- * Use as `import(…).catch(loadFailed)`. It converts a failed download into a temporary error, so
- * that callers try again later.
- */
-export function loadFailed(cause: unknown): never {
-  const hint =
-    'Check the network connection. If a new release has replaced the scripts of this site, reload the page.'
-  throw new WaypostError('edge-unreachable', `a part of the client did not load: ${cause}`, {
-    cause,
-    hint,
-  })
+/** A caller that can report the failure waits for this many attempts, which take under a second. */
+const ATTEMPTS = 3
+const RETRY_BASE_MS = 250
+const RETRY_MAX_MS = 5_000
+
+export interface LoadOptions {
+  /**
+   * Repeats a failed download for as long as this returns true. It is for work that has no caller
+   * who could try again.
+   */
+  readonly retryWhile?: () => boolean
 }
 
-const RETRY_MS = 2_000
-
 /**
- * Repeats a dynamic import until it succeeds. Resolves to undefined once the caller no longer needs
- * the code.
+ * Runs a dynamic import, and repeats it if it fails. Every `import()` of the client's own code goes
+ * through this function.
+ *
+ * @throws {WaypostError} `edge-unreachable`, which is temporary: a later call starts afresh.
+ * @example
+ * const loadStreams = (options?: LoadOptions) => loadCode(() => import('./streams.ts'), options)
  */
-export async function loadPersistently<Code>(
-  load: () => Promise<Code>,
-  isUnneeded: () => boolean,
-): Promise<Code | undefined> {
-  while (!isUnneeded()) {
+export async function loadCode<Code>(
+  download: () => Promise<Code>,
+  { retryWhile }: LoadOptions = {},
+): Promise<Code> {
+  for (let failures = 1; ; failures++) {
     try {
-      const code = await load()
-      return isUnneeded() ? undefined : code
-    } catch {
-      // The browser has logged the failed download. Retrying indefinitely is safe, because callers
-      // have their own timeouts.
-      await sleep(RETRY_MS)
+      return await download()
+    } catch (cause) {
+      const shouldRetry = retryWhile?.() ?? failures < ATTEMPTS
+      if (!shouldRetry) {
+        throw new WaypostError('edge-unreachable', `a part of the client did not load: ${cause}`, {
+          cause,
+          hint: 'Check the network connection. If a new release has replaced the scripts of this site, reload the page.',
+        })
+      }
     }
+
+    await sleep(Math.min(RETRY_BASE_MS * 2 ** (failures - 1), RETRY_MAX_MS))
   }
-  return undefined
 }

@@ -38,7 +38,7 @@ import type {
 import { wallClockMs } from '../base/clock.ts'
 import { setDeadline } from '../base/deadline.ts'
 import type { OpenHandle } from '../base/handles.ts'
-import { loadFailed, loadPersistently } from '../base/lazy-code.ts'
+import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import { cancellations, FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
@@ -230,9 +230,10 @@ const CHANNEL_BYTES = 8_192
 const WAITING_OVERHEAD_BYTES = 512
 
 /** All calls wait for the same promise, so that messages stay in order while the code loads. */
-const loadCompression = lazy(() => import('./compression.ts').catch(loadFailed))
+const loadCompression = lazy(() => loadCode(() => import('./compression.ts')))
 
-const loadTransfers = () => import('./transfers.ts').catch(loadFailed)
+export const loadStreams = (options?: LoadOptions) =>
+  loadCode(() => import('./streaming.ts'), options)
 
 export class Channels<From extends Contact> {
   readonly #owner: ChannelOwner
@@ -313,7 +314,7 @@ export class Channels<From extends Contact> {
 
   #receiveContent(message: ReceivedContent<From>): void {
     const { channel, id, via, from } = message
-    this.#owner.tracer?.traceMessage?.(channel, id, via)
+    this.#owner.tracer?.traceMessage(channel, id, via)
 
     const named = this.admit(channel, from)
     if (named === undefined) {
@@ -364,14 +365,9 @@ export class Channels<From extends Contact> {
     const calls: ChannelCalls<From> = {
       send: (message, options) => this.#send(name, message, options),
       request: (message, options) => this.#request(name, message, options),
-      open: async (options) => (await loadTransfers()).openStream(this.#owner, name, options),
+      open: async (options) => (await loadStreams()).openStream(this.#owner, name, options),
       sendFile: async (file: Blob, options?: object) =>
-        (await import('./files/send.ts').catch(loadFailed)).sendFile(
-          this.#owner,
-          name,
-          file,
-          options,
-        ) as never,
+        (await loadStreams()).sendFile(this.#owner, name, file, options) as never,
     }
     const channel = new NamedChannel<From>(calls, {
       reply: (message, results) => this.#requests.reply(message, results),
@@ -424,7 +420,7 @@ export class Channels<From extends Contact> {
       checkSize('send', bytes, options)
       this.unsent += counted
       const sending = this.#transmit(channel, bytes, options, id, channel)
-      this.#owner.tracer?.traceMessage?.(channel, id, sending)
+      this.#owner.tracer?.traceMessage(channel, id, sending)
       const via = await sending.finally(() => {
         this.unsent -= counted
       })
@@ -457,7 +453,7 @@ export class Channels<From extends Contact> {
       ...options,
       to: endpoint,
     })
-    this.#owner.tracer?.traceMessage?.(channel, id, sending)
+    this.#owner.tracer?.traceMessage(channel, id, sending)
     return this.#requests.waitForReply({ endpoint, number, sending }, options)
   }
 
@@ -542,7 +538,7 @@ class NamedChannel<From> {
         port.onListen(event)
         // The site may be unreachable by the time a transfer begins. If this download fails, the
         // transfer repeats it.
-        if (event === 'stream' || event === 'file') loadTransfers().catch(() => {})
+        if (event === 'stream' || event === 'file') loadStreams().catch(() => {})
         // Deliver in a microtask, because the caller of `on()` may not be ready until the call has
         // returned.
         queueMicrotask(() => {
@@ -597,8 +593,9 @@ class NamedChannel<From> {
     const { message } = waiting
     const check = (value: unknown) => validate(schema, value)
     const result = message.isCompressed
-      ? loadPersistently(loadCompression, this.#port.isClosed).then(
-          (code) => code?.validateCompressed(message, check) ?? {},
+      ? loadCode(loadCompression, { retryWhile: () => !this.#port.isClosed() }).then(
+          (code) => code.validateCompressed(message, check),
+          () => ({}), // The channel has closed.
         )
       : check(message.value)
     if (result instanceof Promise) void result.then(done)

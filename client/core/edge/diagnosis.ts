@@ -4,6 +4,7 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
+import { loadCode } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
 import { untilClosed } from './edge-info.ts'
 
@@ -11,6 +12,8 @@ import { untilClosed } from './edge-info.ts'
 const PROBE_WAIT_MS = 3_000
 /** A single probe can fall into a short fault, so the tunnel needs this many to fail. */
 const SOCKET_PROBES = 2
+
+const loadTunnel = () => loadCode(() => import('./tunnel-transport.ts'))
 
 /**
  * Probes an edge after a socket has failed. If the edge refuses this client, the refusal is
@@ -32,7 +35,7 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
   }
 
   if (edge.tunnel === undefined && (await blocksWebSockets(edge))) {
-    const { TunnelTransport } = await import('./tunnel-transport.ts')
+    const { TunnelTransport } = await loadTunnel()
     edge.tunnel = new TunnelTransport(edge, {
       probe: () => answersWebSocket(edge),
       onRestored: () => {

@@ -22,8 +22,8 @@ import {
   REFUSAL,
   RENEW_LEASE,
 } from '../../../protocol/core/wire/frame-registry.ts'
-import { loadPersistently } from '../base/lazy-code.ts'
 import type { Edge } from './edge.ts'
+import { loadRequests } from './edge.ts'
 import type { Edges } from './edges.ts'
 import { refusalError } from './socket-error.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
@@ -155,11 +155,11 @@ export class EdgeSocket {
       this.#close(CLOSE_REVOKED)
       closed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
     }
-    const code = await loadPersistently(
-      () => import('./edge-fetch.ts'),
-      () => signal.aborted,
-    )
-    code?.scheduleRenewal(message, { ...this.#options, edge: this.edge, signal, refused })
+    // The download gives up only once the renewal has been cancelled.
+    const code = await loadRequests({ retryWhile: () => !signal.aborted }).catch(() => undefined)
+    if (!signal.aborted) {
+      code?.scheduleRenewal(message, { ...this.#options, edge: this.edge, signal, refused })
+    }
   }
 
   perform(effect: EdgeSocketEffect): void {

@@ -19,7 +19,7 @@ import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/lim
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
 import type { Failures } from '../base/failures.ts'
-import { loadFailed } from '../base/lazy-code.ts'
+import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { HeldPass, PassStore } from '../identity/pass-store.ts'
 import type { Storage } from '../identity/storage.ts'
@@ -28,6 +28,9 @@ import type { ChallengeAnswer } from './proof-of-work.ts'
 import type { TokenProvider } from './tokens.ts'
 import type { TunnelSocket } from './tunnel-socket.ts'
 import type { TunnelTransport } from './tunnel-transport.ts'
+
+export const loadRequests = (options?: LoadOptions) =>
+  loadCode(() => import('./requests.ts'), options)
 
 export interface EdgeClient {
   readonly network: string
@@ -155,7 +158,7 @@ export class Edge {
     if (this.#refusal !== undefined && nowMs() < this.#refusal.untilMs) throw this.#refusal.error
     if (this.#held !== undefined && Date.now() < this.#held.untilMs) return this.#held.pass
     if (room !== undefined) return toBase64url(await this.signRequest({ room, signal }))
-    return (await import('./pass-request.ts').catch(loadFailed)).sharedPass(this, signal)
+    return (await loadRequests()).sharedPass(this, signal)
   }
 
   /**
@@ -170,7 +173,7 @@ export class Edge {
     const socket = room === undefined ? undefined : socketOfRoom(room, identity.session)
     let answer: ChallengeAnswer | undefined
     if (challenge !== '') {
-      const { answerChallenge } = await import('./proof-of-work.ts').catch(loadFailed)
+      const { answerChallenge } = await loadRequests()
       answer = await answerChallenge(suite.hash, challenge, audience, identity.bytes, { signal })
     }
     answer ??= {
@@ -226,7 +229,7 @@ export class Edge {
     address.searchParams.set('tab', identity.connectionId)
     const answer = fetch(address, { signal: AbortSignal.any([signal, closed]) })
     answer.catch(() => {}) // It is awaited below, unless the download fails first.
-    const { readEdgeInfo } = await import('./edge-info.ts').catch(loadFailed)
+    const { readEdgeInfo } = await loadRequests()
     try {
       this.info = await readEdgeInfo(this, answer)
       this.problem = undefined

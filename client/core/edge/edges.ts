@@ -1,10 +1,10 @@
-// Manages a client's edges, one of which is in use at a time. The failover code is loaded only when
-// an edge fails or when the application has configured several.
+// Manages a client's edges, one of which is in use at a time. Without the feature `failover`,
+// there is only one.
 
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import { Listeners } from '../base/listeners.ts'
 import type { EdgeStatus } from '../base/types.ts'
-import { Edge, type EdgeClient } from './edge.ts'
+import { Edge, type EdgeClient, loadRequests } from './edge.ts'
 import type { Failover, SocketOutcome } from './failover.ts'
 
 export interface EdgeEvents {
@@ -23,6 +23,8 @@ export interface EdgeEvents {
   online(isOnline: boolean, hadFailed: boolean): void
 }
 
+type OpenFailover = (edges: Edges) => Promise<Failover | undefined>
+
 export class Edges {
   readonly client: EdgeClient
   /** The edges that the application passed to `connect()`. */
@@ -36,14 +38,15 @@ export class Edges {
   referred: readonly string[] = []
   failover: Failover | undefined
   /**
-   * What `status()` shows if peers have recommended other edges, but failover has not been loaded.
+   * What `status()` shows if peers have recommended other edges, but failover has not started.
    */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
   readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'outage', 'online', 'wrongUser'])
   /** True from an `outage` event until an edge accepts a socket. */
   hasOutage = false
   #openSockets = 0
-  #loading: Promise<Failover | undefined> | undefined
+  #openFailover: OpenFailover = async () => undefined
+  #starting: Promise<Failover | undefined> | undefined
   readonly #closing = new AbortController()
 
   constructor(urls: readonly URL[], client: EdgeClient) {
@@ -52,7 +55,14 @@ export class Edges {
     this.client = { ...client, closed: this.#closing.signal }
     this.configured = urls.map((url) => new Edge(url, this.client))
     this.current = this.configured[0] as Edge
-    if (urls.length > 1) void this.#load()
+  }
+
+  /** Failover starts at once if there are several edges, and otherwise when a socket fails. */
+  enableFailover(open: OpenFailover): void {
+    this.#openFailover = open
+    if (this.configured.length > 1) {
+      void this.#startFailover()
+    }
   }
 
   /** Undefined while the client knows only one edge. */
@@ -96,7 +106,7 @@ export class Edges {
   socketEvent(edge: Edge, outcome: SocketOutcome, isSilent = false): void {
     if (outcome === 'accepted') this.hasOutage = false
     else
-      edge.diagnosis ??= import('./diagnosis.ts')
+      edge.diagnosis ??= loadRequests()
         .then((code) => code.diagnose(edge, outcome === 'lost', isSilent))
         // We diagnose again the next time a socket fails.
         .catch(this.client.failures.reporter('diagnosing a socket'))
@@ -109,7 +119,7 @@ export class Edges {
       if (this.client.isPersistent) edge.fetchInfo().catch(() => {})
       return
     }
-    void this.#load().then((failover) => {
+    void this.#startFailover().then((failover) => {
       if (failover === undefined) this.reportOutage()
       else failover.socketEvent(edge, outcome, isSilent)
     })
@@ -120,8 +130,8 @@ export class Edges {
    * setting `referred`.
    */
   async retryFailover(): Promise<void> {
-    await this.#loading // An attempt that is under way may have read `referred` already.
-    if (this.hasOutage && this.failover === undefined) await this.#load()
+    await this.#starting // An attempt that is under way may have read `referred` already.
+    if (this.hasOutage && this.failover === undefined) await this.#startFailover()
   }
 
   close(): void {
@@ -134,17 +144,16 @@ export class Edges {
    * Resolves to undefined if there is no edge to fail over to. In that case, we look for one again
    * after the next failure or recommendation.
    */
-  #load(): Promise<Failover | undefined> {
-    this.#loading ??= import('./failover.ts')
-      .then(({ openFailover }) => openFailover(this))
-      // We try to load failover again the next time a socket fails.
+  #startFailover(): Promise<Failover | undefined> {
+    this.#starting ??= this.#openFailover(this)
+      // We try again the next time a socket fails.
       .catch(this.client.failures.reporter('starting failover'))
       .then((failover) => {
-        this.#loading = undefined
+        this.#starting = undefined
         if (this.#closing.signal.aborted) failover?.close()
         else this.failover = failover
         return failover
       })
-    return this.#loading
+    return this.#starting
   }
 }

@@ -2,13 +2,13 @@
 // sockets to each.
 
 import type { On } from '../api.ts'
-import { loadFailed } from '../base/lazy-code.ts'
 import { oncePer } from '../base/once-per.ts'
 import type { Edge } from '../edge/edge.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
 import { type EdgeInfo, mayUseDiscoveredEdges } from '../edge/edge-info.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
 import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
+import { redeemVoucher } from '../edge/pass-request.ts'
 
 export interface EdgeAccess {
   readonly url: URL
@@ -135,8 +135,7 @@ export function edgeAccess(edges: Edges, pinned?: Edge): EdgeAccess {
         if (pinned && !isAnswered && !init?.signal?.aborted) edges.socketEvent(pinned, 'refused')
       }
     },
-    redeem: async (voucher) =>
-      (await import('../edge/pass-request.ts').catch(loadFailed)).redeemVoucher(edge(), voucher),
+    redeem: async (voucher) => redeemVoucher(edge(), voucher),
     createSocket: (options) => new FeatureSocket(edges, pinned, options),
   }
 }

@@ -9,6 +9,7 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import type { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { ClientEvents, ConnectOptions, Via, Waypost } from '../api.ts'
+import type { FeatureName } from '../base/missing-feature.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
 import type { Extensions } from '../extensions.ts'
@@ -98,8 +99,6 @@ export interface FeatureHost {
   onStream(handler: (stream: WaypostStream, from: Endpoint) => void): void
   /** Returns true if the application has blocked the peer. */
   isBlocked(peer: PeerId): boolean
-  /** Resolves when all features of the client are open. */
-  readonly allOpen: Promise<unknown>
 
   /**
    * The feature's own storage for this identity and network. All endpoints of the identity share
@@ -160,6 +159,8 @@ export interface ClientControl {
   hasOtherKey(userId: string | undefined, id: string): boolean
   /** Applies the extension `hasOtherKey` to the members of all rooms again. */
   checkUsers(): void
+  /** Throws unless the application has passed the feature to `connect()`. */
+  requireFeature(feature: FeatureName, what: string): void
   setUserId(userId: string | undefined): void
   emit(event: 'keychange', ...args: Parameters<ClientEvents['keychange']>): void
   /** Closes the client, and passes the error to the application's `close` listeners. */

@@ -25,7 +25,8 @@ import type { Relay } from '../link/relay-path.ts'
 import { BLOCKED } from '../room/blocked-peers.ts'
 import { edgeAccess, edgeDirectory } from './edge-directory.ts'
 import type { ApplicationRooms, FeatureHost } from './feature-host.ts'
-import { attachMeter, linkControl } from './link-control.ts'
+import { linkControl } from './link-control.ts'
+import { attachMeter } from './link-measurements.ts'
 import { roomAccess } from './room-access.ts'
 
 /** Maximum size of the messages that wait for their sender to join one of our rooms. */
@@ -186,9 +187,6 @@ class FeatureRegistry implements ClientFeatures {
         feature.right = right
       },
       isBlocked: (peer) => links.blocked.has(peer),
-      get allOpen() {
-        return client.loadFeatures()
-      },
       storage: storageBelow(parts.storage, `${name}/${parts.network}/`),
       edge: edgeAccess(parts.edges),
       dropped: client.dropped,
@@ -339,10 +337,8 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
     connectAs: (identity, replace) =>
       client.parts.reconnect?.({ identity, replace, signal: undefined }) as Promise<Waypost>,
     hasOtherKey: (userId, id) => client.features?.extensions.hasOtherKey?.(userId, id) === true,
-    checkUsers: () => {
-      for (const room of client.allRooms)
-        for (const member of room.members) client.features?.checkUser(room.connection, member)
-    },
+    checkUsers: () => client.checkUsers(),
+    requireFeature: (feature, what) => client.requireFeature(feature, what),
     setUserId: (userId) => void Object.assign(client.api, { userId }),
     emit: (event, change) => void client.listeners.emit(event, change),
     close: (error) => client.close(error),

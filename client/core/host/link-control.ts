@@ -1,15 +1,11 @@
 // Implements `LinkControl`, through which features inspect and manage a client's links.
 
-import { LinkMeter, type LinkQuality } from '../../../protocol/core/link/link-meter.ts'
-import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
-import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
-import { nowMs } from '../base/clock.ts'
 import type { WaypostClient } from '../client.ts'
 import { Circuit } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
-import type { RoomConnection } from '../room/room-connection.ts'
-import type { LinkControl, LinkView, RoomLinks } from './feature-host.ts'
+import type { LinkControl, LinkView } from './feature-host.ts'
+import { joinedRooms, qualityOf } from './link-measurements.ts'
 
 /** The rooms in which being a member does not make a link count as used. */
 export const roomsWithoutHold = new WeakSet<ActiveRoom>()
@@ -75,37 +71,7 @@ export function linkControl(
     rtcConfiguration: async () =>
       (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
     get rooms() {
-      const groups = [...client.allRooms].filter(({ name }) => name.startsWith(GROUP_PREFIX))
-      const all = [...client.rooms.values(), ...groups].map(({ connection }) => connection)
-      const joined = all.filter(({ machine }) => machine.address !== undefined)
-      return joined.map((room) => roomLinks(room, client, feature))
-    },
-  }
-}
-
-/**
- * The errors that count against a link's reliability. One with a `cause` is a rejection by the
- * peer, which the link did deliver.
- */
-const LINK_FAILURES = ['timeout', 'peer-unreachable']
-
-/** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
-export function attachMeter(link: PeerLink): void {
-  if (link.meter !== undefined) return
-  const meter = new LinkMeter()
-  link.meter = {
-    read: () => meter.qualityOn(link.via),
-    track(bytes, sending) {
-      meter.sent(bytes, nowMs())
-      sending.then(
-        (via) => meter.settled(bytes, via, nowMs()),
-        ({ code, cause }) =>
-          meter.settled(
-            bytes,
-            LINK_FAILURES.includes(code) && !cause ? 'failed' : 'cancelled',
-            nowMs(),
-          ),
-      )
+      return joinedRooms(client, feature)
     },
   }
 }
@@ -117,11 +83,6 @@ function activityOf({ links, features }: WaypostClient): LinkControl['activity']
     messageAtMs: links.messageAtMs,
     isRealtime: features?.extensions.hasRealtimeTraffic?.() === true,
   }
-}
-
-function qualityOf(link: PeerLink | undefined): LinkQuality {
-  const { jitterMs, loss } = link?.via === 'direct' ? link.status : {}
-  return { jitterMs, loss, ...link?.meter?.read() }
 }
 
 function viewOf(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
@@ -136,28 +97,5 @@ function viewOf(link: PeerLink, { links, allRooms, streams }: WaypostClient): Li
     roundTripMs,
     receivedAtMs: links.direct?.receivedAtMs(link),
     isUsed: link.isVisible || isInRoom || (streams?.count(link) ?? 0) > 0,
-  }
-}
-
-function roomLinks(
-  connection: RoomConnection,
-  { links }: WaypostClient,
-  feature: string,
-): RoomLinks {
-  const { name, machine } = connection
-  return {
-    name,
-    links: [...links.all.values()].flatMap((link) => {
-      const { connectionId } = link
-      const member = machine.canReach(connectionId) ? machine.roster.of(connectionId) : undefined
-      if (member === undefined) return []
-      const { id: peer, roundTripMs } = link
-      const via = link.isReachable ? link.via : undefined
-      return [{ peer, address: member.address, via, roundTripMs, ...qualityOf(link) }]
-    }),
-    sendToEdge: (bytes) => {
-      machine.outgoing.push(encodeFeatureMessage({ feature, bytes }), true)
-      connection.dispatch({ kind: 'endOfTurn' })
-    },
   }
 }

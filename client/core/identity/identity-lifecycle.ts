@@ -108,7 +108,7 @@ export async function awaitSent(
   storage: Storage,
   timeoutMs = SIGN_OUT_WAIT_MS,
 ): Promise<void> {
-  const hooks = (await client.loadFeatures())?.extensions
+  const hooks = client.features?.extensions
   const storageOf = (feature: string) =>
     storageBelow(storage, `${feature}/${client.parts.network}/`)
   // We look at the documents' storage ourselves, because this page may not have loaded their code.
@@ -120,6 +120,16 @@ export async function awaitSent(
     const { size } = new Set(keys.map(([key]) => key.split('/')[1]))
     return size > 0 && `edits to ${size} document${size > 1 ? 's' : ''}`
   }
+  // Another page of the site may have left mail, and without its code we cannot tell what was sent.
+  const describeMail = async () => {
+    if (hooks?.describeUnsent !== undefined) {
+      return hooks.describeUnsent(storageOf)
+    }
+
+    const { length } = await storageOf('mail').list('plaintext/')
+    return length > 0 && `${length} unconfirmed message${length > 1 ? 's' : ''}`
+  }
+
   const endMs = nowMs() + timeoutMs
   await Promise.all([
     attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_WAIT_MS, timeoutMs)),
@@ -129,9 +139,7 @@ export async function awaitSent(
   do {
     // The first pause lets the features store what the application did just before signing out.
     await sleep(UNSENT_POLL_MS)
-    unsent = [await describeEdits(), await hooks?.describeUnsent?.(storageOf)]
-      .filter(Boolean)
-      .join(' and ')
+    unsent = [await describeEdits(), await describeMail()].filter(Boolean).join(' and ')
     if (unsent === '') return
   } while (nowMs() < endMs && !client.isClosed)
   throw new WaypostError('unsent-work', `this device has not yet sent ${unsent}`, {

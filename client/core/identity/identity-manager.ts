@@ -381,7 +381,7 @@ async function signOut(
     // The other tabs must close first. Otherwise the edge would close them as a removed device.
     own.stop()
     announce(device, name)
-    await attemptAtEdge(client.loadFeatures().then((features) => features?.extensions.leave?.()))
+    await attemptAtEdge(client.features?.extensions.leave?.())
   }
   await (client.parts.login?.signOut(leave) ?? leave())
 

@@ -15,10 +15,13 @@ import {
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
 import type { IdentitySecret, SignOutOptions } from '../api.ts'
-import { loadFailed } from '../base/lazy-code.ts'
+import { loadCode } from '../base/lazy-code.ts'
 import type { Login } from './login.ts'
 import type { PassStore } from './pass-store.ts'
 import type { Storage } from './storage.ts'
+
+const loadCryptography = () =>
+  loadCode(() => import('../../../protocol/core/crypto/suite-selector.ts'))
 
 const sharedSuite = lazy(loadSuite)
 
@@ -32,11 +35,10 @@ function loadSuite(): Promise<Suite> {
   // A page on plain http has no `crypto.subtle`.
   const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
   const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-  return nativeSuite(subtle as Subtle, random).catch(() =>
-    import('../../../protocol/core/crypto/suite-selector.ts')
-      .then((code) => code.chooseSuite({ subtle, random }))
-      .catch(loadFailed),
-  )
+  return nativeSuite(subtle as Subtle, random).catch(async () => {
+    const { chooseSuite } = await loadCryptography()
+    return loadCode(() => chooseSuite({ subtle, random })) // An old browser downloads more.
+  })
 }
 
 export interface Identity {
@@ -117,7 +119,7 @@ export interface SignOutHooks {
 export interface ManagedClient {
   readonly parts: { readonly network: string; readonly login?: Login | undefined }
   readonly isClosed: boolean
-  loadFeatures(): Promise<{ readonly extensions: SignOutHooks } | undefined>
+  readonly features: { readonly extensions: SignOutHooks } | undefined
   close(reason?: WaypostError): Promise<void>
 }
 

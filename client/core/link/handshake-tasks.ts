@@ -26,7 +26,7 @@ import type {
 } from '../../../protocol/core/session/key-exchange/machine.ts'
 import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Path } from '../base/path.ts'
-import type { LaterKeys, Task } from './later-keys.ts'
+import { LaterKeys, type Task } from './later-keys.ts'
 
 /** The keys that a completed handshake produced. */
 export interface LiveSession {
@@ -34,7 +34,7 @@ export interface LiveSession {
   readonly role: Role
   readonly layer: RecordLayer
   readonly sinceMs: number
-  /** Loads the code for additional paths and key updates when it is first needed. */
+  /** Creates the keys for additional paths and key updates when they are first needed. */
   later(): Promise<LaterKeys>
 }
 
@@ -177,9 +177,7 @@ export class HandshakeTasks {
     const { role } = session
     const layer = new RecordLayer(suite, session)
     const sinceMs = this.#nowMs()
-    const later = lazy(
-      async () => new (await import('./later-keys.ts')).LaterKeys(suite, layer, session, sinceMs),
-    )
+    const later = lazy(async () => new LaterKeys(suite, layer, session, sinceMs))
     const erase = () => eraseSession(session)
     const close = () => {
       layer.close()

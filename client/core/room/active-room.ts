@@ -14,7 +14,7 @@ import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { setDeadline } from '../base/deadline.ts'
-import { loadFailed } from '../base/lazy-code.ts'
+import { loadCode } from '../base/lazy-code.ts'
 import type { Endpoint, RoomStatus } from '../base/types.ts'
 import { roomErrorOf } from '../edge/socket-error.ts'
 import type { PeerLink } from '../link/peer-link.ts'
@@ -26,9 +26,12 @@ import {
 } from './room-connection.ts'
 import type { Membership, RoomKeysOwner } from './room-keys-interface.ts'
 
+const loadPasswords = () => loadCode(() => import('./password-filter.ts'))
+
 export interface RoomRegistry extends RoomKeysOwner {
   readonly allRooms: Set<ActiveRoom>
-  readonly features: { checkUser(room: RoomConnection, member: KnownMember): void } | undefined
+  /** This must precede any use of the member's access. */
+  checkUser(room: RoomConnection, member: KnownMember): void
   readonly streams:
     | { closeRoom(room: string): Promise<void>; abandoned(link: PeerLink): void }
     | undefined
@@ -129,8 +132,8 @@ export class ActiveRoom {
     if (this.password === undefined)
       void this.connection.start(this.isHidden ? undefined : makeHello(this.#owner.parts.suite))
     else
-      import('./password-filter.ts')
-        .then((code) => code.joinWithPassword(this, this.#owner), loadFailed)
+      loadPasswords()
+        .then((code) => code.joinWithPassword(this, this.#owner))
         .then(() => {
           this.#derivedAtMs = nowMs()
         })
@@ -262,7 +265,7 @@ export class ActiveRoom {
         }
       },
       arrived: (member, hello) => {
-        this.#owner.features?.checkUser(this.connection, member)
+        this.#owner.checkUser(this.connection, member)
         const link = links.arrived(this.connection, member, !this.isHidden)
         if (hello !== undefined) link.greeted(this.connection, hello)
         this.view?.arrived(member)
@@ -275,7 +278,7 @@ export class ActiveRoom {
         this.view?.departed(member, departure)
       },
       described: (member) => {
-        this.#owner.features?.checkUser(this.connection, member)
+        this.#owner.checkUser(this.connection, member)
         this.view?.described(member)
       },
       reachChanged: (member) => {

@@ -30,6 +30,7 @@ import type { Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } 
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
+import type { FeatureName } from '../base/missing-feature.ts'
 import { checkOptions } from '../base/options.ts'
 import { addressOf, belongsTo, contactOf, type Endpoint } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
@@ -40,7 +41,7 @@ import {
   type ReceivedMessage,
   reject,
 } from '../channels/messages.ts'
-import type { ClientFeatures } from '../extensions.ts'
+import type { ClientFeatures, Monitor } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
 import type { RoomDelivery } from './room-delivery.ts'
@@ -81,7 +82,8 @@ export function mergePresence<Presence extends object>(
 
 export interface ViewServices extends FramesClient {
   readonly features: ClientFeatures | undefined
-  loadFeatures(): Promise<ClientFeatures | undefined>
+  readonly monitor: Monitor | undefined
+  requireFeature(feature: FeatureName, what: string): void
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 
@@ -199,6 +201,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       channel: (name, options) => this.channels.open(name, options, handle),
       addMedia: (stream, options = {}) => {
         handle.signal.throwIfAborted()
+        this.#client.requireFeature('calls', 'addMedia')
         checkOptions('addMedia', options, ['to', 'metadata'])
         const metadata = encodeCbor([options.metadata], 'metadata')
         if (metadata.length > MEDIA_METADATA_BYTES_MAX)
@@ -208,12 +211,19 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         if (typeof RTCPeerConnection !== 'function')
           throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
         const { to } = options
-        const sharing = this.#client
-          .loadFeatures()
-          .then((all) => all?.extensions.addMedia?.(room as Room, stream, to, metadata))
-        return handle.own(() => void sharing.then((end) => end?.()))
+        const { extensions } = this.#client.features ?? {}
+        const sharing = extensions?.addMedia?.(room as Room, stream, to, metadata)
+        return handle.own(() => void sharing?.then((end) => end()))
       },
     })
+
+    const { on } = room
+    room.on = (event, listener) => {
+      if (event === 'media') {
+        this.#client.requireFeature('calls', "the event 'media'")
+      }
+      return on(event, listener)
+    }
     return room
   }
 
@@ -730,7 +740,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   get tracer() {
-    return this.#client.features?.extensions
+    return this.#client.monitor
   }
 
   dropped(reason: DropReason): void {

@@ -12,6 +12,9 @@ import { LocalNetwork } from './local-network.ts'
 import { Negotiation, type NegotiationLink } from './negotiation.ts'
 import { BROWSER_CONNECTOR } from './webrtc-path.ts'
 
+// `connect()` needs this if the application brings its own ICE servers.
+export { checkedIceServers } from './ice-servers.ts'
+
 export interface ConnectableLink extends NegotiationLink {
   /** True if a direct connection exists or is being made. */
   readonly isConnecting: boolean

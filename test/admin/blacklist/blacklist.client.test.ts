@@ -1,7 +1,8 @@
 // Tests that a blacklisted client gets an error that says when its ban ends.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { connect, type WaypostError } from '../../../client/index.ts'
+import type { WaypostError } from '../../../client/index.ts'
+import { connect } from '../../support/connect.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
 const ADMIN_TOKEN = 'an-administrator-of-no-deployment-0123456789'

@@ -13,7 +13,6 @@ import { openDht } from '../../../client/dht/index.ts'
 import { openDocument, type SharedDocument } from '../../../client/documents/index.ts'
 import {
   type ConnectOptions,
-  connect,
   identities,
   type PeerId,
   type Room,
@@ -30,6 +29,7 @@ import {
   listDevices,
   recoveryPhraseSecret,
 } from '../../../client/users/api.ts'
+import { connect } from '../../support/connect.ts'
 
 /** The parts that differ between a page and a process. */
 export interface Environment {

@@ -23,7 +23,7 @@ let script: string
 
 beforeAll(async () => {
   ;[edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
-  script = await pageScript('next', "export { connect } from './client/index.ts'")
+  script = await pageScript('next', "export { connect } from './test/support/connect.ts'")
 })
 afterAll(async () => {
   await browser?.close()

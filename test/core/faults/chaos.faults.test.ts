@@ -3,7 +3,8 @@
 // must see each other.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { connect, type Room, type Waypost, WaypostError } from '../../../client/index.ts'
+import { type Room, type Waypost, WaypostError } from '../../../client/index.ts'
+import { connect } from '../../support/connect.ts'
 import { FlakyProxy } from '../../support/flaky-proxy.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { seeded } from '../../support/seeded-random.ts'

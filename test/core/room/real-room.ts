@@ -3,10 +3,11 @@
 // test/sim/clients/crowded-room.ts measures those.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { connect, type Room, type Waypost } from '../../../client/index.ts'
+import type { Room, Waypost } from '../../../client/index.ts'
 import { typeOf } from '../../../protocol/core/session/handshake/layout.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { FRAME, PAYLOAD_AT } from '../../../protocol/core/wire/frame-registry.ts'
+import { connect } from '../../support/connect.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import type { LongRunResult } from '../../support/long-run.ts'
 import {

@@ -3,8 +3,6 @@
 // it.
 
 import { expect } from 'vitest'
-// Imported before a test stops the clock.
-import '../../../client/core/link/later-keys.ts'
 import { bothEnds, type Path } from '../../../client/core/base/path.ts'
 import { SecureLink } from '../../../client/core/link/secure-link.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'

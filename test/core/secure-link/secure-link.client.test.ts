@@ -6,13 +6,10 @@ import type { Path } from '../../../client/core/base/path.ts'
 import {
   OPENING_BYTES_MAX,
   OPENING_OVERHEAD_BYTES,
-  REKEY_MS,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { EpochKeys } from '../../../protocol/core/session/records/epoch.ts'
-import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import { OLD_EPOCH_MS } from '../../../protocol/core/session/records/receiver.ts'
 import { STEP_MS } from '../../../protocol/core/session/records/sender.ts'
-import { failImportsOf } from '../../support/failing-import.ts'
 import { type End, frame, meet, securePair } from './secure-link-pair.ts'
 
 const open: End[] = []
@@ -52,20 +49,6 @@ describe('link encryption', () => {
     await expect.poll(() => bob.drops.length).toBe(fit + 100)
     alice.link.transmit('relay', 'control', [frame('after all')])
     await expect.poll(() => bob.frames).toEqual(['after all'])
-  })
-
-  it('retries a key update if the module for key updates failed to load the first time', async () => {
-    vi.useFakeTimers({ toFake: ['performance'] })
-    const { alice } = await connected()
-    const offers = vi.spyOn(KeyUpdater.prototype, 'offerIfDue')
-    const restoreImports = failImportsOf('client/core/link/later-keys.ts')
-    vi.advanceTimersByTime(REKEY_MS)
-    alice.link.transmit('relay', 'control', [frame('one')])
-    await expect.poll(() => alice.drops).toContain('stale')
-    restoreImports()
-    vi.advanceTimersByTime(REKEY_MS)
-    alice.link.transmit('relay', 'control', [frame('two')])
-    await expect.poll(() => offers).toHaveBeenCalled()
   })
 
   it('erases old keys on time, even if no more records arrive', async () => {

@@ -23,7 +23,7 @@ export const CORE_ENTRY = `
   import { SignalingRoom } from './durable-objects/core/signaling-room.ts'
   import { bootstrapRoute } from './workers/core/routes/bootstrap.ts'
   import { roomRoutes } from './workers/core/routes/rooms.ts'
-  export { connect } from './client/connect.ts'
+  export { connect } from './test/support/connect.ts'
   export { clientOf } from './client/core/client.ts'
   import { checkRoute } from './workers/core/edge.ts'
   import { settings } from './workers/core/settings/settings.ts'

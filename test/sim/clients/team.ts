@@ -44,7 +44,7 @@ const ENTRY = `
   import worker, * as classes from './workers/index.ts'
   import { withCore } from './workers/core/index.ts'
   import * as features from './workers/features.ts'
-  export { connect, identities } from './client/index.ts'
+  export { connect } from './test/support/connect.ts'; export { identities } from './client/index.ts'
   export * from './client/documents/index.ts'
   export * from './client/create-token.ts'
   export * from './client/users/api.ts'

@@ -1,0 +1,67 @@
+// What the reports to the edge need to know about a client. Every client sends them, so they use
+// this instead of a `FeatureHost`, whose code a page without features does not download.
+
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import type { On, Via, Waypost } from '../api.ts'
+import { clientOf } from '../client.ts'
+import type { EdgeInfo } from '../edge/edge-info.ts'
+import type { EdgeEvents } from '../edge/edges.ts'
+import type { Monitor } from '../extensions.ts'
+import type { DeliveryCounts, PeerLink } from '../link/peer-link.ts'
+import type { RoomLinks } from './feature-host.ts'
+import { attachMeter, joinedRooms } from './link-measurements.ts'
+
+export interface ReportSource {
+  /** The bytes of this client's id. */
+  readonly self: Uint8Array
+  readonly suite: Suite
+  /** Aborts when the client has closed. */
+  readonly signal: AbortSignal
+  readonly counts: Readonly<DeliveryCounts>
+  readonly rooms: readonly RoomLinks[]
+  readonly onEdge: On<EdgeEvents>
+  /** Resolves to undefined if the request fails. */
+  edgeInfo(): Promise<EdgeInfo | undefined>
+  /** Starts calling the watcher, at once for the links that exist already. */
+  watch(watcher: ReportWatcher): void
+}
+
+export interface ReportWatcher extends Pick<Monitor, 'traceMessage'> {
+  /** `path` is undefined while the endpoint is unreachable. */
+  pathChanged(connectionId: string, path: Via | undefined): void
+}
+
+/** `feature` names the handler in the room's Durable Object that receives the reports. */
+export function reportSource(waypost: Waypost, feature: string): ReportSource {
+  const client = clientOf(waypost)
+  const { links } = client
+  const { identity, suite, edges } = client.parts
+
+  function watch({ pathChanged, traceMessage }: ReportWatcher): void {
+    const linkChanged = (link: PeerLink) => {
+      attachMeter(link)
+
+      const isReachable = link.isReachable && !link.isClosed
+      const path = links.direct?.receivedAtMs(link) === undefined ? 'relay' : 'direct'
+      pathChanged(link.connectionId, isReachable ? path : undefined)
+    }
+
+    client.monitor = { linkChanged, traceMessage }
+    links.all.forEach(linkChanged)
+  }
+
+  return {
+    self: identity.bytes,
+    suite,
+    signal: edges.client.closed as AbortSignal,
+    get counts() {
+      return { ...links.counts }
+    },
+    get rooms() {
+      return joinedRooms(client, feature)
+    },
+    onEdge: (event, listener) => edges.events.add(event, listener),
+    edgeInfo: () => edges.current.fetchInfo().catch(() => undefined),
+    watch,
+  }
+}

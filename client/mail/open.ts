@@ -1,0 +1,64 @@
+// Opens the feature `mail`. `connect()` waits for this module, but not for the much larger mail.ts.
+
+import { lazy } from '../../protocol/core/base/promises.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
+import { hostOf, loadCode, type Waypost } from '../core/index.ts'
+import { usersOf } from '../users/index.ts'
+import { installRouter } from './channel-router.ts'
+import { recipientCheck } from './removed-devices.ts'
+
+const loadMail = () => loadCode(() => import('./mail.ts'))
+
+/**
+ * Starts mail if the identity is persistent, since peers could not reply to a temporary identity.
+ * The mailbox is opened right away, because messages may be waiting in it.
+ */
+export function open(waypost: Waypost): void {
+  const host = hostOf(waypost, 'mail')
+  host.extend({ checkRecipient: recipientCheck(host) })
+  if (!host.isPersistent) {
+    return
+  }
+
+  const router = installRouter(host, () => ready())
+
+  const start = lazy(async () => {
+    const users = usersOf(waypost)
+    // A device that the edge refuses to enrol must not open a mailbox.
+    const [{ Mail }] = await Promise.all([loadMail(), users.ready])
+    const device = (await users.deviceId()) as PeerId
+    if (host.signal.aborted) {
+      return
+    }
+
+    const mail = new Mail(host, router.port, users, device)
+    router.mail = mail
+    host.showStatus(() => mail.status)
+    host.onClose(() => mail.close())
+  })
+
+  /** Resolves when mail has opened or failed to. After a failure, the next call tries again. */
+  async function ready(): Promise<void> {
+    try {
+      await start()
+    } catch (error) {
+      router.problem = error
+      host.reportFailure('opening')(error)
+    }
+  }
+
+  host.extend({
+    async flushReceipts() {
+      await ready()
+      await router.mail?.flush()
+    },
+    // Signing out must not erase unsent mail just because the mailbox has failed to open.
+    async describeUnsent(storageOf) {
+      const { describeUnsentMail } = await loadMail()
+      return describeUnsentMail(storageOf('mail'))
+    },
+  })
+
+  host.edges.on('online', (isOnline) => isOnline && ready())
+  void ready()
+}

@@ -1,0 +1,46 @@
+// The chunk of the feature `peerExchange`, in which connected peers share the other peers and edges
+// that they know.
+
+import { lazy } from '../../protocol/core/base/promises.ts'
+import { hostOf, type Waypost } from '../core/index.ts'
+import { extendDht, ownAnnouncement } from '../dht/index.ts'
+import { PeerExchange } from './peer-exchange.ts'
+import { rankReferredEdges, readReferredEdges } from './referred-edges.ts'
+
+/**
+ * Peer exchange starts this long after the first peer connects, so that it does not delay the
+ * first messages.
+ */
+const START_AFTER_MS = 5_000
+
+export function open(waypost: Waypost): void {
+  const host = hostOf(waypost, 'peer-exchange')
+  host.requireRight('dht')
+  // If the configured edge is down from the start, the edges from earlier sessions are the only
+  // ones that the client can fail over to.
+  if (host.isPersistent)
+    void readReferredEdges(host).then((edges) =>
+      host.edges.recommend(rankReferredEdges(edges, host.network)),
+    )
+  const start = lazy(async () => {
+    try {
+      return await PeerExchange.open(host, () => ownAnnouncement(waypost))
+    } catch (error) {
+      host.reportFailure('starting')(error)
+      throw error
+    }
+  })
+  let timer: ReturnType<typeof setTimeout> | undefined
+  host.onPeer(() => {
+    if (!host.signal.aborted) timer ??= setTimeout(() => void start().catch(ignore), START_AFTER_MS)
+  })
+  host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
+  host.onMessage(
+    (from, bytes) => void start().then((exchange) => exchange.onMessage(from.id, bytes), ignore),
+  )
+  host.edges.on('outage', () => void start().then((exchange) => exchange.queryPeers(), ignore))
+  extendDht(waypost, { findPeers: async (limit, signal) => (await start()).peers(limit, signal) })
+}
+
+/** Discards an error that `start` has already reported. */
+const ignore = () => {}
