@@ -1,4 +1,4 @@
-// The entry point of `waypost/calls`.
+// The feature that applications import from `waypost/calls`.
 
 import type { Feature } from '../core/index.ts'
 import type { CallStatus } from './call.ts'

@@ -137,10 +137,10 @@ const TAKE_OFFLINE: Experiment = {
     'A mailbox at the edge keeps encrypted messages for someone who is offline, until they come back.',
   outage: 'bob',
   code: () => `import { connect } from 'waypost'
+import { mail } from 'waypost/mail'
 
-const waypost = await connect(edge, { identity: 'ada' }) // This gives Ada a mailbox.
-const mail = waypost.channel('mail')
-await mail.send('The bus leaves at 8:15.', { to: bobId })`,
+const waypost = await connect(edge, { identity: 'ada', features: [mail] })
+await waypost.channel('mail').send('The bus leaves at 8:15.', { to: bobId })`,
 
   async start(stage, story) {
     const { ada, bob } = stage

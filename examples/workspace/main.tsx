@@ -3,6 +3,7 @@
 // and each view has its own file.
 import { StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
+import { mail } from 'waypost/mail'
 import { useWaypost } from 'waypost/react'
 import { $ } from '../shared/ui.ts'
 import { Avatar, api, Problem, useAction } from './components.tsx'
@@ -32,6 +33,7 @@ function App() {
 
 function SignedIn({ login, onSignedOut }: { login: Login; onSignedOut(): void }) {
   const [waypost, { state, error, retry, signOut: deleteData }] = useWaypost('/edge', {
+    features: [mail],
     token: () => fetch('/api/token'),
     identity: { name: login.userId, secret: () => fetch('/api/identity-secret') },
   })

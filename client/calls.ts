@@ -1,0 +1,3 @@
+// The entry point of `waypost/calls`.
+
+export { calls } from './media/index.ts'
