@@ -13,18 +13,15 @@ import { root } from './paths.ts'
 const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 
 /**
- * The module behind each chunk of the core. A chunk contains its module, and whatever that imports
- * statically and no earlier chunk has. Without this, bundlers would put everything that two chunks
- * share into further small files.
+ * The chunks that most pages load. Each contains its module, and whatever that imports statically
+ * and no earlier chunk has. Bundlers would otherwise split them into a hundred small files, one for
+ * each set of features that shares some code.
  */
 const CHUNKS = {
   core: 'client/connect.ts',
   requests: 'client/core/edge/requests.ts',
   direct: 'client/core/webrtc/direct-connections.ts',
   cryptography: 'protocol/core/crypto/suite-selector.ts',
-  streams: 'client/core/channels/streaming.ts',
-  measurements: 'client/core/host/link-measurements.ts',
-  'feature-host': 'client/core/host/feature-registry.ts',
 }
 
 /** A server imports these without `connect`, and should not have to load the client with them. */

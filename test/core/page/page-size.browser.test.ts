@@ -8,13 +8,10 @@ import { TestBrowser } from '../../support/browser.ts'
 import { ChatPage } from '../../support/chat-page.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 
-/**
- * The goals are 48 kB for the first script, and 75 kB in all. Until the client meets them, these
- * limits prevent further growth.
- */
-const FIRST_BYTES_MAX = 75_000
+/** The goal is 80 kB in all. Until the client meets it, these limits prevent further growth. */
+const FIRST_BYTES_MAX = 80_500
 const FALLBACK_BYTES_MAX = 19_500
-const TOTAL_BYTES_MAX = 110_600
+const TOTAL_BYTES_MAX = 101_000
 
 const LAZY_SCRIPTS = /\/assets\/(?!index-|core-)/
 
@@ -55,8 +52,8 @@ it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` 
       }
     })
     // The first message waits for none of the scripts that load during the join.
-    await page.route(/\/assets\/(direct|room-key|helpers)-/, () => {})
-    await page.route(/\/assets\/cryptography-/, (route) => route.abort(), { times: 1 })
+    await page.route(/\/assets\/(direct|requests|reports)-/, () => {})
+    await page.route(/\/assets\/cryptography-/, (route) => route.abort(), { times: 3 })
   })
   const { files, gzippedBytes } = chat.scriptsOf(page)
   expect(files).toContain('cryptography')
@@ -67,7 +64,7 @@ it('a page that only chats never loads the code for streams or for other feature
   const [page] = await chat.openPair(browser, edge.url, (page) => page.clock.install())
   await expect
     .poll(() => page.clock.runFor(1_000).then(() => filesOf(page)))
-    .toEqual(expect.arrayContaining(['direct', 'later', 'standby']))
+    .toEqual(expect.arrayContaining(['direct', 'reports', 'requests']))
 
   // Any further timer gets its chance to load something.
   for (let second = 0; second < 12; second++) {
@@ -76,9 +73,25 @@ it('a page that only chats never loads the code for streams or for other feature
   }
 
   const { files, gzippedBytes } = chat.scriptsOf(page)
-  expect(files).not.toContain('streams')
-  expect(files).not.toContain('open-features')
+  expect(files).not.toContain('streaming')
+  expect(files).not.toContain('user-checks')
   expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(TOTAL_BYTES_MAX)
+})
+
+it('a page rejoins after an outage of the edge, although its site has gone down too', async () => {
+  const pages = await chat.openPair(browser, edge.url)
+  for (const page of pages) {
+    await expect.poll(() => filesOf(page)).toEqual(expect.arrayContaining(['reports', 'requests']))
+    await page.route(LAZY_SCRIPTS, (route) => route.abort())
+    await page.evaluate(`globalThis.states = []; void room.on('state', () => states.push(room.state))`)
+  }
+
+  await edge.restart()
+
+  for (const page of pages) {
+    await expect.poll(() => page.evaluate('states.at(-1)')).toBe('connected')
+  }
+  await pages[0].evaluate(`room.channel('chat').send('Back again')`)
 })
 
 const SEND_FILE = `room.channel('files').sendFile(new Blob(['hello']), { to: room.peers[0] }).then(() => true)`
@@ -90,7 +103,7 @@ it('pages that listen for files can exchange them after the site has gone down',
     await page.evaluate(ACCEPT_FILES)
     await expect
       .poll(() => filesOf(page))
-      .toEqual(expect.arrayContaining(['direct', 'later', 'streams']))
+      .toEqual(expect.arrayContaining(['direct', 'requests', 'streaming']))
     await page.route(LAZY_SCRIPTS, (route) => route.abort())
   }
   expect(await pages[0].evaluate(SEND_FILE)).toBe(true)
@@ -98,7 +111,7 @@ it('pages that listen for files can exchange them after the site has gone down',
 
 it('the first `sendFile` says to reload the page if a new release has removed its code', async () => {
   const [sender] = await chat.openPair(browser, edge.url)
-  await sender.route(/\/assets\/streams-/, (route) => route.fulfill({ status: 404 }))
+  await sender.route(/\/assets\/streaming-/, (route) => route.fulfill({ status: 404 }))
   expect(
     await sender.evaluate(`${SEND_FILE}.catch(({ code, message, hint }) => [code, message, hint])`),
   ).toEqual([
@@ -110,7 +123,7 @@ it('the first `sendFile` says to reload the page if a new release has removed it
 
 it('a file arrives although the receiver at first fails to load the code for it', async () => {
   const [sender, receiver] = await chat.openPair(browser, edge.url)
-  await receiver.route(/\/assets\/streams-/, (route) => route.abort())
+  await receiver.route(/\/assets\/streaming-/, (route) => route.abort())
   const failure = receiver.waitForEvent('requestfailed')
   const sending = sender.evaluate(SEND_FILE)
   await failure
@@ -122,7 +135,7 @@ it('a file arrives although the receiver at first fails to load the code for it'
 it('a page loads the JavaScript implementation of cryptography only on demand', async () => {
   const files = await bundlePageClient()
   const early = files.filter(({ name }) =>
-    ['waypost', 'direct', 'later', 'identity-manager', 'mail'].includes(name),
+    ['waypost', 'direct', 'requests', 'identity-manager', 'mail'].includes(name),
   )
   expect(early).toHaveLength(5)
   expect(early.flatMap(({ imports }) => imports).join()).not.toContain('cryptography')

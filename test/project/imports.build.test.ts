@@ -1,0 +1,44 @@
+// Tests that an application's imports decide which features its Vite build contains, including the
+// chunks that its pages never load.
+
+import { expect, it } from 'vitest'
+import { ChatPage } from '../support/chat-page.ts'
+
+/**
+ * Every build has these: the reports, and a chunk with the checks of users, which `auth`, `token`
+ * and `identity` load.
+ */
+const ALWAYS = ['monitoring', 'users']
+
+async function contentsOf(source?: string) {
+  const page = await ChatPage.build(source)
+  await page.close()
+
+  const { sources } = page
+  const featureOf = (path: string) =>
+    path.endsWith('/failover/machine.ts') ? 'failover' : /^(?:client|protocol)\/([\w-]+)\//.exec(path)?.[1]
+  const features = new Set(sources.map(featureOf))
+  features.delete(undefined)
+  features.delete('core')
+  return { sources, features: [...features].sort() }
+}
+
+it("a chat's build contains no feature that it does not import", async () => {
+  const { features, sources } = await contentsOf()
+
+  expect(features).toEqual(ALWAYS)
+  expect(sources).not.toContain('client/users/api.ts')
+})
+
+it.each([
+  { name: 'mail', entry: 'mail', adds: ['mail'] },
+  { name: 'calls', entry: 'calls', adds: ['connections', 'media'] },
+  { name: 'failover', entry: 'failover', adds: ['failover'] },
+])('importing $name adds only $adds', async ({ name, entry, adds }) => {
+  const { features } = await contentsOf(`
+    import { connect } from 'waypost'
+    import { ${name} } from 'waypost/${entry}'
+    await connect('/edge', { features: [${name}] })`)
+
+  expect(features).toEqual([...ALWAYS, ...adds].sort())
+})
