@@ -64,10 +64,10 @@ export async function openParts(
   const [suite, manager] = await Promise.all([openSuite(), isPersistent && loadIdentities()])
   const isNode = (globalThis as { process?: { getBuiltinModule?: unknown } }).process
     ?.getBuiltinModule
-  const nodeSockets = isNode ? await loadNodeSockets() : undefined
+  const sockets = isNode ? await loadNodeSockets() : undefined
   const opened = manager
     ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)
     : await newIdentity(suite)
   const client = { ...options, ...opened, suite, isPersistent, failures: new Failures() }
-  return { ...client, edges: new Edges(urls, { ...client, nodeSockets }) }
+  return { ...client, edges: new Edges(urls, { ...client, sockets }) }
 }

@@ -21,6 +21,7 @@ import {
   type FeatureHost,
   loadCode,
   nowMs,
+  openTabChannel,
   type Storage,
   setAlarm,
 } from '../core/index.ts'
@@ -83,7 +84,11 @@ function connectByBroadcast(
   device: Promise<string>,
   receive: (message: TabMessage) => void,
 ): MailTabs {
-  const channel = new BroadcastChannel(`waypost mail ${name}`)
+  const channel = openTabChannel(`waypost mail ${name}`)
+  if (channel === undefined) {
+    return { post() {}, drain: async () => {}, close: async () => {} }
+  }
+
   // A channel does not receive its own messages, so `drain` posts a marker from a second channel.
   // The marker arrives after everything that the other tabs have already posted.
   const echo = new BroadcastChannel(channel.name)

@@ -69,7 +69,9 @@ class DirectoryShard implements DirectoryService {
     }
 
     // The identity and the version of its secret change in one transaction.
-    changeLogins(this.#storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
+    if (request.replaces === 'any') {
+      changeLogins(this.#storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
+    }
     return put(this.#storage, userKey(userId), after)
   }
 

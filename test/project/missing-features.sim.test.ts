@@ -113,7 +113,7 @@ describe('without any feature', () => {
 
     await laptop.run(async (waypost) => {
       const devices = await team.sdk.listDevices(waypost)
-      await team.sdk.removeDevice(waypost, devices.find(({ isThis }) => !isThis)!.id)
+      await team.sdk.removeDevice(waypost, devices.find(({ isCurrent }) => !isCurrent)!.id)
     })
 
     await team.advance(15 * MINUTE)

@@ -72,6 +72,9 @@ const POLICY = {
     'POST /v1/server/sign-out-everywhere',
     'POST /v1/server/revoke',
     'POST /v1/server/jobs',
+    'POST /v1/server/online',
+    'POST /v1/server/users',
+    'POST /v1/server/users/unknown',
   ],
   room: [
     'GET /v1/rooms/:room',

@@ -86,7 +86,7 @@ it('a page rejoins after an outage of the edge, although its site has gone down 
     await page.evaluate(`globalThis.states = []; void room.on('state', () => states.push(room.state))`)
   }
 
-  await edge.restart()
+  await edge.restart({})
 
   for (const page of pages) {
     await expect.poll(() => page.evaluate('states.at(-1)')).toBe('connected')
