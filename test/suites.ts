@@ -77,7 +77,7 @@ const INTEGRATION = [
 
   // The way from a clone or the package to a running app.
   'project/{start.faults,wrangler-deploy.client}',
-  'project/{deploy,package,serve}.build',
+  'project/{deploy,imports,package,serve}.build',
   'project/releases/*.client',
 
   // Access control and recovery from a theft.

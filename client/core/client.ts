@@ -176,9 +176,13 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     if (this.listeners.has('status')) this.listeners.emit('status', statusOf(this))
   })
 
+  hasFeature(feature: FeatureName): boolean {
+    return this.#chosen.includes(feature)
+  }
+
   /** `what` names the call or the option that needs the feature. */
   requireFeature(feature: FeatureName, what: string): void {
-    if (!this.#chosen.includes(feature)) {
+    if (!this.hasFeature(feature)) {
       throw missingFeatureError(what, feature)
     }
   }
@@ -389,7 +393,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
 
     return (
       link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ??
-      this.#unreachable(to, this.#chosen.includes('mail') ? undefined : OFFLINE_HINT)
+      this.#unreachable(to, this.hasFeature('mail') ? undefined : OFFLINE_HINT)
     )
   }
 

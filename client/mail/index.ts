@@ -3,6 +3,8 @@
 import type { Feature } from '../core/index.ts'
 import type { MailStatus } from './mail.ts'
 
+export type { MailStatus }
+
 declare module '../core/index.ts' {
   interface FeatureStatus {
     /** Undefined unless the identity is persistent. */

@@ -21,7 +21,6 @@ import {
   type ReportSource,
   type RoomLink,
   reportSource,
-  type Via,
   type Waypost,
 } from '../core/index.ts'
 import { MessageTraces } from './message-traces.ts'
@@ -43,7 +42,7 @@ let errors: Record<string, number> = {}
 /** Counts a client's offline time, its errors, and how long its links stay on each path. */
 class ClientCounters {
   readonly #source: ReportSource
-  readonly #paths = new Map<string, { readonly path: Via; readonly sinceMs: number }>()
+  readonly #paths = new Map<string, { readonly path: 'direct' | 'relay'; readonly sinceMs: number }>()
   #counts: ClientCounts = {}
   #sinceMs = performance.now()
   #offlineSinceMs: number | undefined
@@ -83,7 +82,7 @@ class ClientCounters {
     this.#offlineSinceMs = undefined
   }
 
-  pathChanged(connectionId: string, path: Via | undefined): void {
+  pathChanged(connectionId: string, path: 'direct' | 'relay' | undefined): void {
     const before = this.#paths.get(connectionId)
     if (before?.path === path) return
     if (path === undefined) this.#paths.delete(connectionId)

@@ -73,6 +73,7 @@ export class Users {
   #user: Enrolment['user']
   /** The edges at which the enrolment has succeeded, or is under way. */
   readonly #enrolments = new Map<EdgeAccess, Promise<void>>()
+  readonly #enrolledAt = new WeakSet<EdgeAccess>()
   readonly #retries = new Map<EdgeAccess, ReturnType<typeof setTimeout>>()
   #isRemovingSelf = false
 
@@ -237,6 +238,10 @@ export class Users {
       if (isOnline)
         for (const edge of edges.configured) if (!this.#enrolments.has(edge)) this.#confirm(edge)
     })
+    if (!client.hasFeature('mail')) {
+      edges.on('reconnected', () => this.#confirmAgain())
+    }
+
     if (client.replace === undefined && (stored !== undefined || !client.hasToken)) return
     const attempts = edges.configured.map((edge) => this.#enrol(edge))
     // One edge is enough, so that an application can start while another one is down.
@@ -254,6 +259,21 @@ export class Users {
         '`replace` needs a closed edge, and a token with a `userId`',
       )
     for (const edge of edges.configured) if (this.#enrolments.has(edge)) this.#confirm(edge)
+  }
+
+  /**
+   * Removing a device or replacing an identity closes the user's sockets. A mailbox would be told
+   * why, but a client without one has to ask whether it may go on.
+   */
+  #confirmAgain(): void {
+    if (this.#user === undefined) {
+      return
+    }
+
+    for (const edge of this.#host.edges.configured) {
+      this.#enrolments.delete(edge)
+      this.#confirm(edge)
+    }
   }
 
   #confirm(edge: EdgeAccess, failures = 0): void {
@@ -294,7 +314,9 @@ export class Users {
   }
 
   async #enrolAt(edge: EdgeAccess, withNewToken: boolean): Promise<void> {
-    const { hasToken, replace } = this.#host.client
+    const { hasToken } = this.#host.client
+    // Replacing again could undo a later replacement by another device.
+    const replace = this.#enrolledAt.has(edge) ? undefined : this.#host.client.replace
     if (!hasToken && (await edge.info())?.isClosed === false) return
     const body: EnrolRequest = {
       device: await this.deviceId(),
@@ -312,6 +334,7 @@ export class Users {
         this.#adopt(user)
       }
     }
+    this.#enrolledAt.add(edge)
     await this.#write({ enrolment: { user: this.#user } })
   }
 

@@ -29,7 +29,7 @@ import type { Dag, FinalVertex } from 'waypost/dag'
 declare global {
   const peer: Peer
   const peerId: string, bobId: string, cid: string, address: string, backup: string, voucher: string
-  const channel: Channel, chat: RoomChannel<string>, mail: Channel<string>, dm: Channel<string>
+  const channel: Channel, chat: RoomChannel<string>, dm: Channel<string>
   const file: File, photo: File, destination: WritableStream, entries: string[]
   const notes: import('waypost/documents').SharedDocument
   const news: import('waypost/topics').Topic<string>

@@ -16,7 +16,9 @@ async function contentsOf(source?: string) {
 
   const { sources } = page
   const featureOf = (path: string) =>
-    path.endsWith('/failover/machine.ts') ? 'failover' : /^(?:client|protocol)\/([\w-]+)\//.exec(path)?.[1]
+    path.endsWith('/failover/machine.ts')
+      ? 'failover'
+      : /^(?:client|protocol)\/([\w-]+)\//.exec(path)?.[1]
   const features = new Set(sources.map(featureOf))
   features.delete(undefined)
   features.delete('core')

@@ -41,6 +41,22 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
     intro: `Publish and subscribe, for audiences that are too large for a room. ${guide('topics')}`,
     first: 'openTopic Topic',
   },
+  'waypost/mail': {
+    intro: `Messages to peers that are offline. ${guide('mail')}`,
+    first: 'mail',
+  },
+  'waypost/calls': {
+    intro: `Audio and video in rooms. ${guide('calls')}`,
+    first: 'calls',
+  },
+  'waypost/failover': {
+    intro: `Switching between several edges. ${guide('failover')}`,
+    first: 'failover',
+  },
+  'waypost/peer-exchange': {
+    intro: `Finding peers and edges through connected peers. ${guide('dht')}`,
+    first: 'peerExchange',
+  },
   'waypost/push': {
     intro: `Web Push notifications for mail that arrives while your app is closed. ${guide('push')}`,
     first: 'enablePush',

@@ -593,10 +593,9 @@ class NamedChannel<From> {
     const { message } = waiting
     const check = (value: unknown) => validate(schema, value)
     const result = message.isCompressed
-      ? loadCode(loadCompression, { retryWhile: () => !this.#port.isClosed() }).then(
-          (code) => code.validateCompressed(message, check),
-          () => ({}), // The channel has closed.
-        )
+      ? loadCode(loadCompression, { retryWhile: () => !this.#port.isClosed() })
+          .catch(() => undefined) // The channel has closed.
+          .then((code) => code?.validateCompressed(message, check) ?? {})
       : check(message.value)
     if (result instanceof Promise) void result.then(done)
     else done(result)

@@ -18,10 +18,9 @@ import type { PeerLink } from '../link/peer-link.ts'
 import { LinkStreams } from '../streams/link-streams.ts'
 import type { PeerStream, Remote } from '../streams/stream.ts'
 import { admitContent, type ContentRoom } from './admit-content.ts'
-import type { Channels } from './channels.ts'
 import { Downloads } from './files/receive.ts'
 import { type IncomingStream, notConnectedError, receiveStream } from './transfers.ts'
-import { passToChannel } from './waiting-streams.ts'
+import { passToChannel, type StreamChannels } from './waiting-streams.ts'
 
 /** How long `close()` waits for peers to be notified that their streams have ended. */
 const FLUSH_TIMEOUT_MS = 1_000
@@ -37,8 +36,8 @@ export interface StreamsOwner {
   readonly streamHandlers: Map<string, StreamHandler>
   readonly links: Links
   readonly features: ClientFeatures | undefined
-  readonly channels: Channels<Contact>
-  readonly views: ReadonlyMap<string, ContentRoom & { readonly channels: Channels<Peer<Fields>> }>
+  readonly channels: StreamChannels<Contact>
+  readonly views: ReadonlyMap<string, ContentRoom & { readonly channels: StreamChannels<Peer<Fields>> }>
   dropped(reason: DropReason): void
 }
 

@@ -3,15 +3,24 @@
 
 import type { ChannelEvents, Contact } from '../api.ts'
 import type { Listeners } from '../base/listeners.ts'
-import type { Channels } from './channels.ts'
 import type { IncomingStream } from './transfers.ts'
 
 /** How many streams and files may wait for a channel's first listener. Further ones are refused. */
 const WAITING_STREAMS_MAX = 16
 
+/** The part of `Channels` that incoming streams use. */
+export interface StreamChannels<From> {
+  admit(name: string, from: From): StreamChannel<From> | undefined
+}
+
+interface StreamChannel<From> {
+  readonly listeners: Listeners<ChannelEvents<unknown, unknown, From>>
+  streams: { deliver(): void } | undefined
+}
+
 /** Passes a stream whose sender is allowed to open it to the channel that it names. */
 export function passToChannel<From extends Contact>(
-  channels: Channels<From>,
+  channels: StreamChannels<From>,
   incoming: IncomingStream,
   from: From,
 ): void {

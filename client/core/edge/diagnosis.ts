@@ -5,8 +5,19 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { loadCode } from '../base/lazy-code.ts'
-import type { Edge } from './edge.ts'
-import { untilClosed } from './edge-info.ts'
+import { type EdgeAddress, untilClosed } from './edge-info.ts'
+import type { TunnelTransport } from './tunnel-transport.ts'
+
+/** The part of the class `Edge` that a diagnosis uses. */
+interface Edge extends EdgeAddress {
+  readonly isKnown: boolean
+  tunnel: TunnelTransport | undefined
+  fetchInfo(): Promise<unknown>
+  refreshInfo(signal: AbortSignal): Promise<unknown>
+  refuse(error: WaypostError): void
+  openWebSocket(url: URL): WebSocket
+  closeSocket(socket: WebSocket): void
+}
 
 /** How long the diagnosis waits for each probe. Sockets do not reconnect in the meantime. */
 const PROBE_WAIT_MS = 3_000

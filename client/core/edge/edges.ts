@@ -21,6 +21,8 @@ export interface EdgeEvents {
    * A socket has opened or closed. `hadFailed` is true if there was an outage before this event.
    */
   online(isOnline: boolean, hadFailed: boolean): void
+  /** A socket has opened, after one had closed. */
+  reconnected(): void
 }
 
 type OpenFailover = (edges: Edges) => Promise<Failover | undefined>
@@ -41,10 +43,11 @@ export class Edges {
    * What `status()` shows if peers have recommended other edges, but failover has not started.
    */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
-  readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'outage', 'online', 'wrongUser'])
+  readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'outage', 'online', 'reconnected', 'wrongUser'])
   /** True from an `outage` event until an edge accepts a socket. */
   hasOutage = false
   #openSockets = 0
+  #awaitsReconnection = false
   #openFailover: OpenFailover = async () => undefined
   #starting: Promise<Failover | undefined> | undefined
   readonly #closing = new AbortController()
@@ -87,6 +90,12 @@ export class Edges {
   socketChanged(isOpen: boolean): void {
     this.#openSockets += isOpen ? 1 : -1
     this.events.emit('online', this.isOnline, this.hasOutage)
+
+    const hasReconnected = isOpen && this.#awaitsReconnection
+    this.#awaitsReconnection = !isOpen
+    if (hasReconnected) {
+      this.events.emit('reconnected')
+    }
   }
 
   moveTo(edge: Edge): void {

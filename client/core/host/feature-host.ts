@@ -160,6 +160,7 @@ export interface ClientControl {
   userOfKey(id: string): string | undefined
   /** Applies the extension `isImpostor` to the members of all rooms again. */
   checkUsers(): void
+  hasFeature(feature: FeatureName): boolean
   /** Throws unless the application has passed the feature to `connect()`. */
   requireFeature(feature: FeatureName, what: string): void
   setUserId(userId: string | undefined): void

@@ -360,6 +360,7 @@ function clientControl(client: WaypostClient): FeatureHost['client'] {
       userId !== undefined && client.features?.extensions.isImpostor?.(userId, id) === true,
     userOfKey: (id) => client.features?.extensions.userOfKey?.(id),
     checkUsers: () => client.checkUsers(),
+    hasFeature: (feature) => client.hasFeature(feature),
     requireFeature: (feature, what) => client.requireFeature(feature, what),
     setUserId: (userId) => void Object.assign(client.api, { userId }),
     emit: (event, change) => void client.listeners.emit(event, change),

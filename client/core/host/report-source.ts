@@ -2,7 +2,7 @@
 // this instead of a `FeatureHost`, whose code a page without features does not download.
 
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
-import type { On, Via, Waypost } from '../api.ts'
+import type { On, Waypost } from '../api.ts'
 import { clientOf } from '../client.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
@@ -28,7 +28,7 @@ export interface ReportSource {
 
 export interface ReportWatcher extends Pick<Monitor, 'traceMessage'> {
   /** `path` is undefined while the endpoint is unreachable. */
-  pathChanged(connectionId: string, path: Via | undefined): void
+  pathChanged(connectionId: string, path: 'direct' | 'relay' | undefined): void
 }
 
 /** `feature` names the handler in the room's Durable Object that receives the reports. */

@@ -228,13 +228,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     })
 
     const { on } = room
-    room.on = (event, listener) => {
+    const checkedOn: typeof on = (event, listener) => {
       if (event === 'media') {
         this.#client.requireFeature('calls', "the event 'media'")
       }
       return on(event, listener)
     }
-    return room
+    return Object.assign(room, { on: checkedOn })
   }
 
   #listed(areServers: boolean): Peer<Presence>[] {

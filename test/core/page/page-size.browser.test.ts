@@ -83,7 +83,9 @@ it('a page rejoins after an outage of the edge, although its site has gone down 
   for (const page of pages) {
     await expect.poll(() => filesOf(page)).toEqual(expect.arrayContaining(['reports', 'requests']))
     await page.route(LAZY_SCRIPTS, (route) => route.abort())
-    await page.evaluate(`globalThis.states = []; void room.on('state', () => states.push(room.state))`)
+    await page.evaluate(
+      `globalThis.states = []; void room.on('state', () => states.push(room.state))`,
+    )
   }
 
   await edge.restart({})
