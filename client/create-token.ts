@@ -24,8 +24,8 @@ const base64url = (bytes: Uint8Array) =>
     .replaceAll('=', '')
 
 /**
- * Returns a JWT (HS256) for `connect(edge, { token })`, if you do not use `backend.authorize()`. `secret` is the edge's TOKEN_SECRET, which
- * must never reach a browser.
+ * Returns a JWT (HS256) for `connect(edge, { token })`, if you do not use `backend.authorize()`.
+ * `secret` is the edge's TOKEN_SECRET, which must never reach a browser.
  *
  * @example
  * const token = await createToken(env.TOKEN_SECRET, { userId: user.id, rooms: ['team-*'] })

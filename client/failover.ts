@@ -3,7 +3,8 @@
 import type { Feature } from './core/api.ts'
 
 /**
- * Lets the client use several edges. It switches to the next one when its edge fails or is drained, and returns afterwards.
+ * Lets the client use several edges. It switches to the next one when its edge fails or is drained,
+ * and returns afterwards.
  *
  * @example
  * const waypost = await connect(['https://one.example/edge', 'https://two.example/edge'], {

@@ -1,4 +1,5 @@
 // The chunk that enrols the client's user and checks the keys of others. No application can leave
-// it out: it loads whenever a client has a login, a token or a persistent identity, or meets a user.
+// it out: it loads whenever a client has a login, a token or a persistent identity, or meets a
+// user.
 
 export { usersOf as open } from './users/index.ts'

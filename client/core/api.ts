@@ -357,8 +357,8 @@ export interface Status {
   readonly online: boolean
   /**
    * A `not-allowed` error once `token()` has returned status 401, which means that the user must
-   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With `auth`,
-   * the client closes with `signed-out` instead.
+   * sign in again. It is cleared when `token()` next succeeds. An outage never sets it. With
+   * `auth`, the client closes with `signed-out` instead.
    *
    * @example
    * waypost.on('status', ({ error }) => error && location.assign('/login'))
@@ -726,7 +726,7 @@ export interface MailOptions extends SendOptions {
    * 7 days. Maximum: 30 days.
    *
    * @example
-   * await mail.send('Lunch at noon?', { to: bob, ttlMs: 3_600_000 })
+   * await dm.send('Lunch at noon?', { to: bob, ttlMs: 3_600_000 })
    */
   readonly ttlMs?: number
   /**

@@ -13,7 +13,8 @@ declare module '../core/index.ts' {
 }
 
 /**
- * Delivers the messages of `waypost.channel()` to peers that are offline, and receives those that were sent while this client was. It needs a persistent identity, from `auth` or `identity`.
+ * Delivers the messages of `waypost.channel()` to peers that are offline, and receives those that
+ * were sent while this client was. It needs a persistent identity, from `auth` or `identity`.
  *
  * @example
  * const waypost = await connect('/edge', { auth: '/api/waypost', features: [mail] })

@@ -11,7 +11,8 @@ declare module '../core/index.ts' {
 }
 
 /**
- * Adds audio and video to rooms: `room.addMedia()` and the `media` event. Files and streams yield to a call.
+ * Adds audio and video to rooms: `room.addMedia()` and the `media` event. Files and streams yield
+ * to a call.
  *
  * @example
  * const waypost = await connect('/edge', { features: [calls] })

@@ -17,12 +17,7 @@ import {
   TRAFFIC_COUNTS,
 } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
-import {
-  type ReportSource,
-  type RoomLink,
-  reportSource,
-  type Waypost,
-} from '../core/index.ts'
+import { type ReportSource, type RoomLink, reportSource, type Waypost } from '../core/index.ts'
 import { MessageTraces } from './message-traces.ts'
 
 /**
@@ -42,7 +37,10 @@ let errors: Record<string, number> = {}
 /** Counts a client's offline time, its errors, and how long its links stay on each path. */
 class ClientCounters {
   readonly #source: ReportSource
-  readonly #paths = new Map<string, { readonly path: 'direct' | 'relay'; readonly sinceMs: number }>()
+  readonly #paths = new Map<
+    string,
+    { readonly path: 'direct' | 'relay'; readonly sinceMs: number }
+  >()
   #counts: ClientCounts = {}
   #sinceMs = performance.now()
   #offlineSinceMs: number | undefined

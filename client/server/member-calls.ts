@@ -57,11 +57,11 @@ export interface MemberCalls {
   readDocument(room: string): Promise<Doc>
   /**
    * Calls `edit` with a copy of a room's document, and resolves to its result once the edge has
-   * stored the changes. If `edit` throws, nothing is changed. Concurrent edits are merged like those
-   * of two users: none is lost, but neither sees the other, so this is not a transaction.
+   * stored the changes. If `edit` throws, nothing is changed. Concurrent edits are merged like
+   * those of two users: none is lost, but neither sees the other, so this is not a transaction.
    *
-   * @throws {WaypostError} the document's errors, such as `quota` or `timeout`. The backend may then
-   * still store the changes later.
+   * @throws {WaypostError} the document's errors, such as `quota` or `timeout`. The backend may
+   * then still store the changes later.
    * @example
    * await backend.editDocument('acme/board', (doc) => doc.getArray('cards').push([card]))
    */

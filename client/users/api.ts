@@ -190,11 +190,12 @@ export function onDeviceReplaced(
  * user's other devices get new ones by themselves.
  *
  * The device's login ends too, so it comes back only if someone logs in there again. It still knows
- * the identity's key, so after a theft, call `replaceIdentity()`. Without `auth`, give your tokens a
- * `loggedInAt`, or end that login yourself first.
+ * the identity's key, so after a theft, call `replaceIdentity()`. Without `auth`, give your tokens
+ * a `loggedInAt`, or end that login yourself first.
  *
- * @throws {WaypostError} `not-found` if there is no such device, `unsupported` if your login handler
- * gets no `loggedInAt`, or `edge-unreachable` if any of the client's edges could not be told.
+ * @throws {WaypostError} `not-found` if there is no such device, `unsupported` if your login
+ * handler gets no `loggedInAt`, or `edge-unreachable` if any of the client's edges could not be
+ * told.
  * @example
  * for (const { id, isCurrent } of await listDevices(waypost))
  *   if (!isCurrent) await removeDevice(waypost, id)

@@ -162,7 +162,8 @@ export class Users {
 
   /**
    * Closes the client. A removal is stored, so that the device does not open the user's data again
-   * while it is offline. With `auth` the login decides that, because a new one lets the device back.
+   * while it is offline. With `auth` the login decides that, because a new one lets the device
+   * back.
    */
   close(error: WaypostError): Promise<void> {
     if (error.code === 'device-removed')

@@ -13,7 +13,9 @@ export interface MemberHost {
 
 /** The object's storage. No request leaves the object until earlier writes are durable. */
 export interface MemberStore {
-  /** Returns the entries from `from` (inclusive) to `to` (exclusive), in the order of their keys. */
+  /**
+   * Returns the entries from `from` (inclusive) to `to` (exclusive), in the order of their keys.
+   */
   read(from: string, to: string, limit?: number): readonly StoredEntry[]
   /** Writes all entries atomically, and deletes those whose value is undefined. */
   write(changes: ReadonlyMap<string, Uint8Array | undefined>): void

@@ -6,8 +6,8 @@
 // Invariants
 // 1. A login that has ended never comes back.
 // 2. Until a version of the secret is current, only one live login knows it.
-// 3. When a version becomes current, all logins from before its replacement began have ended, except
-//    for the one that made the replacement.
+// 3. When a version becomes current, all logins from before its replacement began have ended,
+//    except for the one that made the replacement.
 
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 

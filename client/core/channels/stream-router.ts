@@ -37,7 +37,10 @@ export interface StreamsOwner {
   readonly links: Links
   readonly features: ClientFeatures | undefined
   readonly channels: StreamChannels<Contact>
-  readonly views: ReadonlyMap<string, ContentRoom & { readonly channels: StreamChannels<Peer<Fields>> }>
+  readonly views: ReadonlyMap<
+    string,
+    ContentRoom & { readonly channels: StreamChannels<Peer<Fields>> }
+  >
   dropped(reason: DropReason): void
 }
 

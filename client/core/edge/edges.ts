@@ -43,7 +43,13 @@ export class Edges {
    * What `status()` shows if peers have recommended other edges, but failover has not started.
    */
   statusBeforeFailover: readonly EdgeStatus[] | undefined
-  readonly events = new Listeners<EdgeEvents>('edges', ['moved', 'outage', 'online', 'reconnected', 'wrongUser'])
+  readonly events = new Listeners<EdgeEvents>('edges', [
+    'moved',
+    'outage',
+    'online',
+    'reconnected',
+    'wrongUser',
+  ])
   /** True from an `outage` event until an edge accepts a socket. */
   hasOutage = false
   #openSockets = 0

@@ -1,5 +1,6 @@
 // The messages between `connect(edge, { auth })` and `backend.authorize()`. A page posts a request
-// as JSON, and gets a grant, status 204 after signing out, or an error status with a `LoginRefusal`.
+// as JSON, and gets a grant, status 204 after signing out, or an error status with a
+// `LoginRefusal`.
 
 import type { Access } from './access.ts'
 
