@@ -385,12 +385,6 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       return link?.via ?? 'relay'
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    if (link?.access?.userId && !options.isUnordered) {
-      await this.#openUsers()
-      limits.timeoutMs =
-        (await this.features?.extensions.checkRecipient?.(link, limits)) ?? limits.timeoutMs
-    }
-
     return (
       link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ??
       this.#unreachable(to, this.hasFeature('mail') ? undefined : OFFLINE_HINT)

@@ -5,7 +5,6 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { hostOf, loadCode, type Waypost } from '../core/index.ts'
 import { usersOf } from '../users/index.ts'
 import { installRouter } from './channel-router.ts'
-import { recipientCheck } from './removed-devices.ts'
 
 const loadMail = () => loadCode(() => import('./mail.ts'))
 
@@ -15,7 +14,6 @@ const loadMail = () => loadCode(() => import('./mail.ts'))
  */
 export function open(waypost: Waypost): void {
   const host = hostOf(waypost, 'mail')
-  host.extend({ checkRecipient: recipientCheck(host) })
   if (!host.isPersistent) {
     return
   }

@@ -2,13 +2,16 @@
 // (protocol/core/room/server/machine.ts) and performs the resulting effects. All state lives in the
 // sockets' attachments, so the room writes nothing to storage.
 
+import type { RevokedUser } from '../../protocol/core/access/grant.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { networkOfRoom, roomObjectName } from '../../protocol/core/base/names.ts'
 import { connectionsMax } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { memoized } from '../../protocol/core/edge/settings/setting-types.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import {
   ROOM_SETTINGS,
@@ -29,13 +32,13 @@ import { accessFrame, type Connection, Connections } from './connections.ts'
 import { EdgeObject } from './edge-object.ts'
 import type { BanTest, Refusal, RoomObserver } from './feature.ts'
 import { FrameBatcher } from './frame-batcher.ts'
+import type { LeasedSockets } from './leased-sockets.ts'
 import { renewedPassFrame } from './pass-renewal.ts'
 import {
   ABNORMAL_CLOSURE,
   BAD_REQUEST,
   BUSY,
   type Closure,
-  type LeasedSockets,
   SocketObject,
   type SocketSettings,
   type Upgrade,
@@ -62,6 +65,8 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#connections = new Connections(ctx, env, {
       beforeClose: (connection, closure) => this.#closed(connection, closure),
       onPeerClosed: (peer) => this.#receive({ kind: 'ban', peer }),
+      onAccessChanged: (connection, lease) => this.#announceNewAccess(connection, lease),
+      onRevoked: (user) => this.#excludeAbsent(user),
     })
     this.sockets = this.#connections.sockets
     const name = ctx.id.name ?? ''
@@ -142,6 +147,18 @@ export class SignalingRoom extends SocketObject<Settings> {
       }
     }
 
+    this.#banAbsentWhere(isBanned)
+  }
+
+  /** Without this, a removed device could keep its links and its key by dropping its socket. */
+  #excludeAbsent({ userId, peerIds }: RevokedUser): void {
+    this.#banAbsentWhere(
+      (peer, lease) =>
+        peerIds.includes(peerIdText(peer)) || parseJsonFields(lease?.user ?? '')?.userId === userId,
+    )
+  }
+
+  #banAbsentWhere(isBanned: BanTest): void {
     this.#receive({
       kind: 'banWhere',
       isBanned: (peer, access) => {
@@ -163,9 +180,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#observers.get(feature)?.call?.(data)
   }
 
-  override renewLease(id: string, lease: Lease): void {
-    const connection = this.sockets.renew(id, lease)
-    if (connection === undefined) return
+  #announceNewAccess(connection: Connection, lease: Lease): void {
     this.#batcher.begin(Date.now())
     this.#batcher.sendAll(undefined, accessFrame(connection.member, lease), false)
     this.#batcher.end()

@@ -12,7 +12,7 @@ import {
   type LogEntry,
 } from '../../protocol/documents/entry.ts'
 import { documentFrame, parseDocumentFrame, RESULTS } from '../../protocol/documents/frames.ts'
-import { REMOVAL_PAUSE_MS } from '../../protocol/documents/limits.ts'
+import { REMOVAL_PAUSE_MS, UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 import { link, type SimulatedDevice, type SimulatedTab } from './simulation/device.ts'
 import { SimulatedDocument } from './simulation/document.ts'
 import { HostileDevice, harmfulUpdate } from './simulation/hostile-device.ts'
@@ -301,7 +301,7 @@ it('a member that is cut off from the edge learns of a removal from a peer, and 
   expect([owner, bob, eve].map((device) => bodyOf(device).toString())).toEqual(['ab', 'ab', 'e'])
 })
 
-it('a deletion leaves only the roster at the edge, and nothing can be appended afterwards', async () => {
+it('a deleted document accepts no edits, and the edge erases its content after a week', async () => {
   const document = await create(2)
   const { edge, owner } = document
   const bob = await document.admit('bob', 'admin')
@@ -324,12 +324,19 @@ it('a deletion leaves only the roster at the edge, and nothing can be appended a
   const record = { id: owner.access.id, address: 0, slot: 0 }
   const client = { record, send, denied: () => 0, save() {}, close() {} }
   edge.server.clients.add(client)
-  for (const kind of ['edit', 'leave', 'delete'] as const) {
+  for (const kind of ['edit', 'checkpoint', 'delete'] as const) {
     const payload = encodeLogEntry(await admin.sign(kind, NO_BYTES))
     await edge.server.receive(client, { kind: 'append', number: 0, payload })
   }
   expect(results).toEqual(['not-allowed', 'not-allowed', 'not-allowed'])
-  expect([...edge.rows.values.keys()].filter((key) => !key.startsWith('roster/'))).toEqual([])
+
+  const contentKeys = () => [...edge.rows.values.keys()].filter((key) => !key.startsWith('roster/'))
+  await edge.server.eraseIfDue()
+  expect(contentKeys()).not.toEqual([])
+
+  await document.pass(UNDELETE_PERIOD_MS)
+  await edge.server.eraseIfDue()
+  expect(contentKeys()).toEqual([])
   expect(edge.server.log.bytes).toBe(edge.server.log.rosterBytes)
 })
 

@@ -346,7 +346,7 @@ describe('when a user signs out', () => {
     const put = vi.spyOn(MailboxApi.prototype, 'put')
     const lie = vi
       .spyOn(MailboxApi.prototype, 'getDevices')
-      .mockResolvedValue({ devices: [], removal: 'past' })
+      .mockResolvedValue({ devices: [], hasRemovals: true })
     await ada.dm.send('weak', { to: bob.user, keepForNextLogin: true })
     expect(await codeOf(ada.dm.send('refused', { to: bob.user }))).toBe('peer-unreachable')
     lie.mockRestore()
