@@ -243,7 +243,7 @@ export class Users {
         for (const edge of edges.configured) if (!this.#enrolments.has(edge)) this.#confirm(edge)
     })
     if (!client.hasFeature('mail')) {
-      edges.on('reconnected', () => this.#confirmAgain())
+      edges.on('accessInDoubt', () => this.#confirmAgain())
     }
 
     if (client.replace === undefined && (stored !== undefined || !client.hasToken)) return
@@ -266,8 +266,8 @@ export class Users {
   }
 
   /**
-   * Removing a device or replacing an identity closes the user's sockets. A mailbox would be told
-   * why, but a client without one has to ask whether it may go on.
+   * A mailbox is told when its device has been removed or its identity replaced. A client without
+   * one has to ask whether it may go on.
    */
   #confirmAgain(): void {
     if (this.#user === undefined) {

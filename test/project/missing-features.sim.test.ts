@@ -104,19 +104,24 @@ describe('without any feature', () => {
     expect(room.peers.map(({ userId }) => userId)).toEqual(['bob'])
   })
 
-  it('lists its device, and closes when that is removed', async () => {
+  it.each(['online', 'offline'])('closes after its device was removed while %s', async (state) => {
     const laptop = await team.device('ada', 'laptop').open()
     const phone = await team.device('ada', 'phone').open(BARE)
     const closed: unknown[] = []
     await phone.run((waypost) => waypost.on('close', (error) => closed.push(error?.code)))
     await join(phone)
+    if (state === 'offline') {
+      phone.device.goOffline()
+    }
 
     await laptop.run(async (waypost) => {
       const devices = await team.sdk.listDevices(waypost)
       await team.sdk.removeDevice(waypost, devices.find(({ isCurrent }) => !isCurrent)!.id)
     })
 
-    await team.advance(15 * MINUTE)
+    await team.advance(MINUTE / 2)
+    phone.device.goOnline()
+    await team.advance(MINUTE)
     expect(closed).toEqual(['device-removed'])
   })
 })

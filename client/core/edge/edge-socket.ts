@@ -146,6 +146,11 @@ export class EdgeSocket {
     message: string,
     closed: (event: { code: number; reason: string }) => void,
   ): Promise<void> {
+    const [, , delayMs] = message.split(' ')
+    if (Number(delayMs) === 0) {
+      this.#options.edges.events.emit('accessInDoubt')
+    }
+
     this.#renewing.abort()
     this.#renewing = new AbortController()
     const { signal } = this.#renewing

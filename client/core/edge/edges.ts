@@ -21,8 +21,11 @@ export interface EdgeEvents {
    * A socket has opened or closed. `hadFailed` is true if there was an outage before this event.
    */
   online(isOnline: boolean, hadFailed: boolean): void
-  /** A socket has opened, after one had closed. */
-  reconnected(): void
+  /**
+   * The user's access may have changed unnoticed: a socket has opened after one had closed, or the
+   * edge has demanded an immediate renewal of a lease.
+   */
+  accessInDoubt(): void
 }
 
 type OpenFailover = (edges: Edges) => Promise<Failover | undefined>
@@ -47,7 +50,7 @@ export class Edges {
     'moved',
     'outage',
     'online',
-    'reconnected',
+    'accessInDoubt',
     'wrongUser',
   ])
   /** True from an `outage` event until an edge accepts a socket. */
@@ -100,7 +103,7 @@ export class Edges {
     const hasReconnected = isOpen && this.#awaitsReconnection
     this.#awaitsReconnection = !isOpen
     if (hasReconnected) {
-      this.events.emit('reconnected')
+      this.events.emit('accessInDoubt')
     }
   }
 
