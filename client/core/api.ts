@@ -116,6 +116,7 @@ export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
    * are not among them, because they always run.
    *
    * @example
+   * import { connect } from 'waypost'
    * import { calls } from 'waypost/calls'
    * import { mail } from 'waypost/mail'
    *

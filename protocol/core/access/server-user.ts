@@ -5,6 +5,6 @@
  * and no `authorize` hook can give it to a user.
  *
  * @example
- * mail.on('message', (text, { from }) => from.userId === SERVER_USER_ID && show(text))
+ * dm.on('message', (text, { from }) => from.userId === SERVER_USER_ID && show(text))
  */
 export const SERVER_USER_ID = 'waypost:server'
