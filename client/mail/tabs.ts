@@ -19,6 +19,7 @@
 import {
   type Alarm,
   type FeatureHost,
+  loadCode,
   nowMs,
   openTabChannel,
   type Storage,
@@ -50,7 +51,7 @@ export function connectTabs(
   let isClosed = false
   const local = connectByBroadcast(`${self.id} ${network} ${PROCESS_ID}`, device, receive)
   const failed = host.reportFailure('reaching other processes')
-  const remote = import('./processes.ts')
+  const remote = loadCode(() => import('./processes.ts'))
     .then(
       ({ ProcessChannel }) =>
         new ProcessChannel({ storage, processId: PROCESS_ID, receive, failed }),

@@ -4,13 +4,27 @@
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { JOIN_TIMEOUT_MS } from '../../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
-import type { Edge } from './edge.ts'
-import { untilClosed } from './edge-info.ts'
+import { loadCode } from '../base/lazy-code.ts'
+import { type EdgeAddress, untilClosed } from './edge-info.ts'
+import type { TunnelTransport } from './tunnel-transport.ts'
+
+/** The part of the class `Edge` that a diagnosis uses. */
+interface Edge extends EdgeAddress {
+  readonly isKnown: boolean
+  tunnel: TunnelTransport | undefined
+  fetchInfo(): Promise<unknown>
+  refreshInfo(signal: AbortSignal): Promise<unknown>
+  refuse(error: WaypostError): void
+  openWebSocket(url: URL): WebSocket
+  closeSocket(socket: WebSocket): void
+}
 
 /** How long the diagnosis waits for each probe. Sockets do not reconnect in the meantime. */
 const PROBE_WAIT_MS = 3_000
 /** A single probe can fall into a short fault, so the tunnel needs this many to fail. */
 const SOCKET_PROBES = 2
+
+const loadTunnel = () => loadCode(() => import('./tunnel-transport.ts'))
 
 /**
  * Probes an edge after a socket has failed. If the edge refuses this client, the refusal is
@@ -34,7 +48,7 @@ export async function diagnose(edge: Edge, wasAccepted: boolean, isSilent: boole
   // A client with its own `fetch` is inside the edge, where no proxy can be in the way.
   const mayBeBlocked = edge.tunnel === undefined && edge.client.fetch === undefined
   if (mayBeBlocked && (await blocksWebSockets(edge))) {
-    const { TunnelTransport } = await import('./tunnel-transport.ts')
+    const { TunnelTransport } = await loadTunnel()
     edge.tunnel = new TunnelTransport(edge, {
       probe: () => answersWebSocket(edge),
       onRestored: () => {

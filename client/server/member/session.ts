@@ -17,7 +17,7 @@ import {
 import type { SharedDocument } from '../../documents/index.ts'
 import { openRoomDocumentAsAdmin } from '../../documents/room-admin.ts'
 import { connectHosted } from '../../hosted.ts'
-import type { MailStatus } from '../../mail/index.ts'
+import { type MailStatus, mail } from '../../mail/index.ts'
 import { IdlePool } from './idle-pool.ts'
 import { localNetwork } from './local-network.ts'
 import { objectDevice } from './object-device.ts'
@@ -45,6 +45,7 @@ export class Session {
       ...localNetwork(host.env),
       edge: new URL(LOCAL_ORIGIN),
       network: host.network,
+      features: [mail],
       device: objectDevice(host.store),
       secret: backendSecret(host),
     })
