@@ -3,6 +3,7 @@
 // file, and functions.ts is the server.
 import { StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
+import { mail } from 'waypost/mail'
 import { useWaypost } from 'waypost/react'
 import { $ } from '../shared/ui.ts'
 import { Avatar, Problem, post, useAction } from './components.tsx'
@@ -15,7 +16,7 @@ if (import.meta.env.PROD) {
 }
 
 function App() {
-  const [waypost, { state, error, retry }] = useWaypost('/edge', { auth: '/api/waypost' })
+  const [waypost, { state, error, retry }] = useWaypost('/edge', { auth: '/api/waypost', features: [mail] })
 
   // Replacing the user's keys restarts the client, and the notice about it has to outlast that.
   const [notice, setNotice] = useState('')
