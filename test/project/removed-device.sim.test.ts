@@ -212,6 +212,30 @@ it("does not let the thief use the owner's keys from an account of its own", asy
   expect(board.document.members.list()).toHaveLength(2)
 })
 
+it("does not let the thief keep a socket by renewing it with another account's token", async () => {
+  const { sdk } = team
+  const { board } = await shareBoard()
+  const { access } = await signRemoval(board.url)
+  let userId = 'ada'
+  const token = () => team.token({ userId })
+  const throwaway = await thief.device.open({ identity: undefined, token })
+  const replica = await throwaway.run(async (waypost) => {
+    const documents = sdk.OpenDocuments.of(sdk.hostOf(waypost, 'documents'))
+    const loaded = await documents.load(access, { doc: new sdk.Y.Doc(), schema: 0 })
+    loaded.log.connect()
+    return loaded
+  })
+  await team.until(() => replica.log.isSynced)
+
+  userId = 'mallory'
+  await removePhone()
+  await team.advance(SOON_MS)
+  await board.append(' B')
+  await team.advance(SETTLE_MS)
+
+  expect(replica.doc.getText().toString()).toBe('plan')
+})
+
 it('lets the owner recover after the thief has had the identity banned for flooding', async () => {
   await stealPhone({ RATE_ADDRESS_PER_SECOND: 0 })
   await shareBoard()

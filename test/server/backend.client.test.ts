@@ -9,6 +9,7 @@ import { PrekeyPublisher } from '../../client/mail/prekeys.ts'
 import {
   type Backend,
   createBackend,
+  createIdentitySecret,
   createToken,
   SERVER_USER_ID,
 } from '../../client/server/index.ts'
@@ -118,6 +119,26 @@ describe('users who have never logged in', () => {
     const shared = await openDocument(waypost, notes.url)
     await expect.poll(() => shared.doc.getText().toString()).toBe('welcome')
     await expect.poll(() => inbox).toEqual([{ message: 'Hi', from: ada.userId }])
+  })
+
+  it('never shows an identity secret to an edge that runs elsewhere', async () => {
+    const [bob, carol] = [newUser('bob'), newUser('carol')]
+    const bodies: string[] = []
+    const realFetch = fetch
+    const spy = vi.spyOn(globalThis, 'fetch').mockImplementation(async (request, init) => {
+      bodies.push(request instanceof Request ? await request.clone().text() : '')
+      return realFetch(request, init)
+    })
+
+    await backend.addUsers([bob])
+    await backend.send('alerts', 'Hi', { to: { userId: carol } })
+    spy.mockRestore()
+
+    for (const userId of [bob, carol]) {
+      const secret = await createIdentitySecret(IDENTITY_SECRET, { userId })
+      expect(bodies.some((body) => body.includes(userId))).toBe(true)
+      expect(bodies.some((body) => body.includes(secret))).toBe(false)
+    }
   })
 })
 

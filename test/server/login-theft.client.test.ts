@@ -5,11 +5,12 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { moveDocuments, openDocument, undeleteDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
-import { listDevices, removeDevice, replaceIdentity } from '../../client/users/api.ts'
+import { listDevices, removeDevice, replaceIdentity, signOutEverywhere } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
+import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { closeCodeOf, newUser } from '../support/users.ts'
 import { Browser } from './login-app.ts'
@@ -91,6 +92,37 @@ it('leaves no hidden login to a thief who takes the device off the list', async 
 
   expect(await listDevices(ada)).toMatchObject([{ isCurrent: true }])
   expect(await stolen.ask({ action: 'connect' })).toMatchObject({ status: 401 })
+})
+
+it("does not let an old login end the owner's new one by removing its device", async () => {
+  const adaId = newUser('ada')
+  const stolen = await loggedIn(adaId, { loggedInAt: new Date(Date.now() - HOUR_MS) })
+  const [thief, ada] = [await stolen.connect(), await (await loggedIn(adaId)).connect()]
+
+  expect(await codeOf(removeDevice(thief, await usersOf(ada).deviceId()))).toBe('not-allowed')
+
+  await removeDevice(ada, await usersOf(thief).deviceId())
+  expect(await stolen.ask({ action: 'connect' })).toMatchObject({ status: 401 })
+})
+
+it('signs out everywhere without a client, when a thief keeps all four devices online', async () => {
+  const adaId = newUser('ada')
+  const { session } = await loggedIn(adaId)
+  const thieves: Waypost[] = []
+  while (thieves.length < 4) {
+    const thief = await Object.assign(new Browser(edge.url), { session }).connect()
+    await expect.poll(() => reportOf(thief).mail?.state).not.toMatch(/opening|waiting|connecting/)
+    thieves.push(thief)
+  }
+  const closed = Promise.all(thieves.map(closeCodeOf))
+  const laptop = await loggedIn(adaId)
+  expect(await codeOf(laptop.connect())).toBe('too-many-devices')
+
+  await signOutEverywhere({ auth: laptop.auth })
+
+  expect(new Set(await closed)).toEqual(new Set(['signed-out']))
+  expect(await codeOf(signOutEverywhere({ auth: laptop.auth }))).toBe('signed-out')
+  expect((await (await laptop.logIn(adaId)).connect()).userId).toBe(adaId)
 })
 
 it('replaces the identity with restricted tokens, and gives the new secret only to later logins', async () => {
