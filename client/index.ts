@@ -1,21 +1,11 @@
 // The package's main entry point, which exports the core API.
 
-import type { Attachments } from './attachments/index.ts'
 import type { Identities } from './core/api.ts'
-import { loadCode } from './core/base/lazy-code.ts'
 import { loadIdentities } from './core/client-parts.ts'
 
 export { SERVER_USER_ID } from '../protocol/core/access/server-user.ts'
 export { type ErrorCode, WaypostError } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
-export type {
-  Attachment,
-  AttachmentCallOptions,
-  AttachmentDownloadOptions,
-  Attachments,
-  AttachmentTransferOptions,
-  AttachmentUploadOptions,
-} from './attachments/index.ts'
 export { connect } from './connect.ts'
 export type {
   ByteStream,
@@ -74,20 +64,4 @@ export const identities: Identities = {
   export: async (...args) => (await load()).export(...args),
   import: async (...args) => (await load()).import(...args),
   forget: async (name) => (await load()).forget(name),
-}
-
-const loadAttachments = () => loadCode(() => import('./attachments/index.ts'))
-
-/**
- * Encrypted files that wait at the edge, so that their sender need not stay online.
- *
- * @example
- * const attachment = await attachments.upload(waypost, file)
- * const copy = await attachments.download(waypost, attachment)
- */
-export const attachments: Attachments = {
-  upload: async (...args) => (await loadAttachments()).upload(...args),
-  download: async (...args) => (await loadAttachments()).download(...args),
-  stream: async (...args) => (await loadAttachments()).stream(...args),
-  delete: async (...args) => (await loadAttachments()).remove(...args),
 }

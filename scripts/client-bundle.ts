@@ -38,7 +38,7 @@ const PACKAGE_CHUNKS = {
 const KEY_SCHEDULE = 'protocol/core/room/key/crypto/schedule.ts'
 
 /** `waypost.js` exports these entry points of the package, because a page imports only one URL. */
-const PAGE_EXPORTS = ['.', './calls', './failover', './mail', './peer-exchange']
+const PAGE_EXPORTS = ['.', './attachments', './calls', './failover', './mail', './peer-exchange']
 const PAGE_ENTRY = '\0waypost'
 
 const pageEntry: Plugin = {

@@ -1,7 +1,8 @@
 // Downloads an attachment while a component is mounted, and owns its object URL.
 
 import { useCallback, useEffect, useState } from 'react'
-import { type Attachment, attachments, type Waypost } from '../index.ts'
+import { type Attachment, attachments } from '../attachments.ts'
+import type { Waypost } from '../index.ts'
 import type { HookError, Pending } from './types.ts'
 import { useResolved } from './values.ts'
 

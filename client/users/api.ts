@@ -1,5 +1,5 @@
-// `waypost/users`: looks up and verifies the users of a closed edge, lists and removes the devices
-// of this client's identity, and vouches for newcomers.
+// The functions of `waypost/users`. They look up and verify the users of a closed edge, list and
+// remove the devices of this client's identity, and vouch for newcomers.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
@@ -13,7 +13,7 @@ import { request } from './requests.ts'
 export { type PasskeyOptions, passkeySecret } from './passkey.ts'
 export { createRecoveryPhrase, recoveryPhraseSecret } from './recovery-phrase.ts'
 
-export { type ReplaceOptions, type ReplaceResult, replaceIdentity } from './replacement.ts'
+export { type ReplaceOptions, type ReplaceResult, runReplacement } from './replacement.ts'
 
 export type { DeviceReplacement }
 

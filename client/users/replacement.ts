@@ -15,7 +15,6 @@ import {
   type PeerId,
   type Waypost,
 } from '../core/index.ts'
-import { documentMover } from '../document-mover.ts'
 import { type DocumentMover, request, usersOf } from './index.ts'
 
 /** The options of `replaceIdentity()`. */
@@ -42,30 +41,18 @@ export interface ReplaceResult {
   readonly unrotated: string[]
 }
 
-/**
- * Replaces the user's identity with a new one, moves the user's documents to it, and makes the old
- * keys worthless. The client then closes, and the next `connect()` has the new identity. If the
- * call fails, repeat it.
- *
- * With `auth`, the user must have logged in during the last ten minutes, and all other logins end.
- * On an open edge, the old keys lose only the documents, and you must repeat the call with the same
- * secret on the user's other devices.
- *
- * @throws {WaypostError} `not-allowed` if the login is too old, or `unsupported` if your login
- * handler gets no `loggedInAt`.
- * @example
- * const { lost } = await replaceIdentity(waypost)
- */
-export async function replaceIdentity(
+/** Implements `replaceIdentity()`, which passes the default of the option `documents`. */
+export async function runReplacement(
   waypost: Waypost,
-  options: ReplaceOptions = {},
+  options: ReplaceOptions,
+  loadMover: () => Promise<DocumentMover | false>,
 ): Promise<ReplaceResult> {
   checkOptions('replaceIdentity', options, ['secret', 'documents'])
   const { client, edge, signal, onClose } = hostOf(waypost, 'users')
   const isFromServer = options.secret === undefined && client.login !== undefined
   if (!isFromServer && typeof options.secret !== 'function')
     throw new TypeError('replaceIdentity: secret must be a function')
-  const { documents = documentMover } = options
+  const { documents = await loadMover() } = options
   if (typeof documents !== 'function' && documents !== false)
     throw new TypeError('replaceIdentity: documents must be `moveDocuments` or false')
   signal.throwIfAborted()

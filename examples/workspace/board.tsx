@@ -1,7 +1,8 @@
 // The team's board. Its cards are in the room's document, which everyone who may enter the room can
 // edit, and so can the bot in functions.ts. A card's photo is an attachment of that document.
 import { useState } from 'react'
-import type { Attachment, Waypost } from 'waypost'
+import type { Waypost } from 'waypost'
+import type { Attachment } from 'waypost/attachments'
 import type { SharedDocument } from 'waypost/documents'
 import { useContent } from 'waypost/react'
 import { Avatar, Heading, Icon, Problem, post, useAction } from './components.tsx'

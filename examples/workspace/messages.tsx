@@ -4,7 +4,8 @@
 // of the user's devices. That gives up mail's forward secrecy: whoever gets the user's keys can
 // read the history, and that includes our server.
 import { useEffect } from 'react'
-import { type Attachment, attachments, type Waypost, type WaypostError } from 'waypost'
+import type { Waypost, WaypostError } from 'waypost'
+import { type Attachment, attachments } from 'waypost/attachments'
 import { useChannel, useContent, useDocument, useListener } from 'waypost/react'
 import { Heading, Problem, useAction } from './components.tsx'
 import { Composer, type Message, Messages } from './posts.tsx'

@@ -1,6 +1,7 @@
 // Writing and showing text with photos, for the board, the chat and direct messages.
 import { type FormEvent, useState } from 'react'
-import type { Attachment, Waypost } from 'waypost'
+import type { Waypost } from 'waypost'
+import type { Attachment } from 'waypost/attachments'
 import { useAttachment } from 'waypost/react'
 import { Avatar, Empty, Icon, Problem, timeOf, useAction } from './components.tsx'
 import { person } from './team.ts'

@@ -1,5 +1,5 @@
 // What the page and the server both know. A real application has its people in a database.
-import type { Attachment } from 'waypost'
+import type { Attachment } from 'waypost/attachments'
 
 export const TEAM = [
   { id: 'ada', name: 'Ada', color: '#6741d9' },

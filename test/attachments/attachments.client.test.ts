@@ -4,7 +4,7 @@
 import { randomBytes } from 'node:crypto'
 import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
-import { attachments } from '../../client/index.ts'
+import { attachments } from '../../client/attachments.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import { codeOf, openClient } from '../support/clients.ts'

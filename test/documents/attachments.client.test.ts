@@ -4,12 +4,13 @@ import { randomBytes, randomUUID } from 'node:crypto'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { remove, upload } from '../../client/attachments/index.ts'
+import { type Attachment, attachments } from '../../client/attachments.ts'
 import {
   openDocument,
   type SharedDocument,
   undeleteDocument,
 } from '../../client/documents/index.ts'
-import { type Attachment, attachments, type Waypost } from '../../client/index.ts'
+import type { Waypost } from '../../client/index.ts'
 import type { Access } from '../../client/server/index.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'

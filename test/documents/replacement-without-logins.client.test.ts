@@ -2,7 +2,7 @@
 // user directory.
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { listDocuments, moveDocuments, openDocument } from '../../client/documents/index.ts'
-import { replaceIdentity } from '../../client/users/api.ts'
+import { replaceIdentity } from '../../client/users.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { deviceDirectory, secretOf } from '../support/users.ts'

@@ -23,7 +23,7 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   waypost: {
     intro: 'The core API: clients, rooms, channels, files, media and identities.',
     first:
-      'connect Waypost Room RoomEvents Peer RoomChannel Channel ChannelEvents ConnectOptions attachments Attachments Attachment identities Identities WaypostError',
+      'connect Waypost Room RoomEvents Peer RoomChannel Channel ChannelEvents ConnectOptions identities Identities WaypostError',
   },
   'waypost/react': {
     intro: `React hooks for the client and its features. They need no provider. ${guide('react')}`,
@@ -44,6 +44,10 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   'waypost/mail': {
     intro: `Messages to peers that are offline. ${guide('mail')}`,
     first: 'mail',
+  },
+  'waypost/attachments': {
+    intro: `Encrypted files that wait at the edge. ${guide('files')}`,
+    first: 'attachments Attachments Attachment',
   },
   'waypost/calls': {
     intro: `Audio and video in rooms. ${guide('calls')}`,

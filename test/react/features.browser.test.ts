@@ -3,8 +3,8 @@
 // devices.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished } from 'vitest'
+import { attachments } from '../../client/attachments.ts'
 import { openDocument } from '../../client/documents/index.ts'
-import { attachments } from '../../client/index.ts'
 import { createIdentitySecret, createToken } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'

@@ -3,7 +3,7 @@
 import { createElement, StrictMode } from 'react'
 import { createRoot } from 'react-dom/client'
 import { useWaypost } from '../../client/react.ts'
-import { replaceIdentity } from '../../client/users/api.ts'
+import { replaceIdentity } from '../../client/users.ts'
 
 /** Everything that the page has shown, so that a test can see a login page that only flashes. */
 export const shown: string[] = []

@@ -4,13 +4,13 @@
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
 import { connect as connectNode } from '../../client/node/index.ts'
+import { usersOf } from '../../client/users/index.ts'
 import {
   listDevices,
   removeDevice,
   replaceIdentity,
   signOutEverywhere,
-} from '../../client/users/api.ts'
-import { usersOf } from '../../client/users/index.ts'
+} from '../../client/users.ts'
 import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'

@@ -2,8 +2,8 @@
 // tokens.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
+import { attachments } from '../../client/attachments.ts'
 import { openDocument } from '../../client/documents/index.ts'
-import { attachments } from '../../client/index.ts'
 import { type Access, createBackend, createToken } from '../../client/server/index.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'

@@ -7,15 +7,15 @@ import { meet } from '../../client/core/host/meeting.ts'
 import { hostOf } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
+import { usersOf } from '../../client/users/index.ts'
+import { Users } from '../../client/users/users.ts'
 import {
   findUser,
   listDevices,
   removeDevice,
   replaceIdentity,
   verifyUser,
-} from '../../client/users/api.ts'
-import { usersOf } from '../../client/users/index.ts'
-import { Users } from '../../client/users/users.ts'
+} from '../../client/users.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'

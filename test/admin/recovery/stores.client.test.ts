@@ -11,6 +11,7 @@ import { Doc } from 'yjs'
 import { openAgreement } from '../../../client/agreement/index.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
+import { createBackend } from '../../../client/server/index.ts'
 import { BACKED_UP, type StoredObject, storeOf } from '../../../protocol/admin/recovery/pages.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { hasMailbox, openMailPeer } from '../../mail/clients.ts'
@@ -19,6 +20,8 @@ import { openClient } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { CLOSED } from '../../support/tokens.ts'
 import { newUser, openUser } from '../../support/users.ts'
+
+const ONLY_WHEN_CLOSED: readonly string[] = ['users', 'BACKENDS']
 
 it('the backup catalog lists an object of every backed-up store after its first write, but not after a read', async () => {
   const edge = await LocalEdge.start({ vars: { ADMIN_TOKEN, AGREEMENT_ROOMS: 'hall' } })
@@ -54,11 +57,15 @@ it('the backup catalog lists an object of every backed-up store after its first 
   await fetch(`${edge.url}/network/blacklist`, { method: 'POST', headers, body })
   await expect
     .poll(() => listed())
-    .toEqual(BACKED_UP.filter((store) => store !== 'users').toSorted())
+    .toEqual(BACKED_UP.filter((store) => !ONLY_WHEN_CLOSED.includes(store)).toSorted())
 
-  // Only a closed edge has users.
+  // Only a closed edge has users and a backend.
   const closed = await LocalEdge.start({ vars: { ADMIN_TOKEN, ...CLOSED } })
   onTestFinished(() => closed.stop())
   await openUser(closed.url, newUser())
   await expect.poll(() => listed(closed)).toContain('users')
+
+  const backend = createBackend(CLOSED, { edge: closed.url })
+  await backend.editDocument('hall', (doc) => doc.getText().insert(0, 'text'))
+  await expect.poll(() => listed(closed)).toContain('BACKENDS')
 })

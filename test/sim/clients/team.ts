@@ -22,8 +22,8 @@ import type {
   Waypost,
   WaypostError,
 } from '../../../client/index.ts'
-import type * as Users from '../../../client/users/api.ts'
 import type { usersOf } from '../../../client/users/index.ts'
+import type * as Users from '../../../client/users.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
@@ -48,7 +48,7 @@ const ENTRY = `
   export { connect } from './test/support/connect.ts'; export { identities } from './client/index.ts'
   export * from './client/documents/index.ts'
   export * from './client/create-token.ts'
-  export * from './client/users/api.ts'
+  export * from './client/users.ts'
   export { hostOf } from './client/core/index.ts'
   export { usersOf } from './client/users/index.ts'
   export { OpenDocuments } from './client/documents/open-documents.ts'

@@ -1,0 +1,29 @@
+// The entry point of `waypost/attachments`. The first call loads the code.
+
+import type { Attachments } from './attachments/index.ts'
+import { loadCode } from './core/base/lazy-code.ts'
+
+export type {
+  Attachment,
+  AttachmentCallOptions,
+  AttachmentDownloadOptions,
+  Attachments,
+  AttachmentTransferOptions,
+  AttachmentUploadOptions,
+} from './attachments/index.ts'
+
+const loadAttachments = () => loadCode(() => import('./attachments/index.ts'))
+
+/**
+ * Encrypted files that wait at the edge, so that their sender need not stay online.
+ *
+ * @example
+ * const attachment = await attachments.upload(waypost, file)
+ * const copy = await attachments.download(waypost, attachment)
+ */
+export const attachments: Attachments = {
+  upload: async (...args) => (await loadAttachments()).upload(...args),
+  download: async (...args) => (await loadAttachments()).download(...args),
+  stream: async (...args) => (await loadAttachments()).stream(...args),
+  delete: async (...args) => (await loadAttachments()).remove(...args),
+}

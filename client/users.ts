@@ -1,0 +1,57 @@
+// The entry point of `waypost/users`. Documents are built on the users feature, so that feature
+// cannot import them. This file combines the two for `replaceIdentity()`.
+
+import type { Waypost } from './core/api.ts'
+import { loadCode } from './core/base/lazy-code.ts'
+import { type ReplaceOptions, type ReplaceResult, runReplacement } from './users/api.ts'
+import type { DocumentMover } from './users/index.ts'
+
+export {
+  acceptKey,
+  createRecoveryPhrase,
+  type Device,
+  type DeviceReplacement,
+  findUser,
+  listDevices,
+  onDeviceReplaced,
+  type PasskeyOptions,
+  passkeySecret,
+  type ReplaceOptions,
+  type ReplaceResult,
+  recoveryPhraseSecret,
+  redeemVoucher,
+  removeDevice,
+  signOutEverywhere,
+  type User,
+  verifyUser,
+  vouchFor,
+} from './users/api.ts'
+
+/**
+ * Replaces the user's identity with a new one, moves the user's documents to it, and makes the old
+ * keys worthless. The client then closes, and the next `connect()` has the new identity. If the
+ * call fails, repeat it.
+ *
+ * With `auth`, the user must have logged in during the last ten minutes, and all other logins end.
+ * On an open edge, the old keys lose only the documents, and you must repeat the call with the same
+ * secret on the user's other devices.
+ *
+ * @throws {WaypostError} `not-allowed` if the login is too old, or `unsupported` if your login
+ * handler gets no `loggedInAt`.
+ * @example
+ * const { lost } = await replaceIdentity(waypost)
+ */
+export function replaceIdentity(
+  waypost: Waypost,
+  options: ReplaceOptions = {},
+): Promise<ReplaceResult> {
+  return runReplacement(waypost, options, loadMover)
+}
+
+/** The chunk is empty if the documents feature has been deleted from the repository. */
+async function loadMover(): Promise<DocumentMover | false> {
+  const chunk: { moveDocuments?: DocumentMover } = await loadCode(
+    () => import('./document-mover.ts'),
+  )
+  return chunk.moveDocuments ?? false
+}
