@@ -8,6 +8,7 @@ import { Failures } from './core/base/failures.ts'
 import type { EdgeSockets } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
 import { Tokens } from './core/edge/tokens.ts'
+import { featureKeys } from './core/host/feature-registry.ts'
 import type { Device } from './core/identity/encrypted-storage.ts'
 import { type Identity, openSuite, withSession } from './core/identity/identity.ts'
 import { openPersistentIdentity } from './core/identity/identity-manager.ts'
@@ -62,10 +63,12 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   return client.api
 }
 
-/** Derives the identity that a device gets from this secret, without storing anything. */
-export async function identityFromSecret(secret: string): Promise<Identity> {
+/** Derives a feature's keys on a device that has this secret, without storing anything. */
+export async function featureKeysFromSecret(secret: string, network: string, feature: string) {
   const suite = await openSuite()
   const root = await rootFromSecret(suite.hash, () => secret)
   const identity = await withSession(suite, await identityFromRoot(suite, root))
-  return { ...identity, featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL) }
+  const featureKey = await suite.hash.hmac(root, FEATURE_KEY_LABEL)
+  const keys = featureKeys({ parts: { suite, network } }, { ...identity, featureKey }, feature)
+  return { suite, ...keys }
 }

@@ -72,6 +72,16 @@ export async function connectWithLogin(
   return waypost
 }
 
+/** A login that has already ended cannot end the others, so its 401 does not count as success. */
+export async function endAllLogins(auth: Auth): Promise<void> {
+  checkAuth(auth)
+
+  const answer = await askHandler(auth, { action: 'sign-out-everywhere' })
+  if (answer !== 'done') {
+    throw signedOutError()
+  }
+}
+
 function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): void {
   checkAuth(auth as Auth)
 

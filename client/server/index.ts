@@ -1,7 +1,8 @@
 // `waypost/server`: what an application's own server does with its edge, in a Worker or in Node.
 //
-// Nothing here may import the client or its cryptography, because a Worker's request has only 10 ms
+// Nothing here may load the client or its cryptography, because a Worker's request has only 10 ms
 // of CPU time on the Free plan. That work is done in a Durable Object, by the code in member/.
+// The exception is deriving a new user's keys, whose secret a remote edge must not see.
 
 import { type LoginAccess, type LoginCalls, loginCalls } from './logins.ts'
 import { type MemberCalls, memberCalls } from './member-calls.ts'

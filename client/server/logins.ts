@@ -139,7 +139,12 @@ async function authorize(
     return refusalOf('untracked')
   }
 
-  const outcome = await transport.call<VisitOutcome>('visit', { userId, ...visit })
+  const outcome = await transport
+    .call<VisitOutcome>('visit', { userId, ...visit })
+    .catch(answerIfRateLimited)
+  if (outcome instanceof Response) {
+    return outcome
+  }
   if (outcome.kind === 'refused') {
     return refusalOf(outcome.reason)
   }
@@ -240,6 +245,14 @@ const REFUSALS: Readonly<Record<VisitRefusal, LoginRefusal>> = {
 function refusalOf(reason: VisitRefusal): Response {
   const status = reason === 'ended' ? 401 : 403
   return Response.json(REFUSALS[reason], { status, headers: NO_STORE })
+}
+
+/** A login that asks too often is not an error of the application's server. */
+function answerIfRateLimited(error: unknown): Response {
+  if (error instanceof WaypostError && error.code === 'rate-limited') {
+    return new Response(error.message, { status: 429, headers: NO_STORE })
+  }
+  throw error
 }
 
 function checkAccess(access: LoginAccess): void {

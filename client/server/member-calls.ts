@@ -176,7 +176,8 @@ async function addUsers(server: Server, userIds: readonly string[]): Promise<voi
   const distinct = [...new Set(userIds)]
   for (let start = 0; start < distinct.length; start += USERS_PER_JOB_MAX) {
     const batch = distinct.slice(start, start + USERS_PER_JOB_MAX)
-    const unknown = await server.transport.run('findUnknownUsers', { userIds: batch })
+    const answer = await server.transport.run('findUnknownUsers', { userIds: batch })
+    const unknown = batch.filter((userId) => answer.includes(userId))
     if (unknown.length > 0) {
       await enrol(server, unknown)
     }
@@ -198,7 +199,15 @@ async function enrol({ transport, identitySecret }: Server, userIds: string[]): 
       secret: await createIdentitySecret(identitySecret, { userId }),
     })),
   )
-  await transport.run('enrolUsers', { users })
+
+  // A secret must never leave this server. In the edge's own Worker, the object is a part of this
+  // server, and has the CPU time that a request lacks.
+  if (transport.isRemote) {
+    const { publishUsers } = await import('./member/users.ts')
+    await publishUsers(transport, users)
+  } else {
+    await transport.run('enrolUsers', { users })
+  }
 }
 
 function checkUserId(call: string, userId: string): void {

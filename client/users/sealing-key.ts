@@ -20,19 +20,24 @@ import { request } from './requests.ts'
 
 export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
 
+const SEALING_SEED = 'sealing'
+
 export function sealingSeedOf({ waypost, client }: FeatureHost, identity?: Identity) {
   const { secret } = identity ? client.keysOf(identity, 'users') : hostOf(waypost, 'users')
-  return secret('sealing')
+  return secret(SEALING_SEED)
 }
 
 export async function sealingKeysOf(host: FeatureHost, identity?: Identity) {
   return host.suite.kem.keyPair(await sealingSeedOf(host, identity))
 }
 
-/** Resolves to what an identity publishes, in base64url. By default that is the client's own. */
-export async function publishedKeys(host: FeatureHost, identity?: Identity): Promise<string> {
-  const { key } = identity ?? host.self
-  const { publicKey: sealingKey } = await sealingKeysOf(host, identity)
+/** Resolves to what an identity publishes, in base64url. Pass the keys of the feature `users`. */
+export async function publishedKeys({
+  suite,
+  self: { key },
+  secret,
+}: Pick<FeatureHost, 'suite' | 'self' | 'secret'>): Promise<string> {
+  const { publicKey: sealingKey } = await suite.kem.keyPair(await secret(SEALING_SEED))
   const signature = await key.sign(SEALING_KEY_CONTEXT, sealingKey)
   return toBase64url(t.encode(PUBLISHED_KEYS, { signingKey: key.publicKey, sealingKey, signature }))
 }

@@ -22,7 +22,7 @@ import {
 import { answerKeepAlives, sendTo } from './websocket.ts'
 
 export interface LeaseOptions<State> extends SocketOptions<State> {
-  /** Called when a renewal has changed the socket's user or its rights. */
+  /** Called when a renewal has changed the socket's claims or its rights. */
   onAccessChanged?(state: State, lease: Lease): void
   /** Called once a user's revoked sockets have been closed, even if there were none. */
   onRevoked?(user: RevokedUser): void
@@ -94,13 +94,20 @@ export class LeasedSockets<State> extends Sockets<State> {
       return true
     }
 
+    // What the object has granted this socket was meant for its user, and only that user's
+    // revocations reach it. So a thief must not be able to pass it on to another account.
+    const { grant } = lease
+    if (grant?.userId !== before.grant?.userId) {
+      this.close(socket, 'token-expired')
+      return true
+    }
+
     if (Date.now() < renewAtMs(before)) {
       this.#announceRenewal(socket)
       return true
     }
 
-    const { grant } = lease
-    if (grant !== undefined && (before.isInDoubt || grant.userId !== before.grant?.userId)) {
+    if (grant !== undefined && before.isInDoubt) {
       const status = await this.grants.statusOf(grant)
       if (status !== 'valid') {
         return status !== 'revoked'

@@ -11,7 +11,10 @@
 
 import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 
-/** Only a login of at most this age can begin to replace the user's identity. */
+/**
+ * A login of at most this age is *recent*. Only such a login can begin to replace the user's
+ * identity, or remove the device of another recent one.
+ */
 export const LOGIN_RECENT_MS = 10 * MINUTE_MS
 
 /** How long a login has to finish its replacement, which moves all of the user's documents. */
@@ -73,6 +76,18 @@ export function endAllLogins(logins: Logins, nowMs: number): Logins {
   const endedUntilMs = Math.max(logins.endedUntilMs, nowMs)
   const endedMs = logins.endedMs.filter((each) => each > endedUntilMs)
   return { ...logins, endedUntilMs, endedMs, sparedMs: undefined }
+}
+
+function isRecent(loggedInAtMs: number, nowMs: number): boolean {
+  return nowMs - loggedInAtMs <= LOGIN_RECENT_MS
+}
+
+/**
+ * Removing a device ends its login. A thief with an old cookie could otherwise end each new login
+ * of the owner before it has done anything.
+ */
+export function mayEndLogin(logins: { callerMs: number; targetMs: number }, nowMs: number) {
+  return isRecent(logins.callerMs, nowMs) || !isRecent(logins.targetMs, nowMs)
 }
 
 /** True if this login has begun a replacement, and may still finish it. */
@@ -148,8 +163,9 @@ export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal 
     return tracked
   }
 
-  const isRecent = nowMs - loggedInAtMs <= LOGIN_RECENT_MS
-  return isRecent ? beginReplacement(tracked, loggedInAtMs, nowMs) : 'not-recent'
+  return isRecent(loggedInAtMs, nowMs)
+    ? beginReplacement(tracked, loggedInAtMs, nowMs)
+    : 'not-recent'
 }
 
 /** What the edge tells the login handler about a visit. */

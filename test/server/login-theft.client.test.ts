@@ -5,8 +5,10 @@ import { afterAll, beforeAll, expect, it } from 'vitest'
 import { moveDocuments, openDocument, undeleteDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
-import { listDevices, removeDevice, replaceIdentity, signOutEverywhere } from '../../client/users/api.ts'
+
+
 import { usersOf } from '../../client/users/index.ts'
+import { listDevices, removeDevice, replaceIdentity } from '../../client/users.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -103,6 +105,16 @@ it("does not let an old login end the owner's new one by removing its device", a
 
   await removeDevice(ada, await usersOf(thief).deviceId())
   expect(await stolen.ask({ action: 'connect' })).toMatchObject({ status: 401 })
+})
+
+it('revokes nothing when asked to remove a device that does not exist', async () => {
+  const browser = await loggedIn(newUser('ada'))
+  const { token = '' } = await browser.ask({ action: 'connect' })
+  const ada = await browser.connect()
+
+  expect(await codeOf(removeDevice(ada, ada.id))).toBe('not-found')
+
+  await (await openClient(edge.url, { token: () => token })).join('acme/board')
 })
 
 it('signs out everywhere without a client, when a thief keeps all four devices online', async () => {

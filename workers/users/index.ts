@@ -9,12 +9,14 @@ import {
   enrol,
   entryCost,
   isFresh,
+  isRevoked,
   KEYS_LENGTH,
   lookupsOf,
   mayReplaceIdentity,
   NOTE_BYTES_MAX,
   PREVIOUS_IDS_MAX,
 } from '../../protocol/users/directory.ts'
+import { mayEndLogin } from '../../protocol/users/logins.ts'
 import { VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import { makeVoucher } from '../core/admission.ts'
 import { paidWrite, pay, payerOf } from '../core/budget.ts'
@@ -165,7 +167,7 @@ const routes: Routes = {
       isSelf: s.described('The caller is this device, and is signing out', s.only('1')),
     },
     responses: { 200: s.json('The device is no longer listed', s.object({ wasListed: s.flag })) },
-    errors: { 403: ['token-stale'] },
+    errors: { 403: ['token-stale', 'not-allowed'] },
     handler: removeDevice,
   },
   'POST /v1/vouchers/:peer': {
@@ -244,7 +246,14 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
     loggedInAtMs: c.get('access')?.loggedInAt?.getTime(),
     mayReplace: mayReplace(c),
   }
-  const before = await shardOf(c, userId).entry(userId)
+
+  // The request was admitted through a cache, but a revoked thief must not touch the reserve.
+  const standing = await shardOf(c, userId).standing(userId)
+  if (isRevoked(applicant, standing)) {
+    return refuse(c, ...refusalOf('token-expired'))
+  }
+
+  const before = standing.entry
   // The owner of a stolen device needs a new device and a new identity, whatever the thief spends.
   c.set('mayUseReserve', before !== undefined)
 
@@ -262,7 +271,10 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   if (before?.id !== id) entryChanged(c, userId, [id, ...entry.previousIds])
   // A repeated request finishes a replacement that was interrupted here.
   if (previousId !== undefined && (before?.id !== id || request.replaces === 'any')) {
-    await revokeAccess(c, { userId, reason: 'identity-replaced', beforeMs: entry.tokensFromMs })
+    const isFinished = before?.id === id && (await devices?.list(c, previousId))?.length === 0
+    if (!isFinished) {
+      await revokeAccess(c, { userId, reason: 'identity-replaced', beforeMs: entry.tokensFromMs })
+    }
     await devices?.retire(c, previousId)
   }
   const refusal = await devices?.add(c, id, request.device)
@@ -302,24 +314,36 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
     return refuse(c, ...refusalOf('token-stale'))
   const listed = (await devices?.list(c, id))?.find((each) => each.id === device)
   const wasListed = listed !== undefined
+
+  const callerMs = c.get('access')?.loggedInAt?.getTime()
+  const targetMs = listed?.loggedInAtMs
+  if (callerMs && targetMs && !mayEndLogin({ callerMs, targetMs }, Date.now())) {
+    const problem =
+      'only a login of the last ten minutes can remove a device that has just logged in'
+    return refuse(c, 403, 'not-allowed', `${problem}; log in again, or sign out everywhere`)
+  }
+
   // Adding the device has paid for its removal, so a thief cannot prevent that by using up the
   // user's budget.
   if (!wasListed) await pay(c, entryCost(0))
-  if (userId !== undefined) {
-    const reason = c.req.query('isSelf') === '1' ? 'signed-out' : 'device-removed'
+
+  // A revocation disturbs all of the user's devices, so it must cost a device or a login.
+  const isSelf = c.req.query('isSelf') === '1'
+  if (userId !== undefined && (wasListed || isSelf)) {
+    const reason = isSelf ? 'signed-out' : 'device-removed'
     await revokeAccess(c, {
       userId,
       reason,
       beforeMs: issuedAtMs(c),
-      loggedInAtMs: listed?.loggedInAtMs,
+      loggedInAtMs: wasListed ? targetMs : callerMs,
     })
   }
   await devices?.remove(c, id, device, 'device-removed')
 
   // A thief who has only one token can revoke nothing with it for a second time.
   const hasRevokedMore = entry !== undefined && entry.tokensFromMs < issuedAtMs(c)
-  if (wasListed && hasRevokedMore && c.req.query('isSelf') !== '1') {
-    await undoAbuse(c, entry.userId, 'device')
+  if (wasListed && hasRevokedMore && !isSelf) {
+    await undoAbuse(c, entry.userId, { cause: 'tokens' })
   }
 
   return c.json({ wasListed })

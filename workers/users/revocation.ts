@@ -2,7 +2,7 @@
 // the calls of the application's server all go through `revokeAccess`.
 
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
-import type { RefillCause } from '../../protocol/core/edge/budget/machine.ts'
+import type { Refill } from '../../protocol/core/edge/budget/machine.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { payerOfUser } from '../core/budget.ts'
 import type { EdgeContext } from '../core/feature.ts'
@@ -28,6 +28,8 @@ export interface Revocation {
   readonly beforeMs: number
   /** The login of the device that was removed or signed out, if its tokens named one. */
   readonly loggedInAtMs?: number | undefined
+  /** The login that has signed out all others, in order to replace the identity. */
+  readonly sparedLoginMs?: number | undefined
 }
 
 declare module '../core/feature.ts' {
@@ -47,7 +49,7 @@ const RETRY_MS = 1_000
  * resolved, the sockets of those tokens can change nothing, and they close within seconds.
  */
 export async function revokeAccess(c: EdgeContext, revocation: Revocation): Promise<void> {
-  const { userId, beforeMs, loggedInAtMs, reason } = revocation
+  const { userId, beforeMs, loggedInAtMs, sparedLoginMs, reason } = revocation
 
   // The login ends first, or it could get a newer token in between.
   if (loggedInAtMs !== undefined) {
@@ -62,9 +64,11 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
   const unreached = await shardOf(c, userId).recheckSockets(userId)
   await Promise.all(c.get('features').map((feature) => feature.onAccessRevoked?.(c, revocation)))
 
-  // A thief can cause these two at will, so `removeDevice` decides about them.
-  if (reason !== 'device-removed' && reason !== 'signed-out') {
-    await undoAbuse(c, userId, 'server')
+  // A thief can cause the other reasons at will. `removeDevice` decides about its own.
+  if (reason === 'signed-out-everywhere') {
+    await undoAbuse(c, userId, { cause: 'logins', sparedLoginMs })
+  } else if (reason === 'user-revoked') {
+    await undoAbuse(c, userId, { cause: 'tokens' })
   }
 
   if (unreached > 0) {
@@ -73,8 +77,8 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
 }
 
 /** Gives a user back what a thief may have used up to prevent the recovery. */
-export async function undoAbuse(c: EdgeContext, userId: string, cause: RefillCause): Promise<void> {
-  await new Budget(c.env, Date.now).refillReserve(await payerOfUser(c.env, userId), cause)
+export async function undoAbuse(c: EdgeContext, userId: string, refill: Refill): Promise<void> {
+  await new Budget(c.env, Date.now).refillReserve(await payerOfUser(c.env, userId), refill)
 
   const entry = await shardOf(c, userId).entry(userId)
   if (entry !== undefined) {

@@ -389,7 +389,11 @@ function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
   return isReachable && (isVisible || via === 'direct')
 }
 
-function featureKeys({ parts }: WaypostClient, identity: Identity, feature: string) {
+export function featureKeys(
+  { parts }: { readonly parts: Pick<WaypostClient['parts'], 'suite' | 'network'> },
+  identity: Identity,
+  feature: string,
+) {
   const key = identity.featureKey ?? parts.suite.random(32)
   const secret = (use: string) =>
     parts.suite.hash.hmac(key, utf8(JSON.stringify([feature, parts.network, use])))

@@ -2,8 +2,7 @@
 // them. The application's server supplies the secret that their devices will get from it later.
 
 import type { JobInput } from '../../../protocol/server/jobs.ts'
-import { hostOf } from '../../core/index.ts'
-import { identityFromSecret } from '../../hosted.ts'
+import { featureKeysFromSecret } from '../../hosted.ts'
 import { publishedKeys } from '../../users/index.ts'
 import { Transport } from '../transport.ts'
 import type { MemberAccess } from './member-access.ts'
@@ -22,12 +21,16 @@ export function enrolUsers(
   member: MemberAccess,
   { users }: JobInput<'enrolUsers'>,
 ): Promise<undefined> {
-  return member.withSession(async ({ waypost }) => {
-    for (const { userId, secret } of users) {
-      const identity = await identityFromSecret(secret)
-      const keys = await publishedKeys(hostOf(waypost, 'users'), identity)
-      await edgeOf(member).call('users', { userId, id: identity.id, keys })
-    }
-    return undefined
-  })
+  return publishUsers(edgeOf(member), users)
+}
+
+/** Derives the users' identities, and gives the edge only their public keys. */
+export async function publishUsers(
+  edge: Transport,
+  users: JobInput<'enrolUsers'>['users'],
+): Promise<undefined> {
+  for (const { userId, secret } of users) {
+    const host = await featureKeysFromSecret(secret, edge.network, 'users')
+    await edge.call('users', { userId, id: host.self.id, keys: await publishedKeys(host) })
+  }
 }

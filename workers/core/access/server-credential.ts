@@ -20,20 +20,31 @@ export async function admitServer(c: EdgeContext): Promise<HttpRefusal | undefin
     return undefined
   }
 
-  const [, time, signature = ''] = CREDENTIAL.exec(bearerOf(c.req.raw) ?? '') ?? []
-  const signedAtMs = Number(time)
-  const secret = c.get('settings').TOKEN_SECRET
-  if (time === undefined || secret === '' || !(await isSigned(secret, signedAtMs, signature))) {
+  const credential = await checkServerCredential(c.req.raw, c.get('settings').TOKEN_SECRET)
+  if (credential === 'invalid') {
     const message = "only the application's server may do this; give it this edge's TOKEN_SECRET"
     return [401, 'not-allowed', message, BEARER]
   }
 
-  if (Math.abs(Date.now() - signedAtMs) > SERVER_CREDENTIAL_MS) {
+  if (credential === 'expired') {
     const message = "the server's credential is not of this time; check the server's clock"
     return [401, 'not-allowed', message, BEARER]
   }
 
   return undefined
+}
+
+export async function checkServerCredential(
+  request: Request,
+  secret: string,
+): Promise<'valid' | 'expired' | 'invalid'> {
+  const [, time, signature = ''] = CREDENTIAL.exec(bearerOf(request) ?? '') ?? []
+  const signedAtMs = Number(time)
+  if (time === undefined || secret === '' || !(await isSigned(secret, signedAtMs, signature))) {
+    return 'invalid'
+  }
+
+  return Math.abs(Date.now() - signedAtMs) > SERVER_CREDENTIAL_MS ? 'expired' : 'valid'
 }
 
 async function isSigned(secret: string, signedAtMs: number, signature: string): Promise<boolean> {

@@ -21,7 +21,7 @@ import {
   hasReserve,
   NOTHING,
   plus,
-  type RefillCause,
+  type Refill,
 } from './machine.ts'
 import { quotaError } from './quota.ts'
 
@@ -41,7 +41,7 @@ export interface BudgetStatus {
 
 export interface BudgetService {
   draw(payer: number, cost: Cost, advance: Amount): Draw
-  refillReserve(payer: number, cause: RefillCause): void
+  refillReserve(payer: number, refill: Refill): void
   release(bytes: number): void
   restored(bytes: number): void
   status(): BudgetStatus
@@ -145,8 +145,8 @@ export class Budget {
     return bytes <= 0 ? Promise.resolve() : this.#service.release(bytes).catch(() => {})
   }
 
-  refillReserve(payer: number, cause: RefillCause): Promise<void> {
-    return this.#service.refillReserve(payer, cause)
+  refillReserve(payer: number, refill: Refill): Promise<void> {
+    return this.#service.refillReserve(payer, refill)
   }
 
   #pay(payer: number, cost: Cost): Promise<void> | undefined {

@@ -33,7 +33,7 @@ export const PAYER_RESERVE = { rows: 1_500, bytes: 10 * MB } as const
 export const DEPLOYMENT_RESERVE = { rows: 10_000, bytes: 60 * MB } as const
 /**
  * A thief can use up its victim's reserve, so a revocation refills it. Each of the two causes does
- * that this often in a day: once for the thief, who loses its login by it, and once for the owner.
+ * that this often in a day: once for the thief's login, and once for the owner's.
  */
 export const REFILLS_PER_DAY = 2
 /**
