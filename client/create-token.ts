@@ -82,6 +82,10 @@ export async function createIdentitySecret(
     )
   if (typeof userId !== 'string' || userId === '')
     throw new TypeError('createIdentitySecret: userId must be a string that is not empty')
+  // UTF-8 turns all lone surrogates into one character, so two users could get the same secret.
+  if (!userId.isWellFormed()) {
+    throw new TypeError('createIdentitySecret: userId must not contain a lone surrogate')
+  }
   if (!Number.isSafeInteger(version) || version < 1)
     throw new TypeError('createIdentitySecret: version must be a positive integer')
   return (

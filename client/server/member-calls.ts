@@ -7,6 +7,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { type JobInput, USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
 import { createIdentitySecret } from '../create-token.ts'
+import { publishUsers } from './load-enrolment.js'
 import type { Transport } from './transport.ts'
 
 /** Someone who is connected to a room. `userId` and `claims` are those that your server gave. */
@@ -203,7 +204,6 @@ async function enrol({ transport, identitySecret }: Server, userIds: string[]): 
   // A secret must never leave this server. In the edge's own Worker, the object is a part of this
   // server, and has the CPU time that a request lacks.
   if (transport.isRemote) {
-    const { publishUsers } = await import('./member/users.ts')
     await publishUsers(transport, users)
   } else {
     await transport.run('enrolUsers', { users })

@@ -121,6 +121,10 @@ describe('users who have never logged in', () => {
     await expect.poll(() => inbox).toEqual([{ message: 'Hi', from: ada.userId }])
   })
 
+  it('get no secret if another id has the same UTF-8', async () => {
+    await expect(backend.addUsers(['a\ud800'])).rejects.toThrow(TypeError)
+  })
+
   it('never shows an identity secret to an edge that runs elsewhere', async () => {
     const [bob, carol] = [newUser('bob'), newUser('carol')]
     const bodies: string[] = []

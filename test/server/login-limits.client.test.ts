@@ -5,8 +5,8 @@ import { expect, it, onTestFinished } from 'vitest'
 import { hostOf } from '../../client/core/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
-import { replaceIdentity } from '../../client/users/api.ts'
 import { request } from '../../client/users/requests.ts'
+import { replaceIdentity } from '../../client/users.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -34,7 +34,7 @@ it('limits a login that floods the handler, but neither other logins nor the ser
 }, 60_000)
 
 /** Enrols made-up devices until both the user's budget and its reserve are used up. */
-async function useUpReserve(thief: Waypost): Promise<void> {
+async function drainReserve(thief: Waypost): Promise<void> {
   const { edge } = hostOf(thief, 'users')
   let withNewToken = true
 
@@ -57,10 +57,10 @@ it('replaces the identity from a new device, however often the thief has emptied
   const thief = await stolen.connect()
   await (await openDocument(thief, 'notes')).sync()
 
-  await useUpReserve(thief)
+  await drainReserve(thief)
   for (const _ of ['first', 'second']) {
     await stolen.ask({ action: 'replace' })
-    await useUpReserve(thief)
+    await drainReserve(thief)
   }
 
   const laptop = await loggedIn('ada')

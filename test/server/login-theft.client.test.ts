@@ -6,9 +6,13 @@ import { moveDocuments, openDocument, undeleteDocument } from '../../client/docu
 import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 
-
 import { usersOf } from '../../client/users/index.ts'
-import { listDevices, removeDevice, replaceIdentity } from '../../client/users.ts'
+import {
+  listDevices,
+  removeDevice,
+  replaceIdentity,
+  signOutEverywhere,
+} from '../../client/users.ts'
 import { HOUR_MS } from '../../protocol/core/base/units.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'

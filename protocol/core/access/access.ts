@@ -118,6 +118,9 @@ export function accessProblem(value: unknown): string | undefined {
       return `unknown field '${name}'; use ${[...FIELDS.keys()].join(', ')}`
     if (raw !== undefined && !isValid(raw)) return `${name} must be ${expected}`
   }
+  if ('userId' in value && typeof value.userId === 'string' && !value.userId.isWellFormed()) {
+    return 'userId must not contain a lone surrogate'
+  }
   if ('userId' in value && value.userId === SERVER_USER_ID) {
     return `the userId '${SERVER_USER_ID}' is reserved for the application's server`
   }
