@@ -81,35 +81,50 @@ export function Board({ waypost, team, me }: Props) {
               {cards
                 .filter(({ column }) => column === id)
                 .map((card) => (
-                  <li key={card.id} className="card stack" data-anchor={card.id}>
-                    {card.photo && <Photo waypost={waypost} photo={card.photo} />}
-                    {card.text && <p>{card.text}</p>}
-                    <div className="row">
-                      <Avatar userId={card.from} />
-                      <small className="grow">{person(card.from).name}</small>
-                      <button
-                        type="button"
-                        ref={card.id === movedId ? focusIfLost : undefined}
-                        onClick={() => move(card, next)}
-                      >
-                        {action}
-                      </button>
-                      <button
-                        type="button"
-                        className="quiet"
-                        aria-label="Delete"
-                        onClick={() => remove(card)}
-                      >
-                        <Icon name="close" />
-                      </button>
-                    </div>
-                  </li>
+                  <CardView
+                    key={card.id}
+                    waypost={waypost}
+                    card={card}
+                    action={action}
+                    wasMoved={card.id === movedId}
+                    onMove={() => move(card, next)}
+                    onDelete={() => remove(card)}
+                  />
                 ))}
             </ul>
           </section>
         ))}
       </div>
     </>
+  )
+}
+
+interface CardProps {
+  waypost: Waypost
+  card: Card
+  /** The label of the button that moves the card to the next column. */
+  action: string
+  wasMoved: boolean
+  onMove(): void
+  onDelete(): void
+}
+
+function CardView({ waypost, card, action, wasMoved, onMove, onDelete }: CardProps) {
+  return (
+    <li className="card stack" data-anchor={card.id}>
+      {card.photo && <Photo waypost={waypost} photo={card.photo} />}
+      {card.text && <p>{card.text}</p>}
+      <div className="row">
+        <Avatar userId={card.from} />
+        <small className="grow">{person(card.from).name}</small>
+        <button type="button" ref={wasMoved ? focusIfLost : undefined} onClick={onMove}>
+          {action}
+        </button>
+        <button type="button" className="quiet" aria-label="Delete" onClick={onDelete}>
+          <Icon name="close" />
+        </button>
+      </div>
+    </li>
   )
 }
 
