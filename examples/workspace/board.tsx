@@ -48,31 +48,16 @@ export function Board({ waypost, team, me }: Props) {
     stored.delete(id)
   })
 
-  const [askBot, asking] = useAction(async () => {
-    // The bot reads what the edge has stored, so our latest edits must be there first.
-    await team.sync()
-    await post('/api/bot')
-  })
-
   return (
     <>
-      <Heading
-        title="Board"
-        action={
-          <button type="button" disabled={asking.isPending} onClick={() => askBot()}>
-            Ask the bot for a stand-up
-          </button>
-        }
-      >
-        Everyone in the team can edit it, even offline.
-      </Heading>
+      <BoardHeading team={team} />
       <Composer
         label="New card"
         submitLabel="Add card"
         upload={(file) => team.attach(file)}
         onSend={add}
       />
-      <Problem error={removing.error ?? asking.error} />
+      <Problem error={removing.error} />
       <div className="board">
         {COLUMNS.map(({ id, title, action, next }) => (
           <section key={id} className="stack" aria-label={title}>
@@ -95,6 +80,29 @@ export function Board({ waypost, team, me }: Props) {
           </section>
         ))}
       </div>
+    </>
+  )
+}
+
+function BoardHeading({ team }: { team: SharedDocument }) {
+  const [askBot, { isPending, error }] = useAction(async () => {
+    // The bot reads what the edge has stored, so our latest edits must be there first.
+    await team.sync()
+    await post('/api/bot')
+  })
+
+  const button = (
+    <button type="button" disabled={isPending} onClick={() => askBot()}>
+      Ask the bot for a stand-up
+    </button>
+  )
+
+  return (
+    <>
+      <Heading title="Board" action={button}>
+        Everyone in the team can edit it, even offline.
+      </Heading>
+      <Problem error={error} />
     </>
   )
 }
