@@ -40,6 +40,10 @@ export interface DeviceLogOptions {
   readonly name: string
   /** A random id for this tab, which makes the storage keys of its pending updates unique. */
   readonly tab: string
+  /** If false, the log's rows are kept only in memory. */
+  readonly storesRows: boolean
+  /** If true, the rows have no content, and nothing is pending. */
+  readonly isRosterOnly: boolean
   /**
    * Frees storage by deleting data that can be downloaded again. Resolves to true if it deleted
    * anything.
@@ -114,6 +118,10 @@ export class DeviceLog {
     return first === undefined || first.previous ? 0 : first.seq
   }
 
+  get isRosterOnly(): boolean {
+    return this.#options.isRosterOnly
+  }
+
   get isFrozen(): boolean {
     return this.#isFrozen
   }
@@ -137,7 +145,8 @@ export class DeviceLog {
   /** Loads the roster entries and all updates stored on this device. */
   async load(): Promise<{ roster: Uint8Array[]; updates: Uint8Array[] }> {
     const { storage, name } = this.#options
-    const list = (folder: string) => storage.list(`${folder}${name}/`)
+    const list = async (folder: string) =>
+      this.#ignores(folder) ? [] : storage.list(`${folder}${name}/`)
     // Read the pending rows first, because another tab may move their content to the log between
     // our two reads.
     const pending = await list(FOLDERS.pending)
@@ -288,8 +297,16 @@ export class DeviceLog {
     return [...this.pending.values()].reduce((sum, { update }) => sum + update.length, 0)
   }
 
+  #ignores(key: string): boolean {
+    const { storesRows, isRosterOnly } = this.#options
+    if (key.startsWith(FOLDERS.log)) {
+      return !storesRows || isRosterOnly
+    }
+    return isRosterOnly && key.startsWith(FOLDERS.pending)
+  }
+
   #change(key: string, value: Uint8Array | undefined): void {
-    if (this.#isFrozen) return
+    if (this.#isFrozen || this.#ignores(key)) return
     this.#changes.set(key, value)
     this.#commitSoon()
   }

@@ -318,7 +318,9 @@ export class LogContent {
       { hash: await this.#hash.sha256(sealed), length: sealed.length },
       device.position,
     )
-    const entry = await this.#membership.sign('checkpoint', body, { schema: this.schema })
+    // The server's slot never ends, so a writer's version would become permanent if it signed that.
+    const schema = this.#membership.isServer ? 0 : this.schema
+    const entry = await this.#membership.sign('checkpoint', body, { schema })
     return { entry, sealed, update }
   }
 
@@ -401,6 +403,10 @@ export class LogContent {
    * decoded as empty, so such content cannot block the log.
    */
   async #open(connection: LogConnection, seq: number, entry: LogEntry): Promise<Uint8Array> {
+    if (this.#device.isRosterOnly) {
+      return NO_BYTES
+    }
+
     const uploaded = this.#uploaded
     if (uploaded !== undefined && equalBytes(uploaded.entryHash, entry.hash)) {
       this.#uploaded = undefined

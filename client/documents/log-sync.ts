@@ -375,7 +375,8 @@ export class LogSync {
   }
 
   get mayAppend(): boolean {
-    return this.#options.membership.isWriter && !this.#hasNewerSchema
+    const { membership, device } = this.#options
+    return membership.isWriter && !device.isRosterOnly && !this.#hasNewerSchema
   }
 
   /** True if this client's edits may go to other clients, live or over links. */
@@ -383,8 +384,9 @@ export class LogSync {
     return this.mayAppend && !this.#options.membership.mustRotate
   }
 
+  /** Versions stop outdated pages. The application's server is never older than its pages. */
   get #hasNewerSchema(): boolean {
-    return this.#content.schema > this.#options.schema
+    return !this.#options.membership.isServer && this.#content.schema > this.#options.schema
   }
 
   #receive(frame: DocumentFrame): void {

@@ -58,6 +58,8 @@ export interface DocumentAccess {
   readonly room?: { readonly name: string; readonly password?: string | undefined }
   /** Set if `self` is the key of a group, which the application's server has supplied. */
   readonly group?: GroupAccess
+  /** True for the application's server, which is the only admin of a room's document. */
+  readonly isServer?: boolean
 }
 
 export interface GroupAccess {
@@ -81,6 +83,7 @@ export class Membership {
   self: MemberKeys
   group: GroupAccess | undefined
   readonly room: DocumentAccess['room']
+  readonly isServer: boolean
   readonly former: readonly MemberKeys[]
   /** The invitation that this client can join with. Cleared once the edge has refused it. */
   invitation: MemberKeys | undefined
@@ -100,13 +103,14 @@ export class Membership {
 
   constructor(
     suite: Suite,
-    { id, self, invitation, former = [], room, group }: DocumentAccess,
+    { id, self, invitation, former = [], room, group, isServer = false }: DocumentAccess,
     device: DeviceLog,
   ) {
     this.signatures = new EntrySignatures(suite, id, this.roster)
     this.self = self
     this.group = group
     this.room = room
+    this.isServer = isServer
     this.former = former
     this.invitation = invitation
     this.#suite = suite
@@ -465,10 +469,11 @@ export class Membership {
     const staying = active.filter((slot) => !removed.includes(slot) && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
     // Entries that would damage a Y.Doc are left off the list of retained entries, so that devices
-    // that join later ignore them too.
-    this.#device.dropHarmful()
-    const retained = this.#device.rows
-      .flatMap(({ source, update }) => (update.length > 0 ? [source] : []))
+    // that join later ignore them too. Without the content, we leave it to them to find those.
+    const device = this.#device
+    device.dropHarmful()
+    const retained = device.rows
+      .flatMap(({ source, update }) => (update.length > 0 || device.isRosterOnly ? [source] : []))
       .filter((source) => !members.includes(source.signer) && !roster.isVoid(source))
       .slice(0, RETAINED_ENTRIES_MAX)
     const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey), true)

@@ -56,6 +56,11 @@ export interface ReplicaOptions {
   readonly doc: Y.Doc
   readonly schema: number
   /**
+   * Verifies the log without decrypting it, which is enough to change the roster. The Y.Doc stays
+   * empty, so no writer can make this replica slow or large.
+   */
+  readonly isRosterOnly?: boolean
+  /**
    * Returns the initial content. Called only if this device has no stored content for the document.
    */
   initial?(): Promise<Uint8Array>
@@ -103,7 +108,14 @@ export class Replica {
     if (diverged.has(options.doc)) throw problemError('discarded')
     // The '~' tells `signOut()` that pending updates of the catalogue are not the user's work.
     const tab = (access.creation?.salt === CATALOGUE_SALT ? '~' : '') + toBase64url(suite.random(9))
-    const device = new DeviceLog({ ...ports, name: toBase64url(access.id), tab })
+    const device = new DeviceLog({
+      ...ports,
+      name: toBase64url(access.id),
+      tab,
+      // The server is never offline, and no budget would pay for its copy.
+      storesRows: !access.isServer,
+      isRosterOnly: options.isRosterOnly ?? false,
+    })
     const [{ roster, updates }, confirmed] = await Promise.all([
       device.load(),
       device.loadConfirmedHash(),
@@ -401,6 +413,7 @@ export class Replica {
   }
 
   async #receiveLive({ kind, number, payload }: DocumentFrame): Promise<void> {
+    if (this.device.isRosterOnly) return
     if (kind === 'joined') return this.#joined(number)
     if (kind === 'left') {
       this.#appends.others = Math.max(0, this.others - 1)

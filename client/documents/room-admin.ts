@@ -43,7 +43,10 @@ export function openRoomDocumentAsAdmin(
   return openFound(host, found, checkSettings(options))
 }
 
-/** Reads a room's document from the edge, and keeps it connected while the work runs. */
+/**
+ * Reads a room's roster from the edge, and keeps it connected while the work runs. The content is
+ * left alone, because any writer could make it take minutes to apply.
+ */
 export async function withRoomRoster<Result>(
   waypost: Waypost,
   room: string,
@@ -52,7 +55,7 @@ export async function withRoomRoster<Result>(
   const host = hostOf(waypost, 'documents')
   const documents = OpenDocuments.of(host)
   const access = await adminAccess(host, room)
-  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
+  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0, isRosterOnly: true })
   const document = await documents.connect(access, replica)
   const { membership, log } = replica
 
@@ -70,7 +73,6 @@ export async function withRoomRoster<Result>(
   }
 
   try {
-    // Problems with the content, which any writer can cause, must not prevent a rotation.
     const hasAnswer = () => log.isSynced || log.confirmedProblem !== undefined
     await document.until("reading a room's document", hasAnswer)
     if (!log.isSynced) {
@@ -91,7 +93,7 @@ export function groupSeed(
 }
 
 async function adminAccess(host: FeatureHost, room: string): Promise<DocumentAccess> {
-  return { ...(await privateAccess(host, `room ${room}`)), room: { name: room } }
+  return { ...(await privateAccess(host, `room ${room}`)), room: { name: room }, isServer: true }
 }
 
 /**

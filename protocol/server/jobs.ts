@@ -6,6 +6,7 @@ import { type ErrorCode, WaypostError } from '../core/base/errors.ts'
 import type { Priority } from '../core/base/priority-queue.ts'
 import { MIB } from '../core/base/units.ts'
 import type { RoomKey, RoomKeyRequest } from '../documents/room-key.ts'
+import type { AccessEnd } from './key-holders.ts'
 
 /** The input and the result of each job. client/server/member/jobs.ts implements them. */
 export interface Jobs {
@@ -17,10 +18,12 @@ export interface Jobs {
   /** Resolves to the whole state of the room's document, as a Yjs update. */
   readDocument(input: { readonly room: string }): Uint8Array
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): undefined
-  /** Resolves to undefined if the room has no document yet, and `mayCreate` is false. */
-  grantRoomKey(input: RoomKeyGrant): RoomKey | undefined
+  /** Unless `isPaid` is true, it may resolve to what the user has to pay for first. */
+  grantRoomKey(input: RoomKeyGrant): RoomKey | { readonly due: 'room' | 'rotation' }
   /** Rotates the keys that the user has been given. Repeat it until it is done. */
-  revokeRoomKeys(input: { readonly userId: string }): { readonly isDone: boolean }
+  revokeRoomKeys(input: { readonly userId: string; readonly end: AccessEnd }): {
+    readonly isDone: boolean
+  }
   withdrawRoomKey(input: { readonly userId: string; readonly room: string }): void
   rotateRoomKeys(input: Record<string, never>): void
   /** Both of these resolve to the message's id. */
@@ -32,7 +35,7 @@ interface RoomKeyGrant extends RoomKeyRequest {
   readonly room: string
   readonly userId: string | undefined
   readonly role: RoomKey['role']
-  readonly mayCreate: boolean
+  readonly isPaid: boolean
 }
 
 interface Message {

@@ -3,9 +3,10 @@
 // The server records which key each user was last given. A rotation costs every other user of the
 // room a request, and adds about 7 kB to the roster for good, so a user must not be able to cause
 // many. Each user has a token bucket for that in each room. A revocation never waits for it, and
-// a user who has emptied it waits for the next key instead.
+// a user who has emptied it waits for the next key instead. Across rooms, the limit is the user's
+// daily budget, which pays for the rotation when the user asks for the next key.
 
-import { HOUR_MS } from '../core/base/units.ts'
+import { DAY_MS, HOUR_MS } from '../core/base/units.ts'
 import type { GroupRole } from '../documents/entry.ts'
 import type { RoomKeyName } from '../documents/room-key.ts'
 
@@ -15,51 +16,92 @@ export const ROTATION_INTERVAL_MS = 6 * HOUR_MS
 export const NARROWINGS_BURST = 3
 /** After more rotations in a row than this, the user gets `rate-limited` instead of the key. */
 export const ROTATIONS_BURST = 10
+/** A rotation that is only a precaution waits this long, so that a room needs few of them. */
+export const PRECAUTION_DELAY_MS = 7 * DAY_MS
 
 /** One user's record in one room. `role` is the highest that it was given in that generation. */
 export interface KeyHolder extends RoomKeyName {
-  /** True once this user has made a rotation of that generation due. */
-  readonly hasCausedRotation: boolean
+  /** Set once this user has made a rotation of that generation due. */
+  readonly caused: 'precaution' | 'rotation' | undefined
   /** When the user's token bucket is full again. */
   readonly paidUntilMs: number
+  /**
+   * True from the end of all the user's logins until the bucket is full again. A thief may have
+   * emptied the bucket, so its owner gets a second burst, which leaves the long-term rate as it is.
+   */
+  readonly isRecovering: boolean
 }
 
-/** `revoked` ends a user's access. The others say what a new token of the user still allows. */
-export type AccessChange = 'revoked' | 'none' | GroupRole
+/** Only `logins-ended` is certain to shut a thief out. */
+export type AccessEnd = 'signed-out' | 'device-removed' | 'logins-ended'
 
+/**
+ * Besides an end of access, this is what a new token of the user still allows. With `also-reads`,
+ * the client says that it was a reader before, so another device of the user may still write.
+ */
+export type AccessChange = AccessEnd | 'none' | 'also-reads' | GroupRole
+
+/** Returns the same object if nothing changes. */
 export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): KeyHolder {
   const { generation, role } = key
   if (before?.generation !== generation) {
-    return { generation, role, hasCausedRotation: false, paidUntilMs: before?.paidUntilMs ?? 0 }
+    const { paidUntilMs = 0, isRecovering = false } = before ?? {}
+    return { generation, role, caused: undefined, paidUntilMs, isRecovering }
   }
-  return role === 'write' ? { ...before, role } : before
+  return role === 'write' && before.role === 'read' ? { ...before, role } : before
 }
 
 /** Returns how long the user must wait for a key, or 0. */
 export function grantWaitMs(holder: KeyHolder | undefined, nowMs: number): number {
-  const allowedAtMs = (holder?.paidUntilMs ?? 0) - ROTATIONS_BURST * ROTATION_INTERVAL_MS
+  const burst = holder?.isRecovering ? 2 * ROTATIONS_BURST : ROTATIONS_BURST
+  const allowedAtMs = (holder?.paidUntilMs ?? 0) - burst * ROTATION_INTERVAL_MS
   return Math.max(0, allowedAtMs - nowMs)
 }
 
-/** Returns undefined if the user knows no more about the current generation than it still may. */
-export function rotationAfter(
+/** True if a key of this generation follows a rotation that the user has caused. */
+export function owesRotation(holder: KeyHolder | undefined, generation: string | undefined) {
+  return holder?.caused !== undefined && holder.generation !== generation
+}
+
+export interface ChangeOutcome {
+  /** The same object as before, if the record does not change. */
+  readonly holder: KeyHolder
+  /** Undefined if the change makes no further rotation due. */
+  readonly rotateAtMs?: number
+}
+
+export function afterChange(
+  before: KeyHolder,
   change: AccessChange,
-  holder: KeyHolder,
-  generation: string,
+  generation: string | undefined,
   nowMs: number,
-): { readonly atMs: number; readonly holder: KeyHolder } | undefined {
-  const isStillAllowed = change === 'write' || change === holder.role
+): ChangeOutcome {
+  const hasDebt = before.paidUntilMs > nowMs
+  const isRecovering = hasDebt && (before.isRecovering || change === 'logins-ended')
+  const holder = isRecovering === before.isRecovering ? before : { ...before, isRecovering }
+
+  const newRole = change === 'also-reads' ? 'read' : change
+  const isStillAllowed = newRole === 'write' || newRole === holder.role
   if (holder.generation !== generation || isStillAllowed) {
-    return undefined
+    return { holder }
   }
-  if (holder.hasCausedRotation) {
-    return change === 'revoked' ? { atMs: nowMs, holder } : undefined
+
+  // An honest client has no key to misuse in these two cases, but we have only its word for that.
+  if (change === 'signed-out' || change === 'also-reads') {
+    return holder.caused === undefined
+      ? { holder: { ...holder, caused: 'precaution' }, rotateAtMs: nowMs + PRECAUTION_DELAY_MS }
+      : { holder }
+  }
+
+  const isRevocation = change === 'device-removed' || change === 'logins-ended'
+  if (holder.caused === 'rotation') {
+    return isRevocation ? { holder, rotateAtMs: nowMs } : { holder }
   }
 
   const paidUntilMs = Math.max(holder.paidUntilMs, nowMs) + ROTATION_INTERVAL_MS
   const affordableAtMs = paidUntilMs - NARROWINGS_BURST * ROTATION_INTERVAL_MS
   return {
-    atMs: change === 'revoked' ? nowMs : Math.max(nowMs, affordableAtMs),
-    holder: { ...holder, hasCausedRotation: true, paidUntilMs },
+    holder: { ...holder, caused: 'rotation', paidUntilMs },
+    rotateAtMs: isRevocation ? nowMs : Math.max(nowMs, affordableAtMs),
   }
 }

@@ -30,6 +30,8 @@ export class Members {
   async open(access: Partial<DocumentAccess> = {}): Promise<Membership> {
     const self = access.self ?? (await this.#newKeys())
     const device = new DeviceLog({
+      storesRows: true,
+      isRosterOnly: false,
       storage: memoryStorage(),
       name: '',
       tab: '',

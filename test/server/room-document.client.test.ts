@@ -2,7 +2,7 @@
 // test/documents/room-document.sim.test.ts.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import type * as Y from 'yjs'
+import * as Y from 'yjs'
 import { download } from '../../client/attachments/index.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
@@ -15,6 +15,7 @@ import { type Access, createBackend, createToken } from '../../client/server/ind
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { body, rawSocket, shows, text } from '../documents/helpers.ts'
+import { skipSlowUpdate, slowUpdate } from '../documents/slow-update.ts'
 import { closeDiscarding, codeOf, newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -285,3 +286,30 @@ it('keeps the document and the record of its holders when TOKEN_SECRET is replac
   expect((await keyOf(ada, room)).self.id).not.toEqual(oldKey.self.id)
   await ada.close()
 })
+
+it('lets the server read and edit whatever `version` the pages use', async () => {
+  const room = newRoom()
+  const page = await openDocument(await visitor({}), { room }, { version: 3 })
+  body(page).insert(0, 'page')
+  await page.sync()
+
+  await backend().editDocument(room, (doc) => doc.getText('body').insert(4, ' and server'))
+  await shows(page, 'page and server')
+})
+
+it("rotates the key without applying a writer's content, which can take minutes", async () => {
+  const [room, userId, count] = [newRoom(), newUser('mallory'), 50_000]
+  const mallory = await visitor({ userId })
+  const key = await keyOf(mallory, room)
+
+  const documents = OpenDocuments.of(hostOf(mallory, 'documents'))
+  const replica = await documents.load(key, { doc: new Y.Doc(), schema: 0 })
+  const document = await documents.connect(key, replica)
+  skipSlowUpdate(replica.doc, count)
+  replica.device.addPending(slowUpdate(count), 0)
+  await document.sync()
+  await mallory.close()
+
+  await backend().revoke(userId)
+  expect(await answerTo(key, room)).toBe('denied')
+}, 20_000)

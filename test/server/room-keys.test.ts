@@ -41,7 +41,7 @@ class Backend {
   }
 
   async grant(userId: string, role: GroupRole, room = 'board', denied?: RoomKeyName) {
-    return (await this.keys.grant({ room, userId, role, denied, mayCreate: true })) as RoomKey
+    return (await this.keys.grant({ room, userId, role, denied, isPaid: true })) as RoomKey
   }
 
   epochOf(room = 'board'): number | undefined {
@@ -89,7 +89,7 @@ it('gives a room of 1,000 its key, and then the next, with three connections', a
   const users = Array.from({ length: 1_000 }, (_, index) => `user ${index}`)
   const first = await Promise.all(users.map((user) => backend.grant(user, 'write')))
 
-  await backend.keys.revoke('user 0')
+  await backend.keys.revoke('user 0', 'device-removed')
   const second = await Promise.all(
     users.slice(1).map((user) => backend.grant(user, 'write', 'board', first[0])),
   )
@@ -109,7 +109,7 @@ it('rotates all 500 rooms of a revoked user, a few at a time, and no other room'
 
   const calls: boolean[] = []
   for (let call = 0; call < 6; call++) {
-    calls.push((await backend.keys.revoke('mallory')).isDone)
+    calls.push((await backend.keys.revoke('mallory', 'device-removed')).isDone)
   }
   expect(calls).toEqual([false, false, false, false, true, true])
 
@@ -124,8 +124,8 @@ it('rejects a revocation that it could not finish, and finishes it after a resta
   await backend.grant('mallory', 'write', 'plan')
 
   backend.unreachable.add('plan')
-  await expect(backend.keys.revoke('mallory')).rejects.toThrow('unreachable')
-  await expect(backend.keys.revoke('mallory')).rejects.toThrow('unreachable')
+  await expect(backend.keys.revoke('mallory', 'device-removed')).rejects.toThrow('unreachable')
+  await expect(backend.keys.revoke('mallory', 'device-removed')).rejects.toThrow('unreachable')
   await expect(backend.grant('bob', 'write', 'plan')).rejects.toThrow('unreachable')
   expect(backend.epochOf('board')).toBe(1)
   expect(backend.alarmAtMs).toBe(backend.nowMs + ROTATION_RETRY_MS)
@@ -157,7 +157,7 @@ it('does not rotate again and again for a user who has a device with each role',
   const display = await backend.grant('bob', 'read')
   const laptop = await backend.grant('bob', 'write')
   await backend.grant('mallory', 'read')
-  await backend.keys.revoke('mallory')
+  await backend.keys.revoke('mallory', 'device-removed')
 
   await backend.grant('bob', 'write', 'board', laptop)
   await backend.grant('bob', 'read', 'board', display)
@@ -185,7 +185,7 @@ it('never postpones a revocation, and instead makes a user who causes many wait 
   const backend = new Backend()
   for (let round = 0; round <= ROTATIONS_BURST; round++) {
     await backend.grant('mallory', 'read')
-    await backend.keys.revoke('mallory')
+    await backend.keys.revoke('mallory', 'device-removed')
     expect(backend.epochOf()).toBe(round + 1)
   }
 
@@ -211,4 +211,68 @@ it('rotates a key whose holders it has forgotten, after losing its storage or a 
   expect(await backend.grant('carol', 'write', 'board', outdated)).toMatchObject({
     generation: 'board 2',
   })
+})
+
+it('rotates within a week when a device has signed out, once for all who did', async () => {
+  const backend = new Backend()
+  const startMs = backend.nowMs
+  for (const userId of ['ada', 'bob', 'mallory']) {
+    await backend.grant(userId, 'write')
+    await backend.keys.revoke(userId, 'signed-out')
+    backend.nowMs += DAY_MS
+  }
+  expect(backend.epochOf()).toBe(0)
+
+  await backend.ringAlarm()
+  expect([backend.epochOf(), backend.nowMs]).toEqual([1, startMs + 7 * DAY_MS])
+})
+
+it('rotates for a demoted writer who pretends to be a reading device', async () => {
+  const backend = new Backend()
+  await backend.grant('mallory', 'write')
+  await backend.grant('mallory', 'read', 'board', { role: 'read', generation: 'invented' })
+
+  await backend.ringAlarm()
+  expect(backend.epochOf()).toBe(1)
+})
+
+it('gives the owner keys again after a thief has used up the rotations, but not for ever', async () => {
+  const backend = new Backend()
+  const repeatUntilRefused = async (change: 'device-removed' | 'logins-ended') => {
+    let rounds = 0
+    while (rounds < 100 && (await backend.grant('ada', 'write').catch(() => undefined))) {
+      await backend.keys.revoke('ada', change)
+      rounds += 1
+    }
+    return rounds
+  }
+
+  expect(await repeatUntilRefused('device-removed')).toBe(ROTATIONS_BURST + 1)
+  await backend.keys.revoke('ada', 'logins-ended')
+  expect(await repeatUntilRefused('logins-ended')).toBe(ROTATIONS_BURST)
+})
+
+it('makes the user who caused a rotation pay for the next key, and nobody else', async () => {
+  const backend = new Backend()
+  const ask = (userId: string) =>
+    backend.keys.grant({ room: 'board', userId, role: 'read', isPaid: false })
+  expect(await ask('bob')).toEqual({ due: 'room' })
+
+  await backend.grant('bob', 'read')
+  await backend.grant('mallory', 'read')
+  await backend.keys.revoke('mallory', 'device-removed')
+  expect(await ask('bob')).toHaveProperty('seed')
+  expect(await ask('mallory')).toEqual({ due: 'rotation' })
+
+  await backend.grant('mallory', 'read')
+  expect(await ask('mallory')).toHaveProperty('seed')
+})
+
+it('writes nothing when a user asks for the same key again', async () => {
+  const backend = new Backend()
+  await backend.grant('bob', 'write')
+  const rows = [...backend.rows.values()]
+
+  await backend.grant('bob', 'write')
+  expect([...backend.rows.values()].filter((row) => !rows.includes(row))).toEqual([])
 })

@@ -11,6 +11,7 @@ import {
   type RoomKey,
   type RoomKeyRequest,
 } from '../../protocol/documents/room-key.ts'
+import type { JobResult } from '../../protocol/server/jobs.ts'
 import { checkAccess } from '../core/access/route-access.ts'
 import { pay } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Route } from '../core/feature.ts'
@@ -21,9 +22,13 @@ import { entryChanged } from '../users/index.ts'
 import { runJob } from './jobs.ts'
 
 /**
- * The first visitor pays for the document's object, and for its roster there and in the backend.
+ * The backend's own writes skip the budgets, so the user who causes them pays: for the document's
+ * object, and for its roster there and in the backend.
  */
-const NEW_ROOM_COST = { rows: 32, bytes: 64 * KIB, retentionDays: RETENTION_DAYS_MAX }
+const COSTS = {
+  room: { rows: 32, bytes: 64 * KIB, retentionDays: RETENTION_DAYS_MAX },
+  rotation: { rows: 24, bytes: 32 * KIB, retentionDays: RETENTION_DAYS_MAX },
+}
 
 const hash = s.base64urlOf(SIZES.hash)
 const keyName = { generation: hash, role: s.oneOf(GROUP_ROLES) }
@@ -45,10 +50,10 @@ export const roomKeyRoute: Route = {
 
 export const roomKeyHooks: Pick<EdgeFeature, 'onAccessRevoked' | 'onRoomDenied'> = {
   async onAccessRevoked(c, { userId, reason }) {
-    // A device that signs out has erased its keys.
-    let isDone = reason === 'signed-out'
+    const end = reason === 'signed-out' || reason === 'device-removed' ? reason : 'logins-ended'
+    let isDone = false
     while (!isDone) {
-      const progress = await runJob(c, 'revokeRoomKeys', { userId })
+      const progress = await runJob(c, 'revokeRoomKeys', { userId, end })
       isDone = progress.isDone
     }
   },
@@ -71,7 +76,7 @@ async function grantKey(c: EdgeContext): Promise<Response> {
     return refuse(c, 400, 'bad-name', 'an internal room has no document')
   }
 
-  let key: RoomKey | undefined
+  let key: JobResult<'grantRoomKey'>
   try {
     key = await requestKey(c, room, lease.denied & DENIED.send ? 'read' : 'write')
   } catch (error) {
@@ -85,13 +90,17 @@ async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
   const { denied } = c.get('body') as RoomKeyRequest
   const request = { room, userId: c.get('userId'), role, denied }
 
-  const key = await runJob(c, 'grantRoomKey', { ...request, mayCreate: false })
-  if (key !== undefined) {
-    return key
+  const answer = await runJob(c, 'grantRoomKey', { ...request, isPaid: false })
+  if (!('due' in answer)) {
+    return answer
   }
 
-  await pay(c, NEW_ROOM_COST)
-  return runJob(c, 'grantRoomKey', { ...request, mayCreate: true })
+  // After a theft, the owner must be able to read although the thief has used up the budget.
+  if (answer.due === 'rotation') {
+    c.set('mayUseReserve', true)
+  }
+  await pay(c, COSTS[answer.due])
+  return runJob(c, 'grantRoomKey', { ...request, isPaid: true })
 }
 
 /**

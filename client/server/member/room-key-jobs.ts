@@ -25,8 +25,8 @@ export function grantRoomKey(member: MemberAccess, request: JobInput<'grantRoomK
   return roomKeysOf(member).grant(request)
 }
 
-export function revokeRoomKeys(member: MemberAccess, { userId }: JobInput<'revokeRoomKeys'>) {
-  return roomKeysOf(member).revoke(userId)
+export function revokeRoomKeys(member: MemberAccess, input: JobInput<'revokeRoomKeys'>) {
+  return roomKeysOf(member).revoke(input.userId, input.end)
 }
 
 export function withdrawRoomKey(member: MemberAccess, input: JobInput<'withdrawRoomKey'>) {

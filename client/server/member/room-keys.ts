@@ -8,19 +8,20 @@ import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import type { GroupRole } from '../../../protocol/documents/entry.ts'
-import type { RoomKey } from '../../../protocol/documents/room-key.ts'
-import type { JobInput } from '../../../protocol/server/jobs.ts'
+import type { JobInput, JobResult } from '../../../protocol/server/jobs.ts'
 import {
   type AccessChange,
+  type AccessEnd,
+  afterChange,
   afterGrant,
   grantWaitMs,
   type KeyHolder,
-  rotationAfter,
+  owesRotation,
 } from '../../../protocol/server/key-holders.ts'
 import type { MemberStore } from '../../../protocol/server/member.ts'
 import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
 
-/** Each rotation holds a document in memory, and a socket. */
+/** Each rotation holds a roster in memory, and a socket. */
 const PARALLEL_ROTATIONS = 4
 /** A rotation takes a few calls to other objects, of which one request may make 1,000. */
 const ROTATIONS_PER_JOB = 100
@@ -68,28 +69,32 @@ export class RoomKeys {
     this.#ports = ports
   }
 
-  /** Resolves to undefined if the room is new, and `mayCreate` is false. */
-  grant(request: JobInput<'grantRoomKey'>): Promise<RoomKey | undefined> {
-    const { room, userId, role, denied, mayCreate } = request
+  grant(request: JobInput<'grantRoomKey'>): Promise<JobResult<'grantRoomKey'>> {
+    const { room, userId, role, denied, isPaid } = request
     return this.#inTurn(room, async () => {
-      if (!mayCreate && this.#get(roomKey(room)) === undefined) {
-        return undefined
+      if (!isPaid && this.#get(roomKey(room)) === undefined) {
+        return { due: 'room' }
       }
 
       if (userId !== undefined) {
         this.#checkRate(userId, room)
-        // A user can have a device with each role. One that already reads is no sign of a change.
-        if (denied?.role !== 'read') {
-          this.#recordChange(userId, role, room)
-        }
+        const wasReader = role === 'read' && denied?.role === 'read'
+        this.#recordChange(userId, wasReader ? 'also-reads' : role, room)
       }
 
       const epoch = await this.#epochFor(request)
       const name = { generation: epoch.generation, role }
       if (userId !== undefined) {
         const key = holderKey(userId, room)
-        const holder = afterGrant(this.#get<HolderRow>(key), name)
-        this.#ports.store.write(new Map([[key, encodeRow({ ...holder, room })]]))
+        const before = this.#get<HolderRow>(key)
+        if (!isPaid && owesRotation(before, epoch.generation)) {
+          return { due: 'rotation' }
+        }
+
+        const holder = afterGrant(before, name)
+        if (holder !== before) {
+          this.#ports.store.write(new Map([[key, encodeRow({ ...holder, room })]]))
+        }
       }
 
       return { ...name, id: epoch.id, seed: toBase64url(await this.#ports.seedOf(epoch, role)) }
@@ -97,8 +102,8 @@ export class RoomKeys {
   }
 
   /** Takes the user's keys out of use. Call it again until it is done, if there are many. */
-  async revoke(userId: string): Promise<{ readonly isDone: boolean }> {
-    const rooms = this.#recordChange(userId, 'revoked')
+  async revoke(userId: string, end: AccessEnd): Promise<{ readonly isDone: boolean }> {
+    const rooms = this.#recordChange(userId, end)
     await this.#rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
     return { isDone: rooms.length <= ROTATIONS_PER_JOB }
   }
@@ -126,32 +131,33 @@ export class RoomKeys {
     }
   }
 
-  /** Stores an intent for each room whose key the user must lose, and returns those rooms. */
+  /** Stores an intent for each room whose key the user must lose, and returns those due now. */
   #recordChange(userId: string, change: AccessChange, onlyRoom?: string): string[] {
     const nowMs = this.#ports.nowMs()
     const changes = new Map<string, Uint8Array>()
     const intents: Intent[] = []
 
-    for (const holder of this.#holders(userId, onlyRoom)) {
-      const { room } = holder
-      const current = this.#get<RoomRow>(roomKey(room))
-      const rotation = current && rotationAfter(change, holder, current.generation, nowMs)
-      if (rotation === undefined) {
-        continue
+    for (const before of this.#holders(userId, onlyRoom)) {
+      const { room } = before
+      const generation = this.#get<RoomRow>(roomKey(room))?.generation
+      const { holder, rotateAtMs } = afterChange(before, change, generation, nowMs)
+      if (holder !== before) {
+        changes.set(holderKey(userId, room), encodeRow({ ...holder, room }))
       }
 
-      const earlier = this.#get<Intent>(intentKey(room))
-      const intent = { room, atMs: Math.min(rotation.atMs, earlier?.atMs ?? Infinity) }
-      intents.push(intent)
-      changes.set(intentKey(room), encodeRow(intent))
-      changes.set(holderKey(userId, room), encodeRow({ ...rotation.holder, room }))
+      if (rotateAtMs !== undefined) {
+        const earlier = this.#get<Intent>(intentKey(room))
+        const intent = { room, atMs: Math.min(rotateAtMs, earlier?.atMs ?? Infinity) }
+        intents.push(intent)
+        changes.set(intentKey(room), encodeRow(intent))
+      }
     }
 
-    if (intents.length > 0) {
-      this.#watch(intents)
+    this.#watch(intents)
+    if (changes.size > 0) {
       this.#ports.store.write(changes)
     }
-    return intents.map(({ room }) => room)
+    return intents.filter(({ atMs }) => atMs <= nowMs).map(({ room }) => room)
   }
 
   #holders(userId: string, room: string | undefined): HolderRow[] {

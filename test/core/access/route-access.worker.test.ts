@@ -248,6 +248,19 @@ describe('on a closed edge', () => {
     expect((await asUser({ documents: [] }, '', rule)).outcome).toBe('403 not-allowed')
   })
 
+  it('a refused peer cannot wake objects faster than its rate limit', async () => {
+    const onDenied = vi.fn()
+    const env = { ...CLOSED, RATE_LIMIT_LOCAL: 'on', RATE_PEER_PER_SECOND: 1 }
+    const bearer = await credentials({ rooms: [] }, crypto.getRandomValues(new Uint8Array(32)))
+
+    for (let request = 0; request < 100; request++) {
+      const how = { env, bearer, url: '/lobby', route: { onDenied } }
+      expect(await outcomeOf({}, how)).toBe('403 not-allowed')
+    }
+    expect(onDenied).toHaveBeenCalled()
+    expect(onDenied.mock.calls.length).toBeLessThan(100)
+  })
+
   it("a request's token is verified only once", async () => {
     const variables = { signed: { userId: 'verified earlier' } }
     expect((await asUser({}, '', {}, { variables })).userId).toBe('verified earlier')

@@ -3,7 +3,7 @@
 //
 // A peer is checked in three steps. Its pass proves who it is (admission.ts). On a closed edge, the
 // application then decides what the peer may do (authorization.ts). The peer's rate limit and the
-// blacklist are applied last, so that a caller whom the application refused cannot cause any write.
+// blacklist are applied last, so that a caller without a genuine token cannot cause any write.
 // For a socket, the lease carries the peer's rights to the Durable Object.
 
 import { EXPIRED } from '../../../protocol/core/access/access.ts'
@@ -77,11 +77,12 @@ async function admitCaller(
   if (typeof lease === 'string') {
     const code = Object.values(EXPIRED).includes(lease) ? 'token-expired' : 'not-allowed'
 
-    // A caller that has never had a genuine token must not be able to wake objects.
+    // `onDenied` wakes objects, so it needs a genuine token, and counts against the rate limit.
     const isStranger =
       accessMode(c) === 'token' && c.get('signed') === undefined && lease !== TOKEN_REVOKED
-    if (code === 'not-allowed' && !isStranger) {
-      onDenied?.(c)
+    const mayReport = onDenied !== undefined && code === 'not-allowed' && !isStranger
+    if (mayReport && (await limitPeer(c, pass.subject)) === undefined) {
+      onDenied(c)
     }
     return [403, code, lease, { detail: lease }]
   }
