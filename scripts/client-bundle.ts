@@ -2,10 +2,8 @@
 
 import { join, win32 } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
-import { SIZES } from '../protocol/core/crypto/suite.ts'
-import { root, withForwardSlashes } from './paths.ts'
-
-const CORE = join(root, 'client', 'index.ts')
+import manifest from '../package.json' with { type: 'json' }
+import { root } from './paths.ts'
 
 /**
  * Chromium compiles a function when it is first called, on the page's main thread. If a file begins
@@ -15,158 +13,56 @@ const CORE = join(root, 'client', 'index.ts')
 const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
 
 /**
- * An application may import these modules without `connect`. They get a separate chunk, because
- * bundlers are best at removing unused code when it fills a whole file.
+ * The chunks that most pages load. Each contains its module, and whatever that imports statically
+ * and no earlier chunk has. Bundlers would otherwise split them into a hundred small files, one for
+ * each set of features that shares some code.
  */
-const WITHOUT_CONNECT = /\/base\/(errors|version)\.ts$/
-/**
- * JavaScript implementations of the cryptographic algorithms, for browsers that lack native
- * support.
- */
-const CRYPTOGRAPHY = /\/crypto\/(noble|hybrid-kem|suite-selector)\.ts$/
-/**
- * Servers import this module through `waypost/server`, and should not have to load the client with
- * it.
- */
-const TOKEN_RULES = /\/access\/access\.ts$/
-/**
- * Small modules that some pages need early. They get a separate chunk, so that those pages do not
- * have to load a large one.
- */
-const SMALL = /\/tokens\.ts$/
-/**
- * What a page needs to connect directly, and to find out why a socket has failed. It loads while
- * the first room is being joined.
- */
-const DIRECT = /\/(direct-connections|later-keys|diagnosis)\.ts$/
-/** The room key, the outbox and the inbox, which also load while the first room is being joined. */
-const ROOM_KEY = /\/room\/traffic-parts\.ts$/
+const CHUNKS = {
+  core: 'client/connect.ts',
+  requests: 'client/core/edge/requests.ts',
+  direct: 'client/core/webrtc/direct-connections.ts',
+  cryptography: 'protocol/core/crypto/suite-selector.ts',
+}
+
+/** A server imports these without `connect`, and should not have to load the client with them. */
+const PACKAGE_CHUNKS = {
+  errors: 'protocol/core/base/errors.ts',
+  version: 'protocol/core/base/version.ts',
+  ...CHUNKS,
+}
+
 /**
  * Noble keeps SHA-256 in one module with SHA-512, which other chunks need. An application's bundler
  * would send both to every page, so the package includes the part that this module uses.
  */
-const KEY_SCHEDULE = /\/room\/key\/crypto\/schedule\.ts$/
-/**
- * The parts of noble that the key schedule shares with the fallback cryptography and with features.
- * The bundle that an edge serves has only one copy of them, so they need chunks of their own.
- */
-const HASH_HELPERS = /\/@noble\/hashes\/(utils|_u64)\.js$/
-const SHA2 = /\/@noble\/hashes\/(sha2|hmac)\.js$/
-/**
- * What the room key shares with features. It is separate, so that a page which joins no room does
- * not download the room key for it.
- */
-const SHARED_WITH_KEY =
-  /\/core\/(base\/(codec|bounded-map|once-per|random|platform)|crypto\/equal-macs|identity\/compact-signatures)\.ts$/
-/**
- * Code that only some applications use, in chunks of its own. This does not apply to the bundle
- * that an edge serves, whose pages could not download these chunks during an outage of that edge.
- */
-const OPTIONAL = {
-  'feature-helpers':
-    /\/core\/.*\/(admit-content|bucket-table|frame-splitter|hpke|identity-errors|json|meeting|open-handle|passphrase-key|relay-score|traffic|within)\.ts$/,
-  streams:
-    /\/core\/(streams\/|channels\/(files\/|transfers|stream-router|waiting-streams)|host\/open-stream)/,
-  extras:
-    /\/(password-filter|room-password|password\/machine|debug-log|node-web-socket|node-stun)\.ts$/,
-}
-/**
- * The rest of the core, which a page can come to need without any call from the application:
- * failover and the host of features. It loads five seconds after the first join, because the site
- * may later be down, or may have replaced its files with a new release.
- */
-const LATER =
-  /\/(client|protocol)\/core\/(?!.*(identity\/|storage\/|access\/|blake3|noble-classical|pure-ed25519|edge\/(login|tunnel)))/
-/** The reports, which load at the same time. */
-const STANDBY = /\/client\/standby\.ts$/
+const KEY_SCHEDULE = 'protocol/core/room/key/crypto/schedule.ts'
 
-/**
- * The package keeps its names, layout and doc comments, but its constants are folded into the code
- * that uses them. An application's bundler cannot do that later, because it turns each top-level
- * `const` into a `var` first.
- */
-const FOLD_CONSTANTS = {
-  compress: { sequences: false, joinVars: false },
-  mangle: false,
-  codegen: { removeWhitespace: false },
-}
+/** `waypost.js` exports these entry points of the package, because a page imports only one URL. */
+const PAGE_EXPORTS = ['.', './calls', './failover', './mail', './peer-exchange']
+const PAGE_ENTRY = '\0waypost'
 
-/**
- * Bundlers fold only plain constants. The sizes of keys and signatures are fields of an object, so
- * their table and all layouts that derive from it would otherwise be computed by each page.
- */
-const FOLD_SIZES: Plugin = {
-  name: 'fold-sizes',
-  transform: {
-    filter: { code: /\bSIZES\b[^}]*\} from '[^']*\/suite\.ts'/ },
-    handler: (code) =>
-      code.replace(
-        /\bSIZES\.(\w+)/g,
-        (field, name: keyof typeof SIZES) => `${SIZES[name] ?? field}`,
-      ),
-  },
-}
-
-/**
- * The order of the core's main modules in its script, each preceded by its dependencies. Gzip looks
- * back only 32 kB, so the script is about 1% smaller if related code stays together. Every module
- * listed here becomes part of the core, so remove one that should load later.
- */
-const CORE_ORDER = [
-  'protocol/core/base/cbor.ts',
-  'client/core/base/page-events.ts',
-  'protocol/core/wire/frames.ts',
-  'protocol/core/admission/pass-request.ts',
-  'protocol/core/crypto/webcrypto.ts',
-  'protocol/core/base/names.ts',
-  'protocol/core/session/handshake/responder.ts',
-  'protocol/core/room/upgrade-headers.ts',
-  'protocol/core/room/key/credentials.ts',
-  'protocol/core/session/handshake/initiator.ts',
-  'protocol/core/session/key-exchange/handshake-load.ts',
-  'protocol/core/room/membership/pacing.ts',
-  'protocol/core/room/client/send-queue.ts',
-  'protocol/core/session/records/record-layer.ts',
-  'client/core/link/secure-link.ts',
-  'client/core/link/links.ts',
-  'protocol/core/room/client/roster.ts',
-  'protocol/core/room/client/machine.ts',
-  'client/core/room/active-room.ts',
-  'client/core/base/listeners.ts',
-  'protocol/core/room/host-election.ts',
-  'protocol/core/room/membership/machine.ts',
-  'client/core/channels/channels.ts',
-  'client/core/edge/edges.ts',
-  'client/core/room/room-view.ts',
-]
-
-const ORDER_CORE: Plugin = {
-  name: 'order-core',
-  transform(code, id) {
-    if (id !== CORE) {
+const pageEntry: Plugin = {
+  name: 'page-entry',
+  resolveId: (id) => (id === PAGE_ENTRY ? id : undefined),
+  load(id) {
+    if (id !== PAGE_ENTRY) {
       return undefined
     }
-    return [...CORE_ORDER.map((path) => `import '../${path}'`), code].join('\n')
+
+    return Object.entries<string | { default: string }>(manifest.exports)
+      .filter(([name]) => PAGE_EXPORTS.includes(name))
+      .map(([, target]) => (typeof target === 'string' ? target : target.default))
+      .map((built) => join(root, built.replace('dist/', '').replace(/js$/, 'ts')))
+      .map((source) => `export * from ${JSON.stringify(source)}`)
+      .join('\n')
   },
 }
 
 /** Rolldown also asks about resolved paths, which begin with a letter on Windows. */
 export const isPackageImport = (id: string): boolean => /^[\w@]/.test(id) && !win32.isAbsolute(id)
 
-/** Returns a test of module IDs, which are paths with the system's own separators. */
-export function pathMatcher(pattern: RegExp): (id: string) => boolean {
-  return (id) => pattern.test(withForwardSlashes(id))
-}
-
-const isLater = pathMatcher(LATER)
-const isRoomKey = pathMatcher(ROOM_KEY)
-/** It imports the key schedule, so in the `later` chunk it would pull in the room key. */
-const isPasswordFilter = pathMatcher(/\/password-filter\.ts$/)
-const isOptional = (id: string) =>
-  Object.values(OPTIONAL).some((pattern) => pathMatcher(pattern)(id))
-
 function isLeftToApplication(id: string, importer = ''): boolean {
-  return isPackageImport(id) && !pathMatcher(KEY_SCHEDULE)(importer)
+  return isPackageImport(id) && importer !== join(root, KEY_SCHEDULE)
 }
 
 export interface ClientBundleOptions {
@@ -183,11 +79,6 @@ export interface ClientBundleOptions {
   readonly plugins?: readonly Plugin[]
 }
 
-/**
- * Puts everything that `client/index.ts` imports statically into one file, so that a page loads it
- * with one request. By default, bundlers would split the code that it shares with lazily loaded
- * chunks into many small files.
- */
 export async function bundleClient({
   entries,
   chunkNames,
@@ -195,62 +86,29 @@ export async function bundleClient({
   plugins = [],
 }: ClientBundleOptions): Promise<readonly OutputChunk[]> {
   const isPage = use === 'page'
-  const [entry = ''] = Object.keys(entries).filter((each) => entries[each] === 'client/index.ts')
-  const name = isPage ? entry : 'core'
-  const core = new Set<string>()
+  const chunks = isPage ? CHUNKS : PACKAGE_CHUNKS
+
   await using bundle = await rolldown({
     cwd: root,
     input: entries,
     platform: 'browser',
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
-    // Without this, the initial script would have to export every constant that only later chunks
-    // need.
-    optimization: { inlineConst: { mode: 'all', pass: 2 } },
-    plugins: [
-      ...plugins,
-      FOLD_SIZES,
-      ORDER_CORE,
-      {
-        name: 'core',
-        buildEnd() {
-          const add = (id: string) => {
-            if (core.has(id)) return
-            core.add(id)
-            for (const imported of this.getModuleInfo(id)?.importedIds ?? []) add(imported)
-          }
-          add(CORE)
-        },
-      },
-    ],
+    plugins: [...plugins, pageEntry],
   })
+
   const { output } = await bundle.generate({
     format: 'es',
-    minify: isPage || FOLD_CONSTANTS,
+    minify: isPage,
     ...(isPage && { postBanner: COMPILE_AHEAD }),
     chunkFileNames: chunkNames,
     codeSplitting: {
-      groups: [
-        ...(isPage ? [] : [{ name: 'errors', test: pathMatcher(WITHOUT_CONNECT) }]),
-        { name, test: (id) => core.has(id) && (isPage || id !== CORE) },
-        ...(isPage ? [] : [{ name: 'access', test: pathMatcher(TOKEN_RULES) }]),
-        { name: 'small', test: pathMatcher(SMALL) },
-        ...(isPage ? [{ name: 'hash-helpers', test: pathMatcher(HASH_HELPERS) }] : []),
-        { name: 'cryptography', test: pathMatcher(CRYPTOGRAPHY) },
-        ...(isPage ? [{ name: 'sha2', test: pathMatcher(SHA2) }] : []),
-        { name: 'helpers', test: pathMatcher(SHARED_WITH_KEY) },
-        { name: 'direct', test: pathMatcher(DIRECT) },
-        { name: 'room-key', test: (id) => isRoomKey(id) || (isPage && isPasswordFilter(id)) },
-        {
-          name: 'later',
-          test: (id) => isLater(id) && (isPage || !isOptional(id)),
-        },
-        ...Object.entries(OPTIONAL).map(([name, pattern]) => ({
-          name,
-          test: pathMatcher(pattern),
-        })),
-        { name: 'standby', test: pathMatcher(STANDBY) },
-      ],
+      groups: Object.entries(chunks).map(([name, path]) => ({
+        // A page finds the core in its first file.
+        name: isPage && name === 'core' ? 'waypost' : name,
+        test: (id) => id === join(root, path) || (isPage && name === 'core' && id === PAGE_ENTRY),
+        includeDependenciesRecursively: true,
+      })),
     },
   })
   return output.filter((file) => file.type === 'chunk')
@@ -261,7 +119,7 @@ export async function bundleClient({
  */
 export function bundlePageClient(plugins: readonly Plugin[] = []): Promise<readonly OutputChunk[]> {
   return bundleClient({
-    entries: { waypost: 'client/index.ts' },
+    entries: { waypost: PAGE_ENTRY },
     chunkNames: 'waypost-[name]-[hash].js',
     use: 'page',
     plugins,

@@ -9,7 +9,7 @@ import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
-import { type Endpoint, type FeatureHost, openTabChannel } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, loadCode, openTabChannel } from '../core/index.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 
@@ -146,7 +146,7 @@ export class PeerLinks {
       return
     }
 
-    this.#leaveRoom ??= import('./member-room.ts')
+    this.#leaveRoom ??= loadCode(() => import('./member-room.ts'))
       .then((code) =>
         code.joinMemberRoom(
           this.#host,

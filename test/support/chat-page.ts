@@ -3,12 +3,13 @@
 
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, type Server } from 'node:http'
-import { dirname, join } from 'node:path'
+import { dirname, join, relative } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import type { Page } from 'playwright-core'
 import { build } from 'vite'
-import { bundleClient } from '../../scripts/client-bundle.ts'
-import { dist } from '../../scripts/paths.ts'
+import manifest from '../../package.json' with { type: 'json' }
+import { bundlePackage } from '../../scripts/package-scripts.ts'
+import { dist, root, withForwardSlashes } from '../../scripts/paths.ts'
 import type { TestBrowser } from './browser.ts'
 
 /**
@@ -33,24 +34,34 @@ export interface LoadedScripts {
   readonly gzippedBytes: number
 }
 
+interface Build {
+  /** The gzipped files of the page by their paths. */
+  readonly files: ReadonlyMap<string, Uint8Array>
+  readonly sources: readonly string[]
+}
+
 export class ChatPage {
   readonly #server: Server
   readonly #files: ReadonlyMap<string, Uint8Array>
   readonly #loaded = new WeakMap<Page, Set<string>>()
   readonly url: string
+  /** The source files from which any script of the build has code, loaded or not. */
+  readonly sources: readonly string[]
 
-  private constructor(server: Server, url: string, files: ReadonlyMap<string, Uint8Array>) {
+  private constructor(server: Server, url: string, { files, sources }: Build) {
     this.#files = files
+    this.sources = sources
     this.#server = server
     this.url = url
   }
 
-  static async build(): Promise<ChatPage> {
+  static async build(source = SOURCE): Promise<ChatPage> {
     // The folder must be inside the repository, so that the client's dependencies can be resolved.
     mkdirSync(dist, { recursive: true })
     const folder = mkdtempSync(join(dist, 'chat-'))
     try {
-      const files = await bundle(folder)
+      const built = await bundle(folder, source)
+      const { files } = built
       const server = createServer((request, response) => {
         const path = request.url === '/' ? 'index.html' : (request.url ?? '').slice(1)
         const type = path.endsWith('.js') ? 'text/javascript' : 'text/html'
@@ -62,7 +73,7 @@ export class ChatPage {
       })
       await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
       const { port } = server.address() as { readonly port: number }
-      return new ChatPage(server, `http://127.0.0.1:${port}/`, files)
+      return new ChatPage(server, `http://127.0.0.1:${port}/`, built)
     } finally {
       rmSync(folder, { recursive: true, force: true })
     }
@@ -105,29 +116,24 @@ export class ChatPage {
   }
 }
 
-/** Returns the gzipped files of the page by their paths. */
-async function bundle(folder: string): Promise<ReadonlyMap<string, Uint8Array>> {
+async function bundle(folder: string, source: string): Promise<Build> {
   const write = (path: string, text: string) => {
     mkdirSync(dirname(join(folder, path)), { recursive: true })
     writeFileSync(join(folder, path), text)
   }
   const installed = 'node_modules/waypost'
-  for (const { fileName, code } of await bundleClient({
-    entries: { index: 'client/index.ts' },
-    chunkNames: '[name].js',
-    use: 'package',
-  }))
-    write(`${installed}/${fileName}`, code)
-  write(
-    `${installed}/package.json`,
-    JSON.stringify({ type: 'module', exports: './index.js', sideEffects: false }),
-  )
+  const packageFiles = await bundlePackage()
+  for (const { fileName, code } of packageFiles) {
+    write(`${installed}/dist/${fileName}`, code)
+  }
+  write(`${installed}/package.json`, JSON.stringify(manifest))
+
   write('package.json', JSON.stringify({ name: 'chat', type: 'module' }))
   write(
     'index.html',
     '<!doctype html><title>Chat</title><script type="module" src="main.js"></script>',
   )
-  write('main.js', SOURCE)
+  write('main.js', source)
   const result = await build({
     root: folder,
     configFile: false,
@@ -135,10 +141,21 @@ async function bundle(folder: string): Promise<ReadonlyMap<string, Uint8Array>> 
     build: { write: false },
   })
   const outputs = [result].flat().flatMap((each) => ('output' in each ? each.output : []))
-  return new Map(
+  const files = new Map(
     outputs.map((file) => [
       file.fileName,
       gzipSync(file.type === 'chunk' ? file.code : file.source),
     ]),
   )
+
+  // If the build has any code from one of the package's files, all of that file's sources count.
+  const used = outputs
+    .flatMap((file) => (file.type === 'chunk' ? Object.entries(file.modules) : []))
+    .filter(([, { renderedLength }]) => renderedLength > 0)
+    .map(([id]) => withForwardSlashes(id))
+  const sources = packageFiles
+    .filter(({ fileName }) => used.some((id) => id.endsWith(`${installed}/dist/${fileName}`)))
+    .flatMap(({ moduleIds }) => moduleIds.map((id) => withForwardSlashes(relative(root, id))))
+
+  return { files, sources }
 }

@@ -4,6 +4,7 @@
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
 import { connect, type Peer, type Room, type Via, type Waypost } from '../../../client/index.ts'
+import { mail } from '../../../client/mail/index.ts'
 import { sanitize } from '../../untrusted-text.ts'
 import type { Visit } from '../visit.ts'
 import { fillNotes, Notes } from './notes.ts'
@@ -66,6 +67,7 @@ export class User {
     const { name, visit, onChange } = options
     const waypost = await connect(visit.edge, {
       ...ON_ONE_COMPUTER,
+      features: [mail],
       identity: `waypost-playground-${name.toLowerCase()}`,
     })
 
