@@ -174,6 +174,9 @@ export class LogSync {
    * conflict forever.
    */
   #hasConflict = false
+  /** The highest version that a room's document had when we first read it, unless that stopped us. */
+  #toleratedSchema: number | undefined
+  #isOutdated = false
 
   constructor(options: LogSyncOptions) {
     this.#options = options
@@ -386,7 +389,20 @@ export class LogSync {
 
   /** Versions stop outdated pages. The application's server is never older than its pages. */
   get #hasNewerSchema(): boolean {
-    return !this.#options.membership.isServer && this.#content.schema > this.#options.schema
+    const { membership, schema } = this.#options
+    return !membership.isServer && (this.#isOutdated || this.#content.schema > schema)
+  }
+
+  /**
+   * A rotation of a room's key ends the slot of all writers, so their versions stop counting. That
+   * undoes a malicious writer's version, but must not let a page write that was open before.
+   */
+  #noteSchemaOfRoom(): void {
+    const { device, schema } = this.#options
+    const highest = device.rows.reduce((max, { source }) => Math.max(max, source.schema), schema)
+
+    this.#toleratedSchema ??= this.#hasNewerSchema ? schema : highest
+    this.#isOutdated ||= highest > this.#toleratedSchema
   }
 
   #receive(frame: DocumentFrame): void {
@@ -446,6 +462,9 @@ export class LogSync {
     this.#reviewPendingEdits(page)
     this.#options.apply(updates)
     if (!page.isLast) return connection.requestPage(this.readFrame)
+    if (membership.group !== undefined) {
+      this.#noteSchemaOfRoom()
+    }
     if (page.version < roster.version) return this.#uploadRoster(connection, page.version)
     if (page.completeVersion < roster.completeVersion) {
       await connection.append(roster.entries[page.completeVersion] as LogEntry)

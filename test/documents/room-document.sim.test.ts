@@ -139,6 +139,29 @@ it('changes the role when the token does, without a rotation', async () => {
   }
 })
 
+it('keeps outdated pages from writing after a rotation, until they reload', async () => {
+  const room = await SimulatedRoom.create(1)
+  const { document } = room
+  const online = await room.enter('online', 'write')
+  const offline = await room.enter('offline', 'write')
+  document.edge.unreachable.add('offline')
+  document.edge.cut('offline')
+
+  lines(await room.enter('ada', 'write', 2)).push(['new model'])
+  await document.pass(15_000)
+  await room.rotate()
+  document.edge.unreachable.clear()
+  await document.pass(120_000)
+
+  for (const device of [online, offline]) {
+    expect(replicaOf(device).log.problem).toBe('version-mismatch')
+  }
+
+  // The version may have been that of a malicious writer, which the rotation has removed.
+  const reloaded = await room.enter('reloaded', 'write')
+  expect(replicaOf(reloaded).log.mayAppend).toBe(true)
+})
+
 it('lets no user of a group end its slot, or move it to another key', async () => {
   const room = await SimulatedRoom.create(1)
   const { suite } = room.document

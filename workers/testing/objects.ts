@@ -71,11 +71,8 @@ async function callObject(
     throw new Error('Too many API requests by single worker invocation.')
   checkLimits('objectRequests', 'objectGbSeconds')
   // The first argument of a ServiceObject's `run` is the name of the service method to call.
-  const callee = newInvocation(
-    `${object.label}.${method === 'run' ? args[0] : method}`,
-    object,
-    caller.calls,
-  )
+  const name = method === 'run' && typeof args[0] === 'string' ? args[0] : method
+  const callee = newInvocation(`${object.label}.${name}`, object, caller.calls)
   const callId = `${++lastCallId}`
   const chainBefore = caller.chain
   const release = caller.object?.hold()

@@ -30,6 +30,8 @@ export class SimulatedTab {
 }
 
 export class SimulatedDevice {
+  /** The `version` option of the tabs that are opened from now on. */
+  schema = 0
   readonly name: string
   readonly access: DocumentAccess
   readonly tabs = new Set<SimulatedTab>()
@@ -78,7 +80,7 @@ export class SimulatedDevice {
       dateMs: () => world.nowMs,
     }
     const doc = Object.assign(new Y.Doc({ guid: this.name }), { clientID: random.u32() })
-    tab.replica = await Replica.open(ports, this.access, { doc, schema: 0 })
+    tab.replica = await Replica.open(ports, this.access, { doc, schema: this.schema })
     tab.replica.onChange = () => this.#noteSaved(tab)
     tab.replica.log.connect()
     for (const other of this.tabs) link(this.#setting, [tab, other], true)

@@ -29,12 +29,13 @@ export class SimulatedRoom {
     return this.document.owner.replica as Replica
   }
 
-  async enter(user: string, role: GroupRole): Promise<SimulatedDevice> {
+  async enter(user: string, role: GroupRole, schema = 0): Promise<SimulatedDevice> {
     this.roles.set(user, role)
     const [key] = await Promise.all([this.#keyFor(user), this.document.pass(5_000)])
 
     const access = { id: this.document.owner.access.id, room: { name: 'board' }, ...key }
     const device = new SimulatedDevice(this.document, user, access)
+    device.schema = schema
     await device.openTab()
     await this.document.settle([device])
     return device
