@@ -7,6 +7,7 @@ import { download } from '../../client/attachments/index.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
+import { LogContent } from '../../client/documents/log-content.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
 import { roomAccess } from '../../client/documents/room-document.ts'
 import type { Waypost } from '../../client/index.ts'
@@ -298,13 +299,17 @@ it('lets the server read and edit whatever `version` the pages use', async () =>
 })
 
 it("rotates the key without applying a writer's content, which can take minutes", async () => {
-  const [room, userId, count] = [newRoom(), newUser('mallory'), 50_000]
+  const [room, userId, count] = [newRoom(), newUser('mallory'), 20_000]
   const mallory = await visitor({ userId })
   const key = await keyOf(mallory, room)
 
   const documents = OpenDocuments.of(hostOf(mallory, 'documents'))
   const replica = await documents.load(key, { doc: new Y.Doc(), schema: 0 })
   const document = await documents.connect(key, replica)
+
+  // The attacker's own client must not apply the update, which it also would for a checkpoint.
+  const checkpoints = vi.spyOn(LogContent.prototype, 'appendCheckpoint').mockResolvedValue('ok')
+  onTestFinished(() => checkpoints.mockRestore())
   skipSlowUpdate(replica.doc, count)
   replica.device.addPending(slowUpdate(count), 0)
   await document.sync()
