@@ -6,6 +6,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, vi } from 'vitest
 import type { TestEdge } from '../../cli/test-edge.ts'
 import { attachments } from '../../client/index.ts'
 import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
@@ -146,6 +147,32 @@ describe('an attachment', () => {
 
     expect(await codeOf(attachments.upload(ada, photo, { timeoutMs: 100 }))).toBe('timeout')
   })
+
+  it('gives up by default once it has made no progress for a while', async () => {
+    const ada = await openClient(edge.url)
+    const attachment = await attachments.upload(ada, photo)
+    vi.spyOn(globalThis, 'fetch').mockRejectedValue(new TypeError('Failed to fetch'))
+    vi.useFakeTimers()
+
+    let code = 'pending'
+    void codeOf(attachments.download(ada, attachment)).then((result) => (code = result))
+    await vi.waitFor(() => expect(fetch).toHaveBeenCalled())
+    await vi.advanceTimersByTimeAsync(2 * DEFAULT_TIMEOUT_MS)
+    vi.useRealTimers()
+
+    expect(code).toBe('timeout')
+  })
+
+  it('is charged only for the chunks that have arrived', async () => {
+    const ada = await openClient(edge.url)
+    const before = await storedBytesAt(edge)
+    const abandoned = new AbortController()
+    const options = { signal: abandoned.signal, onProgress: () => abandoned.abort() }
+    const video = new Blob([new Uint8Array(40 * CHUNK_BYTES + 1)])
+
+    expect(await codeOf(attachments.upload(ada, video, options))).toBe('aborted')
+    expect((await storedBytesAt(edge)) - before).toBeLessThan(30_000)
+  })
 })
 
 it('deletes an abandoned upload after a day, and a finished one when it expires', async () => {
@@ -157,7 +184,7 @@ it('deletes an abandoned upload after a day, and a finished one when it expires'
   const abandoned = new AbortController()
   const options = { signal: abandoned.signal, onProgress: () => abandoned.abort() }
   expect(await codeOf(attachments.upload(ada, photo, options))).toBe('aborted')
-  expect(await storedBytesAt(edge)).toBe(2 * bytesOfOne)
+  expect(await storedBytesAt(edge)).toBeGreaterThan(bytesOfOne)
   await ada.close()
 
   await edge.advance(DAY_MS + HOUR_MS)

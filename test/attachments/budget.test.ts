@@ -61,3 +61,25 @@ it('grows with its scale, and refuses everything at 0', () => {
   expect(newLedger(2).drain(0, 1).photos).toBe(33)
   expect(newLedger(0).drain(0, 1).problem).toContain('does not store')
 })
+
+it('lets no payer fill the storage, however long it uploads', () => {
+  const { drain } = newLedger()
+
+  for (let day = 1; day <= 100; day++) {
+    drain(0, day)
+  }
+
+  expect(drain(0, 101).problem).toContain('storage for the attachments of this address or user')
+  expect(drain(1, 101).photos).toBe(16)
+})
+
+it('keeps room for a photo while five payers take all they can, day after day', () => {
+  const { drain } = newLedger()
+
+  for (let day = 1; day <= 10; day++) {
+    for (const payer of [0, 1, 2, 3, 4]) {
+      drain(payer, day)
+    }
+    expect(drain(100 + day, day).photos).toBeGreaterThan(0)
+  }
+})

@@ -113,13 +113,7 @@ it('text can still be saved when photos have used up their budget', async () => 
   const ada = await openClient(edge.url)
   const notes = await openDocument(ada, 'notes')
 
-  // An upload is charged in full with its first chunk, so we need not send the rest.
-  const startUpload = () => {
-    const started = new AbortController()
-    const options = { signal: started.signal, onProgress: () => started.abort() }
-    return codeOf(notes.attach(new Blob([new Uint8Array(24_900_000)]), options))
-  }
-  expect([await startUpload(), await startUpload()]).toEqual(['aborted', 'aborted'])
+  await notes.attach(new Blob([new Uint8Array(49_800_000)]))
   expect(await codeOf(notes.attach(photo))).toBe('quota')
 
   // This edit and the photos would not fit into one budget of 60 MB.
@@ -164,4 +158,27 @@ it('attachments come back with an undeleted document, and are erased with it aft
 
   await edge.advance(2 * DAY_MS)
   await expect.poll(() => storedBytesAt(edge)).toBe(0)
+})
+
+it('a detached attachment can be brought back for a week, and is then erased', async () => {
+  await using edge = await startCloudEdge({ cloud })
+  const ada = await openClient(edge.url)
+  const notes = await openDocument(ada, 'notes')
+  const restored = await notes.attach(photo)
+  const bytesOfOne = await storedBytesAt(edge)
+  const erased = await notes.attach(photo)
+
+  await notes.detach(restored)
+  await notes.detach(erased)
+  expect(await codeOf(attachments.download(ada, restored))).toBe('not-found')
+  expect(await codeOf(notes.attach({ ...erased, id: 'A'.repeat(22) }))).toBe('not-found')
+  expect(await notes.attach(restored)).toEqual(restored)
+  await expectPhoto(ada, restored)
+
+  await ada.close()
+  await edge.advance(6 * DAY_MS)
+  expect(await storedBytesAt(edge)).toBe(2 * bytesOfOne)
+
+  await edge.advance(2 * DAY_MS)
+  await expect.poll(() => storedBytesAt(edge)).toBe(bytesOfOne)
 })

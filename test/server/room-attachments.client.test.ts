@@ -57,3 +57,27 @@ it('stay usable for the others when a revocation rotates the keys', async () => 
     expect(await (await attachments.download(ada, attachment)).text()).toBe('a photo')
   }
 })
+
+it('can be listed and deleted by the server, without their references', async () => {
+  const [room, userId] = [`acme/${newRoom()} ?&%#`, newUser('mallory')]
+  const backend = createBackend({ TOKEN_SECRET }, { edge: edge.url })
+  const [ada, mallory] = [await visitor({}), await visitor({ userId })]
+  const kept = await (await openDocument(ada, { room })).attach(photo)
+  const junk = await (await openDocument(mallory, { room })).attach(photo)
+  const expiring = await attachments.upload(mallory, photo)
+
+  expect(await backend.listAttachments({ room })).toHaveLength(2)
+  expect(await backend.listAttachments({ room, userId })).toEqual([
+    { id: junk.id, document: junk.document, room, userId, size: 7, uploadedAt: expect.any(Date) },
+  ])
+  const otherNetwork = createBackend({ TOKEN_SECRET }, { edge: edge.url, network: 'other' })
+  expect(await otherNetwork.listAttachments()).toEqual([])
+
+  for (const attachment of await backend.listAttachments({ userId })) {
+    await backend.deleteAttachment(attachment)
+  }
+
+  expect(await backend.listAttachments({ userId })).toEqual([])
+  const codes = [kept, junk, expiring].map((each) => codeOf(attachments.download(ada, each)))
+  expect(await Promise.all(codes)).toEqual(['none', 'not-found', 'not-found'])
+})
