@@ -1,7 +1,6 @@
 // Opens a client inside a Durable Object, which has no device and no network of its own. It is the
 // counterpart of connect.ts for the backend (server/member/), and no page ever loads it.
 
-import { FEATURE_KEY_LABEL, identityFromRoot } from '../protocol/core/identity/root-key.ts'
 import type { Feature, IdentitySecret, Waypost } from './core/api.ts'
 import { disableClockWatch } from './core/base/clock.ts'
 import { Failures } from './core/base/failures.ts'
@@ -9,9 +8,8 @@ import type { EdgeSockets } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
 import { Tokens } from './core/edge/tokens.ts'
 import type { Device } from './core/identity/encrypted-storage.ts'
-import { type Identity, openSuite, withSession } from './core/identity/identity.ts'
+import { openSuite } from './core/identity/identity.ts'
 import { openPersistentIdentity } from './core/identity/identity-manager.ts'
-import { rootFromSecret } from './core/identity/identity-secret.ts'
 import { createClient, loadFeatures, started } from './open-features.ts'
 
 export {
@@ -60,12 +58,4 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   const client = createClient({ ...parts, edges }, await loadFeatures(options.features, true))
   await started(client)
   return client.api
-}
-
-/** Derives the identity that a device gets from this secret, without storing anything. */
-export async function identityFromSecret(secret: string): Promise<Identity> {
-  const suite = await openSuite()
-  const root = await rootFromSecret(suite.hash, () => secret)
-  const identity = await withSession(suite, await identityFromRoot(suite, root))
-  return { ...identity, featureKey: await suite.hash.hmac(root, FEATURE_KEY_LABEL) }
 }

@@ -27,7 +27,7 @@ export interface Attachment {
 
 /** The options that all calls for attachments take. */
 export interface AttachmentCallOptions {
-  /** Limits the whole call. By default, it waits for the edge during an outage of any length. */
+  /** Limits the whole call. By default, it fails once it has made no progress for 30 seconds. */
   readonly timeoutMs?: number
   /** Cancels the call, which then rejects with `aborted`. */
   readonly signal?: AbortSignal

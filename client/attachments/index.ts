@@ -14,6 +14,7 @@ import {
 import { type ParsedReference, parseReference } from '../../protocol/attachments/reference.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import {
   checkDuration,
@@ -30,7 +31,7 @@ import type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
-import { type AttachmentRequest, edgeOf, request } from './requests.ts'
+import { type AttachmentRequest, edgeOf, progressOf, request } from './requests.ts'
 
 export type {
   Attachment,
@@ -166,18 +167,42 @@ export async function remove(
   const what = document ? 'detach' : 'delete'
   checkOptions(what, options, CALL_OPTIONS)
 
-  const address = checkedReference(attachment)
-  if (address.document !== document?.id || address.room !== document?.room) {
-    const owner = document ? 'does not belong to this document' : 'belongs to a document'
-    throw new WaypostError('not-allowed', `${what}: the attachment ${owner}`, {
-      hint: 'Call `detach()` on its document, or `attachments.delete()` if it has none.',
-    })
-  }
-
+  const address = addressWithin(what, attachment, document)
   const host = hostOf(waypost, 'attachments')
   await withinLimits(host, what, options, (signal) =>
     change(host, { method: 'DELETE', address, signal }, document),
   )
+}
+
+/** Undoes `remove` for an attachment of a document. */
+export async function restore(
+  waypost: Waypost,
+  attachment: Attachment,
+  options: AttachmentTransferOptions = {},
+  document: OwningDocument,
+): Promise<Attachment> {
+  checkOptions('attach', options, TRANSFER_OPTIONS)
+  if (parseReference(attachment) === undefined) {
+    throw new TypeError('attach: expected a File, a Blob, or the reference of an attachment')
+  }
+
+  const address = addressWithin('attach', attachment, document)
+  const host = hostOf(waypost, 'attachments')
+  await withinLimits(host, 'attach', options, (signal) =>
+    change(host, { method: 'PUT', address, signal }, document),
+  )
+  return attachment
+}
+
+function addressWithin(what: string, attachment: Attachment, document?: OwningDocument) {
+  const address = checkedReference(attachment)
+  if (address.document !== document?.id || address.room !== document?.room) {
+    const owner = document ? 'does not belong to this document' : 'belongs to a document'
+    throw new WaypostError('not-allowed', `${what}: the attachment ${owner}`, {
+      hint: 'Use the methods of its own document, or `attachments.delete()` if it has none.',
+    })
+  }
+  return address
 }
 
 /** Downloads the chunks of one attachment in order, and follows their hash chain. */
@@ -248,16 +273,21 @@ async function change(host: FeatureHost, details: AttachmentRequest, document?: 
 function withinLimits<Result>(
   host: FeatureHost,
   what: string,
-  { timeoutMs = Infinity, signal }: AttachmentCallOptions,
+  { timeoutMs, signal }: AttachmentCallOptions,
   work: (signal: AbortSignal) => Promise<Result>,
 ): Promise<Result> {
   const late = () => {
     const cause = edgeOf(host).problem
     const reason = cause === undefined ? '' : `: ${cause.message}`
-    const message = `${what} did not finish in ${timeoutMs} ms${reason}`
-    return new WaypostError('timeout', message, { cause })
+    const problem =
+      timeoutMs === undefined
+        ? `made no progress for ${DEFAULT_TIMEOUT_MS} ms`
+        : `did not finish in ${timeoutMs} ms`
+    return new WaypostError('timeout', `${what} ${problem}${reason}`, { cause })
   }
-  return within(what, { timeoutMs, signal, closed: host.signal, late }, work)
+
+  const progressAtMs = () => progressOf(host).atMs
+  return within(what, { timeoutMs, signal, closed: host.signal, progressAtMs, late }, work)
 }
 
 function checkFile(what: string, file: Blob): void {

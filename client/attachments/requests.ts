@@ -16,6 +16,7 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import {
   edgeErrorOf,
   type FeatureHost,
+  nowMs,
   oncePer,
   refusalError,
   responseError,
@@ -37,10 +38,13 @@ const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
  */
 const turnsOf = oncePer((_: FeatureHost) => ({ up: new SerialQueue(), down: new SerialQueue() }))
 
+/** When a request of this client last succeeded. A transfer that waits for its turn is not stuck. */
+export const progressOf = oncePer((_: FeatureHost) => ({ atMs: -Infinity }))
+
 export interface AttachmentRequest {
   readonly method: 'GET' | 'PUT' | 'DELETE'
   readonly address: AttachmentAddress
-  /** The chunk's index and its encrypted length. A deletion has no chunk. */
+  /** The chunk's index and its encrypted length. Deleting and restoring have no chunk. */
   readonly chunk?: { readonly index: number; readonly length: number }
   readonly query?: Readonly<Record<string, string>>
   readonly body?: Uint8Array
@@ -61,6 +65,7 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
   for (let retry = 0; ; retry++) {
     const answer = await sendInTurn(host, details)
     if (answer !== undefined && answer.status < 300) {
+      progressOf(host).atMs = nowMs()
       return answer.body
     }
 

@@ -88,17 +88,19 @@ export interface SharedDocument extends Handle {
   /**
    * Encrypts a file and stores it at the edge, for as long as this document exists. Resolves to a
    * small reference, which you put into `doc` or into a message. Others get the file with
-   * `attachments.download()`, and only when they ask for it.
+   * `attachments.download()`, and only when they ask for it. Pass a reference instead of a file to
+   * undo `detach()`.
    *
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document,
    * `quota` if the budget of attachments cannot cover the file, or `too-large` above 256 MiB.
    * @example
    * notes.doc.getArray('photos').push([await notes.attach(file)])
    */
-  attach(file: Blob, options?: AttachmentTransferOptions): Promise<Attachment>
+  attach(file: Blob | Attachment, options?: AttachmentTransferOptions): Promise<Attachment>
   /**
-   * Deletes one of this document's attachments at the edge, which cannot be undone. Any writer can
-   * do this. The edge cannot see references, so removing one from `doc` does not delete the file.
+   * Deletes one of this document's attachments. For a week, any writer can bring it back with
+   * `attach(attachment)`, and the edge then erases it. The edge cannot see references, so removing
+   * one from `doc` does not delete the file.
    *
    * @throws {WaypostError} `read-only` or `not-allowed` unless this client may edit the document.
    * @example

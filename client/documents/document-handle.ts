@@ -132,8 +132,10 @@ function attachmentCalls(
   const load = () => loadCode(() => import('./attachments.ts'))
   return {
     async attach(file, options) {
-      const { upload, ownerOf } = await load()
-      return upload(waypost, file, options, ownerOf(document))
+      const { upload, restore, ownerOf } = await load()
+      return file instanceof Blob
+        ? upload(waypost, file, options, ownerOf(document))
+        : restore(waypost, file, options, ownerOf(document))
     },
     async detach(attachment, options) {
       const { remove, ownerOf } = await load()

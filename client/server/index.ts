@@ -1,19 +1,21 @@
 // `waypost/server`: what an application's own server does with its edge, in a Worker or in Node.
 //
-// Nothing here may import the client or its cryptography, because a Worker's request has only 10 ms
-// of CPU time on the Free plan. That work is done in a Durable Object, by the code in member/.
+// Nothing here may import the client or its cryptography statically, because a Worker's request has
+// only 10 ms of CPU time on the Free plan. That work is done in a Durable Object (member/).
 
+import { type AttachmentCalls, attachmentCalls } from './attachment-calls.ts'
 import { type LoginAccess, type LoginCalls, loginCalls } from './logins.ts'
 import { type MemberCalls, memberCalls } from './member-calls.ts'
 import { type BackendOptions, Transport } from './transport.ts'
 
 export { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 export { type Access, createIdentitySecret, createToken } from '../create-token.ts'
+export type { ListedAttachment } from './attachment-calls.ts'
 export type { BackendSendOptions, OnlineUser } from './member-calls.ts'
 export type { BackendOptions, LoginAccess }
 
 /** Your server's access to its edge. */
-export interface Backend extends LoginCalls, MemberCalls {}
+export interface Backend extends LoginCalls, MemberCalls, AttachmentCalls {}
 
 /**
  * Returns your server's access to its edge. It opens nothing, so you can call it in each request.
@@ -24,5 +26,9 @@ export interface Backend extends LoginCalls, MemberCalls {}
  */
 export function createBackend(env: object, options: BackendOptions = {}): Backend {
   const transport = new Transport(env, options)
-  return { ...loginCalls(transport, env), ...memberCalls(transport, env) }
+  return {
+    ...loginCalls(transport, env),
+    ...memberCalls(transport, env),
+    ...attachmentCalls(transport),
+  }
 }

@@ -12,7 +12,8 @@ import {
 } from '../../protocol/core/access/login.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
-import { MINUTE_MS } from '../../protocol/core/base/units.ts'
+import { MINUTE_MS, SECOND_MS } from '../../protocol/core/base/units.ts'
+import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
 import { type Access, createIdentitySecret, createToken } from '../create-token.ts'
 import type { Transport } from './transport.ts'
@@ -33,7 +34,8 @@ export interface LoginAccess
 export interface LoginCalls {
   /**
    * Answers the requests of `connect(edge, { auth })` with a token, and with the identity secret if
-   * the device needs it. The status is 401 if `access` is undefined, or if the login has ended.
+   * the device needs it. The status is 401 if `access` is undefined, or if the login has ended. It
+   * is 429 if one login keeps asking more than twice a second.
    *
    * @example
    * const handle = (request: Request) =>
@@ -83,6 +85,11 @@ const CLOCK_SKEW_MS = MINUTE_MS
 const OWN_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
 
 const NO_STORE = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' }
+
+/** How often one login may ask the handler in this process. A page load asks once. */
+const LOGIN_RATE = { perSecond: 2, burst: 60 }
+const LIMITED_LOGINS_MAX = 10_000
+const requestsByLogin = /* @__PURE__ */ new BucketTable(LIMITED_LOGINS_MAX)
 
 export function loginCalls(transport: Transport, secrets: Secrets): LoginCalls {
   return {
@@ -139,12 +146,21 @@ async function authorize(
     return refusalOf('untracked')
   }
 
+  // Signing out has its own allowance, so that a thief with the same cookie cannot prevent it.
+  const isSignOut = action === 'sign-out' || action === 'sign-out-everywhere'
+  const login = JSON.stringify([transport.network, userId, loggedInAtMs, isSignOut && action])
+  const waitMs = requestsByLogin.takeOrWaitMs(login, LOGIN_RATE, nowMs)
+  if (waitMs > 0) {
+    const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
+    return new Response('This login has made too many requests.', { status: 429, headers })
+  }
+
   const outcome = await transport.call<VisitOutcome>('visit', { userId, ...visit })
   if (outcome.kind === 'refused') {
     return refusalOf(outcome.reason)
   }
 
-  if (action === 'sign-out' || action === 'sign-out-everywhere') {
+  if (isSignOut) {
     await (action === 'sign-out'
       ? transport.call('sign-out', { userId, loggedInAtMs, nowMs })
       : signOutEverywhere(transport, userId))

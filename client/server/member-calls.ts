@@ -7,6 +7,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { type JobInput, USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
 import { createIdentitySecret } from '../create-token.ts'
+import { enrolFromSecrets } from './enrolment.ts'
 import type { Transport } from './transport.ts'
 
 /** Someone who is connected to a room. `userId` and `claims` are those that your server gave. */
@@ -176,7 +177,8 @@ async function addUsers(server: Server, userIds: readonly string[]): Promise<voi
   const distinct = [...new Set(userIds)]
   for (let start = 0; start < distinct.length; start += USERS_PER_JOB_MAX) {
     const batch = distinct.slice(start, start + USERS_PER_JOB_MAX)
-    const unknown = await server.transport.run('findUnknownUsers', { userIds: batch })
+    const answer = await server.transport.run('findUnknownUsers', { userIds: batch })
+    const unknown = batch.filter((userId) => answer.includes(userId))
     if (unknown.length > 0) {
       await enrol(server, unknown)
     }
@@ -198,7 +200,14 @@ async function enrol({ transport, identitySecret }: Server, userIds: string[]): 
       secret: await createIdentitySecret(identitySecret, { userId }),
     })),
   )
-  await transport.run('enrolUsers', { users })
+
+  // An edge elsewhere must never see a secret. One in this Worker has IDENTITY_SECRET anyway, and
+  // its object has the CPU time that a request lacks.
+  if (transport.isLocal) {
+    await transport.run('enrolUsers', { users })
+  } else {
+    await enrolFromSecrets(transport, { users })
+  }
 }
 
 function checkUserId(call: string, userId: string): void {

@@ -63,6 +63,11 @@ export class Transport {
     this.#edge = edge === undefined ? undefined : new URL(edge.replace(/\/?$/, '/'))
   }
 
+  /** True if the edge runs in this Worker. */
+  get isLocal(): boolean {
+    return this.#edge === undefined
+  }
+
   /** Posts JSON to `/v1/server/ROUTE`, and resolves to the JSON of the response. */
   async call<Result>(route: string, body: object): Promise<Result> {
     const response = await this.#post(route, 'application/json', JSON.stringify(body))

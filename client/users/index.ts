@@ -40,8 +40,9 @@ export type { Pins } from './pins.ts'
 export { request } from './requests.ts'
 export {
   fetchKeys,
-  publishedKeys,
+  SEALING_SEED_USE,
   sealingKeysOf,
   sealingSeedOf,
+  signSealingKey,
   type UserKeys,
 } from './sealing-key.ts'

@@ -20,19 +20,27 @@ import { request } from './requests.ts'
 
 export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
 
+export const SEALING_SEED_USE = 'sealing'
+
 export function sealingSeedOf({ waypost, client }: FeatureHost, identity?: Identity) {
   const { secret } = identity ? client.keysOf(identity, 'users') : hostOf(waypost, 'users')
-  return secret('sealing')
+  return secret(SEALING_SEED_USE)
 }
 
 export async function sealingKeysOf(host: FeatureHost, identity?: Identity) {
   return host.suite.kem.keyPair(await sealingSeedOf(host, identity))
 }
 
-/** Resolves to what an identity publishes, in base64url. By default that is the client's own. */
-export async function publishedKeys(host: FeatureHost, identity?: Identity): Promise<string> {
-  const { key } = identity ?? host.self
-  const { publicKey: sealingKey } = await sealingKeysOf(host, identity)
+/** Resolves to what the client's identity publishes, in base64url. */
+export async function publishedKeys(host: FeatureHost): Promise<string> {
+  const { publicKey } = await sealingKeysOf(host)
+  return signSealingKey(host.self.key, publicKey)
+}
+
+export async function signSealingKey(
+  key: Identity['key'],
+  sealingKey: Uint8Array,
+): Promise<string> {
   const signature = await key.sign(SEALING_KEY_CONTEXT, sealingKey)
   return toBase64url(t.encode(PUBLISHED_KEYS, { signingKey: key.publicKey, sealingKey, signature }))
 }

@@ -1,20 +1,43 @@
 // Hosts the ledger of protocol/attachments/budget.ts. It remembers what each attachment was
-// charged, so that a repeated call neither charges nor credits it twice.
+// charged, so that a repeated call neither charges nor credits it twice. Those records also serve as
+// the list of all attachments.
 
 import {
   ATTACHMENT_BUDGET_SCALE,
+  addStored,
   charge,
+  costOf,
   NO_UPLOADS,
   type UploadTotals,
 } from '../../protocol/attachments/budget.ts'
-import type { AttachmentBudgetService } from '../../protocol/attachments/service.ts'
+import {
+  type AttachmentBudgetService,
+  type AttachmentEntry,
+  type AttachmentPage,
+  type AttachmentSearch,
+  addressIn,
+  type ChunkCharge,
+} from '../../protocol/attachments/service.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
-import type { Amount } from '../../protocol/core/edge/budget/machine.ts'
+import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import { markStored } from '../core/storage-events.ts'
 
 const TOTALS = 'totals'
 
-const chargeKey = (attachment: string) => `charged/${attachment}`
+const CHARGES = 'charged/'
+/** The records that one call of `list` reads. */
+const PAGE_ROWS = 1_000
+
+interface ChargeRecord {
+  /** Whoever began the upload pays for all of it, even from another address. */
+  readonly payer: Payer
+  readonly userId: string | undefined
+  readonly size: number
+  readonly uploadedAtMs: number
+  readonly charged: Amount
+}
+
+const minus = (a: Amount, b: Amount) => ({ rows: a.rows - b.rows, bytes: a.bytes - b.bytes })
 
 export class AttachmentBudget implements AttachmentBudgetService {
   readonly #storage: DurableObjectStorage
@@ -28,35 +51,54 @@ export class AttachmentBudget implements AttachmentBudgetService {
     )
   }
 
-  reserve(attachment: string, payer: Payer, cost: Amount): string | undefined {
+  chargeChunk(attachment: string, { index, size, userId, payer }: ChunkCharge): string | undefined {
     const { kv } = this.#storage
-    const chargedBytes = kv.get<number>(chargeKey(attachment)) ?? 0
-    if (chargedBytes === cost.bytes) {
+    const nowMs = Date.now()
+    const unpaid = { payer, userId, size, uploadedAtMs: nowMs, charged: NOTHING }
+    const record = kv.get<ChargeRecord>(CHARGES + attachment) ?? unpaid
+
+    const charged = costOf(size, index)
+    if (charged.bytes <= record.charged.bytes) {
       return undefined
     }
 
-    const result = charge(
-      this.#without(chargedBytes),
-      { payer, cost, nowMs: Date.now() },
-      this.#scale,
-    )
+    const cost = minus(charged, record.charged)
+    const remaining = minus(costOf(size), record.charged)
+    const upload = { payer: record.payer, cost, remaining, nowMs }
+    const result = charge(this.#totals, upload, this.#scale)
     if (result.kind === 'refused') {
       return result.problem
     }
 
     kv.put(TOTALS, result.totals)
-    kv.put(chargeKey(attachment), cost.bytes)
+    kv.put(CHARGES + attachment, { ...record, charged })
     markStored(this.#storage)
     return undefined
   }
 
   release(attachment: string): void {
     const { kv } = this.#storage
-    const chargedBytes = kv.get<number>(chargeKey(attachment))
-    if (chargedBytes !== undefined) {
-      kv.put(TOTALS, this.#without(chargedBytes))
-      kv.delete(chargeKey(attachment))
+    const record = kv.get<ChargeRecord>(CHARGES + attachment)
+    if (record !== undefined) {
+      kv.put(TOTALS, addStored(this.#totals, record.payer, -record.charged.bytes))
+      kv.delete(CHARGES + attachment)
     }
+  }
+
+  list(network: string, search: AttachmentSearch): AttachmentPage {
+    const prefix = `${CHARGES}${network}/`
+    const startAfter = prefix + (search.after ?? '')
+    const rows = [...this.#storage.kv.list<ChargeRecord>({ prefix, startAfter, limit: PAGE_ROWS })]
+
+    const entries = rows.map(([key, { userId, size, uploadedAtMs }]): AttachmentEntry => {
+      return { ...addressIn(key.slice(CHARGES.length)), userId, size, uploadedAtMs }
+    })
+    const attachments = entries.filter(
+      ({ room, userId }) => room === (search.room ?? room) && userId === (search.userId ?? userId),
+    )
+
+    const lastKey = rows[PAGE_ROWS - 1]?.[0]
+    return { attachments, next: lastKey?.slice(prefix.length) }
   }
 
   storedBytes(): number {
@@ -65,10 +107,5 @@ export class AttachmentBudget implements AttachmentBudgetService {
 
   get #totals(): UploadTotals {
     return this.#storage.kv.get<UploadTotals>(TOTALS) ?? NO_UPLOADS
-  }
-
-  #without(bytes: number): UploadTotals {
-    const totals = this.#totals
-    return { ...totals, storedBytes: totals.storedBytes - bytes }
   }
 }

@@ -3,7 +3,6 @@
 // Every attachment starts with an expiry, so an abandoned upload cleans itself up. Only a document
 // that has taken over the duty of deleting it cancels that expiry.
 
-import { costOf } from '../../protocol/attachments/budget.ts'
 import { chunkCount } from '../../protocol/attachments/layout.ts'
 import { UPLOAD_LIFETIME_MS } from '../../protocol/attachments/limits.ts'
 import {
@@ -22,7 +21,7 @@ const HEADER = 'header'
 const DELETE_RETRY_MS = HOUR_MS
 
 interface Header {
-  readonly state: 'uploading' | 'complete' | 'deleting'
+  readonly state: 'uploading' | 'complete' | 'detached' | 'deleting'
   readonly size: number
   readonly uploader: string
   /** Undefined once the attachment belongs to a document. */
@@ -49,25 +48,37 @@ export class StoredAttachment implements AttachmentService {
   }
 
   read(index: number): Uint8Array | undefined {
-    return isReadable(this.#header) ? this.#storage.kv.get(chunkKey(index)) : undefined
+    const header = this.#header
+    const isReadable = header?.state === 'complete' && !hasExpired(header)
+    return isReadable ? this.#storage.kv.get(chunkKey(index)) : undefined
   }
 
   keep(): boolean {
     const header = this.#header
-    if (header === undefined || !isReadable(header)) {
+    const isWhole = header?.state === 'complete' || header?.state === 'detached'
+    if (!isWhole || hasExpired(header)) {
       return false
     }
 
     if (header.expiresAtMs !== undefined) {
-      this.#save({ ...header, expiresAtMs: undefined })
+      this.#save({ ...header, state: 'complete', expiresAtMs: undefined })
     }
     return true
+  }
+
+  detach(ttlMs: number): void {
+    const header = this.#header
+    if (header?.state === 'complete' && !hasExpired(header)) {
+      this.#save({ ...header, state: 'detached', expiresAtMs: Date.now() + ttlMs })
+    }
   }
 
   delete(uploader?: string): Promise<boolean> {
     return this.#changes.run(async () => {
       const header = this.#header
       if (header === undefined) {
+        // A crash can leave a charge for a first chunk that was never stored.
+        await this.#budget.release(this.#name)
         return true
       }
       if (uploader !== undefined && uploader !== header.uploader) {
@@ -98,34 +109,34 @@ export class StoredAttachment implements AttachmentService {
     return this.#storage.kv.get(HEADER)
   }
 
-  async #put({ index, sealed, size, ttlMs, uploader, payer }: ChunkUpload): Promise<PutResult> {
-    const { kv } = this.#storage
-    const isStart = index === chunkCount(size) - 1
+  async #put(upload: ChunkUpload): Promise<PutResult> {
+    const { index, sealed, size, ttlMs, uploader, userId, payer } = upload
+    const known = this.#header
+    const expiresAtMs = Date.now() + UPLOAD_LIFETIME_MS
+    const header: Header = known ?? { state: 'uploading', size, uploader, expiresAtMs }
 
-    let header = this.#header
-    if (header === undefined && isStart) {
-      const problem = await this.#budget.reserve(this.#name, payer, costOf(size))
-      if (problem !== undefined) {
-        return { kind: 'quota', problem }
-      }
-
-      header = { state: 'uploading', size, uploader, expiresAtMs: Date.now() + UPLOAD_LIFETIME_MS }
-      this.#save(header)
-    }
-
-    if (header?.uploader !== uploader || header.size !== size || header.state === 'deleting') {
+    if (header.uploader !== uploader || header.size !== size || header.state === 'deleting') {
       return { kind: 'unexpected' }
     }
     if (this.#has(index)) {
       return { kind: 'stored' }
     }
+
+    const isStart = index === chunkCount(size) - 1
     if (!isStart && !this.#has(index + 1)) {
       return { kind: 'unexpected' }
     }
 
-    kv.put(chunkKey(index), sealed)
+    const problem = await this.#budget.chargeChunk(this.#name, { index, size, userId, payer })
+    if (problem !== undefined) {
+      return { kind: 'quota', problem }
+    }
+
+    this.#storage.kv.put(chunkKey(index), sealed)
     if (index === 0) {
       this.#save({ ...header, state: 'complete', expiresAtMs: Date.now() + ttlMs })
+    } else if (known === undefined) {
+      this.#save(header)
     }
     return { kind: 'stored' }
   }
@@ -155,6 +166,6 @@ export class StoredAttachment implements AttachmentService {
   }
 }
 
-function isReadable(header: Header | undefined): boolean {
-  return header?.state === 'complete' && Date.now() < (header.expiresAtMs ?? Infinity)
+function hasExpired({ expiresAtMs = Infinity }: Header): boolean {
+  return Date.now() >= expiresAtMs
 }

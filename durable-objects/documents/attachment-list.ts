@@ -2,7 +2,9 @@
 // large file never delays an edit. The document lists them only in order to delete them with it.
 
 import { attachmentAt } from '../../protocol/attachments/service.ts'
+import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import { UNDELETE_PERIOD_MS } from '../../protocol/documents/limits.ts'
 
 const PREFIX = 'attachment/'
 /** Attachments that one alarm deletes, which keeps it within the Free plan's 50 subrequests. */
@@ -11,6 +13,8 @@ const DELETE_BATCH = 40
 export class AttachmentList {
   readonly #ctx: DurableObjectState
   readonly #env: ServiceEnv
+  /** If an adoption overtook a detachment, the attachment would be kept without being listed. */
+  readonly #changes = new SerialQueue()
 
   constructor(ctx: DurableObjectState, env: ServiceEnv) {
     this.#ctx = ctx
@@ -23,11 +27,26 @@ export class AttachmentList {
 
   /** Lists an attachment before it cancels its expiry, so that a crash cannot leave an orphan. */
   adopt(id: string): Promise<boolean> {
-    const { kv } = this.#ctx.storage
-    if (kv.get(PREFIX + id) === undefined) {
-      kv.put(PREFIX + id, true)
-    }
-    return this.#attachment(id).keep()
+    return this.#changes.run(async () => {
+      const { kv } = this.#ctx.storage
+      if (kv.get(PREFIX + id) === undefined) {
+        kv.put(PREFIX + id, true)
+      }
+
+      const isKept = await this.#attachment(id).keep()
+      if (!isKept) {
+        kv.delete(PREFIX + id)
+      }
+      return isKept
+    })
+  }
+
+  /** The attachment can be adopted again for as long as a deleted document can be restored. */
+  detach(id: string): Promise<void> {
+    return this.#changes.run(async () => {
+      await this.#attachment(id).detach(UNDELETE_PERIOD_MS)
+      this.#ctx.storage.kv.delete(PREFIX + id)
+    })
   }
 
   async delete(id: string): Promise<void> {

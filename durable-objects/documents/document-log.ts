@@ -131,6 +131,10 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return this.isReadable() && this.#attachments.adopt(id)
   }
 
+  detachAttachment(id: string): Promise<void> {
+    return this.#attachments.detach(id)
+  }
+
   deleteAttachment(id: string): Promise<void> {
     return this.#attachments.delete(id)
   }

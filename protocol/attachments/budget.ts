@@ -7,6 +7,7 @@
 import { type Amount, covers, dayOf, NOTHING, plus } from '../core/edge/budget/machine.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 import { CHUNK_OVERHEAD_BYTES, chunkCount } from './layout.ts'
+import { CHUNK_BYTES } from './limits.ts'
 
 const MB = 1_000_000
 
@@ -21,6 +22,15 @@ export const PAYER_UPLOADS: Amount = { rows: 1_500, bytes: 50 * MB }
 export const DEPLOYMENT_UPLOADS: Amount = { rows: 7_500, bytes: 250 * MB }
 /** The part of the Free plan's 5 GB that the core's budget leaves to attachments. */
 export const ATTACHMENTS_STORED_BYTES_MAX = 1_000 * MB
+/** The part of that storage which one address or user may take. */
+export const PAYER_STORED_BYTES_MAX = 250 * MB
+
+/**
+ * The last fifth of the deployment's day and of its storage is kept for payers who have used at
+ * most a tenth of their own allowance, so that a few heavy ones cannot block everyone.
+ */
+const SHARE_FOR_ALL = 0.8
+const LIGHT_USE = 0.1
 
 /**
  * The cost of an attachment apart from its chunks: its object and alarm, and its entries in this
@@ -33,6 +43,7 @@ export interface UploadTotals {
   readonly today: Amount
   readonly payers: ReadonlyMap<number, Amount>
   readonly storedBytes: number
+  readonly storedByPayer: ReadonlyMap<number, number>
 }
 
 export const NO_UPLOADS: UploadTotals = {
@@ -40,6 +51,7 @@ export const NO_UPLOADS: UploadTotals = {
   today: NOTHING,
   payers: /* @__PURE__ */ new Map(),
   storedBytes: 0,
+  storedByPayer: /* @__PURE__ */ new Map(),
 }
 
 export type Charge =
@@ -50,65 +62,90 @@ export type Charge =
 export interface Upload {
   /** Undefined for a client on the edge's own machine, which is counted but not limited. */
   readonly payer: number | undefined
+  /** The cost of the chunk that has arrived. */
   readonly cost: Amount
+  /** The cost of that chunk and of all that are still to come. */
+  readonly remaining: Amount
   readonly nowMs: number
 }
 
-/** Each chunk is written once and deleted once. */
-export function costOf(size: number): Amount {
-  const chunks = chunkCount(size)
-  return plus(OBJECT_COST, { rows: 2 * chunks, bytes: size + chunks * CHUNK_OVERHEAD_BYTES })
+/**
+ * Returns the cost of a file whose chunks have arrived from the last one down to `index`. Each
+ * chunk is written once and deleted once, and changes two rows of the ledger.
+ */
+export function costOf(size: number, index = 0): Amount {
+  const chunks = chunkCount(size) - index
+  const bytes = size - index * CHUNK_BYTES + chunks * CHUNK_OVERHEAD_BYTES
+  return plus(OBJECT_COST, { rows: 4 * chunks, bytes })
 }
 
-/** Charges a whole file at once, so that an upload never runs out of budget halfway. */
+/**
+ * Charges only what has arrived, so that announcing a large file takes nothing from others. The
+ * rest of the file must fit as well, so that a hopeless upload fails with its first chunk.
+ */
 export function charge(before: UploadTotals, upload: Upload, scale: number): Charge {
-  const { payer, cost, nowMs } = upload
-  const day = dayOf(nowMs)
-  const current = day > before.day ? NO_UPLOADS : before
-
-  const today = plus(current.today, cost)
-  const storedBytes = before.storedBytes + cost.bytes
-  const totals = { day: Math.max(day, before.day), today, storedBytes, payers: current.payers }
-  if (payer === undefined && scale > 0) {
-    return { kind: 'granted', totals }
+  const { payer, cost, remaining, nowMs } = upload
+  if (scale === 0) {
+    return { kind: 'refused', problem: 'this edge does not store attachments' }
   }
 
-  const account = payer ?? 0
-  const spent = plus(current.payers.get(account) ?? NOTHING, cost)
-  const problem = problemOf({ cost, spent, today, storedBytes }, scale)
+  const day = dayOf(nowMs)
+  const totals = day > before.day ? { ...before, day, today: NOTHING, payers: new Map() } : before
+
+  const problem = payer === undefined ? undefined : problemOf(totals, payer, remaining, scale)
   if (problem !== undefined) {
     return { kind: 'refused', problem }
   }
 
-  const payers = new Map(current.payers).set(account, spent)
-  return { kind: 'granted', totals: { ...totals, payers } }
-}
-
-/** The upload's own cost, and the totals that it would lead to. */
-interface Outlook {
-  readonly cost: Amount
-  readonly spent: Amount
-  readonly today: Amount
-  readonly storedBytes: number
-}
-
-function problemOf({ cost, spent, today, storedBytes }: Outlook, scale: number) {
-  const fits = (amount: Amount, { rows, bytes }: Amount) =>
-    covers({ rows: rows * scale, bytes: bytes * scale }, amount)
-
-  if (scale === 0) {
-    return 'this edge does not store attachments'
+  const payers = new Map(totals.payers)
+  if (payer !== undefined) {
+    payers.set(payer, plus(payers.get(payer) ?? NOTHING, cost))
   }
+
+  const today = plus(totals.today, cost)
+  return { kind: 'granted', totals: { ...addStored(totals, payer, cost.bytes), today, payers } }
+}
+
+/** Counts bytes as stored, or as deleted if their number is negative. */
+export function addStored(
+  totals: UploadTotals,
+  payer: number | undefined,
+  bytes: number,
+): UploadTotals {
+  const storedByPayer = new Map(totals.storedByPayer)
+  if (payer !== undefined) {
+    storedByPayer.set(payer, (storedByPayer.get(payer) ?? 0) + bytes)
+  }
+
+  return { ...totals, storedBytes: totals.storedBytes + bytes, storedByPayer }
+}
+
+function problemOf(totals: UploadTotals, payer: number, cost: Amount, scale: number) {
+  const fits = (amount: Amount, { rows, bytes }: Amount, share = 1) =>
+    covers({ rows: rows * scale * share, bytes: bytes * scale * share }, amount)
+
   if (!fits(cost, PAYER_UPLOADS)) {
     return 'the file is larger than the daily attachment budget of one address or user'
   }
-  if (storedBytes > ATTACHMENTS_STORED_BYTES_MAX * scale) {
+
+  const payerBytes = (totals.storedByPayer.get(payer) ?? 0) + cost.bytes
+  const payerBytesMax = PAYER_STORED_BYTES_MAX * scale
+  if (payerBytes > payerBytesMax) {
+    return 'the storage for the attachments of this address or user is full'
+  }
+
+  const storageShare = payerBytes <= LIGHT_USE * payerBytesMax ? 1 : SHARE_FOR_ALL
+  if (totals.storedBytes + cost.bytes > ATTACHMENTS_STORED_BYTES_MAX * scale * storageShare) {
     return "the edge's storage for attachments is full"
   }
+
+  const spent = plus(totals.payers.get(payer) ?? NOTHING, cost)
   if (!fits(spent, PAYER_UPLOADS)) {
     return 'the daily attachment budget of this address or user is used up'
   }
-  if (!fits(today, DEPLOYMENT_UPLOADS)) {
+
+  const dayShare = fits(spent, PAYER_UPLOADS, LIGHT_USE) ? 1 : SHARE_FOR_ALL
+  if (!fits(plus(totals.today, cost), DEPLOYMENT_UPLOADS, dayShare)) {
     return "the edge's daily attachment budget is used up"
   }
   return undefined

@@ -2,8 +2,8 @@
 // feature needs no Durable Object class of its own.
 
 import type { Payer } from '../core/edge/budget/budget.ts'
-import type { Amount } from '../core/edge/budget/machine.ts'
 import { type ServiceEnv, serviceClient } from '../core/edge/service-object.ts'
+import type { AttachmentAddress } from './reference.ts'
 
 /** The header with which a member of a document shows its access key. */
 export const ACCESS_KEY_HEADER = 'Waypost-Key'
@@ -17,7 +17,29 @@ export interface ChunkUpload {
   readonly ttlMs: number
   /** The user id or peer id of the caller. */
   readonly uploader: string
+  readonly userId: string | undefined
   readonly payer: Payer
+}
+
+export type ChunkCharge = Pick<ChunkUpload, 'index' | 'size' | 'userId' | 'payer'>
+
+export interface AttachmentSearch {
+  readonly room?: string | undefined
+  readonly userId?: string | undefined
+  /** The `next` of the previous page. */
+  readonly after?: string | undefined
+}
+
+export interface AttachmentEntry extends AttachmentAddress {
+  readonly userId?: string | undefined
+  readonly size: number
+  readonly uploadedAtMs: number
+}
+
+export interface AttachmentPage {
+  readonly attachments: readonly AttachmentEntry[]
+  /** Undefined on the last page. */
+  readonly next?: string | undefined
 }
 
 export type PutResult =
@@ -32,16 +54,19 @@ export interface AttachmentService {
   put(upload: ChunkUpload): Promise<PutResult>
   /** Returns undefined unless the attachment is complete. */
   read(index: number): Uint8Array | undefined
-  /** Cancels the expiry of a complete attachment. Returns false if there is none. */
+  /** Cancels the expiry of a complete or detached attachment. Returns false if there is none. */
   keep(): boolean
+  /** Hides a complete attachment, and deletes it after this time unless `keep` is called. */
+  detach(ttlMs: number): void
   /** Deletes the attachment. With `uploader`, resolves to false if someone else has uploaded it. */
   delete(uploader?: string): Promise<boolean>
 }
 
 /** The service `attachment-budget`. Its calls can be repeated, so callers retry after a failure. */
 export interface AttachmentBudgetService {
-  /** Returns undefined if the cost was granted, and otherwise says which budget is too small. */
-  reserve(attachment: string, payer: Payer, cost: Amount): string | undefined
+  /** Returns undefined if the chunk was granted, and otherwise says which budget is too small. */
+  chargeChunk(attachment: string, chunk: ChunkCharge): string | undefined
+  list(network: string, search: AttachmentSearch): AttachmentPage
   release(attachment: string): void
   storedBytes(): number
 }
@@ -49,6 +74,13 @@ export interface AttachmentBudgetService {
 /** `place` is the network, or the name of the document's object, which starts with the network. */
 export function attachmentAt(env: ServiceEnv, place: string, id: string) {
   return serviceClient<AttachmentService>(env, 'attachment', `${place}/${id}`)
+}
+
+/** Reads the name `network/id`, `network/document/id` or `network/document/room/id`. */
+export function addressIn(name: string): AttachmentAddress {
+  const [, document, ...roomParts] = name.split('/').slice(0, -1)
+  const id = name.slice(name.lastIndexOf('/') + 1)
+  return { id, document, room: roomParts.length === 0 ? undefined : roomParts.join('/') }
 }
 
 export function attachmentBudgetOf(env: ServiceEnv) {

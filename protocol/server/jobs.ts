@@ -10,7 +10,7 @@ import type { RoomKey, RoomKeyRequest } from '../documents/room-key.ts'
 /** The input and the result of each job. client/server/member/jobs.ts implements them. */
 export interface Jobs {
   findUnknownUsers(input: { readonly userIds: readonly string[] }): string[]
-  /** `secret` is the identity secret that the user will get at the first login. */
+  /** Only for a server in the edge's own Worker, because `secret` is the user's identity secret. */
   enrolUsers(input: {
     readonly users: readonly { readonly userId: string; readonly secret: string }[]
   }): undefined

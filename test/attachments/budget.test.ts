@@ -19,7 +19,11 @@ function newLedger(scale = 1) {
   /** Uploads photos until one is refused. */
   function drain(payer: number, day: number) {
     for (let photos = 0; ; photos++) {
-      const result = charge(totals, { payer, cost: PHOTO, nowMs: day * DAY_MS }, scale)
+      const result = charge(
+        totals,
+        { payer, cost: PHOTO, remaining: PHOTO, nowMs: day * DAY_MS },
+        scale,
+      )
       if (result.kind === 'refused') {
         return { photos, problem: result.problem }
       }
@@ -39,7 +43,7 @@ it('limits each payer and the deployment, and starts afresh on the next day', ()
   const { drain } = newLedger()
 
   expect(drain(0, 1)).toEqual({ photos: 16, problem: expect.stringContaining('address or user') })
-  for (const payer of [1, 2, 3, 4]) {
+  for (const payer of [1, 2, 3]) {
     expect(drain(payer, 1).photos).toBe(16)
   }
   expect(drain(5, 1).problem).toContain("the edge's daily")
@@ -50,11 +54,11 @@ it('never forgets stored bytes, even after years', () => {
   const { drain, storedBytes } = newLedger()
 
   for (let day = 1; day <= 1_000; day++) {
-    drain(0, day)
+    drain(day, day)
   }
 
   expect(storedBytes()).toBeLessThanOrEqual(ATTACHMENTS_STORED_BYTES_MAX)
-  expect(drain(1, 2_000)).toEqual({ photos: 0, problem: expect.stringContaining('is full') })
+  expect(drain(0, 2_000)).toEqual({ photos: 0, problem: expect.stringContaining('is full') })
 })
 
 it('grows with its scale, and refuses everything at 0', () => {

@@ -19,7 +19,7 @@ export const BASES: Readonly<Record<string, readonly string[]>> = {
   private: ['mail'],
   /** `waypost/react` has hooks for these features, and imports each one when it is first used. */
   react: ['agreement', 'attachments', 'documents', 'topics', 'users'],
-  server: ['documents', 'mail', 'users'],
+  server: ['attachments', 'documents', 'mail', 'users'],
   topics: ['connections'],
 }
 

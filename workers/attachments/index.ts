@@ -119,8 +119,8 @@ export async function putChunk(
     return refuse(c, 400, 'malformed', 'a file of this size has no such chunk')
   }
 
-  const payer = await payerOf(c)
-  const result = await attachment.put({ index, sealed, size, ttlMs, payer, uploader: callerOf(c) })
+  const caller = { uploader: callerOf(c), userId: c.get('userId'), payer: await payerOf(c) }
+  const result = await attachment.put({ index, sealed, size, ttlMs, ...caller })
   switch (result.kind) {
     case 'stored':
       return undefined

@@ -10,6 +10,7 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { ATTACHMENT_ROUTES, putChunk, readChunk, refuseLostUpload } from '../attachments/index.ts'
+import { pay } from '../core/budget.ts'
 import type { EdgeContext, Route, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
@@ -19,6 +20,7 @@ export interface AttachmentOwner {
   isReadable(): Promise<boolean>
   isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean>
   adoptAttachment(id: string): Promise<boolean>
+  detachAttachment(id: string): Promise<void>
   deleteAttachment(id: string): Promise<void>
 }
 
@@ -31,6 +33,9 @@ interface DocumentAddressing extends Required<Pick<Route, 'access' | 'path' | 'q
 const headers = {
   [ACCESS_KEY_HEADER]: s.described("A writer's access key", s.base64urlOf(SIZES.hash)),
 }
+
+/** Restoring an attachment pays for its header, alarm and listing, and for detaching it again. */
+const RESTORE_COST = { rows: 8, bytes: 0, retentionDays: 0 }
 
 export function attachmentRoutes(document: DocumentAddressing): Routes {
   const { objectNameOf, logOf } = document
@@ -78,10 +83,29 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
         return refuse(c, 404, 'not-found', `the attachment's document was deleted; ${advice}`)
       },
     },
+    'PUT /v1/documents/:id/attachments/:attachment': {
+      ...remove,
+      ...inDocument(remove),
+      summary: 'Restore a detached attachment, as a writer',
+      headers,
+      errors: { 403: ['not-allowed'], 404: ['not-found'] },
+      async handler(c) {
+        const refusal = await refuseUnlessWriter(c, logOf(c))
+        if (refusal !== undefined) {
+          return refusal
+        }
+
+        await pay(c, RESTORE_COST)
+        if (await logOf(c).adoptAttachment(idOf(c))) {
+          return c.body(null, 204)
+        }
+        return refuse(c, 404, 'not-found', 'the attachment has been erased; attach the file again')
+      },
+    },
     'DELETE /v1/documents/:id/attachments/:attachment': {
       ...remove,
       ...inDocument(remove),
-      summary: "Delete a document's attachment, as a writer",
+      summary: "Detach a document's attachment, as a writer, which erases it after a week",
       headers,
       errors: { 403: ['not-allowed'] },
       async handler(c) {
@@ -90,7 +114,7 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
           return refusal
         }
 
-        await logOf(c).deleteAttachment(idOf(c))
+        await logOf(c).detachAttachment(idOf(c))
         return c.body(null, 204)
       },
     },

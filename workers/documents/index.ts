@@ -1,6 +1,7 @@
 // Routes for shared documents: opening the socket to a document's log, and telling a user about a
 // document that they have been added to (protocol/documents/shares.ts).
 
+import type { AttachmentAddress } from '../../protocol/attachments/reference.ts'
 import { DOCUMENT_SCOPE, matches } from '../../protocol/core/access/access.ts'
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -118,10 +119,18 @@ export function reportRoomDenial(c: EdgeContext, room: string | undefined): void
  * The room is part of the object's name, so a room's document cannot be reached with access to
  * another room, or to its id.
  */
-function objectNameOf(c: EdgeContext, id = c.req.param('id')): string {
-  const room = roomOf(c)
+function objectNameOf(c: EdgeContext, id = c.req.param('id'), room = roomOf(c)): string {
   const name = room === undefined ? id : `${id}/${room}`
   return `${c.get('network')}/${name}`
+}
+
+/** Erases an attachment for the application's server, which needs no access key. */
+export function eraseDocumentAttachment(
+  c: EdgeContext,
+  { id, document, room }: AttachmentAddress & { readonly document: string },
+): Promise<void> {
+  const { DOCUMENT_LOGS } = c.env as Bindings
+  return DOCUMENT_LOGS.getByName(objectNameOf(c, document, room)).deleteAttachment(id)
 }
 
 function logOf(c: EdgeContext, id?: string): LogStub {

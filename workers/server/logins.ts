@@ -17,6 +17,9 @@ const shared = {
   bytesMax: BODY_BYTES_MAX,
 } as const
 
+/** Revocations are never shed, so that no flood can delay them. */
+const revocation = { ...shared, priority: 'critical' } as const
+
 const VisitBody = s.object({
   userId,
   loggedInAtMs: s.optional(s.ms),
@@ -53,21 +56,21 @@ export const loginRoutes: Routes = {
     handler: checkLogin,
   },
   'POST /v1/server/sign-out': {
-    ...shared,
+    ...revocation,
     summary: 'End one login',
     body: s.json('The login', SignOutBody),
     responses: { 200: s.json('The login has ended', s.object({})) },
     handler: signOut,
   },
   'POST /v1/server/sign-out-everywhere': {
-    ...shared,
+    ...revocation,
     summary: "End all of a user's logins, tokens and sockets",
     body: s.json('The user', UserBody),
     responses: { 200: s.json('Whether the logins could be ended', s.object({ hasEnded: s.flag })) },
     handler: signOutEverywhere,
   },
   'POST /v1/server/revoke': {
-    ...shared,
+    ...revocation,
     summary: "End a user's tokens and sockets, but not the logins",
     body: s.json('The user', UserBody),
     responses: { 200: s.json('The earlier tokens are refused', s.object({})) },

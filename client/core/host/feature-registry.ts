@@ -1,7 +1,7 @@
 // Connects features to one client: creates the `FeatureHost` of each, and routes messages by
 // feature name.
 
-import { equalBytes, utf8 } from '../../../protocol/core/base/bytes.ts'
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
@@ -21,6 +21,7 @@ import { reject } from '../channels/messages.ts'
 import { clientOf, isForClientChannel, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
 import type { ClientFeatures, Extensions, RouterPort } from '../extensions.ts'
+import { featureSecret } from '../identity/feature-secret.ts'
 import type { Identity } from '../identity/identity.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageBelow } from '../identity/storage.ts'
@@ -392,7 +393,7 @@ function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
 function featureKeys({ parts }: WaypostClient, identity: Identity, feature: string) {
   const key = identity.featureKey ?? parts.suite.random(32)
   const secret = (use: string) =>
-    parts.suite.hash.hmac(key, utf8(JSON.stringify([feature, parts.network, use])))
+    featureSecret(parts.suite, key, { feature, network: parts.network, use })
   return { self: restrictedIdentity(identity), secret }
 }
 

@@ -3,8 +3,9 @@
 import { SERVER_CREDENTIAL_MS, serverCredentialText } from '../../../protocol/core/access/server.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { EdgeContext } from '../feature.ts'
+import type { EdgeContext, Env } from '../feature.ts'
 import { BEARER, bearerOf, type HttpRefusal } from '../refusal.ts'
+import { settings } from '../settings/settings.ts'
 import { accessMode } from './authorization.ts'
 import { localAccessOf } from './local-requests.ts'
 
@@ -20,20 +21,42 @@ export async function admitServer(c: EdgeContext): Promise<HttpRefusal | undefin
     return undefined
   }
 
-  const [, time, signature = ''] = CREDENTIAL.exec(bearerOf(c.req.raw) ?? '') ?? []
-  const signedAtMs = Number(time)
-  const secret = c.get('settings').TOKEN_SECRET
-  if (time === undefined || secret === '' || !(await isSigned(secret, signedAtMs, signature))) {
+  const signedAtMs = await signedTimeOf(c.req.raw, c.env)
+  if (signedAtMs === undefined) {
     const message = "only the application's server may do this; give it this edge's TOKEN_SECRET"
     return [401, 'not-allowed', message, BEARER]
   }
 
-  if (Math.abs(Date.now() - signedAtMs) > SERVER_CREDENTIAL_MS) {
+  if (!isCurrent(signedAtMs)) {
     const message = "the server's credential is not of this time; check the server's clock"
     return [401, 'not-allowed', message, BEARER]
   }
 
   return undefined
+}
+
+/**
+ * The application's server makes the requests of all its users from one address. It is exempt from
+ * the limits of addresses and networks, with which one user could otherwise block all the others.
+ */
+export async function hasServerCredential(request: Request, env: Env): Promise<boolean> {
+  const signedAtMs = await signedTimeOf(request, env)
+  return signedAtMs !== undefined && isCurrent(signedAtMs)
+}
+
+function isCurrent(signedAtMs: number): boolean {
+  return Math.abs(Date.now() - signedAtMs) <= SERVER_CREDENTIAL_MS
+}
+
+/** Resolves to the time in the request's credential, if its signature is genuine. */
+async function signedTimeOf(request: Request, env: Env): Promise<number | undefined> {
+  const [, time, signature = ''] = CREDENTIAL.exec(bearerOf(request) ?? '') ?? []
+  const secret = settings(env).TOKEN_SECRET
+  if (time === undefined || secret === '') {
+    return undefined
+  }
+
+  return (await isSigned(secret, Number(time), signature)) ? Number(time) : undefined
 }
 
 async function isSigned(secret: string, signedAtMs: number, signature: string): Promise<boolean> {

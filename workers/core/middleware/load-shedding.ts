@@ -11,6 +11,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
 import { localAccessOf } from '../access/local-requests.ts'
+import { hasServerCredential } from '../access/server-credential.ts'
 import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { counters, isSlow } from '../metrics/counters.ts'
@@ -45,7 +46,10 @@ async function refuseEarly(
   // Preflights have no pass, and answering one costs no more than refusing it.
   if (request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method'))
     return new Response(null, { status: 204, headers })
-  if (await hasPass(request, env)) return undefined
+  if ((await hasServerCredential(request, env)) || (await hasPass(request, env))) {
+    return undefined
+  }
+
   counters.refusals.add('code="rate-limited",over="early"')
   const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`
   // WebSocket upgrades get this HTTP response too, because opening a socket just to send the reason

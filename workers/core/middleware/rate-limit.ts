@@ -12,6 +12,7 @@ import {
   REQUEST_REFUSALS_BURST,
 } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { hasServerCredential } from '../access/server-credential.ts'
 import { type EdgeContext, type Env, reportOffence } from '../feature.ts'
 import { isUpgrade, refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
@@ -161,6 +162,10 @@ export function checkRates(c: EdgeContext): undefined | Promise<Response | undef
 
 async function checkAddress(c: EdgeContext, address: string): Promise<Response | undefined> {
   const { env, req } = c
+  if (c.get('route')?.access === 'server' && (await hasServerCredential(req.raw, env))) {
+    return undefined
+  }
+
   const priority = c.get('priority')
   const nowMs = Date.now()
   const localMs = waitMs(addresses, address, settings(env).RATE_ADDRESS_PER_SECOND, priority, nowMs)

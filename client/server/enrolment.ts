@@ -1,0 +1,19 @@
+// Enrols users before their first login, so that others can already write to them and share with
+// them. Only public keys are sent to the edge.
+
+import type { JobInput } from '../../protocol/server/jobs.ts'
+import type { Transport } from './transport.ts'
+
+export async function enrolFromSecrets(
+  transport: Transport,
+  { users }: JobInput<'enrolUsers'>,
+): Promise<undefined> {
+  // A server that adds no users should not have to evaluate the cryptography.
+  const { publicIdentityOf } = await import('../derive-user.ts')
+
+  for (const { userId, secret } of users) {
+    const identity = await publicIdentityOf(secret, transport.network)
+    await transport.call('users', { userId, ...identity })
+  }
+  return undefined
+}
