@@ -2,6 +2,7 @@
 // them. Only public keys are sent to the edge.
 
 import type { JobInput } from '../../protocol/server/jobs.ts'
+import { loadDeriveUser } from './load-derive-user.js'
 import type { Transport } from './transport.ts'
 
 export async function enrolFromSecrets(
@@ -9,7 +10,7 @@ export async function enrolFromSecrets(
   { users }: JobInput<'enrolUsers'>,
 ): Promise<undefined> {
   // A server that adds no users should not have to evaluate the cryptography.
-  const { publicIdentityOf } = await import('../derive-user.ts')
+  const { publicIdentityOf } = await loadDeriveUser()
 
   for (const { userId, secret } of users) {
     const identity = await publicIdentityOf(secret, transport.network)

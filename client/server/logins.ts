@@ -152,7 +152,7 @@ async function authorize(
   const waitMs = requestsByLogin.takeOrWaitMs(login, LOGIN_RATE, nowMs)
   if (waitMs > 0) {
     const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
-    return new Response('This login has made too many requests.', { status: 429, headers })
+    return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
   }
 
   const outcome = await transport.call<VisitOutcome>('visit', { userId, ...visit })
