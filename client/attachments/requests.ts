@@ -38,7 +38,9 @@ const SMALL_CHUNK_BYTES = CHUNK_BYTES / 8
  */
 const turnsOf = oncePer((_: FeatureHost) => ({ up: new SerialQueue(), down: new SerialQueue() }))
 
-/** When a request of this client last succeeded. A transfer that waits for its turn is not stuck. */
+/**
+ * When a request of this client last succeeded. A transfer that waits for its turn is not stuck.
+ */
 export const progressOf = oncePer((_: FeatureHost) => ({ atMs: -Infinity }))
 
 export interface AttachmentRequest {

@@ -1,6 +1,6 @@
 // Hosts the ledger of protocol/attachments/budget.ts. It remembers what each attachment was
-// charged, so that a repeated call neither charges nor credits it twice. Those records also serve as
-// the list of all attachments.
+// charged, so that a repeated call neither charges nor credits it twice. Those records also serve
+// as the list of all attachments.
 
 import {
   ATTACHMENT_BUDGET_SCALE,

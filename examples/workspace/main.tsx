@@ -16,7 +16,10 @@ if (import.meta.env.PROD) {
 }
 
 function App() {
-  const [waypost, { state, error, retry }] = useWaypost('/edge', { auth: '/api/waypost', features: [mail] })
+  const [waypost, { state, error, retry }] = useWaypost('/edge', {
+    auth: '/api/waypost',
+    features: [mail],
+  })
 
   // Replacing the user's keys restarts the client, and the notice about it has to outlast that.
   const [notice, setNotice] = useState('')

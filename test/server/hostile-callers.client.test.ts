@@ -48,8 +48,13 @@ it('a caller with a false credential is limited by its address', async () => {
 
 it('the edge gets no identity secret, and cannot choose who is added', async () => {
   const bodies: string[] = []
-  vi.spyOn(globalThis, 'fetch').mockImplementation(async (request) => {
-    const body = await (request as Request).text()
+  const realFetch = fetch
+  vi.spyOn(globalThis, 'fetch').mockImplementation(async (request, init) => {
+    if (!(request instanceof Request)) {
+      return realFetch(request, init)
+    }
+
+    const body = await request.text()
     bodies.push(body)
     return body.includes('findUnknownUsers')
       ? new Response(encodeResult(['the ceo', 'the intern']))
