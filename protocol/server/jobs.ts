@@ -11,7 +11,7 @@ import type { AccessEnd } from './key-holders.ts'
 /** The input and the result of each job. client/server/member/jobs.ts implements them. */
 export interface Jobs {
   findUnknownUsers(input: { readonly userIds: readonly string[] }): string[]
-  /** `secret` is the identity secret that the user will get at the first login. */
+  /** Only for a server in the edge's own Worker, because `secret` is the user's identity secret. */
   enrolUsers(input: {
     readonly users: readonly { readonly userId: string; readonly secret: string }[]
   }): undefined
