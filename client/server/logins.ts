@@ -12,7 +12,8 @@ import {
 } from '../../protocol/core/access/login.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
-import { MINUTE_MS } from '../../protocol/core/base/units.ts'
+import { MINUTE_MS, SECOND_MS } from '../../protocol/core/base/units.ts'
+import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
 import { type Access, createIdentitySecret, createToken } from '../create-token.ts'
 import type { Transport } from './transport.ts'
@@ -33,7 +34,8 @@ export interface LoginAccess
 export interface LoginCalls {
   /**
    * Answers the requests of `connect(edge, { auth })` with a token, and with the identity secret if
-   * the device needs it. The status is 401 if `access` is undefined, or if the login has ended.
+   * the device needs it. The status is 401 if `access` is undefined, or if the login has ended. It
+   * is 429 if one login keeps asking more than twice a second.
    *
    * @example
    * const handle = (request: Request) =>
@@ -83,6 +85,13 @@ const CLOCK_SKEW_MS = MINUTE_MS
 const OWN_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
 
 const NO_STORE = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosniff' }
+
+/** How often one login may ask the handler in this process. A page load asks once. */
+const LOGIN_RATE = { perSecond: 2, burst: 60 }
+const LIMITED_LOGINS_MAX = 10_000
+/** Each attempt at a replacement repeats its revocation, in case the last one was interrupted. */
+const REPLACEMENT_RATE = { perSecond: 1 / 60, burst: 5 }
+const requestsByLogin = /* @__PURE__ */ new BucketTable(LIMITED_LOGINS_MAX)
 
 export function loginCalls(transport: Transport, secrets: Secrets): LoginCalls {
   return {
@@ -139,12 +148,16 @@ async function authorize(
     return refusalOf('untracked')
   }
 
-  const outcome = await transport
-    .call<VisitOutcome>('visit', { userId, ...visit })
-    .catch(answerIfRateLimited)
-  if (outcome instanceof Response) {
-    return outcome
+  // Each action has its own allowance, so a thief with the same cookie cannot prevent signing out.
+  const login = JSON.stringify([transport.network, userId, loggedInAtMs, action])
+  const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
+  const waitMs = requestsByLogin.takeOrWaitMs(login, rate, nowMs)
+  if (waitMs > 0) {
+    const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
+    return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
   }
+
+  const outcome = await transport.call<VisitOutcome>('visit', { userId, ...visit })
   if (outcome.kind === 'refused') {
     return refusalOf(outcome.reason)
   }
@@ -245,14 +258,6 @@ const REFUSALS: Readonly<Record<VisitRefusal, LoginRefusal>> = {
 function refusalOf(reason: VisitRefusal): Response {
   const status = reason === 'ended' ? 401 : 403
   return Response.json(REFUSALS[reason], { status, headers: NO_STORE })
-}
-
-/** A login that asks too often is not an error of the application's server. */
-function answerIfRateLimited(error: unknown): Response {
-  if (error instanceof WaypostError && error.code === 'rate-limited') {
-    return new Response(error.message, { status: 429, headers: NO_STORE })
-  }
-  throw error
 }
 
 function checkAccess(access: LoginAccess): void {

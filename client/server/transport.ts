@@ -63,9 +63,9 @@ export class Transport {
     this.#edge = edge === undefined ? undefined : new URL(edge.replace(/\/?$/, '/'))
   }
 
-  /** True if the edge runs elsewhere, and so may be less trusted than this server. */
-  get isRemote(): boolean {
-    return this.#edge !== undefined
+  /** True if the edge runs in this Worker. */
+  get isLocal(): boolean {
+    return this.#edge === undefined
   }
 
   /** Posts JSON to `/v1/server/ROUTE`, and resolves to the JSON of the response. */

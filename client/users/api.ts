@@ -194,10 +194,9 @@ export function onDeviceReplaced(
  * the identity's key, so after a theft, call `replaceIdentity()`. Without `auth`, give your tokens
  * a `loggedInAt`, or end that login yourself first.
  *
- * @throws {WaypostError} `not-allowed` if that device logged in during the last ten minutes and this
- * one did not, `not-found` if there is no such device, `unsupported` if your login
- * handler gets no `loggedInAt`, or `edge-unreachable` if any of the client's edges could not be
- * told.
+ * @throws {WaypostError} `not-allowed` if that device logged in during the last ten minutes and
+ * this one did not, `not-found` if there is no such device, `unsupported` if your login handler
+ * gets no `loggedInAt`, or `edge-unreachable` if any of the client's edges could not be told.
  * @example
  * for (const { id, isCurrent } of await listDevices(waypost))
  *   if (!isCurrent) await removeDevice(waypost, id)

@@ -20,24 +20,27 @@ import { request } from './requests.ts'
 
 export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
 
-const SEALING_SEED = 'sealing'
+export const SEALING_SEED_USE = 'sealing'
 
 export function sealingSeedOf({ waypost, client }: FeatureHost, identity?: Identity) {
   const { secret } = identity ? client.keysOf(identity, 'users') : hostOf(waypost, 'users')
-  return secret(SEALING_SEED)
+  return secret(SEALING_SEED_USE)
 }
 
 export async function sealingKeysOf(host: FeatureHost, identity?: Identity) {
   return host.suite.kem.keyPair(await sealingSeedOf(host, identity))
 }
 
-/** Resolves to what an identity publishes, in base64url. Pass the keys of the feature `users`. */
-export async function publishedKeys({
-  suite,
-  self: { key },
-  secret,
-}: Pick<FeatureHost, 'suite' | 'self' | 'secret'>): Promise<string> {
-  const { publicKey: sealingKey } = await suite.kem.keyPair(await secret(SEALING_SEED))
+/** Resolves to what the client's identity publishes, in base64url. */
+export async function publishedKeys(host: FeatureHost): Promise<string> {
+  const { publicKey } = await sealingKeysOf(host)
+  return signSealingKey(host.self.key, publicKey)
+}
+
+export async function signSealingKey(
+  key: Identity['key'],
+  sealingKey: Uint8Array,
+): Promise<string> {
   const signature = await key.sign(SEALING_KEY_CONTEXT, sealingKey)
   return toBase64url(t.encode(PUBLISHED_KEYS, { signingKey: key.publicKey, sealingKey, signature }))
 }

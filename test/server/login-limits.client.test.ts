@@ -1,7 +1,8 @@
-// Tests that a thief with a cookie cannot turn the edge's rate limits and budgets against the owner.
+// Tests that a thief with a cookie cannot turn the edge's limits against the
+// owner.
 
 import { randomBytes } from 'node:crypto'
-import { expect, it, onTestFinished } from 'vitest'
+import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
@@ -13,46 +14,42 @@ import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { Browser } from './login-app.ts'
 
-async function startEdge(vars: Record<string, string>) {
-  const edge = await LocalEdge.start({ vars: { TOKEN_SECRET, RATE_LIMIT_LOCAL: 'on', ...vars } })
-  onTestFinished(() => edge.stop())
-  return (userId: string) => new Browser(edge.url).logIn(userId)
-}
+const vars = { TOKEN_SECRET, BUDGET_SCALE: '0.1', RATE_LIMIT_LOCAL: 'on', RATE_ADDRESS_PER_SECOND: '0', RATE_PEER_PER_SECOND: '0' }
 
-it('limits a login that floods the handler, but neither other logins nor the server', async () => {
-  const loggedIn = await startEdge({ RATE_ADDRESS_PER_SECOND: '1' })
-  const [stolen, laptop] = [await loggedIn('ada'), await loggedIn('ada')]
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars })
+}, 90_000)
+afterAll(() => edge.stop())
 
-  let status = 200
-  for (let count = 0; count < 1_000 && status === 200; count++) {
-    status = (await stolen.ask({ action: 'connect' })).status
+const loggedIn = (userId: string) => new Browser(edge.url).logIn(userId)
+
+it('lets a login repeat the revocation of its replacement only a few times', async () => {
+  const stolen = await loggedIn('bob')
+
+  const statuses: number[] = []
+  while (statuses.length < 6) {
+    statuses.push((await stolen.ask({ action: 'replace' })).status)
   }
 
-  expect(status).toBe(429)
-  expect(await laptop.ask({ action: 'connect' })).toMatchObject({ status: 200 })
-  await laptop.backend.signOutEverywhere('ada')
-}, 60_000)
+  expect(statuses).toEqual([200, 200, 200, 200, 200, 429])
+})
 
 /** Enrols made-up devices until both the user's budget and its reserve are used up. */
 async function drainReserve(thief: Waypost): Promise<void> {
-  const { edge } = hostOf(thief, 'users')
+  const host = hostOf(thief, 'users')
   let withNewToken = true
 
   await expect(async () => {
     for (let count = 0; count < 1_000; count++) {
       const body = JSON.stringify({ device: peerIdText(randomBytes(32)), replaces: [] })
-      await request(edge, 'v1/users/me', { method: 'PUT', body, withNewToken })
+      await request(host.edge, 'v1/users/me', { method: 'PUT', body, withNewToken })
       withNewToken = false
     }
   }).rejects.toMatchObject({ code: 'quota' })
 }
 
 it('replaces the identity from a new device, however often the thief has emptied the reserve', async () => {
-  const loggedIn = await startEdge({
-    BUDGET_SCALE: '0.1',
-    RATE_ADDRESS_PER_SECOND: '0',
-    RATE_PEER_PER_SECOND: '0',
-  })
   const stolen = await loggedIn('ada')
   const thief = await stolen.connect()
   await (await openDocument(thief, 'notes')).sync()

@@ -3,11 +3,8 @@
 //
 // Every time in a request is by the application's clock, which also dates its logins and tokens.
 
-import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
-import { RATE_BUCKETS_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import { hasEnded, type Visit } from '../../protocol/users/logins.ts'
 import type { EdgeContext, Routes } from '../core/feature.ts'
-import { refuse } from '../core/refusal.ts'
 import * as s from '../core/schema.ts'
 import { revokeAccess, shardOf } from '../users/index.ts'
 
@@ -20,14 +17,8 @@ const shared = {
   bytesMax: BODY_BYTES_MAX,
 } as const
 
-/**
- * Each login has a limit of its own, so that a thief can neither flood the user's shard nor use up
- * the owner's visits. After a revocation, each of a device's tabs asks at once.
- */
-const VISIT_RATE = { perSecond: 10, burst: 200 }
-/** Each attempt at a replacement repeats its revocation, in case the last one was interrupted. */
-const REPLACEMENT_RATE = { perSecond: 1 / 60, burst: 5 }
-const visits = new BucketTable(RATE_BUCKETS_MAX)
+/** Revocations are never shed, so that no flood can delay them. */
+const revocation = { ...shared, priority: 'critical' } as const
 
 const VisitBody = s.object({
   userId,
@@ -55,7 +46,6 @@ export const loginRoutes: Routes = {
     summary: 'Decide whether a login gets a token, and which version of the identity secret',
     body: s.json('The login', VisitBody),
     responses: { 200: s.json('The decision', VisitAnswer) },
-    errors: { 429: ['rate-limited'] },
     handler: visit,
   },
   'POST /v1/server/check-login': {
@@ -66,23 +56,21 @@ export const loginRoutes: Routes = {
     handler: checkLogin,
   },
   'POST /v1/server/sign-out': {
-    ...shared,
+    ...revocation,
     summary: 'End one login',
     body: s.json('The login', SignOutBody),
     responses: { 200: s.json('The login has ended', s.object({})) },
     handler: signOut,
   },
   'POST /v1/server/sign-out-everywhere': {
-    ...shared,
-    priority: 'critical',
+    ...revocation,
     summary: "End all of a user's logins, tokens and sockets",
     body: s.json('The user', UserBody),
     responses: { 200: s.json('Whether the logins could be ended', s.object({ hasEnded: s.flag })) },
     handler: signOutEverywhere,
   },
   'POST /v1/server/revoke': {
-    ...shared,
-    priority: 'critical',
+    ...revocation,
     summary: "End a user's tokens and sockets, but not the logins",
     body: s.json('The user', UserBody),
     responses: { 200: s.json('The earlier tokens are refused', s.object({})) },
@@ -92,25 +80,11 @@ export const loginRoutes: Routes = {
 
 async function visit(c: EdgeContext): Promise<Response> {
   const { userId, ...visit } = c.get('body') as Visit & { userId: string }
-
-  const login = `${c.get('network')}/${visit.loggedInAtMs}/${userId}`
-  const retryAfterMs = visit.wantsReplacement
-    ? visits.takeOrWaitMs(`replace ${login}`, REPLACEMENT_RATE, Date.now())
-    : visits.takeOrWaitMs(`visit ${login}`, VISIT_RATE, Date.now())
-  if (retryAfterMs > 0) {
-    return refuse(c, 429, 'rate-limited', 'too many requests from this login', { retryAfterMs })
-  }
-
   const outcome = await shardOf(c, userId).visit(userId, visit)
 
   // A replacement begins by ending the other logins, so that a thief cannot disturb it.
   if (outcome.kind === 'admitted' && visit.wantsReplacement) {
-    await revokeAccess(c, {
-      userId,
-      reason: 'signed-out-everywhere',
-      beforeMs: visit.nowMs,
-      sparedLoginMs: visit.loggedInAtMs,
-    })
+    await revokeAccess(c, { userId, reason: 'signed-out-everywhere', beforeMs: visit.nowMs, sparedLoginMs: visit.loggedInAtMs })
   }
 
   return c.json(outcome)

@@ -1,15 +1,12 @@
-// Enrols users before their first login, so that others can already write to them and share with
-// them. The application's server supplies the secret that their devices will get from it later.
+// The parts of adding users that take more CPU time than a Worker's request has.
 
 import type { JobInput } from '../../../protocol/server/jobs.ts'
-import { featureKeysFromSecret } from '../../hosted.ts'
-import { publishedKeys } from '../../users/index.ts'
+import { enrolFromSecrets } from '../enrolment.ts'
 import { Transport } from '../transport.ts'
 import type { MemberAccess } from './member-access.ts'
 
 const edgeOf = ({ host }: MemberAccess) => new Transport(host.env, { network: host.network })
 
-/** This needs no client, but a hundred lookups take more CPU time than a Worker's request has. */
 export function findUnknownUsers(
   member: MemberAccess,
   { userIds }: JobInput<'findUnknownUsers'>,
@@ -19,18 +16,7 @@ export function findUnknownUsers(
 
 export function enrolUsers(
   member: MemberAccess,
-  { users }: JobInput<'enrolUsers'>,
+  input: JobInput<'enrolUsers'>,
 ): Promise<undefined> {
-  return publishUsers(edgeOf(member), users)
-}
-
-/** Derives the users' identities, and gives the edge only their public keys. */
-export async function publishUsers(
-  edge: Transport,
-  users: JobInput<'enrolUsers'>['users'],
-): Promise<undefined> {
-  for (const { userId, secret } of users) {
-    const host = await featureKeysFromSecret(secret, edge.network, 'users')
-    await edge.call('users', { userId, id: host.self.id, keys: await publishedKeys(host) })
-  }
+  return enrolFromSecrets(edgeOf(member), input)
 }

@@ -11,7 +11,7 @@ import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
 import { localAccessOf } from '../access/local-requests.ts'
-import { checkServerCredential } from '../access/server-credential.ts'
+import { hasServerCredential } from '../access/server-credential.ts'
 import { passCheck } from '../admission-context.ts'
 import type { EdgeContext, Env } from '../feature.ts'
 import { counters, isSlow } from '../metrics/counters.ts'
@@ -46,9 +46,7 @@ async function refuseEarly(
   // Preflights have no pass, and answering one costs no more than refusing it.
   if (request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method'))
     return new Response(null, { status: 204, headers })
-
-  const credential = await checkServerCredential(request, settingsIfValid(env)?.TOKEN_SECRET ?? '')
-  if (credential === 'valid' || (await hasPass(request, env))) {
+  if ((await hasServerCredential(request, env)) || (await hasPass(request, env))) {
     return undefined
   }
 

@@ -12,7 +12,7 @@ import {
   REQUEST_REFUSALS_BURST,
 } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { checkServerCredential } from '../access/server-credential.ts'
+import { hasServerCredential } from '../access/server-credential.ts'
 import { type EdgeContext, type Env, reportOffence } from '../feature.ts'
 import { isUpgrade, refuse } from '../refusal.ts'
 import { settings } from '../settings/settings.ts'
@@ -162,13 +162,8 @@ export function checkRates(c: EdgeContext): undefined | Promise<Response | undef
 
 async function checkAddress(c: EdgeContext, address: string): Promise<Response | undefined> {
   const { env, req } = c
-
-  // The application's server speaks for all of its users, so one of them could use up its limit.
-  if (c.get('route')?.access === 'server') {
-    const credential = await checkServerCredential(req.raw, settings(env).TOKEN_SECRET)
-    if (credential === 'valid') {
-      return undefined
-    }
+  if (c.get('route')?.access === 'server' && (await hasServerCredential(req.raw, env))) {
+    return undefined
   }
 
   const priority = c.get('priority')
