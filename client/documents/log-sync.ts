@@ -174,7 +174,7 @@ export class LogSync {
    * conflict forever.
    */
   #hasConflict = false
-  /** The highest version that a room's document had when we first read it, unless that stopped us. */
+  /** The highest version in a room's document at our first read, unless that stopped us. */
   #toleratedSchema: number | undefined
   #isOutdated = false
 

@@ -236,7 +236,7 @@ it('rotates for a demoted writer who pretends to be a reading device', async () 
   expect(backend.epochOf()).toBe(1)
 })
 
-it('gives the owner keys again after a thief has used up the rotations, but not for ever', async () => {
+it('gives the owner keys again after a thief has used up the rotations, up to a limit', async () => {
   const backend = new Backend()
   const repeatUntilRefused = async (change: 'device-removed' | 'logins-ended') => {
     let rounds = 0
