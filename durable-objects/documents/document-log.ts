@@ -9,12 +9,15 @@ import type { Lease } from '../../protocol/core/access/lease.ts'
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { randomU32 } from '../../protocol/core/base/machine-interface.ts'
+import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
 import { HOUR_MS, KIB, MIB, NO_BYTES, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { RETENTION_DAYS_MAX } from '../../protocol/core/edge/budget/limits.ts'
+import { withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
 import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import {
   DOCUMENT_HEADERS,
   documentFrame,
@@ -26,19 +29,21 @@ import {
   DOCUMENT_IDLE_MS,
 } from '../../protocol/documents/limits.ts'
 import { mayAddShare, SHARE, type Share, shareKey } from '../../protocol/documents/shares.ts'
+import { findOwner } from '../../protocol/users/shards.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
+import { LeasedSockets } from '../core/leased-sockets.ts'
 import { suite } from '../core/native-suite.ts'
-import {
-  BUSY,
-  LeasedSockets,
-  SocketObject,
-  type SocketSettings,
-  type Upgrade,
-} from '../core/sockets.ts'
+import { BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/sockets.ts'
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { AttachmentList } from './attachment-list.ts'
-import { type LogClient, LogServer, NEW_DOCUMENT_COST, type SocketRecord } from './log-server.ts'
+import {
+  type KeyStanding,
+  type LogClient,
+  LogServer,
+  NEW_DOCUMENT_COST,
+  type SocketRecord,
+} from './log-server.ts'
 
 /**
  * Maximum size of a frame. It is large enough for the largest possible roster entry that removes a
@@ -83,11 +88,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
   protected readonly className = 'DocumentLog'
   readonly #alarm = new Alarm(this.ctx, true)
   protected readonly sockets: LeasedSockets<LogClient> = new LeasedSockets(this.ctx, this.env, {
+    binding: 'DOCUMENT_LOGS',
     version: 1,
     unreadMax: DOCUMENT_UNREAD_MAX,
     silenceMs: DOCUMENT_SILENCE_MS,
     restore: (record, socket) => this.#connect(socket, record as SocketRecord),
     onClose: (_, client) => this.#server.remove(client),
+    onAccessChanged: (client) => this.#server.reviewRole(client),
   })
   readonly #budget = new Budget(this.env, Date.now)
   readonly #attachments = new AttachmentList(this.ctx, this.env)
@@ -109,20 +116,14 @@ export class DocumentLog extends SocketObject<LogSettings> {
     return this.#server.log.head.seq
   }
 
-  override renewLease(id: string, lease: Lease): void {
-    const changed = this.sockets.renew(id, lease)
-    if (changed !== undefined) {
-      this.#server.reviewRole(changed)
-    }
-  }
-
   isReadable(): boolean {
     const { roster } = this.#server.log
     return roster.version > 0 && !roster.isDeleted
   }
 
-  isWriter(accessKey: Uint8Array, peer: Uint8Array): Promise<boolean> {
-    return this.#server.isWriter(accessKey, peer)
+  isWriter(accessKey: Uint8Array, peer: Uint8Array, lease: Lease | undefined): Promise<boolean> {
+    const caller = { peer: () => peer, standingOf: (id: Uint8Array) => this.#standingOf(id, lease) }
+    return this.#server.isWriter(accessKey, caller)
   }
 
   /** Resolves to false if the upload or the document has ceased to exist. */
@@ -212,6 +213,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
   override async alarm(): Promise<void> {
     this.#alarm.fired()
     this.sockets.closeExpired()
+    await this.#budget.release(await this.#server.eraseIfDue())
+    if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
+      return this.#deleteAttachments()
+    }
+    this.#scheduleErasure()
+
     if (this.#idleMs === 0 || [...this.sockets.all.values()].some(({ record }) => record.isPresent))
       this.#postponeExpiry()
     const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY)
@@ -235,6 +242,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.#alarm.noLaterThan(Date.now() + SECOND_MS)
   }
 
+  #scheduleErasure(): void {
+    const { erasesAtMs, head } = this.#server.log
+    if (head.seq > 0 || !this.#server.isPastUndeleting) {
+      this.#alarm.noLaterThan(erasesAtMs)
+    }
+  }
+
   get #idleMs(): number {
     return DOCUMENT_IDLE_MS.read('DOCUMENT_IDLE_MS', this.env.DOCUMENT_IDLE_MS)
   }
@@ -253,6 +267,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       used: ({ payer }) => {
         markStored(this.ctx.storage)
         this.#noteUse(payer?.())
+        this.#scheduleErasure()
       },
     })
   }
@@ -304,6 +319,8 @@ export class DocumentLog extends SocketObject<LogSettings> {
       !this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)
     )
       return
+    // Other members would append this edit, even if it comes from a removed device.
+    if (frame.kind === 'edit' && this.sockets.isInDoubt(socket)) return
     if (frame.kind === 'sweep') return void this.sockets.sweep()
     // After a failed write, memory may no longer match storage, so restart the object.
     return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
@@ -317,13 +334,32 @@ export class DocumentLog extends SocketObject<LogSettings> {
       peer: () => fromBase64url(this.sockets.tagsOf(socket).peer ?? ''),
       denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
       send: (frame) => void this.sockets.send(socket, frame),
-      pay: (amount) => this.#budget.pay(payer(), { ...amount, retentionDays: RETENTION_DAYS_MAX }),
+      pay: (amount, options) =>
+        this.#budget.pay(options?.mayUseReserve ? withReserve(payer()) : payer(), {
+          ...amount,
+          retentionDays: RETENTION_DAYS_MAX,
+        }),
+      confirmAccess: () => this.sockets.confirmAccess(socket),
+      standingOf: (id) => this.#standingOf(id, this.sockets.leaseOf(socket)),
       release: (bytes) => this.ctx.waitUntil(this.#budget.release(bytes)),
       save: () => this.sockets.save(socket, record),
       close: (refusal) => this.sockets.close(socket, refusal),
     }
     this.#server.clients.add(client)
     return client
+  }
+
+  async #standingOf(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {
+    if (lease === undefined) {
+      return 'usable'
+    }
+
+    const id = peerIdText(key)
+    const owner = await findOwner(this.env, networkOfRoom(this.ctx.id.name ?? ''), id)
+    if (owner === undefined || owner.userId === lease.grant?.userId) {
+      return 'usable'
+    }
+    return owner.isKeyExposed || owner.id !== id ? 'exposed' : 'foreign'
   }
 
   /**
