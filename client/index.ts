@@ -22,6 +22,7 @@ export type {
   Channel,
   ChannelOptions,
   Claims,
+  Connecting,
   ConnectOptions,
   Contact,
   Feature,

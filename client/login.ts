@@ -1,39 +1,26 @@
-// `connect()` with the option `auth`. It asks the application's login handler who is logged in, and
-// opens that user's identity. Without an answer, it opens the identity of the last user.
+// `connect()` with the option `auth`. It opens the identity of the user whom the application's
+// login handler names (login-start.ts). Without an answer, it opens that of the last user.
 
-import type { LoginGrant, LoginRequest } from '../protocol/core/access/login.ts'
+import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { utf8 } from '../protocol/core/base/bytes.ts'
 import { toBase64url } from '../protocol/core/base/encoding.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { IDENTITY_NAME_LENGTH_MAX } from '../protocol/core/identity/storage/limits.ts'
-import type { ConnectOptions, IdentitySecret, Waypost } from './core/api.ts'
-import { clientOf } from './core/client.ts'
-import { type Auth, askHandler, checkAuth } from './core/edge/login-handler.ts'
+import type { ConnectOptions, IdentitySecret } from './core/api.ts'
+import type { WaypostClient } from './core/client.ts'
+import type { Auth } from './core/edge/login-handler.ts'
 import { LoginSession, secretIn, signedOutError } from './core/edge/login-session.ts'
 import { openSuite } from './core/identity/identity.ts'
-import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'
-
-/** How long a device waits for the handler before it starts offline, as its last user. */
-const OFFLINE_AFTER_MS = 5_000
-
-type Edges = string | readonly string[]
-
-/** `waypost/node` adds the folder in which identities are stored. */
-type LoginOptions = ConnectOptions & { readonly directory?: string }
+import { markOutdated } from './core/identity/identity-manager.ts'
+import type { LastUser, LoginOptions, LoginStart } from './login-start.ts'
 
 export async function connectWithLogin(
-  edge: Edges,
   { auth, secret, directory, ...options }: LoginOptions,
-  open: (edge: Edges, options: ConnectOptions, login: LoginSession) => Promise<Waypost>,
-): Promise<Waypost> {
-  checkLoginOptions({ auth, secret, ...options } as ConnectOptions)
-  const lastUser = new LastUser(auth as Auth, directory)
-
+  start: LoginStart,
+  open: (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>,
+): Promise<WaypostClient> {
   const isReplacing = options.replace?.identity === true
-  const { session, firstGrant } = await logIn(auth as Auth, lastUser, {
-    usesServerSecret: secret === undefined && !isReplacing,
-    signal: options.signal,
-  })
+  const { session, firstGrant } = await logIn(auth as Auth, start, options.signal)
   const { userId } = session
   const name = await identityNameOf(userId)
 
@@ -57,7 +44,8 @@ export async function connectWithLogin(
   // `token` is for the second client that a replacement connects.
   const identity = { name, secret: identitySecret, ...(directory !== undefined && { directory }) }
   const token = async () => (await session.request({ action: 'connect' })).token
-  const waypost = await open(edge, { ...options, identity, token }, session)
+  const client = await open({ ...options, identity, token }, session)
+  const waypost = client.api
 
   const currentId = isReplacing ? waypost.id : (session.grant?.id ?? waypost.id)
   if (currentId !== waypost.id) {
@@ -67,38 +55,18 @@ export async function connectWithLogin(
     })
   }
 
-  followLogin(waypost, session, lastUser)
-  return waypost
-}
-
-function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): void {
-  checkAuth(auth as Auth)
-
-  if (identity !== undefined || token !== undefined) {
-    throw new TypeError('connect: `auth` replaces `identity` and `token`, so leave those out')
-  }
-
-  if (secret !== undefined && typeof secret !== 'function') {
-    throw new TypeError('connect: secret must be a function, which is called once per device')
-  }
+  followLogin(client, session, start.lastUser)
+  return client
 }
 
 /** `firstGrant` is undefined after an offline start. */
 async function logIn(
   auth: Auth,
-  lastUser: LastUser,
-  { usesServerSecret, signal }: { usesServerSecret: boolean; signal: AbortSignal | undefined },
+  { lastUser, lastUserId, firstAnswer }: LoginStart,
+  signal: AbortSignal | undefined,
 ): Promise<{ session: LoginSession; firstGrant?: LoginGrant }> {
-  const lastUserId = await lastUser.get()
-
-  // A device without a last user will probably need the secret, and saves a request by asking now.
-  const wantsSecret = usesServerSecret && lastUserId === undefined
-  const request: LoginRequest = { action: 'connect', wantsSecret }
-  const patience = lastUserId === undefined ? undefined : AbortSignal.timeout(OFFLINE_AFTER_MS)
-  const cancel = AbortSignal.any([signal, patience].filter((each) => each !== undefined))
-
   try {
-    const answer = await askHandler(auth, request, cancel)
+    const answer = await firstAnswer
     if (typeof answer === 'string' || answer.userId !== lastUserId) {
       lastUser.forget(lastUserId)
     }
@@ -121,8 +89,7 @@ async function logIn(
 }
 
 /** Closes the client when its login ends, and keeps track of the device's last user. */
-function followLogin(waypost: Waypost, session: LoginSession, lastUser: LastUser): void {
-  const client = clientOf(waypost)
+function followLogin(client: WaypostClient, session: LoginSession, lastUser: LastUser): void {
   const { failures } = client.parts
   lastUser.set(session.userId)
 
@@ -131,7 +98,7 @@ function followLogin(waypost: Waypost, session: LoginSession, lastUser: LastUser
     session.fresh().catch(failures.reporter('checking the login'))
   })
 
-  waypost.on('close', (error) => {
+  client.api.on('close', (error) => {
     stopWatching()
 
     // After a replacement, the device's other tabs may have connected again already.
@@ -154,47 +121,4 @@ async function identityNameOf(userId: string): Promise<string> {
 
   const { hash } = await openSuite()
   return `#${toBase64url(await hash.sha256(utf8(JSON.stringify(userId))))}`
-}
-
-/**
- * Remembers who was last logged in on this device. Node and workers have no `localStorage`, so
- * there it is the user of the only stored identity.
- */
-class LastUser {
-  readonly #key: string
-  readonly #directory: string | undefined
-  readonly #storage = typeof document === 'undefined' ? undefined : globalThis.localStorage
-
-  constructor(auth: Auth, directory: string | undefined) {
-    this.#key = `waypost user ${typeof auth === 'string' ? auth : ''}`
-    this.#directory = directory
-  }
-
-  async get(): Promise<string | undefined> {
-    if (this.#storage !== undefined) {
-      return this.#storage.getItem(this.#key) ?? undefined
-    }
-
-    const [only, ...others] = await identitiesIn(this.#directory).list()
-    const isUserId = only !== undefined && /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/.test(only.name)
-    return isUserId && others.length === 0 ? decodeURIComponent(only.name) : undefined
-  }
-
-  set(userId: string): void {
-    this.#storage?.setItem(this.#key, userId)
-  }
-
-  /** Does nothing if another user has logged in since. */
-  forget(userId: string | undefined): void {
-    if (this.#storage?.getItem(this.#key) === userId) {
-      this.#storage?.removeItem(this.#key)
-    }
-  }
-
-  /** Calls `changed` when another tab changes the user. Returns a function that stops watching. */
-  watch(changed: () => void): () => void {
-    const listener = ({ key }: StorageEvent) => key === this.#key && changed()
-    globalThis.addEventListener?.('storage', listener)
-    return () => globalThis.removeEventListener?.('storage', listener)
-  }
 }

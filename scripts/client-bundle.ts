@@ -18,7 +18,8 @@ const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
  * each set of features that shares some code.
  */
 const CHUNKS = {
-  core: 'client/connect.ts',
+  connect: 'client/connect.ts',
+  core: 'client/start-client.ts',
   requests: 'client/core/edge/requests.ts',
   direct: 'client/core/webrtc/direct-connections.ts',
   cryptography: 'protocol/core/crypto/suite-selector.ts',
@@ -104,9 +105,10 @@ export async function bundleClient({
     chunkFileNames: chunkNames,
     codeSplitting: {
       groups: Object.entries(chunks).map(([name, path]) => ({
-        // A page finds the core in its first file.
-        name: isPage && name === 'core' ? 'waypost' : name,
-        test: (id) => id === join(root, path) || (isPage && name === 'core' && id === PAGE_ENTRY),
+        // A page finds `connect` in its first file.
+        name: isPage && name === 'connect' ? 'waypost' : name,
+        test: (id) =>
+          id === join(root, path) || (isPage && name === 'connect' && id === PAGE_ENTRY),
         includeDependenciesRecursively: true,
       })),
     },

@@ -321,6 +321,24 @@ export interface Waypost extends Closable {
   readonly on: On<ClientEvents>
 }
 
+/** The result of `connect()`: a promise of the client, through which you can already join rooms. */
+export interface Connecting extends Promise<Waypost> {
+  /**
+   * Joins a room like `waypost.join()`, but sooner, because the request leaves while most of the
+   * client is still downloading. It also rejects if `connect()` does. `timeoutMs` and `signal`
+   * apply from this call on.
+   *
+   * @example
+   * const connecting = connect('/edge')
+   * const room = await connecting.join('lobby')
+   * const waypost = await connecting
+   */
+  join<Presence extends object = Fields>(
+    room: string,
+    options?: JoinOptions<Presence>,
+  ): Promise<Room<Presence>>
+}
+
 /** The options of `waypost.signOut()`. */
 export interface SignOutOptions {
   /** Signs out at once, even if edits or mail are lost. */

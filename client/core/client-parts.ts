@@ -8,6 +8,7 @@ import type { ConnectOptions, Waypost } from './api.ts'
 import { Failures } from './base/failures.ts'
 import { loadCode } from './base/lazy-code.ts'
 import type { IdentityChoice } from './base/types.ts'
+import type { EarlyJoins } from './edge/early-join.ts'
 import { Edges } from './edge/edges.ts'
 import type { TokenProvider } from './edge/tokens.ts'
 import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
@@ -26,11 +27,12 @@ export interface ClientOptions {
    */
   notDirect: DeclineReason | undefined
   /** The application's own ICE servers, which replace those of the edge. */
-  readonly iceServers: readonly IceServer[] | undefined
+  readonly iceServers?: readonly IceServer[] | undefined
   readonly traceparent: (() => string | undefined) | undefined
   readonly tokens?: TokenProvider | undefined
   /** Set if the application has passed `auth` to `connect()`. */
   readonly login?: Login | undefined
+  readonly earlyJoins?: EarlyJoins
   readonly replace?: ConnectOptions['replace']
   /** Connects another client with the same edges and options, apart from these changes. */
   reconnect?(changes: object): Promise<Waypost>

@@ -5,13 +5,12 @@
 
 import { DropCounts, type DropReason } from '../../protocol/core/base/drops.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { type Lazy, lazy } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { VERSION } from '../../protocol/core/base/version.ts'
 import { hasContent } from '../../protocol/core/channels/messages.ts'
 import { LATE_ATTEMPT_MS } from '../../protocol/core/reconnecting-socket/limits.ts'
-import { JOIN_WITHIN_MS, TIMEOUT_MAX_MS } from '../../protocol/core/room/client/limits.ts'
+import { JOIN_WITHIN_MS } from '../../protocol/core/room/client/limits.ts'
 import { type KnownMember, lacks } from '../../protocol/core/room/client/roster.ts'
 import { newCredentials } from '../../protocol/core/room/key/credentials.ts'
 import {
@@ -32,11 +31,11 @@ import type {
   Via,
   Waypost,
 } from './api.ts'
+import { checkJoin } from './base/check-join.ts'
 import { nowMs } from './base/clock.ts'
 import { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
 import { type FeatureName, importHint, missingFeatureError } from './base/missing-feature.ts'
-import { checkOptions } from './base/options.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
 import { addressOf, belongsTo, type ClientReport, type Endpoint } from './base/types.ts'
 import { Channels, loadStreams } from './channels/channels.ts'
@@ -208,11 +207,8 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   // ---- rooms ------------------------------------------------------------------------------------
 
   async #join(name: string, options: JoinOptions<Fields> = {}): Promise<Room<Fields>> {
-    checkOptions('join', options, ['presence', 'password', 'timeoutMs', 'signal'], TIMEOUT_MAX_MS)
+    checkJoin(name, options)
     const { presence = {}, password, timeoutMs, signal } = options
-    if (typeof name !== 'string') throw new TypeError('join: the room must be a string')
-    if (!isRoomName(name) || isReservedName(name))
-      throw new RangeError(`join: invalid room name: ${JSON.stringify(name)}`)
     mergePresence({}, presence) // Rejects an invalid presence before we join.
     if (this.#isClosed) throw new WaypostError('closed', 'this Waypost is closed')
     if (signal?.aborted)
@@ -223,10 +219,15 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       void this.rooms.get(name)?.leave()
     }
 
-    const { suite, identity } = this.parts
-    const room =
-      this.rooms.get(name) ??
-      this.makeRoom(name, { credentials: newCredentials(suite, identity.key.preimage), password })
+    const { suite, identity, earlyJoins } = this.parts
+    const earlyJoin = earlyJoins?.take(name)
+    if (password !== undefined) {
+      earlyJoin?.abandon()
+    }
+
+    const begun = earlyJoin?.isOver ? undefined : earlyJoin
+    const credentials = begun?.credentials ?? newCredentials(suite, identity.key.preimage)
+    const room = this.rooms.get(name) ?? this.makeRoom(name, { credentials, password, earlyJoin })
     if (room.password !== password) throw wrongPasswordError(name)
     known?.updatePresence(presence)
     const view = known ?? new RoomView(room, this, presence)
@@ -234,7 +235,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     const handle = view.open()
     clients.set(handle, this)
     room.view = view
-    room.start()
+    room.start(begun?.hello)
     await room
       .wait(signal, timeoutMs ?? this.parts.joinTimeoutMs ?? JOIN_WITHIN_MS)
       .catch((error) => {

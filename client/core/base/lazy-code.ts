@@ -2,12 +2,15 @@
 // the network is down, or if a new release has replaced the site's scripts.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { sleep } from '../../../protocol/core/base/promises.ts'
+import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 
 /** A caller that can report the failure waits for this many attempts, which take under a second. */
 const ATTEMPTS = 3
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 5_000
+
+/** Browsers let a download hang for minutes. This is ample for the core on a 2G network. */
+export const DOWNLOAD_TIMEOUT_MS = 60_000
 
 export interface LoadOptions {
   /**
@@ -44,4 +47,12 @@ export async function loadCode<Code>(
 
     await sleep(Math.min(RETRY_BASE_MS * 2 ** (failures - 1), RETRY_MAX_MS))
   }
+}
+
+/** Waits for downloads on behalf of a call that has no timeout of its own. */
+export function awaitCode<Code>(downloads: Promise<Code>): Promise<Code> {
+  return withDeadline(downloads, DOWNLOAD_TIMEOUT_MS, () => {
+    const message = `a part of the client did not load in ${DOWNLOAD_TIMEOUT_MS} ms`
+    throw new WaypostError('edge-unreachable', message, { hint: 'Check the network connection.' })
+  })
 }

@@ -4,7 +4,7 @@
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
-import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
+import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 import type { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
 import type { RecordChannel } from '../../../protocol/core/session/records/record-layer.ts'

@@ -22,6 +22,7 @@ import {
   REFUSAL,
   RENEW_LEASE,
 } from '../../../protocol/core/wire/frame-registry.ts'
+import type { EarlyJoin } from './early-join.ts'
 import type { Edge } from './edge.ts'
 import { loadRequests } from './edge.ts'
 import type { Edges } from './edges.ts'
@@ -30,7 +31,12 @@ import type { TunnelSocket } from './tunnel-socket.ts'
 
 export type EdgeSocketInput =
   | SocketInput
-  | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
+  | {
+      readonly kind: 'socketMessage'
+      readonly socket: number
+      readonly bytes: Uint8Array
+      readonly receivedAtMs?: number | undefined
+    }
 
 export type EdgeSocketEffect =
   | SocketEffect
@@ -46,6 +52,8 @@ export interface EdgeSocketOptions {
   readonly room?: string | undefined
   /** True if the route has no join frame, and so cannot issue a first pass during the upgrade. */
   readonly needsPass?: boolean
+  /** The first attempt, if the page's first script has begun it. */
+  readonly earlyJoin?: EarlyJoin | undefined
   readonly dispatch: (input: EdgeSocketInput) => void
 }
 
@@ -71,6 +79,7 @@ export class EdgeSocket {
    * has abandoned that socket.
    */
   #isSilent = false
+  #isFirstSocket = true
   /**
    * This socket's key in `Edge.rejections`. Undefined for a room or topic that the application
    * opened itself.
@@ -104,9 +113,15 @@ export class EdgeSocket {
    * Opens a socket. `offered` lists the WebSocket subprotocols, which carry the hello and the pass.
    */
   open(socket: number, offered: string[]): void {
-    const { path, dispatch } = this.#options
-    const url = this.edge.address(path)
-    url.protocol = url.protocol === 'https:' ? 'wss:' : 'ws:'
+    const { path, earlyJoin, dispatch } = this.#options
+    const url = this.edge.socketAddress(path)
+
+    const early = earlyJoin?.adopt(this.edge, offered)
+    if (earlyJoin !== undefined && early === undefined && this.#isFirstSocket) {
+      dispatch({ kind: 'preceded' })
+    }
+    this.#isFirstSocket = false
+
     const closed = ({ code, reason }: { code: number; reason: string }) => {
       if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted)
         this.#closeError = closeError(this.edge, code, reason)
@@ -115,7 +130,10 @@ export class EdgeSocket {
     }
     this.#isSilent = true
     try {
-      this.#socket = this.edge.tunnel?.open(url, offered) ?? this.edge.openWebSocket(url, offered)
+      this.#socket =
+        early?.socket ??
+        this.edge.tunnel?.open(url, offered) ??
+        this.edge.openWebSocket(url, offered)
     } catch (cause) {
       // The page forbids the socket, for example by its content security policy. We report that to
       // the machine as a failed connection.
@@ -131,15 +149,28 @@ export class EdgeSocket {
     }
     const opened = this.#socket
     this.#socket.binaryType = 'arraybuffer'
-    this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => {
+    const received = (data: string | ArrayBuffer, receivedAtMs?: number) => {
       this.#isSilent = false
       if (typeof data !== 'string')
-        return dispatch({ kind: 'socketMessage', socket, bytes: new Uint8Array(data) })
+        return dispatch({
+          kind: 'socketMessage',
+          socket,
+          bytes: new Uint8Array(data),
+          receivedAtMs,
+        })
       dispatch({ kind: 'socketText', socket, text: data })
       if (data.startsWith(RENEW_LEASE) && this.#socket === opened)
         void this.#renewLease(data, closed)
     }
+    this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => received(data)
     this.#socket.onclose = closed
+
+    for (const { data, receivedAtMs } of early?.messages ?? []) {
+      received(data, receivedAtMs)
+    }
+    if (early?.closeEvent !== undefined) {
+      closed(early.closeEvent)
+    }
   }
 
   async #renewLease(
@@ -210,6 +241,7 @@ export class EdgeSocket {
   stop(reason?: string): void {
     this.#disconnected()
     this.#admission?.abort()
+    this.#options.earlyJoin?.abandon()
     const { edges } = this.#options
     if (reason === 'identity-foreign' && edges.configured.includes(this.edge))
       edges.events.emit('wrongUser')
@@ -229,7 +261,7 @@ export class EdgeSocket {
   }
 
   async #obtainPass(): Promise<void> {
-    const { edges, edge = edges.current, room, needsPass, dispatch } = this.#options
+    const { edges, edge = edges.current, room, needsPass, earlyJoin, dispatch } = this.#options
     this.#admission?.abort()
     this.#admission = new AbortController()
     const { signal } = this.#admission
@@ -239,16 +271,14 @@ export class EdgeSocket {
     try {
       await edge.diagnosis
       if (rejection !== undefined) throw rejection
-      const pass = (
-        await Promise.all([
-          edge.pass(needsPass ? { signal } : { room, signal }),
-          edge.client.tokens?.fresh(room, this),
-        ])
-      ).join('')
+      const pass = await (earlyJoin?.edge === edge && !earlyJoin.isOver
+        ? earlyJoin.pass
+        : edge.passWithToken(needsPass ? { signal } : { room, signal }, room, earlyJoin ?? this))
       if (signal.aborted) return
       this.#admission = this.#admissionError = undefined
       dispatch({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })
     } catch (error) {
+      earlyJoin?.abandon()
       if (signal.aborted) return
       this.#admissionError = error
       // Network failures have the code `edge-unreachable`. Other exceptions, such as those from

@@ -142,6 +142,12 @@ export class Edge {
     return address
   }
 
+  socketAddress(path: string): URL {
+    const address = this.address(path)
+    address.protocol = address.protocol === 'https:' ? 'wss:' : 'ws:'
+    return address
+  }
+
   openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
     return this.client.sockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
   }
@@ -164,6 +170,12 @@ export class Edge {
     if (this.#held !== undefined && Date.now() < this.#held.untilMs) return this.#held.pass
     if (room !== undefined) return toBase64url(await this.signRequest({ room, signal }))
     return (await loadRequests()).sharedPass(this, signal)
+  }
+
+  /** Resolves to all that admits a socket. `socket` is the same object for each of its attempts. */
+  async passWithToken(options: PassOptions, room: string | undefined, socket: object) {
+    const parts = await Promise.all([this.pass(options), this.client.tokens?.fresh(room, socket)])
+    return parts.join('')
   }
 
   /**

@@ -7,7 +7,7 @@ import type {
   Binding,
   MemberAddress,
 } from '../../../protocol/core/session/handshake/channel-binding.ts'
-import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
+import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 import type { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
 import { bothEnds, type Path } from '../base/path.ts'

@@ -10,7 +10,7 @@ import type { LogEntry, Resumption } from '../../../protocol/core/room/client/lo
 import type { EndReason } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { hasPasswordProof } from '../../../protocol/core/room/key/credentials.ts'
-import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
+import { type Hello, makeHello } from '../../../protocol/core/session/handshake/hello.ts'
 import type { HandleState } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { setDeadline } from '../base/deadline.ts'
@@ -125,12 +125,14 @@ export class ActiveRoom {
     this.#entering.promise.catch(() => {}) // The error is reported to each caller of `wait()`.
   }
 
-  /** Starts joining. Later calls do nothing. */
-  start(): void {
+  /** Starts joining. Later calls do nothing. `hello` is that of an early join. */
+  start(hello?: Promise<Hello>): void {
     if (this.#isStarted) return
     this.#isStarted = true
     if (this.password === undefined)
-      void this.connection.start(this.isHidden ? undefined : makeHello(this.#owner.parts.suite))
+      void this.connection.start(
+        this.isHidden ? undefined : (hello ?? makeHello(this.#owner.parts.suite)),
+      )
     else
       loadPasswords()
         .then((code) => code.joinWithPassword(this, this.#owner))

@@ -12,9 +12,10 @@ import {
 } from '../../../protocol/core/room/client/machine.ts'
 import type { Departure, KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
-import type { Hello } from '../../../protocol/core/session/handshake/initiator.ts'
+import type { Hello } from '../../../protocol/core/session/handshake/hello.ts'
 import { HandshakeLoad } from '../../../protocol/core/session/key-exchange/handshake-load.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
+import { type EarlyJoin, roomPath } from '../edge/early-join.ts'
 import { EdgeSocket } from '../edge/edge-socket.ts'
 import type { Edges } from '../edge/edges.ts'
 import type { Identity } from '../identity/identity.ts'
@@ -62,6 +63,7 @@ export interface RoomConnectionOptions {
   readonly metadata: Uint8Array
   readonly firstJoinWithinMs: number
   readonly dropsLostMembers?: boolean
+  readonly earlyJoin?: EarlyJoin | undefined
   /** Called when a socket starts connecting. The client is then idle until the edge answers. */
   onConnecting?(): void
 }
@@ -109,8 +111,13 @@ export class RoomConnection implements Relay {
     } = options
     this.name = room
     this.network = options.network
-    const path = `v1/rooms/${encodeURIComponent(room)}`
-    this.#socket = new EdgeSocket({ edges, path, room, dispatch: (input) => this.dispatch(input) })
+    this.#socket = new EdgeSocket({
+      edges,
+      path: roomPath(room),
+      room,
+      earlyJoin: options.earlyJoin,
+      dispatch: (input) => this.dispatch(input),
+    })
     this.#options = options
     this.listener = listener
     this.machine = new RoomClientMachine({

@@ -30,14 +30,36 @@ export async function nativeSuite(subtle: Subtle, random: Suite['random']): Prom
   const mlDsa = nativeMlDsa(subtle)
   const ed25519 = nativeEd25519(subtle)
 
-  // Creating a key is not enough for ML-DSA, because Deno 2.9 has it but refuses to sign with a
-  // context.
-  const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
-  await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
+  const isSupported = supportsSuite(subtle)
+  if (isSupported === false) {
+    throw new Error('WebCrypto lacks an algorithm')
+  }
+
+  if (isSupported === undefined) {
+    const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
+    await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
+  }
 
   const signatures = identitySignatures(hash, mlDsa, ed25519)
   const status = { hash: 'native', aead: 'native', kem: 'native', signature: 'native' } as const
   return { hash, aead, kem, signatures, ed25519, random, status }
+}
+
+/**
+ * Asks `SubtleCrypto.supports`, which costs no computation. Returns undefined if only a trial can
+ * tell: on older platforms, and in Deno, whose version 2.9 has ML-DSA but cannot sign with a
+ * context.
+ */
+function supportsSuite(subtle: Subtle): boolean | undefined {
+  const platform = subtle.constructor as { supports?(use: string, how: unknown): boolean }
+  if (platform.supports === undefined || 'Deno' in globalThis) {
+    return undefined
+  }
+
+  return (
+    [CHACHA, XWING, 'Ed25519'].every((name) => platform.supports?.('importKey', name)) &&
+    platform.supports('sign', { name: MLDSA, context: PROBE })
+  )
 }
 
 /**

@@ -3,7 +3,7 @@
 // identity.
 
 import { afterEach, describe, expect, it } from 'vitest'
-import { makeHello } from '../../../protocol/core/session/handshake/initiator.ts'
+import { makeHello } from '../../../protocol/core/session/handshake/hello.ts'
 import { type Carried, expectUndisturbed, HONEST, identityOf, pureSuite, Two } from './link-pair.ts'
 
 const suite = await pureSuite()

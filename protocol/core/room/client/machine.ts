@@ -79,7 +79,13 @@ export interface RoomClientConfig {
 
 export type RoomClientInput =
   | SocketInput
-  | { readonly kind: 'socketMessage'; readonly socket: number; readonly bytes: Uint8Array }
+  | {
+      readonly kind: 'socketMessage'
+      readonly socket: number
+      readonly bytes: Uint8Array
+      /** Set if the message has waited in a buffer, which must not delay the room's clock. */
+      readonly receivedAtMs?: number | undefined
+    }
   /**
    * Relays bytes to a member. The machine takes ownership of the payload's buffer, and writes the
    * frame header into the `PAYLOAD_AT` bytes before the payload.
@@ -263,7 +269,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   #receive(input: RoomClientInput, nowMs: number): void {
     switch (input.kind) {
       case 'socketMessage':
-        return this.#message(input.socket, input.bytes, nowMs)
+        return this.#message(input, nowMs)
       case 'socketText':
         if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG) {
           this.#window.pongReceived()
@@ -418,9 +424,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#emit({ kind: 'ended', reason })
   }
 
-  #message(socket: number, bytes: Uint8Array, nowMs: number): void {
+  #message(message: Extract<RoomClientInput, { kind: 'socketMessage' }>, nowMs: number): void {
+    const { socket, bytes, receivedAtMs = nowMs } = message
     if (!this.#socket.received(socket)) return
-    this.#receivedAtMs = nowMs
+    this.#receivedAtMs = receivedAtMs
     const frames = tryFramesOf(bytes)
     if (frames === undefined) return this.#emit({ kind: 'drop', reason: 'malformed' })
     for (const each of frames) {
@@ -510,7 +517,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#entryFrames.push(frame)
     if (frame.kind === 'welcome') {
       this.#lastWelcome = frame
-      this.#clock.welcomed(frame.nowMs, nowMs)
+      this.#clock.welcomed(frame.nowMs, this.#receivedAtMs)
     } else if (frame.kind === 'roster' && frame.last && this.#lastWelcome !== undefined) {
       this.#enter(this.#lastWelcome, nowMs)
     }

@@ -6,43 +6,18 @@ import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
 import { type Identity, isKeyOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
+import { type Hello, makeHello } from './hello.ts'
 import {
   type BoxKeys,
   boxKeys,
   NAME,
   NONCE_0,
-  type SecretKey,
   SIGN_INITIATOR,
   SIGN_RESPONDER,
-  secretKey,
   wipe,
 } from './key-schedule.ts'
-import {
-  type Auth,
-  type M2,
-  RANDOM_BYTES,
-  readAuth,
-  readM2,
-  writeAuth,
-  writeM1,
-  writeM3,
-} from './layout.ts'
+import { type Auth, type M2, readAuth, readM2, writeAuth, writeM3 } from './layout.ts'
 import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'
-
-/**
- * The first handshake message (M1) together with its secret key. M1 does not depend on the
- * recipient, so a client can send it to a whole room when it joins, and every member can answer at
- * once. Each answer produces a separate set of keys.
- */
-export interface Hello {
-  readonly m1: Uint8Array
-  readonly secret: SecretKey
-}
-
-export async function makeHello(suite: Suite): Promise<Hello> {
-  const secret = await secretKey(suite)
-  return { m1: writeM1(suite.random(RANDOM_BYTES), secret.pair.publicKey), secret }
-}
 
 /**
  * Copies the secret key, because several handshakes share one `Hello`, and whoever created it may

@@ -7,7 +7,7 @@
 
 import { concat, utf8 } from '../../base/bytes.ts'
 import { CONTEXTS } from '../../crypto/contexts.ts'
-import { type Hash, type KemKeyPair, SIZES, type Suite } from '../../crypto/suite.ts'
+import { type Hash, SIZES } from '../../crypto/suite.ts'
 import { LINK_ID_BYTES } from './layout.ts'
 
 // Labels for domain separation. Each has a single use and is followed by fixed-length data, so no
@@ -56,16 +56,6 @@ export const RECORD_KEY = utf8('waypost/1 record key')
 export const RECORD_IV = utf8('waypost/1 record iv')
 /** The start of the transcript of a key update. */
 export const REKEY = utf8('waypost/1 rekey')
-
-export interface SecretKey {
-  readonly pair: KemKeyPair
-  readonly seed: Uint8Array
-}
-
-export async function secretKey(suite: Suite): Promise<SecretKey> {
-  const seed = suite.random(SIZES.kemSeed)
-  return { seed, pair: await suite.kem.keyPair(seed) }
-}
 
 const NO_SALT = new Uint8Array(SIZES.hash)
 /** Each of the handshake's keys encrypts only one message, so the nonce can be zero. */

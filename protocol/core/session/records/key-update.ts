@@ -9,12 +9,11 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
+import { type SecretKey, secretKey } from '../handshake/hello.ts'
 import {
   expand,
   REKEY,
   ROOT,
-  type SecretKey,
-  secretKey,
   TRAFFIC_INITIATOR,
   TRAFFIC_RESPONDER,
   takeSecret,

@@ -3,7 +3,7 @@
 // erasure.
 
 import { describe, expect, it } from 'vitest'
-import { makeHello } from '../../../../protocol/core/session/handshake/initiator.ts'
+import { makeHello } from '../../../../protocol/core/session/handshake/hello.ts'
 import { SIGN_RESPONDER, wipe } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import { LINK_ID_BYTES } from '../../../../protocol/core/session/handshake/layout.ts'
 import { PathJoiner } from '../../../../protocol/core/session/handshake/path-joiner.ts'

@@ -3,7 +3,7 @@
 
 import { beforeAll, describe, expect, it } from 'vitest'
 import type { Backend, Suite } from '../../../../protocol/core/crypto/suite.ts'
-import { makeHello } from '../../../../protocol/core/session/handshake/initiator.ts'
+import { makeHello } from '../../../../protocol/core/session/handshake/hello.ts'
 import { LENGTH, typeOf } from '../../../../protocol/core/session/handshake/layout.ts'
 import { eraseSession, type Session } from '../../../../protocol/core/session/handshake/session.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'

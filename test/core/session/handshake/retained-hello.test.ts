@@ -4,7 +4,7 @@ import { setImmediate } from 'node:timers/promises'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
 import { expect, it } from 'vitest'
-import { makeHello } from '../../../../protocol/core/session/handshake/initiator.ts'
+import { makeHello } from '../../../../protocol/core/session/handshake/hello.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { cast, dial, listen, meet } from './peer-pair.ts'
 

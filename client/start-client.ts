@@ -1,47 +1,45 @@
-// Loads a client's features, and creates the client with them. The application chooses most of
-// them by importing them. The checks of users and the reports are not optional.
+// Creates a client from its parts and its features. This is where the core's chunk begins.
 
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted } from '../protocol/core/base/promises.ts'
-import type { Feature, Waypost } from './core/api.ts'
+import type { ConnectOptions } from './core/api.ts'
 import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { WaypostClient } from './core/client.ts'
 import type { ClientParts } from './core/client-parts.ts'
 import { loadRequests } from './core/edge/edge.ts'
+import { loadWebRtc } from './core/link/links.ts'
 import { BLOCKED, setBlocked } from './core/room/blocked-peers.ts'
+import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
 
-/** `open` is missing if the feature has been deleted from the repository. */
-interface FeatureCode {
-  open?(waypost: Waypost): unknown
-}
-
-export interface LoadedFeatures {
-  readonly names: readonly string[]
-  readonly code: readonly FeatureCode[]
-}
-
-const loadUserChecks = () => loadCode<FeatureCode>(() => import('./user-checks.ts'))
+const loadDebugLog = () => loadCode(() => import('./core/debug-log.ts'))
 const loadReports = (options: LoadOptions) =>
   loadCode<FeatureCode>(() => import('./reports.ts'), options)
 
-/** `mayHaveUser` is true if the client has a token or a persistent identity. */
-export async function loadFeatures(
-  features: readonly Feature[],
-  mayHaveUser: boolean,
-): Promise<LoadedFeatures> {
-  const byName = new Map(features.map((feature) => [feature.name, feature]))
-  const downloads = [...byName.values()].map((feature) =>
-    loadCode<FeatureCode>(() => feature.load()),
-  )
-  if (mayHaveUser) {
-    downloads.unshift(loadUserChecks())
+/** Resolves when the client may be handed to the application. */
+export async function startClient(
+  parts: ClientParts,
+  features: LoadedFeatures,
+  { iceServers: chosenServers, debug, signal }: ConnectOptions,
+): Promise<WaypostClient> {
+  const iceServers = chosenServers && (await loadWebRtc()).checkedIceServers(chosenServers)
+  signal?.throwIfAborted()
+
+  const client = createClient({ ...parts, iceServers }, features)
+  startBackgroundWork(client)
+
+  if (debug) {
+    const { startDebugLog } = await loadDebugLog()
+    startDebugLog(client, debug)
   }
 
-  return { names: [...byName.keys()], code: await Promise.all(downloads) }
+  if (parts.isPersistent) {
+    await started(client, signal)
+  }
+  return client
 }
 
 /** All features are open when this returns, so none of them can miss a message. */
-export function createClient(parts: ClientParts, features: LoadedFeatures): WaypostClient {
+function createClient(parts: ClientParts, features: LoadedFeatures): WaypostClient {
   const client = new WaypostClient(parts, {
     chosen: features.names,
     async openUsers(waypost) {
@@ -60,7 +58,7 @@ export function createClient(parts: ClientParts, features: LoadedFeatures): Wayp
  * Once a socket is open, starts the reports, and downloads what the client needs to recover from an
  * outage. By the time of an outage, the site may be unreachable too.
  */
-export function startBackgroundWork(client: WaypostClient): void {
+function startBackgroundWork(client: WaypostClient): void {
   const { edges, failures } = client.parts
   const options = { retryWhile: () => !client.isClosed }
 
@@ -83,7 +81,7 @@ async function restoreBlocked(client: WaypostClient): Promise<void> {
  * Resolves when a client with a persistent identity may be handed to the application. Closes the
  * client if that fails.
  */
-export async function started(
+async function started(
   client: WaypostClient,
   signal = new AbortController().signal,
 ): Promise<void> {
