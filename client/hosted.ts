@@ -12,7 +12,8 @@ import type { Device } from './core/identity/encrypted-storage.ts'
 import { type Identity, openSuite, withSession } from './core/identity/identity.ts'
 import { openPersistentIdentity } from './core/identity/identity-manager.ts'
 import { rootFromSecret } from './core/identity/identity-secret.ts'
-import { createClient, loadFeatures, started } from './open-features.ts'
+import { loadFeatures } from './load-features.ts'
+import { createClient, started } from './start-client.ts'
 
 export {
   attempt,

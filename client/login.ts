@@ -1,5 +1,5 @@
 // `connect()` with the option `auth`. It opens the identity of the user whom the application's
-// login handler names (login-start.ts). Without an answer, it opens that of the last user.
+// login handler names. Without an answer, it opens that of the last user.
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { utf8 } from '../protocol/core/base/bytes.ts'
@@ -8,19 +8,27 @@ import { WaypostError } from '../protocol/core/base/errors.ts'
 import { IDENTITY_NAME_LENGTH_MAX } from '../protocol/core/identity/storage/limits.ts'
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
-import type { Auth } from './core/edge/login-handler.ts'
+import { type Auth, answerTo, checkAuth } from './core/edge/login-handler.ts'
+import { type FirstRequest, lastUserKey, pageStorage, sendFirstRequest } from './core/edge/login-request.ts'
 import { LoginSession, secretIn, signedOutError } from './core/edge/login-session.ts'
 import { openSuite } from './core/identity/identity.ts'
-import { markOutdated } from './core/identity/identity-manager.ts'
-import type { LastUser, LoginOptions, LoginStart } from './login-start.ts'
+import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'
+
+/** `waypost/node` adds the folder in which identities are stored. */
+type LoginOptions = ConnectOptions & { readonly directory?: string }
 
 export async function connectWithLogin(
   { auth, secret, directory, ...options }: LoginOptions,
-  start: LoginStart,
+  sentRequest: FirstRequest | undefined,
   open: (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>,
 ): Promise<WaypostClient> {
+  const given = { auth, secret, ...options } as ConnectOptions
+  checkLoginOptions(given)
+
+  const lastUser = new LastUser(auth as Auth, directory)
+  const request = sentRequest ?? sendFirstRequest(auth as Auth, given, await lastUser.get())
   const isReplacing = options.replace?.identity === true
-  const { session, firstGrant } = await logIn(auth as Auth, start, options.signal)
+  const { session, firstGrant } = await logIn(auth as Auth, lastUser, request, options.signal)
   const { userId } = session
   const name = await identityNameOf(userId)
 
@@ -55,18 +63,31 @@ export async function connectWithLogin(
     })
   }
 
-  followLogin(client, session, start.lastUser)
+  followLogin(client, session, lastUser)
   return client
+}
+
+function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): void {
+  checkAuth(auth as Auth)
+
+  if (identity !== undefined || token !== undefined) {
+    throw new TypeError('connect: `auth` replaces `identity` and `token`, so leave those out')
+  }
+
+  if (secret !== undefined && typeof secret !== 'function') {
+    throw new TypeError('connect: secret must be a function, which is called once per device')
+  }
 }
 
 /** `firstGrant` is undefined after an offline start. */
 async function logIn(
   auth: Auth,
-  { lastUser, lastUserId, firstAnswer }: LoginStart,
+  lastUser: LastUser,
+  { lastUserId, ...request }: FirstRequest,
   signal: AbortSignal | undefined,
 ): Promise<{ session: LoginSession; firstGrant?: LoginGrant }> {
   try {
-    const answer = await firstAnswer
+    const answer = await answerTo(request)
     if (typeof answer === 'string' || answer.userId !== lastUserId) {
       lastUser.forget(lastUserId)
     }
@@ -121,4 +142,47 @@ async function identityNameOf(userId: string): Promise<string> {
 
   const { hash } = await openSuite()
   return `#${toBase64url(await hash.sha256(utf8(JSON.stringify(userId))))}`
+}
+
+/**
+ * Remembers who was last logged in on this device. Node and workers have no `localStorage`, so
+ * there it is the user of the only stored identity.
+ */
+class LastUser {
+  readonly #key: string
+  readonly #directory: string | undefined
+  readonly #storage = pageStorage()
+
+  constructor(auth: Auth, directory: string | undefined) {
+    this.#key = lastUserKey(auth)
+    this.#directory = directory
+  }
+
+  async get(): Promise<string | undefined> {
+    if (this.#storage !== undefined) {
+      return this.#storage.getItem(this.#key) ?? undefined
+    }
+
+    const [only, ...others] = await identitiesIn(this.#directory).list()
+    const isUserId = only !== undefined && /^(?:[\w.!~*'()-]|%[0-9A-F]{2})+$/.test(only.name)
+    return isUserId && others.length === 0 ? decodeURIComponent(only.name) : undefined
+  }
+
+  set(userId: string): void {
+    this.#storage?.setItem(this.#key, userId)
+  }
+
+  /** Does nothing if another user has logged in since. */
+  forget(userId: string | undefined): void {
+    if (this.#storage?.getItem(this.#key) === userId) {
+      this.#storage?.removeItem(this.#key)
+    }
+  }
+
+  /** Calls `changed` when another tab changes the user. Returns a function that stops watching. */
+  watch(changed: () => void): () => void {
+    const listener = ({ key }: StorageEvent) => key === this.#key && changed()
+    globalThis.addEventListener?.('storage', listener)
+    return () => globalThis.removeEventListener?.('storage', listener)
+  }
 }

@@ -5,8 +5,10 @@ import { orAborted } from '../protocol/core/base/promises.ts'
 import type { ConnectOptions } from './core/api.ts'
 import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { WaypostClient } from './core/client.ts'
-import type { ClientParts } from './core/client-parts.ts'
-import { loadRequests } from './core/edge/edge.ts'
+import type { ClientParts, FirstParts } from './core/client-parts.ts'
+import { missingFeatureError } from './core/base/missing-feature.ts'
+import { type Edge, loadRequests } from './core/edge/edge.ts'
+import { Edges } from './core/edge/edges.ts'
 import { loadWebRtc } from './core/link/links.ts'
 import { BLOCKED, setBlocked } from './core/room/blocked-peers.ts'
 import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
@@ -15,16 +17,28 @@ const loadDebugLog = () => loadCode(() => import('./core/debug-log.ts'))
 const loadReports = (options: LoadOptions) =>
   loadCode<FeatureCode>(() => import('./reports.ts'), options)
 
+/** What the first script hands over. */
+export interface Start {
+  readonly parts: FirstParts
+  readonly urls: readonly URL[]
+  readonly firstEdge: Edge
+}
+
 /** Resolves when the client may be handed to the application. */
 export async function startClient(
-  parts: ClientParts,
+  { parts, urls, firstEdge }: Start,
   features: LoadedFeatures,
   { iceServers: chosenServers, debug, signal }: ConnectOptions,
 ): Promise<WaypostClient> {
+  if (urls.length > 1 && !features.names.includes('failover')) {
+    throw missingFeatureError('connect: a list of edges', 'failover')
+  }
+
   const iceServers = chosenServers && (await loadWebRtc()).checkedIceServers(chosenServers)
   signal?.throwIfAborted()
 
-  const client = createClient({ ...parts, iceServers }, features)
+  const edges = new Edges(urls, parts, firstEdge)
+  const client = createClient({ ...parts, edges, iceServers }, features)
   startBackgroundWork(client)
 
   if (debug) {
@@ -39,7 +53,7 @@ export async function startClient(
 }
 
 /** All features are open when this returns, so none of them can miss a message. */
-function createClient(parts: ClientParts, features: LoadedFeatures): WaypostClient {
+export function createClient(parts: ClientParts, features: LoadedFeatures): WaypostClient {
   const client = new WaypostClient(parts, {
     chosen: features.names,
     async openUsers(waypost) {
@@ -81,7 +95,7 @@ async function restoreBlocked(client: WaypostClient): Promise<void> {
  * Resolves when a client with a persistent identity may be handed to the application. Closes the
  * client if that fails.
  */
-async function started(
+export async function started(
   client: WaypostClient,
   signal = new AbortController().signal,
 ): Promise<void> {

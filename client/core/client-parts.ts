@@ -9,7 +9,8 @@ import { Failures } from './base/failures.ts'
 import { loadCode } from './base/lazy-code.ts'
 import type { IdentityChoice } from './base/types.ts'
 import type { EarlyJoins } from './edge/early-join.ts'
-import { Edges } from './edge/edges.ts'
+import type { EdgeSockets } from './edge/edge.ts'
+import type { Edges } from './edge/edges.ts'
 import type { TokenProvider } from './edge/tokens.ts'
 import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
 import type { Login } from './identity/login.ts'
@@ -54,12 +55,16 @@ export interface ClientParts extends Omit<OpenIdentity, 'storage'>, ClientOption
   readonly isPersistent: boolean
 }
 
+/** What the first script opens. The core adds the edges. */
+export interface FirstParts extends Omit<ClientParts, 'edges'> {
+  readonly sockets: EdgeSockets | undefined
+}
+
 export async function openParts(
-  urls: readonly URL[],
   choice: IdentityChoice | undefined,
   options: ClientOptions,
   signal?: AbortSignal,
-): Promise<ClientParts> {
+): Promise<FirstParts> {
   const isPersistent = choice !== undefined
   // Most browsers have to download cryptography in JavaScript. Loading both at once saves them a
   // round trip.
@@ -70,6 +75,5 @@ export async function openParts(
   const opened = manager
     ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)
     : await newIdentity(suite)
-  const client = { ...options, ...opened, suite, isPersistent, failures: new Failures() }
-  return { ...client, edges: new Edges(urls, { ...client, sockets }) }
+  return { ...options, ...opened, suite, sockets, isPersistent, failures: new Failures() }
 }

@@ -1,5 +1,6 @@
 // Runs the doctor's checks in the order in which they depend on each other.
 
+import { Edges } from '../../client/core/edge/edges.ts'
 import { openParts } from '../../client/core/client-parts.ts'
 import { gather } from '../../client/core/webrtc/local-network.ts'
 import { DEFAULT_NETWORK as NETWORK } from '../../protocol/core/base/names.ts'
@@ -43,13 +44,14 @@ async function* checks(token: string, about: { version: string }): AsyncGenerato
   about.version = info?.version.software ?? 'unknown'
   yield edgeFinding(result)
 
-  const parts = await openParts([new URL('.', location.href)], undefined, {
+  const firstParts = await openParts(undefined, {
     network: NETWORK,
     notDirect: 'relay-only',
     iceServers: undefined,
     joinTimeoutMs: undefined,
     traceparent: undefined,
   })
+  const parts = { ...firstParts, edges: new Edges([new URL('.', location.href)], firstParts) }
   try {
     const { finding, pass } = await passFinding(parts.edges.current, info?.challenge ?? '')
     yield await socketFinding(NETWORK, parts.identity, pass)

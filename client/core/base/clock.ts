@@ -12,6 +12,10 @@
 // Never compare readings of different clocks. `watchClock` reports when the device has slept or its
 // date was changed.
 
+import { nowMs, TIMER_MAX_MS } from './monotonic-time.ts'
+
+export { nowMs, TIMER_MAX_MS }
+
 export interface Alarm {
   readonly atMs: number
   cancel(): void
@@ -22,25 +26,6 @@ export interface Time {
   readonly nowMs: () => number
   /** Calls `ring` once, at `atMs` or soon after, but never synchronously. */
   readonly setAlarm: (atMs: number, ring: () => void) => Alarm
-}
-
-// Starting at the current Unix time keeps the clock far from zero, which the state machines use to
-// mean "long ago".
-let monotonicMs = Date.now()
-let lastReadingMs = performance.now()
-
-/**
- * Monotonic time in whole milliseconds. Only the difference between two readings in the same page
- * or process is meaningful.
- */
-export function nowMs(): number {
-  const readingMs = performance.now()
-  // Summing the differences between readings keeps the clock monotonic even when a test replaces
-  // `performance`.
-  monotonicMs += Math.max(0, readingMs - lastReadingMs)
-  lastReadingMs = readingMs
-  // The extra microsecond compensates for the floating-point error that the additions accumulate.
-  return Math.floor(monotonicMs + 0.001)
 }
 
 /** The device's wall-clock time, in milliseconds since 1970. */
@@ -71,9 +56,6 @@ export function leaseClockMs(): number {
   }
   return atMs + sleptMs
 }
-
-/** Maximum delay that `setTimeout` supports, which is about 24 days. */
-export const TIMER_MAX_MS = 2 ** 31 - 1
 
 interface PendingAlarm extends Alarm {
   readonly ring: () => void

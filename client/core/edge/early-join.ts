@@ -6,10 +6,9 @@
 
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
-import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import { type Hello, makeHello } from '../../../protocol/core/session/handshake/hello.ts'
-import { CLOSE_NORMAL, WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
-import { nowMs } from '../base/clock.ts'
+import { joinSubprotocols, WIRE_VERSION } from '../../../protocol/core/wire/join-request.ts'
+import { nowMs } from '../base/monotonic-time.ts'
 import type { Edge } from './edge.ts'
 
 /** The others see us in the room but get no answer, so we leave if the core takes longer. */
@@ -17,6 +16,9 @@ export const EARLY_JOIN_WAIT_MS = 10_000
 
 /** Allows for the roster of a large room, and an answer to our hello from each member of a small one. */
 export const EARLY_JOIN_BYTES_MAX = 2 ** 20
+
+/** The close code that tells the room that we are not coming back. */
+const CLOSE_NORMAL = 1_000
 
 /** Empty messages take memory too. */
 const MESSAGE_OVERHEAD_BYTES = 100
@@ -97,7 +99,7 @@ export class EarlyJoin {
     const { bytes: peer, sessionSecret: session } = edge.client.identity
     const stay = { logId: 0, position: 0, audience: 0, term: 0, credentials }
     const join = { version: WIRE_VERSION, peer, session, hello: hello.m1, stay, metadata: NO_BYTES }
-    const subprotocols = joinSubprotocols({ kind: 'join', ...join }, pass)
+    const subprotocols = joinSubprotocols(join, pass)
 
     const socket = edge.openWebSocket(edge.socketAddress(roomPath(room)), subprotocols)
     const opened: EarlySocket = { socket, messages: [] }

@@ -17,7 +17,7 @@ import { lazy } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
-import { nowMs } from '../base/clock.ts'
+import { nowMs } from '../base/monotonic-time.ts'
 import type { Failures } from '../base/failures.ts'
 import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import type { Identity } from '../identity/identity.ts'
@@ -116,7 +116,7 @@ export class Edge {
    * kind of work has its own entry, because a token may lack just one right.
    */
   readonly rejections = new Map<string, WaypostError>()
-  readonly client: EdgeClient
+  client: EdgeClient
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
   #held: HeldPass | undefined
   /** Resolves when the pass stored by an earlier session of this identity has been loaded. */

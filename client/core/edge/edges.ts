@@ -58,12 +58,14 @@ export class Edges {
   #starting: Promise<Failover | undefined> | undefined
   readonly #closing = new AbortController()
 
-  constructor(urls: readonly URL[], client: EdgeClient) {
+  /** `first` is the edge of the first URL, if it has already been used for an early join. */
+  constructor(urls: readonly URL[], client: EdgeClient, first?: Edge) {
     if (urls.length > EDGES_MAX || new Set(urls.map(({ href }) => href)).size < urls.length)
       throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
     this.client = { ...client, closed: this.#closing.signal }
-    this.configured = urls.map((url) => new Edge(url, this.client))
+    this.configured = urls.map((url) => (url === first?.url ? first : new Edge(url, this.client)))
     this.current = this.configured[0] as Edge
+    this.current.client = this.client
   }
 
   /** Failover starts at once if there are several edges, and otherwise when a socket fails. */

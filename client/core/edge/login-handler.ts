@@ -1,14 +1,11 @@
-// Sends requests to the application's login handler, which `backend.authorize()` answers.
+// Reads the answers of the application's login handler, which come from `backend.authorize()`.
 
 import type { LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import type { ConnectOptions } from '../api.ts'
+import { type Auth, type SentRequest, sendRequest } from './login-request.ts'
 
-export type Auth = NonNullable<ConnectOptions['auth']>
-
-/** A request that hangs must not stop a socket from reconnecting. */
-const ANSWER_TIMEOUT_MS = 15_000
+export type { Auth }
 
 /** `done` confirms a sign-out, whereas `signed-out` means that nobody was logged in. */
 export type LoginAnswer = LoginGrant | 'done' | 'signed-out'
@@ -25,23 +22,13 @@ export function checkAuth(auth: Auth): void {
  * Rejects with `not-allowed` if the server refuses the request, and with `edge-unreachable` after
  * any other failure, which callers take to be temporary.
  */
-export async function askHandler(
-  auth: Auth,
-  request: LoginRequest,
-  cancel?: AbortSignal,
-): Promise<LoginAnswer> {
-  const timeout = AbortSignal.timeout(ANSWER_TIMEOUT_MS)
-  const signal = cancel ? AbortSignal.any([cancel, timeout]) : timeout
-  const init = {
-    method: 'POST',
-    headers: { 'Content-Type': 'application/json' },
-    body: JSON.stringify(request),
-    signal,
-  }
+export function askHandler(auth: Auth, request: LoginRequest, cancel?: AbortSignal): Promise<LoginAnswer> {
+  return answerTo(sendRequest(auth, request, cancel))
+}
 
+export async function answerTo({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
   try {
-    const response = typeof auth === 'string' ? fetch(auth, init) : auth(init)
-    return await orAborted(Promise.resolve(response).then(readAnswer), signal)
+    return await orAborted(response.then(readAnswer), signal)
   } catch (cause) {
     cancel?.throwIfAborted()
     throw cause instanceof WaypostError ? cause : failure(cause)

@@ -13,7 +13,7 @@ import {
   sessionOf,
 } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
-import { SESSION_BYTES } from '../../../protocol/core/wire/frame-registry.ts'
+import { SESSION_BYTES } from '../../../protocol/core/wire/join-request.ts'
 import type { IdentitySecret, SignOutOptions } from '../api.ts'
 import { loadCode } from '../base/lazy-code.ts'
 import type { Login } from './login.ts'

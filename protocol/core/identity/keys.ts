@@ -12,7 +12,7 @@ import {
   SIZES,
   type Suite,
 } from '../crypto/suite.ts'
-import { SESSION_BYTES } from '../wire/frame-registry.ts'
+import { SESSION_BYTES } from '../wire/join-request.ts'
 
 export async function peerIdOf(hash: Hash, publicKey: Uint8Array): Promise<Uint8Array> {
   checkSize(publicKey, SIZES.signaturePublicKey)

@@ -6,30 +6,15 @@
 // frame. It then forwards the frame to the room, in a header that only the Worker can set, so the
 // room never has to trust the client.
 
-import * as t from '../base/basic-codecs.ts'
-import { fromBase64url, toBase64url } from '../base/encoding.ts'
+import { fromBase64url } from '../base/encoding.ts'
 import {
-  FRAME,
   JOIN_SUBPROTOCOL_PREFIX,
   PASS_SUBPROTOCOL_PREFIX,
   SUBPROTOCOL,
 } from '../wire/frame-registry.ts'
-import type { JoinFrame } from '../wire/frames.ts'
-import { JOIN } from '../wire/join-frame.ts'
+import { type JoinFrame, tryDecode } from '../wire/frames.ts'
 
-const JOIN_FRAME = t.union({ join: JOIN }, { numbers: FRAME })
-
-/**
- * Returns the subprotocols that a client offers: the protocol's name, its join, and either its pass
- * or a pass request.
- */
-export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
-  return [
-    SUBPROTOCOL,
-    JOIN_SUBPROTOCOL_PREFIX + toBase64url(t.encode(JOIN_FRAME, join)),
-    PASS_SUBPROTOCOL_PREFIX + pass,
-  ]
-}
+export { joinSubprotocols } from '../wire/join-request.ts'
 
 /** The admitted `join` frame in base64url. */
 export const JOIN_HEADER = 'x-waypost-join'
@@ -46,7 +31,8 @@ export function offeredJoin(offered: string | null | undefined): JoinFrame | und
     const token = part.trim()
     if (!token.startsWith(JOIN_SUBPROTOCOL_PREFIX)) continue
     const bytes = fromBase64url(token.slice(JOIN_SUBPROTOCOL_PREFIX.length))
-    return bytes && t.tryDecode(JOIN_FRAME, bytes)
+    const frame = bytes && tryDecode(bytes)
+    return frame?.kind === 'join' ? frame : undefined
   }
   return undefined
 }

@@ -17,7 +17,7 @@ import {
   SESSION_BYTES,
   UNDELIVERABLE,
 } from './frame-registry.ts'
-import { JOIN } from './join-frame.ts'
+import { writeJoin } from './join-request.ts'
 
 export type { Lane }
 
@@ -86,6 +86,47 @@ const rejectedMessage = t.record({ seq: t.u32, reason: t.code(REJECTION) })
 const forwarded = { address: t.u32, payload: t.rest }
 const description = { connection: t.u32, round: t.u32, sdp: t.text }
 
+/** What a client tells a room about its stay. Other objects have no use for it. */
+const stay = t.record({
+  /** The log that the client has read up to `position`, or 0 if it wants no replay. */
+  logId: t.u48,
+  position: t.u32,
+  /** Derived from the room's password, or 0. Frames to everyone reach only the same audience. */
+  audience: t.u48,
+  /** The highest `connectedAtMs` that the client has seen, which later terms must exceed. */
+  term: t.u48,
+  credentials: t.rest,
+})
+
+const joinStart = t.record({
+  version: t.u8,
+  peer,
+  /**
+   * The client sends its session secret here, and the Worker replaces it with the session id (see
+   * `sessionOf`).
+   */
+  session,
+  /** The first handshake message, which the room forwards to every member. It may be empty. */
+  hello: t.sized(t.rest),
+})
+
+export interface Join extends t.Infer<typeof joinStart> {
+  readonly stay?: t.Infer<typeof stay>
+  readonly metadata: Uint8Array
+}
+
+const stayBytes = t.sized(t.rest, t.u8)
+
+const join: t.Codec<Join> = {
+  write: writeJoin,
+  read: (from) => {
+    const start = joinStart.read(from)
+    const bytes = stayBytes.read(from)
+    const optional = bytes.length > 0 && { stay: t.decode(stay, bytes) }
+    return { ...start, ...optional, metadata: from.rest() }
+  },
+}
+
 const welcome = t.record({
   version: t.u8,
   resumed: t.flag,
@@ -111,7 +152,7 @@ const FRAMES = t.union(
   {
     batch: { frames: t.list(t.sized(t.rest)) },
     refusal: { code: t.code(REFUSAL), refusedType: t.u8, retryAfterMs: t.u32 },
-    join: JOIN,
+    join,
     welcome: t.extensible(welcome),
     roster: { last: t.flag, members: t.list(member) },
     /** `hello` is empty in large rooms. */

@@ -1,0 +1,56 @@
+// Writes the request with which a client joins. This is all of the wire format that a page's first
+// script needs, so it uses neither the registry nor the codecs. frames.ts reads the frame.
+
+import { Writer } from '../base/bytes.ts'
+import { toBase64url } from '../base/encoding.ts'
+import type { Join } from './frames.ts'
+
+/** The WebSocket subprotocol of this version. */
+export const SUBPROTOCOL = 'waypost.1'
+/**
+ * Prefix of the second subprotocol, which holds the `join` frame in base64url. Sending the join
+ * with the upgrade request saves a round trip.
+ */
+export const JOIN_SUBPROTOCOL_PREFIX = 'waypost.join.'
+/**
+ * Prefix of the third subprotocol, which holds the pass. Sending the pass in a header keeps it out
+ * of logged URLs.
+ */
+export const PASS_SUBPROTOCOL_PREFIX = 'waypost.pass.'
+export const WIRE_VERSION = 1
+export const JOIN_FRAME_TYPE = 0x10
+export const SESSION_BYTES = 16
+
+/**
+ * Returns the subprotocols that a client offers: the protocol's name, its join, and either its pass
+ * or a pass request.
+ */
+export function joinSubprotocols(join: Join, pass: string): string[] {
+  const frame = new Writer().u8(JOIN_FRAME_TYPE)
+  writeJoin(join, frame)
+
+  return [
+    SUBPROTOCOL,
+    JOIN_SUBPROTOCOL_PREFIX + toBase64url(frame.done()),
+    PASS_SUBPROTOCOL_PREFIX + pass,
+  ]
+}
+
+export function writeJoin({ version, peer, session, hello, stay, metadata }: Join, to: Writer): void {
+  const stayBytes = new Writer()
+  if (stay !== undefined) {
+    const u48 = (value: number) => stayBytes.u16(Math.floor(value / 2 ** 32)).u32(value % 2 ** 32)
+    u48(stay.logId).u32(stay.position)
+    u48(stay.audience)
+    u48(stay.term).bytes(stay.credentials)
+  }
+
+  if (hello.length > 0xffff || stayBytes.length > 0xff) {
+    throw new RangeError('the hello or the credentials of a join are too long')
+  }
+
+  to.u8(version).bytes(peer).bytes(session)
+  to.u16(hello.length).bytes(hello)
+  to.u8(stayBytes.length).bytes(stayBytes.done())
+  to.bytes(metadata)
+}
