@@ -9,7 +9,12 @@ import { IDENTITY_NAME_LENGTH_MAX } from '../protocol/core/identity/storage/limi
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
 import { type Auth, answerTo, checkAuth } from './core/edge/login-handler.ts'
-import { type FirstRequest, lastUserKey, pageStorage, sendFirstRequest } from './core/edge/login-request.ts'
+import {
+  type FirstRequest,
+  lastUserKey,
+  pageStorage,
+  sendFirstRequest,
+} from './core/edge/login-request.ts'
 import { LoginSession, secretIn, signedOutError } from './core/edge/login-session.ts'
 import { openSuite } from './core/identity/identity.ts'
 import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'

@@ -1,6 +1,7 @@
 // Bundles the client for the npm package, for pages without a bundler, and for size measurements.
 
-import { join, win32 } from 'node:path'
+import { readFileSync } from 'node:fs'
+import { basename, join, win32 } from 'node:path'
 import { type OutputChunk, type Plugin, rolldown } from 'rolldown'
 import manifest from '../package.json' with { type: 'json' }
 import { root } from './paths.ts'
@@ -19,6 +20,9 @@ const COMPILE_AHEAD = '//# allFunctionsCalledOnLoad'
  */
 const CHUNKS = {
   connect: 'client/connect.ts',
+  // Stored identities and logins need these two, and must not wait for the core.
+  clock: 'client/core/base/clock.ts',
+  codecs: 'protocol/core/base/basic-codecs.ts',
   core: 'client/start-client.ts',
   requests: 'client/core/edge/requests.ts',
   direct: 'client/core/webrtc/direct-connections.ts',
@@ -37,6 +41,41 @@ const PACKAGE_CHUNKS = {
  * would send both to every page, so the package includes the part that this module uses.
  */
 const KEY_SCHEDULE = 'protocol/core/room/key/crypto/schedule.ts'
+
+const COPY_SUFFIX = '?copy'
+
+/**
+ * Does the same for a page. If the core shared noble's helpers with the JavaScript cryptography, a
+ * join would have to wait for the core.
+ */
+const keyScheduleCopy: Plugin = {
+  name: 'key-schedule-copy',
+  async resolveId(id, importer = '') {
+    const isOfKeySchedule = importer === join(root, KEY_SCHEDULE) && isPackageImport(id)
+    if (!isOfKeySchedule && !importer.endsWith(COPY_SUFFIX)) {
+      return undefined
+    }
+
+    const original = await this.resolve(id, importer.replace(COPY_SUFFIX, ''))
+    return original && original.id + COPY_SUFFIX
+  },
+  load: (id) =>
+    id.endsWith(COPY_SUFFIX) ? readFileSync(id.replace(COPY_SUFFIX, ''), 'utf8') : null,
+}
+
+/** Rolldown keeps its helpers in a file that a page would discover only when the core arrives. */
+const runtimePreload: Plugin = {
+  name: 'runtime-preload',
+  renderChunk(code, { name }, _options, { chunks }) {
+    const runtime = Object.values(chunks).find((chunk) => chunk.name === 'rolldown-runtime')
+    if (name !== 'waypost' || runtime === undefined) {
+      return null
+    }
+
+    // The chunks that import the file report a failure.
+    return `import('./${basename(runtime.fileName)}').catch(() => {});\n${code}`
+  },
+}
 
 /** `waypost.js` exports these entry points of the package, because a page imports only one URL. */
 const PAGE_EXPORTS = ['.', './calls', './failover', './mail', './peer-exchange']
@@ -66,6 +105,24 @@ function isLeftToApplication(id: string, importer = ''): boolean {
   return isPackageImport(id) && importer !== join(root, KEY_SCHEDULE)
 }
 
+function groupOf(name: string, ids: readonly string[]) {
+  return { name, test: (id: string) => ids.includes(id), includeDependenciesRecursively: true }
+}
+
+function groupsOf(chunks: Readonly<Record<string, string>>) {
+  return Object.entries(chunks).map(([name, path]) => groupOf(name, [join(root, path)]))
+}
+
+/**
+ * Without a bundler, nothing preloads a chunk's imports, and each would cost a round trip. So the
+ * first file also has the small modules that the core imports.
+ */
+function pageGroups() {
+  const { connect, clock, codecs, ...later } = CHUNKS
+  const first = [PAGE_ENTRY, ...[connect, clock, codecs].map((path) => join(root, path))]
+  return [groupOf('waypost', first), ...groupsOf(later)]
+}
+
 export interface ClientBundleOptions {
   /** The source path of each entry point, keyed by its output name. */
   readonly entries: Readonly<Record<string, string>>
@@ -87,7 +144,7 @@ export async function bundleClient({
   plugins = [],
 }: ClientBundleOptions): Promise<readonly OutputChunk[]> {
   const isPage = use === 'page'
-  const chunks = isPage ? CHUNKS : PACKAGE_CHUNKS
+  const groups = isPage ? pageGroups() : groupsOf(PACKAGE_CHUNKS)
 
   await using bundle = await rolldown({
     cwd: root,
@@ -95,7 +152,7 @@ export async function bundleClient({
     platform: 'browser',
     external: isPage ? /^node:/ : isLeftToApplication,
     preserveEntrySignatures: isPage ? 'allow-extension' : 'strict',
-    plugins: [...plugins, pageEntry],
+    plugins: [...plugins, pageEntry, ...(isPage ? [keyScheduleCopy, runtimePreload] : [])],
   })
 
   const { output } = await bundle.generate({
@@ -103,15 +160,7 @@ export async function bundleClient({
     minify: isPage,
     ...(isPage && { postBanner: COMPILE_AHEAD }),
     chunkFileNames: chunkNames,
-    codeSplitting: {
-      groups: Object.entries(chunks).map(([name, path]) => ({
-        // A page finds `connect` in its first file.
-        name: isPage && name === 'connect' ? 'waypost' : name,
-        test: (id) =>
-          id === join(root, path) || (isPage && name === 'connect' && id === PAGE_ENTRY),
-        includeDependenciesRecursively: true,
-      })),
-    },
+    codeSplitting: { groups },
   })
   return output.filter((file) => file.type === 'chunk')
 }

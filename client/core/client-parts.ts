@@ -28,7 +28,7 @@ export interface ClientOptions {
    */
   notDirect: DeclineReason | undefined
   /** The application's own ICE servers, which replace those of the edge. */
-  readonly iceServers?: readonly IceServer[] | undefined
+  readonly iceServers: readonly IceServer[] | undefined
   readonly traceparent: (() => string | undefined) | undefined
   readonly tokens?: TokenProvider | undefined
   /** Set if the application has passed `auth` to `connect()`. */

@@ -1,7 +1,7 @@
 // Runs the doctor's checks in the order in which they depend on each other.
 
-import { Edges } from '../../client/core/edge/edges.ts'
 import { openParts } from '../../client/core/client-parts.ts'
+import { Edges } from '../../client/core/edge/edges.ts'
 import { gather } from '../../client/core/webrtc/local-network.ts'
 import { DEFAULT_NETWORK as NETWORK } from '../../protocol/core/base/names.ts'
 import { type NatType, natOf } from '../../protocol/core/webrtc/paths/nat.ts'

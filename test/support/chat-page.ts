@@ -13,13 +13,13 @@ import { dist, root, withForwardSlashes } from '../../scripts/paths.ts'
 import type { TestBrowser } from './browser.ts'
 
 /**
- * The page reads the edge's address from its URL fragment. It tries twice to connect. The second
+ * The page reads the edge's address from its URL fragment, and its options from the query. It tries twice to connect. The second
  * page sends a message to the first.
  */
 const SOURCE = `import { connect } from 'waypost'
-const open = () => connect(location.hash.slice(1))
-const waypost = await open().catch(open)
-const room = await waypost.join('lobby', { presence: { name: 'Ada' } })
+const options = JSON.parse(decodeURIComponent(location.search.slice(1)) || '{}')
+const join = () => connect(location.hash.slice(1), options).join('lobby', { presence: { name: 'Ada' } })
+const room = await join().catch(join)
 const chat = room.channel('chat')
 const done = () => { globalThis.hasChatted = true }
 chat.on('message', done)
@@ -63,7 +63,7 @@ export class ChatPage {
       const built = await bundle(folder, source)
       const { files } = built
       const server = createServer((request, response) => {
-        const path = request.url === '/' ? 'index.html' : (request.url ?? '').slice(1)
+        const path = /^\/(\?|$)/.test(request.url ?? '') ? 'index.html' : (request.url ?? '').slice(1)
         const type = path.endsWith('.js') ? 'text/javascript' : 'text/html'
         response.writeHead(files.has(path) ? 200 : 404, {
           'Content-Type': type,
@@ -79,6 +79,15 @@ export class ChatPage {
     }
   }
 
+  /** Starts loading the chat, and records its scripts. */
+  async open(page: Page, edge: string, options = {}): Promise<void> {
+    const query = `?${encodeURIComponent(JSON.stringify(options))}`
+    const loaded = new Set<string>()
+    this.#loaded.set(page, loaded)
+    page.on('requestfinished', (request) => loaded.add(request.url().replace(this.url, '')))
+    await page.goto(`${this.url}${query}#${edge}`, { waitUntil: 'commit' })
+  }
+
   /**
    * Opens two pages, and resolves when the first has received a message from the second. `prepare`
    * runs before each page loads.
@@ -86,11 +95,8 @@ export class ChatPage {
   async openPair(browser: TestBrowser, edge: string, prepare?: (page: Page) => Promise<unknown>) {
     const pages = [await browser.emptyPage(), await browser.emptyPage()] as const
     for (const page of pages) {
-      const loaded = new Set<string>()
-      this.#loaded.set(page, loaded)
-      page.on('requestfinished', (request) => loaded.add(request.url().replace(this.url, '')))
       await prepare?.(page)
-      await page.goto(`${this.url}#${edge}`, { waitUntil: 'commit' })
+      await this.open(page, edge)
       await page.waitForFunction('globalThis.room', undefined, POLLING)
     }
     for (const page of pages)

@@ -99,7 +99,7 @@ export class EarlyJoin {
     const { bytes: peer, sessionSecret: session } = edge.client.identity
     const stay = { logId: 0, position: 0, audience: 0, term: 0, credentials }
     const join = { version: WIRE_VERSION, peer, session, hello: hello.m1, stay, metadata: NO_BYTES }
-    const subprotocols = joinSubprotocols(join, pass)
+    const subprotocols = joinSubprotocols({ kind: 'join', ...join }, pass)
 
     const socket = edge.openWebSocket(edge.socketAddress(roomPath(room)), subprotocols)
     const opened: EarlySocket = { socket, messages: [] }

@@ -22,7 +22,11 @@ export function checkAuth(auth: Auth): void {
  * Rejects with `not-allowed` if the server refuses the request, and with `edge-unreachable` after
  * any other failure, which callers take to be temporary.
  */
-export function askHandler(auth: Auth, request: LoginRequest, cancel?: AbortSignal): Promise<LoginAnswer> {
+export function askHandler(
+  auth: Auth,
+  request: LoginRequest,
+  cancel?: AbortSignal,
+): Promise<LoginAnswer> {
   return answerTo(sendRequest(auth, request, cancel))
 }
 

@@ -54,7 +54,10 @@ export function sendFirstRequest(
 }
 
 /** Returns undefined outside a page, where it takes more code to find the device's last user. */
-export function sendFirstRequestOfPage(auth: Auth, options: ConnectOptions): FirstRequest | undefined {
+export function sendFirstRequestOfPage(
+  auth: Auth,
+  options: ConnectOptions,
+): FirstRequest | undefined {
   const storage = pageStorage()
   return storage && sendFirstRequest(auth, options, storage.getItem(lastUserKey(auth)) ?? undefined)
 }

@@ -3,7 +3,7 @@
 
 import { Writer } from '../base/bytes.ts'
 import { toBase64url } from '../base/encoding.ts'
-import type { Join } from './frames.ts'
+import type { Join, JoinFrame } from './frames.ts'
 
 /** The WebSocket subprotocol of this version. */
 export const SUBPROTOCOL = 'waypost.1'
@@ -25,7 +25,7 @@ export const SESSION_BYTES = 16
  * Returns the subprotocols that a client offers: the protocol's name, its join, and either its pass
  * or a pass request.
  */
-export function joinSubprotocols(join: Join, pass: string): string[] {
+export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
   const frame = new Writer().u8(JOIN_FRAME_TYPE)
   writeJoin(join, frame)
 
@@ -36,7 +36,10 @@ export function joinSubprotocols(join: Join, pass: string): string[] {
   ]
 }
 
-export function writeJoin({ version, peer, session, hello, stay, metadata }: Join, to: Writer): void {
+export function writeJoin(
+  { version, peer, session, hello, stay, metadata }: Join,
+  to: Writer,
+): void {
   const stayBytes = new Writer()
   if (stay !== undefined) {
     const u48 = (value: number) => stayBytes.u16(Math.floor(value / 2 ** 32)).u32(value % 2 ** 32)

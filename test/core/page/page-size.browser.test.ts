@@ -3,17 +3,20 @@
 
 import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { createIdentitySecret } from '../../../client/create-token.ts'
 import { bundlePageClient } from '../../../scripts/client-bundle.ts'
 import { TestBrowser } from '../../support/browser.ts'
 import { ChatPage } from '../../support/chat-page.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
 
 /** The goal is 80 kB in all. Until the client meets it, these limits prevent further growth. */
+const ENTRY_BYTES_MAX = 12_000
 const FIRST_BYTES_MAX = 80_500
 const FALLBACK_BYTES_MAX = 19_500
 const TOTAL_BYTES_MAX = 101_000
 
-const LAZY_SCRIPTS = /\/assets\/(?!index-|core-)/
+const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|codecs|core|start-client|rolldown-runtime)-)/
 
 let browser: TestBrowser
 let edge: LocalEdge
@@ -33,24 +36,64 @@ afterAll(async () => {
 
 const filesOf = (page: Page) => chat.scriptsOf(page).files
 
-it('the first message needs only the scripts that the page names', async () => {
+function hidePostQuantum(): void {
+  Reflect.deleteProperty(SubtleCrypto, 'supports')
+
+  const { importKey } = SubtleCrypto.prototype
+  SubtleCrypto.prototype.importKey = function (this: SubtleCrypto, ...args: [string]) {
+    if (args[0].startsWith('raw-')) return Promise.reject(new TypeError('unknown format'))
+    return Reflect.apply(importKey, this, args)
+  }
+}
+
+it('the first script is small, and starts its downloads at once', async () => {
+  const page = await browser.emptyPage()
+  const requested: string[] = []
+  await page.addInitScript(hidePostQuantum)
+  await page.route(/\/assets\/(?!index-|connect-)|\/login$/, (route) => {
+    requested.push(route.request().url())
+  })
+
+  await chat.open(page, edge.url, { auth: '/login' })
+
+  for (const url of [/\/core-/, /\/cryptography-/, /\/identity-manager-/, /\/login-/, /\/login$/]) {
+    await expect.poll(() => requested).toContainEqual(expect.stringMatching(url))
+  }
+  expect(chat.scriptsOf(page).gzippedBytes).toBeLessThanOrEqual(ENTRY_BYTES_MAX)
+})
+
+it.each([
+  { client: 'an ephemeral identity', options: {}, isNative: true },
+  { client: 'the JavaScript cryptography', options: {}, isNative: false },
+  { client: 'a stored identity', options: { identity: 'ada' }, isNative: true },
+  { client: 'a login', options: { auth: '/login' }, isNative: false },
+])('with $client, the join leaves while the core is withheld', async ({ options, isNative }) => {
+  const page = await browser.emptyPage()
+  if (!isNative) {
+    await page.addInitScript(hidePostQuantum)
+  }
+
+  const secret = await createIdentitySecret(TOKEN_SECRET, { userId: 'ada' })
+  await page.route(/\/login$/, (route) => route.fulfill({ json: { userId: 'ada', token: 't', secret } }))
+  await page.route(/\/assets\/core-/, () => {})
+
+  const opening = page.waitForEvent('websocket')
+  await chat.open(page, edge.url, options)
+  expect((await opening).url()).toContain('/v1/rooms/lobby')
+})
+
+it('the first message needs only the first script and the core', async () => {
   // The other scripts never arrive.
   const pages = await chat.openPair(browser, edge.url, (page) => page.route(LAZY_SCRIPTS, () => {}))
   for (const { files, gzippedBytes } of pages.map((page) => chat.scriptsOf(page))) {
-    expect(files).toEqual(['core', 'index'])
+    expect(files).toContain('core')
     expect(gzippedBytes).toBeLessThanOrEqual(FIRST_BYTES_MAX)
   }
 })
 
 it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` can be repeated if that download fails', async () => {
   const [page] = await chat.openPair(browser, edge.url, async (page) => {
-    await page.addInitScript(() => {
-      const { importKey } = SubtleCrypto.prototype
-      SubtleCrypto.prototype.importKey = function (this: SubtleCrypto, ...args: [string]) {
-        if (args[0].startsWith('raw-')) return Promise.reject(new TypeError('unknown format'))
-        return Reflect.apply(importKey, this, args)
-      }
-    })
+    await page.addInitScript(hidePostQuantum)
     // The first message waits for none of the scripts that load during the join.
     await page.route(/\/assets\/(direct|requests|reports)-/, () => {})
     await page.route(/\/assets\/cryptography-/, (route) => route.abort(), { times: 3 })
@@ -140,5 +183,7 @@ it('a page loads the JavaScript implementation of cryptography only on demand', 
     ['waypost', 'direct', 'requests', 'identity-manager', 'mail'].includes(name),
   )
   expect(early).toHaveLength(5)
+  const joining = files.filter(({ name }) => /^(cryptography|identity-manager|login|tokens)$/.test(name))
+  expect(joining.flatMap(({ imports }) => imports).join()).not.toContain('-core-')
   expect(early.flatMap(({ imports }) => imports).join()).not.toContain('cryptography')
 })

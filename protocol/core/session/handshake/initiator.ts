@@ -6,7 +6,7 @@ import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
 import { type Identity, isKeyOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
-import { type Hello, makeHello } from './hello.ts'
+import { type Hello, makeHello, type SecretKey } from './hello.ts'
 import {
   type BoxKeys,
   boxKeys,
