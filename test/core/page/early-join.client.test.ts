@@ -3,25 +3,14 @@
 
 import { afterAll, afterEach, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { connect } from '../../../client/connect.ts'
-import type { ConnectOptions } from '../../../client/core/api.ts'
+import type { ConnectOptions, Feature } from '../../../client/core/api.ts'
 import { DOWNLOAD_TIMEOUT_MS } from '../../../client/core/base/lazy-code.ts'
 import { EARLY_JOIN_BYTES_MAX, EARLY_JOIN_WAIT_MS } from '../../../client/core/edge/early-join.ts'
-import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { Browser } from '../../server/login-app.ts'
 import { codeOf } from '../../support/clients.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { newUser } from '../../support/users.ts'
-
-const download = vi.hoisted(() => ({ arrival: Promise.resolve() }))
-
-// A module is imported only once, so we delay the features, which arrive together with the core.
-vi.mock('../../../client/load-features.ts', async (importOriginal) => {
-  const original = await importOriginal<typeof import('../../../client/load-features.ts')>()
-  const loadFeatures: typeof original.loadFeatures = (...args) =>
-    download.arrival.then(() => original.loadFeatures(...args))
-  return { ...original, loadFeatures }
-})
 
 let edge: LocalEdge
 let sockets: WebSocket[] = []
@@ -51,11 +40,12 @@ async function newLogin(access = {}) {
 /** Joins a new room, and resolves when the edge has answered. The core is still withheld then. */
 async function joinEarly(options: ConnectOptions, joinOptions = {}) {
   const core = Promise.withResolvers<void>()
-  download.arrival = core.promise
+  // `connect()` awaits the features together with the core, so a slow feature stands in for it.
+  const slow = { name: 'slow', load: () => core.promise.then(() => ({})) } as unknown as Feature
   sockets = []
 
   const name = `acme/${++rooms}`
-  const connecting = connect(edge.url, options)
+  const connecting = connect(edge.url, { ...options, features: [slow] })
   const joining = connecting.join(name, joinOptions)
   const outcome = codeOf(joining)
   onTestFinished(async () => {
@@ -85,7 +75,6 @@ it('adopts the socket of a login and its stored identity, with what has arrived 
 
   for (const _visit of ['first', 'second']) {
     const { name, core, connecting, joining } = await joinEarly(login)
-    download.arrival = Promise.resolve()
     const other = await connect(edge.url, await newLogin())
     const otherJoining = other.join(name)
     await expect.poll(() => sockets[1]?.readyState).toBe(WebSocket.OPEN)
@@ -148,7 +137,7 @@ it.each(['fails', 'hangs'])('releases the socket if a download %s', async (probl
   if (problem === 'hangs') {
     expire()
   } else {
-    core.reject(new WaypostError('edge-unreachable', 'a part of the client did not load'))
+    core.reject(new TypeError('Failed to fetch'))
   }
 
   expect(await outcome).toBe('edge-unreachable')
