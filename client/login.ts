@@ -34,6 +34,7 @@ export async function connectWithLogin(
   const request = sentRequest ?? sendFirstRequest(auth as Auth, given, await lastUser.get())
   const isReplacing = options.replace?.identity === true
   const { session, firstGrant } = await logIn(auth as Auth, lastUser, request, options.signal)
+  session.hasServerSecret = secret === undefined
   const { userId } = session
   const name = await identityNameOf(userId)
 

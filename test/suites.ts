@@ -86,7 +86,8 @@ const INTEGRATION = [
   'core/{access,admission,secure-link}/*.client',
   'documents/{attachments,evasion,peer-rights,sharing,tokens}.client',
   'project/{removed-device,stale-sockets}.client',
-  'server/login*.client',
+  'server/*.{build,client}',
+  'server/room-attachments.client',
   'users/*.client',
 
   // Data that must survive outages and crashes.
