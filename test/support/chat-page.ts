@@ -63,7 +63,9 @@ export class ChatPage {
       const built = await bundle(folder, source)
       const { files } = built
       const server = createServer((request, response) => {
-        const path = /^\/(\?|$)/.test(request.url ?? '') ? 'index.html' : (request.url ?? '').slice(1)
+        const path = /^\/(\?|$)/.test(request.url ?? '')
+          ? 'index.html'
+          : (request.url ?? '').slice(1)
         const type = path.endsWith('.js') ? 'text/javascript' : 'text/html'
         response.writeHead(files.has(path) ? 200 : 404, {
           'Content-Type': type,

@@ -122,7 +122,9 @@ it.each(['is late', 'finds a full buffer'])('joins afresh if the core %s', async
   if (problem === 'is late') {
     expire()
   } else {
-    socket.dispatchEvent(new MessageEvent('message', { data: new ArrayBuffer(EARLY_JOIN_BYTES_MAX) }))
+    socket.dispatchEvent(
+      new MessageEvent('message', { data: new ArrayBuffer(EARLY_JOIN_BYTES_MAX) }),
+    )
   }
   expect(isReleased(socket)).toBe(true)
 

@@ -56,10 +56,17 @@ it('the first script is small, and starts its downloads at once', async () => {
 
   await chat.open(page, edge.url, { auth: '/login' })
 
-  for (const url of [/\/core-/, /\/cryptography-/, /\/identity-manager-/, /\/login\d?-/, /\/login$/]) {
+  for (const url of [
+    /\/core-/,
+    /\/cryptography-/,
+    /\/identity-manager-/,
+    /\/login\d?-/,
+    /\/login$/,
+  ]) {
     await expect.poll(() => requested).toContainEqual(expect.stringMatching(url))
   }
-console.log(chat.scriptsOf(page));  expect(chat.scriptsOf(page).gzippedBytes).toBeLessThanOrEqual(ENTRY_BYTES_MAX)
+  console.log(chat.scriptsOf(page))
+  expect(chat.scriptsOf(page).gzippedBytes).toBeLessThanOrEqual(ENTRY_BYTES_MAX)
 })
 
 it.each([
@@ -74,7 +81,9 @@ it.each([
   }
 
   const secret = await createIdentitySecret(TOKEN_SECRET, { userId: 'ada' })
-  await page.route(/\/login$/, (route) => route.fulfill({ json: { userId: 'ada', token: 't', secret } }))
+  await page.route(/\/login$/, (route) =>
+    route.fulfill({ json: { userId: 'ada', token: 't', secret } }),
+  )
   await page.route(/\/assets\/core-/, () => {})
 
   const opening = page.waitForEvent('websocket')
@@ -183,7 +192,9 @@ it('a page loads the JavaScript implementation of cryptography only on demand', 
     ['waypost', 'direct', 'requests', 'identity-manager', 'mail'].includes(name),
   )
   expect(early).toHaveLength(5)
-  const joining = files.filter(({ name }) => /^(cryptography|identity-manager|login|tokens)$/.test(name))
+  const joining = files.filter(({ name }) =>
+    /^(cryptography|identity-manager|login|tokens)$/.test(name),
+  )
   expect(joining.flatMap(({ imports }) => imports).join()).not.toContain('-core-')
   expect(early.flatMap(({ imports }) => imports).join()).not.toContain('cryptography')
 })
