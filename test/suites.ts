@@ -74,7 +74,7 @@ const INTEGRATION = [
   ...EXPENSIVE,
   '**/*.edge',
   'project/test-runner.client',
-  'core/page/early-join.client',
+  'server/early-join.client',
 
   // The way from a clone or the package to a running app.
   'project/{start.faults,wrangler-deploy.client}',

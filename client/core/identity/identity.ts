@@ -6,7 +6,7 @@ import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type IdentityKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import { nativeSuite } from '../../../protocol/core/crypto/webcrypto.ts'
+import { nativeSuite, type Supports } from '../../../protocol/core/crypto/webcrypto.ts'
 import {
   identityFromSeed,
   type Identity as Peer,
@@ -35,7 +35,12 @@ function loadSuite(): Promise<Suite> {
   // A page on plain http has no `crypto.subtle`.
   const subtle = (globalThis.crypto as Crypto | undefined)?.subtle as unknown as Subtle | undefined
   const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-  return nativeSuite(subtle as Subtle, random).catch(async () => {
+
+  // Deno 2.9 has ML-DSA but cannot sign with a context, so there we rely on a trial.
+  const platform = subtle?.constructor as { supports?: Supports } | undefined
+  const supports = 'Deno' in globalThis ? undefined : platform?.supports?.bind(platform)
+
+  return nativeSuite(subtle as Subtle, random, supports).catch(async () => {
     const { chooseSuite } = await loadCryptography()
     return loadCode(() => chooseSuite({ subtle, random })) // An old browser downloads more.
   })

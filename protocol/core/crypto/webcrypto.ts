@@ -19,25 +19,25 @@ import {
   type Suite,
 } from './suite.ts'
 
+/** `SubtleCrypto.supports`. */
+export type Supports = (operation: string, algorithm: string | object) => boolean
+
 /**
  * Builds a suite entirely from WebCrypto. Rejects if the platform lacks an algorithm, in which case
- * the client loads suite-selector.ts.
+ * the client loads suite-selector.ts. Without `supports`, it finds out by trying each algorithm.
  */
-export async function nativeSuite(subtle: Subtle, random: Suite['random']): Promise<Suite> {
+export async function nativeSuite(subtle: Subtle, random: Suite['random'], supports?: Supports): Promise<Suite> {
   const hash = nativeHash(subtle)
   const aead = nativeAead(subtle)
   const kem = nativeKem(subtle)
   const mlDsa = nativeMlDsa(subtle)
   const ed25519 = nativeEd25519(subtle)
 
-  const isSupported = supportsSuite(subtle)
-  if (isSupported === false) {
-    throw new Error('WebCrypto lacks an algorithm')
-  }
-
-  if (isSupported === undefined) {
+  if (supports === undefined) {
     const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
     await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
+  } else if (!supportsSuite(supports)) {
+    throw new Error('WebCrypto lacks an algorithm')
   }
 
   const signatures = identitySignatures(hash, mlDsa, ed25519)
@@ -45,21 +45,9 @@ export async function nativeSuite(subtle: Subtle, random: Suite['random']): Prom
   return { hash, aead, kem, signatures, ed25519, random, status }
 }
 
-/**
- * Asks `SubtleCrypto.supports`, which costs no computation. Returns undefined if only a trial can
- * tell: on older platforms, and in Deno, whose version 2.9 has ML-DSA but cannot sign with a
- * context.
- */
-function supportsSuite(subtle: Subtle): boolean | undefined {
-  const platform = subtle.constructor as { supports?(use: string, how: unknown): boolean }
-  if (platform.supports === undefined || 'Deno' in globalThis) {
-    return undefined
-  }
-
-  return (
-    [CHACHA, XWING, 'Ed25519'].every((name) => platform.supports?.('importKey', name)) &&
-    platform.supports('sign', { name: MLDSA, context: PROBE })
-  )
+function supportsSuite(supports: Supports): boolean {
+  const hasKeys = [CHACHA, XWING, 'Ed25519'].every((name) => supports('importKey', name))
+  return hasKeys && supports('sign', { name: MLDSA, context: PROBE })
 }
 
 /**

@@ -17,7 +17,7 @@ import {
   SESSION_BYTES,
   UNDELIVERABLE,
 } from './frame-registry.ts'
-import { writeJoin } from './join-request.ts'
+import { type Join, writeJoin } from './join-request.ts'
 
 export type { Lane }
 
@@ -109,11 +109,6 @@ const joinStart = t.record({
   /** The first handshake message, which the room forwards to every member. It may be empty. */
   hello: t.sized(t.rest),
 })
-
-export interface Join extends t.Infer<typeof joinStart> {
-  readonly stay?: t.Infer<typeof stay>
-  readonly metadata: Uint8Array
-}
 
 const stayBytes = t.sized(t.rest, t.u8)
 

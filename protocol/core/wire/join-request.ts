@@ -3,7 +3,6 @@
 
 import { Writer } from '../base/bytes.ts'
 import { toBase64url } from '../base/encoding.ts'
-import type { Join, JoinFrame } from './frames.ts'
 
 /** The WebSocket subprotocol of this version. */
 export const SUBPROTOCOL = 'waypost.1'
@@ -21,11 +20,27 @@ export const WIRE_VERSION = 1
 export const JOIN_FRAME_TYPE = 0x10
 export const SESSION_BYTES = 16
 
+/** frames.ts describes the fields. */
+export interface Join {
+  readonly version: number
+  readonly peer: Uint8Array
+  readonly session: Uint8Array
+  readonly hello: Uint8Array
+  readonly stay?: {
+    readonly logId: number
+    readonly position: number
+    readonly audience: number
+    readonly term: number
+    readonly credentials: Uint8Array
+  }
+  readonly metadata: Uint8Array
+}
+
 /**
  * Returns the subprotocols that a client offers: the protocol's name, its join, and either its pass
  * or a pass request.
  */
-export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
+export function joinSubprotocols(join: Join & { readonly kind: 'join' }, pass: string): string[] {
   const frame = new Writer().u8(JOIN_FRAME_TYPE)
   writeJoin(join, frame)
 
