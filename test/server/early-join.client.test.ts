@@ -6,11 +6,11 @@ import { connect } from '../../client/connect.ts'
 import type { ConnectOptions, Feature } from '../../client/core/api.ts'
 import { DOWNLOAD_TIMEOUT_MS } from '../../client/core/base/lazy-code.ts'
 import { EARLY_JOIN_BYTES_MAX, EARLY_JOIN_WAIT_MS } from '../../client/core/edge/early-join.ts'
-import { Browser } from './login-app.ts'
 import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { newUser } from '../support/users.ts'
+import { Browser } from './login-app.ts'
 
 let edge: LocalEdge
 let sockets: WebSocket[] = []

@@ -26,7 +26,11 @@ export type Supports = (operation: string, algorithm: string | object) => boolea
  * Builds a suite entirely from WebCrypto. Rejects if the platform lacks an algorithm, in which case
  * the client loads suite-selector.ts. Without `supports`, it finds out by trying each algorithm.
  */
-export async function nativeSuite(subtle: Subtle, random: Suite['random'], supports?: Supports): Promise<Suite> {
+export async function nativeSuite(
+  subtle: Subtle,
+  random: Suite['random'],
+  supports?: Supports,
+): Promise<Suite> {
   const hash = nativeHash(subtle)
   const aead = nativeAead(subtle)
   const kem = nativeKem(subtle)
