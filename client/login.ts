@@ -1,39 +1,39 @@
-// `connect()` with the option `auth`. It asks the application's login handler who is logged in, and
-// opens that user's identity. Without an answer, it opens the identity of the last user.
+// `connect()` with the option `auth`. It opens the identity of the user whom the application's
+// login handler names. Without an answer, it opens that of the last user.
 
-import type { LoginGrant, LoginRequest } from '../protocol/core/access/login.ts'
+import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { utf8 } from '../protocol/core/base/bytes.ts'
 import { toBase64url } from '../protocol/core/base/encoding.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { IDENTITY_NAME_LENGTH_MAX } from '../protocol/core/identity/storage/limits.ts'
-import type { ConnectOptions, IdentitySecret, Waypost } from './core/api.ts'
-import { clientOf } from './core/client.ts'
-import { type Auth, askHandler, checkAuth } from './core/edge/login-handler.ts'
+import type { ConnectOptions, IdentitySecret } from './core/api.ts'
+import type { WaypostClient } from './core/client.ts'
+import { type Auth, answerTo, checkAuth } from './core/edge/login-handler.ts'
+import {
+  type FirstRequest,
+  lastUserKey,
+  pageStorage,
+  sendFirstRequest,
+} from './core/edge/login-request.ts'
 import { LoginSession, secretIn, signedOutError } from './core/edge/login-session.ts'
 import { openSuite } from './core/identity/identity.ts'
 import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'
-
-/** How long a device waits for the handler before it starts offline, as its last user. */
-const OFFLINE_AFTER_MS = 5_000
-
-type Edges = string | readonly string[]
 
 /** `waypost/node` adds the folder in which identities are stored. */
 type LoginOptions = ConnectOptions & { readonly directory?: string }
 
 export async function connectWithLogin(
-  edge: Edges,
   { auth, secret, directory, ...options }: LoginOptions,
-  open: (edge: Edges, options: ConnectOptions, login: LoginSession) => Promise<Waypost>,
-): Promise<Waypost> {
-  checkLoginOptions({ auth, secret, ...options } as ConnectOptions)
-  const lastUser = new LastUser(auth as Auth, directory)
+  sentRequest: FirstRequest | undefined,
+  open: (options: ConnectOptions, login: LoginSession) => Promise<WaypostClient>,
+): Promise<WaypostClient> {
+  const given = { auth, secret, ...options } as ConnectOptions
+  checkLoginOptions(given)
 
+  const lastUser = new LastUser(auth as Auth, directory)
+  const request = sentRequest ?? sendFirstRequest(auth as Auth, given, await lastUser.get())
   const isReplacing = options.replace?.identity === true
-  const { session, firstGrant } = await logIn(auth as Auth, lastUser, {
-    usesServerSecret: secret === undefined && !isReplacing,
-    signal: options.signal,
-  })
+  const { session, firstGrant } = await logIn(auth as Auth, lastUser, request, options.signal)
   session.hasServerSecret = secret === undefined
   const { userId } = session
   const name = await identityNameOf(userId)
@@ -58,7 +58,8 @@ export async function connectWithLogin(
   // `token` is for the second client that a replacement connects.
   const identity = { name, secret: identitySecret, ...(directory !== undefined && { directory }) }
   const token = async () => (await session.request({ action: 'connect' })).token
-  const waypost = await open(edge, { ...options, identity, token }, session)
+  const client = await open({ ...options, identity, token }, session)
+  const waypost = client.api
 
   const currentId = isReplacing ? waypost.id : (session.grant?.id ?? waypost.id)
   if (currentId !== waypost.id) {
@@ -68,8 +69,8 @@ export async function connectWithLogin(
     })
   }
 
-  followLogin(waypost, session, lastUser)
-  return waypost
+  followLogin(client, session, lastUser)
+  return client
 }
 
 function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): void {
@@ -88,18 +89,11 @@ function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): v
 async function logIn(
   auth: Auth,
   lastUser: LastUser,
-  { usesServerSecret, signal }: { usesServerSecret: boolean; signal: AbortSignal | undefined },
+  { lastUserId, ...request }: FirstRequest,
+  signal: AbortSignal | undefined,
 ): Promise<{ session: LoginSession; firstGrant?: LoginGrant }> {
-  const lastUserId = await lastUser.get()
-
-  // A device without a last user will probably need the secret, and saves a request by asking now.
-  const wantsSecret = usesServerSecret && lastUserId === undefined
-  const request: LoginRequest = { action: 'connect', wantsSecret }
-  const patience = lastUserId === undefined ? undefined : AbortSignal.timeout(OFFLINE_AFTER_MS)
-  const cancel = AbortSignal.any([signal, patience].filter((each) => each !== undefined))
-
   try {
-    const answer = await askHandler(auth, request, cancel)
+    const answer = await answerTo(request)
     if (typeof answer === 'string' || answer.userId !== lastUserId) {
       lastUser.forget(lastUserId)
     }
@@ -122,8 +116,7 @@ async function logIn(
 }
 
 /** Closes the client when its login ends, and keeps track of the device's last user. */
-function followLogin(waypost: Waypost, session: LoginSession, lastUser: LastUser): void {
-  const client = clientOf(waypost)
+function followLogin(client: WaypostClient, session: LoginSession, lastUser: LastUser): void {
   const { failures } = client.parts
   lastUser.set(session.userId)
 
@@ -132,7 +125,7 @@ function followLogin(waypost: Waypost, session: LoginSession, lastUser: LastUser
     session.fresh().catch(failures.reporter('checking the login'))
   })
 
-  waypost.on('close', (error) => {
+  client.api.on('close', (error) => {
     stopWatching()
 
     // After a replacement, the device's other tabs may have connected again already.
@@ -164,10 +157,10 @@ async function identityNameOf(userId: string): Promise<string> {
 class LastUser {
   readonly #key: string
   readonly #directory: string | undefined
-  readonly #storage = typeof document === 'undefined' ? undefined : globalThis.localStorage
+  readonly #storage = pageStorage()
 
   constructor(auth: Auth, directory: string | undefined) {
-    this.#key = `waypost user ${typeof auth === 'string' ? auth : ''}`
+    this.#key = lastUserKey(auth)
     this.#directory = directory
   }
 

@@ -1,6 +1,7 @@
 // Runs the doctor's checks in the order in which they depend on each other.
 
 import { openParts } from '../../client/core/client-parts.ts'
+import { Edges } from '../../client/core/edge/edges.ts'
 import { gather } from '../../client/core/webrtc/local-network.ts'
 import { DEFAULT_NETWORK as NETWORK } from '../../protocol/core/base/names.ts'
 import { type NatType, natOf } from '../../protocol/core/webrtc/paths/nat.ts'
@@ -43,13 +44,14 @@ async function* checks(token: string, about: { version: string }): AsyncGenerato
   about.version = info?.version.software ?? 'unknown'
   yield edgeFinding(result)
 
-  const parts = await openParts([new URL('.', location.href)], undefined, {
+  const firstParts = await openParts(undefined, {
     network: NETWORK,
     notDirect: 'relay-only',
     iceServers: undefined,
     joinTimeoutMs: undefined,
     traceparent: undefined,
   })
+  const parts = { ...firstParts, edges: new Edges([new URL('.', location.href)], firstParts) }
   try {
     const { finding, pass } = await passFinding(parts.edges.current, info?.challenge ?? '')
     yield await socketFinding(NETWORK, parts.identity, pass)
