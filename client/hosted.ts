@@ -10,7 +10,8 @@ import { Tokens } from './core/edge/tokens.ts'
 import type { Device } from './core/identity/encrypted-storage.ts'
 import { openSuite } from './core/identity/identity.ts'
 import { openPersistentIdentity } from './core/identity/identity-manager.ts'
-import { createClient, loadFeatures, started } from './open-features.ts'
+import { loadFeatures } from './load-features.ts'
+import { createClient, started } from './start-client.ts'
 
 export {
   attempt,
