@@ -14,7 +14,13 @@ import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { Browser } from './login-app.ts'
 
-const vars = { TOKEN_SECRET, BUDGET_SCALE: '0.1', RATE_LIMIT_LOCAL: 'on', RATE_ADDRESS_PER_SECOND: '0', RATE_PEER_PER_SECOND: '0' }
+const vars = {
+  TOKEN_SECRET,
+  BUDGET_SCALE: '0.1',
+  RATE_LIMIT_LOCAL: 'on',
+  RATE_ADDRESS_PER_SECOND: '0',
+  RATE_PEER_PER_SECOND: '0',
+}
 
 let edge: LocalEdge
 beforeAll(async () => {

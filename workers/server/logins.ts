@@ -84,7 +84,12 @@ async function visit(c: EdgeContext): Promise<Response> {
 
   // A replacement begins by ending the other logins, so that a thief cannot disturb it.
   if (outcome.kind === 'admitted' && visit.wantsReplacement) {
-    await revokeAccess(c, { userId, reason: 'signed-out-everywhere', beforeMs: visit.nowMs, sparedLoginMs: visit.loggedInAtMs })
+    await revokeAccess(c, {
+      userId,
+      reason: 'signed-out-everywhere',
+      beforeMs: visit.nowMs,
+      sparedLoginMs: visit.loggedInAtMs,
+    })
   }
 
   return c.json(outcome)
