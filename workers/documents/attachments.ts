@@ -89,18 +89,7 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       summary: 'Restore a detached attachment, as a writer',
       headers,
       errors: { 403: ['not-allowed'], 404: ['not-found'] },
-      async handler(c) {
-        const refusal = await refuseUnlessWriter(c, logOf(c))
-        if (refusal !== undefined) {
-          return refusal
-        }
-
-        await pay(c, RESTORE_COST)
-        if (await logOf(c).adoptAttachment(idOf(c))) {
-          return c.body(null, 204)
-        }
-        return refuse(c, 404, 'not-found', 'the attachment has been erased; attach the file again')
-      },
+      handler: (c) => restore(c, logOf(c)),
     },
     'DELETE /v1/documents/:id/attachments/:attachment': {
       ...remove,
@@ -119,6 +108,19 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
       },
     },
   }
+}
+
+async function restore(c: EdgeContext, log: AttachmentOwner): Promise<Response> {
+  const refusal = await refuseUnlessWriter(c, log)
+  if (refusal !== undefined) {
+    return refusal
+  }
+
+  await pay(c, RESTORE_COST)
+  if (await log.adoptAttachment(idOf(c))) {
+    return c.body(null, 204)
+  }
+  return refuse(c, 404, 'not-found', 'the attachment has been erased; attach the file again')
 }
 
 function idOf(c: EdgeContext): string {
