@@ -12,6 +12,7 @@ export type {
   Channel,
   ChannelOptions,
   Claims,
+  Connecting,
   ConnectOptions,
   Contact,
   Feature,

@@ -6,25 +6,15 @@
 // frame. It then forwards the frame to the room, in a header that only the Worker can set, so the
 // room never has to trust the client.
 
-import { fromBase64url, toBase64url } from '../base/encoding.ts'
+import { fromBase64url } from '../base/encoding.ts'
 import {
   JOIN_SUBPROTOCOL_PREFIX,
   PASS_SUBPROTOCOL_PREFIX,
   SUBPROTOCOL,
 } from '../wire/frame-registry.ts'
-import { encode, type JoinFrame, tryDecode } from '../wire/frames.ts'
+import { type JoinFrame, tryDecode } from '../wire/frames.ts'
 
-/**
- * Returns the subprotocols that a client offers: the protocol's name, its join, and either its pass
- * or a pass request.
- */
-export function joinSubprotocols(join: JoinFrame, pass: string): string[] {
-  return [
-    SUBPROTOCOL,
-    JOIN_SUBPROTOCOL_PREFIX + toBase64url(encode(join)),
-    PASS_SUBPROTOCOL_PREFIX + pass,
-  ]
-}
+export { joinSubprotocols } from '../wire/join-request.ts'
 
 /** The admitted `join` frame in base64url. */
 export const JOIN_HEADER = 'x-waypost-join'
