@@ -29,11 +29,17 @@ const CHUNKS = {
   cryptography: 'protocol/core/crypto/suite-selector.ts',
 }
 
-/** A server imports these without `connect`, and should not have to load the client with them. */
+/** The package keeps out of the core what a server imports too, so that it never loads the core. */
+const { connect: FIRST_SCRIPT, ...LATER_CHUNKS } = CHUNKS
 const PACKAGE_CHUNKS = {
   errors: 'protocol/core/base/errors.ts',
   version: 'protocol/core/base/version.ts',
-  ...CHUNKS,
+  connect: FIRST_SCRIPT,
+  cbor: 'protocol/core/base/cbor.ts',
+  'read-stream': 'protocol/core/base/read-stream.ts',
+  'server-user': 'protocol/core/access/server-user.ts',
+  'token-bucket': 'protocol/core/base/token-bucket.ts',
+  ...LATER_CHUNKS,
 }
 
 /**

@@ -2,6 +2,7 @@
 // chunks that its pages never load.
 
 import { expect, it } from 'vitest'
+import { bundlePackage } from '../../scripts/package-scripts.ts'
 import { ChatPage } from '../support/chat-page.ts'
 
 /**
@@ -43,4 +44,20 @@ it.each([
     await connect('/edge', { features: [${name}] })`)
 
   expect(features).toEqual([...ALWAYS, ...adds].sort())
+})
+
+it('`waypost/server` loads neither the core of the client nor its cryptography', async () => {
+  const files = await bundlePackage()
+
+  // A set's iterator also visits the entries that are added while it runs.
+  const loaded = new Set(['client/server/index.js'])
+  for (const name of loaded) {
+    const imports = files.find(({ fileName }) => fileName === name)?.imports ?? []
+    for (const imported of imports) {
+      loaded.add(imported)
+    }
+  }
+
+  expect(loaded).toContain('chunks/errors.js')
+  expect([...loaded].filter((name) => /core|noble|yjs/.test(name))).toEqual([])
 })
