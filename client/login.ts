@@ -8,7 +8,7 @@ import { WaypostError } from '../protocol/core/base/errors.ts'
 import { IDENTITY_NAME_LENGTH_MAX } from '../protocol/core/identity/storage/limits.ts'
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
-import { type Auth, answerTo, checkAuth } from './core/edge/login-handler.ts'
+import { type Auth, answerTo, askHandler, checkAuth } from './core/edge/login-handler.ts'
 import {
   type FirstRequest,
   lastUserKey,
