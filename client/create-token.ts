@@ -65,9 +65,8 @@ export async function createToken(secret: string, access: Access): Promise<strin
  * `Cache-Control: no-store`.
  *
  * `serverSecret` is a random value that only your server knows. Whoever has it can derive every
- * user's keys, and changing it changes every user's identity. So do not use TOKEN_SECRET, which the
- * edge knows and which you may have to rotate. Raise a user's `version`, which starts at 1, to
- * replace a stolen identity.
+ * user's keys, and changing it changes every user's identity. So do not use TOKEN_SECRET, which you
+ * may have to rotate. Raise a user's `version`, which starts at 1, to replace a stolen identity.
  *
  * @example
  * const secret = await createIdentitySecret(env.IDENTITY_SECRET, { userId: user.id })

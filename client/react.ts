@@ -10,7 +10,14 @@ import type { Agreement, AgreementOptions, openAgreement } from './agreement/ind
 import type { ConnectOptions, Room, Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { oncePer } from './core/base/once-per.ts'
-import type { DocumentOptions, ListedDocument, Member, SharedDocument } from './documents/index.ts'
+import type {
+  DocumentOptions,
+  ListedDocument,
+  MailHistory,
+  MailHistoryOptions,
+  Member,
+  SharedDocument,
+} from './documents/index.ts'
 import { connect, identities } from './index.ts'
 import {
   type Follow,
@@ -239,6 +246,39 @@ export function useContent<Value>(
     return [() => doc.off('update', changed)]
   }
   return useSelected(document?.doc, watch, select)
+}
+
+const HISTORIES: Kind<
+  Waypost,
+  string,
+  MailHistoryOptions<unknown>,
+  MailHistory,
+  Pick<MailHistory, 'messages'>
+> = {
+  open: async (waypost, name, options) =>
+    (await loadDocuments()).openMailHistory(waypost, name, options),
+  watch: (history, changed) => [history.on('change', changed)],
+  read: ({ state, error, messages }) => ({ state, error, messages }),
+  isReadableWhenClosed: true,
+}
+
+/**
+ * Opens a mail channel with its history while the component is mounted, and re-renders when a
+ * message is added or changes its state. See `openMailHistory`.
+ *
+ * @example
+ * const [history, { messages = [] }] = useMailHistory<string>(waypost, 'dm')
+ * const greet = () => history?.send('Hi', { to: { userId: 'bob' } })
+ */
+export function useMailHistory<Content = unknown>(
+  waypost: Pending<Waypost>,
+  name: string | null | undefined,
+  options?: MailHistoryOptions<Content>,
+): [
+  MailHistory<Content> | undefined,
+  HandleStatus & Partial<Pick<MailHistory<Content>, 'messages'>>,
+] {
+  return useHandle(HISTORIES, waypost, name, options) as ReturnType<typeof useMailHistory<Content>>
 }
 
 const followDocuments: Follow<Waypost, ListedDocument> = async (waypost, show, signal) => {

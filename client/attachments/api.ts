@@ -49,6 +49,11 @@ export interface AttachmentUploadOptions extends AttachmentTransferOptions {
 export interface AttachmentDownloadOptions extends AttachmentTransferOptions {
   /** A larger file is rejected before anything is downloaded. Default: 64 MiB. */
   readonly maxBytes?: number
+  /**
+   * Keeps a file of up to 16 MiB on this device, so that the next such call needs no edge, even if
+   * the attachment has been deleted there. It needs a persistent identity. Default: false.
+   */
+  readonly cache?: boolean
 }
 
 /** The functions of `attachments`. To make a file part of a document, use `document.attach()`. */

@@ -30,6 +30,7 @@ import type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
+import { CACHED_FILE_BYTES_MAX, cacheChunk, cachedChunk } from './chunk-cache.ts'
 import { type AttachmentRequest, edgeOf, request } from './requests.ts'
 
 export type {
@@ -108,7 +109,7 @@ export async function download(
   attachment: Attachment,
   options: AttachmentDownloadOptions = {},
 ): Promise<File> {
-  checkOptions('download', options, [...TRANSFER_OPTIONS, 'maxBytes'])
+  checkOptions('download', options, [...TRANSFER_OPTIONS, 'maxBytes', 'cache'])
   const { maxBytes = DOWNLOAD_BYTES_DEFAULT, onProgress } = options
   if (typeof maxBytes !== 'number' || !(maxBytes >= 0)) {
     throw new TypeError('download: maxBytes must be a number of bytes')
@@ -124,6 +125,9 @@ export async function download(
   const host = hostOf(waypost, 'attachments')
   return withinLimits(host, 'download', options, async (signal) => {
     const reader = await ChunkReader.open(host, reference, onProgress)
+    reader.usesCache =
+      options.cache === true && host.isPersistent && reference.size <= CACHED_FILE_BYTES_MAX
+
     const parts: Blob[] = []
     while (!reader.isDone) {
       // A browser can move a Blob to its disk, which it cannot do with an array.
@@ -182,6 +186,7 @@ export async function remove(
 
 /** Downloads the chunks of one attachment in order, and follows their hash chain. */
 class ChunkReader {
+  usesCache = false
   readonly #host: FeatureHost
   readonly #reference: ParsedReference
   readonly #cipher: ChunkCipher
@@ -221,13 +226,22 @@ class ChunkReader {
     const index = this.#index
     const chunk = { index, length: sealedLength(size, index) }
 
-    const sealed = await request(this.#host, { method: 'GET', address, chunk, signal })
+    // A cache that fails must not fail the download.
+    const { storage } = this.#host
+    const report = this.#host.reportFailure('caching an attachment')
+    const cached = this.usesCache ? await cachedChunk(storage, this.#hash).catch(report) : undefined
+
+    const sealed = cached ?? (await request(this.#host, { method: 'GET', address, chunk, signal }))
     const opened = await this.#cipher.open(index, { sealed, hash: this.#hash })
     if (opened === undefined) {
       const position = `${index + 1} of ${chunkCount(size)}`
       throw new WaypostError('damaged', `chunk ${position} of the attachment is damaged`, {
         hint: 'The stored file does not match its reference. Ask its sender to attach it again.',
       })
+    }
+
+    if (this.usesCache && cached === undefined) {
+      await cacheChunk(storage, this.#hash, sealed).catch(report)
     }
 
     this.#index += 1

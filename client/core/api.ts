@@ -286,12 +286,12 @@ export interface Waypost extends Closable {
    * reachable, and deletes the identity from this device with its documents and mail. It also
    * works after the client has closed.
    *
-   * With `auth` and `loggedInAt`, it ends the login too. Otherwise, end that on your server
-   * afterwards.
+   * With `auth`, it ends the login too, and resolves only once the login handler confirms that. If
+   * you do not pass `loggedInAt` there, end your own session first.
    *
    * @throws {WaypostError} `unsent-work` if edits or mail exist only on this device and cannot be
-   * sent in time, or `edge-unreachable` if the login handler does not answer. Nothing is deleted
-   * then.
+   * sent in time, `edge-unreachable` if the login handler does not answer, or `unsupported` if the
+   * user would stay logged in. Nothing is deleted then.
    * @example
    * await waypost.signOut()
    */
@@ -486,6 +486,12 @@ export interface Room<Presence extends object = Fields> extends Handle {
    * read the room's messages like any member, but it is not in `peers` and never becomes the host.
    */
   readonly servers: readonly Peer<Presence>[]
+  /**
+   * The members that are kept out of `peers`, because their key is not the one that this device has
+   * approved for their user. They get none of your messages, but can use the room's document.
+   * `userId` is only the edge's word.
+   */
+  readonly unapproved: readonly Pick<Peer, 'id' | 'connectionId' | 'userId'>[]
   /** You, as the other peers see you. Each change produces a new object. */
   readonly self: RoomSelf<Presence>
   /**
@@ -599,6 +605,8 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
   update(peer: Peer<Presence>): void
   /** Your server arrived or left, so `room.servers` has changed. */
   server(server: Peer<Presence>): void
+  /** `room.unapproved` has changed. */
+  unapproved(): void
   /** Your own presence changed, through this handle or another one. */
   presence(presence: Partial<Presence>): void
   /**

@@ -262,6 +262,8 @@ export interface ListedDocument {
    * name, so open them by `url`.
    */
   readonly name: string | undefined
+  /** Set if this is a room's document, which is not the private document of the same name. */
+  readonly room?: string
   /** The id of the user who added this identity with `members.add`. */
   readonly sharedBy: string | undefined
   /** The size of the document when it was last opened or closed. */

@@ -159,6 +159,7 @@ function listOf({ items, unopened }: Pick<Contents, 'items' | 'unopened'>): List
     id,
     url: formatUrl({ id: idOf(id), room: item.room }),
     name: item.name ?? item.invitedTo ?? item.room,
+    ...(item.room !== undefined && { room: item.room }),
     sharedBy: item.sharedBy,
     bytes: item.bytes ?? 0,
     openedAt:

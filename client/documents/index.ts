@@ -33,6 +33,7 @@ import {
   sharedAccess,
   urlAccess,
 } from './document-access.ts'
+import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
 import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { checkSettings, type FoundDocument, openFound } from './opening.ts'
@@ -52,6 +53,12 @@ export type {
   SharedFields,
 } from './api.ts'
 export { fields } from './fields.ts'
+export type {
+  HistoryMessage,
+  MailHistory,
+  MailHistoryEvents,
+  MailHistoryOptions,
+} from './mail-history.ts'
 
 /** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
@@ -311,6 +318,34 @@ export async function undeleteDocument(
     const found = await findAccess(host, targetOf(nameOrUrl), undefined)
     await undelete(OpenDocuments.of(host), found, { ...options, signal })
   })
+}
+
+/**
+ * Opens the mail channel of this name with a history, which a private document keeps the same on
+ * all of the user's devices. Messages must be JSON.
+ *
+ * The history has no forward secrecy: whoever gets the user's keys can read all of it. It grows
+ * until you delete messages.
+ *
+ * @example
+ * const history = await openMailHistory<string>(waypost, 'dm')
+ * history.on('change', () => console.log(history.messages))
+ * await history.send('Lunch?', { to: { userId: 'bob' } })
+ */
+export async function openMailHistory<Content = unknown>(
+  waypost: Waypost,
+  name: string,
+  options: MailHistoryOptions<Content> = {},
+): Promise<MailHistory<Content>> {
+  checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
+  hostOf(waypost, 'documents').client.requireFeature('mail', 'openMailHistory')
+
+  const { schema, ...limits } = options
+  const channel = waypost.channel<Content>(name, schema && { schema })
+  const { DocumentHistory } = await loadCode(() => import('./mail-history.ts'))
+  const settings = { ...limits, listed: false }
+  const document = await openDocument(waypost, `waypost/mail-history/${name}`, settings)
+  return new DocumentHistory(document, channel)
 }
 
 /**

@@ -576,14 +576,14 @@ export class SyncedDocument {
   #requireMemberList(what: string): void {
     const { room, hasPassword } = this.#replica.membership
     if (room !== undefined) {
-      throw new TypeError(
-        `${what}: a room's document has no admins or member list. It belongs to everyone who may enter the room`,
-      )
+      const problem = `${what}: a room's document has no admins or member list`
+      throw new WaypostError('not-allowed', problem, {
+        hint: 'It belongs to everyone who may enter the room.',
+      })
     }
     if (hasPassword) {
-      throw new TypeError(
-        `${what}: a password-protected document has no members. Open it without a password`,
-      )
+      const problem = `${what}: a password-protected document has no members`
+      throw new WaypostError('not-allowed', problem, { hint: 'Open it without a password.' })
     }
   }
 

@@ -4,12 +4,14 @@ import { useCallback, useEffect, useState } from 'react'
 import { type Attachment, attachments } from '../attachments.ts'
 import type { Waypost } from '../index.ts'
 import type { HookError, Pending } from './types.ts'
-import { useResolved } from './values.ts'
+import { useResolved, useSelected } from './values.ts'
 
 /** The second result of `useAttachment`. */
 export interface AttachmentStatus {
   /** From 0 to 1. */
   readonly progress: number
+  /** True while the file is not on this device, and the edge is out of reach. */
+  readonly isWaitingForEdge: boolean
   /** Why the download has failed. An outage is not a failure, and only pauses the download. */
   readonly error: HookError | undefined
   /** Starts the download again. */
@@ -27,7 +29,7 @@ interface Download {
 /**
  * Downloads an attachment, and returns an object URL for it. The URL is undefined until the whole
  * file has arrived, and is released when the component unmounts. To download only on demand, pass
- * undefined until then.
+ * undefined until then. A file that this device has shown recently also appears offline.
  *
  * @example
  * const photo = useContent(notes, (doc) => doc.getMap<Attachment>('files').get('photo'))
@@ -40,6 +42,11 @@ export function useAttachment(
 ): [string | undefined, AttachmentStatus] {
   const [waypost, clientError] = useResolved(client)
   const [download, setDownload] = useState<Download>()
+  const isOffline = useSelected(
+    waypost,
+    (source, changed) => [source.on('status', changed)],
+    (source) => source.status().error?.code === 'edge-unreachable',
+  )
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
   const key = attachment ? `${attempt} ${maxBytes} ${identityOf(attachment)}` : undefined
@@ -60,7 +67,7 @@ export function useAttachment(
 
     let url: string | undefined
     const onProgress = (progress: number) => show({ progress })
-    const options = { signal, onProgress, ...(maxBytes !== undefined && { maxBytes }) }
+    const options = { signal, onProgress, cache: true, ...(maxBytes !== undefined && { maxBytes }) }
     attachments.download(waypost, attachment, options).then(
       (file) => {
         if (!signal.aborted) {
@@ -82,7 +89,18 @@ export function useAttachment(
 
   const isCurrent = download?.waypost === waypost && download?.key === key
   const { url, progress = 0, error = clientError } = (isCurrent && download) || {}
-  return [url, { progress, error, retry }]
+
+  // A download that has timed out during an outage starts again, because an outage is no failure.
+  const isWaitingForEdge =
+    key !== undefined && !url && isOffline === true && (!error || error.code === 'timeout')
+  const hasTimedOut = error?.code === 'timeout'
+  useEffect(() => {
+    if (isWaitingForEdge && hasTimedOut) {
+      retry()
+    }
+  }, [isWaitingForEdge, hasTimedOut, retry])
+
+  return [url, { progress, isWaitingForEdge, error: isWaitingForEdge ? undefined : error, retry }]
 }
 
 /** A hostile reference can hold values that cannot be printed, and must not break the render. */

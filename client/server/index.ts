@@ -22,7 +22,12 @@ export interface Backend extends LoginCalls, MemberCalls {}
  * const backend = createBackend(env) // In the Worker that contains the edge
  * const remote = createBackend(process.env, { edge: 'https://example.com/edge' }) // Anywhere else
  */
-export function createBackend(env: object, options: BackendOptions = {}): Backend {
+export function createBackend(env: unknown, options: BackendOptions = {}): Backend {
+  // The type is `unknown`, because that is the type of `c.env` in a plain `new Hono()`.
+  if (typeof env !== 'object' || env === null) {
+    throw new TypeError("createBackend: pass the Worker's `env`, or `process.env` in Node")
+  }
+
   const transport = new Transport(env, options)
   return { ...loginCalls(transport, env), ...memberCalls(transport, env) }
 }

@@ -11,8 +11,9 @@ import {
   NEEDS_LOGIN_TIME,
 } from '../../protocol/core/access/login.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
-import { MINUTE_MS } from '../../protocol/core/base/units.ts'
+import { MINUTE_MS, SECOND_MS } from '../../protocol/core/base/units.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
 import { type Access, createIdentitySecret, createToken } from '../create-token.ts'
 import type { Transport } from './transport.ts'
@@ -51,7 +52,8 @@ export interface LoginCalls {
   hasLoginEnded(login: { readonly userId: string; readonly loggedInAt: Date }): Promise<boolean>
   /**
    * Ends all logins that the user has now, with their tokens and sockets. Call it after a change of
-   * password, for example.
+   * password, for example. It takes up to a second, so that a login that you begin afterwards is
+   * later even if its `loggedInAt` has only whole seconds.
    *
    * @throws {WaypostError} `unsupported` if you do not pass `loggedInAt` to `authorize`.
    * @example
@@ -78,6 +80,9 @@ const REQUEST_BYTES_MAX = 4_096
 
 /** How far the clock that dates logins may be ahead of ours. */
 const CLOCK_SKEW_MS = MINUTE_MS
+
+/** A timer can fire slightly before `Date.now()` has reached its time. */
+const TIMER_MARGIN_MS = 5
 
 /** The fields of `Access` that the handler sets by itself. */
 const OWN_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
@@ -163,7 +168,7 @@ async function authorize(
     id: outcome.id,
     rooms: access.rooms,
     documents: access.documents,
-    isRevocable: loggedInAtMs !== undefined,
+    loggedInAtMs,
     ...(wantsSecret && (await identitySecrets(secrets, userId, outcome))),
   }
   return Response.json(grant, { headers: NO_STORE })
@@ -226,6 +231,11 @@ async function signOutEverywhere(transport: Transport, userId: string): Promise<
     const problem = `the tokens of '${userId}' were revoked, but the logins cannot be ended`
     throw new WaypostError('unsupported', problem, { hint: NEEDS_LOGIN_TIME })
   }
+
+  // Many applications date their logins in whole seconds, so a login later in this second would
+  // count as an earlier one. We wait for the next second, rather than spare the logins of this one.
+  const nextSecondMs = (Math.floor(user.nowMs / SECOND_MS) + 1) * SECOND_MS
+  await sleep(Math.max(nextSecondMs + TIMER_MARGIN_MS - Date.now(), 0))
 }
 
 const REFUSALS: Readonly<Record<VisitRefusal, LoginRefusal>> = {

@@ -48,9 +48,6 @@ export class Transport {
   readonly #edge: URL | undefined
 
   constructor(env: object, { edge, network = DEFAULT_NETWORK }: BackendOptions) {
-    if (typeof env !== 'object' || env === null) {
-      throw new TypeError("createBackend: pass the Worker's `env`, or `process.env` in Node")
-    }
     if (typeof network !== 'string' || !isNetworkName(network)) {
       throw new RangeError(`createBackend: network is not well formed: ${JSON.stringify(network)}`)
     }

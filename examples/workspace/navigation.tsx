@@ -24,7 +24,7 @@ export function Navigation({ waypost, me, room, state, documents, unread, offers
   const { view, target } = useRoute()
   const [isMenuOpen, setMenuOpen] = useState(false)
   const news = offers + unread.length
-  const unreadFrom = (userId: string) => unread.filter(({ from }) => from === userId).length
+  const unreadFrom = (userId: string) => unread.filter((each) => each.userId === userId).length
 
   const link = (label: ReactNode, to: View, toTarget = '', count = 0) => (
     <a
@@ -131,10 +131,7 @@ function Teammate({ room, userId }: { room: Room<Presence> | undefined; userId: 
   )
 }
 
-/**
- * With this prefix, a page that a user calls 'direct-messages' does not open the history of that
- * name.
- */
+/** With this prefix, no title that a user chooses can name one of the app's other documents. */
 const PAGE = 'pages/'
 
 export function usePages(waypost: Waypost) {

@@ -17,7 +17,7 @@ export interface Message {
 
 /** Downloads and decrypts a photo. An `Attachment` is only a small reference to it. */
 export function Photo({ waypost, photo }: { waypost: Waypost; photo: Attachment }) {
-  const [url, { progress, error, retry }] = useAttachment(waypost, photo)
+  const [url, { progress, isWaitingForEdge, error, retry }] = useAttachment(waypost, photo)
 
   if (error) {
     return (
@@ -27,6 +27,10 @@ export function Photo({ waypost, photo }: { waypost: Waypost; photo: Attachment 
         </button>
       </Problem>
     )
+  }
+
+  if (isWaitingForEdge) {
+    return <small>This photo will appear when you are online.</small>
   }
 
   if (url === undefined) {

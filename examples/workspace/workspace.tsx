@@ -31,7 +31,7 @@ export function Workspace({ waypost, me, notice, onNotice }: Props) {
   const isTeamView = view === 'board' || view === 'chat'
 
   const documents = usePages(waypost)
-  const messages = useDirectMessages(waypost, me)
+  const messages = useDirectMessages(waypost)
   const [transfers, sendFile] = useTransfers(room?.channel('files'))
   const offers = transfers.filter(({ from, state }) => from && state === 'offered').length
 
@@ -78,7 +78,13 @@ export function Workspace({ waypost, me, notice, onNotice }: Props) {
           />
         )}
         {view === 'messages' && (
-          <Conversation key={target} waypost={waypost} messages={messages} userId={target} />
+          <Conversation
+            key={target}
+            waypost={waypost}
+            messages={messages}
+            me={me}
+            userId={target}
+          />
         )}
         {view === 'files' && <Files room={room} transfers={transfers} sendFile={sendFile} />}
         {view === 'devices' && <Devices waypost={waypost} onNotice={onNotice} />}

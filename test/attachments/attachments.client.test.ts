@@ -9,6 +9,7 @@ import { CHUNK_BYTES } from '../../protocol/attachments/limits.ts'
 import { DAY_MS, HOUR_MS } from '../../protocol/core/base/units.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { startCloudEdge } from '../support/cloud-edge.ts'
+import { deviceDirectory } from '../support/users.ts'
 import { digestOf, storedBytesAt } from './helpers.ts'
 
 const photo = new File([randomBytes(2.5 * CHUNK_BYTES)], 'photo.jpg', { type: 'image/jpeg' })
@@ -38,6 +39,25 @@ describe('an attachment', () => {
       expect(await digestOf(copy.stream())).toBe(await digestOf(file.stream()))
     },
   )
+
+  it('comes from the cache after a restart without the edge, until the user signs out', async () => {
+    const identity = { name: 'ada', directory: deviceDirectory(1) }
+    const before = await openClient(edge.url, { identity })
+    const attachment = await attachments.upload(before, photo)
+    await attachments.download(before, attachment, { cache: true })
+    await attachments.delete(before, attachment)
+    await before.close()
+
+    const after = await openClient(edge.url, { identity })
+    edge.setOnline(after, false)
+    const copy = await attachments.download(after, attachment, { cache: true })
+    expect(await digestOf(copy.stream())).toBe(await digestOf(photo.stream()))
+
+    edge.setOnline(after, true)
+    await after.signOut()
+    const next = await openClient(edge.url, { identity })
+    expect(await codeOf(attachments.download(next, attachment, { cache: true }))).toBe('not-found')
+  })
 
   it('resumes in both directions after an outage, without repeating a chunk', async () => {
     const ada = await openClient(edge.url)

@@ -72,6 +72,18 @@ describe('a page load', () => {
     await offline.join('acme/board')
   })
 
+  it.each([
+    [302, 'not-allowed', 'the login handler answered with a redirect'],
+    [500, 'edge-unreachable', 'the login handler answered 500'],
+  ])('names the cause if the handler answers %i', async (status, code, message) => {
+    const auth = async () => new Response(null, { status })
+
+    await expect(new Browser(edge.url).connect({ auth })).rejects.toMatchObject({
+      code,
+      message: expect.stringContaining(message),
+    })
+  })
+
   it('rejects with signed-out if nobody is logged in', async () => {
     expect(await codeOf(new Browser(edge.url).connect())).toBe('signed-out')
   })
@@ -179,6 +191,51 @@ describe('ending a login', () => {
     expect(await laptop.backend.hasLoginEnded(login)).toBe(true)
     expect(await codeOf(laptop.connect())).toBe('signed-out')
     expect(await listDevices(staying)).toMatchObject([{ isCurrent: true }])
+  })
+
+  it.each(['missing', 'always now'])(
+    'signs out only after the application, if `loggedInAt` is %s',
+    async (time) => {
+      const browser = await loggedIn(newUser('ada'), { loggedInAt: undefined })
+      if (time === 'always now') {
+        let timeMs = Date.now()
+        Object.defineProperty(browser.session, 'loggedInAt', { get: () => new Date(timeMs++) })
+      }
+      const waypost = await browser.connect()
+
+      expect(await codeOf(waypost.signOut())).toBe('unsupported')
+      expect(await listDevices(waypost)).toMatchObject([{ isCurrent: true }])
+
+      browser.session = undefined
+      await waypost.signOut()
+    },
+  )
+
+  it('does not report a sign-out if the handler lets the user in afterwards', async () => {
+    const adaId = newUser('ada')
+    const browser = await loggedIn(adaId)
+    const auth = async (init: RequestInit) => {
+      const response = await browser.auth(init)
+      if (browser.requests.at(-1)?.action === 'sign-out') {
+        await browser.logIn(adaId)
+      }
+      return response
+    }
+    const waypost = await browser.connect({ auth })
+
+    expect(await codeOf(waypost.signOut())).toBe('unsupported')
+  })
+
+  it('tells the logins before and after signing out everywhere apart, in whole seconds', async () => {
+    const userId = newUser('ada')
+    const thisSecond = () => ({ loggedInAt: new Date(Math.floor(Date.now() / 1_000) * 1_000) })
+    const before = await loggedIn(userId, thisSecond())
+
+    await before.backend.signOutEverywhere(userId)
+    const after = await loggedIn(userId, thisSecond())
+
+    expect(await before.ask({ action: 'connect' })).toMatchObject({ status: 401 })
+    expect(await after.ask({ action: 'connect' })).toMatchObject({ status: 200 })
   })
 
   it('lets a removed device back in after a new login, with its data and its mail', async () => {

@@ -72,6 +72,7 @@ it('belongs to everyone who may enter the room, with the role of their token', a
 
   expect(ada.members.list()).toEqual([])
   await expect(ada.members.invite('read')).rejects.toThrow('no admins or member list')
+  await expect(ada.delete()).rejects.toMatchObject({ code: 'not-allowed' })
   await expect(ada.members.add({ userId: 'eve' }, 'read')).rejects.toThrow('no admins')
   await expect(ada.delete()).rejects.toThrow('no admins')
 })

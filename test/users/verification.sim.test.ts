@@ -145,6 +145,7 @@ describe('after the key of a verified user has changed', () => {
     await team.advance(10 * SECOND)
 
     expect(room.peers).toEqual([])
+    expect(room.unapproved).toMatchObject([{ id: bob.waypost.id, userId: 'bob' }])
     expect(await find(ada, 'bob')).toMatchObject({ verification: 'changed' })
     for (const to of [BOB, bob.waypost.id]) {
       const calls = [
@@ -165,7 +166,22 @@ describe('after the key of a verified user has changed', () => {
 
     await accept(ada, 'bob')
     await team.until(() => room.peers[0]?.userId === 'bob')
+    expect(room.unapproved).toEqual([])
     await bob.run(() => bobsRoom.channel('dm').send('hello', { to }))
+  })
+
+  it('tells the application when the new key enters and leaves a room', async () => {
+    const room = await join(ada)
+    const counts: number[] = []
+    await ada.run(() => room.on('unapproved', () => counts.push(room.unapproved.length)))
+
+    const bob = await replaceBob()
+    const bobsRoom = await join(bob)
+    await team.advance(10 * SECOND)
+    await bob.run(() => bobsRoom.close())
+    await team.advance(10 * SECOND)
+
+    expect(counts).toEqual([1, 0])
   })
 
   it("gives the new key none of Ada's broadcasts in a room that uses a room key", async () => {

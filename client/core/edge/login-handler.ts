@@ -10,6 +10,8 @@ export type Auth = NonNullable<ConnectOptions['auth']>
 /** A request that hangs must not stop a socket from reconnecting. */
 const ANSWER_TIMEOUT_MS = 15_000
 
+const CHECK_ROUTE = 'Check the route that `auth` names. It must accept POST.'
+
 /** `done` confirms a sign-out, whereas `signed-out` means that nobody was logged in. */
 export type LoginAnswer = LoginGrant | 'done' | 'signed-out'
 
@@ -22,8 +24,8 @@ export function checkAuth(auth: Auth): void {
 }
 
 /**
- * Rejects with `not-allowed` if the server refuses the request, and with `edge-unreachable` after
- * any other failure, which callers take to be temporary.
+ * Rejects with `not-allowed` if the server refuses or redirects the request, and with
+ * `edge-unreachable` after any other failure, which callers take to be temporary.
  */
 export async function askHandler(
   auth: Auth,
@@ -36,6 +38,7 @@ export async function askHandler(
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
     body: JSON.stringify(request),
+    redirect: 'manual' as const,
     signal,
   }
 
@@ -63,8 +66,16 @@ async function readAnswer(response: Response): Promise<LoginAnswer> {
     })
   }
 
+  // A browser hides the status of a redirect.
+  if (response.type === 'opaqueredirect' || (status >= 300 && status < 400)) {
+    throw new WaypostError('not-allowed', 'the login handler answered with a redirect', {
+      hint: 'If nobody is logged in, answer 401 instead of redirecting to your login page. Otherwise, give `auth` the final URL.',
+    })
+  }
+
   if (!ok) {
-    throw new Error(`status ${status}`)
+    const hint = status >= 500 ? "Look for the cause in your server's log." : CHECK_ROUTE
+    throw new WaypostError('edge-unreachable', `the login handler answered ${status}`, { hint })
   }
 
   if (typeof body?.token !== 'string' || typeof body.userId !== 'string') {
@@ -82,6 +93,6 @@ function failure(cause: unknown): WaypostError {
   const why = cause instanceof Error ? cause.message : cause
   return new WaypostError('edge-unreachable', `the login handler failed: ${why}`, {
     cause,
-    hint: 'Check the route that `auth` names. It must accept POST, and answer 401 instead of redirecting.',
+    hint: CHECK_ROUTE,
   })
 }

@@ -144,8 +144,8 @@ export class LoginSession implements Login, TokenProvider {
   }
 
   async requireRevocable(action: string): Promise<void> {
-    const { isRevocable } = this.grant ?? (await this.#renew())
-    if (!isRevocable) {
+    const { loggedInAtMs } = this.grant ?? (await this.#renew())
+    if (loggedInAtMs === undefined) {
       const problem = `${action} would not hold, because this application's logins cannot be ended`
       throw new WaypostError('unsupported', problem, { hint: NEEDS_LOGIN_TIME })
     }
@@ -156,16 +156,49 @@ export class LoginSession implements Login, TokenProvider {
     this.#isSigningOut = true
 
     try {
-      const grant = await this.request({ action: 'connect' }).catch(ignoreIfSignedOut)
+      const isLoggedIn = await this.#checkBeforeSignOut()
       await leave()
+      if (!isLoggedIn) {
+        return
+      }
 
       // Removing the device has usually ended the login already, but the edge may have missed it.
-      if (grant?.isRevocable) {
-        await this.request({ action: 'sign-out' }).catch(ignoreIfSignedOut)
+      await this.request({ action: 'sign-out' }).catch(ignoreIfSignedOut)
+      if ((await this.#currentGrant()) !== undefined) {
+        throw changingLoginError()
       }
     } finally {
       this.#isSigningOut = false
     }
+  }
+
+  /** Resolves to true if the user is logged in. Rejects if we could not end that login. */
+  async #checkBeforeSignOut(): Promise<boolean> {
+    const earlierMs = this.grant?.loggedInAtMs
+    const grant = await this.#currentGrant()
+    if (grant === undefined) {
+      return false
+    }
+
+    if (grant.loggedInAtMs === undefined) {
+      const problem =
+        "signing out would not hold, because this application's logins cannot be ended"
+      throw new WaypostError('unsupported', problem, {
+        hint: `${NEEDS_LOGIN_TIME} Or end your own session first, and then call \`signOut()\`.`,
+      })
+    }
+
+    // One change can be a new login in another tab, but a second one cannot.
+    const latest = grant.loggedInAtMs === earlierMs ? grant : await this.#currentGrant()
+    if (latest !== undefined && latest.loggedInAtMs !== grant.loggedInAtMs) {
+      throw changingLoginError()
+    }
+    return latest !== undefined
+  }
+
+  /** Resolves to undefined if this user is not logged in. */
+  #currentGrant(): Promise<LoginGrant | undefined> {
+    return this.request({ action: 'connect' }).catch(ignoreIfSignedOut)
   }
 
   async signOutEverywhere(): Promise<void> {
@@ -215,6 +248,14 @@ export function secretIn({ secret }: LoginGrant): string {
 function otherUserError(): WaypostError {
   return new WaypostError('identity-conflict', 'another user has logged in', {
     hint: 'Connect again.',
+  })
+}
+
+function changingLoginError(): WaypostError {
+  const problem =
+    'the user is still logged in, because the login handler names a new login each time'
+  return new WaypostError('unsupported', problem, {
+    hint: 'Store the time of the login in your session, and pass that as `loggedInAt`.',
   })
 }
 

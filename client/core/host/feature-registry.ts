@@ -295,7 +295,7 @@ class FeatureRegistry implements ClientFeatures {
       return
     }
 
-    member.access = isImpostor ? { ...IMPOSTOR } : stated
+    member.access = isImpostor ? { ...IMPOSTOR, statedUserId: stated.userId } : stated
     this.#statedAccess.set(member.access, stated)
     room.machine.roster.access.set(connectionId, member.access)
 

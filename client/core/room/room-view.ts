@@ -120,6 +120,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   /** All members that the membership machine tracks, in any state. */
   readonly #members = new Map<string, Member<Presence>>()
   #peers: readonly Peer<Presence>[] | undefined
+  #unapproved: Room['unapproved'] = []
+  readonly #listUnapprovedSoon = oncePerMicrotask(() => this.#listUnapproved())
   readonly shared: Shared<RoomEvents<Presence>>
   readonly channels = new Channels<Peer<Presence>>(this)
   #presence: Partial<Presence> = {}
@@ -163,6 +165,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       'missed',
       'media',
       'server',
+      'unapproved',
     ] as const
     this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () =>
       this.close(),
@@ -188,6 +191,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       },
       get servers() {
         return view.#listed(true)
+      },
+      get unapproved() {
+        return handle.signal.aborted ? none : view.#unapproved
       },
       get self() {
         return view.#roles.self(view.#presence)
@@ -243,9 +249,29 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       .map(({ peer }) => peer)
   }
 
+  #listUnapproved(): void {
+    const unapproved = this.#active.members
+      .filter(({ access }) => access?.isImpostor)
+      .map(({ id, connectionId, access }) => ({ id, connectionId, userId: access?.statedUserId }))
+
+    if (JSON.stringify(unapproved) !== JSON.stringify(this.#unapproved)) {
+      this.#unapproved = unapproved
+      this.shared.emit('unapproved')
+    }
+  }
+
+  /** Other members skip the list, so that joining a large room does not take quadratic time. */
+  #noteIfUnapproved({ access }: KnownMember): void {
+    if (access?.isImpostor || this.#unapproved.length > 0) {
+      this.#listUnapprovedSoon()
+    }
+  }
+
   // ---- what the room's connection reports -------------------------------------------------------
 
   arrived(endpoint: KnownMember): void {
+    this.#noteIfUnapproved(endpoint)
+
     // The endpoint has no link if a malicious edge has assigned it the connection id of another
     // peer's link.
     const { links } = this.#client
@@ -291,6 +317,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   departed(endpoint: KnownMember, departure: Departure): void {
+    this.#noteIfUnapproved(endpoint)
     this.#roles.departed(endpoint)
     if (this.#holders.delete(endpoint) || isGuest(endpoint)) {
       this.frames.keys.left(endpoint, departure)

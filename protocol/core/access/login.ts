@@ -22,8 +22,8 @@ export interface LoginGrant extends Pick<Access, 'rooms' | 'documents'> {
   readonly token: string
   /** The peer id of the user's current identity. It is absent until the user has enrolled. */
   readonly id?: string | undefined
-  /** False if the application does not pass `loggedInAt`, so that this login cannot be ended. */
-  readonly isRevocable: boolean
+  /** Absent if the application does not pass `loggedInAt`, so that this login cannot be ended. */
+  readonly loggedInAtMs?: number | undefined
   /** Absent unless it was requested, and the server has an IDENTITY_SECRET. */
   readonly secret?: string | undefined
   /** The secrets of earlier replacements that were never finished. */

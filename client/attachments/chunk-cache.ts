@@ -1,0 +1,54 @@
+// Keeps downloaded chunks in the identity's storage, which signing out erases.
+//
+// A chunk is stored as the edge has sent it, under its hash. So it is useless without the reference,
+// and it is verified again each time that it is read.
+
+import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
+import { type Storage, withLock } from '../core/index.ts'
+
+export const CACHE_BYTES_MAX = 64 * MIB
+/** A larger file is not cached, because it would push out too many others. */
+export const CACHED_FILE_BYTES_MAX = CACHE_BYTES_MAX / 4
+/** This bounds the index, which is rewritten for each new chunk. */
+const CHUNKS_MAX = 1_024
+
+/** The key of the list of cached chunks, newest first, and the name of the lock that guards it. */
+const INDEX = 'cache-index'
+
+interface CachedChunk {
+  readonly key: string
+  readonly bytes: number
+}
+
+const keyOf = (hash: Uint8Array) => `cache/${toBase64url(hash)}`
+
+export function cachedChunk(storage: Storage, hash: Uint8Array): Promise<Uint8Array | undefined> {
+  return storage.get(keyOf(hash))
+}
+
+/** Stores a verified chunk, and deletes the oldest ones that no longer fit. */
+export function cacheChunk(storage: Storage, hash: Uint8Array, sealed: Uint8Array): Promise<void> {
+  return withLock(storage, INDEX, async () => {
+    const key = keyOf(hash)
+    const stored = await storage.get(INDEX)
+    const earlier: CachedChunk[] = stored ? JSON.parse(new TextDecoder().decode(stored)) : []
+
+    const changes = new Map<string, Uint8Array | undefined>([[key, sealed]])
+    const kept = [{ key, bytes: sealed.length }]
+    let totalBytes = sealed.length
+
+    for (const chunk of earlier.filter((each) => each.key !== key)) {
+      totalBytes += chunk.bytes
+      if (totalBytes <= CACHE_BYTES_MAX && kept.length < CHUNKS_MAX) {
+        kept.push(chunk)
+      } else {
+        changes.set(chunk.key, undefined)
+      }
+    }
+
+    changes.set(INDEX, utf8(JSON.stringify(kept)))
+    await storage.commit(changes)
+  })
+}
