@@ -10,7 +10,7 @@ import { useResolved, useSelected } from './values.ts'
 export interface AttachmentStatus {
   /** From 0 to 1. */
   readonly progress: number
-  /** True while the file is not on this device, and the edge is out of reach. */
+  /** True while the file has not arrived, and the client is not connected to the edge. */
   readonly isWaitingForEdge: boolean
   /** Why the download has failed. An outage is not a failure, and only pauses the download. */
   readonly error: HookError | undefined
@@ -45,7 +45,7 @@ export function useAttachment(
   const isOffline = useSelected(
     waypost,
     (source, changed) => [source.on('status', changed)],
-    (source) => source.status().error?.code === 'edge-unreachable',
+    (source) => !source.status().online,
   )
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])

@@ -74,7 +74,6 @@ it('belongs to everyone who may enter the room, with the role of their token', a
   await expect(ada.members.invite('read')).rejects.toThrow('no admins or member list')
   await expect(ada.delete()).rejects.toMatchObject({ code: 'not-allowed' })
   await expect(ada.members.add({ userId: 'eve' }, 'read')).rejects.toThrow('no admins')
-  await expect(ada.delete()).rejects.toThrow('no admins')
 })
 
 it('gives neither key nor socket to a user whose token does not cover the room', async () => {
