@@ -1,7 +1,7 @@
 // The top bar and the sidebar, which is a menu on a phone.
 import { type ReactNode, useState } from 'react'
 import type { HandleState, Room, Waypost } from 'waypost'
-import { useDocuments, usePeers, useStatus } from 'waypost/react'
+import { useDocuments, usePeers, useStatus, useValue } from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'
 import type { DirectMessages } from './messages.tsx'
@@ -55,6 +55,7 @@ export function Navigation({ waypost, me, room, state, documents, unread, offers
         <b className="brand">Workspace</b>
         <ConnectionStatus waypost={waypost} state={state} />
         <People room={room} me={me} />
+        <Unapproved room={room} />
       </header>
       <nav aria-label="Workspace">
         {link('Board', 'board')}
@@ -116,6 +117,14 @@ function People({ room, me }: { room: Room<Presence> | undefined; me: string }) 
       <small>{userIds.length} here</small>
     </div>
   )
+}
+
+/** Somebody whose new key we have not approved is not a peer, but can still read the board. */
+function Unapproved({ room }: { room: Room<Presence> | undefined }) {
+  const names = useValue(room, 'unapproved', ({ unapproved }) =>
+    [...new Set(unapproved.map(({ userId = '' }) => person(userId).name))].join(', '),
+  )
+  return names ? <small role="status">Here with an unapproved key: {names}</small> : null
 }
 
 function Teammate({ room, userId }: { room: Room<Presence> | undefined; userId: string }) {

@@ -216,7 +216,7 @@ describe('ending a login', () => {
     const browser = await loggedIn(adaId)
     const auth = async (init: RequestInit) => {
       const response = await browser.auth(init)
-      if (browser.requests.at(-1)?.action === 'sign-out') {
+      if (JSON.parse(init.body as string).action === 'sign-out') {
         await browser.logIn(adaId)
       }
       return response
