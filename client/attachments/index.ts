@@ -31,17 +31,8 @@ import type {
   AttachmentTransferOptions,
   AttachmentUploadOptions,
 } from './api.ts'
-
-<<<<<<< HEAD
-
 import { CACHED_FILE_BYTES_MAX, cacheChunk, cachedChunk } from './chunk-cache.ts'
-import { type AttachmentRequest, edgeOf, request } from './requests.ts'
-
-=======
-
 import { type AttachmentRequest, edgeOf, progressOf, request } from './requests.ts'
-
->>>>>>> next
 
 export type {
   Attachment,

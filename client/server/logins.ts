@@ -14,14 +14,7 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { MINUTE_MS, SECOND_MS } from '../../protocol/core/base/units.ts'
-
-<<<<<<< HEAD
-=======
-
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
-
->>>>>>> next
-
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
 import { type Access, createIdentitySecret, createToken } from '../create-token.ts'
 import type { Transport } from './transport.ts'
