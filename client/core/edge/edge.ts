@@ -17,9 +17,9 @@ import { lazy } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { RECONNECT_MAX_MS } from '../../../protocol/core/reconnecting-socket/limits.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
-import { nowMs } from '../base/clock.ts'
 import type { Failures } from '../base/failures.ts'
 import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
+import { nowMs } from '../base/monotonic-time.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { HeldPass, PassStore } from '../identity/pass-store.ts'
 import type { Storage } from '../identity/storage.ts'
@@ -116,7 +116,7 @@ export class Edge {
    * kind of work has its own entry, because a token may lack just one right.
    */
   readonly rejections = new Map<string, WaypostError>()
-  readonly client: EdgeClient
+  client: EdgeClient
   #refusal: { readonly error: WaypostError; readonly untilMs: number } | undefined
   #held: HeldPass | undefined
   /** Resolves when the pass stored by an earlier session of this identity has been loaded. */
@@ -142,6 +142,12 @@ export class Edge {
     return address
   }
 
+  socketAddress(path: string): URL {
+    const address = this.address(path)
+    address.protocol = address.protocol === 'https:' ? 'wss:' : 'ws:'
+    return address
+  }
+
   openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
     return this.client.sockets?.openWebSocket(url, subprotocols) ?? new WebSocket(url, subprotocols)
   }
@@ -164,6 +170,12 @@ export class Edge {
     if (this.#held !== undefined && Date.now() < this.#held.untilMs) return this.#held.pass
     if (room !== undefined) return toBase64url(await this.signRequest({ room, signal }))
     return (await loadRequests()).sharedPass(this, signal)
+  }
+
+  /** Resolves to all that admits a socket. `socket` is the same object for each of its attempts. */
+  async passWithToken(options: PassOptions, room: string | undefined, socket: object) {
+    const parts = await Promise.all([this.pass(options), this.client.tokens?.fresh(room, socket)])
+    return parts.join('')
   }
 
   /**
