@@ -56,6 +56,7 @@ export { watchNetwork } from './base/page-events.ts'
 // Helpers for building a public API that behaves like the core's.
 export type {
   CallOptions,
+  Channel,
   ChannelEvents,
   ChannelOptions,
   Closable,

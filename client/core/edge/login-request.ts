@@ -26,6 +26,7 @@ export function sendRequest(auth: Auth, request: LoginRequest, cancel?: AbortSig
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
     body: JSON.stringify(request),
+    redirect: 'manual' as const,
     signal,
   }
 
