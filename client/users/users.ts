@@ -340,7 +340,8 @@ export class Users {
       note: replace?.note ? toBase64url(replace.note) : this.#user?.note,
     }
     const init = { method: 'PUT', body: JSON.stringify(body), withNewToken }
-    const { user } = await request<Enrolment>(edge, 'v1/users/me', init)
+    const path = `v1/users/me?deviceKey=${toBase64url(await this.#deviceKey())}`
+    const { user } = await request<Enrolment>(edge, path, init)
     if (user !== undefined) {
       this.#checkOwnUser(user.userId)
 

@@ -1,11 +1,12 @@
 // Tests that a thief with a cookie cannot turn the edge's limits against the
 // owner.
 
-import { randomBytes } from 'node:crypto'
+import { hash, randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/index.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
+import { usersOf } from '../../client/users/index.ts'
 import { request } from '../../client/users/requests.ts'
 import { replaceIdentity } from '../../client/users.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -41,6 +42,18 @@ it('lets a login repeat the revocation of its replacement only a few times', asy
   expect(statuses).toEqual([200, 200, 200, 200, 200, 429])
 })
 
+it("does not let a device put its login on another one's record", async () => {
+  const [owner, thief] = [
+    await (await loggedIn('eve')).connect(),
+    await (await loggedIn('eve')).connect(),
+  ]
+  const body = JSON.stringify({ device: await usersOf(owner).deviceId(), replaces: [] })
+
+  const enrolment = request(hostOf(thief, 'users').edge, 'v1/users/me', { method: 'PUT', body })
+
+  expect(await codeOf(enrolment)).toBe('not-allowed')
+})
+
 /** Enrols made-up devices until both the user's budget and its reserve are used up. */
 async function drainReserve(thief: Waypost): Promise<void> {
   const host = hostOf(thief, 'users')
@@ -48,8 +61,11 @@ async function drainReserve(thief: Waypost): Promise<void> {
 
   await expect(async () => {
     for (let count = 0; count < 1_000; count++) {
-      const body = JSON.stringify({ device: peerIdText(randomBytes(32)), replaces: [] })
-      await request(host.edge, 'v1/users/me', { method: 'PUT', body, withNewToken })
+      const key = randomBytes(32)
+      const device = peerIdText(hash('sha256', key, 'buffer'))
+      const body = JSON.stringify({ device, replaces: [] })
+      const path = `v1/users/me?deviceKey=${key.toString('base64url')}`
+      await request(host.edge, path, { method: 'PUT', body, withNewToken })
       withNewToken = false
     }
   }).rejects.toMatchObject({ code: 'quota' })

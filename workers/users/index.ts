@@ -1,6 +1,7 @@
 // The routes of the user directory, and those with which an identity lists and removes its devices,
 // or vouches for a newcomer.
 
+import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -119,7 +120,10 @@ const routes: Routes = {
   'PUT /v1/users/me': {
     summary: "Enrol the caller's identity and device for the user that its token names",
     access: {},
-    query,
+    query: {
+      ...query,
+      deviceKey: s.described("The secret whose SHA-256 is the device's id", s.base64urlOf(32)),
+    },
     body: s.json(
       'The device, and what it may replace',
       s.object({
@@ -138,7 +142,7 @@ const routes: Routes = {
     },
     errors: {
       400: ['malformed'],
-      403: ['token-stale', 'device-removed'],
+      403: ['token-stale', 'device-removed', 'not-allowed'],
       409: ['identity-conflict', 'too-many-devices'],
     },
     handler: enrolCaller,
@@ -232,11 +236,21 @@ async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
   await shardOf(c, id).addGuest(id)
 }
 
+async function provenDeviceOf(c: EdgeContext): Promise<PeerId> {
+  const key = fromBase64url(c.req.query('deviceKey') ?? '') ?? new Uint8Array()
+  return peerIdText(new Uint8Array(await crypto.subtle.digest('SHA-256', key.slice())))
+}
+
 async function enrolCaller(c: EdgeContext): Promise<Response> {
   const [userId, id, request] = [c.get('userId'), callerOf(c), c.get('body') as EnrolRequest]
   if (userId === undefined) {
     await enrolGuest(c, id)
     return c.json({})
+  }
+
+  // Otherwise a device could put its own login on another one's record.
+  if (request.device !== (await provenDeviceOf(c))) {
+    return refuse(c, 403, 'not-allowed', "this needs the device's `deviceKey`")
   }
 
   const applicant = {
