@@ -20,6 +20,7 @@ import {
 import { mayEndLogin } from '../../protocol/users/logins.ts'
 import { VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import { makeVoucher } from '../core/admission.ts'
+import { hash } from '../core/admission-context.ts'
 import { paidWrite, pay, payerOf } from '../core/budget.ts'
 import type { EdgeContext, EdgeFeature, Routes } from '../core/feature.ts'
 import { refuse } from '../core/refusal.ts'
@@ -238,7 +239,7 @@ async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
 
 async function provenDeviceOf(c: EdgeContext): Promise<PeerId> {
   const key = fromBase64url(c.req.query('deviceKey') ?? '') ?? new Uint8Array()
-  return peerIdText(new Uint8Array(await crypto.subtle.digest('SHA-256', key.slice())))
+  return peerIdText(await hash.sha256(key))
 }
 
 async function enrolCaller(c: EdgeContext): Promise<Response> {
