@@ -1,7 +1,7 @@
 // The package's main entry point, which exports the core API.
 
 import type { Identities } from './core/api.ts'
-import { loadIdentities } from './core/client-parts.ts'
+import { loadCode } from './core/base/lazy-code.ts'
 
 export { SERVER_USER_ID } from '../protocol/core/access/server-user.ts'
 export { type ErrorCode, WaypostError } from '../protocol/core/base/errors.ts'
@@ -50,6 +50,7 @@ export type {
   Waypost,
 } from './core/api.ts'
 
+const loadIdentities = () => loadCode(() => import('./core/identity/identity-manager.ts'))
 const load = async () => (await loadIdentities()).identitiesIn()
 
 /**

@@ -24,10 +24,11 @@ const CHUNKS = {
   cryptography: 'protocol/core/crypto/suite-selector.ts',
 }
 
-/** A server imports these without `connect`, and should not have to load the client with them. */
+/** Code that does not call `connect` needs these too, and should not get the client with them. */
 const PACKAGE_CHUNKS = {
   errors: 'protocol/core/base/errors.ts',
   version: 'protocol/core/base/version.ts',
+  loader: 'client/core/base/lazy-code.ts',
   ...CHUNKS,
 }
 
