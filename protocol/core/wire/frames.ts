@@ -17,6 +17,7 @@ import {
   SESSION_BYTES,
   UNDELIVERABLE,
 } from './frame-registry.ts'
+import { type Join, writeJoin } from './join-request.ts'
 
 export type { Lane }
 
@@ -109,19 +110,10 @@ const joinStart = t.record({
   hello: t.sized(t.rest),
 })
 
-interface Join extends t.Infer<typeof joinStart> {
-  readonly stay?: t.Infer<typeof stay>
-  readonly metadata: Uint8Array
-}
-
 const stayBytes = t.sized(t.rest, t.u8)
 
 const join: t.Codec<Join> = {
-  write: (frame, to) => {
-    joinStart.write(frame, to)
-    stayBytes.write(frame.stay ? t.encode(stay, frame.stay) : NO_BYTES, to)
-    to.bytes(frame.metadata)
-  },
+  write: writeJoin,
   read: (from) => {
     const start = joinStart.read(from)
     const bytes = stayBytes.read(from)
