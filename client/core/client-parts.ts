@@ -15,7 +15,7 @@ import type { TokenProvider } from './edge/tokens.ts'
 import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.ts'
 import type { Login } from './identity/login.ts'
 
-const loadIdentities = () => loadCode(() => import('./identity/identity-manager.ts'))
+export const loadIdentities = () => loadCode(() => import('./identity/identity-manager.ts'))
 const loadNodeSockets = () => loadCode(() => import('./edge/node-web-socket.ts'))
 
 export interface ClientOptions {
