@@ -33,6 +33,7 @@ const CHUNKS = {
 const PACKAGE_CHUNKS = {
   errors: 'protocol/core/base/errors.ts',
   version: 'protocol/core/base/version.ts',
+  'server-user': 'protocol/core/access/server-user.ts',
   loader: 'client/core/base/lazy-code.ts',
   ...CHUNKS,
 }
