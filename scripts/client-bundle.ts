@@ -29,13 +29,19 @@ const CHUNKS = {
   cryptography: 'protocol/core/crypto/suite-selector.ts',
 }
 
-/** Code that does not call `connect` needs these too, and should not get the client with them. */
+/** The package keeps out of the core what a server imports too, so that it never loads the core. */
+const { connect: FIRST_SCRIPT, ...LATER_CHUNKS } = CHUNKS
 const PACKAGE_CHUNKS = {
   errors: 'protocol/core/base/errors.ts',
   version: 'protocol/core/base/version.ts',
-  'server-user': 'protocol/core/access/server-user.ts',
+  // `identities` needs this one, and does not need `connect`.
   loader: 'client/core/base/lazy-code.ts',
-  ...CHUNKS,
+  connect: FIRST_SCRIPT,
+  cbor: 'protocol/core/base/cbor.ts',
+  'read-stream': 'protocol/core/base/read-stream.ts',
+  'server-user': 'protocol/core/access/server-user.ts',
+  'token-bucket': 'protocol/core/base/token-bucket.ts',
+  ...LATER_CHUNKS,
 }
 
 /**

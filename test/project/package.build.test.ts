@@ -272,13 +272,10 @@ export default {
   })
 
   it('adds almost nothing to the bundle of an application that does not use `connect`', async () => {
-    const whole = await bundledLength(
-      `import { connect } from 'waypost'; globalThis.kept = connect`,
-    )
     const small = await bundledLength(
       `import { identities, WaypostError } from 'waypost'; globalThis.kept = [identities, WaypostError]`,
     )
-    expect(small).toBeLessThan(whole / 20)
+    expect(small).toBeLessThan(4_000)
     expect(await bundledLength(`import 'waypost'`)).toBe(0)
   })
 })
