@@ -65,9 +65,8 @@ export async function createToken(secret: string, access: Access): Promise<strin
  * `Cache-Control: no-store`.
  *
  * `serverSecret` is a random value that only your server knows. Whoever has it can derive every
- * user's keys, and changing it changes every user's identity. So do not use TOKEN_SECRET, which the
- * edge knows and which you may have to rotate. Raise a user's `version`, which starts at 1, to
- * replace a stolen identity.
+ * user's keys, and changing it changes every user's identity. So do not use TOKEN_SECRET, which you
+ * may have to rotate. Raise a user's `version`, which starts at 1, to replace a stolen identity.
  *
  * @example
  * const secret = await createIdentitySecret(env.IDENTITY_SECRET, { userId: user.id })
@@ -82,6 +81,10 @@ export async function createIdentitySecret(
     )
   if (typeof userId !== 'string' || userId === '')
     throw new TypeError('createIdentitySecret: userId must be a string that is not empty')
+  // UTF-8 turns all lone surrogates into one character, so two users could get the same secret.
+  if (!userId.isWellFormed()) {
+    throw new TypeError('createIdentitySecret: userId must not contain a lone surrogate')
+  }
   if (!Number.isSafeInteger(version) || version < 1)
     throw new TypeError('createIdentitySecret: version must be a positive integer')
   return (

@@ -8,7 +8,7 @@ import { WaypostError } from '../protocol/core/base/errors.ts'
 import { IDENTITY_NAME_LENGTH_MAX } from '../protocol/core/identity/storage/limits.ts'
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
-import { type Auth, answerTo, checkAuth } from './core/edge/login-handler.ts'
+import { type Auth, answerTo, askHandler, checkAuth } from './core/edge/login-handler.ts'
 import {
   type FirstRequest,
   lastUserKey,
@@ -71,6 +71,16 @@ export async function connectWithLogin(
 
   followLogin(client, session, lastUser)
   return client
+}
+
+/** A login that has already ended cannot end the others, so its 401 does not count as success. */
+export async function endAllLogins(auth: Auth): Promise<void> {
+  checkAuth(auth)
+
+  const answer = await askHandler(auth, { action: 'sign-out-everywhere' })
+  if (answer !== 'done') {
+    throw signedOutError()
+  }
 }
 
 function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): void {

@@ -11,6 +11,7 @@ import {
   NEEDS_LOGIN_TIME,
 } from '../../protocol/core/access/login.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { MINUTE_MS, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
@@ -53,7 +54,8 @@ export interface LoginCalls {
   hasLoginEnded(login: { readonly userId: string; readonly loggedInAt: Date }): Promise<boolean>
   /**
    * Ends all logins that the user has now, with their tokens and sockets. Call it after a change of
-   * password, for example.
+   * password, for example. It takes up to a second, so that a login that you begin afterwards is
+   * later even if its `loggedInAt` has only whole seconds.
    *
    * @throws {WaypostError} `unsupported` if you do not pass `loggedInAt` to `authorize`.
    * @example
@@ -81,6 +83,9 @@ const REQUEST_BYTES_MAX = 4_096
 /** How far the clock that dates logins may be ahead of ours. */
 const CLOCK_SKEW_MS = MINUTE_MS
 
+/** A timer can fire slightly before `Date.now()` has reached its time. */
+const TIMER_MARGIN_MS = 5
+
 /** The fields of `Access` that the handler sets by itself. */
 const OWN_FIELDS = ['networks', 'issuedAt', 'mayReplaceIdentity']
 
@@ -89,6 +94,8 @@ const NO_STORE = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosni
 /** How often one login may ask the handler in this process. A page load asks once. */
 const LOGIN_RATE = { perSecond: 2, burst: 60 }
 const LIMITED_LOGINS_MAX = 10_000
+/** Each attempt at a replacement repeats its revocation, in case the last one was interrupted. */
+const REPLACEMENT_RATE = { perSecond: 1 / 60, burst: 5 }
 const requestsByLogin = /* @__PURE__ */ new BucketTable(LIMITED_LOGINS_MAX)
 
 export function loginCalls(transport: Transport, secrets: Secrets): LoginCalls {
@@ -146,10 +153,10 @@ async function authorize(
     return refusalOf('untracked')
   }
 
-  // Signing out has its own allowance, so that a thief with the same cookie cannot prevent it.
-  const isSignOut = action === 'sign-out' || action === 'sign-out-everywhere'
-  const login = JSON.stringify([transport.network, userId, loggedInAtMs, isSignOut && action])
-  const waitMs = requestsByLogin.takeOrWaitMs(login, LOGIN_RATE, nowMs)
+  // Each action has its own allowance, so a thief with the same cookie cannot prevent signing out.
+  const login = JSON.stringify([transport.network, userId, loggedInAtMs, action])
+  const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
+  const waitMs = requestsByLogin.takeOrWaitMs(login, rate, nowMs)
   if (waitMs > 0) {
     const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
     return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
@@ -160,7 +167,7 @@ async function authorize(
     return refusalOf(outcome.reason)
   }
 
-  if (isSignOut) {
+  if (action === 'sign-out' || action === 'sign-out-everywhere') {
     await (action === 'sign-out'
       ? transport.call('sign-out', { userId, loggedInAtMs, nowMs })
       : signOutEverywhere(transport, userId))
@@ -179,7 +186,7 @@ async function authorize(
     id: outcome.id,
     rooms: access.rooms,
     documents: access.documents,
-    isRevocable: loggedInAtMs !== undefined,
+    loggedInAtMs,
     ...(wantsSecret && (await identitySecrets(secrets, userId, outcome))),
   }
   return Response.json(grant, { headers: NO_STORE })
@@ -242,6 +249,11 @@ async function signOutEverywhere(transport: Transport, userId: string): Promise<
     const problem = `the tokens of '${userId}' were revoked, but the logins cannot be ended`
     throw new WaypostError('unsupported', problem, { hint: NEEDS_LOGIN_TIME })
   }
+
+  // Many applications date their logins in whole seconds, so a login later in this second would
+  // count as an earlier one. We wait for the next second, rather than spare the logins of this one.
+  const nextSecondMs = (Math.floor(user.nowMs / SECOND_MS) + 1) * SECOND_MS
+  await sleep(Math.max(nextSecondMs + TIMER_MARGIN_MS - Date.now(), 0))
 }
 
 const REFUSALS: Readonly<Record<VisitRefusal, LoginRefusal>> = {

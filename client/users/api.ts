@@ -6,7 +6,8 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { safetyNumber } from '../../protocol/users/directory.ts'
 import { newestOf, type Pin } from '../../protocol/users/pins.ts'
-import { hostOf, type PeerId, type Waypost } from '../core/index.ts'
+import { type ConnectOptions, hostOf, type PeerId, type Waypost } from '../core/index.ts'
+import { signOutWithoutClient } from '../sign-out-everywhere.ts'
 import { type DeviceReplacement, usersOf } from './index.ts'
 import { request } from './requests.ts'
 
@@ -193,9 +194,9 @@ export function onDeviceReplaced(
  * the identity's key, so after a theft, call `replaceIdentity()`. Without `auth`, give your tokens
  * a `loggedInAt`, or end that login yourself first.
  *
- * @throws {WaypostError} `not-found` if there is no such device, `unsupported` if your login
- * handler gets no `loggedInAt`, or `edge-unreachable` if any of the client's edges could not be
- * told.
+ * @throws {WaypostError} `not-allowed` if that device logged in during the last ten minutes and
+ * this one did not, `not-found` if there is no such device, `unsupported` if your login handler
+ * gets no `loggedInAt`, or `edge-unreachable` if any of the client's edges could not be told.
  * @example
  * for (const { id, isCurrent } of await listDevices(waypost))
  *   if (!isCurrent) await removeDevice(waypost, id)
@@ -219,12 +220,21 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
  * Ends all of the user's logins, including this one. The client closes with `signed-out`, and so do
  * those on the other devices. They keep their data until the user logs in again.
  *
+ * You can pass `{ auth }` instead of a client. That works even if `connect()` fails, for example
+ * because a thief keeps four devices online.
+ *
  * @throws {WaypostError} `unsupported` if your login handler gets no `loggedInAt`, or `signed-out`
  * if this login had already ended, in which case the others have not.
  * @example
  * await signOutEverywhere(waypost)
  */
-export async function signOutEverywhere(waypost: Waypost): Promise<void> {
+export async function signOutEverywhere(
+  waypost: Waypost | { readonly auth: NonNullable<ConnectOptions['auth']> },
+): Promise<void> {
+  if ('auth' in waypost) {
+    return signOutWithoutClient(waypost.auth)
+  }
+
   const { login } = persistentHost(waypost, 'signOutEverywhere').client
   if (login === undefined) {
     throw new TypeError('signOutEverywhere: only a client with `auth` can end logins')

@@ -10,7 +10,7 @@ import {
   type Draw,
   Ledger,
   type LedgerState,
-  type RefillCause,
+  type Refill,
 } from '../../protocol/core/edge/budget/machine.ts'
 import { parseServiceObjectName } from '../../protocol/core/edge/service-object.ts'
 import { AuditLog } from './audit/audit-log.ts'
@@ -59,8 +59,8 @@ class StoredBudget implements BudgetService {
     return draw
   }
 
-  refillReserve(payer: number, cause: RefillCause): void {
-    if (this.#ledger.refillReserve(payer, cause, Date.now())) {
+  refillReserve(payer: number, refill: Refill): void {
+    if (this.#ledger.refillReserve(payer, refill, Date.now())) {
       this.#save()
     }
   }

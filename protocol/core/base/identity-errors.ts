@@ -11,7 +11,8 @@ export const IDENTITY_HINTS: Readonly<Record<IdentityCode, string>> = {
   'identity-damaged': 'Restore a backup with `identities.import`.',
   'secret-failed': 'Check `identity.secret`.',
   'device-removed': 'Call `signOut()` or `identities.forget(name)`, and connect again.',
-  'too-many-devices': 'Close the application on another device, and connect again.',
+  'too-many-devices':
+    'Close the application on another device, or call `signOutEverywhere({ auth })`.',
   'storage-evicted': 'Tell the user, and connect again. Without a `secret`, import a backup first.',
   'user-unknown': 'The user must log in once, or your server must call `backend.addUsers()`.',
   'wrong-passphrase': 'Ask the user for the passphrase again.',
