@@ -180,7 +180,9 @@ export class EnvelopeReader {
       state.setPeer(address, { accessKey }, changes)
     }
 
-    return content?.part && { from, device, accessKey, via: 'mailbox', part: content.part }
+    const { storedAtMs } = received
+    const part = content?.part
+    return part && { from, device, accessKey, via: 'mailbox', storedAtMs, part }
   }
 
   /** A peer's new device may need our unconfirmed mail, and may have replaced another. */

@@ -5,12 +5,15 @@
 // and other mail can pass it. Mail from the new key of a verified user waits for the application to
 // approve that key. Mail from an unknown key is refused after a minute, which its sender learns
 // from a `failed` receipt.
+//
+// A thief can go on writing with a replaced key, because puts are anonymous. So such a key counts
+// only for what the mailbox had stored before the replacement.
 
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { InboxMessage } from '../../protocol/mail/inbox.ts'
-import type { KeyHolder } from '../users/index.ts'
+import type { Sender } from '../users/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 
@@ -44,14 +47,14 @@ export class SenderCheck {
     const lookup = this.#namedByRoom(message) ?? this.#lookUp(from)
 
     void this.#inOrder.run(from, async () => {
-      const holder = await lookup
+      const sender = await lookup
       if (this.#closing.signal.aborted) {
         return
       }
 
       const held = this.#held.get(from)
-      if (held === undefined && isAdmitted(holder)) {
-        this.#verdicts.admit(message, userIdOf(holder))
+      if (held === undefined && isAdmitted(sender, message)) {
+        this.#verdicts.admit(message, userIdOf(sender))
         return
       }
 
@@ -75,7 +78,7 @@ export class SenderCheck {
   }
 
   /** A room has named the user of a link, so such a message need not wait for the directory. */
-  #namedByRoom({ from, via }: InboxMessage): KeyHolder | undefined {
+  #namedByRoom({ from, via }: InboxMessage): Sender | undefined {
     const { links, users } = this.#context
     const link = via === 'mailbox' ? undefined : links.find(from)
     if (link?.userId === undefined) {
@@ -87,10 +90,10 @@ export class SenderCheck {
   }
 
   /** Resolves to undefined if the directory could not be asked. */
-  async #lookUp(from: PeerId): Promise<KeyHolder | undefined> {
+  async #lookUp(from: PeerId): Promise<Sender | undefined> {
     const { host, users } = this.#context
     try {
-      return await users.holderOf(from)
+      return await users.senderOf(from)
     } catch (error) {
       host.reportFailure("looking up a peer's user")(error)
       return undefined
@@ -98,7 +101,7 @@ export class SenderCheck {
   }
 
   async #settle(from: PeerId): Promise<void> {
-    const holder = await this.#awaitVerdict(from)
+    const sender = await this.#awaitVerdict(from)
     const messages = this.#held.get(from) ?? []
     this.#held.delete(from)
     if (this.#closing.signal.aborted) {
@@ -106,8 +109,8 @@ export class SenderCheck {
     }
 
     for (const message of messages) {
-      if (isAdmitted(holder)) {
-        this.#verdicts.admit(message, userIdOf(holder))
+      if (isAdmitted(sender, message)) {
+        this.#verdicts.admit(message, userIdOf(sender))
       } else {
         this.#verdicts.refuse(message)
       }
@@ -115,20 +118,20 @@ export class SenderCheck {
   }
 
   /** A directory that fails is asked for as long as it takes, so that an outage loses no mail. */
-  async #awaitVerdict(from: PeerId): Promise<KeyHolder | undefined> {
+  async #awaitVerdict(from: PeerId): Promise<Sender | undefined> {
     const { signal } = this.#closing
     let unknownAnswers = 0
 
     for (let attempts = 0; !signal.aborted && this.#held.get(from)?.size; attempts++) {
-      const holder = await this.#lookUp(from)
-      if (holder?.kind === 'unknown') {
+      const sender = await this.#lookUp(from)
+      if (sender?.kind === 'unknown') {
         unknownAnswers += 1
       }
-      if (isAdmitted(holder) || unknownAnswers >= UNKNOWN_ANSWERS_MAX) {
-        return holder
+      if (isKnown(sender) || unknownAnswers >= UNKNOWN_ANSWERS_MAX) {
+        return sender
       }
 
-      if (holder?.kind === 'unapproved') {
+      if (sender?.kind === 'unapproved') {
         await this.#whileUnapproved(from)
       } else {
         // This rejects only when we close, which ends the loop.
@@ -158,10 +161,14 @@ export class SenderCheck {
   }
 }
 
-function isAdmitted(holder: KeyHolder | undefined): boolean {
-  return holder?.kind === 'user' || holder?.kind === 'guest'
+function isKnown(sender: Sender | undefined): boolean {
+  return sender?.kind === 'user' || sender?.kind === 'guest' || sender?.kind === 'replaced'
 }
 
-function userIdOf(holder: KeyHolder | undefined): string | undefined {
-  return holder?.kind === 'user' ? holder.userId : undefined
+function isAdmitted(sender: Sender | undefined, { storedAtMs = Infinity }: InboxMessage): boolean {
+  return sender?.kind === 'replaced' ? storedAtMs < sender.replacedAtMs : isKnown(sender)
+}
+
+function userIdOf(sender: Sender | undefined): string | undefined {
+  return sender?.kind === 'user' || sender?.kind === 'replaced' ? sender.userId : undefined
 }

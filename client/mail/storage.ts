@@ -55,6 +55,7 @@ const text = t.sized(t.text)
 const userId = t.sized(t.optional(t.text))
 const accessKey = maybe(t.bytes(ACCESS_KEY_BYTES))
 const via = t.oneOf('direct', 'relay', 'mailbox')
+const storedAtMs = maybe(t.u48)
 
 export const OUT_MESSAGES = table(
   'out/',
@@ -116,11 +117,12 @@ export const IN_MESSAGES = table(
     id: messageIdCodec,
     priority: priorityCodec,
     via,
+    storedAtMs,
     data: t.rest,
   }),
 )
 
-export const IN_PARTS = table('part/', t.record({ from: peerIdCodec, via, part: PART }))
+export const IN_PARTS = table('part/', t.record({ from: peerIdCodec, via, storedAtMs, part: PART }))
 
 export const IN_STREAMS = table(
   'inStream/',

@@ -35,7 +35,7 @@ export function usersOf(waypost: Waypost): Users {
   return usersOfHost(hostOf(waypost, 'users'))
 }
 
-export type { KeyHolder } from './lookups.ts'
+export type { Sender } from './lookups.ts'
 export type { Pins } from './pins.ts'
 export { request } from './requests.ts'
 export {

@@ -4,6 +4,7 @@
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { Pin } from '../../protocol/users/pins.ts'
 import { type FeatureHost, leaseClockMs } from '../core/index.ts'
@@ -24,6 +25,8 @@ interface Answer {
   readonly user?: UserRecord
   /** The peer needs no user, because its token names none or the edge is open. */
   readonly isGuest?: boolean
+  /** When the peer's identity was replaced, if it has been. */
+  readonly replacedAtMs?: number
 }
 
 interface Lookup {
@@ -38,6 +41,11 @@ interface Lookup {
 export type KeyHolder =
   | { readonly kind: 'user'; readonly userId: string }
   | { readonly kind: 'guest' | 'unapproved' | 'unknown' }
+
+/** The sender of mail. A `replaced` key stands for its user in what was stored before that. */
+export type Sender =
+  | KeyHolder
+  | { readonly kind: 'replaced'; readonly userId: string; readonly replacedAtMs: number }
 
 export class Lookups {
   readonly #host: FeatureHost
@@ -68,6 +76,25 @@ export class Lookups {
       return { kind: isGuest ? 'guest' : 'unknown' }
     }
     return pin.id === peer ? { kind: 'user', userId: pin.userId } : { kind: 'unapproved' }
+  }
+
+  async bySender(peer: PeerId): Promise<Sender> {
+    const { table } = this.#pins
+    const holder = await this.byKey(peer)
+    if (holder.kind === 'guest' || table.formerUserOf(peer) === undefined) {
+      return holder
+    }
+
+    // The last answer may be from before the replacement.
+    const recent = await this.#lookUp({ peer })
+    const { replacedAtMs } = recent.replacedAtMs === undefined ? await this.#ask({ peer }) : recent
+
+    // The application may have approved a key in the meantime.
+    const userId = table.formerUserOf(peer)
+    if (userId === undefined || replacedAtMs === undefined) {
+      return { kind: 'unknown' }
+    }
+    return { kind: 'replaced', userId, replacedAtMs }
   }
 
   /**

@@ -21,7 +21,7 @@ import {
   type To,
   withLock,
 } from '../core/index.ts'
-import { type KeyHolder, Lookups } from './lookups.ts'
+import { Lookups, type Sender } from './lookups.ts'
 import { keyChangedError, Pins } from './pins.ts'
 import { request } from './requests.ts'
 import { publishedKeys } from './sealing-key.ts'
@@ -203,13 +203,13 @@ export class Users {
     }
   }
 
-  holderOf(peer: string): Promise<KeyHolder> {
-    return this.#lookups.byKey(peer)
+  senderOf(peer: PeerId): Promise<Sender> {
+    return this.#lookups.bySender(peer)
   }
 
   /** Resolves to the user whose pinned key this is, or to undefined if there is none. */
   async userIdOf(peer: string): Promise<string | undefined> {
-    const holder = await this.holderOf(peer)
+    const holder = await this.#lookups.byKey(peer)
     return holder.kind === 'user' ? holder.userId : undefined
   }
 

@@ -72,7 +72,7 @@ export const MAIL_CODEC = t.union(
     envelope: {
       id: envelopeId,
       priority: priorityCodec,
-      hour: t.u32,
+      storedAtMs: t.u48,
       cursor: t.bytes(CURSOR_BYTES),
       envelope: t.rest,
     },

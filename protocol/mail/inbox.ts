@@ -100,6 +100,8 @@ export interface HeldPart {
   readonly from: PeerId
   readonly via: Path
   readonly part: Part
+  /** When the mailbox stored it, by the edge's clock. A part from a link has no such time. */
+  readonly storedAtMs?: number | undefined
 }
 
 export interface InboxMessage {
@@ -109,6 +111,8 @@ export interface InboxMessage {
   readonly id: string
   readonly priority: Priority
   readonly via: Path
+  /** When the mailbox stored the last of its parts, if they all came from there. */
+  readonly storedAtMs?: number | undefined
   readonly data: Uint8Array
 }
 
@@ -157,6 +161,8 @@ export interface StoredInbox {
   readonly parts: readonly HeldPart[]
   readonly messages: readonly InboxMessage[]
 }
+
+type Assembled = Pick<InboxMessage, 'data' | 'storedAtMs'>
 
 interface OwedAck {
   /** Infinite while a request is in flight. */
@@ -268,7 +274,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
   // ---- ordering ---------------------------------------------------------------------------------
 
   #arrived(arrival: Arrival, dateMs: number): void {
-    const { from, via, part } = arrival
+    const { from, via, part, storedAtMs } = arrival
     const { number, oldest, expiresAtMs } = part.heading
     const known = this.#streams.get(streamKey(from, part.heading.stream))
     const isNew = number > lastNumber(known?.runs ?? [])
@@ -292,7 +298,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     // A duplicate is acknowledged too, because the sender has evidently missed the last answer.
     this.#noteChange(stream, via)
     if (isNew) {
-      const held = { from, via, part }
+      const held = { from, via, part, storedAtMs }
       this.#held.set(partKey(held), held)
       this.#effects.push({ kind: 'savePart', key: partKey(held), value: held })
     }
@@ -315,11 +321,11 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       }
 
       const turnAtMs = blockedUntilMs(heading, stream)
-      const data = turnAtMs <= dateMs ? this.#assemble(held) : undefined
+      const assembled = turnAtMs <= dateMs ? this.#assemble(held) : undefined
       // The sender's clock may be behind ours, so an incomplete message gets some extra time.
       const dropAtMs = Math.max(heading.expiresAtMs, stream.usedAtMs + HOUR_MS)
-      if (data !== undefined) {
-        this.#accept(stream, held, data)
+      if (assembled !== undefined) {
+        this.#accept(stream, held, assembled)
         this.#release(held)
       } else if (dropAtMs <= dateMs) {
         this.#release(held)
@@ -330,20 +336,27 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     }
   }
 
-  #assemble(held: HeldPart): Uint8Array | undefined {
-    const pieces = Array.from(
-      { length: held.part.count },
-      (_, index) => this.#held.get(partKey(held, index))?.part.bytes,
+  #assemble(held: HeldPart): Assembled | undefined {
+    const pieces = Array.from({ length: held.part.count }, (_, index) =>
+      this.#held.get(partKey(held, index)),
     )
-    return pieces.every((piece) => piece !== undefined) ? concat(pieces) : undefined
+    if (!pieces.every((piece) => piece !== undefined)) {
+      return undefined
+    }
+
+    const lastAtMs = Math.max(...pieces.map(({ storedAtMs }) => storedAtMs ?? Infinity))
+    return {
+      data: concat(pieces.map(({ part }) => part.bytes)),
+      storedAtMs: lastAtMs === Infinity ? undefined : lastAtMs,
+    }
   }
 
-  #accept(stream: InboxStream, { from, via, part }: HeldPart, data: Uint8Array): void {
+  #accept(stream: InboxStream, { from, via, part }: HeldPart, assembled: Assembled): void {
     const { id, number, priority } = part.heading
     stream.runs = withFate(stream.runs, number, 'delivered')
     this.#noteChange(stream, via)
 
-    const message = { from, stream: stream.id, number, id, priority, via, data }
+    const message = { from, stream: stream.id, number, id, priority, via, ...assembled }
     this.#waiting.push(message)
     this.#effects.push({ kind: 'saveMessage', key: messageKey(from, message), value: message })
   }

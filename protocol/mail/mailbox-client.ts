@@ -170,7 +170,7 @@ export class MailboxClient {
     if (frame.kind === 'pass') return this.#socket.passRenewed(frame.pass)
     if (frame.kind !== 'envelope') return this.#listener.dropped('unexpected')
 
-    const { id, priority, hour, envelope } = frame
+    const { id, priority, storedAtMs, envelope } = frame
     const key = toBase64url(id)
     if (this.#acked.has(key)) this.#unsentAcks.add(key)
     if (this.#acked.has(key) || this.held.has(key)) return this.#listener.dropped('duplicate')
@@ -180,7 +180,7 @@ export class MailboxClient {
     }
     this.held.set(key, envelope.length)
     this.#heldBytes += envelope.length
-    fresh.push({ id, priority, hour, envelope })
+    fresh.push({ id, priority, storedAtMs, envelope })
   }
 
   /**

@@ -71,6 +71,8 @@ export interface UserEntry extends UserRecord {
   readonly isKeyExposed?: boolean
   /** When this identity replaced the previous one, by the edge's clock. */
   readonly replacedAtMs?: number
+  /** When each of `previousIds` was replaced, by the same clock. */
+  readonly retiredAtMs?: Readonly<Record<string, number>>
 }
 
 /** What decides whether a user's request is admitted. */
@@ -209,7 +211,11 @@ export function enrol(
   // Whoever stole the old identity may have stolen a token with it, so a replacement also revokes
   // all earlier tokens.
   const previousIds = [...entry.previousIds, entry.id].slice(-PREVIOUS_IDS_MAX)
-  return { userId, id, previousIds, note, tokensFromMs: issuedAtMs, replacedAtMs: nowMs }
+  const retiredAtMs = Object.fromEntries(
+    previousIds.map((each) => [each, entry.retiredAtMs?.[each] ?? nowMs]),
+  )
+  const times = { tokensFromMs: issuedAtMs, replacedAtMs: nowMs, retiredAtMs }
+  return { userId, id, previousIds, note, ...times }
 }
 
 /** The number of shards in each network. Changing it would hide the existing entries. */

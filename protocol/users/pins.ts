@@ -81,6 +81,24 @@ export class PinTable {
     return pin?.id === id ? pin.userId : undefined
   }
 
+  /**
+   * Returns the user for whom this key spoke until the directory reported it as replaced.
+   *
+   * For a verified user, only the verified key counts, and only until the application approves its
+   * successor. Otherwise the edge could backdate mail from a key of its own, or from a stolen one.
+   */
+  formerUserOf(id: PeerId): string | undefined {
+    const pin = this.withKey(id)
+    if (pin !== undefined) {
+      return pin.id === id && pin.change?.previousIds.includes(id) ? pin.userId : undefined
+    }
+
+    return [...this.#unverified.keys()].find((userId) => {
+      const former = this.get(userId)
+      return former?.isVerified === false && former.previousIds.includes(id)
+    })
+  }
+
   /** The pins of the users to whom nothing may be sent. */
   get changed(): Pin[] {
     return [...this.#pins.values()].filter(({ change }) => change !== undefined)

@@ -45,7 +45,7 @@ const request = { priority, ttlS: u32, proof, envelope: rest }
 const FIELDS: Readonly<Record<MailFrameKind, Readonly<Record<string, fc.Arbitrary<unknown>>>>> = {
   hello: { version: u8, envelopes: u32, bytes: u32, cursor: rest },
   ready: { version: u8, keepAliveMs: u32, stored: u32, oneTimeLeft: u16 },
-  envelope: { id: exactly(16), priority, hour: u32, cursor: exactly(34), envelope: rest },
+  envelope: { id: exactly(16), priority, storedAtMs: u32, cursor: exactly(34), envelope: rest },
   ack: { ids: fc.array(exactly(16), { maxLength: 5 }) },
   prekeysLeft: { left: u16 },
   signedPrekey: { publicKey: rest },

@@ -303,7 +303,7 @@ export class MailboxSocket {
         kind: 'envelope',
         id,
         priority,
-        hour: 1,
+        storedAtMs: 1,
         cursor: new Uint8Array(CURSOR_BYTES),
         envelope,
       })

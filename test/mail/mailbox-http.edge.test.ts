@@ -47,9 +47,8 @@ describe('a mailbox over HTTP', () => {
     expect(stored.body.stored[0]?.expiresAt).toBeGreaterThanOrEqual(before + 3_600_000)
     const page = await asOwner(owner, '/messages')
     expect(page.status).toBe(200)
-    const hour = Math.floor(before / 3_600_000)
     expect(page.body.messages).toEqual([
-      { id, priority: 'high', hour, envelope: toBase64url(envelope) },
+      { id, priority: 'high', storedAtMs: before, envelope: toBase64url(envelope) },
     ])
     expect(page.body.more).toBe(false)
     // reading deletes nothing

@@ -87,7 +87,7 @@ describe('GET /network/queue/stats', () => {
       refused: { 'bad-access': 1, 'over-quota': 0 },
       staleMsMax: 15_000,
     })
-    // The messages are seconds old. Mailboxes know only the hour of arrival, which must not make
+    // The messages are seconds old. Mailboxes report only the hour of arrival, which must not make
     // them look older.
     const { oldestAgeMs, oldestAgeMsMax } = body.total as {
       oldestAgeMs: number

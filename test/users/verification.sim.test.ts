@@ -222,6 +222,98 @@ describe('after the key of a verified user has changed', () => {
   })
 })
 
+describe('mail from a key that was replaced while the recipient was offline', () => {
+  /**
+   * Has this tab write to Ada, but holds its request back. Puts are anonymous, so the returned
+   * function can make it from any other tab, as a thief with the old key would.
+   */
+  async function prepareTheft(tab: Tab, text: string): Promise<(from: Tab) => Promise<void>> {
+    const edgeOf = ({ waypost }: Tab) => team.sdk.hostOf(waypost, 'users').edges.configured[0]!
+    const edge = edgeOf(tab)
+    const honestFetch = edge.fetch
+    const puts: Parameters<typeof honestFetch>[] = []
+    edge.fetch = (path, init) => {
+      if (!path.includes('/messages')) {
+        return honestFetch(path, init)
+      }
+      puts.push([path, init])
+      return new Promise(() => {})
+    }
+    await errorCode(send(tab, text, { userId: 'ada' }))
+
+    return async (from) => {
+      const [path = '', init] = puts[0] ?? []
+      const { method, body, headers } = init ?? {}
+      const put = { method, body, headers } as NonNullable<typeof init>
+      expect((await from.run(() => edgeOf(from).fetch(path, put))).status).toBe(201)
+    }
+  }
+
+  async function missReplacement(ada: Tab, bob: Tab): Promise<void> {
+    await team.advance(10 * SECOND)
+    ada.device.goOffline()
+    await send(bob, 'before', { userId: 'ada' })
+    const steal = await prepareTheft(bob, 'after')
+
+    await steal(await replaceBob())
+    await team.advance(2 * MINUTE)
+  }
+
+  it.each(['unknown', 'unverified', 'verified'])(
+    'arrives only if it was stored before that, from a user who is %s',
+    async (state) => {
+      const [ada, bob] = [await open('ada'), await open('bob')]
+      if (state !== 'unknown') {
+        await (state === 'verified' ? verify(ada, 'bob') : find(ada, 'bob'))
+      }
+      const inbox = await inboxOf(ada)
+      await missReplacement(ada, bob)
+
+      ada.device.goOnline()
+      await team.advance(5 * MINUTE)
+      expect(inbox).toEqual(['bob: before'])
+    },
+  )
+
+  it.each(['bob', 'ada'])("is not taken for %s's on the edge's word alone", async (userId) => {
+    const [ada, bob, eve] = [await open('ada'), await open('bob'), await open('eve')]
+    await verify(ada, 'bob')
+    const inbox = await inboxOf(ada)
+    const id = userId === 'bob' ? bob.waypost.id : ada.waypost.id
+    const previousIds = [eve.waypost.id]
+    for (const user of [{ userId, id, previousIds }, { userId, id: 'x'.repeat(id.length), previousIds }]) {
+      const stopLying = claimReplacement(ada, eve.waypost.id, user)
+      await send(eve, 'forged', { userId: 'ada' })
+      await team.advance(5 * MINUTE)
+      stopLying()
+    }
+    expect(inbox).toEqual([])
+  })
+
+  it('is refused once the application has verified the next key', async () => {
+    const [ada, bob] = [await open('ada'), await open('bob')]
+    await verify(ada, 'bob')
+    const inbox = await inboxOf(ada)
+    await team.advance(10 * SECOND)
+    const steal = await prepareTheft(bob, 'backdated')
+    const renewed = await replaceBob()
+    await team.advance(2 * MINUTE)
+    await verify(ada, 'bob')
+
+    const previousIds = [bob.waypost.id]
+    claimReplacement(ada, bob.waypost.id, { ...BOB, id: renewed.waypost.id, previousIds })
+    await steal(renewed)
+    await team.advance(5 * MINUTE)
+    expect(inbox).toEqual([])
+  })
+
+  /** The edge says that the key was replaced only after all of its mail had been stored. */
+  function claimReplacement(tab: Tab, key: string, user: object): () => void {
+    const answer = { user, replacedAtMs: Number.MAX_SAFE_INTEGER }
+    return intercept(tab, key, async () => ({ ok: true, json: async () => answer }) as Response)
+  }
+})
+
 it("does not take a stranger for the device's own user", async () => {
   const ada = await open('ada')
   const eve = await open('eve')

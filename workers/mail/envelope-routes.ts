@@ -41,7 +41,7 @@ const EnvelopePage = s.object(
       s.object({
         id: s.base64url,
         priority: s.priority,
-        hour: s.described('When it was stored, in hours since 1970', s.count),
+        storedAtMs: s.described('When it was stored', s.ms),
         envelope: s.base64url,
       }),
     ),
@@ -224,10 +224,10 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
       'invalid cursor; use the cursor of the previous page, or none to start over',
     )
 
-  const messages = page.envelopes.map(({ id, priority, hour, envelope }) => ({
+  const messages = page.envelopes.map(({ id, priority, storedAtMs, envelope }) => ({
     id: toBase64url(id),
     priority,
-    hour,
+    storedAtMs,
     envelope: toBase64url(envelope),
   }))
   const body: s.TypeOf<typeof EnvelopePage> = {

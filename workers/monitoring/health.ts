@@ -117,7 +117,7 @@ const QueueStats = s.object(
       ...flow,
       bytes: s.count,
       oldestAgeMs: s.nullable(
-        s.described('A lower bound. Mailboxes store only the hour of arrival', s.ms),
+        s.described('A lower bound. Mailboxes report only the hour of arrival', s.ms),
       ),
       oldestAgeMsMax: s.nullable(s.ms),
       known: s.count,

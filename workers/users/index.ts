@@ -107,6 +107,7 @@ const routes: Routes = {
         s.object({
           user: s.optional(s.object(record, 'User')),
           isGuest: s.optional(s.described('The peer may send mail without a user', s.flag)),
+          replacedAtMs: s.optional(s.described('When this peer id was replaced', s.ms)),
           keys,
           deviceId: s.optional(s.peerId),
         }),
@@ -211,6 +212,7 @@ async function findUser(c: EdgeContext): Promise<Response> {
   }
   return c.json({
     user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds },
+    replacedAtMs: peer === undefined ? undefined : entry?.retiredAtMs?.[peer],
     deviceId,
   })
 }

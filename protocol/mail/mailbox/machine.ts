@@ -280,8 +280,13 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       addMetric(gauges, `accepted ${priority}`, depth + deleted)
     }
     for (const { priority } of this.#expired.values()) addMetric(gauges, `accepted ${priority}`)
-    const hours = PRIORITIES.flatMap((priority) => this.#heads.first(priority, 0)?.hour ?? [])
-    if (hours.length > 0) addMetric(gauges, `oldestHour ${Math.min(...hours)}`)
+
+    const oldestAtMs = Math.min(
+      ...PRIORITIES.map((priority) => this.#heads.first(priority, 0)?.storedAtMs ?? Infinity),
+    )
+    if (oldestAtMs !== Infinity) {
+      addMetric(gauges, `oldestHour ${Math.floor(oldestAtMs / HOUR_MS)}`)
+    }
     return gauges
   }
 
@@ -347,7 +352,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       sender,
       source,
       bytes: envelope.length,
-      hour: Math.floor(nowMs / HOUR_MS),
+      storedAtMs: Math.floor(nowMs),
       expiresAtMs: expiryOf(allowedTtlMs(put), nowMs),
     }
     if (!this.#heads.usage.hasRoomFor(head, this.#config))

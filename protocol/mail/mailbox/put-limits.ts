@@ -49,7 +49,7 @@ export function checkSizes({ id, envelope }: Pick<Put, 'id' | 'envelope'>): Refu
 
 /**
  * Returns the expiry time of an envelope that arrives now. Lifetimes of a day or more are rounded
- * up to the hour, so that the expiry does not reveal the exact time of arrival.
+ * up to the hour, so that one alarm deletes many envelopes.
  */
 export function expiryOf(ttlMs: number, nowMs: number): number {
   const inBounds = Math.min(Math.max(ttlMs, MAIL_TTL_MIN_MS), MAIL_TTL_MAX_MS)

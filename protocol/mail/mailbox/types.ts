@@ -27,8 +27,8 @@ export interface EnvelopeHead {
    */
   readonly source?: number | undefined
   readonly bytes: number
-  /** When the envelope was stored, in hours since 1970. */
-  readonly hour: number
+  /** Tells the owner whether the envelope came before its sender's key was replaced. */
+  readonly storedAtMs: number
   readonly expiresAtMs: number
 }
 

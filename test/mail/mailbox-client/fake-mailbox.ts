@@ -38,7 +38,7 @@ export function envelopeFrame(number: number, fields: Partial<EnvelopeFrame> = {
     kind: 'envelope',
     id: idOf(number),
     priority: 'normal',
-    hour: 472_222,
+    storedAtMs: 472_222,
     cursor: new Uint8Array(CURSOR_BYTES),
     envelope: new Uint8Array(100),
     ...fields,

@@ -230,12 +230,12 @@ export class World {
         if (effect.outcome.ok) this.stored.add(this.#puts)
         return
       case 'push': {
-        const { id, priority, hour, envelope } = effect.stored
+        const { id, priority, storedAtMs, envelope } = effect.stored
         const bytes = encodeMail({
           kind: 'envelope',
           id,
           priority,
-          hour,
+          storedAtMs,
           cursor: effect.cursor,
           envelope,
         })

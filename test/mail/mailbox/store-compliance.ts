@@ -44,7 +44,7 @@ export function storedEnvelopeOf(
     priority: 'normal',
     sender: 'contact',
     bytes: envelope.length,
-    hour: 490_000,
+    storedAtMs: 490_000,
     expiresAtMs: 1_764_000_000_000 + seq,
     ...fields,
     envelope,
@@ -70,7 +70,7 @@ const ENVELOPE_TESTS: Tests = {
 
   'returns every field, also after a restart': (stores) => {
     const envelopes = [
-      storedEnvelopeOf(1, { priority: 'critical', sender: 'stranger', hour: 0 }),
+      storedEnvelopeOf(1, { priority: 'critical', sender: 'stranger', storedAtMs: 0 }),
       storedEnvelopeOf(2, { priority: 'high', expiresAtMs: 0 }),
       storedEnvelopeOf(3, { priority: 'normal', expiresAtMs: 2 ** 52 }),
       storedEnvelopeOf(2 ** 48 - 1, { priority: 'low', id: new Uint8Array(16) }),
