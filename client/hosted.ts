@@ -29,8 +29,8 @@ export interface HostedOptions {
   readonly edge: URL
   readonly network: string
   readonly device: Device
-  /** Called once, when the identity is created. Without it, the identity is random. */
-  readonly secret: IdentitySecret | undefined
+  /** Called once, when the identity is created. */
+  readonly secret: IdentitySecret
   readonly fetch: typeof fetch
   readonly sockets: EdgeSockets
 }
@@ -39,7 +39,7 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   const { edge, network, device, secret, fetch, sockets } = options
   disableClockWatch()
 
-  const choice = { name: 'backend', ...(secret !== undefined && { secret }) }
+  const choice = { name: 'backend', secret }
   const identity = await openPersistentIdentity(choice, undefined, device)
   const parts = {
     ...identity,

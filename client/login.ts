@@ -34,6 +34,9 @@ export async function connectWithLogin(
     usesServerSecret: secret === undefined && !isReplacing,
     signal: options.signal,
   })
+  if (secret !== undefined && firstGrant !== undefined) {
+    checkOwnSecret(firstGrant)
+  }
   session.hasServerSecret = secret === undefined
   const { userId } = session
   const name = await identityNameOf(userId)
@@ -45,8 +48,9 @@ export async function connectWithLogin(
   }
   if (secret !== undefined) {
     identitySecret = async () => {
-      const { id } = session.grant ?? (await session.request({ action: 'connect' }))
-      return secret({ userId, isNew: isReplacing || id === undefined })
+      const grant = session.grant ?? (await session.request({ action: 'connect' }))
+      checkOwnSecret(grant)
+      return secret({ userId, isNew: isReplacing || grant.id === undefined })
     }
   }
 
@@ -58,18 +62,38 @@ export async function connectWithLogin(
   // `token` is for the second client that a replacement connects.
   const identity = { name, secret: identitySecret, ...(directory !== undefined && { directory }) }
   const token = async () => (await session.request({ action: 'connect' })).token
-  const waypost = await open(edge, { ...options, identity, token }, session)
+  const waypost = await open(edge, { ...options, identity, token }, session).catch((error) => {
+    const isConflict = error instanceof WaypostError && error.cause === 'identity-conflict'
+    throw isConflict ? conflictError(session) : error
+  })
 
   const currentId = isReplacing ? waypost.id : (session.grant?.id ?? waypost.id)
   if (currentId !== waypost.id) {
     await waypost.close()
-    throw new WaypostError('identity-conflict', 'this user already has another identity', {
-      hint: 'The secret is not the one that the user had before. If that one is lost, connect with `replace: { identity: true }`.',
-    })
+    throw conflictError(session)
   }
 
   followLogin(waypost, session, lastUser)
   return waypost
+}
+
+/** The server would enrol users before their first login with keys that their pages never get. */
+function checkOwnSecret({ issuesSecrets }: LoginGrant): void {
+  if (issuesSecrets) {
+    const problem = 'the page passes its own `secret`, but the server has an IDENTITY_SECRET'
+    throw new WaypostError('secret-failed', problem, {
+      hint: 'Use only one of them: leave out `secret`, or remove IDENTITY_SECRET from your server.',
+    })
+  }
+}
+
+function conflictError({ hasServerSecret }: LoginSession): WaypostError {
+  const advice = hasServerSecret
+    ? "If your server's IDENTITY_SECRET has changed, put the former one back."
+    : 'The secret is not the one that the user had before.'
+  return new WaypostError('identity-conflict', 'this user already has another identity', {
+    hint: `${advice} If that one is lost, connect with \`replace: { identity: true }\`.`,
+  })
 }
 
 function checkLoginOptions({ auth, secret, identity, token }: ConnectOptions): void {

@@ -544,7 +544,8 @@ export class LogSync {
 
   /**
    * Gets the current key of a room's document, and reads on over the same socket. If the edge's
-   * roster is older than ours, it is the edge that is out of date.
+   * roster is older than ours, the edge has lost data. We then repair it, but still ask for the key,
+   * because the server may have forgotten this room and who has its keys.
    */
   async #renewGroup(
     connection: LogConnection,
@@ -560,7 +561,6 @@ export class LogSync {
     const isEdgeBehind = edgeVersion !== undefined && edgeVersion < membership.roster.version
     if (isEdgeBehind && membership.isWriter) {
       await this.#uploadRoster(connection, edgeVersion)
-      return connection.send(this.readFrame)
     }
 
     this.#renewals += 1
@@ -574,7 +574,7 @@ export class LogSync {
       connection.check()
       // Right after a revocation, even a new token of a user who is still admitted can be too old.
       const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
-      const isPermanent = isRefused || error.code === 'identity-replaced'
+      const isPermanent = isRefused || ['identity-replaced', 'deleted'].includes(error.code)
       const waitMs = backoffMs(this.#renewals - 1, RESTART_MS, DOCUMENT_RETRY_MS)
       return this.#pause('refused', { error, isPermanent }, waitMs)
     }

@@ -14,6 +14,7 @@ import { privateAccess } from './document-access.ts'
 import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
 import { checkSettings, openFound } from './opening.ts'
+import { undeleteAtEdge } from './undelete.ts'
 
 /** The current epoch of a room's document. */
 export interface RoomEpoch {
@@ -80,6 +81,11 @@ export async function withRoomRoster<Result>(
   } finally {
     await document.close()
   }
+}
+
+export async function undeleteRoomDocument(waypost: Waypost, room: string): Promise<void> {
+  const host = hostOf(waypost, 'documents')
+  await undeleteAtEdge(OpenDocuments.of(host), await adminAccess(host, room), {})
 }
 
 export function groupSeed(

@@ -18,6 +18,7 @@ import { FOLDERS } from './device-log.ts'
 import { sharedAccess } from './document-access.ts'
 import type { DocumentAccess, GroupAccess } from './membership.ts'
 import type { OpenDocuments } from './open-documents.ts'
+import { problemError } from './problems.ts'
 
 interface Known {
   /** The id in the document's URL. */
@@ -82,7 +83,11 @@ async function fetchKey(
   const response = await edge.fetch(path, { method: 'POST', room, body: JSON.stringify(request) })
   const text = await response.text().catch(() => '') // A truncated body is reported below.
 
-  if (edgeErrorOf(parseJson(text)).code === 'open-edge') {
+  const { code } = edgeErrorOf(parseJson(text))
+  if (code === 'deleted') {
+    throw problemError(code)
+  }
+  if (code === 'open-edge') {
     throw new WaypostError(
       'not-allowed',
       `the room '${room}' has no document, because it has neither a password nor tokens`,

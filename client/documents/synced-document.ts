@@ -347,11 +347,16 @@ export class SyncedDocument {
   }
 
   async delete(options?: CallOptions): Promise<void> {
+    // The application's server is the admin of a room's document.
+    if (this.role !== 'admin') {
+      this.#requireMemberList('delete')
+    }
+
     const { membership } = this.#replica
     this.isDeleting = true
     // The edge confirms a deletion as it does for every member, which ends all changes with this
     // error.
-    await this.#change('delete', () => membership.delete(), options).catch((error) => {
+    await this.changeRoster('delete', () => membership.delete(), options).catch((error) => {
       this.isDeleting = false
       if (error.code !== 'deleted') throw error
     })

@@ -12,16 +12,11 @@ import { sharingOf } from './sharing.ts'
 
 export async function undelete(
   documents: OpenDocuments,
-  { access: { creation: _, ...access }, origin }: FoundDocument,
+  { access, origin }: FoundDocument,
   limits: CallOptions,
 ): Promise<void> {
-  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
+  const replica = await undeleteAtEdge(documents, access, limits)
   const { membership } = replica
-  membership.wantsUndelete = true
-
-  await waitForEdge(documents, access, replica, limits).catch((error) => {
-    throw error.code === 'deleted' ? refusalOf(membership) : error
-  })
 
   const name = origin?.name
   documents.note(access, {
@@ -33,6 +28,21 @@ export async function undelete(
   if (membership.role === 'admin' && membership.roster.deletions > 0) {
     await tellMembers(documents, replica.id, membership, name)
   }
+}
+
+/** Resolves to the replica that has done it, which is closed again. */
+export async function undeleteAtEdge(
+  documents: OpenDocuments,
+  { creation: _, ...access }: DocumentAccess,
+  limits: CallOptions,
+): Promise<Replica> {
+  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
+  replica.membership.wantsUndelete = true
+
+  await waitForEdge(documents, access, replica, limits).catch((error) => {
+    throw error.code === 'deleted' ? refusalOf(replica.membership) : error
+  })
+  return replica
 }
 
 /** A replica is synced only once the edge no longer counts the document as deleted. */

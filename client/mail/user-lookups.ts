@@ -7,7 +7,7 @@ import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { FeatureHost } from '../core/index.ts'
-import type { Sender, Pins, Users } from '../users/index.ts'
+import type { Pins, Sender, Users } from '../users/index.ts'
 
 /** This is longer than the time after which a lookup falls back to the pin. */
 const RECEIPT_WAIT_MS = 3_000

@@ -9,7 +9,7 @@ import { type BackendOptions, Transport } from './transport.ts'
 
 export { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 export { type Access, createIdentitySecret, createToken } from '../create-token.ts'
-export type { BackendSendOptions, OnlineUser } from './member-calls.ts'
+export type { BackendSendOptions, BackendVersionOptions, OnlineUser } from './member-calls.ts'
 export type { BackendOptions, LoginAccess }
 
 /** Your server's access to its edge. */

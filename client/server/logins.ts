@@ -164,6 +164,7 @@ async function authorize(
     rooms: access.rooms,
     documents: access.documents,
     isRevocable: loggedInAtMs !== undefined,
+    issuesSecrets: secrets.IDENTITY_SECRET !== undefined,
     ...(wantsSecret && (await identitySecrets(secrets, userId, outcome))),
   }
   return Response.json(grant, { headers: NO_STORE })

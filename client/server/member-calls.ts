@@ -27,6 +27,12 @@ export interface BackendSendOptions {
   readonly priority?: 'critical' | 'high' | 'normal' | 'low'
 }
 
+/** The options of `backend.readDocument()` and `backend.restoreDocument()`. */
+export interface BackendVersionOptions {
+  /** Names the newest version that the edge still has from this date or earlier. */
+  readonly at?: Date
+}
+
 /** What your server can do as a member of its network. */
 export interface MemberCalls {
   /**
@@ -51,13 +57,13 @@ export interface MemberCalls {
    */
   send(channel: string, message: unknown, options: BackendSendOptions): Promise<{ id: string }>
   /**
-   * Resolves to a copy of a room's document, with all edits that the edge has stored. Changing the
-   * copy has no effect.
+   * Resolves to a copy of a room's document, with all edits that the edge has stored, or of an
+   * earlier version. Changing the copy has no effect.
    *
    * @example
    * const cards = (await backend.readDocument('acme/board')).getArray('cards').toJSON()
    */
-  readDocument(room: string): Promise<Doc>
+  readDocument(room: string, options?: BackendVersionOptions): Promise<Doc>
   /**
    * Calls `edit` with a copy of a room's document, and resolves to its result once the edge has
    * stored the changes. If `edit` throws, nothing is changed. Concurrent edits are merged like
@@ -69,6 +75,23 @@ export interface MemberCalls {
    * await backend.editDocument('acme/board', (doc) => doc.getArray('cards').push(['Ship it']))
    */
   editDocument<Result>(room: string, edit: (doc: Doc) => Result): Promise<Awaited<Result>>
+  /**
+   * Undoes the deletion of a room's document, if it was deleted. With `at`, it then replaces the
+   * content with that of an earlier version, for everyone.
+   *
+   * @throws {WaypostError} `deleted` if the deletion was more than a week ago.
+   * @example
+   * await backend.restoreDocument('acme/board', { at: new Date('2027-03-01T09:00') })
+   */
+  restoreDocument(room: string, options?: BackendVersionOptions): Promise<void>
+  /**
+   * Deletes a room's document with its attachments, which the edge erases after a week. Opening it
+   * then fails with `deleted`, and the room gets no new document.
+   *
+   * @example
+   * await backend.deleteDocument('acme/board')
+   */
+  deleteDocument(room: string): Promise<void>
   /**
    * Makes users known before their first login, so that pages can already send them mail and add
    * them to documents. Users who are known already are left as they are.
@@ -90,8 +113,11 @@ export function memberCalls(transport: Transport, env: object): MemberCalls {
   return {
     online: (room) => transport.call('online', { room }),
     send: (channel, message, options) => send(server, channel, message, options),
-    readDocument: (room) => readDocument(transport, room),
+    readDocument: (room, options) => readDocument(transport, room, options),
     editDocument: (room, edit) => editDocument(transport, room, edit),
+    restoreDocument: async (room, options) =>
+      transport.run('restoreDocument', documentOf(room, options)),
+    deleteDocument: async (room) => transport.run('deleteDocument', documentOf(room)),
     addUsers: (userIds) => addUsers(server, userIds),
   }
 }
@@ -132,13 +158,29 @@ async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise
   return server.transport.run('sendToUser', mail)
 }
 
-async function readDocument(transport: Transport, room: string): Promise<Doc> {
+function documentOf(room: string, options: BackendVersionOptions = {}): JobInput<'readDocument'> {
   if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
     throw new TypeError(`invalid room name: ${JSON.stringify(room)}`)
   }
 
+  // A date in the wrong place must not silently name the latest version.
+  const { at, ...unknown } = options
+  const isDate = at instanceof Date && at.getTime() >= 0
+  if (options instanceof Date || Object.keys(unknown).length > 0 || ('at' in options && !isDate)) {
+    throw new TypeError('name a version of a document with `{ at }`, which must be a valid Date')
+  }
+  return { room, at }
+}
+
+async function readDocument(
+  transport: Transport,
+  room: string,
+  options?: BackendVersionOptions,
+): Promise<Doc> {
+  const reading = transport.run('readDocument', documentOf(room, options))
+
   // A server that never touches a document should not have to evaluate Yjs.
-  const [Y, state] = await Promise.all([import('yjs'), transport.run('readDocument', { room })])
+  const [Y, state] = await Promise.all([import('yjs'), reading])
   const doc = new Y.Doc()
   Y.applyUpdate(doc, state)
   return doc

@@ -25,3 +25,6 @@ export function deleteEverything(storage: DurableObjectStorage): Promise<void> {
   listeners.get(storage)?.deleted()
   return storage.deleteAll()
 }
+
+/** Holds the id of an object's last restore. Backups leave out keys with this prefix. */
+export const RESTORE_KEY = '_recovery_restore'

@@ -1,19 +1,26 @@
 // The Durable Object that runs the ordinary client for the application's server. It lends that
 // client its storage and its alarm. Decision 86 explains the design.
 
+import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
-import type { MemberHost } from '../../protocol/server/member.ts'
+import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import type { MemberHost, Safeguard } from '../../protocol/server/member.ts'
+import { directoryShard } from '../../protocol/users/shards.ts'
 import { EdgeObject } from '../core/edge-object.ts'
+import { RESTORE_KEY } from '../core/storage-events.ts'
 import { loadMember } from './load-member.js'
 import { ObjectStore } from './member-store.ts'
 
-export class BackendMember extends EdgeObject<MemberHost['env']> {
+export class BackendMember extends EdgeObject<MemberHost['env'] & ServiceEnv> {
+  readonly #network = networkOfRoom(this.ctx.id.name ?? '')
   readonly #member = lazy(() =>
     loadMember({
-      network: networkOfRoom(this.ctx.id.name ?? ''),
+      network: this.#network,
       env: this.env,
       store: new ObjectStore(this.ctx.storage),
+      safeguard: this.#safeguard(),
+      restoreId: this.ctx.storage.kv.get<string>(RESTORE_KEY) ?? '',
       setAlarm: (atMs) => this.#setAlarm(atMs),
     }),
   )
@@ -31,6 +38,16 @@ export class BackendMember extends EdgeObject<MemberHost['env']> {
 
   /** Called by the health route. */
   probe(): void {}
+
+  /** No route offers these calls, so that not even TOKEN_SECRET reveals the backend's secret. */
+  #safeguard(): Safeguard {
+    const shard = () => directoryShard(this.env, this.#network, SERVER_USER_ID)
+    return {
+      keepSecret: (secret) => shard().keepServerSecret(secret),
+      addRoom: (room) => shard().addServerRoom(room),
+      rooms: () => shard().serverRooms(),
+    }
+  }
 
   /** The alarm is committed together with the object's other writes, so nothing is awaited. */
   #setAlarm(atMs: number | undefined): void {

@@ -27,6 +27,8 @@ import { markStored } from '../core/storage-events.ts'
 import { changeLogins, readLogins } from './logins.ts'
 import { type HolderBindings, SocketIndex } from './socket-index.ts'
 
+const SERVER_ROOMS = 'server/rooms/'
+
 class DirectoryShard implements DirectoryService {
   readonly #storage: DurableObjectStorage
   readonly #sockets: SocketIndex
@@ -108,6 +110,20 @@ class DirectoryShard implements DirectoryService {
   takeVoucher(accounts: string[], quota: number) {
     const issued = addVoucher(this.#storage.kv.get('vouchers') ?? [], accounts, quota, Date.now())
     return issued !== undefined && put(this.#storage, 'vouchers', issued).length > 0
+  }
+
+  keepServerSecret(secret: string) {
+    return (
+      this.#storage.kv.get<string>('server/secret') ?? put(this.#storage, 'server/secret', secret)
+    )
+  }
+
+  addServerRoom(room: string) {
+    put(this.#storage, SERVER_ROOMS + room, room)
+  }
+
+  serverRooms() {
+    return Array.from(this.#storage.kv.list<string>({ prefix: SERVER_ROOMS }), ([, room]) => room)
   }
 
   standing(userId: string) {

@@ -101,7 +101,7 @@ export interface HeldPart {
   readonly via: Path
   readonly part: Part
   /** When the mailbox stored it, by the edge's clock. A part from a link has no such time. */
-  readonly storedAtMs?: number | undefined
+  readonly storedAtMs: number | undefined
 }
 
 export interface InboxMessage {
@@ -112,11 +112,14 @@ export interface InboxMessage {
   readonly priority: Priority
   readonly via: Path
   /** When the mailbox stored the last of its parts, if they all came from there. */
-  readonly storedAtMs?: number | undefined
+  readonly storedAtMs: number | undefined
   readonly data: Uint8Array
 }
 
-export interface Arrival extends HeldPart, Pick<InboxStream, 'device' | 'accessKey'> {
+export interface Arrival
+  extends Omit<HeldPart, 'storedAtMs'>,
+    Pick<InboxStream, 'device' | 'accessKey'> {
+  readonly storedAtMs?: number
   readonly isBlocked: boolean
 }
 

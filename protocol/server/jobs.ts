@@ -15,7 +15,9 @@ export interface Jobs {
     readonly users: readonly { readonly userId: string; readonly secret: string }[]
   }): undefined
   /** Resolves to the whole state of the room's document, as a Yjs update. */
-  readDocument(input: { readonly room: string }): Uint8Array
+  readDocument(input: DocumentAt): Uint8Array
+  restoreDocument(input: DocumentAt): void
+  deleteDocument(input: { readonly room: string }): void
   editDocument(input: { readonly room: string; readonly update: Uint8Array }): undefined
   /** Resolves to undefined if the room has no document yet, and `mayCreate` is false. */
   grantRoomKey(input: RoomKeyGrant): RoomKey | undefined
@@ -26,6 +28,12 @@ export interface Jobs {
   /** Both of these resolve to the message's id. */
   sendToUser(input: Message & { readonly userId: string }): string
   sendToRoom(input: Message & { readonly room: string }): string
+}
+
+interface DocumentAt {
+  readonly room: string
+  /** Names an earlier version. */
+  readonly at?: Date | undefined
 }
 
 interface RoomKeyGrant extends RoomKeyRequest {

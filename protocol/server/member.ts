@@ -7,8 +7,20 @@ export interface MemberHost {
   /** The Worker's bindings and secrets. */
   readonly env: { readonly IDENTITY_SECRET?: string | undefined }
   readonly store: MemberStore
+  readonly safeguard: Safeguard
+  /** Changes whenever the store is restored from a backup. */
+  readonly restoreId: string
   /** Sets the time of the next call of `Member.resume`, or cancels that call. */
   setAlarm(atMs: number | undefined): void
+}
+
+/** What the backend must still know after losing its storage. The user directory keeps it. */
+export interface Safeguard {
+  /** Stores this as the backend's identity secret, unless there is one. Resolves to the first. */
+  keepSecret(secret: string): Promise<string>
+  addRoom(room: string): Promise<void>
+  /** Resolves to all rooms whose key may have been handed out. */
+  rooms(): Promise<string[]>
 }
 
 /** The object's storage. No request leaves the object until earlier writes are durable. */

@@ -184,6 +184,10 @@ export interface DirectoryService extends LoginService {
    * counts for the whole network.
    */
   takeVoucher(accounts: string[], quota: number): boolean
+  /** These three are the backend's `Safeguard`, in the shard that has its entry. */
+  keepServerSecret(secret: string): string
+  addServerRoom(room: string): void
+  serverRooms(): string[]
 }
 
 /**

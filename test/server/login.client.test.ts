@@ -16,7 +16,7 @@ import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { closeCodeOf, newUser } from '../support/users.ts'
-import { Browser } from './login-app.ts'
+import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -114,6 +114,30 @@ describe('a page load', () => {
 
     expect((await phone.connect(passkey(1))).id).toBe(id)
     expect(asked).toEqual([true, false, false])
+  })
+
+  it('refuses a secret from the page if the server has one too', async () => {
+    const browser = await loggedIn(newUser())
+
+    await expect(
+      browser.connect({ secret: () => new Uint8Array(32).fill(1) }),
+    ).rejects.toMatchObject({
+      code: 'secret-failed',
+      message: expect.stringContaining('IDENTITY_SECRET'),
+    })
+  })
+
+  it('names a changed IDENTITY_SECRET, and works again with the former one', async () => {
+    const adaId = newUser('ada')
+    const { id } = await (await loggedIn(adaId)).connect()
+    const changed = { ...SECRETS, IDENTITY_SECRET: `not ${SECRETS.IDENTITY_SECRET}` }
+    const phone = await new Browser(edge.url, changed).logIn(adaId)
+
+    await expect(phone.connect()).rejects.toMatchObject({
+      code: 'identity-conflict',
+      hint: expect.stringContaining('IDENTITY_SECRET'),
+    })
+    expect((await (await loggedIn(adaId)).connect({ directory: phone.directory })).id).toBe(id)
   })
 
   it('works with `waypost/node`', async () => {

@@ -1,6 +1,8 @@
 // A room's document with a real edge and its backend. The simulator covers the attacks on links, in
 // test/documents/room-document.sim.test.ts.
 
+import { readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import type * as Y from 'yjs'
 import { download } from '../../client/attachments/index.ts'
@@ -14,6 +16,7 @@ import { connect } from '../../client/node.ts'
 import { type Access, createBackend, createToken } from '../../client/server/index.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { body, rawSocket, shows, text } from '../documents/helpers.ts'
 import { closeDiscarding, codeOf, newRoom, openClient } from '../support/clients.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
@@ -41,10 +44,10 @@ const keyOf = (waypost: Waypost, name: string) =>
   roomAccess(OpenDocuments.of(hostOf(waypost, 'documents')), { name }, {})
 
 /** Tries an access key with a token that may enter every room. */
-async function answerTo(key: Awaited<ReturnType<typeof keyOf>>, room: string) {
+async function answerTo(key: Awaited<ReturnType<typeof keyOf>>, room: string, at = edge) {
   const path = `${toBase64url(key.id)}?${new URLSearchParams({ room })}`
   const token = await createToken(TOKEN_SECRET, {})
-  const { socket, frames } = await rawSocket(edge.url, key, { token, path })
+  const { socket, frames } = await rawSocket(at.url, key, { token, path })
 
   await expect.poll(() => frames('page').length + frames('denied').length).toBeGreaterThan(0)
   socket.close()
@@ -284,4 +287,70 @@ it('keeps the document and the record of its holders when TOKEN_SECRET is replac
   expect(text(await openDocument(ada, { room }))).toBe('kept and edited')
   expect((await keyOf(ada, room)).self.id).not.toEqual(oldKey.self.id)
   await ada.close()
+})
+
+it('lets the server read and restore the version from before a writer erased it', async () => {
+  const room = newRoom()
+  const board = await openDocument(await visitor({}), { room })
+  body(board).insert(0, 'the plan')
+  await board.sync()
+  const at = new Date()
+  await sleep(5) // The damage needs a later millisecond.
+  body(board).delete(0, body(board).length)
+  await board.sync()
+
+  expect((await backend().readDocument(room, { at })).getText('body').toString()).toBe('the plan')
+  await expect(backend().restoreDocument(room, at as object)).rejects.toThrow('{ at }')
+  await backend().restoreDocument(room, { at })
+  await shows(board, 'the plan')
+})
+
+it('lets the server delete it, and bring it back without a user who was revoked meanwhile', async () => {
+  const [room, userId] = [newRoom(), newUser('mallory')]
+  const [ada, mallory] = [await visitor({}), await visitor({ userId })]
+  const board = await openDocument(ada, { room })
+  body(board).insert(0, 'the plan')
+  await board.sync()
+  const photo = await board.attach(new Blob(['a photo']))
+  await (await openDocument(mallory, { room })).close()
+  const oldKey = await keyOf(mallory, room)
+
+  await backend().deleteDocument(room)
+  await backend().deleteDocument(room)
+  await expect.poll(() => board.error?.code).toBe('deleted')
+  for (const waypost of [ada, await visitor({}), await visitor({ readOnly: ['*'] })]) {
+    expect(await codeOf(openDocument(waypost, { room }))).toBe('deleted')
+  }
+  expect(await codeOf(backend().readDocument(room))).toBe('deleted')
+  await backend().revoke(userId)
+
+  await backend().restoreDocument(room)
+  expect(await answerTo(oldKey, room)).toBe('denied')
+  await shows(await openDocument(ada, { room }), 'the plan')
+  expect(await (await download(ada, photo)).text()).toBe('a photo')
+  expect((await backend().readDocument(room)).getText('body').toString()).toBe('the plan')
+})
+
+it('keeps the document, and still revokes, after the backend has lost its storage', async () => {
+  const own = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+  onTestFinished(() => own.stop())
+  const [room, userId] = [newRoom(), newUser('mallory')]
+  const server = createBackend({ TOKEN_SECRET }, { edge: own.url })
+  await server.editDocument(room, (doc) => doc.getText('body').insert(0, 'kept'))
+  const mallory = await openClient(own.url, withAccess({ userId }))
+  const oldKey = await keyOf(mallory, room)
+  await mallory.close()
+
+  await own.kill()
+  const lost = readdirSync(own.objects).filter((name) => name.includes('BackendMember'))
+  expect(lost).toHaveLength(1)
+  rmSync(join(own.objects, lost[0] ?? ''), { recursive: true })
+  await own.restart({
+    TOKEN_SECRET,
+    IDENTITY_SECRET: 'a secret that this edge did not have before',
+  })
+
+  expect((await server.readDocument(room)).getText('body').toString()).toBe('kept')
+  await server.revoke(userId)
+  expect(await answerTo(oldKey, room, own)).toBe('denied')
 })

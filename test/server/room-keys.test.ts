@@ -14,6 +14,8 @@ class Backend {
   readonly rosters = new Map<string, { epoch: number; roles: GroupRole[] }>()
   readonly unreachable = new Set<string>()
   readonly connections = { total: 0, open: 0, peak: 0 }
+  readonly safeguarded = new Set<string>()
+  restoreId = ''
   nowMs = DAY_MS
   alarmAtMs = Infinity
   keys = this.start()
@@ -31,6 +33,11 @@ class Backend {
           }
         },
       },
+      safeguard: {
+        addRoom: async (room) => void this.safeguarded.add(room),
+        rooms: async () => [...this.safeguarded],
+      },
+      restoreId: this.restoreId,
       nowMs: () => this.nowMs,
       wakeAt: (atMs) => {
         this.alarmAtMs = Math.min(this.alarmAtMs, atMs)
@@ -211,4 +218,26 @@ it('rotates a key whose holders it has forgotten, after losing its storage or a 
   expect(await backend.grant('carol', 'write', 'board', outdated)).toMatchObject({
     generation: 'board 2',
   })
+})
+
+it('locks out a user who got keys after the backup, and rotates those rooms only once', async () => {
+  const backend = new Backend()
+  await backend.grant('bob', 'write', 'board')
+  const backup = new Map(backend.rows)
+  await backend.grant('mallory', 'write', 'board')
+  await backend.grant('mallory', 'write', 'plan')
+
+  backend.rows.clear()
+  for (const [key, value] of backup) {
+    backend.rows.set(key, value)
+  }
+  backend.restoreId = 'a restore'
+  backend.keys = backend.start()
+
+  await backend.keys.revoke('mallory')
+  expect([backend.epochOf('board'), backend.epochOf('plan')]).toEqual([1, 1])
+
+  await backend.grant('bob', 'write', 'board')
+  await backend.keys.revoke('mallory')
+  expect(backend.epochOf('board')).toBe(1)
 })

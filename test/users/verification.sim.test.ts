@@ -228,7 +228,7 @@ describe('mail from a key that was replaced while the recipient was offline', ()
    * function can make it from any other tab, as a thief with the old key would.
    */
   async function prepareTheft(tab: Tab, text: string): Promise<(from: Tab) => Promise<void>> {
-    const edgeOf = ({ waypost }: Tab) => team.sdk.hostOf(waypost, 'users').edges.configured[0]!
+    const edgeOf = ({ waypost }: Tab) => team.sdk.hostOf(waypost, 'mail').edges.configured[0]!
     const edge = edgeOf(tab)
     const honestFetch = edge.fetch
     const puts: Parameters<typeof honestFetch>[] = []
@@ -281,7 +281,10 @@ describe('mail from a key that was replaced while the recipient was offline', ()
     const inbox = await inboxOf(ada)
     const id = userId === 'bob' ? bob.waypost.id : ada.waypost.id
     const previousIds = [eve.waypost.id]
-    for (const user of [{ userId, id, previousIds }, { userId, id: 'x'.repeat(id.length), previousIds }]) {
+    for (const user of [
+      { userId, id, previousIds },
+      { userId, id: 'x'.repeat(id.length), previousIds },
+    ]) {
       const stopLying = claimReplacement(ada, eve.waypost.id, user)
       await send(eve, 'forged', { userId: 'ada' })
       await team.advance(5 * MINUTE)

@@ -38,7 +38,12 @@ export const roomKeyRoute: Route = {
     s.object({ denied: s.optional(s.object(keyName)) }),
   ),
   responses: { 200: s.json('The key', s.object({ ...keyName, id: hash, seed: hash })) },
-  errors: { 400: ['bad-name'], 403: ['open-edge'], 429: ['rate-limited'], 503: ['edge-busy'] },
+  errors: {
+    400: ['bad-name'],
+    403: ['open-edge', 'deleted'],
+    429: ['rate-limited'],
+    503: ['edge-busy'],
+  },
   onDenied: (c) => reportRoomDenial(c, c.req.param('room')),
   handler: grantKey,
 }
@@ -118,6 +123,9 @@ function refuseFailure(c: EdgeContext, error: unknown): Response {
   }
 
   const { code, message, retryAfterMs } = error
+  if (code === 'deleted') {
+    return refuse(c, 403, code, message)
+  }
   if (code === 'rate-limited') {
     return refuse(c, 429, code, message, { retryAfterMs: retryAfterMs ?? 0 })
   }

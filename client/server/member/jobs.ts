@@ -1,7 +1,7 @@
 // The implementation of each job in protocol/server/jobs.ts.
 
 import type { JobInput, JobName, JobResult } from '../../../protocol/server/jobs.ts'
-import { editDocument, readDocument } from './documents.ts'
+import { deleteDocument, editDocument, readDocument, restoreDocument } from './documents.ts'
 import type { MemberAccess } from './member-access.ts'
 import { sendToRoom, sendToUser } from './messages.ts'
 import { grantRoomKey, revokeRoomKeys, rotateRoomKeys, withdrawRoomKey } from './room-key-jobs.ts'
@@ -15,11 +15,13 @@ type Implementations = {
 }
 
 export const JOBS: Implementations = {
+  deleteDocument,
   editDocument,
   enrolUsers,
   findUnknownUsers,
   grantRoomKey,
   readDocument,
+  restoreDocument,
   revokeRoomKeys,
   rotateRoomKeys,
   sendToRoom,

@@ -9,10 +9,12 @@ import { groupSeed, withRoomRoster } from '../../documents/room-admin.ts'
 import type { MemberAccess } from './member-access.ts'
 import { RoomKeys } from './room-keys.ts'
 
-const roomKeysOf = oncePer(
+export const roomKeysOf = oncePer(
   (member: MemberAccess) =>
     new RoomKeys({
       store: member.host.store,
+      safeguard: member.host.safeguard,
+      restoreId: member.host.restoreId,
       nowMs: wallClockMs,
       wakeAt: (atMs) => member.runLater({ name: 'rotateRoomKeys', input: {} }, atMs),
       withRoster: (room, work) =>

@@ -3,6 +3,9 @@
 // A rotation is stored as an intent before it begins, and the intent is deleted only once the edge
 // has the new roster. No key is handed out while a rotation is due, and none before its holder has
 // been stored. The object's alarm finishes the rotations that were postponed or interrupted.
+//
+// After a restore or a loss of the storage, anyone may have a key without being on record. So all
+// rooms are then rotated once, and no revocation resolves before that.
 
 import { decodeCbor, encodeCbor } from '../../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -17,7 +20,7 @@ import {
   type KeyHolder,
   rotationAfter,
 } from '../../../protocol/server/key-holders.ts'
-import type { MemberStore } from '../../../protocol/server/member.ts'
+import type { MemberStore, Safeguard } from '../../../protocol/server/member.ts'
 import type { RoomEpoch, RoomRoster } from '../../documents/room-admin.ts'
 
 /** Each rotation holds a document in memory, and a socket. */
@@ -31,6 +34,8 @@ const REREAD_INTERVAL_MS = 10_000
 
 export interface RoomKeyPorts {
   readonly store: MemberStore
+  readonly safeguard: Pick<Safeguard, 'addRoom' | 'rooms'>
+  readonly restoreId: string
   nowMs(): number
   /** Durably schedules a call of `rotateDue`, unless an earlier one is scheduled. */
   wakeAt(atMs: number): void
@@ -49,11 +54,20 @@ interface HolderRow extends KeyHolder {
 interface Intent {
   readonly room: string
   readonly atMs: number
+  /** True if our record of who has the room's key may be incomplete. */
+  readonly hasUnknownHolders?: boolean
 }
 
+/** Says that the records have been complete since this restore. */
+interface Completeness {
+  readonly restoreId: string
+}
+
+const COMPLETENESS = 'room-keys/completeness'
+const ROOMS = 'room-keys/rooms/'
 const INTENTS = 'room-keys/intents/'
 const intentKey = (room: string) => INTENTS + room
-const roomKey = (room: string) => `room-keys/rooms/${room}`
+const roomKey = (room: string) => ROOMS + room
 // As JSON, no user's folder is the beginning of another's.
 const holderFolder = (userId: string) => `room-keys/holders/${JSON.stringify(userId)}/`
 const holderKey = (userId: string, room: string) => holderFolder(userId) + room
@@ -72,6 +86,7 @@ export class RoomKeys {
   grant(request: JobInput<'grantRoomKey'>): Promise<RoomKey | undefined> {
     const { room, userId, role, denied, mayCreate } = request
     return this.#inTurn(room, async () => {
+      await this.#checkRecords()
       if (!mayCreate && this.#get(roomKey(room)) === undefined) {
         return undefined
       }
@@ -98,7 +113,11 @@ export class RoomKeys {
 
   /** Takes the user's keys out of use. Call it again until it is done, if there are many. */
   async revoke(userId: string): Promise<{ readonly isDone: boolean }> {
-    const rooms = this.#recordChange(userId, 'revoked')
+    await this.#checkRecords()
+    const doubtful = this.#list<Intent>(INTENTS).filter((intent) => intent.hasUnknownHolders)
+    const held = this.#recordChange(userId, 'revoked')
+
+    const rooms = [...new Set([...held, ...doubtful.map(({ room }) => room)])]
     await this.#rotateAll(rooms.slice(0, ROTATIONS_PER_JOB))
     return { isDone: rooms.length <= ROTATIONS_PER_JOB }
   }
@@ -108,6 +127,18 @@ export class RoomKeys {
     await this.#rotateAll(this.#recordChange(userId, 'none', room))
   }
 
+  /** A deleted document cannot be rotated, so that is made up for once it is back. */
+  reopen(room: string, undelete: () => Promise<void>): Promise<void> {
+    return this.#inTurn(room, async () => {
+      const intent = { room, atMs: this.#ports.nowMs(), hasUnknownHolders: true }
+      this.#watch([intent])
+      this.#ports.store.write(new Map([[intentKey(room), encodeRow(intent)]]))
+
+      await undelete()
+      await this.#update(room)
+    })
+  }
+
   /** Finishes the rotations that were postponed or interrupted. */
   async rotateDue(): Promise<void> {
     const intents = this.#list<Intent>(INTENTS)
@@ -115,6 +146,31 @@ export class RoomKeys {
 
     const due = intents.filter(({ atMs }) => atMs <= this.#ports.nowMs())
     await this.#rotateAll(due.slice(0, ROTATIONS_PER_JOB).map(({ room }) => room))
+  }
+
+  /** Makes a rotation of every room due, if the records are new or come from a backup. */
+  async #checkRecords(): Promise<void> {
+    const { store, safeguard, restoreId } = this.#ports
+    const isComplete = () => this.#get<Completeness>(COMPLETENESS)?.restoreId === restoreId
+    if (isComplete()) {
+      return
+    }
+
+    const safeguarded = await safeguard.rooms()
+    if (isComplete()) {
+      return
+    }
+
+    const known = this.#entriesIn(ROOMS).map(({ key }) => key.slice(ROOMS.length))
+    const atMs = this.#ports.nowMs()
+    const intents = [...safeguarded, ...known].map((room) => ({
+      room,
+      atMs,
+      hasUnknownHolders: true,
+    }))
+    const changes = new Map(intents.map((intent) => [intentKey(intent.room), encodeRow(intent)]))
+    this.#watch(intents)
+    store.write(changes.set(COMPLETENESS, encodeRow({ restoreId })))
   }
 
   #checkRate(userId: string, room: string): void {
@@ -141,7 +197,7 @@ export class RoomKeys {
       }
 
       const earlier = this.#get<Intent>(intentKey(room))
-      const intent = { room, atMs: Math.min(rotation.atMs, earlier?.atMs ?? Infinity) }
+      const intent = { ...earlier, room, atMs: Math.min(rotation.atMs, earlier?.atMs ?? Infinity) }
       intents.push(intent)
       changes.set(intentKey(room), encodeRow(intent))
       changes.set(holderKey(userId, room), encodeRow({ ...rotation.holder, room }))
@@ -190,8 +246,18 @@ export class RoomKeys {
 
   #rotateIfDue(room: string): Promise<void> {
     return this.#inTurn(room, async () => {
-      if (this.#isDue(room)) {
+      if (!this.#isDue(room)) {
+        return
+      }
+
+      try {
         await this.#update(room)
+      } catch (error) {
+        if (!(error instanceof WaypostError && error.code === 'deleted')) {
+          throw error
+        }
+        // `reopen` rotates in any case.
+        this.#ports.store.write(new Map([[intentKey(room), undefined]]))
       }
     })
   }
@@ -218,6 +284,10 @@ export class RoomKeys {
   #update(room: string, role?: GroupRole): Promise<RoomEpoch> {
     return this.#ports.withRoster(room, async (roster) => {
       const known = this.#get<RoomRow>(roomKey(room))
+
+      if (known === undefined) {
+        await this.#ports.safeguard.addRoom(room)
+      }
 
       // Without a record of this generation, we cannot know who has its keys.
       const mustRotate = known?.generation !== roster.epoch.generation || this.#isDue(room)
@@ -257,8 +327,11 @@ export class RoomKeys {
   }
 
   #list<Row>(folder: string): Row[] {
+    return this.#entriesIn(folder).map(({ bytes }) => decodeCbor(bytes)[0] as Row)
+  }
+
+  #entriesIn(folder: string) {
     // '0' is the character after '/'.
-    const entries = this.#ports.store.read(folder, `${folder.slice(0, -1)}0`)
-    return entries.map(({ bytes }) => decodeCbor(bytes)[0] as Row)
+    return this.#ports.store.read(folder, `${folder.slice(0, -1)}0`)
   }
 }

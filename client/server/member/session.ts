@@ -1,23 +1,15 @@
 // One run of the backend's client, from the first job after a pause until the object is idle again.
 
 import { LOCAL_ORIGIN } from '../../../protocol/core/access/server.ts'
-import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { MemberHost } from '../../../protocol/server/member.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
-import {
-  hostOf,
-  type IdentitySecret,
-  nowMs,
-  openSuite,
-  type Room,
-  type Storage,
-  type Waypost,
-} from '../../core/index.ts'
+import { hostOf, nowMs, type Room, type Storage, type Waypost } from '../../core/index.ts'
 import type { SharedDocument } from '../../documents/index.ts'
 import { openRoomDocumentAsAdmin } from '../../documents/room-admin.ts'
 import { connectHosted } from '../../hosted.ts'
 import type { MailStatus } from '../../mail/index.ts'
+import { backendSecret } from './backend-secret.ts'
 import { IdlePool } from './idle-pool.ts'
 import { localNetwork } from './local-network.ts'
 import { objectDevice } from './object-device.ts'
@@ -41,12 +33,13 @@ export class Session {
   isClosed = false
 
   static async open(host: MemberHost): Promise<Session> {
+    const secret = await backendSecret(host)
     const waypost = await connectHosted({
       ...localNetwork(host.env),
       edge: new URL(LOCAL_ORIGIN),
       network: host.network,
       device: objectDevice(host.store),
-      secret: backendSecret(host),
+      secret: () => secret,
     })
     return new Session(host, waypost)
   }
@@ -98,21 +91,5 @@ export class Session {
   async close(): Promise<void> {
     await Promise.all([this.rooms.closeAll(), this.documents.closeAll()])
     await this.waypost.close()
-  }
-}
-
-/**
- * Returns the source of the backend's identity, or undefined if that has to be random. The label
- * differs from that of users' secrets, so no user id yields the same one.
- */
-function backendSecret({ env, network }: MemberHost): IdentitySecret | undefined {
-  const { IDENTITY_SECRET: secret } = env
-  if (!secret) {
-    return undefined
-  }
-
-  return async () => {
-    const { hash } = await openSuite()
-    return hash.hmac(utf8(secret), utf8(`waypost/1 backend identity ${network}`))
   }
 }

@@ -9,10 +9,10 @@ import {
 } from '../../../protocol/admin/recovery/pages.ts'
 import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
 import type { ObjectFeature, ObjectPart } from '../../core/feature.ts'
-import { deleteEverything } from '../../core/storage-events.ts'
+import { deleteEverything, RESTORE_KEY } from '../../core/storage-events.ts'
 import { BackupCatalog, CatalogEntry } from './catalog.ts'
 import { hasData, readPage } from './reader.ts'
-import { RESTORE_KEY, writePage } from './writer.ts'
+import { writePage } from './writer.ts'
 
 /** Caches the binding name of each Durable Object class. */
 const bindings = new WeakMap<object, string | undefined>()

@@ -8,10 +8,10 @@ import {
   type PageWrite,
   STAGED_ROW_BYTES,
 } from '../../../protocol/admin/recovery/pages.ts'
+import { RESTORE_KEY } from '../../core/storage-events.ts'
 import { hasData, OWN_PREFIX, quoted, tablesOf } from './reader.ts'
 import { fromJson } from './values.ts'
 
-export const RESTORE_KEY = `${OWN_PREFIX}restore`
 const STAGE = `${OWN_PREFIX}pages`
 const STAGE_TABLE = `CREATE TABLE IF NOT EXISTS ${STAGE} (restore TEXT NOT NULL, page INTEGER NOT NULL, part BLOB NOT NULL)`
 

@@ -24,6 +24,8 @@ export interface LoginGrant extends Pick<Access, 'rooms' | 'documents'> {
   readonly id?: string | undefined
   /** False if the application does not pass `loggedInAt`, so that this login cannot be ended. */
   readonly isRevocable: boolean
+  /** True if the server has an IDENTITY_SECRET, and so decides which keys its users have. */
+  readonly issuesSecrets: boolean
   /** Absent unless it was requested, and the server has an IDENTITY_SECRET. */
   readonly secret?: string | undefined
   /** The secrets of earlier replacements that were never finished. */

@@ -27,7 +27,12 @@ describe('a mailbox client that receives envelopes', () => {
       .saysTogether(envelopeFrame(1, { priority: 'high', envelope }), envelopeFrame(2))
       .says(envelopeFrame(3))
     expect(scene.handed).toEqual([[1, 2], [3]])
-    expect(scene.envelopes[0]).toEqual({ id: idOf(1), priority: 'high', storedAtMs: 472_222, envelope })
+    expect(scene.envelopes[0]).toEqual({
+      id: idOf(1),
+      priority: 'high',
+      storedAtMs: 472_222,
+      envelope,
+    })
     expect([scene.machine.held, scene.machine.heldBytes]).toEqual([3, 4_296])
   })
 

@@ -14,7 +14,12 @@ export interface Answered {
       readonly message: string
       readonly retryAfterMs?: number
     }
-    readonly messages: readonly { id: string; priority: string; storedAtMs: number; envelope: string }[]
+    readonly messages: readonly {
+      id: string
+      priority: string
+      storedAtMs: number
+      envelope: string
+    }[]
     readonly stored: readonly { id: string; known: boolean; expiresAt: number }[]
     readonly [field: string]: unknown
   }

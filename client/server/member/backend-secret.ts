@@ -1,0 +1,45 @@
+// Finds the secret of the backend's identity, from which the rooms' documents are derived.
+//
+// The first secret is kept for good, both in the backend's object and in the user directory. So it
+// outlasts a change of IDENTITY_SECRET, and the loss of either object.
+
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import type { MemberHost } from '../../../protocol/server/member.ts'
+import { openSuite } from '../../core/index.ts'
+
+const SECRET_KEY = 'secret'
+
+export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
+  const [stored] = host.store.read(SECRET_KEY, `${SECRET_KEY} `)
+  const offered = toBase64url(stored?.bytes ?? (await newSecret(host)))
+  const kept = await host.safeguard.keepSecret(offered)
+
+  if (stored !== undefined && kept !== offered) {
+    const problem =
+      "the backend's keys are not those in the user directory, since only one of them was restored"
+    throw new WaypostError('identity-conflict', problem, {
+      hint: 'Restore both from the same backup, with `waypost restore --replace`.',
+    })
+  }
+
+  const secret = fromBase64url(kept) as Uint8Array
+  if (stored === undefined) {
+    host.store.write(new Map([[SECRET_KEY, secret]]))
+  }
+  return secret
+}
+
+/**
+ * With IDENTITY_SECRET, even an edge that has lost all of its data gets the same secret again. The
+ * label differs from that of users' secrets, so no user id yields the same one.
+ */
+async function newSecret({ env, network }: MemberHost): Promise<Uint8Array> {
+  const { hash, random } = await openSuite()
+  if (!env.IDENTITY_SECRET) {
+    return random(SIZES.hash)
+  }
+  return hash.hmac(utf8(env.IDENTITY_SECRET), utf8(`waypost/1 backend identity ${network}`))
+}
