@@ -2,10 +2,9 @@
 // counterpart of connect.ts for the backend (server/member/), and no page ever loads it.
 
 import { FEATURE_KEY_LABEL, identityFromRoot } from '../protocol/core/identity/root-key.ts'
-import type { IdentitySecret, Waypost } from './core/api.ts'
+import type { Feature, IdentitySecret, Waypost } from './core/api.ts'
 import { disableClockWatch } from './core/base/clock.ts'
 import { Failures } from './core/base/failures.ts'
-import { WaypostClient } from './core/client.ts'
 import type { EdgeSockets } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
 import { Tokens } from './core/edge/tokens.ts'
@@ -13,7 +12,7 @@ import type { Device } from './core/identity/encrypted-storage.ts'
 import { type Identity, openSuite, withSession } from './core/identity/identity.ts'
 import { openPersistentIdentity } from './core/identity/identity-manager.ts'
 import { rootFromSecret } from './core/identity/identity-secret.ts'
-import { openFeatures, started } from './open-features.ts'
+import { createClient, loadFeatures, started } from './open-features.ts'
 
 export {
   attempt,
@@ -31,6 +30,7 @@ export interface HostedOptions {
   readonly device: Device
   /** Called once, when the identity is created. */
   readonly secret: IdentitySecret
+  readonly features: readonly Feature[]
   readonly fetch: typeof fetch
   readonly sockets: EdgeSockets
 }
@@ -55,11 +55,9 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
     tokens: new Tokens(() => 'local'),
   }
 
-  const client = new WaypostClient(
-    { ...parts, edges: new Edges([edge], { ...parts, fetch, sockets }) },
-    // There is no other edge to fail over to, and no device to report on.
-    { openAll: openFeatures, standBy: async () => {} },
-  )
+  // Unlike `connect()`, this starts no reports, because there is no device to report on.
+  const edges = new Edges([edge], { ...parts, fetch, sockets })
+  const client = createClient({ ...parts, edges }, await loadFeatures(options.features, true))
   await started(client)
   return client.api
 }

@@ -3,6 +3,7 @@
 import { globSync, mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { build } from 'esbuild'
+import type { OutputChunk } from 'rolldown'
 import manifest from '../package.json' with { type: 'json' }
 import { bundleClient } from './client-bundle.ts'
 import { root } from './paths.ts'
@@ -27,10 +28,14 @@ const ENTRIES = [...Object.values(manifest.exports), ...Object.values(manifest.b
  */
 const isWebWorker = (name: string) => name.endsWith('/worker')
 
-export async function writePackageScripts(folder: string): Promise<void> {
+/** Returns all files except the Web Workers. */
+export function bundlePackage(): Promise<readonly OutputChunk[]> {
   const entries = Object.fromEntries(ENTRIES.filter(([name]) => !isWebWorker(name)))
-  const files = await bundleClient({ entries, chunkNames: 'chunks/[name].js', use: 'package' })
-  for (const { fileName, code } of files) {
+  return bundleClient({ entries, chunkNames: 'chunks/[name].js', use: 'package' })
+}
+
+export async function writePackageScripts(folder: string): Promise<void> {
+  for (const { fileName, code } of await bundlePackage()) {
     const path = join(folder, fileName)
     mkdirSync(dirname(path), { recursive: true })
     writeFileSync(path, code)

@@ -10,7 +10,7 @@ import {
   checkOptions,
   type FeatureHost,
   hostOf,
-  loadFailed,
+  loadCode,
   type Room,
   type Waypost,
   within,
@@ -167,7 +167,7 @@ async function findAccess(
 
   const origin = url ? { invitedTo: url.name ?? '' } : { name }
   if (room !== undefined) {
-    const { roomAccess } = await import('./room-document.ts').catch(loadFailed)
+    const { roomAccess } = await loadCode(() => import('./room-document.ts'))
     const access = await roomAccess(documents, { name: room, password }, { id: url?.id, seed })
     return { access, origin: { room, ...(seed && { seed }) } }
   }
@@ -198,7 +198,7 @@ async function ownAccess(documents: OpenDocuments, name: string): Promise<Docume
     return own
   }
 
-  const { inheritedAccess } = await import('./replacement.ts').catch(loadFailed)
+  const { inheritedAccess } = await loadCode(() => import('./replacement.ts'))
   return inheritedAccess(documents, name, own)
 }
 
@@ -223,11 +223,7 @@ export async function listDocuments(
   syncInBackground(documents)
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () =>
-    (await import('./catalogue.ts').catch(loadFailed)).listCatalogue(
-      documents,
-      edgeWaitMs,
-      options,
-    ),
+    (await loadCode(() => import('./catalogue.ts'))).listCatalogue(documents, edgeWaitMs, options),
   )
 }
 
@@ -253,8 +249,7 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
   const signal = AbortSignal.any([host.signal, stopped.signal])
   host.edges.forgetRefusal()
   syncInBackground(documents)
-  import('./catalogue.ts')
-    .catch(loadFailed)
+  loadCode(() => import('./catalogue.ts'))
     .then((code) => code.watchCatalogue(documents, signal, listener))
     .catch((error) => stopped.signal.aborted || listener([], error))
   return () => stopped.abort()
@@ -281,7 +276,7 @@ export async function dismissDocument(
     throw new TypeError('dismissDocument: expected the `url` of a listed document')
   const host = hostOf(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () =>
-    (await import('./catalogue.ts').catch(loadFailed)).dismissShare(
+    (await loadCode(() => import('./catalogue.ts'))).dismissShare(
       OpenDocuments.of(host),
       toBase64url(id),
     ),
@@ -312,7 +307,7 @@ export async function undeleteDocument(
   host.edges.forgetRefusal()
 
   await within('undeleteDocument', { ...options, closed: host.signal }, async (signal) => {
-    const { undelete } = await import('./undelete.ts').catch(loadFailed)
+    const { undelete } = await loadCode(() => import('./undelete.ts'))
     const found = await findAccess(host, targetOf(nameOrUrl), undefined)
     await undelete(OpenDocuments.of(host), found, { ...options, signal })
   })
@@ -326,4 +321,4 @@ export async function undeleteDocument(
  * await replaceIdentity(waypost, { secret, documents: moveDocuments })
  */
 export const moveDocuments: DocumentMover = async (waypost, next) =>
-  (await import('./replacement.ts').catch(loadFailed)).moveAll(waypost, next)
+  (await loadCode(() => import('./replacement.ts'))).moveAll(waypost, next)

@@ -544,8 +544,7 @@ export class LogSync {
 
   /**
    * Gets the current key of a room's document, and reads on over the same socket. If the edge's
-   * roster is older than ours, the edge has lost data. We then repair it, but still ask for the key,
-   * because the server may have forgotten this room and who has its keys.
+   * roster is older than ours, it is the edge that is out of date.
    */
   async #renewGroup(
     connection: LogConnection,
@@ -561,6 +560,7 @@ export class LogSync {
     const isEdgeBehind = edgeVersion !== undefined && edgeVersion < membership.roster.version
     if (isEdgeBehind && membership.isWriter) {
       await this.#uploadRoster(connection, edgeVersion)
+      return connection.send(this.readFrame)
     }
 
     this.#renewals += 1

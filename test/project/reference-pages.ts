@@ -23,7 +23,7 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   waypost: {
     intro: 'The core API: clients, rooms, channels, files, media and identities.',
     first:
-      'connect Waypost Room RoomEvents Peer RoomChannel Channel ChannelEvents ConnectOptions attachments Attachments Attachment identities Identities WaypostError',
+      'connect Waypost Room RoomEvents Peer RoomChannel Channel ChannelEvents ConnectOptions identities Identities WaypostError',
   },
   'waypost/react': {
     intro: `React hooks for the client and its features. They need no provider. ${guide('react')}`,
@@ -40,6 +40,26 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   'waypost/topics': {
     intro: `Publish and subscribe, for audiences that are too large for a room. ${guide('topics')}`,
     first: 'openTopic Topic',
+  },
+  'waypost/mail': {
+    intro: `Messages to peers that are offline. ${guide('mail')}`,
+    first: 'mail',
+  },
+  'waypost/attachments': {
+    intro: `Encrypted files that wait at the edge. ${guide('files')}`,
+    first: 'attachments Attachments Attachment',
+  },
+  'waypost/calls': {
+    intro: `Audio and video in rooms. ${guide('calls')}`,
+    first: 'calls',
+  },
+  'waypost/failover': {
+    intro: `Switching between several edges. ${guide('failover')}`,
+    first: 'failover',
+  },
+  'waypost/peer-exchange': {
+    intro: `Finding peers and edges through connected peers. ${guide('dht')}`,
+    first: 'peerExchange',
   },
   'waypost/push': {
     intro: `Web Push notifications for mail that arrives while your app is closed. ${guide('push')}`,

@@ -30,6 +30,7 @@ import type { Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } 
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
+import type { FeatureName } from '../base/missing-feature.ts'
 import { checkOptions } from '../base/options.ts'
 import { addressOf, belongsTo, contactOf, type Endpoint, isServerUser } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
@@ -40,12 +41,13 @@ import {
   type ReceivedMessage,
   reject,
 } from '../channels/messages.ts'
-import type { ClientFeatures } from '../extensions.ts'
+import type { ClientFeatures, Monitor } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
+import type { RoomDelivery } from './room-delivery.ts'
+import type { FramesClient, RoomFrames } from './room-frames.ts'
 import { RoomRoles } from './room-roles.ts'
-import { RoomTraffic, type TrafficClient } from './room-traffic.ts'
-import type { TrafficParts } from './traffic-parts.ts'
+import { openTraffic } from './room-traffic.ts'
 
 /**
  * Maximum size of a peer's presence data. The data is sent in full with each change, and must fit
@@ -78,9 +80,10 @@ export function mergePresence<Presence extends object>(
   return merged
 }
 
-export interface ViewServices extends TrafficClient {
+export interface ViewServices extends FramesClient {
   readonly features: ClientFeatures | undefined
-  loadFeatures(): Promise<ClientFeatures | undefined>
+  readonly monitor: Monitor | undefined
+  requireFeature(feature: FeatureName, what: string): void
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 
@@ -100,7 +103,8 @@ interface Member<Presence extends object> {
 
 export class RoomView<Presence extends object> implements ChannelOwner, ApplicationView {
   readonly room: string
-  readonly traffic: RoomTraffic
+  readonly delivery: RoomDelivery
+  readonly frames: RoomFrames
   /** Marks the roster's members that may hold the key, which includes the blocked ones. */
   readonly #holders = new WeakSet<KnownMember>()
   readonly #ready = Promise.withResolvers<void>()
@@ -136,7 +140,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     this.#roles = new RoomRoles(active.connection, client.parts.identity, (host) =>
       queueMicrotask(() => this.#roles.host === host && this.shared.emit('host', host)),
     )
-    this.traffic = new RoomTraffic(active, client, {
+    const traffic = openTraffic(active, client, {
       holders: this.#holders,
       admit: (arrival) => this.admit(arrival),
       presence: (from, version, presence) => this.#receiveSealedPresence(from, version, presence),
@@ -145,6 +149,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       missed: (member) => this.#missed(member),
       encodePresence: () => this.#encodePresence(),
     })
+    this.delivery = traffic.delivery
+    this.frames = traffic.frames
+
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
     const events = [
@@ -204,6 +211,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       channel: (name, options) => this.channels.open(name, options, handle),
       addMedia: (stream, options = {}) => {
         handle.signal.throwIfAborted()
+        this.#client.requireFeature('calls', 'addMedia')
         checkOptions('addMedia', options, ['to', 'metadata'])
         const metadata = encodeCbor([options.metadata], 'metadata')
         if (metadata.length > MEDIA_METADATA_BYTES_MAX)
@@ -213,13 +221,20 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         if (typeof RTCPeerConnection !== 'function')
           throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
         const { to } = options
-        const sharing = this.#client
-          .loadFeatures()
-          .then((all) => all?.extensions.addMedia?.(room as Room, stream, to, metadata))
-        return handle.own(() => void sharing.then((end) => end?.()))
+        const { extensions } = this.#client.features ?? {}
+        const sharing = extensions?.addMedia?.(room as Room, stream, to, metadata)
+        return handle.own(() => void sharing?.then((end) => end()))
       },
     })
-    return room
+
+    const { on } = room
+    const checkedOn: typeof on = (event, listener) => {
+      if (event === 'media') {
+        this.#client.requireFeature('calls', "the event 'media'")
+      }
+      return on(event, listener)
+    }
+    return Object.assign(room, { on: checkedOn })
   }
 
   #listed(areServers: boolean): Peer<Presence>[] {
@@ -243,14 +258,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       this.#roles.update(endpoint)
     }
 
-    this.#setBlocked(member, links.blocked.has(peer))
+    this.delivery.setBlocked(member, links.blocked.has(peer))
     if (links.blocked.has(peer)) {
-      this.traffic.run(({ delivery }) => delivery.forget(endpoint, true))
+      this.delivery.forget(endpoint, true)
       return this.#addHolder(endpoint)
     }
 
     // The outbox learns of the member first, so that it can withdraw frames that wait for a key.
-    this.traffic.added(endpoint)
+    this.delivery.added(endpoint)
     this.#addHolder(endpoint)
 
     const snapshot = this.#snapshot(endpoint, 'connected', {})
@@ -271,28 +286,23 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   #addHolder(endpoint: KnownMember): void {
     if (!isGuest(endpoint) && !this.#holders.has(endpoint)) {
       this.#holders.add(endpoint)
-      this.#updateHolder(endpoint)
+      this.frames.keys.update(endpoint)
     }
-  }
-
-  #updateHolder(endpoint: KnownMember): void {
-    const snapshot = { ...endpoint }
-    this.traffic.run(({ frames }) => frames.keys.update(endpoint, snapshot))
   }
 
   departed(endpoint: KnownMember, departure: Departure): void {
     this.#roles.departed(endpoint)
     if (this.#holders.delete(endpoint) || isGuest(endpoint)) {
-      this.traffic.run(({ frames }) => frames.keys.left(endpoint, departure))
+      this.frames.keys.left(endpoint, departure)
     }
 
-    this.#setBlocked(endpoint.connectionId, false)
+    this.delivery.setBlocked(endpoint.connectionId, false)
     this.#remove(endpoint, departure)
   }
 
   #remove(endpoint: KnownMember, departure: Departure): void {
     const member = endpoint.connectionId
-    this.traffic.removed(member, departure === 'timeout')
+    this.delivery.removed(member, departure === 'timeout')
     if (this.#isMember(member)) {
       this.channels.endpointLeft(endpoint)
       this.#dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
@@ -300,14 +310,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     }
   }
 
-  #setBlocked(member: string, isBlocked: boolean): void {
-    this.traffic.run(({ delivery }) => delivery.setBlocked(member, isBlocked))
-  }
-
   reachChanged(endpoint: KnownMember): void {
     if (this.#holders.has(endpoint)) {
       this.#roles.update(endpoint)
-      this.#updateHolder(endpoint)
+      this.frames.keys.update(endpoint)
     }
     this.linkChanged(endpoint.connectionId)
   }
@@ -319,11 +325,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   resumed(resumption: Resumption): void {
-    this.traffic.run(({ frames }) => frames.resumed(resumption))
+    this.frames.resumed(resumption)
   }
 
   logged(entry: LogEntry): void {
-    this.traffic.run(({ frames }) => frames.logged(entry))
+    this.frames.logged(entry)
   }
 
   described(endpoint: KnownMember): void {
@@ -388,19 +394,15 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       this.#stop(error ?? this.shared.closedError())
     } else if (state === 'connected') {
       this.#roles.entered()
-      this.traffic.run(({ frames }) => frames.entered())
-      if (this.#machine.isLarge) {
-        // All presence is sealed here, so the wait for it begins when we have the code to open it.
-        this.traffic.run(() => this.#enter())
-      } else {
-        this.#enter()
-      }
-      this.traffic.setOnline(true)
+      this.frames.entered()
+      this.#dispatch({ kind: 'entered' })
+      this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
+      this.delivery.setOnline(true)
     } else {
       this.#roles.interrupted()
-      this.traffic.run(({ frames }) => frames.keys.interrupted())
+      this.frames.keys.interrupted()
       this.#dispatch({ kind: 'interrupted' })
-      this.traffic.setOnline(false)
+      this.delivery.setOnline(false)
     }
 
     for (const { connectionId } of this.everyone) {
@@ -412,13 +414,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   // ---- the membership machine -------------------------------------------------------------------
-
-  #enter(): void {
-    if (this.#state === 'connected') {
-      this.#dispatch({ kind: 'entered' })
-      this.#runner.dispatch({ kind: 'endOfTurn' }) // Our presence precedes our waiting messages.
-    }
-  }
 
   #dispatch(input: MembershipInput<Arrival>): void {
     this.#runner.dispatch(input)
@@ -434,18 +429,16 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       case 'refuse':
         return effect.message.refuse(effect.reason)
       case 'publishPresence':
-        return this.traffic.run(({ frames }) =>
-          frames.publishPresence(this.#version, this.#presence),
-        )
+        void this.frames.publishPresence(this.#version, this.#presence)
+        return
       case 'sendDatagrams':
         for (const { connectionId } of this.everyone) {
           this.#sendDatagram(connectionId, effect.data)
         }
         return
       case 'sendUnreliableFrame':
-        return this.traffic.isLoading
-          ? this.dropped('no-key')
-          : this.traffic.run(({ frames }) => frames.sendUnreliable(effect.data))
+        void this.frames.sendUnreliable(effect.data)
+        return
       case 'dropUnreliable':
         return this.dropped('rate-limited')
     }
@@ -476,8 +469,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         member.isListed = false
         return this.#announce('leave', member.peer)
       case 'silenced':
-        return this.#afterFrames(member, ({ delivery }) =>
-          delivery.forget(endpoint, !!this.#isHidden(endpoint)),
+        return this.#afterFrames(member, () =>
+          this.delivery.forget(endpoint, !!this.#isHidden(endpoint)),
         )
       case 'forgotten':
         return this.#afterFrames(member, () => this.#members.delete(effect.member))
@@ -492,15 +485,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
-  #afterFrames(member: Member<Presence>, next: (parts: TrafficParts) => void): void {
+  #afterFrames(member: Member<Presence>, next: () => void): void {
     const { connectionId } = member.endpoint
-    this.traffic.run((parts) =>
-      parts.frames.afterFrames(connectionId, () => {
-        if (this.#members.get(connectionId) === member) {
-          next(parts)
-        }
-      }),
-    )
+    this.frames.afterFrames(connectionId, () => {
+      if (this.#members.get(connectionId) === member) {
+        next()
+      }
+    })
   }
 
   #isMember(connectionId: string): boolean {
@@ -531,7 +522,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       if (this.#isExcluded(endpoint)) {
         this.departed(endpoint, 'revoked')
       } else if (this.#isHidden(endpoint)) {
-        this.#setBlocked(endpoint.connectionId, true)
+        this.delivery.setBlocked(endpoint.connectionId, true)
         this.#remove(endpoint, 'revoked')
       } else if (!this.#isMember(endpoint.connectionId)) {
         this.arrived(endpoint)
@@ -584,7 +575,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         this.#dispatch({ kind: 'presenceSettled', member, isDelivered })
       }
     }
-    this.traffic
+    this.delivery
       .sendUnordered(bytes, { priority: 'critical' }, member)
       .then(settled(true), settled(false))
   }
@@ -593,7 +584,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   #readRoster(endpoint: KnownMember): void {
     const { metadata } = endpoint
     if (metadata.length > 0 && this.#isMember(endpoint.connectionId)) {
-      this.traffic.run(({ frames }) => frames.open('presence', endpoint, metadata))
+      void this.frames.open('presence', endpoint, metadata)
     }
   }
 
@@ -610,7 +601,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   receive(message: ReceivedMessage): void {
     const proceed = () => {
       if (message.kind !== 'presence') {
-        return this.traffic.receiveByLink(message)
+        return this.delivery.receiveByLink(message)
       }
 
       const { endpoint, version, presence, handling } = message
@@ -629,11 +620,11 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   receiveUnreliable(from: KnownMember, frame: Uint8Array): void {
-    this.traffic.run(({ frames }) => frames.open('unreliable', from, frame))
+    void this.frames.open('unreliable', from, frame)
   }
 
   receiveKeyMessage(from: Endpoint, message: Uint8Array): void {
-    this.traffic.run(({ frames }) => frames.keys.receive(from, message))
+    this.frames.keys.receive(from, message)
   }
 
   /**
@@ -713,13 +704,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       return links.all.get(endpoints[0]?.connectionId ?? '')?.via ?? 'relay'
     }
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    if (to === undefined) return this.traffic.send(bytes, limits)
+    if (to === undefined) return this.delivery.send(bytes, limits)
     const method = options.isUnordered ? 'sendUnordered' : 'send'
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.
     const sending = this.#endpointsOf(to).map(({ connectionId: member }) => {
       this.#dispatch({ kind: 'addressing', member })
-      return this.traffic[method](bytes, limits, member)
+      return this.delivery[method](bytes, limits, member)
     })
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
   }
@@ -772,7 +763,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   get tracer() {
-    return this.#client.features?.extensions
+    return this.#client.monitor
   }
 
   dropped(reason: DropReason): void {
@@ -788,7 +779,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
     if (this.#state === 'closed') return
     // Release the room's name first, because a `state` listener may join the room again.
-    const leaving = this.#active.leave(Promise.all([this.traffic.flush(), sending]))
+    const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
     this.stateChanged('closed', error)
     await leaving
   }
@@ -798,7 +789,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     this.#peers = undefined
     this.#runner.dispatch({ kind: 'close' })
     queueMicrotask(() => this.#runner.stop())
-    this.traffic.stopReceiving()
+    this.delivery.stopReceiving()
     this.#ready.reject(error)
     this.channels.close(error)
     this.#client.features?.membersChanged()

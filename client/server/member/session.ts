@@ -8,7 +8,7 @@ import { hostOf, nowMs, type Room, type Storage, type Waypost } from '../../core
 import type { SharedDocument } from '../../documents/index.ts'
 import { openRoomDocumentAsAdmin } from '../../documents/room-admin.ts'
 import { connectHosted } from '../../hosted.ts'
-import type { MailStatus } from '../../mail/index.ts'
+import { type MailStatus, mail } from '../../mail/index.ts'
 import { backendSecret } from './backend-secret.ts'
 import { IdlePool } from './idle-pool.ts'
 import { localNetwork } from './local-network.ts'
@@ -38,6 +38,7 @@ export class Session {
       ...localNetwork(host.env),
       edge: new URL(LOCAL_ORIGIN),
       network: host.network,
+      features: [mail],
       device: objectDevice(host.store),
       secret: () => secret,
     })
