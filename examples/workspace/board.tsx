@@ -48,31 +48,16 @@ export function Board({ waypost, team, me }: Props) {
     stored.delete(id)
   })
 
-  const [askBot, asking] = useAction(async () => {
-    // The bot reads what the edge has stored, so our latest edits must be there first.
-    await team.sync()
-    await post('/api/bot')
-  })
-
   return (
     <>
-      <Heading
-        title="Board"
-        action={
-          <button type="button" disabled={asking.isPending} onClick={() => askBot()}>
-            Ask the bot for a stand-up
-          </button>
-        }
-      >
-        Everyone in the team can edit it, even offline.
-      </Heading>
+      <BoardHeading team={team} />
       <Composer
         label="New card"
         submitLabel="Add card"
         upload={(file) => team.attach(file)}
         onSend={add}
       />
-      <Problem error={removing.error ?? asking.error} />
+      <Problem error={removing.error} />
       <div className="board">
         {COLUMNS.map(({ id, title, action, next }) => (
           <section key={id} className="stack" aria-label={title}>
@@ -81,35 +66,73 @@ export function Board({ waypost, team, me }: Props) {
               {cards
                 .filter(({ column }) => column === id)
                 .map((card) => (
-                  <li key={card.id} className="card stack" data-anchor={card.id}>
-                    {card.photo && <Photo waypost={waypost} photo={card.photo} />}
-                    {card.text && <p>{card.text}</p>}
-                    <div className="row">
-                      <Avatar userId={card.from} />
-                      <small className="grow">{person(card.from).name}</small>
-                      <button
-                        type="button"
-                        ref={card.id === movedId ? focusIfLost : undefined}
-                        onClick={() => move(card, next)}
-                      >
-                        {action}
-                      </button>
-                      <button
-                        type="button"
-                        className="quiet"
-                        aria-label="Delete"
-                        onClick={() => remove(card)}
-                      >
-                        <Icon name="close" />
-                      </button>
-                    </div>
-                  </li>
+                  <CardView
+                    key={card.id}
+                    waypost={waypost}
+                    card={card}
+                    action={action}
+                    wasMoved={card.id === movedId}
+                    onMove={() => move(card, next)}
+                    onDelete={() => remove(card)}
+                  />
                 ))}
             </ul>
           </section>
         ))}
       </div>
     </>
+  )
+}
+
+function BoardHeading({ team }: { team: SharedDocument }) {
+  const [askBot, { isPending, error }] = useAction(async () => {
+    // The bot reads what the edge has stored, so our latest edits must be there first.
+    await team.sync()
+    await post('/api/bot')
+  })
+
+  const button = (
+    <button type="button" disabled={isPending} onClick={() => askBot()}>
+      Ask the bot for a stand-up
+    </button>
+  )
+
+  return (
+    <>
+      <Heading title="Board" action={button}>
+        Everyone in the team can edit it, even offline.
+      </Heading>
+      <Problem error={error} />
+    </>
+  )
+}
+
+interface CardProps {
+  waypost: Waypost
+  card: Card
+  /** The label of the button that moves the card to the next column. */
+  action: string
+  wasMoved: boolean
+  onMove(): void
+  onDelete(): void
+}
+
+function CardView({ waypost, card, action, wasMoved, onMove, onDelete }: CardProps) {
+  return (
+    <li className="card stack" data-anchor={card.id}>
+      {card.photo && <Photo waypost={waypost} photo={card.photo} />}
+      {card.text && <p>{card.text}</p>}
+      <div className="row">
+        <Avatar userId={card.from} />
+        <small className="grow">{person(card.from).name}</small>
+        <button type="button" ref={wasMoved ? focusIfLost : undefined} onClick={onMove}>
+          {action}
+        </button>
+        <button type="button" className="quiet" aria-label="Delete" onClick={onDelete}>
+          <Icon name="close" />
+        </button>
+      </div>
+    </li>
   )
 }
 
