@@ -19,25 +19,39 @@ import {
   type Suite,
 } from './suite.ts'
 
+/** `SubtleCrypto.supports`. */
+export type Supports = (operation: string, algorithm: string | object) => boolean
+
 /**
  * Builds a suite entirely from WebCrypto. Rejects if the platform lacks an algorithm, in which case
- * the client loads suite-selector.ts.
+ * the client loads suite-selector.ts. Without `supports`, it finds out by trying each algorithm.
  */
-export async function nativeSuite(subtle: Subtle, random: Suite['random']): Promise<Suite> {
+export async function nativeSuite(
+  subtle: Subtle,
+  random: Suite['random'],
+  supports?: Supports,
+): Promise<Suite> {
   const hash = nativeHash(subtle)
   const aead = nativeAead(subtle)
   const kem = nativeKem(subtle)
   const mlDsa = nativeMlDsa(subtle)
   const ed25519 = nativeEd25519(subtle)
 
-  // Creating a key is not enough for ML-DSA, because Deno 2.9 has it but refuses to sign with a
-  // context.
-  const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
-  await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
+  if (supports === undefined) {
+    const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
+    await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
+  } else if (!supportsSuite(supports)) {
+    throw new Error('WebCrypto lacks an algorithm')
+  }
 
   const signatures = identitySignatures(hash, mlDsa, ed25519)
   const status = { hash: 'native', aead: 'native', kem: 'native', signature: 'native' } as const
   return { hash, aead, kem, signatures, ed25519, random, status }
+}
+
+function supportsSuite(supports: Supports): boolean {
+  const hasKeys = [CHACHA, XWING, 'Ed25519'].every((name) => supports('importKey', name))
+  return hasKeys && supports('sign', { name: MLDSA, context: PROBE })
 }
 
 /**
