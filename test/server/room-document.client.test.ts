@@ -77,8 +77,8 @@ it('belongs to everyone who may enter the room, with the role of their token', a
 
   expect(ada.members.list()).toEqual([])
   await expect(ada.members.invite('read')).rejects.toThrow('no admins or member list')
+  await expect(ada.delete()).rejects.toMatchObject({ code: 'not-allowed' })
   await expect(ada.members.add({ userId: 'eve' }, 'read')).rejects.toThrow('no admins')
-  await expect(ada.delete()).rejects.toThrow('no admins')
 })
 
 it('gives neither key nor socket to a user whose token does not cover the room', async () => {
@@ -197,7 +197,7 @@ it('reopens offline, asks for no key on a reload, and sends old edits in the bac
   onTestFinished(() => requests.mockRestore())
   const reloaded = await openUser(edge.url, ada)
   const [listed] = await listDocuments(reloaded)
-  expect(listed).toMatchObject({ name: room, url: original.url })
+  expect(listed).toMatchObject({ name: room, room, url: original.url })
   await (await openDocument(reloaded, original.url)).sync()
   await reloaded.close()
   expect(requests.mock.calls.filter(([url]) => /\/document\?/.test(String(url)))).toEqual([])
