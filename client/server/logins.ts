@@ -94,6 +94,8 @@ const NO_STORE = { 'Cache-Control': 'no-store', 'X-Content-Type-Options': 'nosni
 /** How often one login may ask the handler in this process. A page load asks once. */
 const LOGIN_RATE = { perSecond: 2, burst: 60 }
 const LIMITED_LOGINS_MAX = 10_000
+/** Each attempt at a replacement repeats its revocation, in case the last one was interrupted. */
+const REPLACEMENT_RATE = { perSecond: 1 / 60, burst: 5 }
 const requestsByLogin = /* @__PURE__ */ new BucketTable(LIMITED_LOGINS_MAX)
 
 export function loginCalls(transport: Transport, secrets: Secrets): LoginCalls {
@@ -151,10 +153,10 @@ async function authorize(
     return refusalOf('untracked')
   }
 
-  // Signing out has its own allowance, so that a thief with the same cookie cannot prevent it.
-  const isSignOut = action === 'sign-out' || action === 'sign-out-everywhere'
-  const login = JSON.stringify([transport.network, userId, loggedInAtMs, isSignOut && action])
-  const waitMs = requestsByLogin.takeOrWaitMs(login, LOGIN_RATE, nowMs)
+  // Each action has its own allowance, so a thief with the same cookie cannot prevent signing out.
+  const login = JSON.stringify([transport.network, userId, loggedInAtMs, action])
+  const rate = action === 'replace' ? REPLACEMENT_RATE : LOGIN_RATE
+  const waitMs = requestsByLogin.takeOrWaitMs(login, rate, nowMs)
   if (waitMs > 0) {
     const headers = { ...NO_STORE, 'Retry-After': `${Math.ceil(waitMs / SECOND_MS)}` }
     return Response.json({ message: 'too many requests from this login' }, { status: 429, headers })
@@ -165,7 +167,7 @@ async function authorize(
     return refusalOf(outcome.reason)
   }
 
-  if (isSignOut) {
+  if (action === 'sign-out' || action === 'sign-out-everywhere') {
     await (action === 'sign-out'
       ? transport.call('sign-out', { userId, loggedInAtMs, nowMs })
       : signOutEverywhere(transport, userId))

@@ -58,9 +58,17 @@ export async function runReplacement(
   signal.throwIfAborted()
   if (client.replaceIdentity === undefined)
     throw new WaypostError('not-allowed', 'only a persistent identity can be replaced')
-  const isUser = (await usersOf(waypost).enrolment()) !== undefined
+
   const issued = await client.login?.beginReplacement({ wantsSecret: isFromServer })
   const secret = options.secret ?? (issued?.secret as IdentitySecret)
+
+  // A thief may have kept this device from enrolling, by using up the reserve that is now refilled.
+  const users = usersOf(waypost)
+  if (client.hasToken) {
+    await users.requireEnrolment()
+  }
+
+  const isUser = (await users.enrolment()) !== undefined
   await (isUser ? checkToken(edge) : checkOpen(edge))
   const replacing = client.replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),

@@ -108,6 +108,17 @@ export class Users {
     return user && { ...user, note: user.note === undefined ? undefined : fromBase64url(user.note) }
   }
 
+  /** Enrols now if that has not succeeded yet, and rejects with the edge's refusal. */
+  async requireEnrolment(): Promise<void> {
+    await this.ready
+
+    if (this.#user === undefined) {
+      const { edge } = this.#host
+      this.#enrolments.delete(edge)
+      await this.#enrol(edge, true)
+    }
+  }
+
   /**
    * Resolves to the id of this device, which is the hash of its key. All tabs of the identity share
    * it.

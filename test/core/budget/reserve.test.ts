@@ -41,8 +41,8 @@ it('is refilled only a few times a day, so that one payer leaves enough for anot
   const ledger = exhaustedLedger()
   let rows = drain(ledger, withReserve(1))
 
-  for (const cause of ['device', 'server'] as const) {
-    while (ledger.refillReserve(1, cause, 0)) {
+  for (const cause of ['tokens', 'logins'] as const) {
+    while (ledger.refillReserve(1, { cause }, 0)) {
       rows += drain(ledger, withReserve(1))
     }
   }

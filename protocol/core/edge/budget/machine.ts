@@ -57,12 +57,16 @@ export interface LedgerState {
   reserves: Map<number, Reserve>
 }
 
-/** Whether one of the user's devices has made a revocation, or the application's server. */
-export type RefillCause = 'device' | 'server'
+export interface Refill {
+  /** Whether the user's logins have ended, or only tokens, which a thief may be able to renew. */
+  readonly cause: 'tokens' | 'logins'
+  /** The login that has ended all others. It gets one refill, however often it does that. */
+  readonly sparedLoginMs?: number | undefined
+}
 
 interface Reserve {
   readonly used: Amount
-  readonly refills: readonly RefillCause[]
+  readonly refills: readonly Refill[]
 }
 
 const FULL_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
@@ -135,14 +139,18 @@ export class Ledger {
   }
 
   /** Returns true if the state has changed. */
-  refillReserve(payer: number, cause: RefillCause, nowMs: number): boolean {
+  refillReserve(payer: number, refill: Refill, nowMs: number): boolean {
     this.#turnTo(nowMs)
     const { used, refills } = this.state.reserves.get(payer) ?? FULL_RESERVE
-    if (used.rows === 0 || refills.filter((each) => each === cause).length >= REFILLS_PER_DAY) {
+    const earlier = refills.filter(({ cause }) => cause === refill.cause)
+    const isRepeated =
+      refill.sparedLoginMs !== undefined &&
+      earlier.some(({ sparedLoginMs }) => sparedLoginMs === refill.sparedLoginMs)
+    if (used.rows === 0 || isRepeated || earlier.length >= REFILLS_PER_DAY) {
       return false
     }
 
-    this.state.reserves.set(payer, { used: NOTHING, refills: [...refills, cause] })
+    this.state.reserves.set(payer, { used: NOTHING, refills: [...refills, refill] })
     return true
   }
 
