@@ -34,6 +34,8 @@ const { connect: FIRST_SCRIPT, ...LATER_CHUNKS } = CHUNKS
 const PACKAGE_CHUNKS = {
   errors: 'protocol/core/base/errors.ts',
   version: 'protocol/core/base/version.ts',
+  // `identities` needs this one, and does not need `connect`.
+  loader: 'client/core/base/lazy-code.ts',
   connect: FIRST_SCRIPT,
   cbor: 'protocol/core/base/cbor.ts',
   'read-stream': 'protocol/core/base/read-stream.ts',
