@@ -34,6 +34,9 @@ export async function connectWithLogin(
   const request = sentRequest ?? sendFirstRequest(auth as Auth, given, await lastUser.get())
   const isReplacing = options.replace?.identity === true
   const { session, firstGrant } = await logIn(auth as Auth, lastUser, request, options.signal)
+  if (secret !== undefined && firstGrant !== undefined) {
+    checkOwnSecret(firstGrant)
+  }
   session.hasServerSecret = secret === undefined
   const { userId } = session
   const name = await identityNameOf(userId)
@@ -45,8 +48,9 @@ export async function connectWithLogin(
   }
   if (secret !== undefined) {
     identitySecret = async () => {
-      const { id } = session.grant ?? (await session.request({ action: 'connect' }))
-      return secret({ userId, isNew: isReplacing || id === undefined })
+      const grant = session.grant ?? (await session.request({ action: 'connect' }))
+      checkOwnSecret(grant)
+      return secret({ userId, isNew: isReplacing || grant.id === undefined })
     }
   }
 
@@ -58,19 +62,39 @@ export async function connectWithLogin(
   // `token` is for the second client that a replacement connects.
   const identity = { name, secret: identitySecret, ...(directory !== undefined && { directory }) }
   const token = async () => (await session.request({ action: 'connect' })).token
-  const client = await open({ ...options, identity, token }, session)
+  const client = await open({ ...options, identity, token }, session).catch((error) => {
+    const isConflict = error instanceof WaypostError && error.cause === 'identity-conflict'
+    throw isConflict ? conflictError(session) : error
+  })
   const waypost = client.api
 
   const currentId = isReplacing ? waypost.id : (session.grant?.id ?? waypost.id)
   if (currentId !== waypost.id) {
     await waypost.close()
-    throw new WaypostError('identity-conflict', 'this user already has another identity', {
-      hint: 'The secret is not the one that the user had before. If that one is lost, connect with `replace: { identity: true }`.',
-    })
+    throw conflictError(session)
   }
 
   followLogin(client, session, lastUser)
   return client
+}
+
+/** The server would enrol users before their first login with keys that their pages never get. */
+function checkOwnSecret({ issuesSecrets }: LoginGrant): void {
+  if (issuesSecrets) {
+    const problem = 'the page passes its own `secret`, but the server has an IDENTITY_SECRET'
+    throw new WaypostError('secret-failed', problem, {
+      hint: 'Use only one of them: leave out `secret`, or remove IDENTITY_SECRET from your server.',
+    })
+  }
+}
+
+function conflictError({ hasServerSecret }: LoginSession): WaypostError {
+  const advice = hasServerSecret
+    ? "If your server's IDENTITY_SECRET has changed, put the former one back."
+    : 'The secret is not the one that the user had before.'
+  return new WaypostError('identity-conflict', 'this user already has another identity', {
+    hint: `${advice} If that one is lost, connect with \`replace: { identity: true }\`.`,
+  })
 }
 
 /** A login that has already ended cannot end the others, so its 401 does not count as success. */

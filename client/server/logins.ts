@@ -187,6 +187,7 @@ async function authorize(
     rooms: access.rooms,
     documents: access.documents,
     loggedInAtMs,
+    issuesSecrets: secrets.IDENTITY_SECRET !== undefined,
     ...(wantsSecret && (await identitySecrets(secrets, userId, outcome))),
   }
   return Response.json(grant, { headers: NO_STORE })
