@@ -1,6 +1,6 @@
 // Tests `waypost/server` from Node, against a real edge whose backend is killed and restarted.
 
-import { readdirSync, rmSync } from 'node:fs'
+import { mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
@@ -264,15 +264,18 @@ it('a backup restores the backend, which goes on where it was', async () => {
   await backend.editDocument(room, (doc) => doc.getText().insert(0, 'kept'))
   await backend.send('alerts', 'before', { to: { userId: bob } })
 
-  const file = join(deviceDirectory(1), 'backup.gz')
-  await runCli(['backup', edge.url, file])
+  const folder = deviceDirectory(1)
+  mkdirSync(folder, { recursive: true })
+  const file = join(folder, 'backup.gz')
+  expect(await runCli(['backup', edge.url, file])).toMatchObject({ code: 0 })
+
   await edge.kill()
   for (const name of readdirSync(edge.objects)) {
     rmSync(join(edge.objects, name), { recursive: true })
   }
   // With another secret, only the backup can give the backend its identity.
   await edge.restart({ ...vars, IDENTITY_SECRET: `not ${IDENTITY_SECRET}` })
-  await runCli(['restore', edge.url, file])
+  expect(await runCli(['restore', edge.url, file])).toMatchObject({ code: 0 })
 
   expect((await backend.readDocument(room)).getText().toString()).toBe('kept')
   await backend.send('alerts', 'after', { to: { userId: bob } })
