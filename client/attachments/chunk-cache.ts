@@ -1,7 +1,7 @@
 // Keeps downloaded chunks in the identity's storage, which signing out erases.
 //
-// A chunk is stored as the edge has sent it, under its hash. So it is useless without the reference,
-// and it is verified again each time that it is read.
+// A chunk is stored as the edge has sent it, under its hash. So it is useless without the
+// reference, and it is verified again each time that it is read.
 
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

@@ -72,9 +72,19 @@ export class LeasedSockets<State> extends Sockets<State> {
   }
 
   async #checkNewSocket(socket: WebSocket, peer: string, grant: Grant): Promise<void> {
-    if ((await this.checkGrant(socket, grant)) === 'revoked') {
+    const status = await this.checkGrant(socket, grant)
+    this.#firstChecks.delete(socket)
+
+    if (status === 'revoked') {
       this.#options.onRevoked?.({ userId: grant.userId, peerIds: [peer] })
     }
+  }
+
+  /**
+   * Returns the check of a new socket's grant while it is under way. It closes a revoked socket.
+   */
+  firstCheckOf(socket: WebSocket): Promise<void> | undefined {
+    return this.#firstChecks.get(socket)
   }
 
   /** Returns the socket's lease, or undefined on an open edge. */

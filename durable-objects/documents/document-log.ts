@@ -326,11 +326,21 @@ export class DocumentLog extends SocketObject<LogSettings> {
       !this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)
     )
       return
-    // Other members would append this edit, even if it comes from a removed device.
-    if (frame.kind === 'edit' && this.sockets.isInDoubt(socket)) return
     if (frame.kind === 'sweep') return void this.sockets.sweep()
-    // After a failed write, memory may no longer match storage, so restart the object.
-    return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
+
+    // Other members would append a live edit, even if it comes from a removed device.
+    const handle = () => {
+      const isSuspect = this.sockets.of(socket) === undefined || this.sockets.isInDoubt(socket)
+      if (frame.kind === 'edit' && isSuspect) {
+        return undefined
+      }
+
+      // After a failed write, memory may no longer match storage, so restart the object.
+      return this.#server.receive(client, frame)?.catch((error) => this.ctx.abort(String(error)))
+    }
+
+    const firstCheck = frame.kind === 'edit' ? this.sockets.firstCheckOf(socket) : undefined
+    return firstCheck === undefined ? handle() : firstCheck.then(handle)
   }
 
   #connect(socket: WebSocket, record: SocketRecord): LogClient {

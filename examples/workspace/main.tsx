@@ -5,6 +5,7 @@ import { StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import { mail } from 'waypost/mail'
 import { useWaypost } from 'waypost/react'
+import { signOutEverywhere } from 'waypost/users'
 import { $ } from '../shared/ui.ts'
 import { Avatar, Problem, post, useAction } from './components.tsx'
 import { TEAM } from './team.ts'
@@ -45,7 +46,25 @@ function App() {
           Connect again
         </button>
       )}
+      {error?.code === 'too-many-devices' && <SignOutEverywhere onDone={retry} />}
     </main>
+  )
+}
+
+/** This needs no client, so it also works while a thief keeps the user from connecting. */
+function SignOutEverywhere({ onDone }: { onDone(): void }) {
+  const [signOut, { isPending, error }] = useAction(async () => {
+    await signOutEverywhere({ auth: '/api/waypost' })
+    onDone()
+  })
+
+  return (
+    <>
+      <button type="button" disabled={isPending} onClick={signOut}>
+        Sign out everywhere
+      </button>
+      <Problem error={error} />
+    </>
   )
 }
 

@@ -13,8 +13,8 @@ import { dist, root, withForwardSlashes } from '../../scripts/paths.ts'
 import type { TestBrowser } from './browser.ts'
 
 /**
- * The page reads the edge's address from its URL fragment, and its options from the query. It tries twice to connect. The second
- * page sends a message to the first.
+ * The page reads the edge's address from its URL fragment, and its options from the query. It tries
+ * twice to connect. The second page sends a message to the first.
  */
 const SOURCE = `import { connect } from 'waypost'
 const options = JSON.parse(decodeURIComponent(location.search.slice(1)) || '{}')

@@ -14,7 +14,10 @@ import type { Edge } from './edge.ts'
 /** The others see us in the room but get no answer, so we leave if the core takes longer. */
 export const EARLY_JOIN_WAIT_MS = 10_000
 
-/** Allows for the roster of a large room, and an answer to our hello from each member of a small one. */
+/**
+ * Allows for the roster of a large room, and an answer to our hello from each member of a small
+ * one.
+ */
 export const EARLY_JOIN_BYTES_MAX = 2 ** 20
 
 /** The close code that tells the room that we are not coming back. */

@@ -1,5 +1,5 @@
-// Sends a request to the application's login handler. This is part of a page's first script, so that
-// the first request is under way while login-handler.ts, which reads the answers, downloads.
+// Sends a request to the application's login handler. This is part of a page's first script, so
+// that the first request is under way while login-handler.ts, which reads the answers, downloads.
 
 import type { LoginRequest } from '../../../protocol/core/access/login.ts'
 import type { ConnectOptions } from '../api.ts'

@@ -23,8 +23,8 @@ export interface Login {
   requireRevocable(action: string): Promise<void>
   /**
    * Ends this login. `leave` runs while the login still gets tokens. Neither happens if the login
-   * handler cannot be reached, or cannot end the login. Resolves only once the handler has confirmed
-   * that the user is no longer logged in.
+   * handler cannot be reached, or cannot end the login. Resolves only once the handler has
+   * confirmed that the user is no longer logged in.
    */
   signOut(leave: () => Promise<unknown>): Promise<void>
   /** Ends all of the user's logins, and closes the client. */

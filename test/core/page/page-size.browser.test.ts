@@ -10,7 +10,10 @@ import { ChatPage } from '../../support/chat-page.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 
-/** The goals are 12 kB at first, and 80 kB in all. Until the client meets both, these limits prevent further growth. */
+/**
+ * The goals are 12 kB at first, and 80 kB in all. Until the client meets both, these limits prevent
+ * further growth.
+ */
 const ENTRY_BYTES_MAX = 12_200 // 600 bytes of this are the chat and its polyfill from Vite.
 const FIRST_BYTES_MAX = 84_500
 const FALLBACK_BYTES_MAX = 20_000
