@@ -40,9 +40,12 @@ export interface DeviceLogOptions {
   readonly name: string
   /** A random id for this tab, which makes the storage keys of its pending updates unique. */
   readonly tab: string
-  /** If false, the log's rows are kept only in memory. */
-  readonly storesRows: boolean
-  /** If true, the rows have no content, and nothing is pending. */
+  /**
+   * If true, the rows are kept only in memory, and Yjs never looks at their content. Nothing is
+   * pending in such a log.
+   */
+  readonly isOpaque: boolean
+  /** If true, the rows have no content at all. Only for an opaque log. */
   readonly isRosterOnly: boolean
   /**
    * Frees storage by deleting data that can be downloaded again. Resolves to true if it deleted
@@ -118,6 +121,10 @@ export class DeviceLog {
     return first === undefined || first.previous ? 0 : first.seq
   }
 
+  get isOpaque(): boolean {
+    return this.#options.isOpaque
+  }
+
   get isRosterOnly(): boolean {
     return this.#options.isRosterOnly
   }
@@ -135,6 +142,10 @@ export class DeviceLog {
    * document does not need it.
    */
   get coverage(): Coverage {
+    if (this.isOpaque) {
+      return new Coverage()
+    }
+
     this.#coverage ??= this.rows.reduce(
       (all, { update }) => all.add(Coverage.of(update)),
       new Coverage(),
@@ -183,6 +194,10 @@ export class DeviceLog {
 
   /** Records an update as pending, unless the log already contains it. */
   addPending(update: Uint8Array, dueAtMs: number, sharedAtMs = 0): void {
+    if (this.isOpaque) {
+      return
+    }
+
     const coverage = Coverage.of(update)
     if (coverage === undefined || this.coverage.contains(coverage)) return
     this.#addPending({ update, coverage, dueAtMs, sharedAtMs, isOwn: dueAtMs === 0 })
@@ -244,6 +259,10 @@ export class DeviceLog {
    * opened. A harmful entry or checkpoint is emptied, and a harmful pending update is deleted.
    */
   dropHarmful(): void {
+    if (this.isOpaque) {
+      return
+    }
+
     const harmful = harmfulUpdates(
       [...this.rows, ...this.pending.values()].map(({ update }) => update),
     )
@@ -298,11 +317,7 @@ export class DeviceLog {
   }
 
   #ignores(key: string): boolean {
-    const { storesRows, isRosterOnly } = this.#options
-    if (key.startsWith(FOLDERS.log)) {
-      return !storesRows || isRosterOnly
-    }
-    return isRosterOnly && key.startsWith(FOLDERS.pending)
+    return this.isOpaque && (key.startsWith(FOLDERS.log) || key.startsWith(FOLDERS.pending))
   }
 
   #change(key: string, value: Uint8Array | undefined): void {

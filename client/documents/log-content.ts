@@ -30,7 +30,7 @@ import { BLOB_BYTES_MAX, CHUNK_BYTES } from '../../protocol/documents/limits.ts'
 import type { DeviceLog, LogRow } from './device-log.ts'
 import type { Membership } from './membership.ts'
 import type { DocumentProblem } from './problems.ts'
-import { decodeUpdate, harmfulUpdates, mergeLog } from './updates.ts'
+import { decodeUpdate, mergeLog, withoutHarmful } from './updates.ts'
 
 /**
  * Thrown to end the current connection. If `problem` is undefined, the client reconnects after a
@@ -198,6 +198,12 @@ export interface StoredVersion {
   readonly savedAtMs: number
 }
 
+/** The content of a checkpoint, and the last entry that it covers. */
+export interface MergedLog {
+  readonly update: Uint8Array
+  readonly position: LogPosition
+}
+
 const sourceOf = ({ hash, signer, schema }: LogEntry) => ({ hash, signer, schema })
 
 export class LogContent {
@@ -282,8 +288,9 @@ export class LogContent {
   async appendCheckpoint(
     connection: LogConnection,
     inTurn: InTurn,
+    merged?: MergedLog,
   ): Promise<RequestResult | undefined> {
-    const checkpoint = await inTurn(() => this.#buildCheckpoint())
+    const checkpoint = await inTurn(() => this.#buildCheckpoint(merged ?? this.#mergeRows()))
     if (checkpoint === undefined) {
       return undefined
     }
@@ -300,7 +307,7 @@ export class LogContent {
    * Merges the device's log. The open Y.Doc is not used, because it may hold edits that are not in
    * the log, and deleted content that is kept for undo.
    */
-  async #buildCheckpoint() {
+  #mergeRows(): MergedLog | undefined {
     const device = this.#device
     const merge = () => mergeLog(device.rows.map((row) => row.update))
     let update = merge()
@@ -308,15 +315,19 @@ export class LogContent {
       device.dropHarmful()
       update = merge()
     }
+    return update && { update, position: device.position }
+  }
 
-    const sealed = update && (await this.#membership.keys?.seal('checkpoint', update))
-    if (update === undefined || sealed === undefined) {
+  async #buildCheckpoint(merged: MergedLog | undefined) {
+    const sealed = merged && (await this.#membership.keys?.seal('checkpoint', merged.update))
+    if (merged === undefined || sealed === undefined) {
       return undefined
     }
 
+    const { update, position } = merged
     const body = blobBody(
       { hash: await this.#hash.sha256(sealed), length: sealed.length },
-      device.position,
+      position,
     )
     // The server's slot never ends, so a writer's version would become permanent if it signed that.
     const schema = this.#membership.isServer ? 0 : this.schema
@@ -351,15 +362,14 @@ export class LogContent {
       }
     }
 
-    const harmful = harmfulUpdates(updates)
     return {
-      updates: updates.filter((update) => !harmful.includes(update)),
+      updates: this.#device.isOpaque ? updates : withoutHarmful(updates),
       savedAtMs: page.savedAtMs,
     }
   }
 
   async #readCheckpoint(connection: LogConnection, page: LogPage): Promise<LogRow> {
-    const { rows, pending } = this.#device
+    const { rows, pending, isOpaque } = this.#device
     const entry = await this.#verifyCheckpoint(page.checkpoint)
     const { seq, digest } = positionOf(entry)
     if (!page.isRestart && !rows.some((row) => row.seq === seq && equalBytes(row.digest, digest))) {
@@ -375,7 +385,7 @@ export class LogContent {
     // harmful only afterwards, the device would have no copy left.
     const ownUpdate = this.#uploaded?.update
     const update = await this.#open(connection, seq, entry)
-    const needsTrial = update !== ownUpdate && rows.length + pending.size > 0
+    const needsTrial = !isOpaque && update !== ownUpdate && rows.length + pending.size > 0
     const isHarmful = needsTrial && mergeLog([update]) === undefined
     return { ...row, update: isHarmful ? NO_BYTES : update }
   }
@@ -421,7 +431,7 @@ export class LogContent {
 
     const sealed = entry.kind === 'edit' ? entry.body : await this.#download(connection, seq, entry)
     const update = await keys.open(isEdit(entry) ? 'edit' : 'checkpoint', sealed)
-    return update && decodeUpdate(update) ? update : NO_BYTES
+    return update && (this.#device.isOpaque || decodeUpdate(update)) ? update : NO_BYTES
   }
 
   async #download(connection: LogConnection, seq: number, entry: LogEntry): Promise<Uint8Array> {

@@ -30,6 +30,7 @@ import {
   type InTurn,
   LogConnection,
   LogContent,
+  type MergedLog,
   type StoredVersion,
   SyncFailure,
 } from './log-content.ts'
@@ -124,7 +125,7 @@ const RENEWALS_MAX = 4
  * Edits are stored meanwhile, and report the problem themselves once they no longer fit.
  */
 const CHECKPOINT_RETRY_MS = 300_000
-const PROBLEMS: Partial<Record<RequestResult, DocumentProblem>> = {
+const PROBLEMS: Partial<Record<RequestResult, Exclude<DocumentProblem, 'refused'>>> = {
   'over-quota': 'too-large',
   quota: 'quota',
   'not-allowed': 'read-only',
@@ -168,6 +169,8 @@ export class LogSync {
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
   #checkpointRetryAtMs = 0
+  /** The checkpoint that the edge wants to have replaced, which an opaque log cannot do alone. */
+  #requestedBase: number | undefined
   /**
    * Set when roster entries from a peer conflict with the edge's, and cleared once the edge's
    * roster has been read. Meanwhile we accept no entries from peers, who could otherwise repeat the
@@ -308,6 +311,43 @@ export class LogSync {
         return undefined
       }
     })
+  }
+
+  /**
+   * Makes one attempt to append an edit to an opaque log. Resolves to true if the edge has stored
+   * it, and to false if a later attempt may succeed.
+   */
+  async tryAppend(update: Uint8Array): Promise<boolean> {
+    const connection = this.#connection
+    let result: RequestResult | undefined
+    await this.enqueue(async () => {
+      const isReady = connection !== undefined && this.#isCurrent && !connection.isBehind
+      if (isReady && !this.#wouldDisplaceCheckpoint(update)) {
+        result = await this.#content.append(connection, update, this.#options.schema)
+      }
+    }, connection)
+
+    const problem = result && PROBLEMS[result]
+    if (problem !== undefined) {
+      throw problemError(problem)
+    }
+    return result === 'ok'
+  }
+
+  /** Returns true once for each time that the edge has asked for a checkpoint of an opaque log. */
+  takeCheckpointRequest(): boolean {
+    const { device, time } = this.#options
+    const isRequested = this.#requestedBase === device.base && this.checkpointWritten === undefined
+    this.#requestedBase = undefined
+    return isRequested && time.nowMs() >= this.#checkpointRetryAtMs
+  }
+
+  /** Makes one attempt to replace the checkpoint `base`. If that fails, the edge asks again. */
+  async offerCheckpoint(base: number, merged: MergedLog): Promise<void> {
+    if (this.#connection !== undefined) {
+      this.#startCheckpoint(this.#connection, base, merged)
+    }
+    await this.checkpointWritten
   }
 
   /**
@@ -668,8 +708,7 @@ export class LogSync {
       return
     }
 
-    // The edge holds one upload for each client, so a large edit would displace the checkpoint.
-    if (this.checkpointWritten !== undefined && edit.length > CHUNK_BYTES / 2) {
+    if (this.#wouldDisplaceCheckpoint(edit)) {
       appends.postpone(time.nowMs())
       return
     }
@@ -684,6 +723,11 @@ export class LogSync {
     for (const request of requests) {
       request.isAnswered ||= result === 'ok'
     }
+  }
+
+  /** The edge holds one upload for each client, and a large edit needs one. */
+  #wouldDisplaceCheckpoint(edit: Uint8Array): boolean {
+    return this.checkpointWritten !== undefined && edit.length > CHUNK_BYTES / 2
   }
 
   /** If pages are still waiting to be read, reading the last of them calls this again. */
@@ -737,15 +781,24 @@ export class LogSync {
   }
 
   /** `base` is the seq of the checkpoint that the edge wants to have replaced. */
-  #startCheckpoint(connection: LogConnection, base: number): void {
-    this.checkpointWritten ??= this.#writeCheckpoint(connection, base).finally(() => {
+  #startCheckpoint(connection: LogConnection, base: number, merged?: MergedLog): void {
+    if (this.#options.device.isOpaque && merged === undefined) {
+      this.#requestedBase = base
+      return
+    }
+
+    this.checkpointWritten ??= this.#writeCheckpoint(connection, base, merged).finally(() => {
       this.checkpointWritten = undefined
       void this.sendDue()
     })
   }
 
   /** Each step is a task of its own, so that edits never wait for more than one part. */
-  async #writeCheckpoint(connection: LogConnection, base: number): Promise<void> {
+  async #writeCheckpoint(
+    connection: LogConnection,
+    base: number,
+    merged?: MergedLog,
+  ): Promise<void> {
     const { device, time } = this.#options
     if (time.nowMs() < this.#checkpointRetryAtMs) {
       return
@@ -761,7 +814,7 @@ export class LogSync {
       })
 
     try {
-      const result = await this.#content.appendCheckpoint(connection, inTurn)
+      const result = await this.#content.appendCheckpoint(connection, inTurn, merged)
       if (result !== 'ok' && result !== 'stale') {
         this.#checkpointRetryAtMs = time.nowMs() + CHECKPOINT_RETRY_MS
       }

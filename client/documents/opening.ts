@@ -15,8 +15,8 @@ import { limitsOf, type SyncedDocument } from './synced-document.ts'
 
 export interface FoundDocument {
   readonly access: DocumentAccess
-  /** How the user has found the document, for the catalogue. Undefined if no user has. */
-  readonly origin?: Pick<CatalogueNote, 'name' | 'invitedTo' | 'seed' | 'room'>
+  /** How the user has found the document, for the catalogue. */
+  readonly origin: Pick<CatalogueNote, 'name' | 'invitedTo' | 'seed' | 'room'>
   /** True if this device has erased the document, which therefore needs no initial content. */
   readonly wasDeleted?: boolean
 }
@@ -79,13 +79,7 @@ export async function openFound(
       )
       reportTo(resource, document, options.doc === undefined)
 
-      // The application's server has no list of documents, no links and no other tabs.
-      const { origin } = await found
-      if (origin === undefined) {
-        return document
-      }
-
-      const { name } = origin
+      const { name } = (await found).origin
       const loadSharing = () => loadCode(() => import('./sharing.ts'))
       document.enableSharing(
         lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)),

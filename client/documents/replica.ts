@@ -56,8 +56,8 @@ export interface ReplicaOptions {
   readonly doc: Y.Doc
   readonly schema: number
   /**
-   * Verifies the log without decrypting it, which is enough to change the roster. The Y.Doc stays
-   * empty, so no writer can make this replica slow or large.
+   * Verifies the log without decrypting it, which is enough to change the roster. Only for the
+   * application's server.
    */
   readonly isRosterOnly?: boolean
   /**
@@ -112,8 +112,9 @@ export class Replica {
       ...ports,
       name: toBase64url(access.id),
       tab,
-      // The server is never offline, and no budget would pay for its copy.
-      storesRows: !access.isServer,
+      // All rooms share the server's thread, and a valid update can take minutes to apply. The
+      // server is also never offline, and no budget would pay for its copy.
+      isOpaque: access.isServer ?? false,
       isRosterOnly: options.isRosterOnly ?? false,
     })
     const [{ roster, updates }, confirmed] = await Promise.all([
@@ -346,7 +347,7 @@ export class Replica {
   }
 
   #apply(updates: readonly Uint8Array[], origin: SyncPeer | 'edge'): void {
-    if (this.#isClosed || updates.length === 0) return
+    if (this.#isClosed || this.device.isOpaque || updates.length === 0) return
     this.#origin = origin
     try {
       applyUpdates(this.doc, updates, this)
@@ -413,7 +414,7 @@ export class Replica {
   }
 
   async #receiveLive({ kind, number, payload }: DocumentFrame): Promise<void> {
-    if (this.device.isRosterOnly) return
+    if (this.device.isOpaque) return
     if (kind === 'joined') return this.#joined(number)
     if (kind === 'left') {
       this.#appends.others = Math.max(0, this.others - 1)

@@ -9,12 +9,13 @@ import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
-import type { DocumentOptions, SharedDocument } from './api.ts'
 import { privateAccess } from './document-access.ts'
 import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
-import { checkSettings, openFound } from './opening.ts'
+import { RoomLog } from './room-log.ts'
 import { undeleteAtEdge } from './undelete.ts'
+
+export type { RoomLog }
 
 /** The current epoch of a room's document. */
 export interface RoomEpoch {
@@ -33,20 +34,18 @@ export interface RoomRoster {
   rotate(): Promise<void>
 }
 
-/** Opens a room's document with this client as its admin, and creates it if necessary. */
-export function openRoomDocumentAsAdmin(
-  waypost: Waypost,
-  room: string,
-  options: DocumentOptions = {},
-): Promise<SharedDocument> {
+/** Opens the log of a room's document as its admin, and creates it if necessary. */
+export async function openRoomLog(waypost: Waypost, room: string): Promise<RoomLog> {
   const host = hostOf(waypost, 'documents')
-  const found = adminAccess(host, room).then((access) => ({ access }))
-  return openFound(host, found, checkSettings(options))
+  const documents = OpenDocuments.of(host)
+  const access = await adminAccess(host, room)
+  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
+  return new RoomLog(host, replica, await documents.connect(access, replica))
 }
 
 /**
  * Reads a room's roster from the edge, and keeps it connected while the work runs. The content is
- * left alone, because any writer could make it take minutes to apply.
+ * neither decrypted nor kept, so no writer can make this slow or large.
  */
 export async function withRoomRoster<Result>(
   waypost: Waypost,

@@ -18,7 +18,7 @@ export async function undelete(
   const replica = await undeleteAtEdge(documents, access, limits)
   const { membership } = replica
 
-  const name = origin?.name
+  const { name } = origin
   documents.note(access, {
     isDeleted: false,
     isRemoved: false,

@@ -27,14 +27,23 @@ export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?
  */
 export function mergeLog(updates: readonly Uint8Array[]): Uint8Array | undefined {
   const doc = new Y.Doc({ guid: '' })
+  return tryUpdates(doc, updates) ? unlessThrown(() => Y.encodeStateAsUpdate(doc)) : undefined
+}
+
+/** Applies updates to a new Y.Doc. Returns false if one is harmful, which spoils that Y.Doc. */
+export function tryUpdates(doc: Y.Doc, updates: readonly Uint8Array[]): boolean {
   let isTooDeep = false
-  doc.on('afterTransaction', () => {
+  const checkDepth = () => {
     isTooDeep = [...doc.store.clients.values()].some((structs) => structs.some(isDeepDeletion))
-  })
-  return unlessThrown(() => {
+  }
+
+  doc.on('afterTransaction', checkDepth)
+  const isHarmless = unlessThrown(() => {
     applyUpdates(doc, updates)
-    return isTooDeep ? undefined : Y.encodeStateAsUpdate(doc)
+    return !isTooDeep
   })
+  doc.off('afterTransaction', checkDepth)
+  return isHarmless ?? false
 }
 
 function isDeepDeletion(struct: Y.Item | Y.GC): boolean {
@@ -66,6 +75,11 @@ export function harmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
   while (rest.length > 0 && !mergeLog(rest))
     harmful.push(...rest.splice(firstIndex(rest.length - 1, isHarmedAt), 1))
   return harmful
+}
+
+export function withoutHarmful(updates: readonly Uint8Array[]): Uint8Array[] {
+  const harmful = harmfulUpdates(updates)
+  return updates.filter((update) => !harmful.includes(update))
 }
 
 /**

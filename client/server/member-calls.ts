@@ -70,8 +70,8 @@ export interface MemberCalls {
    * stored the changes. If `edit` throws, nothing is changed. Concurrent edits are merged like
    * those of two users: none is lost, but neither sees the other, so this is not a transaction.
    *
-   * @throws {WaypostError} the document's errors, such as `quota` or `timeout`. The backend may
-   * then still store the changes later.
+   * @throws {WaypostError} the document's errors, such as `quota` or `timeout`. After a
+   * `timeout`, the changes may have been stored.
    * @example
    * await backend.editDocument('acme/board', (doc) => doc.getArray('cards').push(['Ship it']))
    */
@@ -116,8 +116,7 @@ export function memberCalls(transport: Transport, env: object): MemberCalls {
     send: (channel, message, options) => send(server, channel, message, options),
     readDocument: (room, options) => readDocument(transport, room, options),
     editDocument: (room, edit) => editDocument(transport, room, edit),
-    restoreDocument: async (room, options) =>
-      transport.run('restoreDocument', documentOf(room, options)),
+    restoreDocument: (room, options) => restoreDocument(transport, room, options),
     deleteDocument: async (room) => transport.run('deleteDocument', documentOf(room)),
     addUsers: (userIds) => addUsers(server, userIds),
   }
@@ -173,18 +172,17 @@ function documentOf(room: string, options: BackendVersionOptions = {}): JobInput
   return { room, at }
 }
 
+/** A server that never touches a document should not have to evaluate Yjs. */
+const loadDocuments = () => import('./documents.ts')
+
 async function readDocument(
   transport: Transport,
   room: string,
   options?: BackendVersionOptions,
 ): Promise<Doc> {
-  const reading = transport.run('readDocument', documentOf(room, options))
-
-  // A server that never touches a document should not have to evaluate Yjs.
-  const [Y, state] = await Promise.all([import('yjs'), reading])
-  const doc = new Y.Doc()
-  Y.applyUpdate(doc, state)
-  return doc
+  const version = documentOf(room, options)
+  const documents = await loadDocuments()
+  return documents.read(transport, version)
 }
 
 async function editDocument<Result>(
@@ -196,16 +194,23 @@ async function editDocument<Result>(
     throw new TypeError('editDocument: pass a function that changes the document')
   }
 
-  const doc = await readDocument(transport, room)
-  const updates: Uint8Array[] = []
-  doc.on('update', (update) => updates.push(update))
-  const result = await edit(doc)
+  const latest = documentOf(room)
+  const documents = await loadDocuments()
+  return documents.edit(transport, latest.room, edit)
+}
 
-  if (updates.length > 0) {
-    const { mergeUpdates } = await import('yjs')
-    await transport.run('editDocument', { room, update: mergeUpdates(updates) })
+async function restoreDocument(
+  transport: Transport,
+  room: string,
+  options?: BackendVersionOptions,
+): Promise<void> {
+  const { at } = documentOf(room, options)
+  await transport.run('undeleteDocument', { room })
+
+  if (at !== undefined) {
+    const documents = await loadDocuments()
+    await documents.restore(transport, room, at)
   }
-  return result
 }
 
 async function addUsers(server: Server, userIds: readonly string[]): Promise<void> {

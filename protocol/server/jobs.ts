@@ -6,6 +6,7 @@ import { type ErrorCode, WaypostError } from '../core/base/errors.ts'
 import type { Priority } from '../core/base/priority-queue.ts'
 import { MIB } from '../core/base/units.ts'
 import type { RoomKey, RoomKeyRequest } from '../documents/room-key.ts'
+import type { CheckpointRequest, DocumentLog } from '../documents/room-log.ts'
 import type { AccessEnd } from './key-holders.ts'
 
 /** The input and the result of each job. client/server/member/jobs.ts implements them. */
@@ -15,11 +16,16 @@ export interface Jobs {
   enrolUsers(input: {
     readonly users: readonly { readonly userId: string; readonly secret: string }[]
   }): undefined
-  /** Resolves to the whole state of the room's document, as a Yjs update. */
-  readDocument(input: DocumentAt): Uint8Array
-  restoreDocument(input: DocumentAt): void
+  readDocument(input: DocumentAt): DocumentLog
+  /** Offers the checkpoint that `readDocument` has asked for. The edge may no longer want it. */
+  compactDocument(input: {
+    readonly room: string
+    readonly request: CheckpointRequest
+    readonly update: Uint8Array
+  }): void
+  undeleteDocument(input: { readonly room: string }): void
   deleteDocument(input: { readonly room: string }): void
-  editDocument(input: { readonly room: string; readonly update: Uint8Array }): undefined
+  editDocument(input: { readonly room: string; readonly update: Uint8Array }): void
   /** Unless `isPaid` is true, it may resolve to what the user has to pay for first. */
   grantRoomKey(input: RoomKeyGrant): RoomKey | { readonly due: 'room' | 'rotation' }
   /** Rotates the keys that the user has been given. Repeat it until it is done. */
@@ -107,7 +113,8 @@ export function encodeFailure(error: unknown): Uint8Array<ArrayBuffer> {
 }
 
 function encodeOutcome(outcome: Outcome): Uint8Array<ArrayBuffer> {
-  return encodeCbor([outcome], 'the outcome of a job')
+  // A call would send a view together with the whole buffer behind it.
+  return encodeCbor([outcome], 'the outcome of a job').slice()
 }
 
 /** Returns the result of a job, or throws its error. */

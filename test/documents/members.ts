@@ -30,7 +30,7 @@ export class Members {
   async open(access: Partial<DocumentAccess> = {}): Promise<Membership> {
     const self = access.self ?? (await this.#newKeys())
     const device = new DeviceLog({
-      storesRows: true,
+      isOpaque: false,
       isRosterOnly: false,
       storage: memoryStorage(),
       name: '',

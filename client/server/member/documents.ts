@@ -1,61 +1,55 @@
-// Reads, edits, restores and deletes the documents of rooms. The application's callback runs in its
-// own process, so only Yjs updates pass through here.
+// The jobs for the documents of rooms. Updates only pass through here: the caller applies them
+// (../documents.ts), so that no document can keep this object from granting and rotating keys.
 
-import * as Y from 'yjs'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import type { JobInput } from '../../../protocol/server/jobs.ts'
-import { undeleteRoomDocument } from '../../documents/room-admin.ts'
+import { MIB } from '../../../protocol/core/base/units.ts'
+import type { JobInput, JobResult } from '../../../protocol/server/jobs.ts'
+import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { MemberAccess } from './member-access.ts'
 import { roomKeysOf } from './room-key-jobs.ts'
 
-export function readDocument(
+/** A Durable Object can return up to 32 MiB. */
+const LOG_BYTES_MAX = 31 * MIB
+
+export async function readDocument(
   member: MemberAccess,
   { room, at }: JobInput<'readDocument'>,
-): Promise<Uint8Array> {
-  return member.withSession(({ documents }) =>
-    documents.use(room, async (document) => {
-      await document.sync()
-      const { doc } = at === undefined ? document : await document.versionAt(at)
-      return Y.encodeStateAsUpdate(doc)
-    }),
-  )
+): Promise<JobResult<'readDocument'>> {
+  const result = await withLog(member, room, (log) => (at ? log.readAt(at) : log.read()))
+
+  const bytes = result.updates.reduce((sum, { length }) => sum + length, 0)
+  if (bytes > LOG_BYTES_MAX) {
+    throw new WaypostError('too-large', "the document's log is too large for the backend to read", {
+      hint: 'A page that opens the document as a writer compacts the log.',
+    })
+  }
+  return result
 }
 
 export function editDocument(
   member: MemberAccess,
   { room, update }: JobInput<'editDocument'>,
-): Promise<undefined> {
-  return member.withSession(({ documents }) =>
-    documents.use(room, async (document) => {
-      // The update builds on what the caller has read, which a reopened document may have to load.
-      if (!document.synced) {
-        await document.sync()
-      }
-
-      Y.applyUpdate(document.doc, update)
-      await document.sync()
-      return undefined
-    }),
-  )
+): Promise<void> {
+  return withLog(member, room, (log) => log.append(update))
 }
 
-export function restoreDocument(
+export function compactDocument(
   member: MemberAccess,
-  { room, at }: JobInput<'restoreDocument'>,
+  { room, request, update }: JobInput<'compactDocument'>,
+): Promise<void> {
+  return withLog(member, room, (log) => log.compact(request, update))
+}
+
+export function undeleteDocument(
+  member: MemberAccess,
+  { room }: JobInput<'undeleteDocument'>,
 ): Promise<void> {
   return member.withSession(async ({ waypost, documents }) => {
     try {
-      await documents.use(room, (document) => document.sync())
+      await documents.use(room, (log) => log.sync())
     } catch (error) {
       throwUnlessDeleted(error)
       await roomKeysOf(member).reopen(room, () => undeleteRoomDocument(waypost, room))
-    }
-
-    if (at !== undefined) {
-      await documents.use(room, async (document) => {
-        await document.sync()
-        await document.restore(await document.versionAt(at))
-      })
     }
   })
 }
@@ -64,14 +58,15 @@ export function deleteDocument(
   member: MemberAccess,
   { room }: JobInput<'deleteDocument'>,
 ): Promise<void> {
-  return member.withSession(({ documents }) =>
-    documents
-      .use(room, async (document) => {
-        await document.sync()
-        await document.delete()
-      })
-      .catch(throwUnlessDeleted),
-  )
+  return withLog(member, room, (log) => log.delete()).catch(throwUnlessDeleted)
+}
+
+function withLog<Result>(
+  member: MemberAccess,
+  room: string,
+  work: (log: RoomLog) => Promise<Result>,
+): Promise<Result> {
+  return member.withSession(({ documents }) => documents.use(room, work))
 }
 
 function throwUnlessDeleted(error: unknown): void {

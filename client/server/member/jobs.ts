@@ -1,7 +1,13 @@
 // The implementation of each job in protocol/server/jobs.ts.
 
 import type { JobInput, JobName, JobResult } from '../../../protocol/server/jobs.ts'
-import { deleteDocument, editDocument, readDocument, restoreDocument } from './documents.ts'
+import {
+  compactDocument,
+  deleteDocument,
+  editDocument,
+  readDocument,
+  undeleteDocument,
+} from './documents.ts'
 import type { MemberAccess } from './member-access.ts'
 import { sendToRoom, sendToUser } from './messages.ts'
 import { grantRoomKey, revokeRoomKeys, rotateRoomKeys, withdrawRoomKey } from './room-key-jobs.ts'
@@ -15,16 +21,17 @@ type Implementations = {
 }
 
 export const JOBS: Implementations = {
+  compactDocument,
   deleteDocument,
   editDocument,
   enrolUsers,
   findUnknownUsers,
   grantRoomKey,
   readDocument,
-  restoreDocument,
   revokeRoomKeys,
   rotateRoomKeys,
   sendToRoom,
   sendToUser,
+  undeleteDocument,
   withdrawRoomKey,
 }

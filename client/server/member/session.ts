@@ -5,8 +5,7 @@ import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { MemberHost } from '../../../protocol/server/member.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
 import { hostOf, nowMs, type Room, type Storage, type Waypost } from '../../core/index.ts'
-import type { SharedDocument } from '../../documents/index.ts'
-import { openRoomDocumentAsAdmin } from '../../documents/room-admin.ts'
+import { openRoomLog, type RoomLog } from '../../documents/room-admin.ts'
 import { connectHosted } from '../../hosted.ts'
 import { type MailStatus, mail } from '../../mail/index.ts'
 import { backendSecret } from './backend-secret.ts'
@@ -29,7 +28,7 @@ export class Session {
   readonly storage: Storage
   readonly rooms: IdlePool<Room>
   /** The documents of rooms, by the name of the room. */
-  readonly documents: IdlePool<SharedDocument>
+  readonly documents: IdlePool<RoomLog>
   isClosed = false
 
   static async open(host: MemberHost): Promise<Session> {
@@ -59,11 +58,11 @@ export class Session {
       onCloseFailed: reportFailure('leaving a room'),
     })
 
-    this.documents = new IdlePool<SharedDocument>({
+    this.documents = new IdlePool<RoomLog>({
       idleMs: DOCUMENT_IDLE_MS,
-      open: (room) => openRoomDocumentAsAdmin(waypost, room),
-      isUsable: (document) => document.state !== 'closed',
-      close: (document) => document.close(),
+      open: (room) => openRoomLog(waypost, room),
+      isUsable: (log) => !log.hasEnded,
+      close: (log) => log.close(),
       onCloseFailed: reportFailure('closing a document'),
     })
 

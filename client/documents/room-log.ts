@@ -1,0 +1,154 @@
+// The log of a room's document, as the application's server sees it. It verifies, decrypts, signs
+// and appends, but never applies the content. Whoever reads the log does that (replay.ts).
+
+import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
+import { CHUNK_BYTES } from '../../protocol/documents/limits.ts'
+import type { CheckpointRequest, DocumentLog } from '../../protocol/documents/room-log.ts'
+import { type FeatureHost, within } from '../core/index.ts'
+import { OpenDocuments } from './open-documents.ts'
+import type { Replica } from './replica.ts'
+import { limitsOf, type SyncedDocument } from './synced-document.ts'
+import { mergeInHalves } from './updates.ts'
+
+/** The pause before another attempt, for instance while the edge waits for a rotation. */
+const RETRY_MS = 100
+/** Concurrent edits share an entry up to this size, or a burst would exceed the socket's rate. */
+const BATCH_BYTES = CHUNK_BYTES / 2
+
+interface Batch {
+  readonly updates: Uint8Array[]
+  readonly stored: Promise<void>
+  bytes: number
+}
+
+export class RoomLog {
+  readonly #host: FeatureHost
+  readonly #replica: Replica
+  readonly #document: SyncedDocument
+  readonly #appends = new SerialQueue()
+  /** The edits that wait for an earlier append. */
+  #batch: Batch | undefined
+
+  constructor(host: FeatureHost, replica: Replica, document: SyncedDocument) {
+    this.#host = host
+    this.#replica = replica
+    this.#document = document
+  }
+
+  /** True if the log will not sync again unless it is reopened. */
+  get hasEnded(): boolean {
+    return this.#document.hasEnded
+  }
+
+  /** Rejects if the document is deleted or out of reach. */
+  sync(): Promise<void> {
+    return this.#document.sync()
+  }
+
+  /** Resolves to everything that the edge has stored. */
+  read(): Promise<DocumentLog> {
+    const { log } = this.#replica
+    return this.#persist('readDocument', async (signal) => {
+      await this.#document.sync({ signal })
+
+      // The rows can be incomplete during a task, and until a new connection has caught up.
+      let result: DocumentLog | undefined
+      await log.enqueue(async () => {
+        result = log.isSynced ? this.#snapshot() : undefined
+      })
+      return result
+    })
+  }
+
+  /** Resolves to the newest version that the edge had stored by this date. */
+  readAt(date: Date): Promise<DocumentLog> {
+    return this.#persist('readDocument', async (signal) => {
+      await this.#document.sync({ signal })
+      const version = await this.#replica.log.readVersion(date.getTime())
+      return version && { updates: version.updates }
+    })
+  }
+
+  /** Resolves once the edge has stored the update, which must be the server's own. */
+  append(update: Uint8Array): Promise<void> {
+    const waiting = this.#batch
+    if (waiting !== undefined && waiting.bytes + update.length <= BATCH_BYTES) {
+      waiting.updates.push(update)
+      waiting.bytes += update.length
+      return waiting.stored
+    }
+
+    const updates = [update]
+    const stored = this.#persist('editDocument', (signal) =>
+      this.#appends.run(() => this.#tryAppend(updates, signal)),
+    ).then(() => {})
+    this.#batch = { updates, stored, bytes: update.length }
+    return stored
+  }
+
+  /** Offers a checkpoint, unless a change of the roster may have made some of its content void. */
+  async compact(request: CheckpointRequest, update: Uint8Array): Promise<void> {
+    const { log, membership } = this.#replica
+    await this.#document.sync()
+
+    if (membership.roster.version === request.rosterVersion) {
+      await log.offerCheckpoint(request.base, { update, position: request.position })
+    }
+  }
+
+  async delete(): Promise<void> {
+    await this.#document.sync()
+    await this.#document.delete()
+    await OpenDocuments.of(this.#host).erased
+  }
+
+  close(): Promise<void> {
+    return this.#document.close()
+  }
+
+  #snapshot(): DocumentLog {
+    const { device, log, membership } = this.#replica
+    const updates = device.rows.map(({ update }) => update)
+    if (!log.takeCheckpointRequest()) {
+      return { updates }
+    }
+
+    const { seq, digest } = device.position
+    const rosterVersion = membership.roster.version
+    return {
+      updates,
+      checkpointRequest: { base: device.base, position: { seq, digest }, rosterVersion },
+    }
+  }
+
+  async #tryAppend(updates: Uint8Array[], signal: AbortSignal): Promise<true | undefined> {
+    if (this.#batch?.updates === updates) {
+      this.#batch = undefined
+    }
+
+    signal.throwIfAborted()
+    if (await this.#replica.log.tryAppend(mergeInHalves(updates))) {
+      return true
+    }
+
+    // This waits for the connection, or rejects with the reason why there will be none.
+    await this.#document.sync({ signal })
+    return undefined
+  }
+
+  /** Repeats an attempt until it has a result, or the call's time is up. */
+  #persist<Result>(
+    what: string,
+    attempt: (signal: AbortSignal) => Promise<Result | undefined>,
+  ): Promise<Result> {
+    return within(what, limitsOf(what, {}, this.#host, this.#replica), async (signal) => {
+      for (;;) {
+        const result = await attempt(signal)
+        if (result !== undefined) {
+          return result
+        }
+        await sleep(RETRY_MS, signal)
+      }
+    })
+  }
+}

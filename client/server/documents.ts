@@ -1,0 +1,79 @@
+// Reads, edits and restores the documents of rooms. Their content is applied here, in the caller,
+// because a writer can make that take minutes, and the backend's object serves every room.
+
+import * as Y from 'yjs'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { JOB_BYTES_MAX, type JobInput } from '../../protocol/server/jobs.ts'
+import { checkpointOf, docOf, restoringUpdate } from '../documents/replay.ts'
+import type { Transport } from './transport.ts'
+
+/** Leaves space for the rest of the job. The edge would refuse a larger checkpoint too. */
+const CHECKPOINT_BYTES_MAX = JOB_BYTES_MAX - KIB
+
+export async function read(
+  transport: Transport,
+  version: JobInput<'readDocument'>,
+): Promise<Y.Doc> {
+  return docOf(await readAndCompact(transport, version))
+}
+
+export async function edit<Result>(
+  transport: Transport,
+  room: string,
+  change: (doc: Y.Doc) => Result,
+): Promise<Awaited<Result>> {
+  const doc = await read(transport, { room })
+  const updates: Uint8Array[] = []
+  doc.on('update', (update) => updates.push(update))
+  const result = await change(doc)
+
+  if (updates.length > 0) {
+    await append(transport, room, Y.mergeUpdates(updates))
+  }
+  return result
+}
+
+export async function restore(transport: Transport, room: string, at: Date): Promise<void> {
+  const earlier = await read(transport, { room, at })
+  const update = restoringUpdate(await read(transport, { room }), earlier)
+  if (update === undefined) {
+    const problem = 'restoreDocument: the content is nested too deeply to replace'
+    throw new WaypostError('too-large', problem, {
+      hint: 'Copy the version from `readDocument(room, { at })` to another room.',
+    })
+  }
+
+  await append(transport, room, update)
+}
+
+/** A log that only the server writes gets its checkpoints from here. */
+async function readAndCompact(
+  transport: Transport,
+  version: JobInput<'readDocument'>,
+): Promise<readonly Uint8Array[]> {
+  const { updates, checkpointRequest: request } = await transport.run('readDocument', version)
+  const update = request && checkpointOf(updates)
+  if (request === undefined || update === undefined) {
+    return updates
+  }
+
+  if (update.length <= CHECKPOINT_BYTES_MAX) {
+    await transport.run('compactDocument', { room: version.room, request, update })
+  }
+  return [update]
+}
+
+async function append(transport: Transport, room: string, update: Uint8Array): Promise<void> {
+  try {
+    return await transport.run('editDocument', { room, update })
+  } catch (error) {
+    if (!(error instanceof WaypostError && error.code === 'too-large')) {
+      throw error
+    }
+  }
+
+  // When the log is full, the edge asks for a checkpoint, after which the edit may fit.
+  await readAndCompact(transport, { room })
+  await transport.run('editDocument', { room, update })
+}

@@ -1,0 +1,123 @@
+// The backend passes the content of a room's document on, and leaves all of Yjs to its caller.
+
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import * as Y from 'yjs'
+import { openDocument } from '../../client/documents/index.ts'
+import { openRoomLog } from '../../client/documents/room-admin.ts'
+import { createBackend } from '../../client/server/index.ts'
+import { editDocument, readDocument } from '../../client/server/member/documents.ts'
+import { IdlePool } from '../../client/server/member/idle-pool.ts'
+import type { MemberAccess } from '../../client/server/member/member-access.ts'
+import type { Session } from '../../client/server/member/session.ts'
+import { Transport } from '../../client/server/transport.ts'
+import { KIB } from '../../protocol/core/base/units.ts'
+import { harmfulUpdate } from '../documents/simulation/hostile-device.ts'
+import { newRoom, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
+
+let edge: LocalEdge
+
+beforeAll(async () => {
+  const limits = { DOCUMENT_CHECKPOINT_ENTRIES: 4, DOCUMENT_BYTES_MAX: 1_000 * KIB }
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET, ...limits } })
+})
+afterAll(() => edge.stop())
+
+const backend = () => createBackend({ TOKEN_SECRET }, { edge: edge.url })
+const jobs = () => new Transport({ TOKEN_SECRET }, { edge: edge.url })
+
+const push = (room: string, card: unknown) =>
+  backend().editDocument(room, (doc) => doc.getArray().push([card]))
+const cardsOf = async (room: string) => (await backend().readDocument(room)).getArray().toArray()
+
+function updateOf(edit: (doc: Y.Doc) => void): Uint8Array {
+  const doc = new Y.Doc()
+  edit(doc)
+  return Y.encodeStateAsUpdate(doc)
+}
+
+/** Lets the object's jobs run in this process, where a spy can watch them. */
+async function localMember(): Promise<MemberAccess> {
+  const waypost = await openClient(edge.url, withAccess({}))
+  const documents: Session['documents'] = new IdlePool({
+    idleMs: 0,
+    open: (room) => openRoomLog(waypost, room),
+    isUsable: () => true,
+    close: (log) => log.close(),
+    onCloseFailed: (error) => expect.unreachable(String(error)),
+  })
+  onTestFinished(() => documents.closeAll())
+  return { withSession: (work) => work({ waypost, documents } as Session) } as MemberAccess
+}
+
+it('applies no content in the object, where a slow edit would stall every room', async () => {
+  const [member, room] = [await localMember(), newRoom()]
+  const updates = [...'abcdef'].map((card) => updateOf((doc) => doc.getArray().push([card])))
+  const integrate = vi.spyOn(Y.Item.prototype, 'integrate')
+  onTestFinished(() => integrate.mockRestore())
+
+  for (const update of updates) {
+    await editDocument(member, { room, update })
+  }
+  const latest = await readDocument(member, { room })
+  const dated = await readDocument(member, { room, at: new Date(Date.now() + 60_000) })
+
+  expect(integrate.mock.calls.length).toBe(0)
+  expect([latest, dated]).toMatchObject([{ updates }, { updates }])
+})
+
+it('compacts a log that only the server writes, and a page reads the result', async () => {
+  const room = newRoom()
+  const cards = [0, 1, 2, 'large'.repeat(40 * KIB), 4, 5, 6, 7, 8, 9]
+  for (const card of cards) {
+    await push(room, card)
+  }
+
+  const { updates } = await jobs().run('readDocument', { room })
+  expect(updates.length).toBeLessThanOrEqual(5)
+  expect(await cardsOf(room)).toEqual(cards)
+
+  const page = await openDocument(await openClient(edge.url, withAccess({})), { room })
+  await page.sync()
+  expect(page.doc.getArray().toArray()).toEqual(cards)
+})
+
+it('counts malformed and harmful entries as empty, also in the checkpoint', async () => {
+  const room = newRoom()
+  await push(room, 'before')
+  for (const update of [Uint8Array.of(9, 9, 9), harmfulUpdate()]) {
+    await jobs().run('editDocument', { room, update })
+  }
+
+  const dated = await backend().readDocument(room, { at: new Date(Date.now() + 60_000) })
+  expect([...dated.share.keys()]).toEqual([''])
+  await push(room, 'after')
+  expect(await cardsOf(room)).toEqual(['before', 'after'])
+
+  const { updates } = await jobs().run('readDocument', { room })
+  expect(updates.flatMap((update) => Y.decodeUpdate(update).structs).length).toBe(2)
+})
+
+it('stores a burst of edits, although checkpoints are written meanwhile', async () => {
+  const room = newRoom()
+  const cards = Array.from({ length: 120 }, (_, card) => card)
+  await Promise.all(cards.map((card) => push(room, card)))
+
+  expect(new Set(await cardsOf(room))).toEqual(new Set(cards))
+})
+
+it('compacts a full log to make room, and rejects an edit that still does not fit', async () => {
+  const room = newRoom()
+  const replace = (size: number) =>
+    backend().editDocument(room, (doc) => doc.getMap().set('file', new Uint8Array(size)))
+
+  await replace(900 * KIB)
+  await replace(1)
+  await replace(600 * KIB)
+  await replace(601 * KIB)
+  await expect(replace(2_000 * KIB)).rejects.toMatchObject({ code: 'too-large' })
+
+  const doc = await backend().readDocument(room)
+  expect(doc.getMap<Uint8Array>().get('file')?.length).toBe(601 * KIB)
+})
