@@ -71,21 +71,39 @@ async function drainReserve(thief: Waypost): Promise<void> {
   }).rejects.toMatchObject({ code: 'quota' })
 }
 
-it('replaces the identity from a new device, however often the thief has emptied the reserve', async () => {
-  const stolen = await loggedIn('ada')
-  const thief = await stolen.connect()
-  await (await openDocument(thief, 'notes')).sync()
+/** Uses up all that an account can get with two recent logins, and returns the second one. */
+async function drainAccount(userId: string): Promise<Browser> {
+  const browser = await loggedIn(userId)
+  const client = await browser.connect()
+  await drainReserve(client)
 
-  await drainReserve(thief)
-  for (const _ of ['first', 'second']) {
-    await stolen.ask({ action: 'replace' })
-    await drainReserve(thief)
-  }
+  await browser.ask({ action: 'replace' })
+  await drainReserve(client)
+
+  await browser.logIn(userId)
+  await browser.ask({ action: 'replace' })
+  await drainReserve(client)
+  return browser
+}
+
+it('replaces the identity from a new device after a thief has emptied every reserve', async () => {
+  const phone = await (await loggedIn('ada')).connect()
+  const notes = await openDocument(phone, 'notes')
+  notes.doc.getText().insert(0, 'private')
+  await notes.sync()
+  await phone.close()
+
+  const stolen = await drainAccount('ada')
+  await drainAccount('mallory')
+  await drainAccount('trudy')
 
   const laptop = await loggedIn('ada')
-  const { id, lost } = await replaceIdentity(await laptop.connect())
+  const { id, lost, unrotated } = await replaceIdentity(await laptop.connect())
+  expect([lost, unrotated]).toEqual([[], []])
 
-  expect(lost).toEqual([])
-  expect((await laptop.connect()).id).toBe(id)
+  const ada = await laptop.connect()
+  const moved = await openDocument(ada, 'notes')
+  await moved.sync()
+  expect([ada.id, moved.doc.getText().toString()]).toEqual([id, 'private'])
   expect(await codeOf(stolen.connect())).toBe('signed-out')
 }, 90_000)

@@ -11,11 +11,14 @@
 // therefore shrink to a sustainable rate.
 //
 // An exhausted budget must not keep anyone from shutting a thief out. Such writes name their payer
-// `withReserve`, and fall back on a small reserve that no other write can touch.
+// `withReserve`, and fall back on a small reserve that no other write can touch. A thief or
+// strangers can use up the reserves too. So ending a user's logins also gives that user a credit,
+// which is drawn last and is part of no shared total.
 //
 // The whole state is one small value, so a draw costs one written row. The ledger charges that row
 // to the payer too.
 
+import { FULL, take } from '../../base/token-bucket.ts'
 import { DAY_MS } from '../../base/units.ts'
 import {
   DEPLOYMENT_BUDGET,
@@ -23,6 +26,8 @@ import {
   PAYER_BUDGET,
   PAYER_RESERVE,
   PAYERS,
+  RECOVERY_CREDIT,
+  RECOVERY_CREDIT_RATE,
   REFILLS_PER_DAY,
   RETENTION_DAYS_MAX,
   STORED_BYTES_MAX,
@@ -55,6 +60,7 @@ export interface LedgerState {
   /** What has been drawn from the reserves today. It is not part of `total`. */
   reserveTotal: Amount
   reserves: Map<number, Reserve>
+  credits: Map<number, Credit>
 }
 
 export interface Refill {
@@ -67,6 +73,14 @@ export interface Refill {
 interface Reserve {
   readonly used: Amount
   readonly refills: readonly Refill[]
+}
+
+interface Credit {
+  readonly used: Amount
+  /** The token bucket for `RECOVERY_CREDIT_RATE`. */
+  readonly paidUntilMs: number
+  /** The login for which the credit was last restored. */
+  readonly sparedLoginMs: number | undefined
 }
 
 const FULL_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
@@ -99,6 +113,7 @@ const unusedBudgets = () => ({
   payers: new Map<number, Amount>(),
   reserveTotal: NOTHING,
   reserves: new Map<number, Reserve>(),
+  credits: new Map<number, Credit>(),
 })
 
 export class Ledger {
@@ -121,7 +136,9 @@ export class Ledger {
 
     const exhausted = this.#exhausted(payer, needed)
     if (exhausted !== undefined) {
-      if (!hasReserve(account) || !this.#drawReserve(payer, needed)) {
+      const isCovered =
+        hasReserve(account) && (this.#drawReserve(payer, needed) || this.#drawCredit(payer, needed))
+      if (!isCovered) {
         return { exhausted }
       }
 
@@ -141,6 +158,13 @@ export class Ledger {
   /** Returns true if the state has changed. */
   refillReserve(payer: number, refill: Refill, nowMs: number): boolean {
     this.#turnTo(nowMs)
+
+    const isRefilled = this.#refill(payer, refill)
+    const isCredited = refill.cause === 'logins' && this.#restoreCredit(payer, refill, nowMs)
+    return isRefilled || isCredited
+  }
+
+  #refill(payer: number, refill: Refill): boolean {
     const { used, refills } = this.state.reserves.get(payer) ?? FULL_RESERVE
     const earlier = refills.filter(({ cause }) => cause === refill.cause)
     const isRepeated =
@@ -171,6 +195,46 @@ export class Ledger {
     state.reserves.set(payer, { ...reserve, used })
     state.reserveTotal = total
     return true
+  }
+
+  /** Only the used part counts against the rate, so restoring an untouched credit wastes nothing. */
+  #restoreCredit(payer: number, { sparedLoginMs }: Refill, nowMs: number): boolean {
+    const { credits } = this.state
+    const credit = credits.get(payer)
+    const usedShare = credit === undefined ? 1 : this.#shareOfCredit(credit.used)
+    const isRepeated = sparedLoginMs !== undefined && sparedLoginMs === credit?.sparedLoginMs
+    if (usedShare === 0 || isRepeated) {
+      return false
+    }
+
+    const taken = take(credit?.paidUntilMs ?? FULL, RECOVERY_CREDIT_RATE, usedShare, nowMs)
+    if (!taken.ok) {
+      return false
+    }
+
+    credits.set(payer, { used: NOTHING, paidUntilMs: taken.paidUntilMs, sparedLoginMs })
+    return true
+  }
+
+  #drawCredit(payer: number, amount: Amount): boolean {
+    const { credits } = this.state
+    const credit = credits.get(payer)
+    if (credit === undefined) {
+      return false
+    }
+
+    const used = plus(credit.used, amount)
+    if (this.#shareOfCredit(used) > 1) {
+      return false
+    }
+
+    credits.set(payer, { ...credit, used })
+    return true
+  }
+
+  #shareOfCredit({ rows, bytes }: Amount): number {
+    const share = Math.max(rows / RECOVERY_CREDIT.rows, bytes / RECOVERY_CREDIT.bytes)
+    return share / Math.max(1, this.#scale)
   }
 
   #noteStored(bytes: number, retentionDays: number): void {
