@@ -25,7 +25,10 @@ beforeAll(async () => {
     TestBrowser.launch(),
     pageScript(
       'api',
-      "export { connect } from './test/support/connect.ts'; export { identities } from './client/index.ts'; export { openDht } from './client/dht/index.ts'",
+      `export { connect } from './test/support/connect.ts'
+      export { identities } from './client/index.ts'
+      export { openDht } from './client/dht/index.ts'
+      export { mail } from './client/mail/index.ts'`,
     ),
   ])
 })
@@ -45,7 +48,7 @@ function example(path: string, heading: string): string {
     new RegExp(`## ${heading}\n[\\s\\S]*?\`\`\`js\n([\\s\\S]*?)\`\`\``).exec(text) ?? []
   if (code === undefined) throw new Error(`${path} has no example under '${heading}'`)
   return code
-    .replace(/^import (\{.*\}) from 'waypost(?:\/dht)?'$/gm, 'const $1 = api')
+    .replace(/^import (\{.*\}) from 'waypost(?:\/dht|\/mail)?'$/gm, 'const $1 = api')
     .replace(/connect\('[^']*'/, `connect('${edge.url}'`)
 }
 
@@ -118,7 +121,7 @@ it("the mail guide's example reaches an offline peer, even from a page that was 
   }, edge.url)
   const code = example('docs/guides/mail.md', 'Send a message')
     .replace('to: bob', `to: '${id}'`)
-    .replace(/^await mail\.send.*/m, "const { via } = $&\nconsole.log('sent by', via)")
+    .replace(/^await dm\.send.*/m, "const { via } = $&\nconsole.log('sent by', via)")
   const saw = await run(alice, code)
   await logs(saw, 'sent by mailbox')
   const received = bob.evaluate(async (url) => {
