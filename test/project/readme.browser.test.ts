@@ -125,8 +125,8 @@ it("the mail guide's example reaches an offline peer, even from a page that was 
   const saw = await run(alice, code)
   await logs(saw, 'sent by mailbox')
   const received = bob.evaluate(async (url) => {
-    const mail = (await api.connect(url, { identity: 'bob' })).channel('mail')
-    return new Promise((resolve) => mail.on('message', (text, { via }) => resolve([text, via])))
+    const dm = (await api.connect(url, { identity: 'bob' })).channel('dm')
+    return new Promise((resolve) => dm.on('message', (text, { via }) => resolve([text, via])))
   }, edge.url)
   expect(await received).toEqual(['See you tomorrow', 'mailbox'])
   await expect.poll(() => saw.join(), { timeout: 20_000 }).toMatch(/it is (delivered|read)/)
