@@ -4,7 +4,7 @@
 import { hash, randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/index.ts'
-import { openDocument } from '../../client/documents/index.ts'
+import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { request } from '../../client/users/requests.ts'
@@ -91,6 +91,7 @@ it('replaces the identity from a new device after a thief has emptied every rese
   const notes = await openDocument(phone, 'notes')
   notes.doc.getText().insert(0, 'private')
   await notes.sync()
+  await listDocuments(phone) // This uploads the list, in which the laptop finds the document.
   await phone.close()
 
   const stolen = await drainAccount('ada')

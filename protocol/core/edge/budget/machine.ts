@@ -197,7 +197,7 @@ export class Ledger {
     return true
   }
 
-  /** Only the used part counts against the rate, so restoring an untouched credit wastes nothing. */
+  /** Only the used part of a credit counts against the rate. */
   #restoreCredit(payer: number, { sparedLoginMs }: Refill, nowMs: number): boolean {
     const { credits } = this.state
     const credit = credits.get(payer)
