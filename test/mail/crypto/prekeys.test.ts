@@ -269,7 +269,7 @@ describe('a malicious edge', () => {
         'protocol/core/base/encoding.ts',
         'protocol/mail/crypto/drops.ts',
         'protocol/core/base/bytes.ts',
-        'protocol/core/wire/frame-registry.ts',
+        'protocol/core/wire/join-request.ts',
       ]),
     )
   })
