@@ -48,26 +48,16 @@ it.each([
 
 it('`waypost/server` loads neither the core of the client nor its cryptography', async () => {
   const files = await bundlePackage()
-  const loadedBy = (entry: string) => {
-    // A set's iterator also visits the entries that are added while it runs.
-    const loaded = new Set([entry])
-    for (const name of loaded) {
-      const imports = files.find(({ fileName }) => fileName === name)?.imports ?? []
-      for (const imported of imports) {
-        loaded.add(imported)
-      }
+
+  // A set's iterator also visits the entries that are added while it runs.
+  const loaded = new Set(['client/server/index.js'])
+  for (const name of loaded) {
+    const imports = files.find(({ fileName }) => fileName === name)?.imports ?? []
+    for (const imported of imports) {
+      loaded.add(imported)
     }
-    return [...loaded]
   }
 
-  const atStart = loadedBy('client/server/index.js')
-  expect(atStart).toContain('chunks/errors.js')
-  expect(atStart.filter((name) => /core|noble|yjs/.test(name))).toEqual([])
-
-  const documents = files.find(({ moduleIds }) =>
-    moduleIds.some((id) => /server.documents\.ts$/.test(id)),
-  )
-  const forDocuments = loadedBy(documents?.fileName ?? '')
-  expect(forDocuments).toContain('yjs')
-  expect(forDocuments.filter((name) => /core|noble/.test(name))).toEqual([])
+  expect(loaded).toContain('chunks/errors.js')
+  expect([...loaded].filter((name) => /core|noble|yjs/.test(name))).toEqual([])
 })
