@@ -243,18 +243,19 @@ async function identitySecrets(
 }
 
 async function signOutEverywhere(transport: Transport, userId: string): Promise<void> {
-  const user = { userId, nowMs: Date.now() }
-  const { hasEnded } = await transport.call<{ hasEnded: boolean }>('sign-out-everywhere', user)
+  // Many applications date their logins in whole seconds, so the logins that end must be those
+  // before a whole second. We wait for it first, because the calling page should get its new cookie
+  // right after its sockets were revoked, before it asks the handler with the old one.
+  const nextSecondMs = (Math.floor(Date.now() / SECOND_MS) + 1) * SECOND_MS
+  await sleep(nextSecondMs + TIMER_MARGIN_MS - Date.now())
+
+  const body = { userId, loginsUntilMs: nextSecondMs - 1, nowMs: Date.now() }
+  const { hasEnded } = await transport.call<{ hasEnded: boolean }>('sign-out-everywhere', body)
 
   if (!hasEnded) {
     const problem = `the tokens of '${userId}' were revoked, but the logins cannot be ended`
     throw new WaypostError('unsupported', problem, { hint: NEEDS_LOGIN_TIME })
   }
-
-  // Many applications date their logins in whole seconds, so a login later in this second would
-  // count as an earlier one. We wait for the next second, rather than spare the logins of this one.
-  const nextSecondMs = (Math.floor(user.nowMs / SECOND_MS) + 1) * SECOND_MS
-  await sleep(Math.max(nextSecondMs + TIMER_MARGIN_MS - Date.now(), 0))
 }
 
 const REFUSALS: Readonly<Record<VisitRefusal, LoginRefusal>> = {

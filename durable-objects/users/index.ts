@@ -98,12 +98,12 @@ class DirectoryShard implements DirectoryService {
     changeLogins(this.#storage, userId, (logins) => endLogin(logins, loggedInAtMs))
   }
 
-  endAllLogins(userId: string, nowMs: number) {
+  endAllLogins(userId: string, untilMs: number) {
     if (this.logins(userId).isUntracked) {
       return false
     }
 
-    changeLogins(this.#storage, userId, (logins) => endAllLogins(logins, nowMs))
+    changeLogins(this.#storage, userId, (logins) => endAllLogins(logins, untilMs))
     return true
   }
 

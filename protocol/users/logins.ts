@@ -72,8 +72,8 @@ export function endLogin(logins: Logins, loggedInAtMs: number): Logins {
   return { ...logins, endedMs, endedUntilMs: droppedMs ?? logins.endedUntilMs }
 }
 
-export function endAllLogins(logins: Logins, nowMs: number): Logins {
-  const endedUntilMs = Math.max(logins.endedUntilMs, nowMs)
+export function endAllLogins(logins: Logins, untilMs: number): Logins {
+  const endedUntilMs = Math.max(logins.endedUntilMs, untilMs)
   const endedMs = logins.endedMs.filter((each) => each > endedUntilMs)
   return { ...logins, endedUntilMs, endedMs, sparedMs: undefined }
 }
@@ -187,7 +187,7 @@ export interface LoginService {
   visit(userId: string, visit: Visit): VisitOutcome
   endLogin(userId: string, loggedInAtMs: number): void
   /** Returns false, and ends nothing, if the application does not say when its logins begin. */
-  endAllLogins(userId: string, nowMs: number): boolean
+  endAllLogins(userId: string, untilMs: number): boolean
 }
 
 /** Describes a visit that `admitVisit` has admitted, given the logins that it returned. */

@@ -38,6 +38,7 @@ const VisitAnswer = s.anyOf(
 )
 const LoginBody = s.object({ userId, loggedInAtMs: s.ms })
 const SignOutBody = s.object({ userId, loggedInAtMs: s.ms, nowMs: s.ms })
+const SignOutEverywhereBody = s.object({ userId, loginsUntilMs: s.ms, nowMs: s.ms })
 const UserBody = s.object({ userId, nowMs: s.ms })
 
 export const loginRoutes: Routes = {
@@ -65,7 +66,7 @@ export const loginRoutes: Routes = {
   'POST /v1/server/sign-out-everywhere': {
     ...revocation,
     summary: "End all of a user's logins, tokens and sockets",
-    body: s.json('The user', UserBody),
+    body: s.json('The user, and the time of the last login to end', SignOutEverywhereBody),
     responses: { 200: s.json('Whether the logins could be ended', s.object({ hasEnded: s.flag })) },
     handler: signOutEverywhere,
   },
@@ -110,8 +111,8 @@ async function signOut(c: EdgeContext): Promise<Response> {
 }
 
 async function signOutEverywhere(c: EdgeContext): Promise<Response> {
-  const { userId, nowMs } = c.get('body') as s.TypeOf<typeof UserBody>
-  const hasEnded = await shardOf(c, userId).endAllLogins(userId, nowMs)
+  const { userId, loginsUntilMs, nowMs } = c.get('body') as s.TypeOf<typeof SignOutEverywhereBody>
+  const hasEnded = await shardOf(c, userId).endAllLogins(userId, loginsUntilMs)
   await revokeAccess(c, { userId, reason: 'signed-out-everywhere', beforeMs: nowMs + 1 })
 
   return c.json({ hasEnded })
