@@ -6,6 +6,7 @@ import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, v
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { PeerLink } from '../../client/core/link/peer-link.ts'
 import { EnvelopeReader } from '../../client/mail/envelope-reader.ts'
+import { Journal } from '../../client/mail/journal.ts'
 import { MAIL_LINK_STALL_MS } from '../../protocol/mail/limits.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -139,11 +140,19 @@ describe('mail and links', () => {
 
   it('the status counts a handled message as being in the inbox until it has been deleted from storage', async () => {
     const [alice, bob] = [await open(), await open()]
-    const counted = new Promise((resolve) =>
-      bob.mail.on('message', () => void setTimeout(() => resolve(bob.status()?.inbox))),
-    )
+    const counted = Promise.withResolvers<number | undefined>()
+
+    // The deletion can be committed before any timer fires, so we hold back its confirmation.
+    const { afterCommit } = Journal.prototype
+    bob.mail.on('message', () => {
+      vi.spyOn(Journal.prototype, 'afterCommit').mockImplementation(function (this: Journal, then) {
+        void counted.promise.then(() => afterCommit.call(this, then))
+      })
+      setTimeout(() => counted.resolve(bob.status()?.inbox))
+    })
+
     await alice.mail.send('hello', { to: bob.id })
-    expect(await counted).toBe(1)
+    expect(await counted.promise).toBe(1)
     await expect.poll(() => bob.status()?.inbox, { interval: 1 }).toBe(0)
     expect(await hostOf(bob.waypost, 'mail').storage.list('in/')).toEqual([])
   })

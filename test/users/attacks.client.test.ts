@@ -175,7 +175,12 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
   roster.setAccess = (frame) => setAccess({ ...frame, user: JSON.stringify(to) })
 
   meet(hostOf(fake, 'test'), group)
-  expect(await seen.promise).toEqual({ denied: 255, user: '', isImpostor: true })
+  expect(await seen.promise).toEqual({
+    denied: 255,
+    user: '',
+    isImpostor: true,
+    statedUserId: to.userId,
+  })
 })
 
 it("does not take a peer for a user when the edge lists the user's key under that peer's connection id", async () => {

@@ -43,6 +43,18 @@ async function send(peer: string, token: string, method: string, path: string, b
   ).json()
 }
 
+/** Enrols a device that never connects, and resolves to its id and the query that proves it. */
+async function enrolOfflineDevice(peer: string, userId: string) {
+  const key = crypto.getRandomValues(new Uint8Array(32))
+  const device = peerIdText(new Uint8Array(await crypto.subtle.digest('SHA-256', key)))
+  const proof = `deviceKey=${toBase64url(key)}`
+
+  const token = await createToken(TOKEN_SECRET, { userId })
+  const answer = await send(peer, token, 'PUT', `users/me?${proof}`, { device, replaces: [] })
+  expect(answer).toMatchObject({ user: { userId } })
+  return { device, proof }
+}
+
 it('closes all tabs of a removed device, keeps refusing it, and delivers mail to the remaining device', async () => {
   const adaId = newUser('ada')
   const [phone, laptop] = [await withMailbox(adaId, 1), await withMailbox(adaId, 2)]
@@ -105,11 +117,8 @@ it('deletes the mail of a removed device, and stores no more for it', async () =
   await removeDevice(laptop, phoneId)
   await dm.send('after', { to: laptop.id })
   // The phone's key no longer opens that slot, so we read it as the next device to take it.
-  const nextKey = crypto.getRandomValues(new Uint8Array(32))
-  const device = peerIdText(new Uint8Array(await crypto.subtle.digest('SHA-256', nextKey)))
-  const token = await createToken(TOKEN_SECRET, { userId: adaId })
-  await send(laptop.id, token, 'PUT', 'users/me', { device, replaces: [] })
-  expect(await stored(`deviceKey=${toBase64url(nextKey)}`)).toBe(0)
+  const next = await enrolOfflineDevice(laptop.id, adaId)
+  expect(await stored(next.proof)).toBe(0)
 })
 
 it("does not let a removed device's token enrol, remove or replace anything, nor another user remove a device", async () => {
@@ -159,10 +168,11 @@ it('needs a fresh token for a new device, but not for a listed one', async () =>
 it('replaces a device that is offline rather than an older one that is connected', async () => {
   const adaId = newUser('ada')
   const first = await withMailbox(adaId, 1)
-  const token = await createToken(TOKEN_SECRET, { userId: adaId })
-  const offline = [randomId(), randomId(), randomId()]
-  for (const device of offline)
-    await send(first.id, token, 'PUT', 'users/me', { device, replaces: [] })
+  const offline: string[] = []
+  for (let count = 0; count < 3; count++) {
+    const { device } = await enrolOfflineDevice(first.id, adaId)
+    offline.push(device)
+  }
   const kept = [await deviceOf(first), ...offline.slice(1)]
   const fifth = await openUser(edge.url, adaId, 5)
   const others = (await listDevices(fifth)).filter(
