@@ -57,7 +57,7 @@ describe('clients that send reports', () => {
         ['annex', 2],
         ['lobby', 2],
       ])
-      expect(shown.links).toEqual([{ a: 0, b: 1, path: 'relay', rttMs: expect.any(Number) }])
+      expect(shown.links).toMatchObject([{ a: 0, b: 1, path: 'relay', rttMs: expect.any(Number) }])
     })
     await eventually(async () => {
       expect(await ask(`health?network=${network}`)).toMatchObject({

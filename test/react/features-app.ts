@@ -4,6 +4,7 @@
 import { createElement as h, StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import type { Waypost } from '../../client/index.ts'
+import { mail } from '../../client/mail/index.ts'
 import * as hooks from '../../client/react.ts'
 import { connect } from '../support/connect.ts'
 
@@ -101,6 +102,7 @@ function Devices({ edge, name = '' }: Props) {
   const [waypost, { state, error, signOut, retry }] = hooks.useWaypost(edge, {
     token: () => fetch('/token'),
     identity: { name, secret: () => fetch('/secret') },
+    features: [mail],
   })
   const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
   const [devices, list] = hooks.useDevices(waypost)
@@ -116,6 +118,7 @@ function Login({ edge, name = '' }: Props) {
   const [waypost, { error, retry }] = hooks.useWaypost(edge, {
     token: () => fetch('/token'),
     identity: { name, secret: () => fetch('/secret') },
+    features: [mail],
   })
   const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
   return button(`${isOnline} ${error?.code}`, retry)
