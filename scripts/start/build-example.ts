@@ -1,28 +1,16 @@
 // Builds an example that has no server code, with the client's sources in place of the package.
 // Usage: node scripts/start/build-example.ts <name> <output folder>
 
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { build } from 'vite'
 import { filesOf } from '../../cli/examples.ts'
 import { installFolder } from '../install-folder.ts'
+import { packageSources } from '../package-sources.ts'
 import { root } from '../paths.ts'
 
 const [name, outDir] = process.argv.slice(2)
 if (name === undefined || outDir === undefined) {
   throw new Error('Name an example and an output folder.')
-}
-
-const { exports } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
-
-/** Resolves `waypost/react` to the file from which that export is built. */
-function resolveToSource(specifier: string): string | undefined {
-  if (!/^waypost(\/|$)/.test(specifier)) {
-    return undefined
-  }
-
-  const built: string | undefined = exports[specifier.replace('waypost', '.')]?.default
-  return built && join(root, built.replace(/^\.\/dist\/(.+)\.js$/, '$1.ts'))
 }
 
 const usesEditor = [...filesOf(name).values()].some((text) => text.includes("from '@tiptap/"))
@@ -36,6 +24,6 @@ await build({
   base: './',
   configFile: false,
   logLevel: 'error',
-  plugins: [{ name: 'waypost-sources', enforce: 'pre', resolveId: resolveToSource }],
+  plugins: [packageSources],
   build: { outDir },
 })

@@ -6,6 +6,7 @@ import type { Page } from 'playwright-core'
 import { renderSVG } from 'uqr'
 import { createServer, type ViteDevServer } from 'vite'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { packageSources } from '../../scripts/package-sources.ts'
 import { root } from '../../scripts/paths.ts'
 import { goesOffline, TestBrowser } from '../support/browser.ts'
 import { openClient } from '../support/clients.ts'
@@ -22,14 +23,7 @@ beforeAll(async () => {
     root: join(root, 'examples'),
     configFile: false,
     logLevel: 'error',
-    resolve: {
-      alias: [
-        { find: /^waypost\/react$/, replacement: join(root, 'client/react.ts') },
-        { find: /^waypost\/documents$/, replacement: join(root, 'client/documents/index.ts') },
-        { find: /^waypost\/users$/, replacement: join(root, 'client/users/api.ts') },
-        { find: /^waypost$/, replacement: join(root, 'client/index.ts') },
-      ],
-    },
+    plugins: [packageSources],
     server: {
       fs: { allow: [root] },
       proxy: {

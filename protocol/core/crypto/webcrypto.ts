@@ -40,7 +40,7 @@ export async function nativeSuite(
   if (supports === undefined) {
     const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
     await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
-  } else if (!supportsSuite(supports)) {
+  } else if (!subtle.getPublicKey || !supportsSuite(supports)) {
     throw new Error('WebCrypto lacks an algorithm')
   }
 

@@ -79,6 +79,7 @@ it('each call names the API that it needs and the browser lacks', async () => {
   const page = await browser.page()
   const connecting = `sdk.connect('${edge.url}')`
   const withIdentity = `sdk.connect('${edge.url}', { identity: 'ada' })`
+  const withCalls = `sdk.connect('${edge.url}', { features: [sdk.calls] })`
   for (const [name, call] of [
     ['Promise.withResolvers', connecting],
     ['AbortSignal.any', connecting],
@@ -89,7 +90,7 @@ it('each call names the API that it needs and the browser lacks', async () => {
     ['navigator.locks', withIdentity],
     [
       'globalThis.RTCPeerConnection',
-      `(await (await ${connecting}).join('a')).addMedia(new MediaStream())`,
+      `(await (await ${withCalls}).join('a')).addMedia(new MediaStream())`,
     ],
   ] as const) {
     const [owner, key] = name.split('.')
