@@ -23,6 +23,11 @@ afterAll(async () => {
  */
 const refuseKeys = (page: Page, which: 'all' | 'zero') =>
   page.evaluate((which) => {
+    // A browser that lacks Ed25519 would not claim to support it.
+    if (which === 'all') {
+      Reflect.deleteProperty(SubtleCrypto, 'supports')
+    }
+
     const { importKey } = SubtleCrypto.prototype
     crypto.subtle.importKey = ((...args: Parameters<typeof importKey>) =>
       args[2] === 'Ed25519' &&
