@@ -258,6 +258,11 @@ for (const { platform, partner } of PAIRS)
       await both((peer) => peer.closeRoutes())
     })
 
+    it('waypost/attachments stores a file that the other side downloads', async () => {
+      const texts = await both(async (peer, other, name) => other.download(await peer.upload(name)))
+      expect(texts).toEqual(['ada', 'bob'])
+    })
+
     // No push service can be reached from a test, and no user can grant the permission.
     it('waypost/push says why it cannot subscribe, and unsubscribes', async () => {
       expect(await ada.enablePush()).toMatch(

@@ -6,6 +6,7 @@
 // package.
 
 import { type Agreement, openAgreement, verifyDecision } from '../../../client/agreement/index.ts'
+import { type Attachment, attachments } from '../../../client/attachments.ts'
 import { type Compute, openCompute } from '../../../client/compute/index.ts'
 import { configure, type HeldLink, hold } from '../../../client/connections/index.ts'
 import { type Dag, openDag, verifyVertex } from '../../../client/dag/index.ts'
@@ -28,8 +29,8 @@ import {
   findUser,
   listDevices,
   recoveryPhraseSecret,
-} from '../../../client/users/api.ts'
-import { connect } from '../../support/connect.ts'
+} from '../../../client/users.ts'
+import { connect } from './connect.ts'
 
 /** The parts that differ between a page and a process. */
 export interface Environment {
@@ -161,6 +162,12 @@ export const actions = {
   sendPrivately: async (text: string, to: string) =>
     void (await routes.channel('tips').send(text, { to })),
   closeRoutes: () => routes.close(),
+
+  upload: (text: string) => attachments.upload(waypost, new File([text], 'note.txt')),
+  async download(attachment: Attachment) {
+    const file = await attachments.download(waypost, attachment)
+    return file.text()
+  },
 
   enablePush: async () => codeOf(enablePush(waypost, await environment.registerServiceWorker())),
   disablePush: () => disablePush(waypost),

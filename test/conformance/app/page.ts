@@ -2,7 +2,7 @@
 
 import { createElement } from 'react'
 import { createRoot } from 'react-dom/client'
-import { connect } from '../../support/connect.ts'
+import { connect } from './connect.ts'
 import { actions, errors, expose, received, room, waypost } from './actions.ts'
 import { Roster } from './roster.ts'
 
