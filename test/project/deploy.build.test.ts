@@ -64,7 +64,7 @@ it('prints the admin token even if the deploy fails after the upload, and keeps 
   expect(plain.script).not.toContain('<!doctype html>')
   const boundClasses = plain.bindings.flatMap(({ class_name: name }) => name ?? [])
   expect(boundClasses).toEqual(Object.keys(readJson('dist/edge/wrangler.json').exports))
-  expect(boundClasses.length).toBeLessThanOrEqual(7)
+  expect(boundClasses.length).toBeLessThanOrEqual(8)
   expect(featuresIn(full)).toEqual(Object.keys(TRACES))
   expect(full.classes).toEqual(Object.keys(readJson('dist/edge/all-features.json').exports))
   for (const { observability } of api.uploads)

@@ -2,8 +2,8 @@
 
 import { createElement } from 'react'
 import { createRoot } from 'react-dom/client'
-import { connect } from './connect.ts'
 import { actions, errors, expose, received, room, waypost } from './actions.ts'
+import { connect } from './connect.ts'
 import { Roster } from './roster.ts'
 
 addEventListener('error', ({ message }) => errors.push(message))
