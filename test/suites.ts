@@ -84,7 +84,7 @@ const INTEGRATION = [
   // Access control and recovery from a theft.
   '**/{access,attacks,closed-edge}.client',
   'core/{access,admission,secure-link}/*.client',
-  'documents/{attachments,evasion,peer-rights,sharing,tokens}.client',
+  'documents/{attachments,evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/{removed-device,stale-sockets}.client',
   'server/*.{build,client}',
   'server/room-attachments.client',

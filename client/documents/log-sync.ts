@@ -118,7 +118,7 @@ interface SyncRequest {
 class UnwantedCheckpoint extends Error {}
 
 const RESTART_MS = 1_000
-/** How many keys of a room's document we try in a row. Several rotations can follow each other. */
+/** How often in a row the server may fail to supply another key of a room, before we pause. */
 const RENEWALS_MAX = 4
 /**
  * How long a client waits after the edge has refused its checkpoint, because merging is expensive.
@@ -164,7 +164,7 @@ export class LogSync {
    * finally our own again.
    */
   #denials: (Denial | undefined)[] = []
-  /** How often we have asked for a room's key since the edge last accepted one. */
+  /** How often we have asked for a room's key since we got a new one, or the edge accepted ours. */
   #renewals = 0
   #readProblem: DocumentProblem | undefined
   #writeProblem: DocumentProblem | undefined
@@ -624,6 +624,7 @@ export class LogSync {
       return connection.send(this.readFrame)
     }
 
+    const deniedId = membership.self.id
     this.#renewals += 1
     try {
       await membership.renewGroup(group)
@@ -641,7 +642,11 @@ export class LogSync {
     }
 
     connection.check()
-    if (this.#renewals % RENEWALS_MAX === 0) {
+
+    // Any number of rotations can follow each other, so a new key is always worth trying.
+    if (!equalBytes(membership.self.id, deniedId)) {
+      this.#renewals = 0
+    } else if (this.#renewals % RENEWALS_MAX === 0) {
       return this.#pause('refused', deniedKeyRefusal())
     }
     connection.send(this.readFrame)

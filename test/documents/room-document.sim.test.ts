@@ -1,6 +1,6 @@
 // A room's document in virtual time: rotations, roles, and users who misuse the key of their group.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import type { Replica } from '../../client/documents/replica.ts'
 import { encodeCbor } from '../../protocol/core/base/cbor.ts'
@@ -48,6 +48,51 @@ it.each([1, 2, 3])(
     expect(document.edge.errors).toEqual([])
   },
 )
+
+it.each([1, 2, 3, 4, 7])(
+  'catches up at once after %i keys that were each rotated on their way to the device',
+  async (outdatedKeys) => {
+    const room = await SimulatedRoom.create(1)
+    const bob = await room.enter('bob', 'write')
+    const carol = await room.enter('carol', 'write')
+
+    let arrival = Promise.withResolvers<void>()
+    const { membership } = replicaOf(carol)
+    const renewGroup = membership.renewGroup.bind(membership)
+    const slowRenewal = vi.spyOn(membership, 'renewGroup').mockImplementation(async (group) => {
+      await renewGroup(group)
+      await arrival.promise
+    })
+
+    await room.rotate()
+    for (let count = 0; count < outdatedKeys; count++) {
+      await room.rotate()
+      arrival.resolve()
+      arrival = Promise.withResolvers()
+      await room.document.pass(3_000)
+    }
+
+    lines(bob).push(['saved'])
+    await room.document.settle([bob])
+    slowRenewal.mockRestore()
+    arrival.resolve()
+    await room.document.pass(3_000)
+
+    expect(replicaOf(carol).log.refusal).toBeUndefined()
+    expect(read(carol)).toEqual(['saved'])
+  },
+)
+
+it('pauses if the server keeps supplying a key that the edge denies', async () => {
+  const room = await SimulatedRoom.create(1)
+  const { membership, log } = replicaOf(await room.enter('bob', 'write'))
+  const renewal = vi.spyOn(membership, 'renewGroup').mockResolvedValue()
+
+  await room.rotate()
+
+  expect(renewal).toHaveBeenCalledTimes(4)
+  expect(log.refusal).toMatchObject({ error: { code: 'unverified' }, isPermanent: false })
+})
 
 it('keeps the role and the edits while the server cannot supply the next key', async () => {
   const room = await SimulatedRoom.create(1)
