@@ -2,22 +2,21 @@
 // the new socket finds that out. Other members would save the device's live edits meanwhile.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import type { TestEdge } from '../../cli/test-edge.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import type { GrantStatus } from '../../protocol/core/access/grant.ts'
 import { documentFrame } from '../../protocol/documents/frames.ts'
-import { startCloudEdge } from '../support/cloud-edge.ts'
+import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { newUser, openUser } from '../support/users.ts'
 import { accessOf, rawSocket } from './helpers.ts'
 
-let edge: TestEdge
+let edge: LocalEdge
 beforeAll(async () => {
   const entry = 'test/documents/first-check.edge.ts'
-  edge = await startCloudEdge({ entry, vars: { TOKEN_SECRET }, cloud: { latencyMs: 0 } })
+  edge = await LocalEdge.start({ entry, vars: { TOKEN_SECRET } })
 }, 90_000)
-afterAll(() => edge.close())
+afterAll(() => edge.stop())
 
 const answerChecks = (answer: GrantStatus | 'held') => fetch(`${edge.url}/checks?answer=${answer}`)
 
@@ -66,6 +65,7 @@ it('relays the live edits of a new socket, in order, once its grant has proved v
 
 it.each(['revoked', 'busy'] as const)('drops them if the check answers %s', async (status) => {
   const { member, suspect, relayedEdits } = await editDuringCheck()
+  expect(relayedEdits()).toEqual([])
 
   await answerChecks(status)
   await suspect.closed
