@@ -126,6 +126,41 @@ it('has a new key when a revocation resolves, and the others go on with the same
   expect((await keyOf(mallory, room)).self.id).toEqual(oldKey.self.id)
 })
 
+it('reports no error if the client closes while it asks for the next key', async () => {
+  const [room, userId] = [newRoom(), newUser('mallory')]
+  const mallory = await openDocument(await visitor({ userId }), { room })
+  await mallory.close()
+  const waypost = await visitor({ userId: newUser('ada') })
+  const board = await openDocument(waypost, { room })
+  await board.sync()
+
+  const reportError = vi.fn()
+  vi.stubGlobal('reportError', reportError)
+  onTestFinished(() => {
+    vi.unstubAllGlobals()
+  })
+
+  const realFetch = fetch
+  const asked = Promise.withResolvers<void>()
+  vi.stubGlobal('fetch', (url: URL, init: RequestInit) => {
+    if (!String(url).includes('/document?')) {
+      return realFetch(url, init)
+    }
+
+    asked.resolve()
+    return sleep(60_000, init.signal as AbortSignal)
+  })
+
+  await backend().revoke(userId)
+  await asked.promise
+  const otherRequest = codeOf(hostOf(waypost, 'documents').edge.fetch('v1/rooms/other/document'))
+  await waypost.close()
+  await sleep(0)
+
+  expect(reportError).not.toHaveBeenCalled()
+  expect(await otherRequest).toBe('closed')
+})
+
 it('does not give the next key to a request that was admitted before the revocation', async () => {
   const [room, userId] = [newRoom(), newUser('mallory')]
   const token = await createToken(TOKEN_SECRET, { userId, issuedAt: new Date(Date.now() - 2_000) })

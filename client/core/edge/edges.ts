@@ -1,6 +1,7 @@
 // Manages a client's edges, one of which is in use at a time. Without the feature `failover`,
 // there is only one.
 
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { EDGES_MAX } from '../../../protocol/core/failover/limits.ts'
 import { Listeners } from '../base/listeners.ts'
 import type { EdgeStatus } from '../base/types.ts'
@@ -155,7 +156,8 @@ export class Edges {
   }
 
   close(): void {
-    this.#closing.abort()
+    // Pending requests reject with this reason, and their callers take any other type for a bug.
+    this.#closing.abort(new WaypostError('closed', 'this Waypost is closed'))
     this.client.tokens?.close()
     this.failover?.close()
   }
