@@ -98,7 +98,6 @@ export { solve, solveChallenge } from './edge/proof-of-work.ts'
 export { openSuite } from './identity/identity.ts'
 
 // Direct connections other than the core's own, such as TCP in Node and calls.
-export { bothEnds } from './base/path.ts'
 export { HandshakeLimit } from './link/handshake-tasks.ts'
 export {
   type Connector,

@@ -4,9 +4,8 @@
 
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
-import type { Binding } from '../../protocol/core/session/handshake/channel-binding.ts'
-import type { Role } from '../../protocol/core/session/handshake/session.ts'
 import { fingerprintOf } from '../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
+import type { Ends } from '../../protocol/core/webrtc/negotiation/binding.ts'
 import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/machine.ts'
 import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
@@ -16,12 +15,7 @@ import {
   type Transport,
   transportsBetween,
 } from '../../protocol/node/transports.ts'
-import {
-  bothEnds,
-  type DirectPath,
-  type DirectPathListener,
-  type IceServers,
-} from '../core/index.ts'
+import type { DirectPath, DirectPathListener, IceServers } from '../core/index.ts'
 import type { NodeOptions } from './api.ts'
 import type { FrameSocket } from './frame-socket.ts'
 import type { PublicHost } from './local-addresses.ts'
@@ -51,7 +45,6 @@ export interface PathOwner {
 }
 
 export class NodePath implements DirectPath {
-  readonly via = 'webrtc'
   readonly listener: DirectPathListener
   /** Undefined until the path is open. */
   transport: Transport | undefined
@@ -131,15 +124,10 @@ export class NodePath implements DirectPath {
     })
   }
 
-  readFingerprints(): boolean {
-    return this.#ends().every((end) => end !== undefined)
-  }
-
-  binding(role: Role): Binding {
+  /** The ends depend on which transport opens, so they are not known any earlier. */
+  readEnds(): Ends | undefined {
     const [ours, theirs] = this.#ends()
-    if (ours === undefined || theirs === undefined)
-      throw new TypeError('binding: the connection is not open')
-    return { kind: 'dtls', ...bothEnds(role, ours, theirs) }
+    return ours && theirs && { ours, theirs }
   }
 
   send(channel: ChannelName, bytes: Uint8Array): void {
@@ -214,7 +202,7 @@ export class NodePath implements DirectPath {
     socket.onClose = () => this.giveUp()
     socket.onFrame = (kind, bytes) => {
       if (kind === 'control' || kind === 'bulk' || kind === 'gossip')
-        this.listener.received(this, kind, bytes)
+        this.listener.received(kind, bytes)
       else socket.close()
     }
     this.#rtc?.close()
@@ -229,7 +217,7 @@ export class NodePath implements DirectPath {
         this.usesTurn = rtc.usesTurn
         this.#opened('webrtc')
       },
-      received: (channel, bytes) => this.listener.received(this, channel, bytes),
+      received: (channel, bytes) => this.listener.received(channel, bytes),
       closed: () => this.giveUp(),
     })
     return rtc

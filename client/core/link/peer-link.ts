@@ -627,6 +627,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         else if (this.#negotiation !== undefined)
           this.#runner.dispatch({ kind: 'pathUp', path, health: this.#negotiation.health })
         this.#sendEarly()
+        this.#negotiation?.secured()
       },
       pathDown: (path) => this.#runner.dispatch({ kind: 'pathDown', path }),
       dropped: (reason) => this.dropped(reason),

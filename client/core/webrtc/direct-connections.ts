@@ -6,11 +6,11 @@ import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { DeclineReason } from '../../../protocol/core/wire/frame-registry.ts'
 import { nowMs } from '../base/clock.ts'
 import type { TurnStatus } from '../base/types.ts'
-import type { DirectExtensions } from './direct-path.ts'
+import type { Connector, DirectExtensions } from './direct-path.ts'
 import { IceServers, type IceSource } from './ice-servers.ts'
 import { LocalNetwork } from './local-network.ts'
 import { Negotiation, type NegotiationLink } from './negotiation.ts'
-import { BROWSER_CONNECTOR } from './webrtc-path.ts'
+import { browserConnector } from './webrtc-path.ts'
 
 // `connect()` needs this if the application brings its own ICE servers.
 export { checkedIceServers } from './ice-servers.ts'
@@ -46,13 +46,16 @@ type Client = { readonly features: { readonly extensions: DirectExtensions } | u
 /** Creates the direct connections of a client. */
 export function connectionsOf(parts: Parts, links: LinkTable, of: Client) {
   const extensions = () => of.features?.extensions ?? {}
-  return new DirectConnections({ ...parts, custom: parts.iceServers, links, extensions })
+  const direct = new DirectConnections({ ...parts, custom: parts.iceServers, links, extensions })
+  direct.prepare()
+  return direct
 }
 
 export class DirectConnections {
   readonly #options: DirectOptions
   readonly #servers: IceServers
   readonly #network: LocalNetwork
+  readonly #browserConnector = browserConnector()
   readonly #negotiations = new WeakMap<ConnectableLink, Negotiation>()
 
   constructor(options: DirectOptions) {
@@ -63,6 +66,21 @@ export class DirectConnections {
       this.#servers,
       () => options.extensions().connector,
     )
+  }
+
+  /** A client that never connects directly must not contact a STUN server either. */
+  prepare(): void {
+    const { notDirect, edges } = this.#options
+    if (notDirect !== undefined) {
+      return
+    }
+
+    const { closed, failures } = edges.client
+    this.#connector.prepare?.(this.#servers, closed).catch(failures.reporter('preparing WebRTC'))
+  }
+
+  get #connector(): Connector {
+    return this.#options.extensions().connector ?? this.#browserConnector
   }
 
   /**
@@ -84,7 +102,7 @@ export class DirectConnections {
       },
       this.#servers,
       this.#network,
-      this.#options.extensions().connector ?? BROWSER_CONNECTOR,
+      this.#connector,
     )
     this.#negotiations.set(link, negotiation)
     return negotiation
@@ -135,11 +153,11 @@ export class DirectConnections {
    */
   #isAtLimit({ isVisible }: ConnectableLink): boolean {
     const { links, extensions } = this.#options
-    const { connector = BROWSER_CONNECTOR, featureLinksMax = FEATURE_LINKS_MAX } = extensions()
+    const { featureLinksMax = FEATURE_LINKS_MAX } = extensions()
     const connecting = [...links.all.values()].filter(
       (other) => other.isConnecting && (other.isVisible || !isVisible),
     )
-    return connecting.length >= (isVisible ? connector.connectionsMax : featureLinksMax)
+    return connecting.length >= (isVisible ? this.#connector.connectionsMax : featureLinksMax)
   }
 
   /**

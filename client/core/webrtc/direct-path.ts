@@ -2,6 +2,7 @@
 // WebRTC, and a feature can supply other transports.
 
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
+import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { Path } from '../base/path.ts'
@@ -22,13 +23,10 @@ export const DATA_CHANNELS = {
  * One connection, from its offer until it is closed. Its methods perform the effects of the
  * negotiation machine.
  */
-export interface DirectPath extends Path {
+export interface DirectPath extends Pick<Path, 'send' | 'giveUp'> {
   readonly usesTurn: boolean
-  /**
-   * Called when the connection opens. Returns false if the session descriptions lack an unambiguous
-   * fingerprint for either end.
-   */
-  readFingerprints(): boolean
+  /** Returns undefined unless the descriptions identify both ends unambiguously. */
+  readEnds(): Ends | undefined
   makeOffer(round: number, restart: boolean): void
   acceptOffer(round: number, sdp: string): void
   acceptAnswer(sdp: string): void
@@ -40,7 +38,12 @@ export interface DirectPathListener {
   readonly endpoint: Endpoint
   /** Passes an input to the negotiation machine. */
   input(input: NegotiationInput): void
-  received(path: DirectPath, channel: ChannelName, bytes: Uint8Array): void
+  /**
+   * Called whenever an offer and its answer have been applied. A connection that learns its ends
+   * only when it opens does not call this.
+   */
+  described(): void
+  received(channel: ChannelName, bytes: Uint8Array): void
   /** Returns the host of the only TURN server to use, if the peers have chosen one. */
   turnServer(): string | undefined
   /** Called when the connection turns out to use either peer's TURN server. */
@@ -77,5 +80,7 @@ export interface Connector {
    * detects it with WebRTC.
    */
   detectNat?(stunUrls: readonly string[]): Promise<NatType>
+  /** Does the work of a first connection ahead of time. */
+  prepare?(servers: IceServers, closed: AbortSignal | undefined): Promise<void>
   create(id: number, servers: IceServers, listener: DirectPathListener): DirectPath
 }

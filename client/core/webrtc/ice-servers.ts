@@ -98,6 +98,11 @@ export class IceServers {
     return this.#usesEdgeTurn && this.prices.turnCents <= this.prices.centsMax
   }
 
+  get hasOnlyStunForLinks(): boolean {
+    const urls = this.forLinks().flatMap((server) => server.urls)
+    return !this.hasTurnForLinks && urls.every((url) => url.startsWith('stun:'))
+  }
+
   get prices(): PathInfo {
     return (this.isCustom ? undefined : this.#source.edges.current.info?.paths) ?? DEFAULT_PATH_INFO
   }

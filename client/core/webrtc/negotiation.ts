@@ -1,10 +1,9 @@
 // Establishes direct paths to one endpoint of a peer. It runs the negotiation machine and manages
 // the browser's connections.
 
-import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { LinkSettings } from '../../../protocol/core/link/limits.ts'
-import type { ChannelName } from '../../../protocol/core/link/machine.ts'
 import { PathHealth } from '../../../protocol/core/link/path-health.ts'
+import { isBindingMessage } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import {
   type NegotiationConfig,
   type NegotiationEffect,
@@ -17,28 +16,17 @@ import { encode, tryDecode } from '../../../protocol/core/wire/frames.ts'
 import { nowMs } from '../base/clock.ts'
 import { MachineRunner } from '../base/machine-runner.ts'
 import type { DirectStatus, Endpoint } from '../base/types.ts'
+import { type BindingLink, BoundPath } from './bound-path.ts'
 import type { Connector, DirectPath } from './direct-path.ts'
 import type { IceServers } from './ice-servers.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { ProfileExchange } from './profile-exchange.ts'
 
-export interface NegotiationLink extends Endpoint {
+export interface NegotiationLink extends Endpoint, BindingLink {
   /** False if only features use the link. */
   readonly isVisible: boolean
   readonly settings: LinkSettings
-  /**
-   * The secure link, which uses the direct path while it is open and receives everything that
-   * arrives on it.
-   */
-  readonly secure: {
-    addPath(path: DirectPath): void
-    removePath(path: DirectPath): void
-    receive(path: DirectPath, channel: ChannelName, bytes: Uint8Array): void
-  }
   readonly canSignal: boolean
-  /** Sends a signal to the endpoint, through a room. */
-  signal(payload: Uint8Array): void
-  dropped(reason: DropReason): void
   wake(): void
 }
 
@@ -61,6 +49,7 @@ export class Negotiation {
   readonly #profiles: ProfileExchange
   readonly #connector: Connector
   #path: DirectPath | undefined
+  #bound: BoundPath | undefined
 
   constructor(
     link: NegotiationLink,
@@ -116,7 +105,17 @@ export class Negotiation {
     return this.#path !== undefined
   }
 
+  /** Called when the link has keys, which a join from the peer may be waiting for. */
+  secured(): void {
+    this.#bound?.dispatch({ kind: 'wake' })
+  }
+
   signalled(payload: Uint8Array): void {
+    if (isBindingMessage(payload)) {
+      this.#bound?.dispatch({ kind: 'received', bytes: payload.slice(), via: 'signal' })
+      return
+    }
+
     // If we would decline this peer's offer, we must not send it any information about our network.
     const isDeclined = !this.isConnecting && this.#config.declineReason() !== undefined
     if (payload[0] === PROFILE_SIGNAL) {
@@ -159,6 +158,7 @@ export class Negotiation {
   close(): void {
     this.#runner.dispatch({ kind: 'close' })
     this.#runner.stop()
+    this.#profiles.close()
   }
 
   #perform(effect: NegotiationEffect): void {
@@ -175,6 +175,8 @@ export class Negotiation {
       case 'addCandidates':
         return path?.addCandidates(effect.candidates)
       case 'destroy':
+        this.#bound?.close()
+        this.#bound = undefined
         path?.close()
         this.#path = undefined
         return
@@ -184,9 +186,9 @@ export class Negotiation {
         return this.#link.signal(encode(effect.frame))
       case 'opened':
         this.#profiles.ended(true)
-        return path?.readFingerprints() ? this.#link.secure.addPath(path) : path?.giveUp()
+        return this.#bound?.dispatch({ kind: 'opened', ends: path?.readEnds() })
       case 'lost':
-        return path && this.#link.secure.removePath(path)
+        return this.#bound?.close()
       case 'failed':
         // `status()` shows the reason. The machine tries again later.
         if (effect.reason === 'no-path' || effect.reason === 'ice-failed')
@@ -230,8 +232,10 @@ export class Negotiation {
         turnServer: () => this.#profiles.turnServer,
         usesTurn: () => this.#profiles.usesTurn(),
         skipIfUnlikely: () => this.#profiles.skipIfUnlikely(),
-        received: (path, channel, bytes) => this.#link.secure.receive(path, channel, bytes),
+        described: () => this.#bound?.dispatch({ kind: 'described', ends: this.#path?.readEnds() }),
+        received: (channel, bytes) => this.#bound?.receive(channel, bytes),
       })
+      this.#bound = new BoundPath(this.#link, this.#path)
     } catch {
       // The browser refused to create the connection, because the page has too many connections or
       // an ICE server is invalid.

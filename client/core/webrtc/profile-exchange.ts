@@ -1,7 +1,7 @@
 // Exchanges network profiles with one peer, and uses them to decide whether to skip a direct
 // attempt, and which TURN server to use. See protocol/core/webrtc/paths/README.md.
 
-import { EXPLORED_SHARE } from '../../../protocol/core/webrtc/paths/limits.ts'
+import { EXPLORED_SHARE, PROBE_DELAY_MS } from '../../../protocol/core/webrtc/paths/limits.ts'
 import {
   encodeProfile,
   fastestServer,
@@ -11,6 +11,7 @@ import {
   serversToTime,
   skipReason,
 } from '../../../protocol/core/webrtc/paths/profile.ts'
+import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
 import type { IceServers } from './ice-servers.ts'
 import type { LocalNetwork } from './local-network.ts'
 
@@ -43,6 +44,8 @@ export class ProfileExchange {
   #firstOpened: boolean | undefined
   #wasOpen = false
   #hasSent = false
+  #sentNat: Profile['nat']
+  #probeAlarm: Alarm | undefined
 
   constructor(network: LocalNetwork, servers: IceServers, listener: ProfileListener) {
     this.#network = network
@@ -51,14 +54,28 @@ export class ProfileExchange {
   }
 
   /**
-   * Called before we send the offer or answer for an attempt. The attempt does not wait for the NAT
-   * measurement.
+   * Called before we send the offer or answer for an attempt. The first NAT measurement needs a
+   * connection of its own, which would slow the attempt down, so it starts only when the attempt
+   * has ended or is taking long.
    */
   attempting(): void {
-    const { nat } = this.#network.profile
     this.#send()
+    if (this.#network.nat === undefined) {
+      this.#probeAlarm ??= setAlarm(nowMs() + PROBE_DELAY_MS, () => this.#measure())
+    } else {
+      this.#measure()
+    }
+  }
+
+  close(): void {
+    this.#probeAlarm?.cancel()
+    this.#probeAlarm = undefined
+  }
+
+  #measure(): void {
+    this.close()
     void this.#network.measure().then(() => {
-      if (this.#network.profile.nat !== nat) this.#send()
+      if (this.#network.profile.nat !== this.#sentNat) this.#send()
       this.#decide()
     })
   }
@@ -67,6 +84,9 @@ export class ProfileExchange {
     this.#firstOpened ??= opened
     this.#wasOpen ||= opened
     if (!opened) this.turnServer = undefined // The server may be down.
+    if (this.#probeAlarm !== undefined) {
+      this.#measure()
+    }
     this.#decide()
   }
 
@@ -136,5 +156,6 @@ export class ProfileExchange {
     const isEmpty = own.site === undefined && this.#turnScores === undefined
     if (!isEmpty || this.#hasSent) this.#listener.signal(encodeProfile(profile))
     this.#hasSent ||= !isEmpty
+    this.#sentNat = own.nat
   }
 }

@@ -4,16 +4,14 @@
 
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
 import type { ChannelName } from '../../../protocol/core/link/machine.ts'
-import type { Binding } from '../../../protocol/core/session/handshake/channel-binding.ts'
-import type { Role } from '../../../protocol/core/session/handshake/session.ts'
 import { fingerprintOf } from '../../../protocol/core/session/key-exchange/dtls-fingerprint.ts'
+import type { Ends } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import {
   CHANNEL_HIGH_BYTES,
   CHANNEL_LOW_BYTES,
   CONNECTIONS_MAX,
 } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import type { NegotiationInput } from '../../../protocol/core/webrtc/negotiation/machine.ts'
-import { bothEnds } from '../base/path.ts'
 import {
   type Connector,
   DATA_CHANNELS,
@@ -22,17 +20,21 @@ import {
 } from './direct-path.ts'
 import { withCurrentRole, withLowHostPriority } from './ice-restarts.ts'
 import type { IceServers } from './ice-servers.ts'
+import { SpareConnection } from './spare-connection.ts'
 
 const NAMES = Object.keys(DATA_CHANNELS) as ChannelName[]
 
-export const BROWSER_CONNECTOR: Connector = {
-  connectionsMax: CONNECTIONS_MAX,
-  accepts: (offer) => /^m=/m.test(offer),
-  create: (id, servers, listener) => new WebRtcPath(id, servers, listener),
+export function browserConnector(): Connector {
+  const spare = new SpareConnection()
+  return {
+    connectionsMax: CONNECTIONS_MAX,
+    accepts: (offer) => /^m=/m.test(offer),
+    prepare: (servers, closed) => spare.prepare(servers, closed),
+    create: (id, servers, listener) => new WebRtcPath(id, servers, listener, spare.take()),
+  }
 }
 
 class WebRtcPath implements DirectPath {
-  readonly via = 'webrtc'
   readonly id: number
   usesTurn = false
   readonly #pc: RTCPeerConnection
@@ -45,17 +47,22 @@ class WebRtcPath implements DirectPath {
    */
   readonly #waiting: Record<ChannelName, Uint8Array[]> = { control: [], bulk: [], gossip: [] }
   readonly #steps = new SerialQueue()
-  /** Our certificate's fingerprint, and the peer's. */
-  #fingerprints: readonly [Uint8Array, Uint8Array] | undefined
   #over = false
 
-  constructor(id: number, servers: IceServers, listener: DirectPathListener) {
+  constructor(
+    id: number,
+    servers: IceServers,
+    listener: DirectPathListener,
+    spare: RTCPeerConnection | undefined,
+  ) {
     this.id = id
     this.#listener = listener
     this.#servers = servers
-    this.#pc = new RTCPeerConnection({
-      iceServers: servers.forLinks(listener.turnServer()) as RTCIceServer[],
-    })
+    this.#pc =
+      spare ??
+      new RTCPeerConnection({
+        iceServers: servers.forLinks(listener.turnServer()) as RTCIceServer[],
+      })
     this.#unfollow = servers.follow(() => this.#renewed())
     this.#pc.onicecandidate = ({ candidate }) => {
       this.#input({
@@ -73,21 +80,14 @@ class WebRtcPath implements DirectPath {
   }
 
   /**
-   * Reads the certificate fingerprints from both session descriptions. Returns false unless each
-   * description has exactly one fingerprint, because the session keys must be bound to one
-   * certificate on each end.
+   * Each description must have exactly one fingerprint, because the session keys must be bound to
+   * one certificate on each end.
    */
-  readFingerprints(): boolean {
+  readEnds(): Ends | undefined {
     const { localDescription, remoteDescription } = this.#pc
     const ours = fingerprintOf(localDescription?.sdp ?? '')
     const theirs = fingerprintOf(remoteDescription?.sdp ?? '')
-    if (ours !== undefined && theirs !== undefined) this.#fingerprints = [ours, theirs]
-    return this.#fingerprints !== undefined
-  }
-
-  binding(role: Role): Binding {
-    if (this.#fingerprints === undefined) throw new TypeError('binding: the connection is not open')
-    return { kind: 'dtls', ...bothEnds(role, ...this.#fingerprints) }
+    return ours && theirs && { ours, theirs }
   }
 
   giveUp(): void {
@@ -112,11 +112,15 @@ class WebRtcPath implements DirectPath {
       await this.#pc.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#pc) })
       await this.#pc.setLocalDescription(await this.#pc.createAnswer())
       this.#described('answer', round)
+      this.#roundApplied()
     })
   }
 
   acceptAnswer(sdp: string): void {
-    this.#do(() => this.#pc.setRemoteDescription({ type: 'answer', sdp }))
+    this.#do(async () => {
+      await this.#pc.setRemoteDescription({ type: 'answer', sdp })
+      this.#roundApplied()
+    })
   }
 
   addCandidates(candidates: readonly string[]): void {
@@ -128,14 +132,14 @@ class WebRtcPath implements DirectPath {
   }
 
   /**
-   * Ordered channels queue data that does not fit into the browser's buffer, whereas a datagram
-   * that does not fit is dropped.
+   * Ordered channels queue data that the browser cannot take yet, whereas a datagram is dropped.
+   * That includes a reply to a record that arrived on one channel before the others had opened.
    */
   send(name: ChannelName, bytes: Uint8Array): void {
     const channel = this.#channels[name]
-    if (channel.readyState !== 'open') return
     const waiting = this.#waiting[name]
-    if (waiting.length > 0 || channel.bufferedAmount > CHANNEL_HIGH_BYTES) {
+    const isReady = channel.readyState === 'open' && channel.bufferedAmount <= CHANNEL_HIGH_BYTES
+    if (waiting.length > 0 || !isReady) {
       if (name !== 'gossip') waiting.push(bytes)
       return
     }
@@ -185,6 +189,7 @@ class WebRtcPath implements DirectPath {
     channel.binaryType = 'arraybuffer'
     channel.bufferedAmountLowThreshold = CHANNEL_LOW_BYTES
     channel.onopen = () => {
+      this.#drain(name)
       if (NAMES.every((each) => this.#channels[each].readyState === 'open')) {
         this.#input({ kind: 'channelsOpen', connection: this.id })
       }
@@ -193,7 +198,7 @@ class WebRtcPath implements DirectPath {
     channel.onbufferedamountlow = () => this.#drain(name)
     channel.onmessage = ({ data }: MessageEvent<unknown>) => {
       if (!this.#over && data instanceof ArrayBuffer)
-        this.#listener.received(this, name, new Uint8Array(data))
+        this.#listener.received(name, new Uint8Array(data))
     }
     return channel
   }
@@ -227,6 +232,12 @@ class WebRtcPath implements DirectPath {
         round,
         sdp: withLowHostPriority(sdp),
       })
+  }
+
+  #roundApplied(): void {
+    if (!this.#over) {
+      this.#listener.described()
+    }
   }
 
   #stateChanged(): void {

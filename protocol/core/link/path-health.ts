@@ -175,11 +175,13 @@ export class PathHealth {
     return this.#roundTripMs === undefined ? {} : { jitterMs: this.#jitterMs, loss: this.#loss }
   }
 
+  /** The path is used at once, because opening it has taken a round trip on it. */
   opened(nowMs: number): void {
     this.#choice.opened()
     // The peer may have a new link, which numbers its datagrams from the start.
     this.#receiver = new DatagramReceiver()
-    this.#state = { kind: 'silent' }
+    this.#state = { kind: 'alive', sinceMs: nowMs }
+    this.markActive(nowMs)
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#receivedAtMs = nowMs
     this.#owedSinceMs = undefined
@@ -197,13 +199,13 @@ export class PathHealth {
     this.#owedSinceMs = undefined
   }
 
-  /** Records an incoming frame. Returns true if it ended a silence on the direct path. */
+  /** Records an incoming frame. Returns true if it is the direct path's first, or ends a silence. */
   received(path: PathName, frame: Frame | undefined, nowMs: number): boolean {
     this.#count(frame, nowMs)
     if (path === 'relay' || this.#state.kind === 'down') return false
     this.#receivedAtMs = nowMs
     if (frame?.kind === 'linkAck' || frame?.kind === 'linkPong') this.#unansweredSinceMs = undefined
-    if (this.#state.kind !== 'silent') return false
+    if (this.#state.kind !== 'silent' && this.#everAlive) return false
     const forMs = backoffMs(this.#relapses - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
     this.#state = this.#everAlive
       ? { kind: 'proving', untilMs: nowMs + forMs }
@@ -315,8 +317,8 @@ export class PathHealth {
 
     // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
     // comparison with the relay more likely, and that comparison measures the loss.
-    const directMs =
-      this.#state.kind === 'alive' ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
+    const hasAnswered = this.#state.kind === 'alive' && this.#everAlive
+    const directMs = hasAnswered ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
     const token = this.#choice.check(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
       this.#owedSinceMs ??= nowMs

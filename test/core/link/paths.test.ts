@@ -57,17 +57,21 @@ describe('streams', () => {
 })
 
 describe('a direct path', () => {
-  it('is used only after it has delivered something', () => {
+  it('is used as soon as it opens, and abandoned without loss if it never answers', () => {
     const world = new World()
     world.opens('relay')
     world.passes = (_from, _frame, path) => path !== 'webrtc'
     world.opens('webrtc')
-    world.after(10_000)
-    expect(world.a.machine.path).toBe('relay')
+    expect(world.a.machine.path).toBe('webrtc')
+
+    world.sends(world.a, 'first')
+    world.after(PATH_SILENCE_MS + 100)
+    expect(world.b.delivered).toEqual([{ lane: 'control', text: 'first', via: 'relay' }])
+
     world.passes = () => true
     world.after(PATH_SILENCE_MS + 100)
     expect(world.a.machine.path).toBe('webrtc')
-    expect(world.a.direct).toEqual(['directResponsive'])
+    expect(world.a.direct).toEqual(['directSilent', 'directResponsive'])
   })
 
   it('is abandoned without losing messages when it goes silent, and is used again when it recovers', () => {

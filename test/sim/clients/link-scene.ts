@@ -1,6 +1,6 @@
 // A few whole clients with direct connections, which a test leads step by step in virtual time.
 
-import type { Room, Waypost } from '../../../client/index.ts'
+import type { ConnectOptions, Room, Waypost } from '../../../client/index.ts'
 import { World } from '../simulator.ts'
 import { compileProduct } from './bundle.ts'
 import { Faults } from './faults.ts'
@@ -53,12 +53,14 @@ export class LinkScene<Exports = unknown> implements Stage {
 
   count(): void {}
 
-  async connect(): Promise<Tab> {
+  async connect(options?: ConnectOptions): Promise<Tab> {
     const page = new Page(`c${this.#pages.length}`, this, this.#edge)
     page.latencyMs = () => LATENCY_MS
     this.#pages.push(page)
 
-    const waypost = await this.run({ page }, () => this.product.connect('https://edge.test'))
+    const waypost = await this.run({ page }, () =>
+      this.product.connect('https://edge.test', options),
+    )
     return { page, waypost }
   }
 

@@ -22,6 +22,12 @@ export const CHANNEL_LOW_BYTES = 256 * KIB
 export const OFFER_AWAITED_MS = 2_000
 
 /**
+ * How long a connection that was prepared during the first join waits for a peer. Until then, the
+ * browser keeps its candidates alive with STUN requests.
+ */
+export const SPARE_CONNECTION_MS = 15_000
+
+/**
  * In rooms up to this size, all members connect to each other. In larger ones, peers connect when
  * they first exchange messages.
  */

@@ -63,8 +63,9 @@ const RECOVERY_RETRY_MAX_MS = 8_000
 export const ATTEMPT_RETRY_MS = 15_000
 export const ATTEMPT_RETRY_MAX_MS = 300_000
 /**
- * The first candidate of a round is sent at once, so that ICE can start. Later ones that are
- * gathered within this time share a frame.
+ * The first candidate of a round is sent at once, so that ICE can start. So is the first reflexive
+ * one, which peers behind different NATs need. Others that are gathered within this time share a
+ * frame.
  */
 const CANDIDATE_GATHER_MS = 20
 
@@ -468,8 +469,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   #candidate(c: Connection, candidate: string, nowMs: number): void {
+    const isFirstReflexive = isReflexive(candidate) && !c.candidates.some(isReflexive)
+    const waitMs = c.candidates.length === 0 || isFirstReflexive ? 0 : CANDIDATE_GATHER_MS
+
     c.candidates.push(candidate)
-    const waitMs = c.candidates.length === 1 ? 0 : CANDIDATE_GATHER_MS
     c.candidatesDueAtMs = Math.min(c.candidatesDueAtMs ?? NEVER, nowMs + waitMs)
   }
 
@@ -597,6 +600,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #emit(effect: NegotiationEffect): void {
     this.#effects.push(effect)
   }
+}
+
+function isReflexive(candidate: string): boolean {
+  return candidate.includes(' typ srflx')
 }
 
 /**

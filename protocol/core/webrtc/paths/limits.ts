@@ -8,6 +8,8 @@ export const CLOUDFLARE_TURN_CENTS = 5
 /** The default price limit, which excludes no path. */
 export const PATH_CENTS_MAX = 5
 
+/** How long the first NAT measurement waits for a connection attempt to end. */
+export const PROBE_DELAY_MS = 1_000
 /**
  * Timeout for STUN and TURN probes. Without it, the browser retries an unresponsive server for half
  * a minute.

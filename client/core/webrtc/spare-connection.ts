@@ -1,0 +1,40 @@
+// A connection that is created while the first room is being joined, and used for the first peer.
+// By then the browser has started its WebRTC stack, made a certificate and asked STUN for our
+// address.
+
+import { SPARE_CONNECTION_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
+import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import type { IceServers } from './ice-servers.ts'
+
+export class SpareConnection {
+  #connection: RTCPeerConnection | undefined
+  #expiry: Alarm | undefined
+
+  /** Rejects if the browser refuses to create the connection. */
+  async prepare(servers: IceServers, closed: AbortSignal | undefined): Promise<void> {
+    if (closed?.aborted) {
+      return
+    }
+
+    const connection = new RTCPeerConnection()
+    this.#connection = connection
+    this.#expiry = setAlarm(nowMs() + SPARE_CONNECTION_MS, () => this.take()?.close())
+    closed?.addEventListener('abort', () => this.take()?.close())
+
+    await servers.requestEdgeInfo()
+
+    // A pool of candidates would allocate ports on a TURN server before there is any peer.
+    if (this.#connection === connection && servers.hasOnlyStunForLinks) {
+      const iceServers = servers.forLinks() as RTCIceServer[]
+      connection.setConfiguration({ iceServers, iceCandidatePoolSize: 1 })
+    }
+  }
+
+  /** The caller becomes responsible for closing the connection. */
+  take(): RTCPeerConnection | undefined {
+    const connection = this.#connection
+    this.#connection = undefined
+    this.#expiry?.cancel()
+    return connection
+  }
+}

@@ -1,0 +1,203 @@
+// Binds one direct connection to its link while ICE is still running, so that the connection has
+// its keys when it opens.
+//
+// The key exchange adds a path with a *join* and an *accept*, which authenticate the fingerprints
+// of both ends. This machine decides when that exchange starts, and how its messages travel: as
+// signals until the connection opens, and on the connection afterwards. See README.md.
+//
+// Invariants
+// 1. The ends never change once they are known. A connection that shows other ends is given up.
+// 2. An accept reaches the key exchange only after the connection has opened. The link therefore
+//    never sends records on a connection that cannot carry them yet.
+
+import { equalBytes } from '../../base/bytes.ts'
+import type { DropReason } from '../../base/drops.ts'
+import type { Machine } from '../../base/machine-interface.ts'
+import { typeOf } from '../../session/handshake/layout.ts'
+
+/** What identifies the two ends of a connection. For WebRTC, these are the DTLS fingerprints. */
+export interface Ends {
+  readonly ours: Uint8Array
+  readonly theirs: Uint8Array
+}
+
+interface Received {
+  readonly kind: 'received'
+  readonly bytes: Uint8Array
+  readonly via: 'signal' | 'connection'
+}
+
+export type BindingInput =
+  /** An offer and its answer have been applied. `ends` is undefined if they are ambiguous. */
+  | { readonly kind: 'described'; readonly ends: Ends | undefined }
+  | { readonly kind: 'opened'; readonly ends: Ends | undefined }
+  /** The key exchange has a join or an accept for the peer. */
+  | { readonly kind: 'send'; readonly bytes: Uint8Array }
+  | Received
+  /** The key exchange has stopped using this path. */
+  | { readonly kind: 'abandoned' }
+  /** The link may have finished its handshake. */
+  | { readonly kind: 'wake' }
+
+export type BindingEffect =
+  | { readonly kind: 'addPath'; readonly ends: Ends }
+  | { readonly kind: 'removePath' }
+  | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly via: Received['via'] }
+  /** Pass the peer's message to the key exchange. */
+  | { readonly kind: 'deliver'; readonly bytes: Uint8Array }
+  | { readonly kind: 'giveUp' }
+  | { readonly kind: 'drop'; readonly reason: DropReason }
+
+export class BindingMachine implements Machine<BindingInput, BindingEffect> {
+  readonly wakeAtMs = undefined
+  readonly #hasSession: () => boolean
+  #ends: Ends | undefined
+  #isAdded = false
+  #isOpen = false
+  /** Our last signal. It is repeated when the connection opens, in case it is lost or slow. */
+  #signalled: Uint8Array | undefined
+  /** The peer's last message, if the key exchange cannot use it yet. */
+  #held: Received | undefined
+  /** A signal that we have delivered, and that the peer may repeat on the connection. */
+  #expectedCopy: Uint8Array | undefined
+  #effects: BindingEffect[] = []
+
+  constructor(hasSession: () => boolean) {
+    this.#hasSession = hasSession
+  }
+
+  receive(input: BindingInput): readonly BindingEffect[] {
+    this.#effects = []
+    this.#receive(input)
+    this.#deliverIfReady()
+    return this.#effects
+  }
+
+  #receive(input: BindingInput): void {
+    switch (input.kind) {
+      case 'described':
+        this.#bind(input.ends)
+        return
+      case 'opened':
+        return this.#opened(input.ends)
+      case 'send':
+        return this.#send(input.bytes)
+      case 'received':
+        return this.#received(input)
+      case 'abandoned':
+        return this.#abandoned()
+      case 'wake':
+        return
+    }
+  }
+
+  /**
+   * Returns false if the connection was given up. Checking only on open would not be enough,
+   * because an edge could put its own certificate in for the DTLS handshake, and then restore the
+   * peer's.
+   */
+  #bind(ends: Ends | undefined): boolean {
+    this.#ends ??= ends
+    if (ends === undefined || this.#ends === undefined || !areSame(ends, this.#ends)) {
+      this.#held = undefined
+      this.#effects.push({ kind: 'drop', reason: 'wrong-peer' }, { kind: 'giveUp' })
+      return false
+    }
+
+    if (!this.#isAdded) {
+      this.#isAdded = true
+      this.#effects.push({ kind: 'addPath', ends })
+    }
+    return true
+  }
+
+  #opened(ends: Ends | undefined): void {
+    if (!this.#bind(ends)) {
+      return
+    }
+
+    this.#isOpen = true
+    if (this.#signalled !== undefined && !this.#holdsAccept) {
+      this.#send(this.#signalled)
+    }
+  }
+
+  #send(bytes: Uint8Array): void {
+    if (this.#isOpen) {
+      this.#effects.push({ kind: 'send', bytes, via: 'connection' })
+      return
+    }
+
+    if (this.#holdsAccept) {
+      // The key exchange repeats its join because we have not passed on the answer.
+      if (this.#signalled !== undefined && equalBytes(bytes, this.#signalled)) {
+        return
+      }
+      this.#held = undefined
+    }
+
+    this.#signalled = bytes
+    // The room takes ownership of what it sends.
+    this.#effects.push({ kind: 'send', bytes: bytes.slice(), via: 'signal' })
+  }
+
+  #received(message: Received): void {
+    if (message.via === 'signal') {
+      // Once the connection is open, the peer repeats its last signal there.
+      if (!this.#isOpen) {
+        this.#held = message
+      }
+      return
+    }
+
+    const isCopy = this.#expectedCopy !== undefined && equalBytes(message.bytes, this.#expectedCopy)
+    this.#expectedCopy = undefined
+    if (!isCopy) {
+      this.#held = message
+    }
+  }
+
+  /** ICE may take longer than the key exchange waits, so we start again when it has finished. */
+  #abandoned(): void {
+    if (this.#isOpen) {
+      this.#effects.push({ kind: 'giveUp' })
+      return
+    }
+
+    this.#isAdded = false
+    this.#signalled = undefined
+    this.#held = undefined
+    this.#effects.push({ kind: 'removePath' })
+  }
+
+  /** A join often arrives while we are still verifying the handshake's last message. */
+  #deliverIfReady(): void {
+    const held = this.#held
+    if (held === undefined || !this.#isAdded) {
+      return
+    }
+    if (!this.#isOpen && (this.#holdsAccept || !this.#hasSession())) {
+      return
+    }
+
+    this.#held = undefined
+    if (held.via === 'signal') {
+      this.#expectedCopy = held.bytes
+    }
+    this.#effects.push({ kind: 'deliver', bytes: held.bytes })
+  }
+
+  get #holdsAccept(): boolean {
+    return this.#held !== undefined && typeOf(this.#held.bytes) === 'accept'
+  }
+}
+
+/** True for a join or an accept. */
+export function isBindingMessage(bytes: Uint8Array): boolean {
+  const type = typeOf(bytes)
+  return type === 'join' || type === 'accept'
+}
+
+function areSame(a: Ends, b: Ends): boolean {
+  return equalBytes(a.ours, b.ours) && equalBytes(a.theirs, b.theirs)
+}
