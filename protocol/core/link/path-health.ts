@@ -182,6 +182,7 @@ export class PathHealth {
     this.#receiver = new DatagramReceiver()
     this.#state = { kind: 'alive', sinceMs: nowMs }
     this.markActive(nowMs)
+    this.#isPingDue = true
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#receivedAtMs = nowMs
     this.#owedSinceMs = undefined

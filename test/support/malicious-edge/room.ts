@@ -6,6 +6,7 @@ import { fromBase64url } from '../../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { JOIN_HEADER } from '../../../protocol/core/room/upgrade-headers.ts'
+import { isBindingMessage } from '../../../protocol/core/webrtc/negotiation/binding.ts'
 import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { SUBPROTOCOL } from '../../../protocol/core/wire/frame-registry.ts'
 import {
@@ -117,6 +118,10 @@ export class MaliciousRoom extends SignalingRoom {
       case 'signal': {
         const from = this.#at(frame.address)
         if (this.#order.do !== 'divert' || from === undefined) return sendTo(to, frame)
+        if (isBindingMessage(frame.payload)) {
+          return sendTo(to, frame)
+        }
+
         const signal = decode(frame.payload) as Diverted['frame']
         this.#accomplice?.send(
           JSON.stringify({ from, to: to.peer, frame: signal } satisfies Diverted),
