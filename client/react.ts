@@ -7,7 +7,7 @@
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
-import type { ConnectOptions, Room, Waypost } from './core/api.ts'
+import type { Connecting, ConnectOptions, Room, Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { oncePer } from './core/base/once-per.ts'
 import type {
@@ -59,16 +59,29 @@ export {
 const closed = new WeakMap<Waypost, WaypostError | undefined>()
 
 const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, unknown> = {
-  async open(_, edge, options) {
-    const waypost = await connect(edge, options)
-    waypost.on('close', (error) => closed.set(waypost, error))
-    return waypost
+  open(_, edge, options) {
+    const connecting = connect(edge, options)
+    connecting.then(
+      (waypost) => waypost.on('close', (error) => closed.set(waypost, error)),
+      () => {}, // The hook reports the error.
+    )
+    return connecting
   },
+  showsOpening: true,
   watch: (waypost, changed) => [waypost.on('close', changed), waypost.on('status', changed)],
   read: (waypost) =>
     closed.has(waypost)
       ? { state: 'closed', error: closed.get(waypost) }
       : { state: 'connected', error: waypost.status().error },
+}
+
+/** The second result of `useWaypost`. */
+export interface ClientStatus extends HandleStatus, Pick<Waypost, 'signOut'> {
+  /**
+   * The promise of the client. `useRoom` joins sooner with it than with the client itself. It is
+   * undefined between attempts, and after the client has closed.
+   */
+  readonly connecting: Connecting | undefined
 }
 
 /**
@@ -86,10 +99,11 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
 export function useWaypost(
   edge: string | readonly string[] | null | undefined,
   options?: ConnectOptions,
-): [Waypost | undefined, HandleStatus & Pick<Waypost, 'signOut'>] {
-  const [waypost, handleStatus] = useHandle(CLIENTS, true, edge, options)
+): [Waypost | undefined, ClientStatus] {
+  const [waypost, { opening, ...handleStatus }] = useHandle(CLIENTS, true, edge, options)
   const status = useReconnection(handleStatus)
   const lastClient = useLastClient(waypost)
+  const connecting = handleStatus.state === 'closed' ? undefined : (opening as Connecting)
 
   const signOut: Waypost['signOut'] = async (how) => {
     // With `auth`, only the client knows whose identity it has opened.
@@ -107,7 +121,7 @@ export function useWaypost(
     })
   }
 
-  return [waypost, { ...status, signOut }]
+  return [waypost, { ...status, connecting, signOut }]
 }
 
 const loadDocuments = () => loadCode(() => import('./documents/index.ts'))

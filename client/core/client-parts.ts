@@ -16,6 +16,7 @@ import { newIdentity, type OpenIdentity, openSuite } from './identity/identity.t
 import type { Login } from './identity/login.ts'
 
 export const loadIdentities = () => loadCode(() => import('./identity/identity-manager.ts'))
+export const loadWebRtc = () => loadCode(() => import('./webrtc/direct-connections.ts'))
 const loadNodeSockets = () => loadCode(() => import('./edge/node-web-socket.ts'))
 
 export interface ClientOptions {

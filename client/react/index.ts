@@ -35,8 +35,10 @@ const MEASURE_MS = 1_000
 const NOBODY: never[] = []
 const NOTHING = {}
 
-const ROOMS: Kind<Waypost, string, JoinOptions<Fields>, Room, unknown> = {
+const ROOMS: Kind<Pick<Waypost, 'join'>, string, JoinOptions<Fields>, Room, unknown> = {
   open: (waypost, name, options) => waypost.join(name, options),
+  // The promise from `connect()` can join while most of the client is still downloading.
+  standInFor: (waypost) => ('join' in waypost ? { join: waypost.join.bind(waypost) } : undefined),
   watch: (room, changed) => [room.on('state', changed)],
   read: ({ state, error }) => ({ state, error }),
 }

@@ -19,6 +19,10 @@ import { useResolved, useSelected, type Watch } from './values.ts'
 /** How to open and watch one kind of handle. */
 export interface Kind<Parent, Name, Options, Opened, Details> {
   open(parent: Parent, name: Name, options: Options): Promise<Opened>
+  /** Returns a substitute if the handle can begin to open while its parent is still a promise. */
+  standInFor?(parent: Parent | Promise<Parent>): Parent | undefined
+  /** True if the status has `opening`, the promise that `open` returned. This costs a render. */
+  readonly showsOpening?: boolean
   readonly watch: Watch<Opened>
   /** Returns the fields of the hook's status. */
   read(opened: Opened): Details & Pick<Handle, 'state' | 'error'>
@@ -26,6 +30,11 @@ export interface Kind<Parent, Name, Options, Opened, Details> {
   readonly isReadableWhenClosed?: boolean
   /** If a handle closes with this error code, the hook opens a new one. */
   readonly reopensAfter?: WaypostError['code']
+}
+
+interface OpeningStatus<Opened> extends HandleStatus {
+  /** Undefined between attempts. */
+  readonly opening?: Promise<Opened>
 }
 
 /** The options that decide what is opened. Changing one of them opens a new handle. */
@@ -51,7 +60,7 @@ export function useHandle<
   parent: Pending<Parent>,
   name: Name | null | undefined,
   options?: Options,
-): [Opened | undefined, HandleStatus & Partial<Details>] {
+): [Opened | undefined, OpeningStatus<Opened> & Partial<Details>] {
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
   const key = JSON.stringify([
@@ -68,6 +77,7 @@ export function useHandle<
   })
   const [result, setResult] = useState<{
     of: object
+    opening?: Promise<Opened>
     opened?: Opened
     error?: HookError
     isFinal?: boolean
@@ -76,24 +86,34 @@ export function useHandle<
     const { parent, name } = request
     if (parent === undefined || name === undefined || name === null) return
     const unmounted = new AbortController()
-    const show = (fields: object) =>
-      unmounted.signal.aborted || setResult({ of: request, ...fields })
     const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
+    const show = (fields: object) =>
+      unmounted.signal.aborted ||
+      setResult((last) => ({ ...(last?.of === request && last), of: request, ...fields }))
+
+    const open = (ready: Parent) => {
+      const opening = kind.open(ready, name, { ...withLatestCallbacks(request), signal } as Options)
+      if (kind.showsOpening) {
+        show({ opening })
+      }
+      return opening
+    }
+
+    const onFailure = async (error: HookError) => {
+      await parent // If the failure is the parent's, this throws, because no retry can help.
+      show({ error, opening: undefined })
+    }
+
     // Even a parent that is ready is awaited. StrictMode unmounts a new component at once, and that
     // first mount should open nothing.
-    const opening = Promise.resolve(parent).then((parent) => {
-      const open = () =>
-        kind.open(parent, name, { ...withLatestCallbacks(request), signal } as Options)
-      return keepTrying(
-        () => openAfterClosing(open),
-        signal,
-        (error) => show({ error }),
-      )
-    })
+    const opening = Promise.resolve(kind.standInFor?.(parent) ?? parent).then((ready) =>
+      keepTrying(() => openAfterClosing(() => open(ready)), signal, onFailure),
+    )
     opening.then(
-      (opened) => show({ opened }),
+      (opened) => show({ opened, error: undefined }),
       (error) => show({ error, isFinal: true }),
     )
+
     return () => {
       unmounted.abort()
       // React can run this effect again for the same request, which must not show the closed
@@ -102,15 +122,20 @@ export function useHandle<
       closeSoon(opening)
     }
   }, [kind, request])
-  const { opened, error, isFinal } = result?.of === request ? result : {}
+  const { opening, opened, error, isFinal } = result?.of === request ? result : {}
   const details = useSelected(opened, kind.watch, kind.read)
   const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
   useEffect(() => void (mustReopen && retry()), [mustReopen, retry])
   const status = useMemo(
     () =>
-      ({ state: isFinal ? 'closed' : 'connecting', error, ...details, retry }) as HandleStatus &
-        Partial<Details>,
-    [isFinal, error, details, retry],
+      ({
+        state: isFinal ? 'closed' : 'connecting',
+        error,
+        ...(opening && { opening }),
+        ...details,
+        retry,
+      }) as OpeningStatus<Opened> & Partial<Details>,
+    [isFinal, error, opening, details, retry],
   )
   return [status.state === 'closed' && !kind.isReadableWhenClosed ? undefined : opened, status]
 }
@@ -164,7 +189,7 @@ async function openAfterClosing<Opened>(open: () => Promise<Opened>): Promise<Op
 async function keepTrying<Value>(
   attempt: () => Promise<Value>,
   signal: AbortSignal,
-  onFailure: (error: HookError) => void,
+  onFailure: (error: HookError) => unknown,
 ): Promise<Value> {
   for (let failures = 0; ; failures++) {
     signal.throwIfAborted()
@@ -173,7 +198,7 @@ async function keepTrying<Value>(
     } catch (thrown) {
       const error = thrown as WaypostError
       if (!TEMPORARY.includes(error?.code) && error?.retryAfterMs === undefined) throw error
-      onFailure(error)
+      await onFailure(error)
       const delayMs = backoffMs(failures, RECONNECT_BASE_MS, RECONNECT_MAX_MS) * Math.random()
       await sleep(Math.max(error.retryAfterMs ?? 0, delayMs), signal)
     }

@@ -20,8 +20,7 @@ $('#invite').onclick = copyLink
 $('#deploy-hint').hidden = import.meta.env.PROD
 
 // Join a room. After a lost connection, the client rejoins by itself.
-const waypost = await connect('/edge').catch(fail)
-const room = await waypost
+const room = await connect('/edge')
   .join('lobby', { presence: { name: nameInput.value, isTyping: false } })
   .catch(fail)
 room.on('state', showStatus)

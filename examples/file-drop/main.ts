@@ -25,8 +25,9 @@ $<HTMLInputElement>('#link').value = location.href
 $('#local').hidden = location.hostname !== 'localhost'
 $('#invite').onclick = copyLink
 
-const waypost = await connect('/edge').catch(fail)
-const room = await waypost.join(roomName, { password, presence: { name: guestName() } }).catch(fail)
+const room = await connect('/edge')
+  .join(roomName, { password, presence: { name: guestName() } })
+  .catch(fail)
 const files = room.channel('files')
 const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
 for (const event of ['join', 'leave', 'update'] as const) room.on(event, showRoom)

@@ -7,8 +7,9 @@ if (!response.ok) fail(new Error(`The Worker answered with status ${response.sta
 const roomName: string = (await response.json()).name
 $('#room').textContent = roomName
 
-const waypost = await connect('/edge').catch(fail)
-const room = await waypost.join(roomName, { presence: { name: guestName() } }).catch(fail)
+const room = await connect('/edge')
+  .join(roomName, { presence: { name: guestName() } })
+  .catch(fail)
 
 function render() {
   const everyone = [room, ...room.peers]

@@ -43,8 +43,7 @@ auction.onclose = () => {
 onSubmit('#bid', (amount) => auction.send(JSON.stringify({ name, amount: Number(amount) })))
 
 // The chat is a Waypost room.
-const waypost = await connect('/edge').catch(fail)
-const room = await waypost.join('painting', { presence: { name } }).catch(fail)
+const room = await connect('/edge').join('painting', { presence: { name } }).catch(fail)
 const chat = room.channel<string>('chat')
 chat.on('message', (text, { from }) => showMessage(lookOf(from.presence.name).name, text))
 onSubmit('#chat', (text) => {

@@ -2,7 +2,7 @@
 // docs/decisions/0068-client-startup.md explains what the sizes consist of.
 
 import type { Page } from 'playwright-core'
-import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { afterAll, afterEach, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { createIdentitySecret } from '../../../client/create-token.ts'
 import { bundlePageClient } from '../../../scripts/client-bundle.ts'
 import { TestBrowser } from '../../support/browser.ts'
@@ -20,6 +20,23 @@ const FALLBACK_BYTES_MAX = 20_000
 const TOTAL_BYTES_MAX = 105_500
 
 const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|core|rolldown-runtime)-)/
+
+const REACT_APP = `import { createElement, StrictMode } from 'react'
+import { createRoot } from 'react-dom/client'
+import { connect } from 'waypost'
+import { useRoom, useWaypost } from 'waypost/react'
+
+const edge = location.hash.slice(1)
+const { auth } = JSON.parse(decodeURIComponent(location.search.slice(1)))
+const withoutLogin = auth ? undefined : connect(edge)
+
+function App() {
+  const [, { connecting }] = useWaypost(auth && edge, { auth })
+  const [, { state, error }] = useRoom(withoutLogin ?? connecting, 'lobby')
+  return state + ' ' + error?.code
+}
+createRoot(document.body).render(createElement(StrictMode, null, createElement(App)))
+`
 
 let browser: TestBrowser
 let edge: LocalEdge
@@ -47,6 +64,22 @@ function hidePostQuantum(): void {
     if (args[0].startsWith('raw-')) return Promise.reject(new TypeError('unknown format'))
     return Reflect.apply(importKey, this, args)
   }
+}
+
+/** Withholds the core, and waits for the room's socket and the request for the code of WebRTC. */
+async function expectEarlyJoin(app: ChatPage, page: Page, options: object): Promise<void> {
+  const secret = await createIdentitySecret(TOKEN_SECRET, { userId: 'ada' })
+  await page.route(/\/login$/, (route) =>
+    route.fulfill({ json: { userId: 'ada', token: 't', secret } }),
+  )
+  await page.route(/\/assets\/core-/, () => {})
+
+  const [socket] = await Promise.all([
+    page.waitForEvent('websocket'),
+    page.waitForRequest(/\/assets\/direct-/),
+    app.open(page, edge.url, options),
+  ])
+  expect(socket.url()).toContain('/v1/rooms/lobby')
 }
 
 it('the first script is small, and starts its downloads at once', async () => {
@@ -82,15 +115,22 @@ it.each([
     await page.addInitScript(hidePostQuantum)
   }
 
-  const secret = await createIdentitySecret(TOKEN_SECRET, { userId: 'ada' })
-  await page.route(/\/login$/, (route) =>
-    route.fulfill({ json: { userId: 'ada', token: 't', secret } }),
-  )
-  await page.route(/\/assets\/core-/, () => {})
+  await expectEarlyJoin(chat, page, options)
+})
 
-  const opening = page.waitForEvent('websocket')
-  await chat.open(page, edge.url, options)
-  expect((await opening).url()).toContain('/v1/rooms/lobby')
+it('`useRoom` joins while the core is withheld, also with the login of `useWaypost`', async () => {
+  const app = await ChatPage.build(REACT_APP)
+  onTestFinished(() => app.close())
+
+  for (const options of [{}, { auth: '/login' }]) {
+    await expectEarlyJoin(app, await browser.emptyPage(), options)
+  }
+
+  // Trying to join again cannot repair a failed `connect()`.
+  const page = await browser.emptyPage()
+  await page.route(/\/assets\/core-/, (route) => route.abort())
+  await app.open(page, edge.url)
+  await expect.poll(() => page.textContent('body')).toBe('closed edge-unreachable')
 })
 
 it('the first message needs only the first script and the core', async () => {

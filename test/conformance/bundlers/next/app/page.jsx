@@ -5,7 +5,6 @@
 import { useEffect } from 'react'
 import { connect } from 'waypost'
 import { useRoom } from 'waypost/react'
-import { exercise } from '../shared/exercise.js'
 
 const edge = process.env.NEXT_PUBLIC_EDGE
 const waypost = connect(edge, { identity: 'visitor' })
@@ -13,7 +12,10 @@ const waypost = connect(edge, { identity: 'visitor' })
 export default function Page() {
   const [room] = useRoom(waypost, 'lobby')
   useEffect(() => {
-    if (room) globalThis.outcome ??= exercise(edge)
+    if (room) {
+      // A static import of these features would put the core into the page's first script.
+      globalThis.outcome ??= import('../shared/exercise.js').then(({ exercise }) => exercise(edge))
+    }
   }, [room])
   return <p>{room ? 'Joined' : 'Rendered on the server'}</p>
 }
