@@ -41,6 +41,9 @@ const PACKAGE_CHUNKS = {
   'read-stream': 'protocol/core/base/read-stream.ts',
   'server-user': 'protocol/core/access/server-user.ts',
   'token-bucket': 'protocol/core/base/token-bucket.ts',
+  // With these two in the core, every React application would have the core in its first script.
+  backoff: 'protocol/core/base/backoff.ts',
+  'once-per': 'client/core/base/once-per.ts',
   ...LATER_CHUNKS,
 }
 

@@ -37,8 +37,7 @@ export const WELCOME: Experiment = {
     'A room is where people who are online find each other, to share messages and cursors.',
   code: ({ edge, room }) => `// Paste this into your browser’s console to join them.
 const { connect } = await import('${edge}/waypost.js')
-const connecting = connect('${edge}')
-const room = await connecting.join('${room}', { presence: { name: 'You' } })
+const room = await connect('${edge}').join('${room}', { presence: { name: 'You' } })
 await room.channel('chat').send('Hello from the console')`,
 
   async start(stage, story) {
@@ -241,8 +240,7 @@ export const ADD_PEERS: Experiment = {
     'Everyone who joins a room by its name sees who else is there, and gets connected to them.',
   code: ({ room }) => `import { connect } from 'waypost'
 
-const connecting = connect(edge)
-const room = await connecting.join('${room}', { presence: { name: 'Cleo' } })
+const room = await connect(edge).join('${room}', { presence: { name: 'Cleo' } })
 room.on('join', (peer) => show(peer.presence.name))`,
 
   async start(stage, story) {

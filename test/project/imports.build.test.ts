@@ -2,6 +2,7 @@
 // chunks that its pages never load.
 
 import { expect, it } from 'vitest'
+import { lazy } from '../../protocol/core/base/promises.ts'
 import { bundlePackage } from '../../scripts/package-scripts.ts'
 import { ChatPage } from '../support/chat-page.ts'
 
@@ -10,6 +11,8 @@ import { ChatPage } from '../support/chat-page.ts'
  * and `identity` load.
  */
 const ALWAYS = ['monitoring', 'users']
+
+const packageFiles = lazy(bundlePackage)
 
 async function contentsOf(source?: string) {
   const page = await ChatPage.build(source)
@@ -46,11 +49,12 @@ it.each([
   expect(features).toEqual([...ALWAYS, ...adds].sort())
 })
 
-it('`waypost/server` loads neither the core of the client nor its cryptography', async () => {
-  const files = await bundlePackage()
+/** Returns the files of the package that an entry point imports statically. */
+async function loadedBy(entryPoint: string): Promise<string[]> {
+  const files = await packageFiles()
 
   // A set's iterator also visits the entries that are added while it runs.
-  const loaded = new Set(['client/server/index.js'])
+  const loaded = new Set([entryPoint])
   for (const name of loaded) {
     const imports = files.find(({ fileName }) => fileName === name)?.imports ?? []
     for (const imported of imports) {
@@ -58,6 +62,25 @@ it('`waypost/server` loads neither the core of the client nor its cryptography',
     }
   }
 
+  expect(files.map(({ fileName }) => fileName)).toContain(entryPoint)
+  return [...loaded]
+}
+
+it('`waypost/server` loads neither the core of the client nor its cryptography', async () => {
+  const loaded = await loadedBy('client/server/index.js')
+
   expect(loaded).toContain('chunks/errors.js')
-  expect([...loaded].filter((name) => /core|noble|yjs/.test(name))).toEqual([])
+  expect(loaded.filter((name) => /core|noble|yjs/.test(name))).toEqual([])
+})
+
+it.each([
+  'index',
+  'react',
+  'attachments',
+  'calls',
+  'failover',
+  'mail/index',
+  'peer-exchange/index',
+])("client/%s.js leaves the core out of a page's first script", async (name) => {
+  expect(await loadedBy(`client/${name}.js`)).not.toContain('chunks/core.js')
 })
