@@ -1,7 +1,7 @@
 // The start of a handshake. A page's first script needs it to join, and none of the rest.
 
 import { type KemKeyPair, SIZES, type Suite } from '../../crypto/suite.ts'
-import { RANDOM_BYTES, writeM1 } from './layout.ts'
+import { RANDOM_BYTES, writeM1 } from './header.ts'
 
 export interface SecretKey {
   readonly pair: KemKeyPair

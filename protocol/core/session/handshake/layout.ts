@@ -1,17 +1,12 @@
 // The layouts of the handshake messages. Each message has a fixed length and a single valid
 // encoding. Anything else is rejected before any cryptography runs.
 
-import { concat, equalBytes, utf8 } from '../../base/bytes.ts'
+import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES } from '../../crypto/suite.ts'
+import { head, MAGIC, type MessageType, NO_FLAGS, RANDOM_BYTES, TYPE } from './header.ts'
 
-const MAGIC = utf8('WPH1')
-const NO_FLAGS = 0
-export const RANDOM_BYTES = 32
 export const LINK_ID_BYTES = 16
 export const HANDSHAKE_MAC_BYTES = SIZES.hash
-
-export const TYPE = { m1: 1, m2: 2, m3: 3, join: 4, accept: 5 } as const
-export type MessageType = keyof typeof TYPE
 
 export const HEAD = MAGIC.length + 2 // magic ‖ type ‖ flags
 const BOX = SIZES.signaturePublicKey + SIZES.signature + SIZES.tag
@@ -47,14 +42,6 @@ export function isMessage(type: MessageType, bytes: Uint8Array): boolean {
     bytes[MAGIC.length] === TYPE[type] &&
     bytes[MAGIC.length + 1] === NO_FLAGS
   )
-}
-
-export function head(type: MessageType): Uint8Array {
-  return concat([MAGIC, Uint8Array.of(TYPE[type], NO_FLAGS)])
-}
-
-export function writeM1(random: Uint8Array, publicKey: Uint8Array): Uint8Array {
-  return concat([head('m1'), random, publicKey])
 }
 
 /** Returns the initiator's ephemeral public key. */

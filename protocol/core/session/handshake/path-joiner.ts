@@ -7,8 +7,9 @@ import { concat, equalBytes, Reader } from '../../base/bytes.ts'
 import { equalMacs } from '../../crypto/equal-macs.ts'
 import type { Suite } from '../../crypto/suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
+import { head, RANDOM_BYTES } from './header.ts'
 import { expand, PATH_ACCEPT, PATH_JOIN, takeSecret, wipe } from './key-schedule.ts'
-import { COVERED, HEAD, head, isMessage, LINK_ID_BYTES, RANDOM_BYTES } from './layout.ts'
+import { COVERED, HEAD, isMessage, LINK_ID_BYTES } from './layout.ts'
 import { type Dropped, dropped, other, type Role, type Session } from './session.ts'
 
 /** The number of the path on which the handshake ran. */

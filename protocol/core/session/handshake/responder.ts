@@ -6,6 +6,7 @@ import { concat, equalBytes } from '../../base/bytes.ts'
 import type { Suite } from '../../crypto/suite.ts'
 import { type Identity, peerIdOf } from '../../identity/keys.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
+import { RANDOM_BYTES } from './header.ts'
 import {
   type BoxKeys,
   boxKeys,
@@ -15,7 +16,7 @@ import {
   SIGN_RESPONDER,
   wipe,
 } from './key-schedule.ts'
-import { coveredM2, RANDOM_BYTES, readAuth, readM1, readM3, writeAuth } from './layout.ts'
+import { coveredM2, readAuth, readM1, readM3, writeAuth } from './layout.ts'
 import { type Dropped, dropped, makeSession, type Session } from './session.ts'
 
 export interface ResponderOptions {

@@ -21,7 +21,7 @@ import { equalBytes } from '../../base/bytes.ts'
 import type { DropReason } from '../../base/drops.ts'
 import type { Machine } from '../../base/machine-interface.ts'
 import type { PathName } from '../../base/traffic.ts'
-import type { MessageType } from '../handshake/layout.ts'
+import type { MessageType } from '../handshake/header.ts'
 import type { Role } from '../handshake/session.ts'
 import type { HandshakeLoad } from './handshake-load.ts'
 

@@ -8,6 +8,7 @@ import {
   type Binding,
   encodeBinding,
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
+import { writeM1 } from '../../../../protocol/core/session/handshake/header.ts'
 import { boxKeys, NAME, NONCE_0 } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {
   type Auth,
@@ -15,7 +16,6 @@ import {
   readM1,
   readM2,
   writeAuth,
-  writeM1,
   writeM3,
 } from '../../../../protocol/core/session/handshake/layout.ts'
 

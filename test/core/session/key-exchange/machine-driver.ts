@@ -2,7 +2,7 @@
 // task, and effects are recorded as short strings.
 
 import type { PathName } from '../../../../protocol/core/base/traffic.ts'
-import type { MessageType } from '../../../../protocol/core/session/handshake/layout.ts'
+import type { MessageType } from '../../../../protocol/core/session/handshake/header.ts'
 import type { Role } from '../../../../protocol/core/session/handshake/session.ts'
 import {
   type KeyExchangeEffect,
