@@ -26,6 +26,7 @@ export type {
   IdentitySecret,
   IncomingFile,
   JoinOptions,
+  LoggedInWaypost,
   MailOptions,
   MailReceipt,
   MessageInfo,

@@ -74,6 +74,9 @@ export async function connectWithLogin(
     throw conflictError(session)
   }
 
+  // The handler has named the user, even if this device has not reached the edge yet.
+  Object.assign(waypost, { userId })
+
   followLogin(client, session, lastUser)
   return client
 }

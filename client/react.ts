@@ -7,7 +7,7 @@
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
-import type { ConnectOptions, Room, Waypost } from './core/api.ts'
+import type { ConnectOptions, LoggedInWaypost, Room, Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { oncePer } from './core/base/once-per.ts'
 import type {
@@ -83,6 +83,14 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
  * const [waypost, { error, retry }] = useWaypost('/edge', { auth: '/api/waypost' })
  * if (error?.code === 'signed-out') return <button onClick={retry}>I have logged in</button>
  */
+export function useWaypost(
+  edge: string | readonly string[] | null | undefined,
+  options: ConnectOptions & Required<Pick<ConnectOptions, 'auth'>>,
+): [LoggedInWaypost | undefined, HandleStatus & Pick<Waypost, 'signOut'>]
+export function useWaypost(
+  edge: string | readonly string[] | null | undefined,
+  options?: ConnectOptions,
+): [Waypost | undefined, HandleStatus & Pick<Waypost, 'signOut'>]
 export function useWaypost(
   edge: string | readonly string[] | null | undefined,
   options?: ConnectOptions,

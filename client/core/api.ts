@@ -235,8 +235,8 @@ export interface Waypost extends Closable {
   readonly id: PeerId
   /**
    * The user for whom a closed edge has enrolled this client's persistent identity. It is stored
-   * with the identity, so it is also known offline. It is undefined for an ephemeral identity, on
-   * an open edge, and until this device has reached the edge once.
+   * with the identity, so it is also known offline. With `auth`, it is always set. Otherwise it is
+   * undefined for an ephemeral identity, on an open edge, and until the edge has been reached once.
    */
   readonly userId: string | undefined
   /**
@@ -322,8 +322,14 @@ export interface Waypost extends Closable {
   readonly on: On<ClientEvents>
 }
 
+/** A client that was connected with `auth`, and so always has a user. */
+export interface LoggedInWaypost extends Waypost {
+  /** The user whom your login handler has named. */
+  readonly userId: string
+}
+
 /** The result of `connect()`: a promise of the client, through which you can already join rooms. */
-export interface Connecting extends Promise<Waypost> {
+export interface Connecting<Client extends Waypost = Waypost> extends Promise<Client> {
   /**
    * Joins a room like `waypost.join()`, but sooner, because the request leaves while most of the
    * client is still downloading. It also rejects if `connect()` does. `timeoutMs` and `signal`

@@ -17,6 +17,7 @@ import { MINUTE_MS, SECOND_MS } from '../../protocol/core/base/units.ts'
 import { BucketTable } from '../../protocol/core/edge/rate-limit/bucket-table.ts'
 import type { Visit, VisitOutcome, VisitRefusal } from '../../protocol/users/logins.ts'
 import { type Access, createIdentitySecret, createToken } from '../create-token.ts'
+import { addUsers } from './member-calls.ts'
 import type { Transport } from './transport.ts'
 
 /** Who is logged in, and what that user may do. Omitting a list allows everything. */
@@ -29,6 +30,11 @@ export interface LoginAccess
    * session. Without it no login can be ended, and the calls that need to do so reject.
    */
   readonly loggedInAt?: Date | undefined
+  /**
+   * The users whom this one can write to and share with even before their first login: a list of
+   * ids, or a function that checks one. It needs IDENTITY_SECRET. Default: nobody.
+   */
+  readonly knownUsers?: readonly string[] | ((userId: string) => boolean | Promise<boolean>)
 }
 
 /** The calls of a `Backend` that concern logins. */
@@ -127,7 +133,7 @@ async function authorize(
   transport: Transport,
   secrets: Secrets,
   httpRequest: Request,
-  access: LoginAccess | null | undefined,
+  loginAccess: LoginAccess | null | undefined,
 ): Promise<Response> {
   // The token is dated before anything is awaited, so a revocation during this call refuses it.
   const nowMs = Date.now()
@@ -137,10 +143,12 @@ async function authorize(
     return request
   }
 
-  if (access === undefined || access === null) {
+  if (loginAccess === undefined || loginAccess === null) {
     return refusalOf('ended')
   }
+  const { knownUsers, ...access } = loginAccess
   checkAccess(access)
+  checkKnownUsers(knownUsers, secrets)
 
   // A page that was opened for one user must not act on the login of the next.
   const { userId } = access
@@ -149,7 +157,8 @@ async function authorize(
 
   const loggedInAtMs = access.loggedInAt?.getTime()
   const visit: Visit = { loggedInAtMs, wantsReplacement: action === 'replace', nowMs }
-  if (action !== 'connect' && loggedInAtMs === undefined) {
+  const endsLogins = action !== 'connect' && action !== 'add-user'
+  if (endsLogins && loggedInAtMs === undefined) {
     return refusalOf('untracked')
   }
 
@@ -172,6 +181,11 @@ async function authorize(
       ? transport.call('sign-out', { userId, loggedInAtMs, nowMs })
       : signOutEverywhere(transport, userId))
     return new Response(null, { status: 204, headers: NO_STORE })
+  }
+
+  const { missingUserId = '' } = request
+  if (action === 'add-user' && (await isKnownUser(knownUsers, missingUserId))) {
+    await addUsers({ transport, identitySecret: secrets.IDENTITY_SECRET }, [missingUserId])
   }
 
   const token = await createToken(secrets.TOKEN_SECRET ?? '', {
@@ -217,13 +231,22 @@ async function readRequest(request: Request): Promise<LoginRequest | Response> {
 
 function parseRequest(text: string): LoginRequest | undefined {
   try {
-    const { action, userId, wantsSecret } = JSON.parse(text)
-    return LOGIN_ACTIONS.includes(action)
-      ? { action, userId, wantsSecret: wantsSecret === true }
+    const { action, userId, wantsSecret, missingUserId = '' } = JSON.parse(text)
+    return LOGIN_ACTIONS.includes(action) && typeof missingUserId === 'string'
+      ? { action, userId, wantsSecret: wantsSecret === true, missingUserId }
       : undefined
   } catch {
     return undefined
   }
+}
+
+/** The id comes from a page, so the application's function sees it only if a user could have it. */
+async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string) {
+  if (knownUsers === undefined || userId === '' || accessProblem({ userId }) !== undefined) {
+    return false
+  }
+
+  return typeof knownUsers === 'function' ? knownUsers(userId) : knownUsers.includes(userId)
 }
 
 async function identitySecrets(
@@ -286,6 +309,19 @@ function checkAccess(access: LoginAccess): void {
   checkUserId('authorize', access.userId)
   if (access.loggedInAt !== undefined) {
     checkLoginTime('authorize', access.loggedInAt)
+  }
+}
+
+function checkKnownUsers(knownUsers: unknown, { IDENTITY_SECRET }: Secrets): void {
+  if (knownUsers === undefined) {
+    return
+  }
+
+  if (!Array.isArray(knownUsers) && typeof knownUsers !== 'function') {
+    throw new TypeError('authorize: knownUsers must be a list of user ids, or a function')
+  }
+  if (!IDENTITY_SECRET) {
+    throw new TypeError("authorize: knownUsers needs IDENTITY_SECRET, to derive those users' keys")
   }
 }
 

@@ -94,8 +94,8 @@ export interface MemberCalls {
    */
   deleteDocument(room: string): Promise<void>
   /**
-   * Makes users known before their first login, so that pages can already send them mail and add
-   * them to documents. Users who are known already are left as they are.
+   * Makes users known before their first login, for pages that connect with `token`. With `auth`,
+   * pass `knownUsers` to `authorize` instead. Users who are known already are left as they are.
    *
    * @throws {WaypostError} `user-unknown` if `env` has no IDENTITY_SECRET.
    * @example
@@ -213,7 +213,7 @@ async function restoreDocument(
   }
 }
 
-async function addUsers(server: Server, userIds: readonly string[]): Promise<void> {
+export async function addUsers(server: Server, userIds: readonly string[]): Promise<void> {
   if (!Array.isArray(userIds)) {
     throw new TypeError('addUsers: pass a list of user ids')
   }

@@ -200,11 +200,22 @@ export class Users {
       throw new TypeError('userId must be a string')
     }
 
-    const pin = await this.#lookups.byUser(userId, options)
+    const pin = (await this.#lookups.byUser(userId, options)) ?? (await this.#addUser(userId))
     if (pin === undefined) {
       throw identityError('user-unknown', `the user '${userId}' has never connected`)
     }
     return pin
+  }
+
+  /** A server that derives its users' keys can publish them before a user's first login. */
+  async #addUser(userId: string): Promise<Pin | undefined> {
+    const { login } = this.#host.client
+    if (!login?.hasServerSecret) {
+      return undefined
+    }
+
+    await login.addUser(userId)
+    return this.#lookups.byUser(userId, { isFresh: true })
   }
 
   /** Throws `key-changed` if this is a user, or a key of a user, whose new key awaits approval. */

@@ -19,19 +19,15 @@ interface Env {
 }
 
 const LOGIN_SECONDS = 30 * 24 * 3600
+const USER_IDS = TEAM.map(({ id }) => id)
 
 const app = new Hono<{ Bindings: Env }>().basePath('/api')
 
 app.post('/login', async (c) => {
   const { userId } = await c.req.json<{ userId: string }>()
-  const userIds = TEAM.map(({ id }) => id)
-  if (!userIds.includes(userId)) {
+  if (!USER_IDS.includes(userId)) {
     return c.text('There is no such user.', 403)
   }
-
-  // This lets you write to colleagues who have never signed in. A real application calls it when
-  // it creates an account.
-  await createBackend(c.env).addUsers(userIds)
 
   const session = JSON.stringify({ userId, loggedInAtMs: Date.now() })
   await setSignedCookie(c, 'session', session, c.env.SESSION_SECRET, {
@@ -55,10 +51,11 @@ async function loginOf(c: Context<{ Bindings: Env }>) {
   return hasExpired ? undefined : { userId, loggedInAt: new Date(loggedInAtMs) }
 }
 
-// The one route that Waypost needs.
+// The one route that Waypost needs. `knownUsers` get mail and documents before they ever sign in.
 app.all('/waypost', async (c) => {
   const login = await loginOf(c)
-  return createBackend(c.env).authorize(c.req.raw, login && { ...login, rooms: [ROOM] })
+  const access = login && { ...login, rooms: [ROOM], knownUsers: USER_IDS }
+  return createBackend(c.env).authorize(c.req.raw, access)
 })
 
 // The bot puts a stand-up on the board. A webhook or a cron job would make the same calls.

@@ -33,7 +33,7 @@ function App() {
     return <SignIn onSignedIn={onSignedIn} />
   }
 
-  if (waypost?.userId !== undefined) {
+  if (waypost !== undefined) {
     return <Workspace waypost={waypost} me={waypost.userId} notice={notice} onNotice={setNotice} />
   }
 

@@ -63,6 +63,11 @@ export function owesRotation(holder: KeyHolder | undefined, generation: string |
   return holder?.caused !== undefined && holder.generation !== generation
 }
 
+/** True if the record can be deleted, because its key is out of use and its bucket is full again. */
+export function isObsolete(holder: KeyHolder, generation: string | undefined, nowMs: number) {
+  return holder.generation !== generation && holder.paidUntilMs <= nowMs
+}
+
 export interface ChangeOutcome {
   /** The same object as before, if the record does not change. */
   readonly holder: KeyHolder

@@ -121,6 +121,53 @@ describe('users who have never logged in', () => {
     await expect.poll(() => inbox).toEqual([{ message: 'Hi', from: ada.userId }])
   })
 
+  it.each(['a list', 'a function'])(
+    'get mail and documents if the login handler knows them from %s',
+    async (form) => {
+      const [bob, carol] = [newUser('bob'), newUser('carol')]
+      const team = [bob, carol]
+      const knownUsers = form === 'a list' ? team : async (id: string) => team.includes(id)
+      const logIn = (userId: string) =>
+        new Browser(edge.url, { TOKEN_SECRET, IDENTITY_SECRET }).logIn(userId, { knownUsers })
+      const browser = await logIn(newUser('ada'))
+      const ada = await browser.connect()
+      const write = (text: string, userId: string) =>
+        ada.channel('alerts').send(text, { to: { userId } })
+
+      await Promise.all([write('one', bob), write('two', bob)])
+      const notes = await openDocument(ada, 'notes')
+      await notes.members.add({ userId: carol }, 'write')
+
+      expect(await codeOf(write('Hi', newUser('stranger')))).toBe('user-unknown')
+      expect(browser.requests.filter(({ action }) => action === 'add-user')).toHaveLength(3)
+      await ada.close()
+
+      const inbox = inboxOf(await (await logIn(bob)).connect())
+      await expect.poll(() => inbox.map(({ message }) => message)).toEqual(['one', 'two'])
+      const shared = await openDocument(await (await logIn(carol)).connect(), notes.url)
+      expect(shared.role).toBe('write')
+    },
+  )
+
+  it('are not added by a login that has ended, or under an id that no user can have', async () => {
+    const knownUsers = vi.fn(() => true)
+    const browser = new Browser(edge.url, { TOKEN_SECRET, IDENTITY_SECRET })
+    await browser.logIn(newUser('mallory'), { knownUsers })
+    const add = async (missingUserId: unknown) => {
+      const answer = await browser.ask({ action: 'add-user', missingUserId } as never)
+      return answer.status
+    }
+
+    for (const id of ['', SERVER_USER_ID, 'a\ud800']) {
+      expect(await add(id)).toBe(200)
+    }
+    expect(await add({ $ne: '' })).toBe(400)
+    await browser.ask({ action: 'sign-out' })
+    expect(await add(newUser('bob'))).toBe(401)
+
+    expect(knownUsers).not.toHaveBeenCalled()
+  })
+
   it('get no secret if another id has the same UTF-8', async () => {
     await expect(backend.addUsers(['a\ud800'])).rejects.toThrow(TypeError)
   })

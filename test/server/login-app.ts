@@ -56,7 +56,8 @@ export class Browser {
   async ask(request: LoginRequest): Promise<Partial<LoginGrant> & { status: number }> {
     const headers = { 'Content-Type': 'application/json' }
     const response = await this.auth({ method: 'POST', headers, body: JSON.stringify(request) })
-    const body = response.status === 204 ? {} : ((await response.json()) as object)
+    const isJson = response.headers.get('Content-Type')?.startsWith('application/json')
+    const body = isJson ? ((await response.json()) as object) : {}
     return { ...body, status: response.status }
   }
 }

@@ -1,8 +1,9 @@
 // Tests `connect(edge, { auth })` against `backend.authorize()`. login-theft.client.test.ts covers
 // stolen devices, and login.browser.test.ts covers pages.
 
-import { afterAll, beforeAll, describe, expect, it } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { openDocument } from '../../client/documents/index.ts'
+import { connect } from '../../client/index.ts'
 import { connect as connectNode } from '../../client/node/index.ts'
 import { usersOf } from '../../client/users/index.ts'
 import {
@@ -82,6 +83,16 @@ describe('a page load', () => {
       code,
       message: expect.stringContaining(message),
     })
+  })
+
+  it('knows its user before it has ever reached the edge', async () => {
+    const browser = await loggedIn(newUser())
+    const options = { auth: browser.auth, directory: browser.directory }
+
+    const waypost = await connect('http://127.0.0.1:1', options)
+    onTestFinished(() => waypost.close())
+
+    expect(waypost.userId satisfies string).toBe(browser.session?.userId)
   })
 
   it('rejects with signed-out if nobody is logged in', async () => {
@@ -234,6 +245,21 @@ describe('ending a login', () => {
       await waypost.signOut()
     },
   )
+
+  it('renews no socket with the token that signing out has revoked', async () => {
+    const browser = await loggedIn(newUser())
+    const waypost = await browser.connect()
+    await waypost.join('acme/board')
+    const notes = await openDocument(waypost, 'notes')
+    await notes.sync()
+    const spy = vi.spyOn(globalThis, 'fetch')
+    onTestFinished(() => spy.mockRestore())
+
+    await waypost.signOut()
+
+    const urls = spy.mock.calls.map(([url]) => String(url))
+    expect(urls.filter((url) => url.includes('/lease?'))).toEqual([])
+  })
 
   it('does not report a sign-out if the handler lets the user in afterwards', async () => {
     const adaId = newUser('ada')

@@ -23,9 +23,11 @@ class Backend {
   start(): RoomKeys {
     return new RoomKeys({
       store: {
-        read: (from, to) =>
+        read: (from, to, limit) =>
           [...this.rows]
             .filter(([key]) => key >= from && key < to)
+            .sort(([one], [other]) => (one < other ? -1 : 1))
+            .slice(0, limit)
             .map(([key, bytes]) => ({ key, bytes })),
         write: (changes) => {
           for (const [key, value] of changes) {
@@ -104,6 +106,34 @@ it('gives a room of 1,000 its key, and then the next, with three connections', a
   const seeds = [...first, ...second].map(({ seed }) => seed)
   expect(new Set(seeds).size).toBe(2)
   expect(backend.connections.total).toBe(3)
+})
+
+it('forgets the holders of former keys as new users come, but not those of a current key', async () => {
+  const backend = new Backend()
+  await backend.grant('ada', 'write', 'quiet room')
+
+  for (let day = 0; day < 50; day++) {
+    for (let index = 0; index < 20; index++) {
+      await backend.grant(`visitor ${1_000 + 20 * day + index}`, 'write')
+    }
+    await backend.keys.revoke(`visitor ${1_000 + 20 * day}`, 'device-removed')
+    backend.nowMs += DAY_MS
+  }
+  expect(backend.rows.size).toBeLessThan(50)
+
+  await backend.keys.revoke('ada', 'device-removed')
+  expect(backend.epochOf('quiet room')).toBe(1)
+})
+
+it("does not forget a user's rotations while they still count", async () => {
+  const backend = new Backend()
+  for (let count = 0; count <= ROTATIONS_BURST; count++) {
+    await backend.grant('mallory', 'write')
+    await backend.keys.revoke('mallory', 'device-removed')
+    await backend.grant(`accomplice ${count}`, 'write')
+  }
+
+  await expect(backend.grant('mallory', 'write')).rejects.toMatchObject({ code: 'rate-limited' })
 })
 
 it('rotates all 500 rooms of a revoked user, a few at a time, and no other room', async () => {

@@ -37,6 +37,7 @@ export function signedOutError(cause?: WaypostError): WaypostError {
 export class LoginSession implements Login, TokenProvider {
   readonly userId: string
   hasServerSecret = false
+  isSigningOut = false
   /** The handler's last grant, without its secrets. It is undefined after an offline start. */
   grant: LoginGrant | undefined
   readonly #ending = Promise.withResolvers<WaypostError>()
@@ -49,7 +50,6 @@ export class LoginSession implements Login, TokenProvider {
   #grantedAtMs = 0
   #renewal: Promise<LoginGrant> | undefined
   #failure: WaypostError | undefined
-  #isSigningOut = false
 
   constructor(auth: Auth, userId: string, grant?: LoginGrant) {
     this.#auth = auth
@@ -143,6 +143,10 @@ export class LoginSession implements Login, TokenProvider {
     return error !== undefined && ENDINGS.includes(error.code) ? signedOutError(error) : error
   }
 
+  async addUser(missingUserId: string): Promise<void> {
+    await this.request({ action: 'add-user', missingUserId }, this.#closing.signal)
+  }
+
   async requireRevocable(action: string): Promise<void> {
     const { loggedInAtMs } = this.grant ?? (await this.#renew())
     if (loggedInAtMs === undefined) {
@@ -153,7 +157,7 @@ export class LoginSession implements Login, TokenProvider {
 
   async signOut(leave: () => Promise<unknown>): Promise<void> {
     // The caller closes the client once it has deleted the user's data.
-    this.#isSigningOut = true
+    this.isSigningOut = true
 
     try {
       const isLoggedIn = await this.#checkBeforeSignOut()
@@ -167,8 +171,9 @@ export class LoginSession implements Login, TokenProvider {
       if ((await this.#currentGrant()) !== undefined) {
         throw changingLoginError()
       }
-    } finally {
-      this.#isSigningOut = false
+    } catch (error) {
+      this.isSigningOut = false
+      throw error
     }
   }
 
@@ -230,7 +235,7 @@ export class LoginSession implements Login, TokenProvider {
   }
 
   #end(error: WaypostError): void {
-    if (!this.#isSigningOut) {
+    if (!this.isSigningOut) {
       this.#ending.resolve(error)
     }
   }

@@ -33,6 +33,8 @@ export const tokenSuffix = (token: string) => `.${toBase64url(utf8(token))}`
 /** Supplies a client's tokens, from either `token` or `auth`. Tokens are returned as suffixes. */
 export interface TokenProvider {
   readonly loginError?: WaypostError | undefined
+  /** True while the user signs out, which revokes the tokens. */
+  readonly isSigningOut?: boolean
   onChange?: () => void
   cached(room?: string): Promise<string>
   /** `socket` is set if a socket is about to connect, whose first attempt may share a token. */

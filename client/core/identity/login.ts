@@ -19,6 +19,8 @@ export interface Login {
   readonly hasServerSecret: boolean
   /** Returns the error that the application sees when the client closes with this one. */
   explain(error: WaypostError | undefined): WaypostError | undefined
+  /** Asks the application's server to enrol a user who has never logged in, which it may decline. */
+  addUser(userId: string): Promise<void>
   /** Rejects unless the application's logins can be ended. `action` describes what needs that. */
   requireRevocable(action: string): Promise<void>
   /**

@@ -18,6 +18,7 @@ import {
   afterChange,
   afterGrant,
   grantWaitMs,
+  isObsolete,
   type KeyHolder,
   owesRotation,
 } from '../../../protocol/server/key-holders.ts'
@@ -32,6 +33,8 @@ const ROTATIONS_PER_JOB = 100
 export const ROTATION_RETRY_MS = 30_000
 /** Clients whose key was denied make us read a document again at most this often. */
 const REREAD_INTERVAL_MS = 10_000
+/** Each new record of a holder checks this many others, so obsolete ones cannot pile up. */
+const SWEPT_PER_HOLDER = 8
 
 export interface RoomKeyPorts {
   readonly store: MemberStore
@@ -43,6 +46,8 @@ export interface RoomKeyPorts {
   withRoster<Result>(room: string, work: (roster: RoomRoster) => Promise<Result>): Promise<Result>
   seedOf(epoch: RoomEpoch, role: GroupRole): Promise<Uint8Array>
 }
+
+type Changes = Map<string, Uint8Array | undefined>
 
 interface RoomRow extends RoomEpoch {
   readonly readAtMs: number
@@ -64,14 +69,23 @@ interface Completeness {
   readonly restoreId: string
 }
 
+/** Where the search for obsolete records of holders continues. */
+interface Sweep {
+  readonly fromKey: string
+}
+
 const COMPLETENESS = 'room-keys/completeness'
+const SWEEP = 'room-keys/sweep'
+const HOLDERS = 'room-keys/holders/'
 const ROOMS = 'room-keys/rooms/'
 const INTENTS = 'room-keys/intents/'
 const intentKey = (room: string) => INTENTS + room
 const roomKey = (room: string) => ROOMS + room
 // As JSON, no user's folder is the beginning of another's.
-const holderFolder = (userId: string) => `room-keys/holders/${JSON.stringify(userId)}/`
+const holderFolder = (userId: string) => `${HOLDERS}${JSON.stringify(userId)}/`
 const holderKey = (userId: string, room: string) => holderFolder(userId) + room
+// '0' is the character after '/'.
+const endOf = (folder: string) => `${folder.slice(0, -1)}0`
 const encodeRow = (row: object) => encodeCbor([row], "a record of a room's key")
 
 export class RoomKeys {
@@ -108,7 +122,8 @@ export class RoomKeys {
 
         const holder = afterGrant(before, name)
         if (holder !== before) {
-          this.#ports.store.write(new Map([[key, encodeRow({ ...holder, room })]]))
+          const changes: Changes = before === undefined ? this.#sweepHolders() : new Map()
+          this.#ports.store.write(changes.set(key, encodeRow({ ...holder, room })))
         }
       }
 
@@ -225,6 +240,25 @@ export class RoomKeys {
     return holder === undefined ? [] : [holder]
   }
 
+  /** Returns the changes that delete the obsolete ones among the next few records of holders. */
+  #sweepHolders(): Changes {
+    const { store, nowMs } = this.#ports
+    const { fromKey } = this.#get<Sweep>(SWEEP) ?? { fromKey: HOLDERS }
+    const entries = store.read(fromKey, endOf(HOLDERS), SWEPT_PER_HOLDER + 1)
+
+    const changes: Changes = new Map()
+    for (const { key, bytes } of entries.slice(0, SWEPT_PER_HOLDER)) {
+      const holder = decodeCbor(bytes)[0] as HolderRow
+      const generation = this.#get<RoomRow>(roomKey(holder.room))?.generation
+      if (isObsolete(holder, generation, nowMs())) {
+        changes.set(key, undefined)
+      }
+    }
+
+    const nextKey = entries[SWEPT_PER_HOLDER]?.key ?? HOLDERS
+    return nextKey === fromKey ? changes : changes.set(SWEEP, encodeRow({ fromKey: nextKey }))
+  }
+
   #watch(intents: readonly Intent[]): void {
     const nowMs = this.#ports.nowMs()
     const times = intents.map(({ atMs }) => (atMs > nowMs ? atMs : nowMs + ROTATION_RETRY_MS))
@@ -305,7 +339,7 @@ export class RoomKeys {
       }
 
       const row = encodeRow({ ...roster.epoch, readAtMs: this.#ports.nowMs() })
-      const changes = new Map<string, Uint8Array | undefined>([[roomKey(room), row]])
+      const changes: Changes = new Map([[roomKey(room), row]])
       if (mustRotate) {
         changes.set(intentKey(room), undefined)
       }
@@ -337,7 +371,6 @@ export class RoomKeys {
   }
 
   #entriesIn(folder: string) {
-    // '0' is the character after '/'.
-    return this.#ports.store.read(folder, `${folder.slice(0, -1)}0`)
+    return this.#ports.store.read(folder, endOf(folder))
   }
 }

@@ -4,7 +4,13 @@
 
 import type { Access } from './access.ts'
 
-export const LOGIN_ACTIONS = ['connect', 'replace', 'sign-out', 'sign-out-everywhere'] as const
+export const LOGIN_ACTIONS = [
+  'connect',
+  'add-user',
+  'replace',
+  'sign-out',
+  'sign-out-everywhere',
+] as const
 
 export interface LoginRequest {
   readonly action: (typeof LOGIN_ACTIONS)[number]
@@ -15,6 +21,8 @@ export interface LoginRequest {
   readonly userId?: string | undefined
   /** True if the device needs the identity secret. With `replace`, that is the next one. */
   readonly wantsSecret?: boolean | undefined
+  /** With `add-user`, the user whom the page has not found in the directory. */
+  readonly missingUserId?: string | undefined
 }
 
 export interface LoginGrant extends Pick<Access, 'rooms' | 'documents'> {

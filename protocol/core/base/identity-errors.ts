@@ -14,7 +14,7 @@ export const IDENTITY_HINTS: Readonly<Record<IdentityCode, string>> = {
   'too-many-devices':
     'Close the application on another device, or call `signOutEverywhere({ auth })`.',
   'storage-evicted': 'Tell the user, and connect again. Without a `secret`, import a backup first.',
-  'user-unknown': 'The user must log in once, or your server must call `backend.addUsers()`.',
+  'user-unknown': "The user must log in once, or be among your server's `knownUsers`.",
   'wrong-passphrase': 'Ask the user for the passphrase again.',
   'backup-damaged': 'Copy the whole backup, and import it with the same version of the package.',
 }
