@@ -3,5 +3,5 @@
 import { connect as connectClient } from '../../client/connect.ts'
 import * as features from '../features.ts'
 
-export const connect: typeof connectClient = (edge, options) =>
-  connectClient(edge, { features: Object.values(features), ...options })
+export const connect = ((edge, options) =>
+  connectClient(edge, { features: Object.values(features), ...options })) as typeof connectClient
