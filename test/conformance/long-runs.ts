@@ -78,7 +78,7 @@ async function until(
 }
 
 /** Texts that identify a part of the client in any bundler's output. */
-const MARKERS = { join: 'waypost.join.', core: 'this Waypost is closed' }
+const MARKERS = { join: 'waypost.join.', core: 'is in no room with this client' }
 
 /** A page can join early only if the scripts that it names have the join, but not the core. */
 async function checkFirstScripts(url: string, html: string): Promise<void> {
