@@ -48,14 +48,24 @@ export const isRehearsal = (c: EdgeContext) => c.executionCtx === CONTEXT
 
 /** Starts the rehearsal, unless the isolate has already started. */
 export function warmUp(worker: Worker, features: readonly EdgeFeature[]): void {
+  rehearseAtStartup(worker, features).catch(logFailure('rehearsing a join at startup'))
+}
+
+async function rehearseAtStartup(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
+  // The check below throws. To locate an error while the module's top level is on the stack, V8
+  // would compile the whole script again, which costs more than the rehearsal. So we first leave it.
+  await Promise.resolve()
+
   // Inside a request, a rehearsal would use up that request's CPU time and erase real counts. There
   // is no API that tells us whether we are in one, so we try an operation that Workers allow only
   // there.
   const isInRequest = unlessThrown(() => crypto.randomUUID()) !== undefined
-  if (!isInRequest)
-    rehearseJoin(worker, features)
-      .then(cacheSettings)
-      .catch(logFailure('rehearsing a join at startup'))
+  if (isInRequest) {
+    return
+  }
+
+  await rehearseJoin(worker, features)
+  await cacheSettings()
 }
 
 /** Rejects unless the join reaches the room. */
