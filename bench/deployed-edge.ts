@@ -4,8 +4,11 @@
 import { randomBytes } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { BACKEND_MODULE } from '../cli/local-edge.ts'
+import { withLazyBackend } from '../cli/worker-config.ts'
 import { buildEdge } from '../scripts/build-edge.ts'
 import { dist } from '../scripts/paths.ts'
+import { workerBundle } from '../scripts/source-edge.ts'
 import { cached, progress } from './benchmark.ts'
 import { bundle, startWorkerd, type Worker, type Workerd } from './server.ts'
 
@@ -24,7 +27,13 @@ export const deployedWorker = cached(async (): Promise<Worker> => {
   const folder = join(dist, 'edge')
   const config: WranglerConfig = JSON.parse(readFileSync(join(folder, 'wrangler.json'), 'utf8'))
   return {
-    script: await bundle({ stdin: { contents: SOURCE, resolveDir: folder }, minify: true }),
+    script: await bundle({
+      stdin: { contents: SOURCE, resolveDir: folder },
+      external: [...workerBundle.external, `*/${BACKEND_MODULE}`],
+      minify: true,
+    }),
+    modules: { [BACKEND_MODULE]: readFileSync(join(folder, BACKEND_MODULE), 'utf8') },
+    flags: withLazyBackend({}).compatibility_flags ?? [],
     classes: Object.fromEntries(
       config.durable_objects.bindings.map((each) => [each.name, each.class_name]),
     ),

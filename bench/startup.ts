@@ -1,7 +1,7 @@
 // Measures what a new isolate costs: loading the Worker, and handling its first join, which the
 // Worker has only rehearsed.
 
-import { BARE, type Benchmark, inTurns, median, sleep, WAYPOST } from './benchmark.ts'
+import { BARE, type Benchmark, inTurns, sleep, WAYPOST } from './benchmark.ts'
 import { deployedWorker } from './deployed-edge.ts'
 import { mainThreadMilliseconds } from './process-cost.ts'
 import { bareWorker, startWorkerd, type Worker, type Workerd } from './server.ts'
@@ -13,27 +13,41 @@ const EMPTY_WORKER: Worker = {
   classes: {},
   settings: {},
 }
-const STARTS_PER_RUN = 3
+const SPARE_ISOLATES = 8
+/** The goal of the original designs. */
+const ISOLATE_GOAL_MS = 50
 /** Linux updates a thread's CPU time only when it stops running. */
 const SETTLE_MS = 50
 const WARM_UP_JOINS = 20
 
+/** Returns the CPU time that workerd needs to start with so many additional isolates. */
+async function startCost(worker: Worker, spareIsolates: number): Promise<number> {
+  // workerd starts to listen only after it has evaluated the Worker in every isolate.
+  await using server = await startWorkerd(worker, spareIsolates)
+  await sleep(SETTLE_MS)
+  return mainThreadMilliseconds(server.pid)
+}
+
+/**
+ * Returns the CPU time of one more isolate in a running workerd. Cloudflare does not start a process
+ * for a Worker, so the cost of the process and of its first isolate is subtracted.
+ */
+export async function isolateCost(worker: Worker): Promise<number> {
+  const aloneMs = await startCost(worker, 0)
+  const withSparesMs = await startCost(worker, SPARE_ISOLATES)
+  return (withSparesMs - aloneMs) / SPARE_ISOLATES
+}
+
 export const coldStart: Benchmark = {
-  name: 'startup/cold',
+  name: 'startup/isolate',
   async run({ rounds }) {
     const workers = { [WAYPOST]: await deployedWorker(), [EMPTY]: EMPTY_WORKER }
-    const samples = await inTurns([WAYPOST, EMPTY], rounds, async (contestant) => {
-      const times: number[] = []
-      while (times.length < STARTS_PER_RUN) {
-        // workerd starts to listen only after it has evaluated the Worker's module.
-        await using server = await startWorkerd(workers[contestant])
-        await sleep(SETTLE_MS)
-        times.push(mainThreadMilliseconds(server.pid))
-      }
-      return median(times)
-    })
-    const goals = [{ max: 1.5, relativeTo: EMPTY }]
-    return [{ name: 'startup/cold', title: 'Cold start', unit: 'CPU ms', samples, goals }]
+    const samples = await inTurns([WAYPOST, EMPTY], rounds, (contestant) =>
+      isolateCost(workers[contestant]),
+    )
+
+    const goals = [{ max: ISOLATE_GOAL_MS }]
+    return [{ name: 'startup/isolate', title: 'A new isolate', unit: 'CPU ms', samples, goals }]
   },
 }
 

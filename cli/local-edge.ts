@@ -7,6 +7,8 @@ import { OWN_PACKAGE } from './tools.ts'
 import { launchWorker, type WorkerConfig, type Workerd, type WorkerOptions } from './workerd.ts'
 
 export const BUILT_EDGE = join(OWN_PACKAGE, 'dist', 'edge')
+/** The file of BUILT_EDGE that holds the backend's client. Only the backend's object imports it. */
+export const BACKEND_MODULE = 'backend-client.js'
 /** Static assets that contain only the dashboard. */
 export const BUILT_ASSETS = join(OWN_PACKAGE, 'dist', 'assets')
 

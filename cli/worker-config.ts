@@ -7,7 +7,7 @@ import { pathToFileURL } from 'node:url'
 import { copyDashboard } from './assets.ts'
 import { CommandError } from './command-error.ts'
 import { withoutClasses } from './edge-classes.ts'
-import { BUILT_EDGE, edgeConfig } from './local-edge.ts'
+import { BACKEND_MODULE, BUILT_EDGE, edgeConfig } from './local-edge.ts'
 import type { Project } from './project.ts'
 import { prepareSite } from './site.ts'
 
@@ -17,6 +17,9 @@ export interface Settings {
   readonly main?: string
   readonly durable_objects?: { readonly bindings: readonly object[] }
   readonly compatibility_flags?: readonly string[]
+  readonly base_dir?: string
+  readonly find_additional_modules?: boolean
+  readonly rules?: readonly object[]
   readonly vars?: Readonly<Record<string, unknown>>
   readonly env?: Readonly<Record<string, Settings>>
   readonly observability?: {
@@ -41,6 +44,8 @@ const DORMANT_ALARM_MS = 7 * 86_400_000
 /**
  * Writes the Worker into `folder`, and returns its name and configuration. `site` is the folder of
  * the built site, if there is one. `settings` replaces the application's wrangler configuration.
+ *
+ * The file at `path` is for wrangler. `config` lacks the keys that only wrangler's bundler knows.
  */
 export async function writeWorker(
   project: Project,
@@ -98,8 +103,29 @@ export async function writeWorker(
     assets: site ? assets : { directory: 'site', binding: 'ASSETS' },
   }
   const path = join(folder, 'wrangler.json')
-  writeFileSync(path, `${JSON.stringify(config, null, 2)}\n`)
+  writeFileSync(path, `${JSON.stringify(withLazyBackend(config), null, 2)}\n`)
   return { path, name: config.name, config }
+}
+
+/**
+ * Has wrangler upload the backend's client as a module of its own, which the runtime compiles only
+ * when it is imported. Otherwise every new isolate would parse it.
+ */
+export function withLazyBackend(config: Settings): Settings {
+  // wrangler searches only one folder for modules. If the application needs that for itself, the
+  // client is bundled with the rest.
+  if (config.base_dir !== undefined || config.find_additional_modules !== undefined) {
+    return config
+  }
+
+  const rule = { type: 'ESModule', globs: [`**/${BACKEND_MODULE}`], fallthrough: true }
+  return {
+    ...config,
+    compatibility_flags: mergeFlags(['new_module_registry'], config.compatibility_flags),
+    base_dir: BUILT_EDGE,
+    find_additional_modules: true,
+    rules: [rule, ...(config.rules ?? [])],
+  }
 }
 
 /**
@@ -154,6 +180,9 @@ export function mergeFlags(ours: readonly string[], theirs: readonly string[] = 
   const flags = new Set([...ours, ...theirs])
   if (theirs.includes('global_fetch_private_origin')) {
     flags.delete('global_fetch_strictly_public')
+  }
+  if (theirs.includes('legacy_module_registry')) {
+    flags.delete('new_module_registry')
   }
   return [...flags]
 }

@@ -10,6 +10,7 @@ import { dirname, join, relative } from 'node:path'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { unstable_readConfig } from 'wrangler'
 import { withoutClasses } from '../cli/edge-classes.ts'
+import { BACKEND_MODULE } from '../cli/local-edge.ts'
 import { withPrivateYjs } from '../cli/yjs-marker.ts'
 import { OPTIONAL_FEATURES } from '../workers/core/optional-features.ts'
 import { dashboardFiles, replaceFolder, writeDashboardAssets } from './build-dashboard.ts'
@@ -19,6 +20,7 @@ import { dist, root } from './paths.ts'
 const CLASSES = 'workers/index.ts'
 const WORKER_FEATURES = 'workers/features.ts'
 const OBJECT_FEATURES = 'durable-objects/features.ts'
+const BACKEND_CLIENT = 'client/server/member/backend-client.ts'
 const OPTIONAL = Object.keys(OPTIONAL_FEATURES)
 
 const { compatibility_date, compatibility_flags, durable_objects, exports, observability, vars } =
@@ -94,7 +96,7 @@ export async function buildEdge(): Promise<void> {
   const folder = join(dist, 'edge')
   const { outputFiles, metafile } = await build({
     ...options,
-    plugins: [entries],
+    plugins: [entries, externalBackend],
     entryPoints: Object.keys(ENTRIES).map((name) => ({ in: `entry:${name}`, out: name })),
     outdir: folder,
     metafile: true,
@@ -103,6 +105,8 @@ export async function buildEdge(): Promise<void> {
   const files = new Map<string, Uint8Array>()
   const add = (name: string, text: string) => files.set(name, new TextEncoder().encode(text))
   for (const { path, text } of outputFiles) add(relative(folder, path), withPrivateYjs(text))
+  const backend = await bundleBackend()
+  add(BACKEND_MODULE, backend.text)
   add('test-edge.cjs', await singleFile('entry:worker', 'cjs'))
   add('test-platform.mjs', await singleFile('workers/testing/platform.ts', 'esm'))
   const addJson = (name: string, value: object) => add(name, `${JSON.stringify(value, null, 2)}\n`)
@@ -121,10 +125,39 @@ export async function buildEdge(): Promise<void> {
   add('index.d.ts', declarations(classesOf('default')))
   add('objects.d.ts', objectDeclarations(classesOf('default')))
   for (const name of OPTIONAL) add(`feature-${name}.d.ts`, objectDeclarations(classesOf(name)))
-  add('LICENSES.txt', licensesOf([...Object.keys(metafile.inputs), ...(await dashboardSources())]))
+  const sources = [...Object.keys(metafile.inputs), ...backend.sources]
+  add('LICENSES.txt', licensesOf([...sources, ...(await dashboardSources())]))
   replaceFolder(folder, files)
 
   writeDashboardAssets(join(dist, 'assets'), await dashboardFiles())
+}
+
+/**
+ * Bundles the backend's client, which is larger than all the rest of the edge. It imports nothing,
+ * so that a deploy can upload it as a module of its own. wrangler does not minify such a module.
+ */
+async function bundleBackend(): Promise<{ text: string; sources: readonly string[] }> {
+  const { outputFiles, metafile } = await build({
+    ...options,
+    entryPoints: [BACKEND_CLIENT],
+    splitting: false,
+    minify: true,
+    metafile: true,
+    write: false,
+  })
+
+  const text = outputFiles.map((file) => file.text).join('')
+  return { text: withPrivateYjs(text), sources: Object.keys(metafile.inputs) }
+}
+
+const externalBackend: Plugin = {
+  name: 'external-backend',
+  setup({ onResolve }) {
+    onResolve({ filter: /\/backend-client\.ts$/ }, () => ({
+      path: `./${BACKEND_MODULE}`,
+      external: true,
+    }))
+  },
 }
 
 /** Bundles a part of `waypost/test`. cli/miniflare-edge.ts puts the parts together. */

@@ -1,5 +1,5 @@
-// Loads the client that runs in the backend's object. Only the first job evaluates that code, so
-// other isolates do not pay for it.
+// Loads the client that runs in the backend's object. The build makes it a module of its own, so
+// that only an isolate which gets a job has to compile it.
 //
 // This is the one import from client/ in this layer. It is plain JavaScript because the client is
 // checked against the DOM's types, and this layer against workerd's, which cannot be mixed.

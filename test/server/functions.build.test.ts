@@ -1,7 +1,7 @@
 // Tests the packaged `waypost/server` in an application's functions, under each command that runs
 // them.
 
-import { mkdirSync, rmSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, expect, it, onTestFinished } from 'vitest'
 import { SERVER_USER_ID } from '../../client/index.ts'
@@ -63,4 +63,16 @@ it('works under `waypost serve`', async () => {
   })
   await expectWorkingBot(edge.origin)
   expect(edge.output).not.toContain('Yjs was already imported')
+})
+
+it("a deploy keeps the backend's client out of the script that every isolate compiles", async () => {
+  await app.run('waypost', 'deploy', 'site', '--dry-run')
+  const output = join(app.folder, 'upload')
+  const config = '.waypost/deploy/wrangler.json'
+  await app.run('wrangler', 'deploy', '--dry-run', '--config', config, '--outdir', output)
+
+  const read = (name: string) => readFileSync(join(output, name), 'utf8')
+  expect(read('worker.js').includes('import("./backend-client.js")')).toBe(true)
+  expect(read('worker.js').includes('RTCPeerConnection')).toBe(false)
+  expect(read('backend-client.js').includes('RTCPeerConnection')).toBe(true)
 })
