@@ -11,15 +11,19 @@ import { BACKEND_MODULE, BUILT_EDGE, edgeConfig } from './local-edge.ts'
 import type { Project } from './project.ts'
 import { prepareSite } from './site.ts'
 
-/** The keys of a wrangler configuration that are merged with ours. Other keys replace ours. */
-export interface Settings {
-  readonly name?: string
-  readonly main?: string
-  readonly durable_objects?: { readonly bindings: readonly object[] }
+/** The keys of a wrangler configuration that decide how modules are uploaded and loaded. */
+interface ModuleSettings {
   readonly compatibility_flags?: readonly string[]
   readonly base_dir?: string
   readonly find_additional_modules?: boolean
   readonly rules?: readonly object[]
+}
+
+/** The keys of a wrangler configuration that are merged with ours. Other keys replace ours. */
+export interface Settings extends ModuleSettings {
+  readonly name?: string
+  readonly main?: string
+  readonly durable_objects?: { readonly bindings: readonly object[] }
   readonly vars?: Readonly<Record<string, unknown>>
   readonly env?: Readonly<Record<string, Settings>>
   readonly observability?: {
@@ -111,7 +115,7 @@ export async function writeWorker(
  * Has wrangler upload the backend's client as a module of its own, which the runtime compiles only
  * when it is imported. Otherwise every new isolate would parse it.
  */
-export function withLazyBackend(config: Settings): Settings {
+export function withLazyBackend(config: ModuleSettings): ModuleSettings {
   // wrangler searches only one folder for modules. If the application needs that for itself, the
   // client is bundled with the rest.
   if (config.base_dir !== undefined || config.find_additional_modules !== undefined) {
