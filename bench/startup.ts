@@ -29,8 +29,8 @@ async function startCost(worker: Worker, spareIsolates: number): Promise<number>
 }
 
 /**
- * Returns the CPU time of one more isolate in a running workerd. Cloudflare does not start a process
- * for a Worker, so the cost of the process and of its first isolate is subtracted.
+ * Returns the CPU time of one more isolate in a running workerd. Cloudflare does not start a
+ * process for a Worker, so the cost of the process and of its first isolate is subtracted.
  */
 export async function isolateCost(worker: Worker): Promise<number> {
   const aloneMs = await startCost(worker, 0)

@@ -53,7 +53,8 @@ export function warmUp(worker: Worker, features: readonly EdgeFeature[]): void {
 
 async function rehearseAtStartup(worker: Worker, features: readonly EdgeFeature[]): Promise<void> {
   // The check below throws. To locate an error while the module's top level is on the stack, V8
-  // would compile the whole script again, which costs more than the rehearsal. So we first leave it.
+  // would compile the whole script again, which costs more than the rehearsal. So we first leave
+  // it.
   await Promise.resolve()
 
   // Inside a request, a rehearsal would use up that request's CPU time and erase real counts. There
