@@ -6,16 +6,13 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { Duplex } from 'node:stream'
 import {
   CHALLENGE_BYTES,
-  PROOF_OF_WORK_BYTES,
   PROOF_OF_WORK_PUZZLES,
   SCOPE,
 } from '../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { peerIdOf } from '../../protocol/core/identity/keys.ts'
 import { messagesOf } from '../../protocol/core/wire/batch.ts'
 import { SUBPROTOCOL, WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import {
@@ -32,7 +29,7 @@ import {
   tryDecodePutRequest,
   trySplitPutBatch,
 } from '../../protocol/mail/frames.ts'
-import { passFor } from '../support/passes.ts'
+import { passFor, subjectOfRequest } from '../support/passes.ts'
 
 export interface HostileEnvelope {
   readonly id: Uint8Array
@@ -143,10 +140,7 @@ export class HostileEdge {
     const [, , what, id = '', rest] = url.pathname.split('/')
     if (what === 'bootstrap') return { status: 200, body: this.#bootstrap() }
     if (what === 'passes') {
-      const key = body
-        .subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
-        .subarray(0, SIZES.signaturePublicKey)
-      return { status: 200, body: { pass: await passFor(await peerIdOf(hash, key)) } }
+      return { status: 200, body: { pass: await passFor(await subjectOfRequest(body)) } }
     }
     if (what !== 'mailboxes') return { status: 404 }
     const box = this.box(id)

@@ -4,10 +4,17 @@
 // The expectations are written by hand, from docs/guides/access.md and docs/threat-model.md. They
 // must never be derived from `Route.access`.
 
+import { exports } from 'cloudflare:workers'
 import { describe, expect, it } from 'vitest'
 import { type Access, createToken } from '../../client/server/index.ts'
-import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { PROOF_OF_WORK_BYTES } from '../../protocol/core/admission/limits.ts'
+import { audienceOf, makeClientChallenge } from '../../protocol/core/admission/pass-request.ts'
+import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { CONTEXTS } from '../../protocol/core/crypto/contexts.ts'
+import { platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
+import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
+import { type Identity, identityFromSeed } from '../../protocol/core/identity/keys.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
@@ -16,7 +23,7 @@ import type { Route } from '../../workers/core/feature.ts'
 import { helloOf } from '../mail/socket.edge.ts'
 import { ADMIN, ADMIN_TOKEN } from '../support/edge/admin.ts'
 import { joinOf, newPeer } from '../support/edge/socket.ts'
-import { passFor } from '../support/passes.ts'
+import { passFor, readPass } from '../support/passes.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
 import { isSocket, probeEdge, ROUTES, requestOf } from './route-probe.edge.ts'
 
@@ -166,11 +173,19 @@ const NAMES = [
   'compat/peerjs/ada',
   'parties/chat/stage',
 ]
-const PEER = newPeer()
+const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+const suite = await platformSuite(crypto.subtle as unknown as Subtle)
+
+/** The persistent identity whose data the requests in this table ask for. */
+const OWNER_SEED = random(32)
+const OWNER = await identityFromSeed(suite, OWNER_SEED)
+const PEER = OWNER.id
 
 interface Caller {
   /** The peer and the network of the pass that this caller presents. */
   readonly pass?: readonly [peer: Uint8Array, network?: string]
+  /** A credential that is presented in place of the pass of that peer. */
+  readonly credential?: string
   readonly access?: Access
   readonly secret?: string
   readonly headers?: Readonly<Record<string, string>>
@@ -254,13 +269,12 @@ const OPEN_EDGE: readonly Row[] = [
 
 async function requestBy(
   at: string,
-  { pass, access, secret = TOKEN_SECRET, headers }: Caller,
+  { pass, credential, access, secret = TOKEN_SECRET, headers }: Caller,
   room = 'stage',
 ) {
   const token = access && (await createToken(secret, access))
-  const shown =
-    (pass ? await passFor(pass[0], { network: pass[1] }) : '') +
-    (token ? `.${toBase64url(utf8(token))}` : '')
+  const ownPass = pass ? await passFor(pass[0], { network: pass[1] }) : ''
+  const shown = (credential ?? ownPass) + (token ? `.${toBase64url(utf8(token))}` : '')
   const offered = at.includes('mailboxes')
     ? mailSubprotocols(helloOf(), shown)
     : joinSubprotocols(joinOf(pass?.[0]), shown)
@@ -326,6 +340,42 @@ describe.each([
     'a caller with %s reaches exactly the routes that the policy names',
     (_, caller, admitted) => expectAdmitted(probe, caller, admitted),
   )
+})
+
+describe("access table, for a thief who has broken the Ed25519 key of the data's owner", () => {
+  async function compactRequest({ key }: Identity): Promise<Uint8Array<ArrayBuffer>> {
+    const challenge = makeClientChallenge(Date.now(), random).bytes
+    const audience = await audienceOf(suite.hash, 'https://edge.example', 'default')
+    const signature = await key.signCompact(CONTEXTS.pass, concat([challenge, audience]))
+    return concat([challenge, new Uint8Array(PROOF_OF_WORK_BYTES), key.preimage, signature])
+  }
+
+  const requestPass = async (identity: Identity) =>
+    exports.default.fetch('https://edge.example/v1/passes', {
+      method: 'POST',
+      body: await compactRequest(identity),
+    })
+
+  it("a request in the owner's name earns no pass, and opens no route", async () => {
+    const response = await requestPass(OWNER)
+    expect(await response.json()).toMatchObject({ error: { code: 'malformed' } })
+
+    const thief: Caller = { pass: [PEER], credential: toBase64url(await compactRequest(OWNER)) }
+    await expectAdmitted(edgeWith({}), thief, OF_ANYONE)
+  })
+
+  it("a pass for the owner's keys, called ephemeral, is that of a stranger", async () => {
+    const twin = await identityFromSeed(suite, OWNER_SEED, 'ephemeral')
+    const { pass } = await (await requestPass(twin)).json<{ pass: string }>()
+    expect(readPass(pass)?.subject).toEqual(twin.id)
+
+    const asTwin: Caller = { pass: [twin.id], credential: pass }
+    await expectAdmitted(edgeWith({}), asTwin, [...OF_ANYONE, ...except('mailboxOwner')])
+    await expectAdmitted(closedEdge, { ...asTwin, access: {} }, except('mailboxOwner'))
+
+    const asOwner = await requestBy('GET /v1/rooms/:room', { pass: [PEER], credential: pass })
+    expect(await edgeWith({})(asOwner)).toMatchObject({ code: 'pass-foreign' })
+  })
 })
 
 describe('access table, with an authorize hook', () => {

@@ -3,15 +3,20 @@
 // runs in Node and in workerd.
 
 import { type EdgeKeys, edgeKeys, parseSecret } from '../../protocol/core/admission/keys.ts'
-import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
+import {
+  CHALLENGE_BYTES,
+  PASS_LIFETIME_MS,
+  PROOF_OF_WORK_BYTES,
+} from '../../protocol/core/admission/limits.ts'
 import { mintPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import { audienceOf } from '../../protocol/core/admission/pass-request.ts'
 import { proofOfWorkBinding } from '../../protocol/core/admission/proof-of-work.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { isEphemeral } from '../../protocol/core/crypto/identity-keys.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
-import type { Hash } from '../../protocol/core/crypto/suite.ts'
+import { type Hash, SIZES } from '../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
-import { peerIdOf } from '../../protocol/core/identity/keys.ts'
+import { peerIdOf, peerIdOfPreimage } from '../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../protocol/core/room/upgrade-headers.ts'
 import type { JoinFrame } from '../../protocol/core/wire/frames.ts'
 
@@ -43,6 +48,14 @@ export function readPass(text: string): Pass | undefined {
   if (bytes?.length !== 63) return undefined
   const expiryS = new DataView(bytes.buffer, bytes.byteOffset).getUint32(43)
   return { subject: bytes.slice(1, 33), expiresAtMs: expiryS * 1_000 }
+}
+
+/** Returns the peer id that a client's pass request claims, without verifying it. */
+export function subjectOfRequest(request: Uint8Array): Promise<Uint8Array> {
+  const key = request.subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
+  return isEphemeral(key)
+    ? peerIdOfPreimage(hash, key.subarray(0, SIZES.idPreimage))
+    : peerIdOf(hash, key.subarray(0, SIZES.signaturePublicKey))
 }
 
 export async function offerOf(join: JoinFrame, options?: TestPass): Promise<string[]> {

@@ -8,7 +8,7 @@ import { listDevices, redeemVoucher, vouchFor } from '../../client/users/api.ts'
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../../protocol/core/admission/limits.ts'
 import {
   CHALLENGE_TRIES_MAX,
-  PASS_REQUEST_BYTES,
+  EPHEMERAL_PASS_REQUEST_BYTES,
 } from '../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
@@ -63,9 +63,9 @@ it('admits only the named newcomer without work, within a quota that more identi
   })
   // A thief who also knows the newcomer's public key gets a few signature checks, and does not use
   // up the voucher.
-  const body = new Uint8Array(PASS_REQUEST_BYTES)
+  const body = new Uint8Array(EPHEMERAL_PASS_REQUEST_BYTES)
   body.set(fromBase64url(voucher) as Uint8Array)
-  body.set(hostOf(newcomer, 'test').self.key.publicKey, CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
+  body.set(hostOf(newcomer, 'test').self.key.preimage, CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
   const headers = { 'Content-Type': 'application/octet-stream', 'CF-Connecting-IP': '203.0.113.9' }
   const steal = async () =>
     (await fetch(`${edge.url}/v1/passes`, { method: 'POST', body, headers })).status

@@ -10,7 +10,7 @@ import { type PassIssuer, ReplayCache } from '../../protocol/core/admission/pass
 import { keyRing } from '../../protocol/core/admission/pass-secret.ts'
 import { difficulty, PassLoad } from '../../protocol/core/admission/proof-of-work.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { type PlatformSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
+import { type AdmissionSuite, platformSuite } from '../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../protocol/core/crypto/webcrypto.ts'
 import type { Env } from './feature.ts'
@@ -36,7 +36,7 @@ const load = new PassLoad()
 
 // We cache values instead of promises, because in workerd a promise created by one request may
 // never resolve for another.
-let suite: PlatformSuite | undefined
+let suite: AdmissionSuite | undefined
 interface CachedRing {
   readonly secret: string | undefined
   readonly previous: string | undefined
@@ -66,11 +66,9 @@ export async function passCheck(env: Env): Promise<Pick<PassIssuer, 'hash' | 'ri
 export async function admissionContext(env: Env): Promise<AdmissionContext> {
   const base = settings(env).PROOF_OF_WORK_BITS
   suite ??= await nativeSuite()
-  const { hash, signatures } = suite
   const { ring } = await passCheck(env)
   return {
-    hash,
-    signatures,
+    ...suite,
     ring,
     spent,
     load,
@@ -81,7 +79,7 @@ export async function admissionContext(env: Env): Promise<AdmissionContext> {
   }
 }
 
-async function nativeSuite(): Promise<PlatformSuite> {
+async function nativeSuite(): Promise<AdmissionSuite> {
   try {
     return await platformSuite(subtle)
   } catch {

@@ -9,6 +9,7 @@ import { SCOPE } from '../../protocol/core/admission/limits.ts'
 import { checkPass, type Pass } from '../../protocol/core/admission/pass.ts'
 import {
   decidePass,
+  EPHEMERAL_PASS_REQUEST_BYTES,
   type IssuedPass,
   PASS_REQUEST_BYTES,
 } from '../../protocol/core/admission/pass-issuer.ts'
@@ -134,14 +135,17 @@ export async function authenticateSocket(
   if (join === undefined) return [400, 'bad-request', 'the upgrade offers no valid join']
   const session = await sessionOf(hash, join.peer, join.session)
   c.set('join', { ...join, session })
-  if (pass.length !== PASS_REQUEST_LENGTH) return authenticate(c, pass, token, join.peer)
+  if (!PASS_REQUEST_LENGTHS.includes(pass.length)) return authenticate(c, pass, token, join.peer)
   const issued = await firstPass(c, pass, socketOfRoom(room, session))
   if (typeof issued !== 'string') return issued
   c.set('newPass', issued)
   return authenticate(c, issued, token, join.peer)
 }
 
-const PASS_REQUEST_LENGTH = Math.ceil((PASS_REQUEST_BYTES * 8) / 6)
+/** The lengths of a pass request in base64url. */
+const PASS_REQUEST_LENGTHS = [PASS_REQUEST_BYTES, EPHEMERAL_PASS_REQUEST_BYTES].map((bytes) =>
+  Math.ceil((bytes * 8) / 6),
+)
 
 /**
  * Issues a pass to a new client that sent a pass request with its upgrade, or returns the refusal.

@@ -3,8 +3,10 @@
 import { concat, Reader, utf8 } from '../base/bytes.ts'
 import { toBase64url } from '../base/encoding.ts'
 import { CONTEXTS } from '../crypto/contexts.ts'
-import { type Hash, SIZES, type Signatures } from '../crypto/suite.ts'
-import { peerIdOf } from '../identity/keys.ts'
+import { isEphemeral } from '../crypto/identity-keys.ts'
+import { SIZES, type Suite } from '../crypto/suite.ts'
+import { compactVerifier } from '../identity/compact-signatures.ts'
+import { peerIdOf, peerIdOfPreimage } from '../identity/keys.ts'
 import { type AdmissionRefusal, checkChallenge, readChallenge } from './challenge.ts'
 import type { KeyRing } from './keys.ts'
 import {
@@ -73,9 +75,10 @@ export class ReplayCache {
 export const PASS_REQUEST_BYTES =
   CHALLENGE_BYTES + PROOF_OF_WORK_BYTES + SIZES.signaturePublicKey + SIZES.signature
 
-export interface PassIssuer {
-  readonly hash: Hash
-  readonly signatures: Signatures
+export const EPHEMERAL_PASS_REQUEST_BYTES =
+  CHALLENGE_BYTES + PROOF_OF_WORK_BYTES + SIZES.idPreimage + SIZES.compactSignature
+
+export interface PassIssuer extends Pick<Suite, 'hash' | 'signatures' | 'ed25519'> {
   readonly ring: KeyRing
   readonly spent: ReplayCache
 }
@@ -107,54 +110,116 @@ export interface PassTerms {
   takeFree(): boolean
 }
 
+interface PassRequest {
+  readonly challenge: Uint8Array
+  readonly proofOfWork: Uint8Array
+  /** The peer id that the request claims. */
+  readonly subject: Uint8Array
+  hasSigned(message: Uint8Array): Promise<boolean>
+}
+
+/**
+ * Resolves to undefined if the request is malformed.
+ *
+ * This is the only place where Ed25519 can earn a pass. The subject is a hash of the kind that we
+ * check here, so it is never the id of a persistent identity, and a pass acts only for its subject.
+ */
+async function readPassRequest(
+  issuer: PassIssuer,
+  body: Uint8Array,
+): Promise<PassRequest | undefined> {
+  if (body.length !== PASS_REQUEST_BYTES && body.length !== EPHEMERAL_PASS_REQUEST_BYTES) {
+    return undefined
+  }
+
+  const reader = new Reader(body)
+  const challenge = reader.bytes(CHALLENGE_BYTES)
+  const proofOfWork = reader.bytes(PROOF_OF_WORK_BYTES)
+
+  if (body.length === PASS_REQUEST_BYTES) {
+    const publicKey = reader.bytes(SIZES.signaturePublicKey)
+    const signature = reader.rest()
+    const subject = await peerIdOf(issuer.hash, publicKey)
+    const hasSigned = (message: Uint8Array) =>
+      issuer.signatures.verify(publicKey, CONTEXTS.pass, message, signature)
+    return { challenge, proofOfWork, subject, hasSigned }
+  }
+
+  const preimage = reader.bytes(SIZES.idPreimage)
+  if (!isEphemeral(preimage)) {
+    return undefined
+  }
+
+  const signature = reader.rest()
+  const subject = await peerIdOfPreimage(issuer.hash, preimage)
+  const hasSigned = async (message: Uint8Array) => {
+    const verifier = await compactVerifier(issuer, subject, preimage)
+    return (await verifier?.verify(CONTEXTS.pass, message, signature)) === true
+  }
+  return { challenge, proofOfWork, subject, hasSigned }
+}
+
 /**
  * Verifies a request and issues the pass. The checks run from cheapest to most expensive: the
  * length, the challenge, the replay cache, the proof of work (or the address's free passes), and
  * finally the signature, which costs more than all the others together.
  */
 export async function decidePass(
-  { hash, signatures, ring, spent }: PassIssuer,
+  issuer: PassIssuer,
   body: Uint8Array,
   { origin, network, socket, address, bitsMin = 0, takeFree }: PassTerms,
   nowMs: number,
 ): Promise<IssuedPass | AdmissionRefusal> {
-  if (body.length !== PASS_REQUEST_BYTES) return 'malformed'
-  const reader = new Reader(body)
-  const [bytes, proofOfWork] = [reader.bytes(CHALLENGE_BYTES), reader.bytes(PROOF_OF_WORK_BYTES)]
-  const [publicKey, signature] = [reader.bytes(SIZES.signaturePublicKey), reader.rest()]
+  const { hash, ring, spent } = issuer
+  const request = await readPassRequest(issuer, body)
+  if (request === undefined) {
+    return 'malformed'
+  }
+
+  const { challenge: bytes, proofOfWork, subject } = request
   const audience = await audienceOf(hash, origin, network)
+
   // A sponsor's quota has paid for a voucher, so it needs neither work nor a free pass. Its MAC
   // covers the peer that it was issued for.
   const isVoucher = readChallenge(bytes)?.scope === SCOPE.voucher
-  const resource = isVoucher
-    ? await proofOfWorkBinding(hash, audience, await peerIdOf(hash, publicKey))
-    : audience
+  const resource = isVoucher ? await proofOfWorkBinding(hash, audience, subject) : audience
   const scope = isVoucher ? SCOPE.voucher : SCOPE.pass
   const challenge = await checkChallenge(hash, ring, bytes, { scope, resource }, nowMs)
-  if (typeof challenge === 'string') return challenge
-  if (challenge.bits < bitsMin && !isVoucher) return 'expired'
-  const triesMax = socket === undefined ? CHALLENGE_TRIES_MAX : 1
-  if (spent.isSpent(bytes, triesMax)) return 'spent'
-  const subject = await peerIdOf(hash, publicKey)
-  if (challenge.bits === 0) {
-    if (!isVoucher && !takeFree()) return 'expired'
-  } else {
-    const binding = await proofOfWorkBinding(hash, audience, subject)
-    if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork)))
-      return 'wrong-proof-of-work'
+  if (typeof challenge === 'string') {
+    return challenge
   }
+  if (challenge.bits < bitsMin && !isVoucher) {
+    return 'expired'
+  }
+
+  const triesMax = socket === undefined ? CHALLENGE_TRIES_MAX : 1
+  if (spent.isSpent(bytes, triesMax)) {
+    return 'spent'
+  }
+
+  if (challenge.bits > 0) {
+    const binding = await proofOfWorkBinding(hash, audience, subject)
+    if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) {
+      return 'wrong-proof-of-work'
+    }
+  } else if (!isVoucher && !takeFree()) {
+    return 'expired'
+  }
+
   // Others may see a voucher. Attempts are therefore counted per address, and only its owner's
   // signature uses up the voucher itself.
-  if (!spent.take(isVoucher ? concat([bytes, utf8(` ${address}`)]) : bytes, nowMs, triesMax))
+  const attempt = isVoucher ? concat([bytes, utf8(` ${address}`)]) : bytes
+  if (!spent.take(attempt, nowMs, triesMax)) {
     return 'spent'
-  const signed = concat([bytes, audience, socket ?? NO_SOCKET])
-  if (!(await signatures.verify(publicKey, CONTEXTS.pass, signed, signature)))
-    return 'wrong-signature'
-  if (isVoucher && !spent.take(bytes, nowMs, triesMax)) return 'spent'
-  const expiresAtMs = Math.floor((nowMs + PASS_LIFETIME_MS) / 1_000) * 1_000
-  return {
-    pass: await mintPass(hash, ring.current, network, { subject, expiresAtMs }),
-    expiresAtMs,
-    subject,
   }
+  if (!(await request.hasSigned(concat([bytes, audience, socket ?? NO_SOCKET])))) {
+    return 'wrong-signature'
+  }
+  if (isVoucher && !spent.take(bytes, nowMs, triesMax)) {
+    return 'spent'
+  }
+
+  const expiresAtMs = Math.floor((nowMs + PASS_LIFETIME_MS) / 1_000) * 1_000
+  const pass = await mintPass(hash, ring.current, network, { subject, expiresAtMs })
+  return { pass, expiresAtMs, subject }
 }

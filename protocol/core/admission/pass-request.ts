@@ -1,7 +1,11 @@
 // The request that a client signs to get a pass. pass-issuer.ts verifies it.
 //
-//   challenge 32 ‖ proof of work 64 ‖ public key 1985 ‖ signature 3309 = 5390 bytes, exactly
-//   signature: of challenge 32 ‖ audience 32 ‖ socket, in the context "waypost/1 pass"
+//   persistent  challenge 32 ‖ proof of work 64 ‖ public key 1985 ‖ signature 3309 = 5390 bytes
+//   ephemeral   challenge 32 ‖ proof of work 64 ‖ preimage 65 ‖ compact signature 64 = 225 bytes
+//   signature   of challenge 32 ‖ audience 32 ‖ socket, in the context "waypost/1 pass"
+//
+// An ephemeral identity signs with Ed25519, which spares a new visitor a slow ML-DSA signature
+// before its socket can open.
 //
 // The request is sent either as the body of POST /v1/passes, or instead of a pass in a room's
 // upgrade request. In an upgrade request, `socket` names the room and the session, so the request
@@ -12,7 +16,8 @@
 
 import { concat, utf8, Writer } from '../base/bytes.ts'
 import { AUDIENCE_LABEL, CONTEXTS } from '../crypto/contexts.ts'
-import type { Hash, SigningKey } from '../crypto/suite.ts'
+import { isEphemeral } from '../crypto/identity-keys.ts'
+import type { Hash, IdentityKey } from '../crypto/suite.ts'
 import type { Challenge } from './challenge.ts'
 import { CHALLENGE_BYTES, CLIENT_SCOPE, PROOF_OF_WORK_PUZZLES } from './limits.ts'
 
@@ -44,22 +49,20 @@ export function makeClientChallenge(
   return { bytes, timeMs: timeS * 1_000, scope: CLIENT_SCOPE, bits: 0 }
 }
 
-/**
- * The proof of work is not covered by the signature, so it can be solved while the request is being
- * signed.
- */
+/** The signature does not cover the proof of work, which is bound to the peer id instead. */
 export async function encodePassRequest(
   challenge: Challenge,
   audience: Uint8Array,
-  proofOfWork: Uint8Array | Promise<Uint8Array>,
-  key: SigningKey,
+  proofOfWork: Uint8Array,
+  key: IdentityKey,
   socket: Uint8Array = NO_SOCKET,
 ): Promise<Uint8Array<ArrayBuffer>> {
-  const [signature, made] = await Promise.all([
-    key.sign(CONTEXTS.pass, concat([challenge.bytes, audience, socket])),
-    proofOfWork,
-  ])
-  return concat([challenge.bytes, made, key.publicKey, signature])
+  const signed = concat([challenge.bytes, audience, socket])
+  const proofOfIdentity = isEphemeral(key.preimage)
+    ? [key.preimage, await key.signCompact(CONTEXTS.pass, signed)]
+    : [key.publicKey, await key.sign(CONTEXTS.pass, signed)]
+
+  return concat([challenge.bytes, proofOfWork, ...proofOfIdentity])
 }
 
 /**

@@ -6,7 +6,8 @@ import { utf8 } from '../base/bytes.ts'
 
 /** The signature contexts of the core. Features cannot sign with them. */
 export const CONTEXTS = {
-  // The edge chooses what is signed, so the signature must not be valid for any other purpose.
+  // The edge chooses what is signed, so the signature must not be valid for any other purpose. An
+  // ephemeral identity makes a compact signature in this context.
   pass: utf8('waypost/1 pass'),
   // Each role has its own context, so that a peer's signature cannot be sent back to it as the
   // other side's signature.

@@ -27,6 +27,11 @@ import {
 const KIND_BYTE: Readonly<Record<IdentityKind, number>> = { ephemeral: 0, persistent: 1 }
 export const KEY_HEADER_BYTES = 33
 
+/** Takes a public key or a preimage, because both begin with the header. */
+export function isEphemeral(key: Uint8Array): boolean {
+  return key[0] === KIND_BYTE.ephemeral
+}
+
 export function identitySignatures(hash: Hash, mlDsa: MlDsa, ed25519: Ed25519): Signatures {
   return {
     async signingKey(seed, kind = 'persistent') {

@@ -4,6 +4,7 @@
 
 import { utf8 } from '../base/bytes.ts'
 import { toHex } from '../base/encoding.ts'
+import { nativeEd25519 } from './ed25519.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { CryptoError, type Hash, type MlDsa, type Suite } from './suite.ts'
 import { nativeHash, nativeMlDsa, nativeSignatures } from './webcrypto.ts'
@@ -39,8 +40,10 @@ const hex = (...parts: readonly Uint8Array[]) => parts.map(toHex).join('')
 
 export type PlatformSuite = Pick<Suite, 'hash' | 'signatures'>
 
+export type AdmissionSuite = PlatformSuite & Pick<Suite, 'ed25519'>
+
 /** Rejects with a CryptoError if the platform lacks an algorithm or fails a known-answer test. */
-export async function platformSuite(subtle: Subtle): Promise<PlatformSuite> {
+export async function platformSuite(subtle: Subtle): Promise<AdmissionSuite> {
   const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
   const right = await Promise.all([
     passesHashTest(suite.hash),
@@ -50,5 +53,5 @@ export async function platformSuite(subtle: Subtle): Promise<PlatformSuite> {
     throw new CryptoError(
       'this platform lacks a working native implementation of SHA-256 or ML-DSA-65',
     )
-  return suite
+  return { ...suite, ed25519: nativeEd25519(subtle) }
 }

@@ -18,7 +18,7 @@ import {
   nonceSearcher,
   sha256Block,
 } from '../../../protocol/core/admission/proof-of-work-solver.ts'
-import type { SigningKey } from '../../../protocol/core/crypto/suite.ts'
+import type { IdentityKey } from '../../../protocol/core/crypto/suite.ts'
 import { bidForPass } from '../../support/passes.ts'
 import { random, suiteOf } from '../crypto/suites.ts'
 
@@ -49,12 +49,12 @@ export function proofOfWorkOf(challenge: Challenge, binding: Uint8Array): Uint8A
 }
 
 export async function deskWith(keys: EdgeKeys, previous?: EdgeKeys): Promise<PassIssuer> {
-  return { hash, signatures, ring: { current: keys, previous }, spent: new ReplayCache() }
+  return { ...suite, ring: { current: keys, previous }, spent: new ReplayCache() }
 }
 
 export interface Asked {
   readonly keys: EdgeKeys
-  readonly key: SigningKey
+  readonly key: IdentityKey
   readonly nowMs?: number
   readonly bits?: number
   /**

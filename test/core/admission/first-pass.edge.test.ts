@@ -22,6 +22,7 @@ import {
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import type { IdentityKind } from '../../../protocol/core/crypto/suite.ts'
 import { peerIdOf, sessionOf } from '../../../protocol/core/identity/keys.ts'
 import { joinSubprotocols } from '../../../protocol/core/room/upgrade-headers.ts'
 import type { JoinFrame } from '../../../protocol/core/wire/frames.ts'
@@ -45,8 +46,8 @@ interface Visitor {
   }): Promise<string>
 }
 
-async function newVisitor(): Promise<Visitor> {
-  const key = await signatures.signingKey(random(32))
+async function newVisitor(kind: IdentityKind = 'ephemeral'): Promise<Visitor> {
+  const key = await signatures.signingKey(random(32), kind)
   const peer = await peerIdOf(hash, key.publicKey)
   const join = joinOf(peer)
   return {
@@ -105,14 +106,17 @@ async function challengeOf(socket: RoomSocket): Promise<Challenge> {
 }
 
 describe('a first-time visitor', () => {
-  it('joins with a signed request, and gets its pass from the room', async () => {
-    const { join, request } = await newVisitor()
-    const first = await enter(join, await request())
-    const { pass } = await first.next('pass')
-    expect(readPass(pass)).toMatchObject({ subject: join.peer })
-    await first.welcomed()
-    await (await enter(join, pass)).welcomed()
-  })
+  it.each(['ephemeral', 'persistent'] as const)(
+    'joins with a signed request, and gets its pass from the room (%s)',
+    async (kind) => {
+      const { join, request } = await newVisitor(kind)
+      const first = await enter(join, await request())
+      const { pass } = await first.next('pass')
+      expect(readPass(pass)).toMatchObject({ subject: join.peer })
+      await first.welcomed()
+      await (await enter(join, pass)).welcomed()
+    },
+  )
 
   it('learns the time from the edge if its clock is wrong, and joins on the second attempt', async () => {
     const { join, request } = await newVisitor()

@@ -1,7 +1,7 @@
 // Checks the test vectors for admission against an independent implementation, which uses Node’s
 // crypto module and follows the byte layouts in README.md.
 
-import { createHash, createHmac } from 'node:crypto'
+import { createHash, createHmac, createPublicKey, verify } from 'node:crypto'
 import { expect, it } from 'vitest'
 import { makeChallenge, readChallenge } from '../../../protocol/core/admission/challenge.ts'
 import { edgeKeys } from '../../../protocol/core/admission/keys.ts'
@@ -113,6 +113,23 @@ it('a pass request is signed over the challenge and the audience', async () => {
   expect(
     await signatures.verify(key.publicKey, CONTEXTS.pass, signed, request.subarray(-3309)),
   ).toBe(true)
+})
+
+it('the pass request of an ephemeral identity has its preimage and a compact signature', async () => {
+  const ephemeral = await signatures.signingKey(counting(32, 100), 'ephemeral')
+  const bytes = await made()
+  const proofOfWork = counting(64)
+  const request = await encodePassRequest(readChallenge(bytes)!, audience, proofOfWork, ephemeral)
+
+  const ed25519Key = Buffer.from(key.publicKey.subarray(1, 33))
+  const preimage = Buffer.concat([Uint8Array.of(0), ed25519Key, sha256(key.publicKey.subarray(33))])
+  expect(request.length).toBe(225)
+  expect(hex(request.subarray(0, -64))).toBe(hex(Buffer.concat([bytes, proofOfWork, preimage])))
+
+  const jwk = { kty: 'OKP', crv: 'Ed25519', x: ed25519Key.toString('base64url') }
+  const signed = Buffer.concat([Buffer.from('\x0ewaypost/1 pass'), preimage, bytes, audience])
+  const publicKey = createPublicKey({ key: jwk, format: 'jwk' })
+  expect(verify(null, signed, publicKey, request.subarray(-64))).toBe(true)
 })
 
 it('a pass matches its documented layout', async () => {

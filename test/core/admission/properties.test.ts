@@ -14,7 +14,10 @@ import {
   SCOPE,
 } from '../../../protocol/core/admission/limits.ts'
 import { checkPass, PASS_LENGTH } from '../../../protocol/core/admission/pass.ts'
-import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
+import {
+  EPHEMERAL_PASS_REQUEST_BYTES,
+  PASS_REQUEST_BYTES,
+} from '../../../protocol/core/admission/pass-issuer.ts'
 import { audienceOf } from '../../../protocol/core/admission/pass-request.ts'
 import { isValidProofOfWork, leadingZeros } from '../../../protocol/core/admission/proof-of-work.ts'
 import {
@@ -43,7 +46,11 @@ const desk = await deskWith(keys)
 const bytes = (length: number) => fc.uint8Array({ minLength: length, maxLength: length })
 
 it('refuses a pass request of random bytes with a known reason', async () => {
-  const any = fc.oneof(fc.uint8Array({ maxLength: 200 }), bytes(PASS_REQUEST_BYTES))
+  const any = fc.oneof(
+    fc.uint8Array({ maxLength: 200 }),
+    bytes(PASS_REQUEST_BYTES),
+    bytes(EPHEMERAL_PASS_REQUEST_BYTES),
+  )
   await fc.assert(
     fc.asyncProperty(any, async (body) => {
       expect(ADMISSION_REFUSALS).toContain(await decide(desk, body))

@@ -17,7 +17,7 @@ import {
   SCOPE,
 } from '../../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../../protocol/core/admission/pass.ts'
-import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
+import { EPHEMERAL_PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
 import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { readPass } from '../../support/passes.ts'
@@ -128,7 +128,7 @@ describe('the pass of a first-time visitor', () => {
     const edge = edgeAt('http://127.0.0.1:9')
     vi.useFakeTimers({ toFake: ['Date'] })
     const request = await edge.pass({ room: 'lobby' })
-    expect(fromBase64url(request)).toHaveLength(PASS_REQUEST_BYTES)
+    expect(fromBase64url(request)).toHaveLength(EPHEMERAL_PASS_REQUEST_BYTES)
     expect(challengeIn(request)?.timeMs).toBe(Math.floor(Date.now() / 1_000) * 1_000)
     expect(await edge.pass({ room: 'lobby' })).not.toBe(request)
   })

@@ -6,17 +6,8 @@ import { createServer, type IncomingMessage, type RequestListener, type Server }
 import type { Duplex } from 'node:stream'
 import { afterEach, describe, expect, it } from 'vitest'
 import type { JoinOptions } from '../../../client/index.ts'
-import {
-  CHALLENGE_BYTES,
-  PROOF_OF_WORK_BYTES,
-  PROOF_OF_WORK_PUZZLES,
-  SCOPE,
-} from '../../../protocol/core/admission/limits.ts'
+import { PROOF_OF_WORK_PUZZLES, SCOPE } from '../../../protocol/core/admission/limits.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
-import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
-import { SIZES } from '../../../protocol/core/crypto/suite.ts'
-import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
-import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import {
   CLOSE_CODE_BASE,
@@ -25,7 +16,7 @@ import {
   WIRE_VERSION,
 } from '../../../protocol/core/wire/frame-registry.ts'
 import { codeOf, openClient } from '../../support/clients.ts'
-import { passFor } from '../../support/passes.ts'
+import { passFor, subjectOfRequest } from '../../support/passes.ts'
 import { reportOf } from '../../support/report.ts'
 
 const servers: Server[] = []
@@ -69,7 +60,6 @@ async function bytesOf(request: IncomingMessage): Promise<Uint8Array> {
 function withoutRooms(
   onUpgrade?: (request: IncomingMessage, socket: Duplex) => void,
 ): Promise<string> {
-  const hash = nativeHash(crypto.subtle as unknown as Subtle)
   const challenge = new Uint8Array(32)
   challenge.set([SCOPE.pass, 1, PROOF_OF_WORK_PUZZLES], 4)
   new DataView(challenge.buffer).setUint32(0, Date.now() / 1_000)
@@ -77,11 +67,8 @@ function withoutRooms(
     if (request.url?.startsWith('/v1/rooms/')) return response.writeHead(404).end()
     if (request.method !== 'POST')
       return response.end(bootstrap(WIRE_VERSION, toBase64url(challenge)))
-    const body = await bytesOf(request)
-    const key = body
-      .subarray(CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
-      .subarray(0, SIZES.signaturePublicKey)
-    return response.end(JSON.stringify({ pass: await passFor(await peerIdOf(hash, key)) }))
+    const subject = await subjectOfRequest(await bytesOf(request))
+    return response.end(JSON.stringify({ pass: await passFor(subject) }))
   }, onUpgrade)
 }
 

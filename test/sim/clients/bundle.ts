@@ -56,7 +56,7 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
 export const KEY_SIZES: KeySizes = {
   kemPublicKey: 32,
   kemCiphertext: 32,
-  signaturePublicKey: 65,
+  signaturePublicKey: 66, // The two forms of a pass request must differ in length.
   signature: 64,
 }
 

@@ -1,9 +1,12 @@
 // Issues a pass to a peer that proves ownership of its key and does any required proof of work. The
-// body has a fixed length (see protocol/core/admission/pass-request.ts), so a body of any other
+// body has one of two lengths (see protocol/core/admission/pass-request.ts), so a body of any other
 // length is refused before it is parsed.
 
 import type { AdmissionRefusal } from '../../../protocol/core/admission/challenge.ts'
-import { PASS_REQUEST_BYTES } from '../../../protocol/core/admission/pass-issuer.ts'
+import {
+  EPHEMERAL_PASS_REQUEST_BYTES,
+  PASS_REQUEST_BYTES,
+} from '../../../protocol/core/admission/pass-issuer.ts'
 import { issuePass } from '../admission.ts'
 import { admitNewPeer, admitPeer, type EdgeContext, type Routes } from '../feature.ts'
 import { counters } from '../metrics/counters.ts'
@@ -21,7 +24,7 @@ const Pass = s.object(
 const ERRORS: Readonly<Record<AdmissionRefusal, readonly [ErrorStatus, string]>> = {
   malformed: [
     400,
-    `the body must have ${PASS_REQUEST_BYTES} bytes: challenge, proof of work, public key, signature`,
+    `the body must have ${PASS_REQUEST_BYTES} bytes, or ${EPHEMERAL_PASS_REQUEST_BYTES} for an ephemeral identity: challenge, proof of work, public key, signature`,
   ],
   'wrong-key': [403, 'the key is not that of the peer'],
   'wrong-signature': [403, 'the signature is wrong; sign this challenge, origin and network'],
