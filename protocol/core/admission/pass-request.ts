@@ -49,20 +49,25 @@ export function makeClientChallenge(
   return { bytes, timeMs: timeS * 1_000, scope: CLIENT_SCOPE, bits: 0 }
 }
 
-/** The signature does not cover the proof of work, which is bound to the peer id instead. */
+/**
+ * The proof of work is not covered by the signature, so it can be solved while the request is being
+ * signed.
+ */
 export async function encodePassRequest(
   challenge: Challenge,
   audience: Uint8Array,
-  proofOfWork: Uint8Array,
+  proofOfWork: Uint8Array | Promise<Uint8Array>,
   key: IdentityKey,
   socket: Uint8Array = NO_SOCKET,
 ): Promise<Uint8Array<ArrayBuffer>> {
   const signed = concat([challenge.bytes, audience, socket])
-  const proofOfIdentity = isEphemeral(key.preimage)
-    ? [key.preimage, await key.signCompact(CONTEXTS.pass, signed)]
-    : [key.publicKey, await key.sign(CONTEXTS.pass, signed)]
+  const isCompact = isEphemeral(key.preimage)
+  const [signature, work] = await Promise.all([
+    isCompact ? key.signCompact(CONTEXTS.pass, signed) : key.sign(CONTEXTS.pass, signed),
+    proofOfWork,
+  ])
 
-  return concat([challenge.bytes, proofOfWork, ...proofOfIdentity])
+  return concat([challenge.bytes, work, isCompact ? key.preimage : key.publicKey, signature])
 }
 
 /**
