@@ -6,7 +6,7 @@ import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { lazy } from '../../../protocol/core/base/promises.ts'
 import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { type IdentityKey, SIZES, type Suite } from '../../../protocol/core/crypto/suite.ts'
-import { nativeSuite, type Supports } from '../../../protocol/core/crypto/webcrypto.ts'
+import { mayBeNative, nativeSuite, type Supports } from '../../../protocol/core/crypto/webcrypto.ts'
 import {
   identityFromSeed,
   type Identity as Peer,
@@ -40,10 +40,16 @@ function loadSuite(): Promise<Suite> {
   const platform = subtle?.constructor as { supports?: Supports } | undefined
   const supports = 'Deno' in globalThis ? undefined : platform?.supports?.bind(platform)
 
-  return nativeSuite(subtle as Subtle, random, supports).catch(async () => {
+  const loadFallback = async () => {
     const { chooseSuite } = await loadCryptography()
     return loadCode(() => chooseSuite({ subtle, random })) // An old browser downloads more.
-  })
+  }
+
+  // Scripts tend to arrive in the order of their requests. We decide before any `await`, so that
+  // the fallback, which a join needs, is requested before the core.
+  return mayBeNative(subtle, supports)
+    ? nativeSuite(subtle, random, supports).catch(loadFallback)
+    : loadFallback()
 }
 
 export interface Identity {

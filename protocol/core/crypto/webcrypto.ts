@@ -22,9 +22,14 @@ import {
 /** `SubtleCrypto.supports`. */
 export type Supports = (operation: string, algorithm: string | object) => boolean
 
+/** Returns false if we can tell without a trial that the platform lacks an algorithm. */
+export function mayBeNative(subtle: Subtle | undefined, supports?: Supports): subtle is Subtle {
+  return subtle?.getPublicKey !== undefined && (supports === undefined || supportsSuite(supports))
+}
+
 /**
- * Builds a suite entirely from WebCrypto. Rejects if the platform lacks an algorithm, in which case
- * the client loads suite-selector.ts. Without `supports`, it finds out by trying each algorithm.
+ * Builds a suite entirely from WebCrypto, on a platform that has passed `mayBeNative`. Without
+ * `supports`, it tries each algorithm, and rejects if one fails.
  */
 export async function nativeSuite(
   subtle: Subtle,
@@ -40,8 +45,6 @@ export async function nativeSuite(
   if (supports === undefined) {
     const signing = mlDsa.signingKey(PROBE).then((key) => key.sign(PROBE, PROBE))
     await Promise.all([aead.key(PROBE), kem.keyPair(PROBE), ed25519.signingKey(PROBE), signing])
-  } else if (!subtle.getPublicKey || !supportsSuite(supports)) {
-    throw new Error('WebCrypto lacks an algorithm')
   }
 
   const signatures = identitySignatures(hash, mlDsa, ed25519)

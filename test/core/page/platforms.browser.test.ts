@@ -75,6 +75,20 @@ it('a page requests its JavaScript cryptography without waiting for the code tha
   await expect.poll(() => requested.join()).toContain('cryptography')
 })
 
+it('a page requests its JavaScript cryptography before the core, which a join does not need', async () => {
+  const page = await browser.page()
+  const requested: string[] = []
+  page.on('request', (request) => requested.push(request.url()))
+
+  await page.evaluate(async (url) => {
+    Reflect.deleteProperty(SubtleCrypto.prototype, 'getPublicKey')
+    await sdk.connect(url)
+  }, edge.url)
+
+  const chunks = requested.flatMap((url) => url.match(/\b(cryptography|core)\b/)?.[0] ?? [])
+  expect([...new Set(chunks)]).toEqual(['cryptography', 'core'])
+})
+
 it('each call names the API that it needs and the browser lacks', async () => {
   const page = await browser.page()
   const connecting = `sdk.connect('${edge.url}')`

@@ -44,7 +44,7 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
     `export const nativeHash = () => toyCrypto.hash, nativeAead = () => toyCrypto.aead, nativeKem = () => toyCrypto.kem,
        nativeSignatures = () => toyCrypto.signatures, nativeMlDsa = undefined,
        hmacImport = () => undefined, cachedHmacKeys = hmacImport,
-       nativeSuite = async () => toyCrypto, rawPublicKey = undefined`,
+       mayBeNative = () => true, nativeSuite = async () => toyCrypto, rawPublicKey = undefined`,
   ],
   [/\/platform-suite\.ts$/, 'export const platformSuite = async () => toyCrypto'],
 ]
