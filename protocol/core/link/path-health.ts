@@ -200,7 +200,9 @@ export class PathHealth {
     this.#owedSinceMs = undefined
   }
 
-  /** Records an incoming frame. Returns true if it is the direct path's first, or ends a silence. */
+  /**
+   * Records an incoming frame. Returns true if it is the direct path's first, or ends a silence.
+   */
   received(path: PathName, frame: Frame | undefined, nowMs: number): boolean {
     this.#count(frame, nowMs)
     if (path === 'relay' || this.#state.kind === 'down') return false
