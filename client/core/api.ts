@@ -1091,7 +1091,8 @@ export interface ChannelEvents<Message, Reply, From> {
 export interface MailReceipt {
   /** The `id` that `send()` returned. */
   readonly id: string
-  readonly to: PeerId
+  /** The recipient. It is undefined if the message ended before its user was found. */
+  readonly to: PeerId | undefined
   /**
    * The recipient's user, on an edge with logins. It can be missing if the message was sent to a
    * peer id and the edge is unreachable.

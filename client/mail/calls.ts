@@ -6,12 +6,11 @@
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
-import * as t from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
 import { MAIL_MESSAGE_BYTES_MAX, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { Failure } from '../../protocol/mail/outbox/types.ts'
 import {
@@ -25,15 +24,19 @@ import {
 } from '../core/index.ts'
 import type { ChannelReceipt, Deliveries, TabContext } from './deliveries.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
-import type { OutgoingMessage } from './tab-messages.ts'
+import { ownCopyOf } from './own-copy.ts'
+import type { OutgoingMessage, UnaddressedMessage } from './tab-messages.ts'
+import { isTemporary } from './user-lookups.ts'
 
 /** How many direct messages can wait for their `read` receipt. */
 const UNREAD_DIRECT_MAX = 4_096
+/** After this time, a message is stored without its user's key. A pinned user is found sooner. */
+const LOOKUP_WAIT_MS = 3_000
 
 type Recipient = Pick<OutgoingMessage, 'to' | 'userId' | 'formerIds'>
 
 interface Call {
-  readonly message: OutgoingMessage
+  message: OutgoingMessage | UnaddressedMessage
   readonly options: RoutedMessage['options']
   readonly result: PromiseWithResolvers<Via>
   /** Aborted when the message has left or failed. */
@@ -101,6 +104,19 @@ export class Calls {
     this.#take(id)?.result.resolve(via)
   }
 
+  addressed(id: string, to: PeerId): void {
+    const call = this.#calls.get(id)
+    if (call === undefined || call.message.to !== undefined) {
+      return
+    }
+
+    const { copyToSelf, ...fields } = call.message
+    call.message = { ...fields, to, formerIds: [] }
+    if (copyToSelf) {
+      this.#showInOtherTabs(ownCopyOf(this.#context.host, call.message))
+    }
+  }
+
   rejected(id: string, failure: Failure): void {
     const call = this.#calls.get(id)
     if (call?.path === 'mail') {
@@ -120,7 +136,7 @@ export class Calls {
     }
 
     // A connected peer without a mailbox may merely be slow to answer our greeting.
-    if (failure.code === 'peer-unreachable' && this.#lacksMailbox(receipt.to)) {
+    if (failure.code === 'peer-unreachable' && receipt.to && this.#lacksMailbox(receipt.to)) {
       this.divert(receipt.to)
     }
     if (call.path === 'direct' || call.isAwaited) {
@@ -198,15 +214,21 @@ export class Calls {
         ? await this.#findUser(userId as string, signal, deadlineMs)
         : { to: peer, userId: undefined, formerIds: [] }
 
-    port.endpointOf(recipient.to, 'send') // This throws if the recipient is invalid.
+    if (recipient !== undefined) {
+      port.endpointOf(recipient.to, 'send') // This throws if the recipient is invalid.
+    }
     host.signal.throwIfAborted()
     if (signal?.aborted) {
       throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
     }
 
     const id = toBase64url(routed.id)
+    const address = recipient ?? {
+      userId: userId as string,
+      copyToSelf: options.copyToSelf === true,
+    }
     const call = this.#add(
-      { ...recipient, id, channel, data, priority, ttlMs, keepForNextLogin },
+      { ...address, id, channel, data, priority, ttlMs, keepForNextLogin },
       options,
     )
     const alarm = setAlarm(deadlineMs, () => this.#timeOut(call))
@@ -214,42 +236,47 @@ export class Calls {
     return call
   }
 
-  /** If the directory fails, a room may still know the user, under the key that we remember. */
+  /** Resolves to undefined if the leader has to look the user up later. */
   #findUser(
     userId: string,
     signal: AbortSignal | undefined,
     deadlineMs: number,
-  ): Promise<Recipient> {
-    const { host, port, users } = this.#context
-    const timeoutMs = Math.max(1, Math.ceil(deadlineMs - nowMs()))
-    const late = () => lookupFailed(userId, host.edge.problem)
+  ): Promise<Recipient | undefined> {
+    const { host, users } = this.#context
+    const waitMs = Math.min(LOOKUP_WAIT_MS, Math.max(1, Math.ceil(deadlineMs - nowMs())))
 
-    return within(
-      `looking up the user '${userId}'`,
-      { timeoutMs, signal, closed: host.signal, late },
-      async () => {
-        try {
-          const user = await users.find(userId)
-          return { to: user.id as PeerId, userId, formerIds: user.previousIds as PeerId[] }
-        } catch (error) {
-          const endpoint = port.endpointOf({ userId })
-          const pin = users.pins.table.get(userId)
-          const isTrusted = pin === undefined || (pin.id === endpoint?.id && !pin.change)
-          if (endpoint !== undefined && isTrusted) {
-            return { to: endpoint.id, userId, formerIds: [] }
-          }
-          const isOutage = error instanceof WaypostError && error.code === 'edge-unreachable'
-          throw isOutage ? lookupFailed(userId, error) : error
+    const lookUp = async () => {
+      try {
+        const user = await users.find(userId)
+        return { to: user.id as PeerId, userId, formerIds: user.previousIds as PeerId[] }
+      } catch (error) {
+        const recipient = this.#findInRooms(userId)
+        if (recipient === undefined && !isTemporary(error)) {
+          throw error
         }
-      },
+        return recipient
+      }
+    }
+
+    return within(`looking up the user '${userId}'`, { signal, closed: host.signal }, () =>
+      withDeadline(lookUp(), waitMs, () => undefined),
     )
+  }
+
+  /** If the directory fails, a room may still know the user, under the key that we remember. */
+  #findInRooms(userId: string): Recipient | undefined {
+    const { port, users } = this.#context
+    const endpoint = port.endpointOf({ userId })
+    const pin = users.pins.table.get(userId)
+    const isTrusted = pin === undefined || (pin.id === endpoint?.id && !pin.change)
+    return endpoint && isTrusted ? { to: endpoint.id, userId, formerIds: [] } : undefined
   }
 
   /**
    * A user's key is not enough to get that user's messages, because a removed device has it too.
    */
-  #findEndpoint({ to, userId }: Recipient): Endpoint | undefined {
-    const endpoint = this.#context.port.endpointOf(to)
+  #findEndpoint({ to, userId }: Call['message']): Endpoint | undefined {
+    const endpoint = to && this.#context.port.endpointOf(to)
     return userId === undefined || endpoint?.access?.userId === userId ? endpoint : undefined
   }
 
@@ -260,7 +287,7 @@ export class Calls {
     const { message } = call
     const tab = port.endpointOf(to)
     const isForTab = tab !== undefined && tab.connectionId === addressOf(to).connectionId
-    if (!isForTab) {
+    if (!isForTab && message.to !== undefined) {
       await links.greet(message.to)
     }
     if (call.ended.signal.aborted) {
@@ -281,8 +308,8 @@ export class Calls {
       this.#mail(call)
     }
 
-    if (call.options.copyToSelf) {
-      this.#copyToSelf(call)
+    if (call.options.copyToSelf && message.to !== undefined) {
+      this.#copyToSelf(message, call.options)
     }
   }
 
@@ -326,24 +353,20 @@ export class Calls {
     this.#unreadDirect.set(id, { receipt, sending })
   }
 
-  #copyToSelf({ message, options }: Call): void {
-    const { host, users, tabs } = this.#context
-    const to = host.self.id
-    const id = toBase64url(host.suite.random(16))
-    const data = t.encode(OWN_COPY, {
-      to: message.to,
-      userId: message.userId,
-      original: message.data,
-    })
+  #showInOtherTabs({ to, id, data }: OutgoingMessage): void {
+    const { users, tabs } = this.#context
     tabs.post({
       kind: 'received',
       message: { from: to, userId: users.own, id, data, via: 'mailbox', isStored: false },
     })
+  }
 
-    const copy = this.#add(
-      { ...message, id, to, data, userId: undefined, formerIds: [], keepForNextLogin: false },
-      options,
-    )
+  #copyToSelf(original: OutgoingMessage, options: Call['options']): void {
+    const { host } = this.#context
+    const message = ownCopyOf(host, original)
+    this.#showInOtherTabs(message)
+
+    const copy = this.#add(message, options)
     copy.isAwaited = false
     copy.result.promise.catch((error: WaypostError) => {
       const hasOtherDevices = error.code !== 'peer-unreachable'
@@ -356,7 +379,7 @@ export class Calls {
 
   // ---- outcomes ---------------------------------------------------------------------------------
 
-  #add(message: OutgoingMessage, options: Call['options']): Call {
+  #add(message: Call['message'], options: Call['options']): Call {
     const call: Call = {
       message,
       options,
@@ -378,11 +401,15 @@ export class Calls {
 
   /** `timeoutMs` limits how long the caller waits, but does not cancel delivery. */
   #timeOut(call: Call): void {
-    const { id, to } = call.message
+    const { id, to, userId } = call.message
     const { timeoutMs = DEFAULT_TIMEOUT_MS } = call.options
     const cause = this.#context.host.edge.problem
-    const reason = this.#lacksMailbox(to) ? 'the peer has no mailbox yet' : cause?.message
-    const problem = `neither the peer ${to} nor its mailbox confirmed the message within ${timeoutMs} ms${reason ? ` (${reason})` : ''}`
+    const reason = to && this.#lacksMailbox(to) ? 'the peer has no mailbox yet' : cause?.message
+    const what =
+      to === undefined
+        ? `the user '${userId}' could not be looked up`
+        : `neither the peer ${to} nor its mailbox confirmed the message`
+    const problem = `${what} within ${timeoutMs} ms${reason ? ` (${reason})` : ''}`
     const hint =
       'The client keeps trying, so do not send it again. A `receipt` event reports the outcome.'
 
@@ -411,19 +438,8 @@ export class Calls {
 }
 
 /** Names the recipient as the application did. */
-function toError({ code, message, hint }: Failure, { to, userId }: Recipient): WaypostError {
-  const problem = userId === undefined ? message : message.replace(to, () => `'${userId}'`)
+function toError({ code, message, hint }: Failure, { to, userId }: Call['message']): WaypostError {
+  const problem =
+    userId === undefined || to === undefined ? message : message.replace(to, () => `'${userId}'`)
   return new WaypostError(code, problem, hint === undefined ? {} : { hint })
-}
-
-/**
- * This is not a `timeout` even if the time has run out, because after a `timeout` the application
- * expects a receipt.
- */
-function lookupFailed(userId: string, cause: Error | undefined): WaypostError {
-  const why = cause?.message ?? 'the time ran out'
-  const problem = `the message was not sent, because the user '${userId}' could not be looked up (${why})`
-  const hint =
-    'Send it again later. To write to a user while offline, call `findUser()` once while online.'
-  return new WaypostError('edge-unreachable', problem, { cause, hint })
 }

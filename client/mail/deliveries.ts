@@ -160,9 +160,9 @@ export class Deliveries {
 
     // The application may take the message's id from the result of `send()`, so let the code that
     // awaits that call run first.
-    const ready = Promise.all([receipt.userId ?? users.recipientOf(to), sleep(0)])
+    const ready = Promise.all([receipt.userId ?? (to && users.recipientOf(to)), sleep(0)])
     this.#queuedReceipts.add(key)
-    void this.#receipts.run(to, async () => {
+    void this.#receipts.run(to ?? id, async () => {
       const [userId] = await ready
       this.#queuedReceipts.delete(key)
       if (this.#recentReceipts.has(`${id} read`)) {

@@ -23,8 +23,10 @@ import {
   OUT_MESSAGES,
   OUT_STREAMS,
   RECEIPTS,
+  UNADDRESSED,
 } from './storage.ts'
 import type { MailLink, ToLeader } from './tab-messages.ts'
+import { Unaddressed } from './unaddressed.ts'
 
 export interface LeaderOptions
   extends Pick<LeaderContext, 'host' | 'users' | 'announce'>,
@@ -42,6 +44,7 @@ async function load({ host, account, device, storage }: LeaderOptions) {
     state: await MailState.open(host.suite, me, storage, parsePeerId(device), host.clock.dateMs),
     deviceQuery: await account.deviceQuery(),
     receipts: await RECEIPTS.read(storage),
+    unaddressed: await UNADDRESSED.read(storage),
     outbox: {
       streams: await OUT_STREAMS.read(storage),
       messages: await OUT_MESSAGES.read(storage),
@@ -58,6 +61,7 @@ export class Leader {
   readonly mailboxes: Mailboxes
   readonly directory: DeviceDirectory
   readonly outbox: Outbox
+  readonly unaddressed: Unaddressed
   readonly inbox: Inbox
   readonly #context: LeaderContext
   readonly #access: MailboxAccess
@@ -101,6 +105,12 @@ export class Leader {
 
     this.#receipts = new Receipts(this.#context, stored.receipts)
     this.outbox = new Outbox(this.#context, stored.outbox, this.#receipts)
+    this.unaddressed = new Unaddressed(
+      this.#context,
+      stored.unaddressed,
+      this.outbox,
+      this.#receipts,
+    )
     this.inbox = new Inbox(this.#context, stored.inbox, () => this.#reader.resume())
     this.#reader = new EnvelopeReader(this.#context, {
       inbox: this.inbox,
@@ -118,6 +128,7 @@ export class Leader {
   }
 
   retryNow(): void {
+    this.unaddressed.retry()
     this.outbox.dispatch({ kind: 'networkChanged' })
     this.inbox.dispatch({ kind: 'flush' })
   }
@@ -128,8 +139,14 @@ export class Leader {
     switch (message.kind) {
       case 'send':
         this.mailboxes.retryRefused()
+        if (message.message.to === undefined) {
+          return this.unaddressed.add(message.message)
+        }
+        // Earlier messages to the same user go first.
+        this.unaddressed.address(message.message)
         return this.outbox.add(message.message)
       case 'cancel':
+        this.unaddressed.delete(message.id)
         return this.outbox.dispatch(message)
       case 'handled':
         this.inbox.handled(message)
@@ -181,6 +198,7 @@ export class Leader {
     this.stopReading()
     this.mailboxes.close()
     this.#access.close()
+    this.unaddressed.close()
     this.outbox.close()
     this.inbox.close()
     return this.#context.state.journal.close()

@@ -65,7 +65,8 @@ export class Outbox {
     this.#runner.dispatch(input)
   }
 
-  add({ data, ttlMs, formerIds, ...fields }: OutgoingMessage): void {
+  /** A message that was stored before is kept even if the next commit has to be repeated. */
+  add({ data, ttlMs, formerIds, ...fields }: OutgoingMessage, { wasStored = false } = {}): void {
     const { host, state, announce } = this.#context
     const { id, to, userId } = fields
 
@@ -86,7 +87,9 @@ export class Outbox {
       }
     }
 
-    this.#unsaved.add(id)
+    if (!wasStored) {
+      this.#unsaved.add(id)
+    }
     state.journal.set(PLAINTEXT + id, data)
     state.journal.afterCommit(() => this.#unsaved.delete(id))
     const expiresAtMs = Math.ceil(host.clock.latestDateMs() + ttlMs)

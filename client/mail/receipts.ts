@@ -3,7 +3,7 @@
 
 import { MINUTE_MS } from '../../protocol/core/base/units.ts'
 import { MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
-import type { OutboxEffect } from '../../protocol/mail/outbox/types.ts'
+import type { Failure, ReceiptState } from '../../protocol/mail/outbox/types.ts'
 import { nowMs } from '../core/index.ts'
 import type { LeaderContext } from './leader-context.ts'
 import { RECEIPTS, type StoredReceipt } from './storage.ts'
@@ -13,6 +13,13 @@ const RECEIPT_LIFETIME_MS = MAIL_TTL_MS
 const RECEIPTS_MAX = 100_000
 /** After an absence, the application gets this long to add its listeners. */
 const STARTUP_MS = MINUTE_MS
+
+interface Outcome {
+  readonly message: Pick<StoredReceipt, 'id' | 'userId' | 'channel'> &
+    Partial<Pick<StoredReceipt, 'to'>>
+  readonly state: ReceiptState
+  readonly failure?: Failure
+}
 
 export class Receipts {
   readonly #context: LeaderContext
@@ -28,7 +35,7 @@ export class Receipts {
     }
   }
 
-  add({ message, state, failure }: Omit<Extract<OutboxEffect, { kind: 'receipt' }>, 'kind'>): void {
+  add({ message, state, failure }: Outcome): void {
     const { journal, dateMs } = this.#context.state
     const { id, to, userId, channel } = message
     const receipt = { order: ++this.#lastOrder, atMs: dateMs(), id, to, userId, channel, state }

@@ -2,6 +2,7 @@
 //
 //   out/<message>        a message in the outbox
 //   plaintext/<message>  its data, until all devices have acknowledged it
+//   toUser/<message>     a message whose recipient has not been looked up yet, with its data
 //   outStream/<stream>   how far each of a recipient's devices has got
 //   receipt/<number>     a receipt that no listener has had yet
 //   in/<message>         a received message that the application has not handled
@@ -73,6 +74,20 @@ export const OUT_MESSAGES = table(
   }),
 )
 
+const UNADDRESSED_MESSAGE = t.record({
+  order: t.u48,
+  id: messageIdCodec,
+  userId: text,
+  channel: text,
+  priority: priorityCodec,
+  expiresAtMs: t.u48,
+  keepForNextLogin: t.flag,
+  copyToSelf: t.flag,
+  data: t.rest,
+})
+export type StoredUnaddressed = t.Infer<typeof UNADDRESSED_MESSAGE>
+export const UNADDRESSED = table('toUser/', UNADDRESSED_MESSAGE)
+
 export const OUT_STREAMS = table(
   'outStream/',
   t.record({
@@ -100,7 +115,7 @@ const RECEIPT = t.record({
   order: t.u48,
   atMs: t.u48,
   id: messageIdCodec,
-  to: peerIdCodec,
+  to: maybe(peerIdCodec),
   userId,
   channel: text,
   state: t.oneOf('delivered', 'read', 'failed', 'expired'),
@@ -162,11 +177,14 @@ export const PEERS = table('peer/', PEER)
 /** Describes the stored messages that have reached no device or mailbox, if there are any. */
 export async function describeUnsentMail(storage: Storage): Promise<string | undefined> {
   const messages = await OUT_MESSAGES.read(storage)
-  const unsent = messages.filter(({ state }) => state === 'queued')
+  const unsent = [
+    ...messages.filter(({ state }) => state === 'queued').map(({ to }) => to),
+    ...(await UNADDRESSED.read(storage)).map(({ userId }) => userId),
+  ]
   if (unsent.length === 0) {
     return undefined
   }
 
-  const recipients = [...new Set(unsent.map(({ to }) => to))].join(', ')
+  const recipients = [...new Set(unsent)].join(', ')
   return `${unsent.length} message${unsent.length > 1 ? 's' : ''} to ${recipients}`
 }

@@ -15,6 +15,13 @@ export interface OutgoingMessage extends Omit<NewMessage, 'bytes' | 'expiresAtMs
   readonly formerIds: readonly PeerId[]
 }
 
+/** A message to a user who could not be looked up. */
+export interface UnaddressedMessage extends Omit<OutgoingMessage, 'to' | 'formerIds'> {
+  readonly to?: undefined
+  readonly userId: string
+  readonly copyToSelf: boolean
+}
+
 export interface ReceivedMessage {
   readonly from: PeerId
   /** The sender's user, as the room of a link or the directory has confirmed it. */
@@ -38,7 +45,7 @@ export interface MailLink {
 }
 
 export type ToLeader =
-  | { readonly kind: 'send'; readonly message: OutgoingMessage }
+  | { readonly kind: 'send'; readonly message: OutgoingMessage | UnaddressedMessage }
   | { readonly kind: 'cancel'; readonly id: string }
   | {
       readonly kind: 'handled'
@@ -63,6 +70,8 @@ export type ToLeader =
 
 export type FromLeader =
   | { readonly kind: 'sent'; readonly id: string; readonly via: Via }
+  /** The user of an unaddressed message has been found. */
+  | { readonly kind: 'addressed'; readonly id: string; readonly to: PeerId }
   /** The message never entered the outbox. */
   | { readonly kind: 'rejected'; readonly id: string; readonly failure: Failure }
   | {

@@ -3,6 +3,7 @@
 // wait for the lookup of somebody else.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
@@ -62,6 +63,12 @@ export class UserLookups {
   senderOf(peer: PeerId): Promise<Sender> {
     return this.#users.senderOf(peer)
   }
+}
+
+/** True if a lookup that failed in this way may succeed later. */
+export function isTemporary(error: unknown): boolean {
+  const codes = ['edge-unreachable', 'timeout', 'quota', 'rate-limited']
+  return error instanceof WaypostError && codes.includes(error.code)
 }
 
 function shared<Key, Value>(

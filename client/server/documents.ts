@@ -3,13 +3,15 @@
 
 import * as Y from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { KIB } from '../../protocol/core/base/units.ts'
-import { JOB_BYTES_MAX, type JobInput } from '../../protocol/server/jobs.ts'
+import { KIB, MIB } from '../../protocol/core/base/units.ts'
+import { JOB_BYTES_MAX, type JobInput, LOG_BYTES_MAX } from '../../protocol/server/jobs.ts'
 import { checkpointOf, docOf, restoringUpdate } from '../documents/replay.ts'
 import type { Transport } from './transport.ts'
 
 /** Leaves space for the rest of the job. The edge would refuse a larger checkpoint too. */
 const CHECKPOINT_BYTES_MAX = JOB_BYTES_MAX - KIB
+/** Leaves space for the deletions after which the content fits in a checkpoint again. */
+const GROWTH_BYTES_MAX = LOG_BYTES_MAX - MIB
 
 export async function read(
   transport: Transport,
@@ -23,13 +25,16 @@ export async function edit<Result>(
   room: string,
   change: (doc: Y.Doc) => Result,
 ): Promise<Awaited<Result>> {
-  const doc = await read(transport, { room })
+  const log = await readAndCompact(transport, { room })
+  const doc = docOf(log)
   const updates: Uint8Array[] = []
   doc.on('update', (update) => updates.push(update))
   const result = await change(doc)
 
   if (updates.length > 0) {
-    await append(transport, room, Y.mergeUpdates(updates))
+    const update = Y.mergeUpdates(updates)
+    checkGrowth(log, update)
+    await append(transport, room, update)
   }
   return result
 }
@@ -45,6 +50,16 @@ export async function restore(transport: Transport, room: string, at: Date): Pro
   }
 
   await append(transport, room, update)
+}
+
+/** Keeps the server from writing a log that it could neither read nor compact. */
+function checkGrowth(log: readonly Uint8Array[], update: Uint8Array): void {
+  const bytes = log.reduce((sum, { length }) => sum + length, update.length)
+  if (bytes > GROWTH_BYTES_MAX && Y.decodeUpdate(update).structs.length > 0) {
+    throw new WaypostError('too-large', "the edit would make the document's log too large", {
+      hint: 'Delete content until it is under 16 MiB, in an edit that adds nothing.',
+    })
+  }
 }
 
 /** A log that only the server writes gets its checkpoints from here. */

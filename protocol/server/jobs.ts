@@ -72,6 +72,8 @@ export interface Job<Name extends JobName = JobName> {
 
 /** A larger job is refused with `too-large`. A Durable Object accepts calls of up to 32 MiB. */
 export const JOB_BYTES_MAX = 16 * MIB
+/** The largest log that the backend can read. A Durable Object can return up to 32 MiB. */
+export const LOG_BYTES_MAX = 31 * MIB
 
 /** Errors are sent as values, because a call to a Durable Object keeps only their message. */
 type Outcome =

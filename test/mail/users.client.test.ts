@@ -117,26 +117,52 @@ it('an offline reply is queued for a user whose message came through a room', as
 })
 
 it.for([
-  ['the device is offline', false, withOutage, 30_000, 'this device is offline'],
-  ['the token server is down', true, withOutage, 30_000, 'token() failed: Failed to fetch'],
-  ['the lookup outlasts timeoutMs', true, { token: new TokenEndpoint('hangs').token }, 500, ''],
+  ['the device is offline', false, withOutage],
+  ['the token server is down', true, withOutage],
+  ['the lookup hangs', true, { token: new TokenEndpoint('hangs').token }],
 ] as const)(
-  'mail to a user who cannot be looked up is reported as not sent if %s',
-  async ([, onLine, options, timeoutMs, cause]) => {
-    const userId = newUser('ada')
-    await (await openUser(edge.url, userId)).close()
+  'mail to users who were never looked up survives a reload if %s',
+  async ([, onLine, options]) => {
+    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    const nobody = { userId: newUser('nobody') }
+    await ada.waypost.close()
     Object.assign(navigator, { onLine })
     onTestFinished(() => void Reflect.deleteProperty(navigator, 'onLine'))
-    const dm = (await openUser(edge.url, userId, 1, options)).channel('dm')
-    await expect(dm.send('Hi', { to: { userId: 'bob' }, timeoutMs })).rejects.toMatchObject({
-      code: 'edge-unreachable',
-      message: expect.stringContaining(
-        `not sent, because the user 'bob' could not be looked up (${cause}`,
-      ),
-      hint: expect.stringContaining('findUser'),
-    })
+
+    const offline = await openUser(edge.url, ada.user.userId, 1, options)
+    const dm = offline.channel('dm')
+    const lost = dm.send('lost', { to: nobody, timeoutMs: 300 })
+    const sent = [...'abcd'].map((text) => dm.send(text, { to: bob.user, timeoutMs: 300 }))
+    const codes = await Promise.all([lost, ...sent].map((sending) => codeOf(sending)))
+    expect(codes).toEqual(Array(5).fill('timeout'))
+    await expect.poll(() => reportOf(offline).mail?.outbox).toBe(5)
+    await offline.close()
+
+    Reflect.deleteProperty(navigator, 'onLine')
+    const again = await open(ada.user.userId)
+    await expect.poll(bob.texts).toEqual([...'abcd'])
+    await expect.poll(() => again.states(sent[0]!.id)).toContain('read')
+    await expect
+      .poll(() => again.receipts)
+      .toContainEqual({ id: lost.id, to: undefined, ...nobody, state: 'failed' })
   },
 )
+
+it('mail that waits for the directory is sent, refused or withdrawn like any other', async () => {
+  const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+  const repair = breakDirectory()
+  const withdrawal = new AbortController()
+  const unknown = codeOf(ada.dm.send('lost', { to: { userId: newUser('nobody') } }))
+  const withdrawn = codeOf(ada.dm.send('oops', { to: bob.user, signal: withdrawal.signal }))
+  const first = ada.dm.send('first', { to: bob.user })
+  await expect.poll(() => reportOf(ada.waypost).mail?.outbox).toBe(3)
+
+  withdrawal.abort()
+  repair()
+  await Promise.all([first, ada.dm.send('second', { to: bob.user })])
+  expect([await unknown, await withdrawn]).toEqual(['user-unknown', 'aborted'])
+  await expect.poll(bob.texts).toEqual(['first', 'second'])
+})
 
 it('a message to one tab gets receipts, and so does one whose send() has timed out', async () => {
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])

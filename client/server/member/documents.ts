@@ -2,14 +2,10 @@
 // (../documents.ts), so that no document can keep this object from granting and rotating keys.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { MIB } from '../../../protocol/core/base/units.ts'
-import type { JobInput, JobResult } from '../../../protocol/server/jobs.ts'
+import { type JobInput, type JobResult, LOG_BYTES_MAX } from '../../../protocol/server/jobs.ts'
 import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { MemberAccess } from './member-access.ts'
 import { roomKeysOf } from './room-key-jobs.ts'
-
-/** A Durable Object can return up to 32 MiB. */
-const LOG_BYTES_MAX = 31 * MIB
 
 export async function readDocument(
   member: MemberAccess,
@@ -20,7 +16,7 @@ export async function readDocument(
   const bytes = result.updates.reduce((sum, { length }) => sum + length, 0)
   if (bytes > LOG_BYTES_MAX) {
     throw new WaypostError('too-large', "the document's log is too large for the backend to read", {
-      hint: 'A page that opens the document as a writer compacts the log.',
+      hint: 'Open it in a page as a writer, which compacts the log once the content is under 16 MiB.',
     })
   }
   return result

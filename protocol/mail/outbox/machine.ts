@@ -38,7 +38,7 @@ const OUTBOX_REQUESTS_MAX = 4
 /** More messages than a client can send in a millisecond. */
 const NUMBERS_PER_MS = 1_000
 
-const FULL: Failure = {
+export const FULL: Failure = {
   code: 'queue-full',
   message: `the outbox is full (${OUTBOX_MESSAGES_MAX} messages, or ${OUTBOX_BYTES_MAX} bytes)`,
 }

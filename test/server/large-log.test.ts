@@ -1,0 +1,43 @@
+// Content over 16 MiB fits in no checkpoint, so its log only grows.
+
+import { expect, it } from 'vitest'
+import * as Y from 'yjs'
+import { edit } from '../../client/server/documents.ts'
+import { readDocument } from '../../client/server/member/documents.ts'
+import type { MemberAccess } from '../../client/server/member/member-access.ts'
+import type { Transport } from '../../client/server/transport.ts'
+import { MIB } from '../../protocol/core/base/units.ts'
+
+/** A backend whose log is this array, and is never compacted. */
+function backendWith(updates: Uint8Array[]): Transport {
+  const documents = { use: async () => ({ updates }) }
+  const withSession = (work: (session: object) => unknown) => work({ documents })
+  const member = { withSession } as unknown as MemberAccess
+
+  const run = async (name: string, job: { room: string; update: Uint8Array }) =>
+    name === 'readDocument' ? readDocument(member, job) : updates.push(job.update)
+  return { run } as unknown as Transport
+}
+
+it('refuses the edit that would make the log unreadable, and still lets it delete', async () => {
+  const backend = backendWith([])
+  const add = () => edit(backend, 'room', (doc) => doc.getArray().push([new Uint8Array(11 * MIB)]))
+  await add()
+  await add()
+
+  await expect(add()).rejects.toMatchObject({
+    code: 'too-large',
+    hint: expect.stringContaining('Delete'),
+  })
+  await edit(backend, 'room', (doc) => doc.getArray().delete(0))
+  expect(await edit(backend, 'room', (doc) => doc.getArray().length)).toBe(1)
+})
+
+it('says what to do about a log that pages have made too large', async () => {
+  const backend = backendWith([Y.encodeStateAsUpdate(new Y.Doc()), new Uint8Array(31 * MIB)])
+
+  await expect(edit(backend, 'room', () => {})).rejects.toMatchObject({
+    code: 'too-large',
+    hint: expect.stringContaining('under 16 MiB'),
+  })
+})
