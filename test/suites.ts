@@ -87,7 +87,7 @@ const INTEGRATION = [
   'documents/{attachments,evasion,first-check,peer-rights,sharing,tokens}.client',
   'project/{removed-device,stale-sockets}.client',
   'server/*.{build,client}',
-  'server/room-attachments.client',
+  'server/room-{attachments,successor}.client',
   'users/*.client',
 
   // Data that must survive outages and crashes.

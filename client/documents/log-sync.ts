@@ -134,6 +134,8 @@ const PROBLEMS: Partial<Record<RequestResult, Exclude<DocumentProblem, 'refused'
 export class LogSync {
   /** True once the current connection has read the whole log. */
   isSynced = false
+  /** True if the edge has said that the document's deletion can no longer be undone. */
+  isDeletedForGood = false
   isClosed = false
   /** Why the edge or `token()` refused the socket, while the problem is `refused`. */
   refusal: Refusal | undefined
@@ -473,6 +475,7 @@ export class LogSync {
     membership.confirm(page.version)
     this.#options.appends.setEpoch(roster.epoch)
     if (roster.isDeleted) {
+      this.isDeletedForGood = page.isFinal === true
       return this.#readDeleted(connection, page)
     }
 

@@ -19,7 +19,7 @@ const PROBLEMS = {
   ],
   deleted: [
     'an admin has deleted the document',
-    'An admin can undo that for a week, with `undeleteDocument()` or `backend.restoreDocument()`.',
+    'An admin can undo that for a week, with `undeleteDocument()` or `backend.restoreDocument()`. After that, a room starts a new document.',
   ],
   discarded: [
     'this copy of the document contains discarded edits',

@@ -2,6 +2,9 @@
 //
 // Everything here is derived from its identity and from the document's roster, so the server needs
 // no copy of any key, and each step can safely be repeated after a crash.
+//
+// Once a document is deleted for good, the room gets a successor. That has another id, so no copy
+// of the old content can find its way into it.
 
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -12,7 +15,9 @@ import { type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
 import { privateAccess } from './document-access.ts'
 import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
+import type { Replica } from './replica.ts'
 import { RoomLog } from './room-log.ts'
+import type { SyncedDocument } from './synced-document.ts'
 import { undeleteAtEdge } from './undelete.ts'
 
 export type { RoomLog }
@@ -34,13 +39,20 @@ export interface RoomRoster {
   rotate(): Promise<void>
 }
 
+interface CurrentDocument {
+  readonly access: DocumentAccess
+  readonly replica: Replica
+  readonly document: SyncedDocument
+  readonly isSuccessor: boolean
+}
+
 /** Opens the log of a room's document as its admin, and creates it if necessary. */
 export async function openRoomLog(waypost: Waypost, room: string): Promise<RoomLog> {
   const host = hostOf(waypost, 'documents')
-  const documents = OpenDocuments.of(host)
-  const access = await adminAccess(host, room)
-  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 })
-  return new RoomLog(host, replica, await documents.connect(access, replica))
+  const { replica, document, isSuccessor } = await connectCurrent(host, room, {
+    isRosterOnly: false,
+  })
+  return new RoomLog(host, replica, document, { isSuccessor })
 }
 
 /**
@@ -53,10 +65,7 @@ export async function withRoomRoster<Result>(
   work: (roster: RoomRoster) => Promise<Result>,
 ): Promise<Result> {
   const host = hostOf(waypost, 'documents')
-  const documents = OpenDocuments.of(host)
-  const access = await adminAccess(host, room)
-  const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0, isRosterOnly: true })
-  const document = await documents.connect(access, replica)
+  const { replica, document } = await connectCurrent(host, room, { isRosterOnly: true })
   const { membership, log } = replica
 
   const roster: RoomRoster = {
@@ -73,8 +82,6 @@ export async function withRoomRoster<Result>(
   }
 
   try {
-    const hasAnswer = () => log.isSynced || log.confirmedProblem !== undefined
-    await document.until("reading a room's document", hasAnswer)
     if (!log.isSynced) {
       throw document.syncError
     }
@@ -86,7 +93,10 @@ export async function withRoomRoster<Result>(
 
 export async function undeleteRoomDocument(waypost: Waypost, room: string): Promise<void> {
   const host = hostOf(waypost, 'documents')
-  await undeleteAtEdge(OpenDocuments.of(host), await adminAccess(host, room), {})
+  const { access, document } = await connectCurrent(host, room, { isRosterOnly: true })
+  await document.close()
+  await OpenDocuments.of(host).erased
+  await undeleteAtEdge(OpenDocuments.of(host), access, {})
 }
 
 export function groupSeed(
@@ -97,8 +107,35 @@ export function groupSeed(
   return hostOf(waypost, 'documents').secret(`group ${role} ${generation}`)
 }
 
-async function adminAccess(host: FeatureHost, room: string): Promise<DocumentAccess> {
-  return { ...(await privateAccess(host, `room ${room}`)), room: { name: room }, isServer: true }
+/** Connects to the first of the room's documents that is not deleted for good. */
+async function connectCurrent(
+  host: FeatureHost,
+  room: string,
+  { isRosterOnly }: { readonly isRosterOnly: boolean },
+): Promise<CurrentDocument> {
+  const documents = OpenDocuments.of(host)
+
+  for (let number = 0; ; number++) {
+    const isSuccessor = number > 0
+    const label = isSuccessor ? `successor ${number} of room ${room}` : `room ${room}`
+    const access = { ...(await privateAccess(host, label)), room: { name: room }, isServer: true }
+    const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0, isRosterOnly })
+    const document = await documents.connect(access, replica)
+    const { log } = replica
+
+    try {
+      const hasAnswer = () => log.isSynced || log.confirmedProblem !== undefined
+      await document.until("reading a room's document", hasAnswer)
+    } catch (error) {
+      await document.close()
+      throw error
+    }
+
+    if (!log.isDeletedForGood) {
+      return { access, replica, document, isSuccessor }
+    }
+    await document.close()
+  }
 }
 
 /**

@@ -40,7 +40,11 @@ export async function roomAccess(
     return { ...(await sharedAccess(documents.host, seed)), room }
   }
 
-  const key = (await storedKey(documents, room.name)) ?? (await fetchKey(documents, room.name, {}))
+  // A deleted document may have a successor by now, but an id asks for one particular document.
+  const stored = await storedKey(documents, room.name)
+  const isUsable =
+    stored !== undefined && (id !== undefined || !(await isErased(documents, stored)))
+  const key = isUsable ? stored : await fetchKey(documents, room.name, {})
   if (id !== undefined && !equalBytes(id, bytesOf(key.id))) {
     throw new WaypostError('not-allowed', `this device has no key for that document of the room`, {
       hint: "Open it with the room's password.",
@@ -67,6 +71,11 @@ async function groupOf(
   }
 
   return { self: await memberKeys(documents.host.suite, bytesOf(seed)), group: { role, renew } }
+}
+
+async function isErased(documents: OpenDocuments, { id }: RoomKey): Promise<boolean> {
+  const mark = await documents.host.storage.get(FOLDERS.deleted + id)
+  return mark !== undefined && !(await documents.hasCopy(id))
 }
 
 async function storedKey({ host }: OpenDocuments, room: string): Promise<RoomKey | undefined> {

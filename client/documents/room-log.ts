@@ -25,11 +25,18 @@ export class RoomLog {
   readonly #host: FeatureHost
   readonly #replica: Replica
   readonly #document: SyncedDocument
+  readonly #isSuccessor: boolean
   readonly #appends = new SerialQueue()
   /** The edits that wait for an earlier append. */
   #batch: Batch | undefined
 
-  constructor(host: FeatureHost, replica: Replica, document: SyncedDocument) {
+  constructor(
+    host: FeatureHost,
+    replica: Replica,
+    document: SyncedDocument,
+    { isSuccessor }: { readonly isSuccessor: boolean },
+  ) {
+    this.#isSuccessor = isSuccessor
     this.#host = host
     this.#replica = replica
     this.#document = document
@@ -38,6 +45,11 @@ export class RoomLog {
   /** True if the log will not sync again unless it is reopened. */
   get hasEnded(): boolean {
     return this.#document.hasEnded
+  }
+
+  /** True if the room's last document is deleted for good, and nobody has written since. */
+  get isUnusedSuccessor(): boolean {
+    return this.#isSuccessor && this.#replica.device.position.seq === 0
   }
 
   /** Rejects if the document is deleted or out of reach. */

@@ -80,14 +80,15 @@ export interface MemberCalls {
    * Undoes the deletion of a room's document, if it was deleted. With `at`, it then replaces the
    * content with that of an earlier version, for everyone.
    *
-   * @throws {WaypostError} `deleted` if the deletion was more than a week ago.
+   * @throws {WaypostError} `deleted` if the deletion was more than a week ago, and the room's
+   * new document is still empty.
    * @example
    * await backend.restoreDocument('acme/board', { at: new Date('2027-03-01T09:00') })
    */
   restoreDocument(room: string, options?: BackendVersionOptions): Promise<void>
   /**
    * Deletes a room's document with its attachments, which the edge erases after a week. Opening it
-   * then fails with `deleted`, and the room gets no new document.
+   * fails with `deleted` until then. Afterwards, the room starts a new, empty document.
    *
    * @example
    * await backend.deleteDocument('acme/board')

@@ -372,6 +372,7 @@ export class LogServer {
     const empty = {
       isLast: false,
       isRestart: false,
+      ...(this.isPastUndeleting && { isFinal: true }),
       roster: [],
       checkpoint: NO_BYTES,
       entries: [],

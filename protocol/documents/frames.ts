@@ -119,16 +119,23 @@ export interface LogPage extends Omit<t.Infer<typeof PAGE>, 'flags'> {
   readonly isLast: boolean
   /** True if the client's log is not a prefix of the edge's, so the client must replace its log. */
   readonly isRestart: boolean
+  /** Set if the document is deleted, and that can no longer be undone. */
+  readonly isFinal?: boolean
 }
 
 export function pageFrame(page: LogPage) {
-  const flags = (page.isLast ? 1 : 0) | (page.isRestart ? 2 : 0)
+  const flags = (page.isLast ? 1 : 0) | (page.isRestart ? 2 : 0) | (page.isFinal ? 4 : 0)
   return documentFrame('page', 0, t.encode(PAGE, { ...page, flags }))
 }
 
 export function parsePage(payload: Uint8Array): LogPage {
   const { flags, ...page } = t.decode(PAGE, payload)
-  return { ...page, isLast: (flags & 1) !== 0, isRestart: (flags & 2) !== 0 }
+  return {
+    ...page,
+    isLast: (flags & 1) !== 0,
+    isRestart: (flags & 2) !== 0,
+    ...((flags & 4) !== 0 && { isFinal: true }),
+  }
 }
 
 /** A part of an earlier version. The last page has no entries. */

@@ -41,11 +41,18 @@ export function undeleteDocument(
   { room }: JobInput<'undeleteDocument'>,
 ): Promise<void> {
   return member.withSession(async ({ waypost, documents }) => {
+    let isTooLate = false
     try {
-      await documents.use(room, (log) => log.sync())
+      isTooLate = await documents.use(room, (log) => log.sync().then(() => log.isUnusedSuccessor))
     } catch (error) {
       throwUnlessDeleted(error)
       await roomKeysOf(member).reopen(room, () => undeleteRoomDocument(waypost, room))
+    }
+
+    if (isTooLate) {
+      throw new WaypostError('deleted', "the room's document was deleted more than a week ago", {
+        hint: 'The room has a new, empty document.',
+      })
     }
   })
 }
@@ -54,7 +61,8 @@ export function deleteDocument(
   member: MemberAccess,
   { room }: JobInput<'deleteDocument'>,
 ): Promise<void> {
-  return withLog(member, room, (log) => log.delete()).catch(throwUnlessDeleted)
+  const remove = () => withLog(member, room, (log) => log.delete())
+  return roomKeysOf(member).retire(room, remove).catch(throwUnlessDeleted)
 }
 
 function withLog<Result>(

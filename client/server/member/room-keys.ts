@@ -147,6 +147,17 @@ export class RoomKeys {
     await this.#rotateAll(this.#recordChange(userId, 'none', room))
   }
 
+  /** Makes each later grant read the roster, until the document is back or has a successor. */
+  retire(room: string, remove: () => Promise<void>): Promise<void> {
+    return this.#inTurn(room, async () => {
+      const known = this.#get<RoomRow>(roomKey(room))
+      if (known !== undefined) {
+        this.#ports.store.write(new Map([[roomKey(room), encodeRow({ ...known, roles: [] })]]))
+      }
+      await remove()
+    })
+  }
+
   /** A deleted document cannot be rotated, so that is made up for once it is back. */
   reopen(room: string, undelete: () => Promise<void>): Promise<void> {
     return this.#inTurn(room, async () => {
