@@ -73,7 +73,7 @@ mail.on('message', async ({ n }, { from, id }) => {
   await pause(HANDLING_MS)
   say({ kind: 'handled', ...message, atMs: Date.now() })
 })
-mail.on('receipt', ({ to: peer, id, state }) => {
+mail.on('receipt', ({ to: peer = '', id, state }) => {
   if (state === 'read') say({ kind: 'read', peer, id })
   if (state === 'failed') say({ kind: 'failed', peer, n: -1 })
 })

@@ -31,7 +31,7 @@ import type {
  * The outbox can fill five mailboxes of the default size. At either limit it drops messages that
  * one device has already confirmed, and if there are none, `send()` fails with `queue-full`.
  */
-const OUTBOX_MESSAGES_MAX = 50_000
+export const OUTBOX_MESSAGES_MAX = 50_000
 export const OUTBOX_BYTES_MAX = 256 * MIB
 /** Maximum number of requests in flight, which leaves some connections free for the page. */
 const OUTBOX_REQUESTS_MAX = 4
