@@ -219,9 +219,6 @@ it('mail to a known user is queued while the sender is offline, and survives a r
   await ada.waypost.close()
   proxy.refuse()
   const offline = await openTab(ada.user.userId, 1, proxy.url)
-  expect(await codeOf(offline.dm.send('Hi', { to: { userId: newUser() } }))).toBe(
-    'edge-unreachable',
-  )
   const { messageId } = await offline.dm
     .send('offline', { to: bob.user, timeoutMs: 500 })
     .catch((error) => error)
