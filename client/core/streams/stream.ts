@@ -128,6 +128,8 @@ export class PeerStream implements WaypostStream {
    * of their own.
    */
   hasWriteTimeout = false
+  /** True if the writer never changes an array that it has written, so none has to be copied. */
+  ownsChunks = false
   #timeoutMs: number | undefined
   /** Removes the abort listener, because a signal may outlive many streams. */
   #unlisten: (() => void) | undefined
@@ -372,10 +374,14 @@ export class PeerStream implements WaypostStream {
   #writeNow(bytes: Uint8Array): Promise<void> | undefined {
     // The application may reuse its array once this write has resolved. By then, everything has
     // been sent except the tail that we copy here.
-    const cut = Math.max(0, bytes.length - STREAM_PENDING_BYTES_MAX)
+    const tailBytes = this.ownsChunks ? 0 : STREAM_PENDING_BYTES_MAX
+    const cut = Math.max(0, bytes.length - tailBytes)
     if (cut > 0)
       this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, cut) })
-    this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.slice(cut) })
+    if (tailBytes > 0) {
+      this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.slice(cut) })
+    }
+
     if (this.#sending === 'over' || !this.#port.isFull(this.id)) return undefined
     return this.#wait('the peer took no more data')
   }

@@ -77,7 +77,10 @@ export class PartialFile {
     if (this.#filled < PART_BYTES) return
     this.#filled = 0
     const part = this.#buffer
-    this.#buffer = undefined
+    if (this.#store !== undefined) {
+      // The storage is still reading this buffer while the next part arrives. A Blob makes a copy.
+      this.#buffer = undefined
+    }
     const number = this.#parts.push(new Blob([part])) - 1
     await this.#writing
     if (number < this.#storedMax)

@@ -148,6 +148,7 @@ class Upload {
     const limits = { signal: options.signal, timeoutMs: options.offerTimeoutMs ?? timeoutMs }
     const stream = await begin(owner, endpoint, [channel, { ...offer, isResumed }], limits)
     stream.hasWriteTimeout = false
+    stream.ownsChunks = true
     if (this.#stream === undefined)
       for (const { connectionId } of stream.remote.siblings()) known.add(connectionId)
     try {
@@ -252,10 +253,16 @@ async function readOffset(stream: PeerStream, size: number): Promise<number> {
 async function hashOf(file: Blob, signal: AbortSignal | undefined): Promise<string> {
   const { sha256 } = (await openSuite()).hash
   const hashes: Uint8Array[] = []
+
+  // The offer waits for this, so each part is read while the one before it is being hashed.
+  let hashing: Promise<unknown> | undefined
   for (let at = 0; at < file.size; at += PART_BYTES) {
     checkSignal(signal)
-    hashes.push(await sha256(await readPart(file, at)))
+    const [part] = await Promise.all([readPart(file, at), hashing])
+    hashing = sha256(part).then((hash) => hashes.push(hash))
   }
+  await hashing
+
   return toHex(await sha256(concat(hashes)))
 }
 

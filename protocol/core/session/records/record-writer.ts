@@ -11,6 +11,12 @@ import type { RecordChannel, RecordLayer } from './record-layer.ts'
  */
 const SHARED_FROM_BYTES = 16 * 1024
 
+/**
+ * The buffer of the last writer that became idle. With a synchronous cipher, a writer is idle after
+ * almost every record, and would otherwise allocate a buffer for each.
+ */
+let spareBuffer: Uint8Array<ArrayBuffer> | undefined
+
 export interface RecordSink {
   /** Receives the records in order. It is not called after `close()`. */
   send(record: Uint8Array): void
@@ -25,7 +31,7 @@ export class RecordWriter {
   readonly #sink: RecordSink
   readonly #nowMs: () => number
   #frames: Pieces[] = []
-  /** The reusable buffer for large bodies. It is released when the writer becomes idle. */
+  /** The reusable buffer for large bodies. It becomes the spare when the writer is idle. */
   #buffer: Uint8Array<ArrayBuffer> | undefined
   #busy = false
   #isClosed = false
@@ -82,6 +88,7 @@ export class RecordWriter {
       this.close()
     } finally {
       this.#busy = false
+      spareBuffer = this.#buffer?.fill(0) ?? spareBuffer
       this.#buffer = undefined
     }
   }
@@ -90,7 +97,12 @@ export class RecordWriter {
     if (this.#frames.length === 0) return NO_BYTES
     const { message, count } = packMessage(this.#frames, this.#bytesMax, (bytes) => {
       if (bytes < SHARED_FROM_BYTES || bytes > this.#bytesMax) return new Uint8Array(bytes)
-      this.#buffer ??= new Uint8Array(this.#bytesMax)
+
+      if (this.#buffer === undefined) {
+        this.#buffer =
+          spareBuffer?.length === this.#bytesMax ? spareBuffer : new Uint8Array(this.#bytesMax)
+        spareBuffer = undefined
+      }
       return this.#buffer
     })
     this.#frames.splice(0, count)
