@@ -3,12 +3,13 @@
 // address.
 
 import { SPARE_CONNECTION_MS } from '../../../protocol/core/webrtc/negotiation/limits.ts'
-import { type Alarm, nowMs, setAlarm } from '../base/clock.ts'
+import { nowMs, setAlarm } from '../base/clock.ts'
+import { watchNetwork, watchPageHide } from '../base/page-events.ts'
 import type { IceServers } from './ice-servers.ts'
 
 export class SpareConnection {
   #connection: RTCPeerConnection | undefined
-  #expiry: Alarm | undefined
+  #stopWatching: (() => void)[] = []
 
   /** Rejects if the browser refuses to create the connection. */
   async prepare(servers: IceServers, closed: AbortSignal | undefined): Promise<void> {
@@ -18,15 +19,24 @@ export class SpareConnection {
 
     const connection = new RTCPeerConnection()
     this.#connection = connection
-    this.#expiry = setAlarm(nowMs() + SPARE_CONNECTION_MS, () => this.take()?.close())
-    closed?.addEventListener('abort', () => this.take()?.close())
+
+    // Its candidates would be outdated in another network, and an open connection can keep a page
+    // out of the back/forward cache.
+    const discard = () => this.take()?.close()
+    const expiry = setAlarm(nowMs() + SPARE_CONNECTION_MS, discard)
+    this.#stopWatching = [expiry.cancel, watchNetwork(discard), watchPageHide(discard)]
+    closed?.addEventListener('abort', discard)
 
     await servers.requestEdgeInfo()
 
     // A pool of candidates would allocate ports on a TURN server before there is any peer.
     if (this.#connection === connection && servers.hasOnlyStunForLinks) {
       const iceServers = servers.forLinks() as RTCIceServer[]
-      connection.setConfiguration({ iceServers, iceCandidatePoolSize: 1 })
+      connection.setConfiguration({
+        ...connection.getConfiguration(),
+        iceServers,
+        iceCandidatePoolSize: 1,
+      })
     }
   }
 
@@ -34,7 +44,9 @@ export class SpareConnection {
   take(): RTCPeerConnection | undefined {
     const connection = this.#connection
     this.#connection = undefined
-    this.#expiry?.cancel()
+    for (const stop of this.#stopWatching.splice(0)) {
+      stop()
+    }
     return connection
   }
 }
