@@ -47,6 +47,6 @@ export class SpareConnection {
     for (const stop of this.#stopWatching.splice(0)) {
       stop()
     }
-    return connection
+    return connection?.signalingState === 'closed' ? undefined : connection
   }
 }
