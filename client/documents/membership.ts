@@ -474,7 +474,7 @@ export class Membership {
     device.dropHarmful()
     const retained = device.rows
       .flatMap(({ source, update }) => (update.length > 0 || device.isRosterOnly ? [source] : []))
-      .filter((source) => !members.includes(source.signer) && !roster.isVoid(source))
+      .filter(({ signer }) => !members.includes(signer) && !roster.isRotatedOut(signer))
       .slice(0, RETAINED_ENTRIES_MAX)
     const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey), true)
     const to = new Writer().u16(ended.length)

@@ -57,6 +57,9 @@ export interface LoginCalls {
    * password, for example. It takes up to a second, so that a login that you begin afterwards is
    * later even if its `loggedInAt` has only whole seconds.
    *
+   * Each call also lets the user write 1,500 rows for a recovery, even if all budgets are used up.
+   * So limit how often a user can make your server call it.
+   *
    * @throws {WaypostError} `unsupported` if you do not pass `loggedInAt` to `authorize`.
    * @example
    * await createBackend(env).signOutEverywhere('ada')
@@ -113,7 +116,7 @@ export function loginCalls(transport: Transport, secrets: Secrets): LoginCalls {
 
     async signOutEverywhere(userId) {
       checkUserId('signOutEverywhere', userId)
-      await signOutEverywhere(transport, userId)
+      await signOutEverywhere(transport, userId, { isByServer: true })
     },
 
     async revoke(userId) {
@@ -170,7 +173,7 @@ async function authorize(
   if (action === 'sign-out' || action === 'sign-out-everywhere') {
     await (action === 'sign-out'
       ? transport.call('sign-out', { userId, loggedInAtMs, nowMs })
-      : signOutEverywhere(transport, userId))
+      : signOutEverywhere(transport, userId, { isByServer: false }))
     return new Response(null, { status: 204, headers: NO_STORE })
   }
 
@@ -242,14 +245,18 @@ async function identitySecrets(
   }
 }
 
-async function signOutEverywhere(transport: Transport, userId: string): Promise<void> {
+async function signOutEverywhere(
+  transport: Transport,
+  userId: string,
+  { isByServer }: { readonly isByServer: boolean },
+): Promise<void> {
   // Many applications date their logins in whole seconds, so the logins that end must be those
   // before a whole second. We wait for it first, because the calling page should get its new cookie
   // right after its sockets were revoked, before it asks the handler with the old one.
   const nextSecondMs = (Math.floor(Date.now() / SECOND_MS) + 1) * SECOND_MS
   await sleep(nextSecondMs + TIMER_MARGIN_MS - Date.now())
 
-  const body = { userId, loginsUntilMs: nextSecondMs - 1, nowMs: Date.now() }
+  const body = { userId, loginsUntilMs: nextSecondMs - 1, nowMs: Date.now(), isByServer }
   const { hasEnded } = await transport.call<{ hasEnded: boolean }>('sign-out-everywhere', body)
 
   if (!hasEnded) {

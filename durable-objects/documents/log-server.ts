@@ -9,6 +9,7 @@ import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import type { PlatformSuite } from '../../protocol/core/crypto/platform-suite.ts'
+import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { type Amount, NOTHING } from '../../protocol/core/edge/budget/machine.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
@@ -23,8 +24,10 @@ import {
   blobOf,
   type EntryKind,
   isEdit,
+  KEY_ENVELOPE_BYTES,
   type LogEntry,
   needsSendRight,
+  parseLogEntry,
   positionOf,
 } from '../../protocol/documents/entry.ts'
 import {
@@ -56,6 +59,11 @@ import { type BlobKind, LogStore, type Rows, storedBytes } from './log-store.ts'
  * backup catalog.
  */
 export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
+
+/** The roster entries that add a slot. Each pays in advance for the `remove` that will follow it. */
+const PREPAYING_KINDS: readonly EntryKind[] = ['invite', 'join', 'add', 'replace', 'group']
+/** An upper bound for a `remove` of one slot, without its envelopes and its retained hashes. */
+const REMOVAL_BYTES = SIZES.signature + 256
 
 /** The roster entries with which users shut a thief out, or undo what it has done. */
 const RESERVE_KINDS: readonly EntryKind[] = ['remove', 'leave', 'replace', 'delete', 'undelete']
@@ -487,10 +495,13 @@ export class LogServer {
       return 'over-quota'
     }
 
-    const cost = storageCost(run, [], kind === 'create' ? NEW_DOCUMENT_COST : NOTHING)
-    const isDemotion = run.length === 1 && change.added?.isDemoted === true
-    const mayUseReserve = isDemotion || run.every((each) => RESERVE_KINDS.includes(each.kind))
-    await client.pay?.(cost, { mayUseReserve })
+    const isPrepaid = run.length === 1 && this.#isPrepaidRemoval(entry, change)
+    if (!isPrepaid) {
+      const cost = storageCost(run, [], kind === 'create' ? NEW_DOCUMENT_COST : prepaymentOf(run))
+      const isDemotion = run.length === 1 && change.added?.isDemoted === true
+      const mayUseReserve = isDemotion || run.every((each) => RESERVE_KINDS.includes(each.kind))
+      await client.pay?.(cost, { mayUseReserve })
+    }
 
     // The device may have been removed while we were verifying and paying.
     if ((await client.confirmAccess?.()) === false) {
@@ -502,7 +513,7 @@ export class LogServer {
       client.save()
     }
 
-    this.#applyChange(client, entry, change)
+    this.#applyChange(client, entry, change, isPrepaid ? envelopeBytes(entry) : 0)
     for (const next of following) {
       const nextChange = await signatures.verifyChange(next, run)
       if (nextChange === undefined) {
@@ -511,6 +522,33 @@ export class LogServer {
       this.#applyChange(client, next, nextChange)
     }
     return 'ok'
+  }
+
+  /**
+   * Every removal follows the end of a slot, so there are no more of them than were paid for. Their
+   * envelopes replace older ones. But an admin could pad a removal, so it is free only if it is no
+   * larger than an honest one, which lists each departing member's edits once.
+   */
+  #isPrepaidRemoval(entry: LogEntry, { ended = [], rotation }: RosterChange): boolean {
+    if (rotation === undefined) {
+      return false
+    }
+
+    const { log } = this
+    const isDeparting = (signer: number) =>
+      !log.roster.isRotatedOut(signer) &&
+      !rotation.envelopes.has(log.roster.slots[signer] as RosterSlot)
+
+    const prepaidBytes = Math.max(1, ended.length) * REMOVAL_BYTES
+    let excessBytes = storedBytes([entry]) - envelopeBytes(entry) - prepaidBytes
+    let seq = log.checkpoint.seq
+    while (excessBytes > 0 && seq < log.head.seq) {
+      const page = log.entriesAfter(seq)
+      const departing = page.filter((bytes) => isDeparting(parseLogEntry(bytes).signer))
+      excessBytes -= departing.length * SIZES.hash
+      seq += page.length
+    }
+    return excessBytes <= 0
   }
 
   /** Applies the rules for a roster entry that depend on the socket or on the time. */
@@ -561,9 +599,9 @@ export class LogServer {
     return 'ok'
   }
 
-  #applyChange(client: LogClient, entry: LogEntry, change: RosterChange): void {
+  #applyChange(client: LogClient, entry: LogEntry, change: RosterChange, unpaidBytes = 0): void {
     const { log } = this
-    const freedBytes = log.changeRoster(entry, change, this.#options.nowMs())
+    const freedBytes = log.changeRoster(entry, change, this.#options.nowMs()) - unpaidBytes
     if (freedBytes > 0) {
       client.release?.(freedBytes)
     }
@@ -733,6 +771,15 @@ function storageCost(
     rows: 2 * (entries.length + parts.length) + extra.rows,
     bytes: storedBytes(entries) + extra.bytes,
   }
+}
+
+function prepaymentOf(run: readonly LogEntry[]): Amount {
+  const slots = run.filter(({ kind }) => PREPAYING_KINDS.includes(kind)).length
+  return { rows: 2 * slots, bytes: slots * (REMOVAL_BYTES + KEY_ENVELOPE_BYTES) }
+}
+
+function envelopeBytes({ envelopes }: LogEntry): number {
+  return envelopes.length * KEY_ENVELOPE_BYTES
 }
 
 function asQuotaResult(error: unknown): RequestResult {

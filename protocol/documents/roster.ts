@@ -241,8 +241,13 @@ export class DocumentRoster {
    * valid. This check stops a removed member from backdating entries, even with help from the edge.
    */
   isVoid({ signer, hash }: Pick<LogEntry, 'signer' | 'hash'>): boolean {
-    const until = this.slots[signer]?.until ?? Number.POSITIVE_INFINITY
-    return until <= (this.epochs.at(-1)?.since ?? 0) && !this.#retained.has(toBase64url(hash))
+    return this.isRotatedOut(signer) && !this.#retained.has(toBase64url(hash))
+  }
+
+  /** True if a removal has already decided which of this slot's entries stay valid. */
+  isRotatedOut(slot: number): boolean {
+    const until = this.slots[slot]?.until ?? Number.POSITIVE_INFINITY
+    return until <= (this.epochs.at(-1)?.since ?? 0)
   }
 
   /**

@@ -3,8 +3,9 @@
 
 import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
-import { concat } from '../../protocol/core/base/bytes.ts'
+import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
+import { quotaError } from '../../protocol/core/edge/budget/quota.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
 import {
   encodeLogEntry,
@@ -98,6 +99,29 @@ it("the roster refuses a join with another peer's key, a copied access hash, and
   expect(await isAccepted(document, bob, await join(victim))).toBe(false)
   expect(await isAccepted(document, bob, await join(own, owner.access.self.accessKey))).toBe(false)
   expect(await isAccepted(document, bob, await join(own))).toBe(true)
+})
+
+it('stores an honest removal without a budget, but not a padded one', async () => {
+  const document = await create()
+  const { owner, edge } = document
+  const bob = await document.admit('bob', 'write')
+  await type(document, bob, 'more edits than the slack covers')
+
+  const receive = edge.server.receive.bind(edge.server)
+  edge.server.receive = (client, frame) => {
+    client.pay = () => Promise.reject(quotaError('the budget is used up'))
+    return receive(client, frame)
+  }
+
+  const { membership } = replicaOf(owner)
+  const removal = (await membership.remove(bob.access.self.id, 0)) as LogEntry
+  const repeatedSlots = Array.from({ length: 200 }, () => removal.body.subarray(2, 4))
+  const paddedBody = concat([new Writer().u16(201).done(), ...repeatedSlots, removal.body.slice(2)])
+  const padded = await membership.sign('remove', paddedBody)
+
+  expect(edge.server.log.roster.check(padded)).toBeDefined()
+  expect(await isAccepted(document, owner, padded)).toBe(false)
+  expect(await isAccepted(document, owner, removal)).toBe(true)
 })
 
 it('after a member leaves, the next admin to connect rotates the keys, and that member cannot decrypt the new ones', async () => {

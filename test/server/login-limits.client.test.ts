@@ -86,6 +86,33 @@ async function drainAccount(userId: string): Promise<Browser> {
   return browser
 }
 
+it('removes members without any budget or reserve', async () => {
+  const admin = await (await loggedIn('dan')).connect()
+  const plan = await openDocument(admin, 'plan')
+  const userIds = ['fay', 'gus', 'hal', 'ivy']
+  for (const userId of userIds) {
+    const member = await (await loggedIn(userId)).connect()
+    await usersOf(member).requireEnrolment()
+    await plan.members.add({ userId }, 'write')
+
+    const copy = await openDocument(member, plan.url)
+    for (const letter of userId) {
+      copy.doc.getText().insert(0, letter)
+      await copy.sync()
+    }
+    await member.close()
+  }
+  await plan.sync()
+  await drainReserve(admin)
+
+  for (const userId of userIds) {
+    await plan.members.remove({ userId })
+  }
+
+  expect(plan.doc.getText().length).toBe(12)
+  expect(await codeOf(plan.members.invite('read'))).toBe('quota')
+}, 60_000)
+
 it('replaces the identity from a new device after a thief has emptied every reserve', async () => {
   const phone = await (await loggedIn('ada')).connect()
   const notes = await openDocument(phone, 'notes')
@@ -95,9 +122,20 @@ it('replaces the identity from a new device after a thief has emptied every rese
   await phone.close()
 
   const stolen = await drainAccount('ada')
+  for (let count = 0; count < 6; count++) {
+    await stolen.logIn('ada')
+    await stolen.ask({ action: 'replace' })
+    await drainReserve(await stolen.connect())
+  }
   await drainAccount('mallory')
   await drainAccount('trudy')
 
+  // What a login can ask for, the thief can ask for too.
+  await (await loggedIn('ada')).ask({ action: 'sign-out-everywhere' })
+  const attempt = (await loggedIn('ada')).connect().then((client) => replaceIdentity(client))
+  await expect(attempt).rejects.toMatchObject({ code: 'quota' })
+
+  await stolen.backend.signOutEverywhere('ada')
   const laptop = await loggedIn('ada')
   const { id, lost, unrotated } = await replaceIdentity(await laptop.connect())
   expect([lost, unrotated]).toEqual([[], []])

@@ -34,6 +34,7 @@ it.each([0, 400, 999])(
     expect(call).toHaveBeenCalledExactlyOnceWith('sign-out-everywhere', {
       userId: 'ada',
       loginsUntilMs: NEXT_SECOND_MS - 1,
+      isByServer: true,
       nowMs: revokedAtMs,
     })
   },

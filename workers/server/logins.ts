@@ -38,7 +38,12 @@ const VisitAnswer = s.anyOf(
 )
 const LoginBody = s.object({ userId, loggedInAtMs: s.ms })
 const SignOutBody = s.object({ userId, loggedInAtMs: s.ms, nowMs: s.ms })
-const SignOutEverywhereBody = s.object({ userId, loginsUntilMs: s.ms, nowMs: s.ms })
+const SignOutEverywhereBody = s.object({
+  userId,
+  loginsUntilMs: s.ms,
+  nowMs: s.ms,
+  isByServer: s.described('False if one of the logins has asked for this', s.flag),
+})
 const UserBody = s.object({ userId, nowMs: s.ms })
 
 export const loginRoutes: Routes = {
@@ -111,9 +116,16 @@ async function signOut(c: EdgeContext): Promise<Response> {
 }
 
 async function signOutEverywhere(c: EdgeContext): Promise<Response> {
-  const { userId, loginsUntilMs, nowMs } = c.get('body') as s.TypeOf<typeof SignOutEverywhereBody>
+  const body = c.get('body') as s.TypeOf<typeof SignOutEverywhereBody>
+  const { userId, loginsUntilMs, nowMs, isByServer } = body
+
   const hasEnded = await shardOf(c, userId).endAllLogins(userId, loginsUntilMs)
-  await revokeAccess(c, { userId, reason: 'signed-out-everywhere', beforeMs: nowMs + 1 })
+  await revokeAccess(c, {
+    userId,
+    reason: 'signed-out-everywhere',
+    beforeMs: nowMs + 1,
+    isByServer,
+  })
 
   return c.json({ hasEnded })
 }

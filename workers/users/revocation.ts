@@ -30,6 +30,8 @@ export interface Revocation {
   readonly loggedInAtMs?: number | undefined
   /** The login that has signed out all others, in order to replace the identity. */
   readonly sparedLoginMs?: number | undefined
+  /** True if the application's server has ended the logins without being asked by one. */
+  readonly isByServer?: boolean | undefined
 }
 
 declare module '../core/feature.ts' {
@@ -49,7 +51,7 @@ const RETRY_MS = 1_000
  * resolved, the sockets of those tokens can change nothing, and they close within seconds.
  */
 export async function revokeAccess(c: EdgeContext, revocation: Revocation): Promise<void> {
-  const { userId, beforeMs, loggedInAtMs, sparedLoginMs, reason } = revocation
+  const { userId, beforeMs, loggedInAtMs, sparedLoginMs, isByServer, reason } = revocation
 
   // The login ends first, or it could get a newer token in between.
   if (loggedInAtMs !== undefined) {
@@ -66,7 +68,7 @@ export async function revokeAccess(c: EdgeContext, revocation: Revocation): Prom
 
   // A thief can cause the other reasons at will. `removeDevice` decides about its own.
   if (reason === 'signed-out-everywhere') {
-    await undoAbuse(c, userId, { cause: 'logins', sparedLoginMs })
+    await undoAbuse(c, userId, { cause: 'logins', sparedLoginMs, isByServer })
   } else if (reason === 'user-revoked') {
     await undoAbuse(c, userId, { cause: 'tokens' })
   }

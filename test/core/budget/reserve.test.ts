@@ -1,12 +1,10 @@
 // Tests the reserve from which users shut a thief out after their budget is used up.
 
 import { expect, it } from 'vitest'
-import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
+import { DAY_MS } from '../../../protocol/core/base/units.ts'
 import {
   DEPLOYMENT_RESERVE,
   PAYER_RESERVE,
-  RECOVERY_CREDIT,
-  RECOVERY_CREDIT_RATE,
   REFILLS_PER_DAY,
 } from '../../../protocol/core/edge/budget/limits.ts'
 import { Ledger, NOTHING, withReserve } from '../../../protocol/core/edge/budget/machine.ts'
@@ -49,8 +47,7 @@ it('is refilled only a few times a day, so that one payer leaves enough for anot
     }
   }
 
-  const creditRows = RECOVERY_CREDIT_RATE.burst * RECOVERY_CREDIT.rows
-  expect(rows).toBe((1 + 2 * REFILLS_PER_DAY) * PAYER_RESERVE.rows + creditRows)
+  expect(rows).toBe((1 + 2 * REFILLS_PER_DAY) * PAYER_RESERVE.rows)
   expect(drain(ledger, withReserve(2))).toBe(PAYER_RESERVE.rows)
 })
 
@@ -74,44 +71,28 @@ function emptyLedger(): Ledger {
   return ledger
 }
 
-/** Begins a replacement for payer 1, and returns the number of rows that it can then write. */
-function replaceAndDrain(ledger: Ledger, sparedLoginMs: number, nowMs = 0): number {
-  ledger.refillReserve(1, { cause: 'logins', sparedLoginMs }, nowMs)
-  return drain(ledger, withReserve(1), nowMs)
-}
-
-it("pays for the owner's replacement after strangers and a thief have used up all else", () => {
+it("gives logins nothing beyond the deployment's reserve, and says that it is used up", () => {
   const ledger = emptyLedger()
-  for (const stolenLoginMs of [1, 2]) {
-    for (let count = 0; count < 10; count++) {
-      replaceAndDrain(ledger, stolenLoginMs)
-    }
+
+  for (let sparedLoginMs = 1; sparedLoginMs <= 8; sparedLoginMs++) {
+    ledger.refillReserve(1, { cause: 'logins', sparedLoginMs }, 0)
+    expect(drain(ledger, withReserve(1))).toBe(0)
   }
 
-  expect(replaceAndDrain(ledger, 3)).toBe(RECOVERY_CREDIT.rows)
+  expect(ledger.draw(withReserve(1) as number, COST, NOTHING, 0)).toEqual({
+    exhausted: expect.stringContaining('the reserve for recovering from a theft'),
+  })
 })
 
-it('keeps the credit of a sign-out for recovery, and does not add up several', () => {
+it("keeps the server's credit for recovery, and restores it without adding up several", () => {
   const ledger = emptyLedger()
-  for (let count = 0; count < 10; count++) {
-    ledger.refillReserve(1, { cause: 'logins' }, 0)
+
+  for (let round = 0; round < 10; round++) {
+    ledger.refillReserve(1, { cause: 'logins', isByServer: true }, 0)
+    ledger.refillReserve(1, { cause: 'logins', isByServer: true }, 0)
+
+    expect(drain(ledger, 1)).toBe(0)
+    expect(drain(ledger, withReserve(2))).toBe(0)
+    expect(drain(ledger, withReserve(1))).toBe(PAYER_RESERVE.rows)
   }
-
-  expect(drain(ledger, 1)).toBe(0)
-  expect(drain(ledger, withReserve(1))).toBe(RECOVERY_CREDIT.rows)
-  expect(replaceAndDrain(ledger, 1)).toBe(RECOVERY_CREDIT.rows)
-})
-
-it('bounds the credit of someone who can log in at will, who delays the owner by an hour', () => {
-  const ledger = emptyLedger()
-  const lockedOutAtMs = 22 * HOUR_MS
-
-  let rows = 0
-  for (let nowMs = 0; nowMs <= lockedOutAtMs; nowMs += MINUTE_MS) {
-    rows += replaceAndDrain(ledger, nowMs, nowMs)
-  }
-
-  const laterMs = lockedOutAtMs + HOUR_MS
-  expect(rows).toBe((RECOVERY_CREDIT_RATE.burst + 22) * RECOVERY_CREDIT.rows)
-  expect(replaceAndDrain(ledger, laterMs, laterMs)).toBe(RECOVERY_CREDIT.rows)
 })

@@ -37,17 +37,6 @@ export const DEPLOYMENT_RESERVE = { rows: 10_000, bytes: 60 * MB } as const
  */
 export const REFILLS_PER_DAY = 2
 /**
- * What a user can write after ending all other logins, even if every budget and reserve is used up.
- * It pays for a device, a new identity with its mailbox, and some documents. A `BUDGET_SCALE` below
- * 1 does not reduce it, because a replacement costs the same.
- */
-export const RECOVERY_CREDIT = { rows: 250, bytes: MB } as const
-/**
- * How often a whole credit is restored. A thief who can log in at will would use up any daily
- * number, but against a rate it can only delay the owner by an hour.
- */
-export const RECOVERY_CREDIT_RATE = { perSecond: 1 / 3_600, burst: 6 } as const
-/**
  * Number of metrics rows that a payer may cause per day, in addition to its budget. Beyond that,
  * the payer's reports are coalesced into one row per minute.
  */

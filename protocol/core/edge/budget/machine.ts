@@ -11,14 +11,13 @@
 // therefore shrink to a sustainable rate.
 //
 // An exhausted budget must not keep anyone from shutting a thief out. Such writes name their payer
-// `withReserve`, and fall back on a small reserve that no other write can touch. A thief or
-// strangers can use up the reserves too. So ending a user's logins also gives that user a credit,
-// which is drawn last and is part of no shared total.
+// `withReserve`, and fall back on a small reserve that no other write can touch. Whatever a client
+// can get, a thief or strangers can use up. So the application's server, and nobody else, can give
+// a user a credit of one more reserve, which is drawn last and is part of no shared total.
 //
 // The whole state is one small value, so a draw costs one written row. The ledger charges that row
 // to the payer too.
 
-import { FULL, take } from '../../base/token-bucket.ts'
 import { DAY_MS } from '../../base/units.ts'
 import {
   DEPLOYMENT_BUDGET,
@@ -26,8 +25,6 @@ import {
   PAYER_BUDGET,
   PAYER_RESERVE,
   PAYERS,
-  RECOVERY_CREDIT,
-  RECOVERY_CREDIT_RATE,
   REFILLS_PER_DAY,
   RETENTION_DAYS_MAX,
   STORED_BYTES_MAX,
@@ -60,7 +57,8 @@ export interface LedgerState {
   /** What has been drawn from the reserves today. It is not part of `total`. */
   reserveTotal: Amount
   reserves: Map<number, Reserve>
-  credits: Map<number, Credit>
+  /** What has been drawn from the credit of each payer that has one. */
+  credits: Map<number, Amount>
 }
 
 export interface Refill {
@@ -68,19 +66,13 @@ export interface Refill {
   readonly cause: 'tokens' | 'logins'
   /** The login that has ended all others. It gets one refill, however often it does that. */
   readonly sparedLoginMs?: number | undefined
+  /** True if the application's server has decided this by itself, and not for a login. */
+  readonly isByServer?: boolean | undefined
 }
 
 interface Reserve {
   readonly used: Amount
   readonly refills: readonly Refill[]
-}
-
-interface Credit {
-  readonly used: Amount
-  /** The token bucket for `RECOVERY_CREDIT_RATE`. */
-  readonly paidUntilMs: number
-  /** The login for which the credit was last restored. */
-  readonly sparedLoginMs: number | undefined
 }
 
 const FULL_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
@@ -113,7 +105,7 @@ const unusedBudgets = () => ({
   payers: new Map<number, Amount>(),
   reserveTotal: NOTHING,
   reserves: new Map<number, Reserve>(),
-  credits: new Map<number, Credit>(),
+  credits: new Map<number, Amount>(),
 })
 
 export class Ledger {
@@ -136,10 +128,11 @@ export class Ledger {
 
     const exhausted = this.#exhausted(payer, needed)
     if (exhausted !== undefined) {
-      const isCovered =
-        hasReserve(account) && (this.#drawReserve(payer, needed) || this.#drawCredit(payer, needed))
-      if (!isCovered) {
+      if (!hasReserve(account)) {
         return { exhausted }
+      }
+      if (!this.#drawReserve(payer, needed) && !this.#drawCredit(payer, needed)) {
+        return { exhausted: `${exhausted}, and so is the reserve for recovering from a theft` }
       }
 
       this.#noteStored(needed.bytes, cost.retentionDays)
@@ -159,12 +152,11 @@ export class Ledger {
   refillReserve(payer: number, refill: Refill, nowMs: number): boolean {
     this.#turnTo(nowMs)
 
-    const isRefilled = this.#refill(payer, refill)
-    const isCredited = refill.cause === 'logins' && this.#restoreCredit(payer, refill, nowMs)
-    return isRefilled || isCredited
-  }
+    if (refill.isByServer) {
+      this.state.credits.set(payer, NOTHING)
+      return true
+    }
 
-  #refill(payer: number, refill: Refill): boolean {
     const { used, refills } = this.state.reserves.get(payer) ?? FULL_RESERVE
     const earlier = refills.filter(({ cause }) => cause === refill.cause)
     const isRepeated =
@@ -197,44 +189,16 @@ export class Ledger {
     return true
   }
 
-  /** Only the used part of a credit counts against the rate. */
-  #restoreCredit(payer: number, { sparedLoginMs }: Refill, nowMs: number): boolean {
-    const { credits } = this.state
-    const credit = credits.get(payer)
-    const usedShare = credit === undefined ? 1 : this.#shareOfCredit(credit.used)
-    const isRepeated = sparedLoginMs !== undefined && sparedLoginMs === credit?.sparedLoginMs
-    if (usedShare === 0 || isRepeated) {
-      return false
-    }
-
-    const taken = take(credit?.paidUntilMs ?? FULL, RECOVERY_CREDIT_RATE, usedShare, nowMs)
-    if (!taken.ok) {
-      return false
-    }
-
-    credits.set(payer, { used: NOTHING, paidUntilMs: taken.paidUntilMs, sparedLoginMs })
-    return true
-  }
-
+  /** A credit is not scaled, because a replacement costs the same on every plan. */
   #drawCredit(payer: number, amount: Amount): boolean {
     const { credits } = this.state
-    const credit = credits.get(payer)
-    if (credit === undefined) {
+    const used = credits.get(payer)
+    if (used === undefined || !covers(PAYER_RESERVE, plus(used, amount))) {
       return false
     }
 
-    const used = plus(credit.used, amount)
-    if (this.#shareOfCredit(used) > 1) {
-      return false
-    }
-
-    credits.set(payer, { ...credit, used })
+    credits.set(payer, plus(used, amount))
     return true
-  }
-
-  #shareOfCredit({ rows, bytes }: Amount): number {
-    const share = Math.max(rows / RECOVERY_CREDIT.rows, bytes / RECOVERY_CREDIT.bytes)
-    return share / Math.max(1, this.#scale)
   }
 
   #noteStored(bytes: number, retentionDays: number): void {
