@@ -14,7 +14,10 @@ import { Context } from 'hono'
 import { admissionFingerprint } from '../../protocol/core/admission/fingerprint.ts'
 import { PASS_LIFETIME_MS } from '../../protocol/core/admission/limits.ts'
 import { mintPass } from '../../protocol/core/admission/pass.ts'
-import { PASS_REQUEST_BYTES } from '../../protocol/core/admission/pass-issuer.ts'
+import {
+  EPHEMERAL_PASS_REQUEST_BYTES,
+  PASS_REQUEST_BYTES,
+} from '../../protocol/core/admission/pass-issuer.ts'
 import { makeClientChallenge } from '../../protocol/core/admission/pass-request.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
@@ -96,8 +99,8 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
 }
 
 /**
- * A new visitor also sends a pass request, in base64url. This one gets as far as the last check,
- * which is that of its signature.
+ * A new visitor also sends a pass request, in base64url. One of each form gets as far as the last
+ * check, which is that of its signature.
  */
 async function rehearsePassRequest(
   c: EdgeContext,
@@ -105,9 +108,13 @@ async function rehearsePassRequest(
 ): Promise<void> {
   c.set('features', features)
   c.set('network', NAME)
-  const passRequest = fromBase64url(toBase64url(zeros(PASS_REQUEST_BYTES))) as Uint8Array
-  passRequest.set(makeClientChallenge(Date.now(), zeros).bytes)
-  await issuePass(c, passRequest)
+
+  for (const length of [EPHEMERAL_PASS_REQUEST_BYTES, PASS_REQUEST_BYTES]) {
+    const passRequest = fromBase64url(toBase64url(zeros(length))) as Uint8Array
+    passRequest.set(makeClientChallenge(Date.now(), zeros).bytes)
+    await issuePass(c, passRequest)
+  }
+
   await admitNewPeer(c)
 }
 
