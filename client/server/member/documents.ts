@@ -2,14 +2,10 @@
 // (../documents.ts), so that no document can keep this object from granting and rotating keys.
 
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { MIB } from '../../../protocol/core/base/units.ts'
-import type { JobInput, JobResult } from '../../../protocol/server/jobs.ts'
+import { type JobInput, type JobResult, LOG_BYTES_MAX } from '../../../protocol/server/jobs.ts'
 import { type RoomLog, undeleteRoomDocument } from '../../documents/room-admin.ts'
 import type { MemberAccess } from './member-access.ts'
 import { roomKeysOf } from './room-key-jobs.ts'
-
-/** A Durable Object can return up to 32 MiB. */
-const LOG_BYTES_MAX = 31 * MIB
 
 export async function readDocument(
   member: MemberAccess,
@@ -20,7 +16,7 @@ export async function readDocument(
   const bytes = result.updates.reduce((sum, { length }) => sum + length, 0)
   if (bytes > LOG_BYTES_MAX) {
     throw new WaypostError('too-large', "the document's log is too large for the backend to read", {
-      hint: 'A page that opens the document as a writer compacts the log.',
+      hint: 'Open it in a page as a writer, which compacts the log once the content is under 16 MiB.',
     })
   }
   return result
@@ -45,11 +41,18 @@ export function undeleteDocument(
   { room }: JobInput<'undeleteDocument'>,
 ): Promise<void> {
   return member.withSession(async ({ waypost, documents }) => {
+    let isTooLate = false
     try {
-      await documents.use(room, (log) => log.sync())
+      isTooLate = await documents.use(room, (log) => log.sync().then(() => log.isUnusedSuccessor))
     } catch (error) {
       throwUnlessDeleted(error)
       await roomKeysOf(member).reopen(room, () => undeleteRoomDocument(waypost, room))
+    }
+
+    if (isTooLate) {
+      throw new WaypostError('deleted', "the room's document was deleted more than a week ago", {
+        hint: 'The room has a new, empty document.',
+      })
     }
   })
 }
@@ -58,7 +61,8 @@ export function deleteDocument(
   member: MemberAccess,
   { room }: JobInput<'deleteDocument'>,
 ): Promise<void> {
-  return withLog(member, room, (log) => log.delete()).catch(throwUnlessDeleted)
+  const remove = () => withLog(member, room, (log) => log.delete())
+  return roomKeysOf(member).retire(room, remove).catch(throwUnlessDeleted)
 }
 
 function withLog<Result>(

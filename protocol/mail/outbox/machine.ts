@@ -31,14 +31,14 @@ import type {
  * The outbox can fill five mailboxes of the default size. At either limit it drops messages that
  * one device has already confirmed, and if there are none, `send()` fails with `queue-full`.
  */
-const OUTBOX_MESSAGES_MAX = 50_000
+export const OUTBOX_MESSAGES_MAX = 50_000
 export const OUTBOX_BYTES_MAX = 256 * MIB
 /** Maximum number of requests in flight, which leaves some connections free for the page. */
 const OUTBOX_REQUESTS_MAX = 4
 /** More messages than a client can send in a millisecond. */
 const NUMBERS_PER_MS = 1_000
 
-const FULL: Failure = {
+export const FULL: Failure = {
   code: 'queue-full',
   message: `the outbox is full (${OUTBOX_MESSAGES_MAX} messages, or ${OUTBOX_BYTES_MAX} bytes)`,
 }
