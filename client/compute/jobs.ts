@@ -1,6 +1,6 @@
 // Implements `compute.map` by hosting one job machine (protocol/compute/tasks) per call.
 
-import type { Frame } from '../../protocol/compute/frames.ts'
+import { type Frame, TRACE_ID_BYTES } from '../../protocol/compute/frames.ts'
 import { DATA_BYTES_MAX, PEERS_MAX, STUCK_MS } from '../../protocol/compute/limits.ts'
 import { Job, type JobEffect, type JobInput } from '../../protocol/compute/tasks/machine.ts'
 import { unlessMalformed } from '../../protocol/core/base/basic-codecs.ts'
@@ -184,7 +184,6 @@ export class Jobs {
     onProgress?.(inputs.length === 0 ? 1 : results.size / inputs.length)
 
     const job = randomU32(Math.random)
-    const request = { kind: 'task', job, name: task } as const
     const { promise, resolve, reject } = Promise.withResolvers<void>()
     /**
      * The peers that were assigned tasks. We remember them because they may have left by the time
@@ -203,7 +202,7 @@ export class Jobs {
       switch (effect.kind) {
         case 'assign':
           assignees.set(effect.peer, peers.infoOf(effect.peer))
-          return peers.send(effect.peer, { ...request, index, data: inputs[index] as Uint8Array })
+          return peers.send(effect.peer, taskFrame(call, job, index))
         case 'accept':
           take(index, effect.data, assignees.get(effect.peer))
           return record(index, effect.data)
@@ -247,6 +246,11 @@ export class Jobs {
     const others = list.map((peer) => [peer.connectionId, peer.workers] as const)
     return { kind: 'peers', workers: new Map([[self, workers], ...others]) }
   }
+}
+
+function taskFrame({ task, inputs }: Pick<Call<unknown>, 'task' | 'inputs'>, job: number, index: number): Frame<'task'> {
+  const traceId = crypto.getRandomValues(new Uint8Array(TRACE_ID_BYTES))
+  return { kind: 'task', job, index, traceId, name: task, data: inputs[index] as Uint8Array }
 }
 
 /** Treats a result that is not valid CBOR as an error thrown by the task. */

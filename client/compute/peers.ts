@@ -29,6 +29,7 @@ import {
   type WaypostStream,
 } from '../core/index.ts'
 import type { ComputePeer } from './api.ts'
+import { TaskTracer } from './task-spans.ts'
 
 /**
  * Maximum size of a frame: `DATA_BYTES_MAX` plus room for a header. A larger frame resets the
@@ -131,6 +132,7 @@ export class Peers {
   readonly #greeted = new Set<string>()
   readonly #frameHandlers: ((from: string, frame: Frame) => void)[] = []
   readonly #changeHandlers: ((peer: string, isPresent: boolean) => void)[] = []
+  readonly #tracer: TaskTracer
   readonly #closing = new AbortController()
 
   constructor(host: FeatureHost, access: ApplicationRoom, workers: number) {
@@ -139,6 +141,7 @@ export class Peers {
     this.workers = workers
     this.#host = host
     this.#access = access
+    this.#tracer = new TaskTracer(host)
     Peers.#roomsOf(host).set(access.name, this)
     const timer = setInterval(() => this.update(), HEARTBEAT_MS)
     // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for
@@ -218,6 +221,7 @@ export class Peers {
    * order.
    */
   send(to: string, frame: Frame): void {
+    this.#tracer.sent(to, frame)
     if (to === this.self) return queueMicrotask(() => this.#deliver(to, frame))
     const peer = this.#peers.get(to)
     if (peer !== undefined) this.#write(peer, frame).catch(() => this.#remove(peer))
@@ -318,6 +322,7 @@ export class Peers {
   }
 
   #deliver(from: string, frame: Frame): void {
+    this.#tracer.received(from, frame)
     if (!this.closed.aborted) for (const handler of this.#frameHandlers) handler(from, frame)
   }
 
@@ -361,6 +366,7 @@ export class Peers {
     for (const stream of peer.streams) stream.reset()
     peer.streams.clear()
     void peer.held?.then((link) => link?.release())
+    this.#tracer.peerLeft(name)
     this.#changed(name, false)
   }
 

@@ -96,6 +96,8 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   features: ClientFeatures | undefined
   /** Undefined until the reports have started. */
   monitor: Monitor | undefined
+  /** Undefined unless the reports have loaded the code for traces. */
+  declare roomTracer: Tracer | undefined
   /**
    * The client's own channels belong to no room, so every message on them needs the `to` option.
    */

@@ -57,16 +57,42 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    * links.
    */
   hasRealtimeTraffic?(): boolean
+  /** Returns the links to the neighbours of all open topics, for the reports. */
+  topicLinks?(): { peer: PeerId; direct: boolean; roundTripMs: number | undefined }[]
+  /** Returns the client's part in agreements since the last call, for the reports. */
+  takeConsensusCounts?(): Record<'ballots' | 'votes' | 'decisions' | 'decisionMs', number>
 }
 
 /** Watches a client for its reports to the edge. host/report-source.ts implements it. */
 export interface Monitor {
   linkChanged(link: PeerLink): void
-  /**
-   * Observes each message in a room. `outcome` is the result of sending it, or the route by which
-   * it has arrived.
-   */
-  traceMessage(channel: string, id: Uint8Array, outcome: Promise<Via> | Via): void
+  /** Called when a link has taken a message, or has failed to deliver one. */
+  linkUsed(): void
+}
+
+export interface SpanStart {
+  readonly type: 'message' | 'request' | 'topic message' | 'task'
+  /** 16 random bytes that all ends know. They become the id of the trace. */
+  readonly id: Uint8Array
+  readonly bytes: number
+  readonly isSender: boolean
+}
+
+export type SpanOutcome = 'failed' | 'done' | 'direct' | 'relay'
+
+export interface Tracer {
+  /** Returns the function that ends the span, or undefined if the span is not sampled. */
+  start(span: SpanStart): ((outcome: SpanOutcome) => void) | undefined
+  /** `outcome` is the result of sending the message, or the route by which it has arrived. */
+  traceMessage(
+    message: {
+      readonly kind: 'message' | 'request'
+      readonly channel: string
+      readonly id: Uint8Array
+    },
+    bytes: number,
+    outcome: Promise<Via> | Via,
+  ): void
 }
 
 /**

@@ -24,7 +24,10 @@ export type {
   MessageRouter,
   RoutedMessage,
   RouterPort,
+  SpanOutcome,
+  SpanStart,
   StreamShaper,
+  Tracer,
 } from './extensions.ts'
 export type { EdgeAccess } from './host/edge-directory.ts'
 export type { Identity, OpenIdentity } from './identity/identity.ts'

@@ -1,7 +1,7 @@
 // Sends the edge periodic reports, which provide the data for the dashboard and the health API. In
 // each room, the client reports its links to that room's members. In each period, one of these
-// reports also carries the client's message counts, offline time, errors and trace spans. The edge
-// sets the period.
+// reports also carries the client's message counts, offline time and errors. The edge sets the
+// period. A change in the client's status or backlog does not wait for it.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -17,8 +17,10 @@ import {
   TRAFFIC_COUNTS,
 } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
-import { type ReportSource, type RoomLink, reportSource, type Waypost } from '../core/index.ts'
-import { MessageTraces } from './message-traces.ts'
+import { loadCode, type ReportSource, type RoomLink, reportSource, type Waypost } from '../core/index.ts'
+import { ConditionReports } from './condition-reports.ts'
+import type { TelemetryCollector } from './telemetry.ts'
+import { backgroundTimer } from './timer.ts'
 
 /**
  * Reports are jittered by up to this fraction of the period, so that clients that joined together
@@ -61,7 +63,7 @@ class ClientCounters {
     const traffic = this.#source.counts
     for (const name of TRAFFIC_COUNTS) this.#add(name, traffic[name] - (this.#traffic[name] ?? 0))
     this.#traffic = traffic
-    const counts = this.#counts
+    const counts = { ...this.#counts, ...this.#source.extensions?.takeConsensusCounts?.() }
     errors = {}
     this.#counts = {}
     this.#sinceMs = performance.now()
@@ -111,19 +113,18 @@ const FIRST_REPORT_MS_MAX = 60_000
 export function startReports(waypost: Waypost): void {
   const source = reportSource(waypost, 'network')
   const reports = new Reports(source)
-  let timer: ReturnType<typeof setTimeout> | undefined
-  const wait = (ms: number, next: () => void) => {
-    clearTimeout(timer)
-    timer = setTimeout(next, ms)
-    // Reports must not keep a Node process alive.
-    ;(timer as { unref?: () => void }).unref?.()
-  }
+  const conditions = new ConditionReports(source)
+  const wait = backgroundTimer(source.signal)
+
   const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
     const { reportEveryMs = 0, traceSample = 0 } = (await source.edgeInfo()) ?? {}
-    reports.traces.sample = traceSample
-    if (reportEveryMs === 0 || source.signal.aborted) return
+    if (reportEveryMs === 0) return
+
+    conditions.start(reportEveryMs)
+    reports.prepareTelemetry(traceSample)
     wait(Math.min(reportEveryMs, periodMsMax) * periods, () => {
       reports.send()
+      conditions.periodEnded()
       void schedule(1 + REPORT_SPREAD * (2 * Math.random() - 1))
     })
   }
@@ -136,27 +137,41 @@ export function startReports(waypost: Waypost): void {
   }
   wait(ALONE_MS, start)
   source.watch({
-    traceMessage: reports.traces.trace,
+    linkUsed: () => conditions.checkSoon(),
     pathChanged(connectionId, path) {
       reports.counters.pathChanged(connectionId, path)
+      conditions.checkSoon()
       if (path !== undefined) {
         start()
       }
     },
   })
-  source.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
 }
 
 class Reports {
-  readonly traces = new MessageTraces()
   readonly #source: ReportSource
   readonly counters: ClientCounters
+  #telemetry: TelemetryCollector | undefined
   #period = 0
   #reported = { delivered: 0, failed: 0 }
 
   constructor(source: ReportSource) {
     this.#source = source
     this.counters = new ClientCounters(source)
+  }
+
+  /** Loads the code for traces and for the links of topics, if either is needed. */
+  prepareTelemetry(traceSample: number): void {
+    const source = this.#source
+    if (traceSample === 0 && !source.extensions?.topicLinks && !this.#telemetry) {
+      return
+    }
+
+    loadCode(() => import('./telemetry.ts')).then((code) => {
+      this.#telemetry ??= new code.TelemetryCollector(source)
+      this.#telemetry.traces.sample = traceSample
+      source.setTracer(this.#telemetry.traces)
+    }, source.reportFailure('loading the telemetry'))
   }
 
   /**
@@ -184,10 +199,11 @@ class Reports {
     for (const room of rooms) {
       const reported = this.#choose(room.links.filter(({ peer }) => !known.has(peer)))
       for (const { peer } of room.links) known.add(peer)
+      const telemetry = this.#telemetry?.take(room.name)
       const isEmpty = reported.length === 0 && messages.delivered + messages.failed === 0
-      if (isEmpty && isSilentPeriod) continue
-      const own = isFirst && { counts: this.counters.take(), spans: this.traces.take() }
-      room.sendToEdge(encodeReport({ native, ...messages, ...own, links: reported }))
+      if (isEmpty && telemetry === undefined && isSilentPeriod) continue
+      const own = isFirst && { counts: this.counters.take() }
+      room.sendToEdge(encodeReport({ native, ...messages, ...own, telemetry, links: reported }))
       isFirst = false
       messages = { delivered: 0, failed: 0 }
     }

@@ -53,6 +53,10 @@ export class Neighbours {
     })
   }
 
+  get endpoints(): Endpoint[] {
+    return [...this.#endpoints.values()]
+  }
+
   get compressFromBytes(): number {
     return this.#overlay?.compressFromBytes ?? COMPRESS_FROM_BYTES
   }

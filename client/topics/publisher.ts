@@ -24,6 +24,8 @@ export interface PublisherPorts {
   compressFromBytes(): number
   dispatch(input: GossipInput): void
   dropped(reason: string): void
+  /** Observes a signed message, and the result of sending it. */
+  trace(message: TopicMessage, sent: Promise<void>): void
 }
 
 /** The pause before an announcement that has failed is tried again. */
@@ -34,6 +36,8 @@ interface Outgoing extends PromiseWithResolvers<void> {
   readonly flags: Omit<MessageFlags, 'isCompressed'>
   /** Aborted when the caller stops waiting. */
   ended?: AbortSignal
+  /** Settles like the call of `send`. */
+  sent?: Promise<void>
   /** Undefined until the message has been signed. */
   id?: string
   /** The id that the message had first, if it has been dated again. */
@@ -119,6 +123,7 @@ export class Publisher {
       return outgoing.promise
     })
     this.#pending.add(sent)
+    outgoing.sent = sent
 
     await sent.finally(() => {
       this.#pending.delete(sent)
@@ -156,6 +161,9 @@ export class Publisher {
     this.#confirmations.set(id, outgoing)
     if (flags.isReliable) {
       this.#chain.push(id)
+    }
+    if (outgoing.sent !== undefined) {
+      this.#ports.trace(signed.message, outgoing.sent)
     }
     dispatch({ kind: 'publish', ...signed })
   }

@@ -31,6 +31,7 @@ import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptio
 import { type Checked, NO_VALUE, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'
 import { Publisher } from './publisher.ts'
+import { reportLinks, traceMessage } from './telemetry.ts'
 
 interface RelayListener
   extends Pick<FeatureSocketOptions, 'withPing' | 'answered' | 'lost' | 'ended'> {
@@ -231,8 +232,10 @@ export class Subscription {
       requestGroups: () => this.#relay.send([{ kind: 'wantGroups' }]),
       dropped: host.dropped,
     })
+    reportLinks(host, this.#neighbours, closing.signal)
     this.#publisher = new Publisher({
       name,
+      trace: (message, sent) => traceMessage(host, message, sent),
       codec: this.#codec,
       dropped: host.dropped,
       closed: closing.signal,
@@ -328,6 +331,7 @@ export class Subscription {
 
         const sentAt = new Date(timeOf(effect.message.id, this.#gossip.edgeTime(nowMs())))
         const via = effect.from === RELAY ? 'relay' : 'direct'
+        traceMessage(this.#host, effect.message, via)
         return this.#eachInbox((inbox) => inbox.deliver(effect.value, { from, sentAt, via }))
       }
       case 'missed':

@@ -1,6 +1,7 @@
-// Bar charts of the messages that are queued in mailboxes, and of the most frequent refusals.
+// Bar charts of the messages that are queued in clients and in mailboxes, and of the most frequent
+// refusals.
 
-import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../protocol/core/base/priority-queue.ts'
 import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
 import { bytes, count, duration, plural } from '../format.ts'
 import { Note, Panel } from '../ui/panel.tsx'
@@ -13,21 +14,31 @@ export function QueuePanel({ everyMs, ...source }: PollingProps) {
   usePolling(queues, everyMs)
 
   const { value, failure } = queues
-  const bars = PRIORITIES.map((kind) => ({
-    kind,
-    name: PRIORITY_NAMES[kind],
-    value: value?.priorities[kind].depth ?? 0,
-  }))
 
   return (
     <Panel id="queues" title="Queued messages">
-      <Note>{failure?.message ?? (value && describeQueues(value))}</Note>
-      {value && value.total.depth > 0 && <Bars bars={bars} />}
+      <Note>{failure?.message ?? (value && describeBacklog(value))}</Note>
+      {value && value.depth > 0 && <Bars bars={barsOf((kind) => value.queueDepth[kind])} />}
+      {value && <p class="empty">{describeMail(value.mail)}</p>}
+      {value && value.mail.total.depth > 0 && (
+        <Bars bars={barsOf((kind) => value.mail.priorities[kind].depth)} />
+      )}
     </Panel>
   )
 }
 
-function describeQueues({ mailboxes, total }: QueueStats): string {
+function barsOf(depthOf: (priority: Priority) => number) {
+  return PRIORITIES.map((kind) => ({ kind, name: PRIORITY_NAMES[kind], value: depthOf(kind) }))
+}
+
+function describeBacklog({ depth, backloggedPeers }: QueueStats): string {
+  if (depth === 0) {
+    return 'No peer has a backlog.'
+  }
+  return `${plural(depth, 'message')} in the send queues of ${plural(backloggedPeers, 'peer')}.`
+}
+
+function describeMail({ mailboxes, total }: QueueStats['mail']): string {
   if (total.depth === 0) {
     return 'No mail is waiting.'
   }

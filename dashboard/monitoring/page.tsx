@@ -70,5 +70,6 @@ function NetworkPanels({ network, isActive }: { network: string; isActive: boole
 
 /** Summarises a network's totals. When they change, the topology has probably changed too. */
 function fingerprint({ peers, peerStatus, rooms, links }: NetworkHealth): string {
-  return [peers, peerStatus.degraded, rooms, links.direct, links.relay, links.oneSided].join()
+  const { degraded, unhealthy } = peerStatus
+  return [peers, degraded, unhealthy, rooms, links.direct, links.relay, links.oneSided].join()
 }

@@ -2,6 +2,8 @@
 // remove it.
 
 import { USER_BYTES_MAX } from '../../protocol/core/access/access.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import type { QueueDepth } from '../../protocol/monitoring/condition.ts'
 import { BanControls } from '../admin/blacklist/ban-controls.tsx'
 import { adminToken } from '../edge/admin-token.ts'
 import { useResource } from '../edge/resource.ts'
@@ -60,7 +62,7 @@ interface PeerProps {
 }
 
 function Facts({ topology, peer }: PeerProps) {
-  const { traffic, userId, tier } = peer
+  const { traffic, queueDepth, userId, tier } = peer
   const rooms = peer.rooms
     .flatMap((room) => topology.rooms[room] ?? [])
     .map(({ name, members }) => `${roomLabel(name, ROOM_CHARS_MAX)} (${count(members)})`)
@@ -76,6 +78,13 @@ function Facts({ topology, peer }: PeerProps) {
       )}
       {traffic && (
         <Fact term="Received" value={describeTraffic(traffic.received, traffic.receivedBytes)} />
+      )}
+      {queueDepth && <Fact term="Queued" value={describeQueues(queueDepth)} />}
+      {traffic?.ballots !== undefined && (
+        <Fact
+          term="Voted on"
+          value={`${count(traffic.votes ?? 0)} of ${plural(traffic.ballots, 'decision')}`}
+        />
       )}
       <Fact term="Region" value={regionName(peer.region)} />
       <Fact term="Rooms" value={rooms.join(', ')} />
@@ -134,6 +143,12 @@ function findLinks({ topology: { peers, links }, peer }: PeerProps) {
     .filter(({ a, b }) => a === index || b === index)
     .map((link) => ({ ...link, neighbour: peers[link.a === index ? link.b : link.a] }))
     .sort((one, other) => (one.rttMs ?? Infinity) - (other.rttMs ?? Infinity))
+}
+
+function describeQueues(queueDepth: QueueDepth): string {
+  return PRIORITIES.filter((priority) => queueDepth[priority] > 0)
+    .map((priority) => `${count(queueDepth[priority])} ${priority}`)
+    .join(', ')
 }
 
 function describeTraffic(messages = 0, size = 0): string {

@@ -4,7 +4,7 @@
 import { useLayoutEffect } from 'hono/jsx/dom'
 import { checkHealth } from '../edge/health.ts'
 import type { Resource } from '../edge/resource.ts'
-import { bytes, clock, count, duration, latency, plural, UNKNOWN } from '../format.ts'
+import { bytes, clock, count, duration, latency, percent, plural, UNKNOWN } from '../format.ts'
 import { announce } from '../ui/announce.ts'
 import { Panel } from '../ui/panel.tsx'
 import { type Label, Pill } from '../ui/pill.tsx'
@@ -73,11 +73,12 @@ function describeFreshness({ health: { failure, loadedAtMs }, everyMs }: StatusP
   return `No update for ${age}. This data is from ${clock(loadedAtMs)}. ${failure.message}`
 }
 
-function Tiles({ peers, peerStatus, rooms, meshes, links, traffic, dht }: NetworkHealth) {
+function Tiles({ peers, peerStatus, rooms, meshes, links, traffic, dht, consensus }: NetworkHealth) {
   const all = links.direct + links.relay
   const direct = all === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / all)} %`
   const delivered =
     traffic.successRate === null ? UNKNOWN : `${Math.floor(traffic.successRate * 1_000) / 10} %`
+  const participation = consensus.participation === null ? UNKNOWN : percent(consensus.participation)
 
   return (
     <dl class="tiles">
@@ -85,7 +86,7 @@ function Tiles({ peers, peerStatus, rooms, meshes, links, traffic, dht }: Networ
       <Tile
         name="Healthy peers"
         value={count(peerStatus.healthy)}
-        detail={`${count(peerStatus.degraded)} degraded, ${count(peerStatus.disconnected)} disconnected`}
+        detail={`${count(peerStatus.degraded)} degraded, ${count(peerStatus.unhealthy)} unhealthy, ${count(peerStatus.disconnected)} disconnected`}
       />
       <Tile
         name="Topic mesh peers"
@@ -113,6 +114,13 @@ function Tiles({ peers, peerStatus, rooms, meshes, links, traffic, dht }: Networ
         value={count(dht.records)}
         detail={`${count(dht.gets)} gets, ${count(dht.found)} found; ${count(dht.puts)} puts`}
       />
+      {(consensus.decisions > 0 || consensus.participation !== null) && (
+        <Tile
+          name="Time to a decision"
+          value={latency(consensus.meanDecisionMs)}
+          detail={`${plural(consensus.decisions, 'decision')}, ${participation} of voters took part`}
+        />
+      )}
     </dl>
   )
 }

@@ -19,7 +19,7 @@ import {
 import { type ReportSettings, reportEveryMs } from '../../protocol/core/edge/report-period.ts'
 import type { Raised } from '../../protocol/monitoring/alerts.ts'
 import type { Attempt } from '../../protocol/monitoring/attempts.ts'
-import { healthOf, queueStatsOf } from '../../protocol/monitoring/health.ts'
+import { backlogOf, healthOf, mailStatsOf } from '../../protocol/monitoring/health.ts'
 import { RANGES, type RangeName } from '../../protocol/monitoring/limits.ts'
 import type { MetricsApi } from '../../protocol/monitoring/service.ts'
 import {
@@ -123,7 +123,8 @@ export class MetricsService implements SourceService, MetricsApi {
       shardSum: this.#sources.cachedSum('shard', network, nowMs),
       minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, nowMs + 1, network),
     }
-    const queues = { ...queueStatsOf(mailboxSum, nowMs), staleMsMax: sumCacheMs(mailboxSum) }
+    const mail = { ...mailStatsOf(mailboxSum, nowMs), staleMsMax: sumCacheMs(mailboxSum) }
+    const queues = { ...backlogOf(metrics.roomSum), mail }
     return { health: healthOf(metrics, reportEveryMs(this.#env), nowMs), queues }
   }
 

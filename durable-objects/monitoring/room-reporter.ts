@@ -15,8 +15,10 @@ import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import type { RoomEffect } from '../../protocol/core/room/server/host-interface.ts'
 import type { Member } from '../../protocol/core/room/server/member.ts'
 import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
-import { type ReportedSpan, tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
+import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
+import { type Condition, tryDecodeCondition } from '../../protocol/monitoring/condition.ts'
 import { encodeNote, type Note, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
+import { NO_TELEMETRY, type ReportedSpan, tryDecodeTelemetry } from '../../protocol/monitoring/telemetry.ts'
 import { exportSpans, type TraceSettings } from '../core/edge-object.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
@@ -67,25 +69,58 @@ export class RoomReporter implements RoomObserver {
   }
 
   #restore(member: Member): void {
-    const { own, room, version = 0 }: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
+    const { own, condition, room, version = 0 }: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
     if (own !== undefined) this.#monitor.members.set(member.address, own)
+    if (condition !== undefined) this.#monitor.conditions.set(member.address, condition)
     if (version <= this.#version) return
     this.#version = version
     Object.assign(this.#monitor.state, room)
   }
 
   receive(from: Member, bytes: Uint8Array, nowMs: number): DropReason | undefined {
+    const condition = tryDecodeCondition(bytes)
+    if (condition !== undefined) {
+      return this.#receiveCondition(from, condition, nowMs)
+    }
+
     const report = tryDecodeReport(bytes)
-    if (report === undefined) return 'malformed'
+    const telemetry = report?.telemetry ? tryDecodeTelemetry(report.telemetry) : NO_TELEMETRY
+    if (report === undefined || telemetry === undefined) return 'malformed'
     if (this.#reporter.everyMs === 0) return undefined
+
     const region = this.#room.regionOf(from) || 'unknown'
-    if (!this.#monitor.receive(from.address, region, report, nowMs)) return 'rate-limited'
+    if (!this.#monitor.receive(from.address, region, report, nowMs, telemetry.outsideLinks)) {
+      return 'rate-limited'
+    }
     this.#save(from)
+
     const settings = this.#room.env as TraceSettings
-    const spans = report.spans?.map((span) => spanOf(span, region, nowMs))
-    if (spans && Number(settings.TRACE_SAMPLE) > 0)
+    const spans = telemetry.spans.map((span) => spanOf(span, region, nowMs))
+    if (spans.length > 0 && Number(settings.TRACE_SAMPLE) > 0)
       this.#room.ctx.waitUntil(exportSpans(settings, 'waypost-client', spans))
     return undefined
+  }
+
+  #receiveCondition(from: Member, condition: Condition, nowMs: number): DropReason | undefined {
+    if (this.#reporter.everyMs === 0) {
+      return undefined
+    }
+
+    const outcome = this.#monitor.receiveCondition(from.address, condition, nowMs)
+    if (outcome === 'rate-limited') {
+      return outcome
+    }
+
+    this.#save(from)
+    if (outcome === 'changed') {
+      this.#changedBy(from)
+    }
+    return undefined
+  }
+
+  #changedBy(member: Member): void {
+    const weight = 1 + Math.floor(this.#room.memberCount / MEMBERS_PER_WEIGHT)
+    this.#reporter.changed(this.#room.payerOf(member), weight)
   }
 
   observe(effects: readonly RoomEffect[], nowMs: number): void {
@@ -108,11 +143,7 @@ export class RoomReporter implements RoomObserver {
     // Periodic reports are charged to the first member.
     const [due] = this.#monitor.takeDue(memberCount, nowMs) ? this.#room.members() : []
     const cause = changed ?? due
-    if (cause !== undefined)
-      this.#reporter.changed(
-        this.#room.payerOf(cause),
-        1 + Math.floor(memberCount / MEMBERS_PER_WEIGHT),
-      )
+    if (cause !== undefined) this.#changedBy(cause)
     if (hasCounted || changed !== undefined) this.#saveSoon(nowMs)
   }
 
@@ -153,8 +184,11 @@ export class RoomReporter implements RoomObserver {
   /** Saves the state of the room, and the last report of `member`. */
   #save(member?: Member): void {
     const [first] = this.#room.members()
-    const write = (to: Member, more?: Note) =>
-      this.#room.saveNote(to, encodeNote({ own: this.#monitor.members.get(to.address), ...more }))
+    const { members, conditions } = this.#monitor
+    const write = (to: Member, more?: Note) => {
+      const note = { own: members.get(to.address), condition: conditions.get(to.address), ...more }
+      this.#room.saveNote(to, encodeNote(note))
+    }
     if (member !== undefined && member !== first) write(member)
     if (first !== undefined) write(first, { room: this.#monitor.state, version: ++this.#version })
     this.#savedAtMs = Date.now()
@@ -166,20 +200,23 @@ export class RoomReporter implements RoomObserver {
  * parent. Spans name no peer.
  */
 function spanOf(span: ReportedSpan, region: string, nowMs: number): Span {
-  const { id, isSender, failed, agoMs } = span
+  const { id, type, isSender, outcome, agoMs } = span
+  const receiving = type === 'task' ? 'run' : 'receive'
   const senderSpanId = toHex(id.subarray(0, 8))
   return {
     traceId: toHex(id),
     spanId: isSender ? senderSpanId : toHex(crypto.getRandomValues(new Uint8Array(8))),
     parentSpanId: isSender ? undefined : senderSpanId,
-    name: isSender ? 'send message' : 'receive message',
+    name: `${isSender ? 'send' : receiving} ${type}`,
     kind: isSender ? 'client' : 'server',
     beganAtMs: nowMs - agoMs,
     endedAtMs: Math.min(nowMs, nowMs - agoMs + span.durationMs),
-    failed,
+    failed: outcome === 'failed',
     attributes: {
       'waypost.region': region,
-      ...(!failed && { 'waypost.via': span.direct ? 'direct' : 'relay' }),
+      'waypost.message.type': type,
+      'waypost.message.size': span.bytes,
+      ...((outcome === 'direct' || outcome === 'relay') && { 'waypost.via': outcome }),
     },
   }
 }

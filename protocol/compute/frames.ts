@@ -4,6 +4,8 @@
 import * as t from '../core/base/codec.ts'
 import { PEERS_MAX } from './limits.ts'
 
+export const TRACE_ID_BYTES = 16
+
 const text = t.sized(t.text)
 const perPeer = <Value>(item: t.Codec<Value>) => t.list(item, { max: PEERS_MAX, count: t.u16 })
 
@@ -58,7 +60,8 @@ const FRAME = t.union({
   /** `data` is empty if the peer no longer has the requested base. */
   base: { tag: text, data: t.rest },
 
-  task: { job: t.u32, index: t.u32, name: text, data: t.rest },
+  /** `traceId` is random, and new for each assignment. */
+  task: { job: t.u32, index: t.u32, traceId: t.bytes(TRACE_ID_BYTES), name: text, data: t.rest },
   /** Unless the status is `done`, `data` holds an error message. */
   result: { job: t.u32, index: t.u32, status: t.oneOf('done', 'threw', 'declined'), data: t.rest },
   heartbeat: {},

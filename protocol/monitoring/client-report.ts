@@ -2,9 +2,11 @@
 // its messages were delivered, and counters for its offline time, path changes and errors. It is
 // sent as a message to the room's `network` feature. See README.md.
 
+import { unlessMalformed } from '../core/base/basic-codecs.ts'
+import { Reader, Writer } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
-import { REPORT_LINKS_MAX, REPORT_SPANS_MAX } from './limits.ts'
+import { REPORT_LINKS_MAX } from './limits.ts'
 
 /** Reported round-trip times are capped at this value. The next value, 0xffff, means unknown. */
 export const REPORT_RTT_MAX_MS = 65_534
@@ -41,6 +43,12 @@ export const COUNTED_ERRORS = [
 export const TRAFFIC_COUNTS = ['received', 'sentBytes', 'receivedBytes'] as const
 
 /**
+ * A client's part in agreements. It was a voter on `ballots` decisions, and voted on `votes` of
+ * them. Its own proposals led to `decisions`, which together took `decisionMs`.
+ */
+export const CONSENSUS_COUNTS = ['ballots', 'votes', 'decisions', 'decisionMs'] as const
+
+/**
  * The counters that a client reports about itself. They are identified by their index, so add new
  * names at the end.
  */
@@ -53,6 +61,7 @@ const CLIENT_COUNTS = [
   'relaySeconds',
   ...COUNTED_ERRORS,
   ...TRAFFIC_COUNTS,
+  ...CONSENSUS_COUNTS,
 ] as const
 
 export type ClientCountName = (typeof CLIENT_COUNTS)[number]
@@ -74,24 +83,6 @@ export interface ReportedLink extends LinkQuality {
   readonly roundTripMs: number | undefined
 }
 
-/**
- * The sending or the arrival of a sampled message. It says nothing about the message's content,
- * size, channel or room.
- */
-export interface ReportedSpan {
-  /** The message's id, which is also the id of its trace. */
-  readonly id: Uint8Array
-  readonly isSender: boolean
-  readonly failed: boolean
-  readonly direct: boolean
-  /**
-   * How long before the report the span began. The time is relative, because the clocks of devices
-   * are often wrong.
-   */
-  readonly agoMs: number
-  readonly durationMs: number
-}
-
 export interface ClientReport {
   /** True if all of the client's cryptography uses native implementations. */
   readonly native: boolean
@@ -102,16 +93,17 @@ export interface ClientReport {
   readonly delivered: number
   readonly failed: number
   readonly counts?: ClientCounts
-  readonly spans?: readonly ReportedSpan[]
+  /** Encoded by telemetry.ts. */
+  readonly telemetry?: Uint8Array | undefined
   readonly links: readonly ReportedLink[]
 }
 
 const NATIVE = 1
 const HAS_COUNTS = 2
-const HAS_SPANS = 4
+const HAS_TELEMETRY = 4
 
 /** A counter saturates instead of overflowing. */
-const counter = t.mapped(t.u32, Number, (count) => Math.min(Math.round(count), t.u32.max))
+export const counter = t.mapped(t.u32, Number, (count) => Math.min(Math.round(count), t.u32.max))
 /**
  * Encodes a measurement in steps of 1 / `scale`, up to `max` steps. Any higher value on the wire
  * means unknown.
@@ -123,10 +115,10 @@ const measurement = (codec: t.Codec<number>, max: number, scale = 1) =>
     (value) =>
       value === undefined ? max + 1 : Math.min(Math.max(0, Math.round(value * scale)), max),
   )
-const milliseconds = measurement(t.u16, REPORT_RTT_MAX_MS)
+export const milliseconds = measurement(t.u16, REPORT_RTT_MAX_MS)
 const fraction = measurement(t.u8, 200, 200)
 const headCodec = t.record({
-  flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_SPANS),
+  flags: t.atMost(t.u8, NATIVE | HAS_COUNTS | HAS_TELEMETRY),
   delivered: counter,
   failed: counter,
 })
@@ -140,15 +132,7 @@ const linkCodec: t.Codec<ReportedLink> = t.record({
   reliability: fraction,
 })
 const linksCodec = t.list(linkCodec, { max: REPORT_LINKS_MAX })
-const spanCodec = t.record({
-  id: t.bytes(16),
-  isSender: t.flag,
-  failed: t.flag,
-  direct: t.flag,
-  agoMs: counter,
-  durationMs: counter,
-})
-const spansCodec = t.list(spanCodec, { count: t.u8, max: REPORT_SPANS_MAX })
+const telemetryCodec = t.sized(t.rest)
 /** Unknown counters come from newer clients, and are skipped. */
 const countsCodec = t.mapped(
   t.list(t.record({ index: t.u8, count: counter }), { count: t.u8 }),
@@ -164,37 +148,36 @@ const countsCodec = t.mapped(
     ),
 )
 
-const reportCodec: t.Codec<ClientReport> = {
-  write({ native, counts, spans = [], links, ...messages }, to) {
-    const flags =
-      (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0) | (spans.length > 0 ? HAS_SPANS : 0)
-    headCodec.write({ flags, ...messages }, to)
-    if (counts !== undefined) countsCodec.write(counts, to)
-    if (spans.length > 0) spansCodec.write(spans, to)
-    linksCodec.write(links, to)
-  },
-  read(from) {
+export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
+  const { native, counts, telemetry, links } = report
+  if (links.length > REPORT_LINKS_MAX) {
+    throw new RangeError(`a report has at most ${REPORT_LINKS_MAX} links`)
+  }
+
+  const to = new Writer()
+  const flags = (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0) | (telemetry ? HAS_TELEMETRY : 0)
+  headCodec.write({ ...report, flags }, to)
+  if (counts !== undefined) {
+    countsCodec.write(counts, to)
+  }
+  if (telemetry !== undefined) {
+    telemetryCodec.write(telemetry, to)
+  }
+  linksCodec.write(links, to)
+  return to.done()
+}
+
+/** This is not part of one codec with `encodeReport`, so that pages do not download it. */
+export function tryDecodeReport(bytes: Uint8Array): ClientReport | undefined {
+  return unlessMalformed(() => {
+    const from = new Reader(bytes)
     const { flags, ...messages } = headCodec.read(from)
     const counts = (flags & HAS_COUNTS) !== 0 && { counts: countsCodec.read(from) }
-    const spans = (flags & HAS_SPANS) !== 0 && { spans: spansCodec.read(from) }
-    return {
-      native: (flags & NATIVE) !== 0,
-      ...messages,
-      ...counts,
-      ...spans,
-      links: linksCodec.read(from),
-    }
-  },
+    const telemetry = (flags & HAS_TELEMETRY) !== 0 && { telemetry: telemetryCodec.read(from) }
+    const links = linksCodec.read(from)
+    return { native: (flags & NATIVE) !== 0, ...messages, ...counts, ...telemetry, links }
+  })
 }
-
-export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
-  if (report.links.length > REPORT_LINKS_MAX)
-    throw new RangeError(`a report has at most ${REPORT_LINKS_MAX} links`)
-  return t.encode(reportCodec, report)
-}
-
-export const tryDecodeReport = (bytes: Uint8Array): ClientReport | undefined =>
-  t.tryDecode(reportCodec, bytes)
 
 /**
  * Ranks a link in a way that both ends agree on. A report includes only the lowest-ranked links, so

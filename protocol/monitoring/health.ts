@@ -6,9 +6,9 @@ import { HOUR_MS, MINUTE_MS } from '../core/base/units.ts'
 import { VERSION } from '../core/base/version.ts'
 import { addMetric, type Metrics, sumMetrics } from '../core/edge/metrics.ts'
 import { MAIL_REFUSALS } from '../mail/frames.ts'
-import type { ClientReport } from './client-report.ts'
+import { DEGRADED, HEALTHY, SUCCESS_MESSAGES_MIN, totalDepth } from './condition.ts'
 import { roomLifetimeMs, spanOfReportsMs } from './limits.ts'
-import { countOf, countsOf, labelsOf, percentileOf } from './metrics.ts'
+import { countOf, countsOf, labelsOf, percentileOf, shareOf } from './metrics.ts'
 import { distinctPeers, type ReportedRoom } from './topology.ts'
 
 export const STATUSES = ['healthy', 'degraded', 'unhealthy', 'unknown'] as const
@@ -19,19 +19,9 @@ export type HealthStatus = (typeof STATUSES)[number]
  * and at most an hour.
  */
 const WINDOW_PERIODS = 5
-/** The minimum delivery rates of a healthy and of a degraded network. */
-const SUCCESS_HEALTHY = 0.95
-const SUCCESS_DEGRADED = 0.8
-/** The success rate is ignored if it is based on fewer messages than this. */
-const SUCCESS_MESSAGES_MIN = 20
-/**
- * Maximum median and p95 round-trip times of a healthy network. The limit on the median is high
- * enough for a link that crosses a continent or goes through a relay.
- */
-const RTT_MEDIAN_HEALTHY_MS = 300
+/** Maximum median and p95 round-trip times of a healthy network. */
+const RTT_MEDIAN_HEALTHY_MS = HEALTHY.roundTripMs
 const RTT_P95_HEALTHY_MS = 1_500
-/** Maximum packet loss on the median link of a healthy peer. */
-const LOSS_HEALTHY = 0.05
 const REFUSALS_SHOWN = 12
 
 /**
@@ -61,7 +51,10 @@ export type HistoryPoint = Record<'atMs' | 'peers' | 'rooms', number> &
   ReturnType<typeof trafficOf> &
   ReturnType<typeof linksOf>
 export type NetworkHealth = ReturnType<typeof healthOf>
-export type QueueStats = ReturnType<typeof queueStatsOf>
+export type MailStats = ReturnType<typeof mailStatsOf>
+export type QueueStats = ReturnType<typeof backlogOf> & {
+  readonly mail: MailStats & { readonly staleMsMax: number }
+}
 
 export const healthWindowMs = (everyMs: number) =>
   Math.min(HOUR_MS, Math.max(2 * MINUTE_MS, WINDOW_PERIODS * everyMs))
@@ -72,7 +65,7 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
   const recent = minutes.filter(({ atMs }) => atMs > nowMs - windowMs)
   const counts = sumMetrics(recent.map((minute) => minute.counts))
   const { regions, statuses, unlisted } = distinctPeers(network.rooms, nowMs)
-  const peerStatus = { healthy: 0, degraded: 0, disconnected: 0, unknown: unlisted }
+  const peerStatus = { healthy: 0, degraded: 0, unhealthy: 0, disconnected: 0, unknown: unlisted }
   for (const status of statuses.values()) peerStatus[status]++
   const peers = regions.size + unlisted
   const peersByRegion: Metrics = {}
@@ -106,12 +99,21 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
     regions: peersByRegion,
     refusals: top('refused'),
     dht: { shards, splits, records, bytes, gets, found, puts, refusals: top('dhtRefused') },
+    consensus: consensusOf(counts),
     mail: {
       mailboxes: countOf(mailboxSum, 'sources'),
       messages: countOf(mailboxSum, 'depth'),
       bytes: countOf(mailboxSum, 'bytes'),
     },
     history: historyOf(network, members === 0 ? 1 : peers / members, everyMs, nowMs),
+  }
+}
+
+function consensusOf({ ballots = 0, votes = 0, decisions = 0, decisionMs = 0 }: Metrics) {
+  return {
+    decisions,
+    meanDecisionMs: decisions === 0 ? null : Math.round(decisionMs / decisions),
+    participation: shareOf(votes, ballots),
   }
 }
 
@@ -180,7 +182,7 @@ export function evaluateHealth(evidence: Evidence): {
   if (!hasReports) return { status: 'unknown', reasons: ['No room has reported recently.'] }
   const success = successRate(evidence)
   const isSlow = (medianRttMs ?? 0) > RTT_MEDIAN_HEALTHY_MS || (p95RttMs ?? 0) > RTT_P95_HEALTHY_MS
-  const isDegraded = isSlow || (success ?? 1) < SUCCESS_HEALTHY
+  const isDegraded = isSlow || (success ?? 1) < HEALTHY.success
   const targets = isSlow ? ` (targets: ${RTT_MEDIAN_HEALTHY_MS} and ${RTT_P95_HEALTHY_MS} ms)` : ''
   const reasons = [
     success === null
@@ -192,29 +194,28 @@ export function evaluateHealth(evidence: Evidence): {
       : `Links are ${isSlow ? 'slow' : 'fast'}: median ${medianRttMs} ms, p95 ${p95RttMs} ms${targets}.`,
   ]
   return {
-    status: (success ?? 1) < SUCCESS_DEGRADED ? 'unhealthy' : isDegraded ? 'degraded' : 'healthy',
+    status: (success ?? 1) < DEGRADED.success ? 'unhealthy' : isDegraded ? 'degraded' : 'healthy',
     reasons,
   }
-}
-
-/**
- * Judges a peer by its own report alone, so that no other client can change its status by lying. At
- * least half of its links must be within the limits, because one bad link may be the fault of its
- * other end.
- */
-export function isPeerDegraded(report: ClientReport): boolean {
-  const bad = report.links.filter(
-    ({ roundTripMs = 0, loss = 0 }) => roundTripMs > RTT_MEDIAN_HEALTHY_MS || loss > LOSS_HEALTHY,
-  )
-  return (successRate(report) ?? 1) < SUCCESS_HEALTHY || 2 * bad.length > report.links.length
 }
 
 function successRate({ delivered, failed }: Pick<Evidence, 'delivered' | 'failed'>): number | null {
   return delivered + failed < SUCCESS_MESSAGES_MIN ? null : delivered / (delivered + failed)
 }
 
+/** Returns what waits in the priority queues of all clients, from the sum of the rooms' gauges. */
+export function backlogOf(roomSum: Metrics) {
+  const queueDepth = byKey(PRIORITIES, (priority) => countOf(roomSum, 'queued', priority))
+  const backloggedPeers = countOf(roomSum, 'backlogged')
+  return { depth: totalDepth(queueDepth), queueDepth, backloggedPeers }
+}
+
+function byKey<Key extends string, Value>(keys: readonly Key[], value: (key: Key) => Value) {
+  return Object.fromEntries(keys.map((key) => [key, value(key)])) as Record<Key, Value>
+}
+
 /** `sum` is the total of all mailboxes' gauges (`gauges` in protocol/mail/mailbox/machine.ts). */
-export function queueStatsOf(sum: Metrics, nowMs: number) {
+export function mailStatsOf(sum: Metrics, nowMs: number) {
   const flowOf = (priority?: Priority) => ({
     depth: countOf(sum, 'depth', priority),
     accepted: countOf(sum, 'accepted', priority),
@@ -222,8 +223,6 @@ export function queueStatsOf(sum: Metrics, nowMs: number) {
     acknowledged: countOf(sum, 'acknowledged', priority),
     expired: countOf(sum, 'expired', priority),
   })
-  const byKey = <Key extends string, Value>(keys: readonly Key[], value: (key: Key) => Value) =>
-    Object.fromEntries(keys.map((key) => [key, value(key)])) as Record<Key, Value>
   const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
   // Mailboxes report only the hour in which their oldest message arrived, so its age is known only
   // within an hour.

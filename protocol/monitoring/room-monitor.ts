@@ -6,16 +6,20 @@
 // empties, because they make the service write a second row. Rooms hibernate between events, so all
 // state is plain JSON, which the host stores in socket attachments.
 
+import { PRIORITIES } from '../core/base/priority-queue.ts'
+import { FULL, take } from '../core/base/token-bucket.ts'
 import { addMetric, addMetrics, type Metrics, type SourceState } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
 import { NOTE_LENGTH_MAX } from '../core/room/server/limits.ts'
-import { type ClientReport, COUNTED_ERRORS, cappedCount, TRAFFIC_COUNTS } from './client-report.ts'
-import { healthWindowMs, isPeerDegraded } from './health.ts'
+import { type ClientCounts, type ClientReport, CONSENSUS_COUNTS, COUNTED_ERRORS, cappedCount, TRAFFIC_COUNTS } from './client-report.ts'
+import { type Condition, conditionRate, EMPTY_QUEUES, NORMAL, totalDepth } from './condition.ts'
+import { healthWindowMs } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
 import { addRoundTrip } from './metrics.ts'
-import type { Link, PeerFacts, RegionName, RoomDetail } from './topology.ts'
+import type { ReportedOutsideLink } from './telemetry.ts'
+import type { Link, OutsideLink, PeerFacts, RegionName, RoomDetail } from './topology.ts'
 
 /**
  * A client's report is dropped if less than this fraction of the reporting period has passed since
@@ -29,6 +33,13 @@ const LINK_LIFETIME_PERIODS = 3
  * a hundred busy ones shifts the success rate by at most 1%.
  */
 export const REPORT_MESSAGES_MAX = 1_000
+/** A report contributes at most this many decisions, and each of them this much time. */
+const REPORT_DECISIONS_MAX = 200
+const DECISION_MS_MAX = 60_000
+/** A client's queue counts as at most this long, which is the limit of ten links. */
+const QUEUE_DEPTH_MAX = 100_000
+/** Maximum number of links to other groups that a group lists. */
+const OUTSIDE_LINKS_MAX = 2_000
 /**
  * Maximum number of members that a room's report lists by id. Further members are only counted.
  */
@@ -70,10 +81,16 @@ type MemberLink = readonly [
 export interface MemberState {
   readonly atMs: number
   readonly native: boolean
-  readonly isDegraded: boolean
   /** The sum of all reports since the member joined. */
   readonly traffic: Metrics
   readonly links: readonly MemberLink[]
+  readonly outsideLinks?: readonly ReportedOutsideLink[]
+}
+
+/** The last condition of a member, and the state of its rate limit. */
+export interface MemberCondition extends Condition {
+  readonly atMs: number
+  readonly paidUntilMs: number
 }
 
 export interface RoomState {
@@ -88,6 +105,7 @@ export interface RoomState {
 /** What one socket's attachment holds: its member's last report, and perhaps the room's state. */
 export interface Note {
   readonly own?: MemberState | undefined
+  readonly condition?: MemberCondition | undefined
   readonly room?: RoomState
   readonly version?: number
 }
@@ -101,7 +119,8 @@ export function encodeNote(note: Note): string {
   if (text.length <= NOTE_LENGTH_MAX) {
     return text
   }
-  return JSON.stringify({ ...note, own: note.own && { ...note.own, links: [] } })
+  const own = note.own && { ...note.own, links: [], outsideLinks: [] }
+  return JSON.stringify({ ...note, own })
 }
 
 export class RoomMonitor {
@@ -110,6 +129,7 @@ export class RoomMonitor {
   readonly state: RoomState = { reportedAtMs: 0, countsSentAtMs: 0, wasComplete: false, counts: {} }
   /** The latest report of each member, keyed by address. */
   readonly members = new Map<number, MemberState>()
+  readonly conditions = new Map<number, MemberCondition>()
 
   /** `isGroup` is true for the hidden rooms in which the peers of a topic mesh meet. */
   constructor(everyMs: number, isGroup = false) {
@@ -118,7 +138,7 @@ export class RoomMonitor {
   }
 
   /** Records a member's report. Returns false if it arrived too soon after the previous one. */
-  receive(address: number, region: RegionName, report: ClientReport, nowMs: number): boolean {
+  receive(address: number, region: RegionName, report: ClientReport, nowMs: number, outsideLinks: readonly ReportedOutsideLink[] = []): boolean {
     const before = this.members.get(address)
     if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_EARLIEST) return false
     const links = report.links.map(
@@ -127,16 +147,41 @@ export class RoomMonitor {
     )
     const { native, delivered, failed, counts } = report
     const traffic = addMetrics({ ...before?.traffic }, { delivered, failed })
-    for (const name of TRAFFIC_COUNTS) addMetric(traffic, name, counts?.[name] ?? 0)
+    for (const name of [...TRAFFIC_COUNTS, ...CONSENSUS_COUNTS]) {
+      addMetric(traffic, name, counts?.[name] ?? 0)
+    }
     this.members.set(address, {
       atMs: nowMs,
       native,
-      isDegraded: isPeerDegraded(report),
       traffic,
       links,
+      ...(this.#isGroup && { outsideLinks }),
     })
     addClientCounts(this.state.counts, report, region)
     return true
+  }
+
+  /** Records a member's condition. If it has changed, the room should report at once. */
+  receiveCondition(address: number, condition: Condition, nowMs: number): 'changed' | 'unchanged' | 'rate-limited' {
+    const before = this.conditions.get(address)
+    // Twice the client's burst, because the network can bunch its messages.
+    const { perSecond, burst } = conditionRate(this.#everyMs)
+    const paid = take(before?.paidUntilMs ?? FULL, { perSecond, burst: 2 * burst }, 1, nowMs)
+    if (!paid.ok) {
+      return 'rate-limited'
+    }
+
+    const { status } = condition
+    const queueDepth = { ...EMPTY_QUEUES }
+    for (const priority of PRIORITIES) {
+      queueDepth[priority] = Math.min(condition.queueDepth[priority], QUEUE_DEPTH_MAX)
+    }
+    this.conditions.set(address, { status, queueDepth, atMs: nowMs, paidUntilMs: paid.paidUntilMs })
+
+    const known = before ?? NORMAL
+    const hasChanged =
+      status !== known.status || totalDepth(queueDepth) !== totalDepth(known.queueDepth)
+    return hasChanged ? 'changed' : 'unchanged'
   }
 
   /**
@@ -149,6 +194,7 @@ export class RoomMonitor {
     nowMs: number,
   ): void {
     this.members.delete(member.address)
+    this.conditions.delete(member.address)
     const id = peerIdText(member.peer)
     const lost = (this.state.lost ?? []).filter(
       ([other, untilMs]) => other !== id && nowMs < untilMs,
@@ -165,8 +211,11 @@ export class RoomMonitor {
     const { state } = this
     const becameComplete =
       !state.wasComplete && memberCount > 1 && this.members.size === memberCount
-    if (!becameComplete && (memberCount === 0 || nowMs - state.reportedAtMs < this.#everyMs))
+    const isPeriodOver = memberCount > 0 && nowMs - state.reportedAtMs >= this.#everyMs
+    if (!becameComplete && !isPeriodOver) {
       return false
+    }
+
     state.wasComplete ||= becameComplete
     state.reportedAtMs = nowMs
     return true
@@ -178,17 +227,13 @@ export class RoomMonitor {
     const listed = all.slice(0, LISTED_MEMBERS_MAX)
     let userIdsLength = 0
     const members = listed.map(({ address, peer, region, joinedAtMs, userId }) => {
-      const {
-        native = null,
-        atMs = -Infinity,
-        isDegraded,
-        traffic,
-      } = this.members.get(address) ?? {}
-      const facts: PeerFacts = { ...(traffic && { traffic }) }
+      const { native = null, traffic } = this.members.get(address) ?? {}
+      const facts: PeerFacts = {
+        ...(traffic && { traffic }),
+        ...this.#conditionOf(address, joinedAtMs, nowMs),
+      }
       userIdsLength += JSON.stringify(userId ?? '').length
       if (userId !== undefined && userIdsLength <= USER_IDS_LENGTH_MAX) facts.userId = userId
-      if (nowMs - atMs < roomLifetimeMs(this.#everyMs))
-        facts.status = isDegraded ? 'degraded' : 'healthy'
       return [peerIdText(peer), region || 'unknown', joinedAtMs, native, facts] as const
     })
     const detail = {
@@ -196,6 +241,7 @@ export class RoomMonitor {
       members,
       links: this.#links(listed, nowMs),
       lost: state.lost ?? [],
+      ...(this.#isGroup && { outsideLinks: this.#outsideLinks(listed, nowMs) }),
     }
     // A group sees only a part of its mesh, so a gap in that part does not prove a partition.
     const links = linkMetrics(detail, !this.#isGroup)
@@ -205,8 +251,57 @@ export class RoomMonitor {
     state.reportedAtMs = nowMs
     if (hasCounts) Object.assign(state, { counts: {}, countsSentAtMs: nowMs })
     if (all.length < 2) state.wasComplete = false
-    const gauges = all.length === 0 ? undefined : { ...links, ...group, size: all.length }
+    const backlog = this.#backlogOf(all, nowMs)
+    const gauges = all.length === 0 ? undefined : { ...links, ...group, ...backlog, size: all.length }
     return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
+  }
+
+  /**
+   * A join is a successful exchange, and a client says within seconds if anything is wrong. So a
+   * member is healthy from the start, and unknown only once it has long been silent.
+   */
+  #conditionOf(address: number, joinedAtMs: number, nowMs: number): PeerFacts {
+    const isRecent = (atMs = -Infinity) => nowMs - atMs < roomLifetimeMs(this.#everyMs)
+
+    const condition = this.conditions.get(address)
+    if (condition !== undefined && isRecent(condition.atMs)) {
+      const { status, queueDepth } = condition
+      return totalDepth(queueDepth) > 0 ? { status, queueDepth } : { status }
+    }
+
+    const isAlive = isRecent(joinedAtMs) || isRecent(this.members.get(address)?.atMs)
+    return isAlive ? { status: 'healthy' } : {}
+  }
+
+  #backlogOf(members: readonly MonitoredMember[], nowMs: number): Metrics {
+    const gauges: Metrics = {}
+    for (const { address, joinedAtMs } of members) {
+      const { queueDepth } = this.#conditionOf(address, joinedAtMs, nowMs)
+      if (queueDepth === undefined) {
+        continue
+      }
+
+      addMetric(gauges, 'backlogged')
+      for (const priority of PRIORITIES) {
+        addMetric(gauges, `queued ${priority}`, queueDepth[priority])
+      }
+    }
+    return gauges
+  }
+
+  /** Only the metrics service can match the two ends of these links, which are in two groups. */
+  #outsideLinks(listed: readonly MonitoredMember[], nowMs: number): OutsideLink[] {
+    const links = listed.flatMap(({ address }, member) => {
+      const { atMs = -Infinity, outsideLinks = [] } = this.members.get(address) ?? {}
+      if (nowMs - atMs > this.#everyMs * LINK_LIFETIME_PERIODS) {
+        return []
+      }
+
+      return outsideLinks.map(({ peer, direct, roundTripMs = null }): OutsideLink => {
+        return { member, peer, path: direct ? 'direct' : 'relay', rttMs: roundTripMs }
+      })
+    })
+    return links.slice(0, OUTSIDE_LINKS_MAX)
   }
 
   /**
@@ -280,6 +375,26 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
   }
   for (const code of COUNTED_ERRORS)
     addMetric(sum, `clientError ${code}`, cappedCount(counts, code))
+
+  addConsensusCounts(sum, counts)
+}
+
+/** Caps the counts like all others, but keeps the ratios between them. */
+function addConsensusCounts(sum: Metrics, counts: ClientCounts): void {
+  const { ballots = 0, votes = 0, decisions = 0, decisionMs = 0 } = counts
+
+  if (ballots > 0) {
+    const counted = Math.min(ballots, REPORT_DECISIONS_MAX)
+    addMetric(sum, 'ballots', counted)
+    addMetric(sum, 'votes', Math.round(counted * Math.min(1, votes / ballots)))
+  }
+
+  if (decisions > 0) {
+    const counted = Math.min(decisions, REPORT_DECISIONS_MAX)
+    const meanMs = Math.min(decisionMs / decisions, DECISION_MS_MAX)
+    addMetric(sum, 'decisions', counted)
+    addMetric(sum, 'decisionMs', Math.round(counted * meanMs))
+  }
 }
 
 /**

@@ -13,7 +13,7 @@ import type { DeploymentView } from './view.ts'
 
 export interface NetworkStatus {
   readonly health: NetworkHealth
-  readonly queues: QueueStats & { readonly staleMsMax: number }
+  readonly queues: QueueStats
 }
 
 export interface MetricsApi {

@@ -2,9 +2,11 @@
 // that is too large to show is sampled by taking the peers with the smallest ids. Ids are hashes,
 // so that sample is fair, and it is the same in every response.
 
+import { PRIORITIES } from '../core/base/priority-queue.ts'
 import { addMetrics, type Metrics } from '../core/edge/metrics.ts'
 import type { Region } from '../core/edge/regions.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
+import { EMPTY_QUEUES, type QueueDepth } from './condition.ts'
 
 /** Maximum number of links in a topology. Further links are omitted, and `truncated` is set. */
 export const TOPOLOGY_LINKS_MAX = 20_000
@@ -16,7 +18,7 @@ export type Path = 'direct' | 'relay'
  * A peer with several endpoints or rooms has the first of these statuses that applies to any of
  * them.
  */
-export const PEER_STATUSES = ['degraded', 'healthy', 'unknown', 'disconnected'] as const
+export const PEER_STATUSES = ['unhealthy', 'degraded', 'healthy', 'unknown', 'disconnected'] as const
 export type PeerStatus = (typeof PEER_STATUSES)[number]
 
 /**
@@ -26,6 +28,8 @@ export type PeerStatus = (typeof PEER_STATUSES)[number]
 export interface PeerFacts {
   status?: PeerStatus
   traffic?: Metrics
+  /** Absent unless the peer has a backlog. */
+  queueDepth?: QueueDepth
   /** The user that the peer's token names. Only administrators may see it. */
   userId?: string
 }
@@ -42,6 +46,15 @@ export type Link = readonly [
   oneSided: boolean,
   quality?: LinkQuality,
 ]
+
+/** One end of a link between two groups of a topic. `member` is the index of the reporter. */
+export interface OutsideLink {
+  readonly member: number
+  readonly peer: string
+  readonly path: Path
+  readonly rttMs: number | null
+}
+
 /**
  * `native` is true if all of the peer's cryptography uses native implementations. It is null until
  * the peer has reported.
@@ -63,6 +76,7 @@ export interface RoomDetail {
   readonly size: number
   readonly members: readonly Member[]
   readonly links: readonly Link[]
+  readonly outsideLinks?: readonly OutsideLink[]
   /**
    * Peers that recently lost their connection to the room, each with the time until which it counts
    * as disconnected.
@@ -97,10 +111,60 @@ function firstStatus(one: PeerStatus = 'disconnected', other: PeerStatus = 'unkn
 }
 
 /** Adds what one room knows about a peer to what the other rooms know. */
-function addFacts(peer: PeerFacts, { status, traffic, userId }: PeerFacts = {}): void {
+function addFacts(peer: PeerFacts, { status, traffic, queueDepth, userId }: PeerFacts = {}): void {
   if (userId !== undefined) peer.userId = userId
   peer.status = firstStatus(peer.status, status)
   if (traffic !== undefined) peer.traffic = addMetrics(peer.traffic ?? { ...NO_TRAFFIC }, traffic)
+
+  // Each endpoint reports its backlog to only one room, so nothing counts twice.
+  if (queueDepth !== undefined) {
+    const sum = { ...(peer.queueDepth ?? EMPTY_QUEUES) }
+    for (const priority of PRIORITIES) {
+      sum[priority] += queueDepth[priority]
+    }
+    peer.queueDepth = sum
+  }
+}
+
+interface GroupLink {
+  readonly from: string
+  readonly to: string
+  readonly path: Path
+  readonly rttMs: number | null
+  readonly oneSided: boolean
+}
+
+/** Matches the ends of the links between groups, by the rules that a room applies to its own. */
+class LinksBetweenGroups {
+  readonly #links = new Map<string, GroupLink>()
+
+  /** Adds those of a room's links whose ends pass the test. */
+  add({ members, outsideLinks = [] }: RoomDetail, isWanted: (from: string, to: string) => boolean) {
+    for (const { member, peer: to, path, rttMs } of outsideLinks) {
+      const from = members[member]?.[0]
+      if (from === undefined || from === to || !isWanted(from, to)) {
+        continue
+      }
+
+      const key = [from, to].sort().join()
+      const first = this.#links.get(key)
+      if (first === undefined) {
+        this.#links.set(key, { from, to, path, rttMs, oneSided: true })
+      } else if (first.from === to) {
+        const roundTrips = [first.rttMs, rttMs].filter((ms) => ms !== null)
+        this.#links.set(key, {
+          ...first,
+          path: path === 'direct' ? first.path : 'relay',
+          rttMs: roundTrips.length === 0 ? null : Math.min(...roundTrips),
+          oneSided: false,
+        })
+      }
+    }
+  }
+
+  [Symbol.iterator]() {
+    return this.#links.values()
+  }
 }
 
 const NO_TRAFFIC = { delivered: 0, failed: 0, received: 0, sentBytes: 0, receivedBytes: 0 }
@@ -145,6 +209,23 @@ export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: numbe
   const rooms: Topology['rooms'] = []
   const links = new Map<number, Topology['links'][number]>()
   let truncated = unlisted > 0 || regions.size > limit
+  const betweenGroups = new LinksBetweenGroups()
+
+  const addLink = (
+    one: number | undefined,
+    other: number | undefined,
+    { oneSided, ...link }: Pick<GroupLink, 'path' | 'rttMs' | 'oneSided'> & LinkQuality,
+  ) => {
+    if (one === undefined || other === undefined || one === other) return
+    const [a, b] = [Math.min(one, other), Math.max(one, other)]
+    const known = links.get(a * limit + b)
+    // If several rooms report a link, a report confirmed by both ends takes precedence over a
+    // one-sided report.
+    if (known === undefined && links.size === TOPOLOGY_LINKS_MAX) truncated = true
+    else if (known === undefined || known.oneSided)
+      links.set(a * limit + b, { a, b, ...link, ...(oneSided && { oneSided }) })
+  }
+
   for (const { name, detail } of readRooms()) {
     const indexes = detail.members.map(([id]) => indexOf.get(id))
     if (indexes.every((index) => index === undefined)) continue
@@ -159,16 +240,13 @@ export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: numbe
       addFacts(peer, facts)
     }
     for (const [from, to, path, rttMs, oneSided, quality] of detail.links) {
-      const [one, other] = [indexes[from], indexes[to]]
-      if (one === undefined || other === undefined || one === other) continue
-      const [a, b] = [Math.min(one, other), Math.max(one, other)]
-      const known = links.get(a * limit + b)
-      // If several rooms report a link, a report confirmed by both ends takes precedence over a
-      // one-sided report.
-      if (known === undefined && links.size === TOPOLOGY_LINKS_MAX) truncated = true
-      else if (known === undefined || known.oneSided)
-        links.set(a * limit + b, { a, b, path, rttMs, ...quality, ...(oneSided && { oneSided }) })
+      addLink(indexes[from], indexes[to], { path, rttMs, ...quality, oneSided })
     }
+    betweenGroups.add(detail, (from, to) => indexOf.has(from) && indexOf.has(to))
+  }
+
+  for (const { from, to, ...link } of betweenGroups) {
+    addLink(indexOf.get(from), indexOf.get(to), link)
   }
   return {
     truncated,
@@ -195,7 +273,9 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
       oneSided: boolean
     } & LinkQuality)[],
   }
+  const betweenGroups = new LinksBetweenGroups()
   for (const { name, reportedAtMs, detail } of rooms) {
+    betweenGroups.add(detail, (from, to) => from === id || to === id)
     if (detail.lost?.some(([lost, untilMs]) => lost === id && nowMs < untilMs))
       facts.status ??= 'disconnected'
     for (const member of detail.members) if (member[0] === id) addFacts(facts, member[4])
@@ -212,7 +292,14 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
         peer.links.push({ peer: other, path, rttMs, oneSided, ...quality })
     }
   }
-  return { ...facts, ...peer }
+
+  for (const { from, to, ...link } of betweenGroups) {
+    const other = from === id ? to : from
+    if (peer.seenAtMs !== null && !peer.links.some((known) => known.peer === other)) {
+      peer.links.push({ peer: other, ...link })
+    }
+  }
+  return { queueDepth: EMPTY_QUEUES, ...facts, ...peer }
 }
 
 /** Includes the rooms to which the peer has lost its connection, because it is still a member. */

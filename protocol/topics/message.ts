@@ -28,6 +28,7 @@ export const NONCE_BYTES = 8
 export const PREIMAGE_AT = SESSION_ID_BYTES + SIZES.hash + 8 + NONCE_BYTES
 /** The size of a publisher key without the edge's endorsement. */
 export const PUBLISHER_KEY_BYTES = PREIMAGE_AT + SIZES.idPreimage
+const TRACE_ID_BYTES = 16
 const PREVIOUS_AT = ID_BYTES + 1
 const HEADER_BYTES = PREVIOUS_AT + ID_BYTES
 const FLAG = { priority: 3, unreliable: 4, compressed: 8, redated: 16 } as const
@@ -101,6 +102,12 @@ export function messageHeader(
     HEADER_BYTES,
   )
   return originalId === undefined ? header : concat([header, fromHex(originalId)])
+}
+
+/** A message's id is predictable, so its trace takes its id from the signature. */
+export function traceIdOf({ bytes }: TopicMessage): Uint8Array {
+  const signature = bytes.subarray(-SIZES.compactSignature)
+  return signature.subarray(0, TRACE_ID_BYTES)
 }
 
 function isRedated(bytes: Uint8Array): boolean {

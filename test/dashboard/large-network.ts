@@ -104,7 +104,8 @@ export class LargeNetwork {
         'Links are fast: median 64 ms, p95 212 ms.',
       ],
       peers: peers.length,
-      peerStatus: { healthy: peers.length, degraded: 0, disconnected: 3, unknown: 0 },
+      peerStatus: { healthy: peers.length, degraded: 0, unhealthy: 0, disconnected: 3, unknown: 0 },
+      consensus: { decisions: 42, meanDecisionMs: 380, participation: 0.96 },
       rooms: rooms.length,
       meshes: { groups: 0, members: 0 },
       links: { direct, relay: links.length - direct, medianRttMs: 64, p95RttMs: 212 },
@@ -138,8 +139,7 @@ export class LargeNetwork {
   }
 }
 
-const QUEUES = {
-  network: 'default',
+const MAIL = {
   mailboxes: 412,
   total: {
     depth: 1_207,
@@ -154,6 +154,14 @@ const QUEUES = {
     low: { depth: 166 },
   },
   refused: {},
+}
+
+const QUEUES = {
+  network: 'default',
+  depth: 530,
+  queueDepth: { critical: 0, high: 40, normal: 410, low: 80 },
+  backloggedPeers: 3,
+  mail: MAIL,
 }
 
 const MINUTE_MS = 60_000

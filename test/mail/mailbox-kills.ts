@@ -132,7 +132,8 @@ interface Stats {
 async function statsOf(url: string): Promise<Stats> {
   const untilMs = performance.now() + STATS_MS_MAX
   for (let before = ''; ; await sleep(3 * CROWDED.REPORT_EVERY_MS)) {
-    const metrics = (await (await fetch(`${url}/network/queue/stats`)).json()) as Stats
+    const response = await fetch(`${url}/network/queue/stats`)
+    const { mail: metrics } = (await response.json()) as { readonly mail: Stats }
     if (JSON.stringify(metrics.total) === before || performance.now() > untilMs) return metrics
     before = JSON.stringify(metrics.total)
   }

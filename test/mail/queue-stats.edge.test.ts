@@ -18,14 +18,14 @@ import { contactPut, idOf, type MailOwner, newOwner } from './participants.ts'
 import { MailSocket } from './socket.edge.ts'
 
 const stats = async (network: string) =>
-  (await fetchEdge(`/network/queue/stats?network=${network}`)).body
+  (await fetchEdge(`/network/queue/stats?network=${network}`)).body.mail as unknown as Record<string, unknown>
 
 const mailboxOf = ({ id, network }: MailOwner) => mailboxObject(id, network)
 
 /** Evicts the object from memory, ignoring the error that is thrown if it is not running. */
 const evict = (stub: DurableObjectStub) => evictDurableObject(stub).catch(() => {})
 
-const current = async (network: string) => (await service.status(network)).queues
+const current = async (network: string) => (await service.status(network)).queues.mail
 
 /** Waits until the mailboxes' reports add up to `expected`. */
 const reaches = (network: string, expected: object) =>
@@ -39,7 +39,6 @@ describe('GET /network/queue/stats', () => {
   it('returns zeros for an unused network, and stores nothing', async () => {
     const body = await stats('silence')
     expect(body).toMatchObject({
-      network: 'silence',
       mailboxes: 0,
       total: { depth: 0, bytes: 0, oldestAgeMs: null, accepted: 0, refused: 0 },
       priorities: { critical: { depth: 0 }, low: { expired: 0 } },

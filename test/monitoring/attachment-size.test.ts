@@ -14,7 +14,7 @@ import {
 } from '../../protocol/core/room/server/limits.ts'
 import { newMember, packMember } from '../../protocol/core/room/server/member.ts'
 import { REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import { COUNTED_ERRORS, TRAFFIC_COUNTS } from '../../protocol/monitoring/client-report.ts'
+import { CONSENSUS_COUNTS, COUNTED_ERRORS, TRAFFIC_COUNTS } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
 import { encodeNote, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
 import { member } from '../core/room/client/fake-room.ts'
@@ -43,7 +43,7 @@ function largestNote(): string {
     'relayEnded',
     'relaySeconds',
   ]
-  const names = [...times, ...COUNTED_ERRORS, ...TRAFFIC_COUNTS]
+  const names = [...times, ...COUNTED_ERRORS, ...TRAFFIC_COUNTS, ...CONSENSUS_COUNTS]
   const report = {
     native: false,
     delivered: LARGE,
@@ -52,9 +52,13 @@ function largestNote(): string {
     counts: Object.fromEntries(names.map((name) => [name, LARGE])),
   }
 
-  const monitor = new RoomMonitor(60_000)
+  const monitor = new RoomMonitor(60_000, true)
+  const outsideLink = { peer: peerIdText(idOf(1)), direct: false, roundTripMs: 65_534 }
+  const outsideLinks = Array.from({ length: REPORT_LINKS_MAX }, () => outsideLink)
+  const queueDepth = { critical: LARGE, high: LARGE, normal: LARGE, low: LARGE }
+  monitor.receiveCondition(0, { status: 'unhealthy', queueDepth }, NOW_MS)
   for (const [address, region] of [...REGIONS, 'unknown' as const].entries()) {
-    monitor.receive(address, region, report, NOW_MS)
+    monitor.receive(address, region, report, NOW_MS, outsideLinks)
   }
   for (let address = 100; address < 200; address++) {
     monitor.removed({ address, peer: idOf(address) }, true, NOW_MS)
@@ -65,7 +69,7 @@ function largestNote(): string {
   for (const name of [...Object.keys(counts), ...refusals, 'messages', 'bytes', 'dropped']) {
     counts[name] = LARGE
   }
-  return encodeNote({ own: monitor.members.get(0), room: monitor.state, version: LARGE })
+  return encodeNote({ own: monitor.members.get(0), condition: monitor.conditions.get(0), room: monitor.state, version: LARGE })
 }
 
 it('the largest note stays within its part of an attachment', () => {

@@ -23,7 +23,7 @@ describe('GET /metrics', () => {
     const owner = await newOwner('busy')
     await allows(owner)
     await put(owner, await contactPut(owner, { priority: 'high' }))
-    await expect.poll(async () => (await service.status('busy')).queues.total.depth).toBe(1)
+    await expect.poll(async () => (await service.status('busy')).queues.mail.total.depth).toBe(1)
     const metrics = await Metrics.read('?network=busy&network=silence')
     expect(metrics.value('waypost_network_mailboxes', { network: 'busy' })).toBe(1)
     expect(metrics.value('waypost_network_messages', { network: 'busy', priority: 'high' })).toBe(1)

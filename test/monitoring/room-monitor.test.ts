@@ -4,13 +4,15 @@
 import { describe, expect, it } from 'vitest'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import type { ReportedLink } from '../../protocol/monitoring/client-report.ts'
+import { NORMAL } from '../../protocol/monitoring/condition.ts'
+import { backlogOf } from '../../protocol/monitoring/health.ts'
 import {
   LISTED_MEMBERS_MAX,
   type MonitoredMember,
   REPORT_MESSAGES_MAX,
   RoomMonitor,
 } from '../../protocol/monitoring/room-monitor.ts'
-import { distinctPeers, type RoomDetail, roomsOfPeer } from '../../protocol/monitoring/topology.ts'
+import { distinctPeers, findPeer, type RoomDetail, roomsOfPeer, topologyOf } from '../../protocol/monitoring/topology.ts'
 import { idOf } from './summaries.ts'
 
 const EVERY_MS = 60_000
@@ -132,28 +134,46 @@ describe('the status of peers', () => {
     return [...distinctPeers([{ name: 'lobby', reportedAtMs: 0, detail }], nowMs).statuses.values()]
   }
 
-  it('depends only on the peer’s own report, and is unknown without a recent one', () => {
-    const lobby = room(5)
-    lobby.says(0, [link(1, true, 20), link(2, true, 900)])
-    lobby.says(1, [{ ...link(0, true, 20), loss: 1 }])
-    lobby.says(2, [link(0, true, 900)])
-    lobby.watch.receive(103, 'weur', { ...SILENT, delivered: 90, failed: 10 }, 1_000)
-    expect(statusesOf(lobby, 2_000)).toEqual([
-      'healthy',
-      'degraded',
-      'degraded',
-      'degraded',
-      'unknown',
-    ])
-    expect(statusesOf(lobby, 8 * EVERY_MS)).toEqual(Array(5).fill('unknown'))
+  const DEGRADED = { ...NORMAL, status: 'degraded' } as const
+
+  it('is healthy from the join, then what the peer says, and unknown after a long silence', () => {
+    const lobby = room(3)
+    expect(statusesOf(lobby, 10)).toEqual(['healthy', 'healthy', 'healthy'])
+
+    lobby.says(0, [link(1, true, 9_000)])
+    lobby.watch.receiveCondition(101, DEGRADED, 1_000)
+    lobby.watch.receiveCondition(102, { ...NORMAL, status: 'unhealthy' }, 1_000)
+    expect(statusesOf(lobby, 2_000)).toEqual(['healthy', 'degraded', 'unhealthy'])
+    expect(statusesOf(lobby, 8 * EVERY_MS)).toEqual(['unknown', 'unknown', 'unknown'])
+  })
+
+  it('makes the room report only if it has changed, and at a limited rate', () => {
+    const { watch } = room(1)
+    const outcomes = Array.from({ length: 13 }, () => watch.receiveCondition(100, DEGRADED, 1_000))
+    expect(outcomes).toEqual(['changed', ...Array(11).fill('unchanged'), 'rate-limited'])
+  })
+
+  it('includes a capped backlog, which ends when the peer leaves', () => {
+    const { watch, members } = room(2)
+    const queueDepth = { critical: 0, high: 5, normal: 2 ** 32 - 1, low: 0 }
+    watch.receiveCondition(100, { status: 'healthy', queueDepth }, 1_000)
+    expect(backlogOf(watch.report(members, 1_000).gauges ?? {})).toEqual({
+      depth: 100_005,
+      queueDepth: { ...queueDepth, normal: 100_000 },
+      backloggedPeers: 1,
+    })
+
+    watch.removed(member(0), false, 2_000)
+    expect(backlogOf(watch.report(members.slice(1), 2_000).gauges ?? {}).depth).toBe(0)
+    expect(watch.conditions.size).toBe(0)
   })
 
   it('is disconnected for five periods after a lost connection, unless the peer has returned', () => {
     const lobby = room(1)
     for (const [number, wasLost] of [true, true, false].entries())
       lobby.watch.removed(member(number), wasLost, 0)
-    expect(statusesOf(lobby, 1)).toEqual(['unknown', 'disconnected'])
-    expect(statusesOf(lobby, 5 * EVERY_MS)).toEqual(['unknown'])
+    expect(statusesOf(lobby, 1)).toEqual(['healthy', 'disconnected'])
+    expect(statusesOf(lobby, 5 * EVERY_MS)).toEqual(['healthy'])
   })
 
   it('takes bounded space however many peers disconnect', () => {
@@ -169,6 +189,24 @@ it('shows the worse direction of a link, and omits what neither end has measured
   says(1, [{ ...link(0, true), jitterMs: 7, reliability: 0.9 }])
   const { links } = watch.report(members, 2_000).detail as RoomDetail
   expect(links[0]?.[5]).toStrictEqual({ jitterMs: 7, loss: 0.1, reliability: 0.9 })
+})
+
+it('joins the two ends of a link between groups, and marks one that only one end claims', () => {
+  const idText = (number: number) => peerIdText(idOf(number))
+  const groupOf = (number: number, neighbours: number[], roundTripMs: number) => {
+    const monitor = new RoomMonitor(EVERY_MS, true)
+    const outside = neighbours.map((each) => ({ peer: idText(each), direct: true, roundTripMs }))
+    monitor.receive(100 + number, 'weur', SILENT, 1_000, outside)
+    const detail = monitor.report([member(number)], 1_000).detail as RoomDetail
+    return { name: `group ${number}`, reportedAtMs: 1_000, detail }
+  }
+  const groups = [groupOf(0, [1], 30), groupOf(1, [0], 20), groupOf(2, [0, 0, 2], 10)]
+
+  expect(topologyOf(() => groups, 10).links).toHaveLength(2)
+  expect(findPeer(groups, idText(0)).links).toEqual([
+    { peer: idText(1), path: 'direct', rttMs: 20, oneSided: false },
+    { peer: idText(2), path: 'direct', rttMs: 10, oneSided: true },
+  ])
 })
 
 describe('reports from a member', () => {
@@ -205,7 +243,7 @@ it('lists a UUID as the user id of every member, but bounds the size that long u
   const bytesWith = (userId?: string) =>
     new TextEncoder().encode(JSON.stringify(detailWith(userId))).length
   const userId = crypto.randomUUID()
-  expect(detailWith(userId).members.at(-1)?.[4]).toEqual({ userId })
+  expect(detailWith(userId).members.at(-1)?.[4]).toEqual({ userId, status: 'healthy' })
   expect(bytesWith('語'.repeat(160)) - bytesWith()).toBeLessThan(250_000)
 })
 

@@ -37,7 +37,8 @@ it('expires an unread message when advance() moves the clock past its lifetime',
   const directory = mkdtempSync(join(tmpdir(), 'waypost-test-edge-'))
   const waiting = async () => {
     const response = await fetch(`${edge.url}/network/queue/stats`)
-    return ((await response.json()) as { readonly total: { readonly depth: number } }).total.depth
+    const { mail } = (await response.json()) as { mail: { total: { depth: number } } }
+    return mail.total.depth
   }
   const bob = await connect(edge.url, { identity: 'bob', directory })
   await expect.poll(() => reportOf(bob).mail?.state).toBe('open')

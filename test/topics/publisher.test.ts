@@ -30,6 +30,7 @@ async function publisherOf() {
     edgeTime: async () => clock.edgeMs,
     compressFromBytes: () => Number.POSITIVE_INFINITY,
     dispatch: (input) => input.kind === 'publish' && published.push(input),
+    trace: () => {},
     dropped: (reason) => expect.unreachable(reason),
   })
 

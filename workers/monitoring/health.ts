@@ -1,4 +1,4 @@
-// The routes that report a network's health and the messages waiting in its mailboxes.
+// The routes that report a network's health and the messages that wait in its clients and mailboxes.
 
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
@@ -27,7 +27,7 @@ const Health = s.object(
     peers: s.described('Distinct peers in all rooms', s.count),
     peerStatus: s.described(
       'Peers by status. Disconnected peers are not included in `peers`',
-      s.object({ healthy: s.count, degraded: s.count, disconnected: s.count, unknown: s.count }),
+      s.object({ healthy: s.count, degraded: s.count, unhealthy: s.count, disconnected: s.count, unknown: s.count }),
     ),
     version: s.described('The version of Waypost on this edge', s.text()),
     meshes: s.described(
@@ -77,6 +77,16 @@ const Health = s.object(
       puts: s.described('Writes during `traffic.windowMs`', s.count),
       refusals,
     }),
+    consensus: s.described(
+      'The decisions of agreements and DAGs during `traffic.windowMs`',
+      s.object({
+        decisions: s.described('Proposals that became final', s.count),
+        meanDecisionMs: s.nullable(s.described('Mean time from proposal to decision', s.count)),
+        participation: s.nullable(
+          s.described('The fraction of the online voters that voted on a decision', s.decimal),
+        ),
+      }),
+    ),
     mail: s.object({
       mailboxes: s.count,
       messages: s.count,
@@ -109,9 +119,7 @@ const flow = {
   acknowledged: s.count,
   expired: s.count,
 }
-const QueueStats = s.object(
-  {
-    network: s.networkName,
+const MailStats = s.object({
     mailboxes: s.count,
     total: s.object({
       ...flow,
@@ -134,6 +142,15 @@ const QueueStats = s.object(
       'Maximum age of these totals, which grows with the number of mailboxes',
       s.ms,
     ),
+})
+
+const QueueStats = s.object(
+  {
+    network: s.networkName,
+    depth: s.described('Messages that wait in the priority queues of all clients', s.count),
+    queueDepth: s.described('The same messages, by priority', s.perPriority(s.count)),
+    backloggedPeers: s.described('Clients in which ten or more messages wait', s.count),
+    mail: MailStats,
   },
   'QueueStats',
 )
@@ -147,10 +164,10 @@ export const healthRoutes: Routes = {
     handler: networkHealth,
   },
   'GET /network/queue/stats': {
-    summary: 'Queue depths and delivery counts for the mailboxes of a network',
+    summary: 'What waits in the priority queues of clients, and in mailboxes',
     access: 'viewerIfClosed',
     query: { network: s.networkName },
-    responses: { 200: s.json('Totals over all mailboxes', QueueStats) },
+    responses: { 200: s.json('Totals over all clients and mailboxes', QueueStats) },
     handler: queueStats,
   },
 }
@@ -168,7 +185,7 @@ async function queueStats(c: EdgeContext): Promise<Response> {
   const body: s.TypeOf<typeof QueueStats> = {
     network,
     ...queues,
-    staleMsMax: queues.staleMsMax + sharedForMs(c),
+    mail: { ...queues.mail, staleMsMax: queues.mail.staleMsMax + sharedForMs(c) },
   }
   return c.json(body)
 }

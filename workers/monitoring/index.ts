@@ -40,14 +40,27 @@ const GAUGES: Readonly<
     'Links that both ends have reported, by path.',
     ({ health }) => (['direct', 'relay'] as const).map((path) => [{ path }, health.links[path]]),
   ],
-  waypost_network_mailboxes: ['Number of mailboxes.', ({ queues }) => queues.mailboxes],
+  waypost_network_queue_depth: [
+    'Messages waiting in the queues of clients, by priority.',
+    ({ queues }) => PRIORITIES.map((priority) => [{ priority }, queues.queueDepth[priority]]),
+  ],
+  waypost_network_consensus_seconds: [
+    'Mean time from a proposal to its decision, if there were any recently.',
+    ({ health: { consensus } }) =>
+      consensus.meanDecisionMs === null ? [] : consensus.meanDecisionMs / 1_000,
+  ],
+  waypost_network_consensus_participation: [
+    'Fraction of the online voters that voted on recent decisions, if there were any.',
+    ({ health }) => health.consensus.participation ?? [],
+  ],
+  waypost_network_mailboxes: ['Number of mailboxes.', ({ queues }) => queues.mail.mailboxes],
   waypost_network_messages: [
     'Messages waiting in mailboxes, by priority.',
-    ({ queues }) => PRIORITIES.map((priority) => [{ priority }, queues.priorities[priority].depth]),
+    ({ queues }) => PRIORITIES.map((priority) => [{ priority }, queues.mail.priorities[priority].depth]),
   ],
   waypost_network_message_bytes: [
     'Total size in bytes of the messages waiting in mailboxes.',
-    ({ queues }) => queues.total.bytes,
+    ({ queues }) => queues.mail.total.bytes,
   ],
   waypost_network_dht_shards: [
     'DHT shards, by whether they have split.',

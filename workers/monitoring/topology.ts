@@ -26,9 +26,12 @@ const peerFacts = {
     s.described('The user of the peer, on a closed edge. It requires the ADMIN_TOKEN', s.text()),
   ),
   status: s.optional(s.oneOf(PEER_STATUSES)),
+  queueDepth: s.optional(
+    s.described('Messages that wait to be sent, by priority', s.perPriority(s.count)),
+  ),
   traffic: s.optional(
     s.described(
-      'Messages `delivered`, `failed` and `received`, `sentBytes` and `receivedBytes`',
+      'Messages `delivered`, `failed` and `received`, `sentBytes` and `receivedBytes`. A voter also has `ballots` and `votes`, and a proposer `decisions` and `decisionMs`',
       s.record(s.count),
     ),
   ),

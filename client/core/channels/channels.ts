@@ -314,7 +314,7 @@ export class Channels<From extends Contact> {
 
   #receiveContent(message: ReceivedContent<From>): void {
     const { channel, id, via, from } = message
-    this.#owner.tracer?.traceMessage(channel, id, via)
+    this.#owner.tracer?.traceMessage(message, message.size, via)
 
     const named = this.admit(channel, from)
     if (named === undefined) {
@@ -420,7 +420,7 @@ export class Channels<From extends Contact> {
       checkSize('send', bytes, options)
       this.unsent += counted
       const sending = this.#transmit(channel, bytes, options, id, channel)
-      this.#owner.tracer?.traceMessage(channel, id, sending)
+      this.#owner.tracer?.traceMessage({ kind: 'message', channel, id }, bytes.length, sending)
       const via = await sending.finally(() => {
         this.unsent -= counted
       })
@@ -453,7 +453,7 @@ export class Channels<From extends Contact> {
       ...options,
       to: endpoint,
     })
-    this.#owner.tracer?.traceMessage(channel, id, sending)
+    this.#owner.tracer?.traceMessage({ kind: 'request', channel, id }, bytes.length, sending)
     return this.#requests.waitForReply({ endpoint, number, sending }, options)
   }
 

@@ -12,7 +12,7 @@ import {
 import type { Rejection } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Contact, Peer, SendOptions, To, Via } from '../api.ts'
 import type { Endpoint } from '../base/types.ts'
-import type { Monitor } from '../extensions.ts'
+import type { Tracer } from '../extensions.ts'
 import type { Handling } from '../link/peer-link.ts'
 import type { PeerStream } from '../streams/stream.ts'
 
@@ -34,7 +34,7 @@ export interface ChannelOwner {
   /**
    * Only rooms have this, because the client's own channels carry mail, which must not be traced.
    */
-  readonly tracer?: Monitor | undefined
+  readonly tracer?: Tracer | undefined
   /**
    * Once this is true, messages are neither delivered nor acknowledged, so a transport that stores
    * them still has them after a restart.

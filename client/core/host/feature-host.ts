@@ -12,7 +12,7 @@ import type { ClientEvents, ConnectOptions, Via, Waypost } from '../api.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import type { EdgeClock } from '../edge/edge-clock.ts'
-import type { Extensions } from '../extensions.ts'
+import type { Extensions, Tracer } from '../extensions.ts'
 import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/identity.ts'
 import type { Login } from '../identity/login.ts'
 import type { Storage } from '../identity/storage.ts'
@@ -125,6 +125,8 @@ export interface FeatureHost {
   reportFailure(activity: string): (error: unknown) => undefined
   /** Adds the function's result to `waypost.status()`, under the feature's name. */
   showStatus(read: () => unknown): void
+  /** Records spans for the edge's trace collector. Undefined while nothing is traced. */
+  readonly tracer: Tracer | undefined
 
   /**
    * Plugs the feature into extension points of the core. Throws if another feature already uses one

@@ -151,7 +151,7 @@ class FeatureRegistry implements ClientFeatures {
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
     this.#early = new EarlyMessages(client)
     for (const link of client.links.all.values()) if (isForFeatures(link)) this.#connected.add(link)
-    client.links.all.forEach(attachMeter)
+    for (const link of client.links.all.values()) attachMeter(link, client)
     if (client.isClosed) this.abort() // The client closed while the features were still loading.
   }
 
@@ -204,6 +204,9 @@ class FeatureRegistry implements ClientFeatures {
       showStatus: (read) => {
         feature.readStatus = read
       },
+      get tracer() {
+        return client.roomTracer
+      },
       extend: (extensions) => this.#extend(name, extensions),
       client: clientControl(client),
       rooms: roomControl(client, (handler) => void this.#memberHandlers.push(handler)),
@@ -250,7 +253,7 @@ class FeatureRegistry implements ClientFeatures {
 
   /** Notifies all features when an endpoint connected or disconnected. */
   linkChanged(link: PeerLink): void {
-    attachMeter(link)
+    attachMeter(link, this.#client)
     if (link.isVisible) this.#early.release(link)
     for (const handler of this.#linkHandlers) handler(link)
     const isConnected = isForFeatures(link) && !link.isClosed

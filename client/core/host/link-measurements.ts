@@ -16,21 +16,22 @@ import type { RoomLinks } from './feature-host.ts'
 const LINK_FAILURES = ['timeout', 'peer-unreachable']
 
 /** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
-export function attachMeter(link: PeerLink): void {
+export function attachMeter(link: PeerLink, client: WaypostClient): void {
   if (link.meter !== undefined) return
   const meter = new LinkMeter()
   link.meter = {
     read: () => meter.qualityOn(link.via),
     track(bytes, sending) {
       meter.sent(bytes, nowMs())
+      client.monitor?.linkUsed()
+
       sending.then(
         (via) => meter.settled(bytes, via, nowMs()),
-        ({ code, cause }) =>
-          meter.settled(
-            bytes,
-            LINK_FAILURES.includes(code) && !cause ? 'failed' : 'cancelled',
-            nowMs(),
-          ),
+        ({ code, cause }) => {
+          const hasFailed = LINK_FAILURES.includes(code) && !cause
+          meter.settled(bytes, hasFailed ? 'failed' : 'cancelled', nowMs())
+          client.monitor?.linkUsed()
+        },
       )
     },
   }

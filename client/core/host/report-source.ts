@@ -1,14 +1,15 @@
 // What the reports to the edge need to know about a client. Every client sends them, so they use
 // this instead of a `FeatureHost`, whose code a page without features does not download.
 
+import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { On, Waypost } from '../api.ts'
 import { clientOf } from '../client.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
-import type { Monitor } from '../extensions.ts'
+import type { Extensions, Monitor, Tracer } from '../extensions.ts'
 import type { DeliveryCounts, PeerLink } from '../link/peer-link.ts'
-import type { RoomLinks } from './feature-host.ts'
+import type { FeatureHost, RoomLinks } from './feature-host.ts'
 import { attachMeter, joinedRooms } from './link-measurements.ts'
 
 export interface ReportSource {
@@ -19,6 +20,12 @@ export interface ReportSource {
   readonly signal: AbortSignal
   readonly counts: Readonly<DeliveryCounts>
   readonly rooms: readonly RoomLinks[]
+  /** Undefined until a feature is open. */
+  readonly extensions: Extensions | undefined
+  /** Counts the messages of one priority that wait on all links. */
+  queueDepth(priority: Priority): number
+  setTracer(tracer: Tracer): void
+  readonly reportFailure: FeatureHost['reportFailure']
   readonly onEdge: On<EdgeEvents>
   /** Resolves to undefined if the request fails. */
   edgeInfo(): Promise<EdgeInfo | undefined>
@@ -26,7 +33,7 @@ export interface ReportSource {
   watch(watcher: ReportWatcher): void
 }
 
-export interface ReportWatcher extends Pick<Monitor, 'traceMessage'> {
+export interface ReportWatcher extends Pick<Monitor, 'linkUsed'> {
   /** `path` is undefined while the endpoint is unreachable. */
   pathChanged(connectionId: string, path: 'direct' | 'relay' | undefined): void
 }
@@ -37,16 +44,16 @@ export function reportSource(waypost: Waypost, feature: string): ReportSource {
   const { links } = client
   const { identity, suite, edges } = client.parts
 
-  function watch({ pathChanged, traceMessage }: ReportWatcher): void {
+  function watch({ pathChanged, linkUsed }: ReportWatcher): void {
     const linkChanged = (link: PeerLink) => {
-      attachMeter(link)
+      attachMeter(link, client)
 
       const isReachable = link.isReachable && !link.isClosed
       const path = links.direct?.receivedAtMs(link) === undefined ? 'relay' : 'direct'
       pathChanged(link.connectionId, isReachable ? path : undefined)
     }
 
-    client.monitor = { linkChanged, traceMessage }
+    client.monitor = { linkChanged, linkUsed }
     links.all.forEach(linkChanged)
   }
 
@@ -60,6 +67,15 @@ export function reportSource(waypost: Waypost, feature: string): ReportSource {
     get rooms() {
       return joinedRooms(client, feature)
     },
+    get extensions() {
+      return client.features?.extensions
+    },
+    queueDepth: (priority) =>
+      [...links.all.values()].reduce((sum, link) => sum + link.queueDepth(priority), 0),
+    setTracer(tracer) {
+      client.roomTracer = tracer
+    },
+    reportFailure: (activity) => client.parts.failures.reporter(activity),
     onEdge: (event, listener) => edges.events.add(event, listener),
     edgeInfo: () => edges.current.fetchInfo().catch(() => undefined),
     watch,

@@ -388,6 +388,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#negotiation?.isConnecting === true
   }
 
+  queueDepth(priority: Priority): number {
+    return this.#link.queueDepth(priority)
+  }
+
   get #relay(): RelayPath | undefined {
     return [...this.#rooms.values()].find((path) => path !== undefined)
   }

@@ -41,7 +41,7 @@ import {
   type ReceivedMessage,
   reject,
 } from '../channels/messages.ts'
-import type { ClientFeatures, Monitor } from '../extensions.ts'
+import type { ClientFeatures, Tracer } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
 import type { RoomDelivery } from './room-delivery.ts'
@@ -82,7 +82,7 @@ export function mergePresence<Presence extends object>(
 
 export interface ViewServices extends FramesClient {
   readonly features: ClientFeatures | undefined
-  readonly monitor: Monitor | undefined
+  readonly roomTracer: Tracer | undefined
   requireFeature(feature: FeatureName, what: string): void
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
@@ -790,7 +790,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   get tracer() {
-    return this.#client.monitor
+    return this.#client.roomTracer
   }
 
   dropped(reason: DropReason): void {

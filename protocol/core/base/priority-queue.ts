@@ -55,6 +55,10 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     return PRIORITIES.reduce((sum, priority) => sum + this.#queues[priority].length, 0)
   }
 
+  lengthOf(priority: Priority): number {
+    return this.#queues[priority].length
+  }
+
   push(item: T): void {
     const { priority } = item
     if (this.#queues[priority].length === 0)

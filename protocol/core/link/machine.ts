@@ -245,6 +245,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     return LANES.reduce((sum, lane) => sum + (this.#sending[lane]?.waitingMessages ?? 0), 0)
   }
 
+  /** Counts waiting messages, but not the data of streams, which always fills its queue. */
+  queueDepth(priority: Priority): number {
+    const lanes = LANES.filter((lane) => lane !== 'streams')
+    return lanes.reduce((sum, lane) => sum + (this.#sending[lane]?.queueDepth(priority) ?? 0), 0)
+  }
+
   get bytesInFlight(): number {
     return LANES.reduce((sum, lane) => sum + (this.#sending[lane]?.bytesInFlight ?? 0), 0)
   }

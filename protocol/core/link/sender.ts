@@ -122,6 +122,10 @@ export class SendingLane {
     return this.#waiting.length
   }
 
+  queueDepth(priority: Priority): number {
+    return this.#waiting.lengthOf(priority)
+  }
+
   get bytesInFlight(): number {
     return this.#bytesInFlight
   }

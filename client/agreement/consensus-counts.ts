@@ -1,0 +1,33 @@
+// Counts this client's part in agreements, for its reports to the edge.
+
+import { type FeatureHost, oncePer } from '../core/index.ts'
+
+class ConsensusCounts {
+  #counts = { ballots: 0, votes: 0, decisions: 0, decisionMs: 0 }
+
+  /** Counts a decision that was made while this client was one of its voters. */
+  countBallot(hasVoted: boolean): void {
+    this.#counts.ballots++
+    if (hasVoted) {
+      this.#counts.votes++
+    }
+  }
+
+  /** Counts one of our own proposals that has become final. */
+  countDecision(durationMs: number): void {
+    this.#counts.decisions++
+    this.#counts.decisionMs += durationMs
+  }
+
+  take() {
+    const counts = this.#counts
+    this.#counts = { ballots: 0, votes: 0, decisions: 0, decisionMs: 0 }
+    return counts
+  }
+}
+
+export const consensusCountsOf = oncePer((host: FeatureHost) => {
+  const counts = new ConsensusCounts()
+  host.extend({ takeConsensusCounts: () => counts.take() })
+  return counts
+})

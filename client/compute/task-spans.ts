@@ -1,0 +1,80 @@
+// Traces tasks. The job's owner has a span from each assignment to its result, and the peer that
+// runs the task has one from its arrival to its answer.
+
+import type { Frame } from '../../protocol/compute/frames.ts'
+import type { FeatureHost, SpanOutcome } from '../core/index.ts'
+
+/** A peer could send tasks that nobody answers, for example to a client without workers. */
+const OPEN_SPANS_MAX = 1_024
+
+/** Watches the frames that pass between this client and its peers, itself included. */
+export class TaskTracer {
+  readonly #owned: TaskSpans
+  readonly #running: TaskSpans
+
+  constructor(host: FeatureHost) {
+    this.#owned = new TaskSpans(host, 'owner')
+    this.#running = new TaskSpans(host, 'worker')
+  }
+
+  sent(to: string, frame: Frame): void {
+    observe(to, frame, this.#owned, this.#running)
+  }
+
+  received(from: string, frame: Frame): void {
+    observe(from, frame, this.#running, this.#owned)
+  }
+
+  peerLeft(peer: string): void {
+    this.#owned.abandon(peer)
+    this.#running.abandon(peer)
+  }
+}
+
+/** Tasks and drops travel in one direction, and results in the other. */
+function observe(peer: string, frame: Frame, forward: TaskSpans, backward: TaskSpans): void {
+  if (frame.kind === 'task') {
+    forward.start(peer, frame)
+  } else if (frame.kind === 'drop') {
+    forward.abandon(peer, frame.job)
+  } else if (frame.kind === 'result') {
+    backward.end(peer, frame)
+  }
+}
+
+/** The open spans of one end, by the peer at the other end. */
+class TaskSpans {
+  readonly #host: FeatureHost
+  readonly #isSender: boolean
+  readonly #open = new Map<string, (outcome: SpanOutcome) => void>()
+
+  constructor(host: FeatureHost, end: 'owner' | 'worker') {
+    this.#host = host
+    this.#isSender = end === 'owner'
+  }
+
+  start(peer: string, { job, index, traceId: id, data }: Frame<'task'>): void {
+    const span = { type: 'task', id, bytes: data.length, isSender: this.#isSender } as const
+    const end = this.#host.tracer?.start(span)
+    if (end !== undefined && this.#open.size < OPEN_SPANS_MAX) {
+      this.#open.set(`${peer}/${job}/${index}`, end)
+    }
+  }
+
+  end(peer: string, { job, index, status }: Frame<'result'>): void {
+    const key = `${peer}/${job}/${index}`
+    this.#open.get(key)?.(status === 'done' ? 'done' : 'failed')
+    this.#open.delete(key)
+  }
+
+  /** Fails the spans that will get no result: those of one job, or all of a peer that has left. */
+  abandon(peer: string, job?: number): void {
+    const prefix = job === undefined ? `${peer}/` : `${peer}/${job}/`
+    for (const [key, end] of this.#open) {
+      if (key.startsWith(prefix)) {
+        this.#open.delete(key)
+        end('failed')
+      }
+    }
+  }
+}

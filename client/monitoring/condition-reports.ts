@@ -1,0 +1,88 @@
+// Tells the edge when the client's status or backlog changes. The client looks at itself shortly
+// after it has used its links, and once in each period, so an idle client has no timer for this.
+
+import { encode } from '../../protocol/core/base/codec.ts'
+import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import {
+  ConditionUpdates,
+  conditionCodec,
+  conditionOf,
+  EMPTY_QUEUES,
+  totalDepth,
+} from '../../protocol/monitoring/condition.ts'
+import { nowMs, type ReportSource } from '../core/index.ts'
+import { backgroundTimer } from './timer.ts'
+
+/** Long enough for an ordinary burst of messages to have left. */
+const CHECK_DELAY_MS = 2_000
+
+export class ConditionReports {
+  readonly #source: ReportSource
+  readonly #updates = new ConditionUpdates()
+  readonly #wait: ReturnType<typeof backgroundTimer>
+  #everyMs = 0
+  #isCheckScheduled = false
+  /** The room that holds our condition. It stays the same, or it would keep an outdated one. */
+  #room: string | undefined
+  /** The status covers this period and the previous one. These are the counts at their starts. */
+  #thisPeriod = { delivered: 0, failed: 0 }
+  #previousPeriod = this.#thisPeriod
+
+  constructor(source: ReportSource) {
+    this.#source = source
+    this.#wait = backgroundTimer(source.signal)
+  }
+
+  start(everyMs: number): void {
+    this.#everyMs = everyMs
+    this.checkSoon()
+  }
+
+  checkSoon(): void {
+    if (this.#isCheckScheduled || this.#everyMs === 0) {
+      return
+    }
+
+    this.#isCheckScheduled = true
+    this.#wait(CHECK_DELAY_MS, () => {
+      this.#isCheckScheduled = false
+      this.#check(false)
+    })
+  }
+
+  periodEnded(): void {
+    this.#previousPeriod = this.#thisPeriod
+    this.#thisPeriod = this.#source.counts
+    this.#check(true)
+  }
+
+  #check(repeat: boolean): void {
+    const { rooms, counts } = this.#source
+    const room = rooms.find(({ name }) => name === this.#room) ?? rooms[0]
+    if (room === undefined) {
+      return
+    }
+
+    const queueDepth = { ...EMPTY_QUEUES }
+    for (const priority of PRIORITIES) {
+      queueDepth[priority] = this.#source.queueDepth(priority)
+    }
+    const condition = conditionOf({
+      delivered: counts.delivered - this.#previousPeriod.delivered,
+      failed: counts.failed - this.#previousPeriod.failed,
+      links: rooms.flatMap(({ links }) => links).filter(({ via }) => via !== undefined),
+      queueDepth,
+    })
+
+    const isNewRoom = room.name !== this.#room
+    const next = this.#updates.next(condition, repeat || isNewRoom, this.#everyMs, nowMs())
+    if (next === 'send') {
+      this.#room = room.name
+      room.sendToEdge(encode(conditionCodec, condition))
+    }
+
+    if (next === 'wait' || totalDepth(condition.queueDepth) > 0) {
+      this.checkSoon()
+    }
+  }
+}

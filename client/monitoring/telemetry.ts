@@ -1,0 +1,46 @@
+// Collects the optional part of the reports. A client loads this only if the edge traces, or once
+// it has opened a topic.
+
+import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
+import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
+import { pairRank } from '../../protocol/monitoring/client-report.ts'
+import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
+import { encodeTelemetry, type ReportedOutsideLink } from '../../protocol/monitoring/telemetry.ts'
+import type { ReportSource } from '../core/index.ts'
+import { Traces } from './traces.ts'
+
+export class TelemetryCollector {
+  readonly traces = new Traces()
+  readonly #source: ReportSource
+
+  constructor(source: ReportSource) {
+    this.#source = source
+  }
+
+  /** Returns what the next report to this room should carry, if anything. */
+  take(room: string): Uint8Array | undefined {
+    const firstGroup = this.#source.rooms.find(({ name }) => name.startsWith(GROUP_PREFIX))
+    const outsideLinks = room === firstGroup?.name ? this.#outsideLinks() : []
+    const spans = this.traces.take()
+
+    const isEmpty = spans.length === 0 && outsideLinks.length === 0
+    return isEmpty ? undefined : encodeTelemetry({ spans, outsideLinks })
+  }
+
+  /**
+   * Lists only the neighbours of topics, whom the edge has introduced itself. Other links outside
+   * rooms, such as the hops of private routes, must stay unknown to it.
+   */
+  #outsideLinks(): ReportedOutsideLink[] {
+    const { self, rooms, extensions } = this.#source
+    const inRooms = new Set(rooms.flatMap(({ links }) => links.map(({ peer }) => peer)))
+    const byPeer = new Map(extensions?.topicLinks?.().map((link) => [link.peer, link]))
+
+    return [...byPeer.values()]
+      .filter(({ peer }) => !inRooms.has(peer))
+      .map((link) => ({ link, rank: pairRank(self, parsePeerId(link.peer)) }))
+      .sort((a, b) => a.rank - b.rank)
+      .slice(0, REPORT_LINKS_MAX)
+      .map(({ link }) => link)
+  }
+}

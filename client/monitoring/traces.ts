@@ -1,0 +1,61 @@
+// Traces a sample of room messages, topic messages and compute tasks, if the edge has a trace
+// collector.
+//
+// Each of them has random bytes that all ends know, such as a message's id. The ends decide from
+// those bytes alone whether to sample, and use them as the trace id. The spans wait for the
+// client's next report, and cost no extra request. Mail and private routes are never traced,
+// because matching spans would tell the edge who writes to whom.
+
+import { isReservedName } from '../../protocol/core/base/names.ts'
+import { REPORT_SPANS_MAX } from '../../protocol/monitoring/limits.ts'
+import type { ReportedSpan } from '../../protocol/monitoring/telemetry.ts'
+import { nowMs, type SpanOutcome, type SpanStart, type Tracer } from '../core/index.ts'
+
+/** Maps an id to a number from 0 to 1. The first byte is skipped, because it may contain flags. */
+const rankOf = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset).getUint32(1) / 2 ** 32
+
+export class Traces implements Tracer {
+  /** The fraction to trace, as set by the edge. */
+  sample = 0
+  #spans: (Omit<ReportedSpan, 'agoMs'> & { readonly atMs: number })[] = []
+
+  start(span: SpanStart): ((outcome: SpanOutcome) => void) | undefined {
+    if (rankOf(span.id) >= this.sample) {
+      return undefined
+    }
+
+    const atMs = nowMs()
+    const id = span.id.slice()
+    return (outcome) => {
+      this.#spans.push({ ...span, id, outcome, atMs, durationMs: nowMs() - atMs })
+      // Both ends keep the spans with the lowest ranks, so they tend to keep the same traces when
+      // there are too many.
+      this.#spans = this.#spans
+        .sort((a, b) => rankOf(a.id) - rankOf(b.id))
+        .slice(0, REPORT_SPANS_MAX)
+    }
+  }
+
+  readonly traceMessage: Tracer['traceMessage'] = ({ kind, channel, id }, bytes, outcome) => {
+    if (isReservedName(channel)) {
+      return
+    }
+
+    const isSender = typeof outcome !== 'string'
+    const end = this.start({ type: kind, id, bytes, isSender })
+    if (end === undefined) {
+      return
+    }
+
+    const endOn = (via: string) => end(via === 'direct' ? 'direct' : 'relay')
+    if (isSender) {
+      outcome.then(endOn, () => end('failed'))
+    } else {
+      endOn(outcome)
+    }
+  }
+
+  take(): ReportedSpan[] {
+    return this.#spans.splice(0).map(({ atMs, ...span }) => ({ ...span, agoMs: nowMs() - atMs }))
+  }
+}

@@ -1,0 +1,50 @@
+// What topics contribute to the client's reports: their links, and the spans of their messages.
+
+import { type TopicMessage, traceIdOf } from '../../protocol/topics/message.ts'
+import { type FeatureHost, oncePer } from '../core/index.ts'
+import type { Neighbours } from './neighbours.ts'
+
+const openTopicsOf = oncePer((host: FeatureHost) => {
+  const topics = new Set<Neighbours>()
+
+  const topicLinks = () =>
+    [...topics]
+      .flatMap(({ endpoints }) => endpoints)
+      .flatMap((endpoint) => host.links.of(endpoint) ?? [])
+      .filter(({ isReachable }) => isReachable)
+      .map(({ endpoint, receivedAtMs, roundTripMs }) => {
+        return { peer: endpoint.id, direct: receivedAtMs !== undefined, roundTripMs }
+      })
+
+  host.extend({ topicLinks })
+  return topics
+})
+
+export function reportLinks(host: FeatureHost, neighbours: Neighbours, closed: AbortSignal): void {
+  const topics = openTopicsOf(host)
+  topics.add(neighbours)
+  closed.addEventListener('abort', () => topics.delete(neighbours))
+}
+
+/** `outcome` is the result of publishing the message, or the route by which it has arrived. */
+export function traceMessage(
+  { tracer }: FeatureHost,
+  message: TopicMessage,
+  outcome: Promise<void> | 'direct' | 'relay',
+): void {
+  const isSender = typeof outcome !== 'string'
+  const bytes = message.bytes.length
+  const end = tracer?.start({ type: 'topic message', id: traceIdOf(message), bytes, isSender })
+  if (end === undefined) {
+    return
+  }
+
+  if (isSender) {
+    outcome.then(
+      () => end('done'),
+      () => end('failed'),
+    )
+  } else {
+    end(outcome)
+  }
+}

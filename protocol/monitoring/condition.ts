@@ -1,0 +1,131 @@
+// A client's condition: its status, and the backlog in its priority queues. The client judges
+// itself, and tells one of its rooms whenever the result changes. A healthy client without a
+// backlog therefore sends nothing. See README.md.
+
+import * as t from '../core/base/codec.ts'
+import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
+import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
+
+/** Messages that wait to be sent, by priority. */
+export type QueueDepth = Readonly<Record<Priority, number>>
+
+export interface Condition {
+  readonly status: 'healthy' | 'degraded' | 'unhealthy'
+  readonly queueDepth: QueueDepth
+}
+
+/** What a client knows about its links, and about the outcome of its recent messages. */
+export interface Observations {
+  readonly delivered: number
+  readonly failed: number
+  readonly links: readonly {
+    readonly roundTripMs?: number | undefined
+    readonly loss?: number | undefined
+  }[]
+  readonly queueDepth: QueueDepth
+}
+
+interface Limits {
+  readonly success: number
+  readonly roundTripMs: number
+  readonly loss: number
+}
+
+/** The round trip is long enough for a link that crosses a continent or goes through a relay. */
+export const HEALTHY: Limits = { success: 0.95, roundTripMs: 300, loss: 0.05 }
+export const DEGRADED: Limits = { success: 0.8, roundTripMs: 1_500, loss: 0.2 }
+/** The success rate is ignored if it is based on fewer messages than this. */
+export const SUCCESS_MESSAGES_MIN = 20
+
+/** A few messages wait whenever a peer reconnects, so fewer than this are not a backlog. */
+const BACKLOG_MIN = 10
+/** A backlog is reported again once it has grown or shrunk by this fraction. */
+const BACKLOG_CHANGE = 0.25
+/** A client may send this many conditions in each period, and as many at once. */
+const CONDITIONS_PER_PERIOD = 6
+
+export const EMPTY_QUEUES: QueueDepth = { critical: 0, high: 0, normal: 0, low: 0 }
+/** The condition of a member that has sent none. */
+export const NORMAL: Condition = { status: 'healthy', queueDepth: EMPTY_QUEUES }
+
+/** The first byte of a condition. That of a periodic report is lower. */
+const CONDITION_TAG = 8
+
+export const conditionCodec: t.Codec<Condition> = t.mapped(
+  t.record({
+    tag: t.u8,
+    status: t.oneOf('healthy', 'degraded', 'unhealthy'),
+    queueDepth: t.record({ critical: t.u32, high: t.u32, normal: t.u32, low: t.u32 }),
+  }),
+  ({ status, queueDepth }) => ({ status, queueDepth }),
+  (condition) => ({ tag: CONDITION_TAG, ...condition }),
+)
+
+export function tryDecodeCondition(bytes: Uint8Array): Condition | undefined {
+  return bytes[0] === CONDITION_TAG ? t.tryDecode(conditionCodec, bytes) : undefined
+}
+
+export function conditionRate(everyMs: number): Rate {
+  return { perSecond: (CONDITIONS_PER_PERIOD * 1_000) / everyMs, burst: CONDITIONS_PER_PERIOD }
+}
+
+export function totalDepth(queueDepth: QueueDepth): number {
+  return PRIORITIES.reduce((sum, priority) => sum + queueDepth[priority], 0)
+}
+
+/** Only half of the links must be within the limits, because a bad link has two ends. */
+function isWithin(limits: Limits, { delivered, failed, links }: Observations): boolean {
+  const messages = delivered + failed
+  const isDelivering = messages < SUCCESS_MESSAGES_MIN || delivered / messages >= limits.success
+  const badLinks = links.filter(
+    ({ roundTripMs = 0, loss = 0 }) => roundTripMs > limits.roundTripMs || loss > limits.loss,
+  )
+  return isDelivering && 2 * badLinks.length <= links.length
+}
+
+export function conditionOf(observations: Observations): Condition {
+  const hasBacklog = totalDepth(observations.queueDepth) >= BACKLOG_MIN
+  const queueDepth = hasBacklog ? observations.queueDepth : EMPTY_QUEUES
+
+  if (isWithin(HEALTHY, observations)) {
+    return { status: 'healthy', queueDepth }
+  }
+  return { status: isWithin(DEGRADED, observations) ? 'degraded' : 'unhealthy', queueDepth }
+}
+
+function differs(sent: Condition, current: Condition): boolean {
+  const depth = totalDepth(sent.queueDepth)
+  const change = Math.abs(totalDepth(current.queueDepth) - depth)
+  return sent.status !== current.status || change > depth * BACKLOG_CHANGE
+}
+
+/** Decides when a client sends its condition. */
+export class ConditionUpdates {
+  /** What the edge has been told last. */
+  #sent = NORMAL
+  #paidUntilMs = FULL
+
+  /**
+   * Returns `wait` if a change must wait for the rate limit. With `repeat`, any condition but the
+   * normal one is sent again, because the room may have lost it.
+   */
+  next(
+    current: Condition,
+    repeat: boolean,
+    everyMs: number,
+    nowMs: number,
+  ): 'send' | 'wait' | 'unchanged' {
+    if (!differs(this.#sent, current) && !(repeat && differs(NORMAL, current))) {
+      return 'unchanged'
+    }
+
+    const paid = take(this.#paidUntilMs, conditionRate(everyMs), 1, nowMs)
+    if (!paid.ok) {
+      return 'wait'
+    }
+
+    this.#paidUntilMs = paid.paidUntilMs
+    this.#sent = current
+    return 'send'
+  }
+}

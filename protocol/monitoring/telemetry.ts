@@ -1,0 +1,43 @@
+// The optional part of a client's report: trace spans, and the links between a topic's groups. It
+// has a codec of its own, so that a page that has neither does not download it.
+
+import * as t from '../core/base/codec.ts'
+import { peerIdCodec } from '../core/identity/peer-id-codec.ts'
+import { counter, milliseconds } from './client-report.ts'
+import { REPORT_LINKS_MAX, REPORT_SPANS_MAX } from './limits.ts'
+
+/** The start or the arrival of something sampled. It names no content, channel, room or peer. */
+const spanCodec = t.record({
+  /** The id of the trace. */
+  id: t.bytes(16),
+  type: t.oneOf('message', 'request', 'topic message', 'task'),
+  isSender: t.flag,
+  /** The path that a message took. A task is just `done`. */
+  outcome: t.oneOf('failed', 'done', 'direct', 'relay'),
+  bytes: counter,
+  /** How long before the report the span began, because the clocks of devices are often wrong. */
+  agoMs: counter,
+  durationMs: counter,
+})
+
+/** A link to a topic's neighbour that shares no room with the client, and so has no address. */
+const outsideLinkCodec = t.record({ peer: peerIdCodec, direct: t.flag, roundTripMs: milliseconds })
+
+const telemetryCodec = t.record({
+  spans: t.list(spanCodec, { count: t.u8, max: REPORT_SPANS_MAX }),
+  outsideLinks: t.list(outsideLinkCodec, { count: t.u8, max: REPORT_LINKS_MAX }),
+})
+
+export type ReportedSpan = t.Infer<typeof spanCodec>
+export type ReportedOutsideLink = t.Infer<typeof outsideLinkCodec>
+export type Telemetry = t.Infer<typeof telemetryCodec>
+
+export const NO_TELEMETRY: Telemetry = { spans: [], outsideLinks: [] }
+
+export function encodeTelemetry(telemetry: Telemetry): Uint8Array {
+  return t.encode(telemetryCodec, telemetry)
+}
+
+export function tryDecodeTelemetry(bytes: Uint8Array): Telemetry | undefined {
+  return t.tryDecode(telemetryCodec, bytes)
+}
