@@ -25,7 +25,15 @@ export interface Row {
   readonly unit: string
   /** One value for each run, by contestant. */
   readonly samples: Readonly<Record<string, readonly number[]>>
+  /** Competitors that were tried, but cannot do the job at all. */
+  readonly unable?: readonly string[]
   readonly goals: readonly Goal[]
+  /** How the machine fell short of the scenario. Each entry continues the word "Measured". */
+  readonly caveats?: readonly string[]
+}
+
+export function caveatsOf(...caveats: (string | undefined)[]): string[] {
+  return caveats.filter((caveat) => caveat !== undefined)
 }
 
 export interface Effort {
@@ -56,9 +64,9 @@ export async function inTurns<Name extends string, Result>(
 ): Promise<Record<Name, Result[]>> {
   const results = await byName(names, async (): Promise<Result[]> => [])
   for (let round = 0; round < rounds; round++) {
-    progress.show(`run ${round + 1} of ${rounds}`)
     for (let turn = 0; turn < names.length; turn++) {
       const name = names[(round + turn) % names.length]!
+      progress.show(`run ${round + 1} of ${rounds}, ${name}`)
       results[name].push(await measure(name))
     }
   }
@@ -106,17 +114,13 @@ export function samplesOf<Result>(
 export type Side = 'ours' | 'bare'
 export const SIDES = ['ours', 'bare'] as const
 
-/**
- * Builds a row that compares Waypost with one baseline. `ratioMax` is the goal, if there is one.
- */
+/** Builds a regression check, which compares Waypost with one baseline and has no goal. */
 export function row(
   name: string,
   unit: string,
   { ours, bare }: Readonly<Record<Side, readonly number[]>>,
-  ratioMax: number | null = null,
 ): Row {
-  const goals = ratioMax === null ? [] : [{ max: ratioMax, relativeTo: 'baseline' }]
-  return { name, title: name, unit, samples: { [WAYPOST]: ours, baseline: bare }, goals }
+  return { name, title: name, unit, samples: { [WAYPOST]: ours, baseline: bare }, goals: [] }
 }
 
 /**

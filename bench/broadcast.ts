@@ -86,7 +86,6 @@ class Audience {
 
 function broadcast(
   name: string,
-  goal: number,
   order: typeof inTurns,
   round: 'idle' | 'load',
 ): Benchmark {
@@ -99,10 +98,10 @@ function broadcast(
         const audiences = { ours: await gather('ours'), bare: await gather('bare') }
         for (const side of SIDES) await audiences[side].load(QUICK)
         const samples = await order(SIDES, effort.rounds, (side) => audiences[side][round](effort))
-        return [row(name, 'CPU-s/1M deliveries', samples, goal)]
+        return [row(name, 'CPU-s/1M deliveries', samples)]
       }),
   }
 }
 
-export const broadcastIdle = broadcast('broadcast/idle', 1.05, together, 'idle')
-export const broadcastLoad = broadcast('broadcast/load', 0.5, inTurns, 'load')
+export const broadcastIdle = broadcast('broadcast/idle', together, 'idle')
+export const broadcastLoad = broadcast('broadcast/load', inTurns, 'load')

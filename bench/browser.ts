@@ -1,16 +1,70 @@
-// Starts Chromium for a benchmark. Each page gets a browser context of its own, so it has its own
-// process, cache and storage.
+// Starts Chromium for a benchmark.
 
-import type { Page } from 'playwright-core'
-import { startChromium } from '../test/support/browser.ts'
+import { chromium, type LaunchOptions, type Page } from 'playwright-core'
+import { launchOptions } from '../test/support/browser.ts'
+import { trustFlag } from './front.ts'
 
-export async function openBrowser(stack: AsyncDisposableStack): Promise<() => Promise<Page>> {
-  const browser = stack.use(await startChromium())
-  return async () => {
-    const page = await browser.newPage()
-    page.on('pageerror', (error) =>
-      process.stderr.write(`page error: ${error.stack ?? error.message}\n`),
-    )
-    return page
+export type NewPage = () => Promise<Page>
+
+/** Each page gets a context of its own, so it has its own process, cache and storage. */
+export async function openBrowser(
+  stack: AsyncDisposableStack,
+  options: LaunchOptions = {},
+): Promise<NewPage> {
+  const browser = stack.use(await chromium.launch(await withDefaults(options)))
+  return async () => reportErrors(await browser.newPage())
+}
+
+/** The pages are tabs of one profile, whose cache and storage are on the disk. */
+export async function openProfile(
+  stack: AsyncDisposableStack,
+  options: LaunchOptions,
+): Promise<NewPage> {
+  const profile = stack.use(await chromium.launchPersistentContext('', await withDefaults(options)))
+  return async () => reportErrors(await profile.newPage())
+}
+
+async function withDefaults(options: LaunchOptions): Promise<LaunchOptions> {
+  const { executablePath, args } = await launchOptions()
+
+  // The tests' flags for calls and for loopback would add ICE candidates that visitors do not have.
+  const isEmulated = options.executablePath !== undefined
+  const flags = isEmulated ? args.filter((flag) => !/loopback|media-stream/.test(flag)) : args
+  return { executablePath, args: [...flags, '--no-proxy-server', await trustFlag()], ...options }
+}
+
+function reportErrors(page: Page): Page {
+  return page.on('pageerror', (error) => {
+    process.stderr.write(`page error: ${error.stack ?? error.message}\n`)
+  })
+}
+
+/**
+ * Runs in the page before its scripts. It removes ML-KEM, ML-DSA and ChaCha20-Poly1305 from
+ * WebCrypto, because only recent versions of Chromium have them.
+ */
+export function removeNativeAlgorithms(): void {
+  const { prototype } = SubtleCrypto
+  const isMissing = (algorithm: unknown) =>
+    /^(ML-|ChaCha)/i.test(String((algorithm as Algorithm).name ?? algorithm))
+
+  for (const name of ['importKey', 'generateKey'] as const) {
+    const original = prototype[name]
+    prototype[name] = function (this: SubtleCrypto, ...args: unknown[]) {
+      const isImport = name === 'importKey'
+      if (isImport && String(args[0]).startsWith('raw-')) {
+        return Promise.reject(new TypeError(`unknown format ${args[0]}`))
+      }
+      if (isMissing(isImport ? args[2] : args[0])) {
+        return Promise.reject(new DOMException('unknown algorithm', 'NotSupportedError'))
+      }
+      return Reflect.apply(original, this, args)
+    }
   }
+
+  const methods = ['encapsulateBits', 'encapsulateKey', 'decapsulateBits', 'decapsulateKey']
+  for (const name of [...methods, 'getPublicKey']) {
+    Reflect.deleteProperty(prototype, name)
+  }
+  Reflect.deleteProperty(SubtleCrypto, 'supports')
 }

@@ -1,15 +1,10 @@
-// Compares the same small chat written with Waypost, PeerJS, Trystero and PartyKit (see pages/). A
-// host is already in a room, and a new visitor with an empty cache joins it. Each library talks to
-// its own server, and all servers are equally far away.
+// Compares the same small chat written with Waypost, PeerJS, Trystero and PartyKit (see pages/).
 
 import type { Page } from 'playwright-core'
-import { installFolder } from '../scripts/install-folder.ts'
-import { PEER_SERVER } from '../test/compat/peerjs/library.ts'
-import { TRACKER_SERVER, WEBTORRENT_FOLDER } from '../test/compat/tracker/library.ts'
-import { startOriginal } from '../test/support/compat/wire.ts'
 import {
   type Benchmark,
   byName,
+  caveatsOf,
   inTurns,
   median,
   progress,
@@ -18,296 +13,239 @@ import {
   samplesOf,
   sleep,
   WAYPOST,
-  within,
 } from './benchmark.ts'
-import { openBrowser } from './browser.ts'
-import { startEdgeForPages } from './deployed-edge.ts'
-import { type Conditions, Network } from './network.ts'
-import type {} from './pages/chat.ts'
-import { bundle, startWorkerd } from './server.ts'
-import { type Site, serveSite } from './site.ts'
+import { BROADBAND, SAME_MACHINE, SLOW_4G } from './internet.ts'
+import type { Conditions } from './network.ts'
+import { entryBytesOf, gzipBytesOf } from './site.ts'
+import { slowCpuCaveat } from './slow-cpu.ts'
+import { pageOf } from './stage.ts'
+import { type Guest, type Hosts, openHosts } from './visits.ts'
 
 const LIBRARIES = [WAYPOST, 'PeerJS', 'Trystero', 'PartyKit'] as const
 type Library = (typeof LIBRARIES)[number]
 
-const LOOPBACK = { roundTripMs: 0 }
-/** Lighthouse's "Slow 4G". */
-const SLOW_4G = {
-  roundTripMs: 150,
-  downBytesPerSecond: 1_600_000 / 8,
-  upBytesPerSecond: 750_000 / 8,
-}
-const PHONE_CPU_SLOWDOWN = 6
+/** By default, PeerJS requests an id from its server. A page that brings one saves that request. */
+const OWN_ID = 'PeerJS with its own id'
+
+const GUESTS = {
+  [WAYPOST]: { library: WAYPOST },
+  PeerJS: { library: 'PeerJS' },
+  [OWN_ID]: { library: 'PeerJS', query: { ownId: 'yes' } },
+  Trystero: { library: 'Trystero' },
+  PartyKit: { library: 'PartyKit' },
+} as const satisfies Record<string, Guest>
+
 /** A single visit without network delay is too noisy, so such a run is the median of this many. */
-const LOOPBACK_VISITS_PER_RUN = 3
-const VISIT_MS_MAX = 60_000
+const SAME_MACHINE_VISITS_PER_RUN = 3
+/** A library that has no answer after this long counts as unable to connect. */
+const PATIENCE_MS = 10_000
 const SCRIPT_COUNTED_MS = 10_000
 
-const pageOf = (library: Library) => `chat-${library.toLowerCase()}`
+const openChats = (stack: AsyncDisposableStack, conditions: Conditions) =>
+  openHosts(stack, { app: 'chat', libraries: LIBRARIES, conditions })
 
-async function startServer(stack: AsyncDisposableStack, library: Library): Promise<number> {
-  if (library === WAYPOST) return stack.use(await startEdgeForPages()).port
-  if (library === 'PartyKit') {
-    const script = await bundle({ entryPoints: ['bench/bare/partyserver.ts'], minify: true })
-    return stack.use(await startWorkerd({ script, classes: { Chat: 'Chat' }, settings: {} })).port
+interface Times {
+  readonly answerMs: number
+  readonly directMs?: number
+}
+
+async function timeVisit(hosts: Hosts<Library>, guest: Guest<Library>): Promise<Times> {
+  await using visit = await hosts.visit(guest)
+  const answerMs = await visit.timeOf('answered')
+
+  const canConnectDirectly = guest.library !== 'PartyKit' && !guest.isUdpBlocked
+  return canConnectDirectly ? { answerMs, directMs: await visit.timeOf('direct') } : { answerMs }
+}
+
+/** Checks that the libraries without a relay get no answer, which also proves that UDP is blocked. */
+async function confirmNoAnswerWithoutUdp(hosts: Hosts<Library>): Promise<string[]> {
+  progress.show('trying PeerJS and Trystero without UDP')
+  const libraries = ['PeerJS', 'Trystero'] as const
+  await using stack = new AsyncDisposableStack()
+  const answers: Promise<Library>[] = []
+  for (const library of libraries) {
+    const visit = stack.use(await hosts.visit({ library, isUdpBlocked: true }))
+    answers.push(visit.timeOf('answered').then(() => library))
   }
-  installFolder(library === 'PeerJS' ? 'bench/competitors' : WEBTORRENT_FOLDER)
-  const server = await startOriginal(library === 'PeerJS' ? PEER_SERVER : TRACKER_SERVER)
-  stack.defer(() => void server.process.kill())
-  return server.port
+
+  // A library that reports an error has no answer either.
+  const firstAnswered = Promise.any(answers).catch(() => undefined)
+  const answered = await Promise.race([firstAnswered, sleep(PATIENCE_MS)])
+  if (answered !== undefined) {
+    throw new Error(`${answered} got an answer although UDP should be blocked`)
+  }
+  return [...libraries]
 }
 
-interface Stage {
-  readonly site: Site
-  /**
-   * Opens a guest's page in a new room with the host. The host leaves when that page closes.
-   * `prepare` runs before the page loads.
-   */
-  visit(library: Library, prepare?: (guest: Page) => Promise<unknown>): Promise<Page>
-}
+/** All of the laptop's rows come from the same runs, so the competitors need only one visit each. */
+export const laptop: Benchmark = {
+  name: 'laptop',
+  async run({ rounds }) {
+    await using stack = new AsyncDisposableStack()
+    const hosts = await openChats(stack, BROADBAND)
+    const guests = {
+      ...GUESTS,
+      fallback: { library: WAYPOST, lacksNativeAlgorithms: true },
+      blocked: { library: WAYPOST, isUdpBlocked: true },
+    } as const
+    const names = Object.keys(guests) as (keyof typeof guests)[]
+    const results = await inTurns(names, rounds, (name) => timeVisit(hosts, guests[name]))
+    const unable = await confirmNoAnswerWithoutUdp(hosts)
 
-/**
- * Starts the servers and the hosts. One visit to each warms them up, as earlier visitors would
- * have.
- */
-async function openStage(
-  stack: AsyncDisposableStack,
-  guests: Conditions,
-  hosts = guests,
-): Promise<Stage> {
-  const site = stack.use(await serveSite(LIBRARIES.map(pageOf)))
-  const ports = await byName(LIBRARIES, (library) => startServer(stack, library))
-  progress.show('warming up')
-  const [guestNetwork, hostNetwork] = [
-    stack.use(new Network(guests)),
-    stack.use(new Network(hosts)),
-  ]
-  const sitePort = await guestNetwork.route(site.port, { multiplexed: true })
-  const newPage = await openBrowser(stack)
-  const parties = await byName(LIBRARIES, async (library) => {
-    const host = await newPage()
-    await host.goto(`http://127.0.0.1:${site.port}/${pageOf(library)}/`)
-    const port = ports[library]
-    return {
-      host,
-      hostPort: await hostNetwork.route(port),
-      guestPort: await guestNetwork.route(port),
+    const { fallback, blocked, ...ordinary } = results
+    const withoutUdp = {
+      [WAYPOST]: blocked,
+      'Waypost with UDP': ordinary[WAYPOST],
+      PartyKit: ordinary.PartyKit, // It never uses UDP.
     }
-  })
-  const visit: Stage['visit'] = async (library, prepare) => {
-    const { host, hostPort, guestPort } = parties[library]
-    const room = crypto.randomUUID()
-    const hosting = host.evaluate(([port, room]) => hostRoom(port, room), [
-      `${hostPort}`,
-      room,
-    ] as const)
-    const [guest] = await Promise.all([
-      newPage(),
-      within(VISIT_MS_MAX, `hosting with ${library}`, hosting),
-    ])
-    // This call fails if the whole browser is closing, and then there is nothing to leave.
-    guest.once('close', () => host.evaluate((room) => leaveRoom(room), room).catch(() => {}))
-    await prepare?.(guest)
-    await guest.goto(
-      `http://127.0.0.1:${sitePort}/${pageOf(library)}/?port=${guestPort}&room=${room}`,
-    )
-    return guest
-  }
-  await byName(LIBRARIES, async (library) => {
-    const guest = await visit(library)
-    await timesOf(library, guest)
-    await guest.close()
-  })
-  return { site, visit }
-}
+    const answerOf = ({ answerMs }: Times) => answerMs
+    const shared = { unit: 'ms', caveats: caveatsOf(hosts.internet.caveat) }
 
-/**
- * Waits for the guest's first answer and for its direct connection. The times count from the start
- * of the navigation.
- */
-function timesOf(library: Library, guest: Page) {
-  const times = guest.evaluate(
-    async (connectsDirectly) => ({
-      startedAtMs: visit.startedAtMs,
-      answeredAtMs: await visit.answered,
-      directAtMs: connectsDirectly ? await visit.direct : undefined,
-    }),
-    library !== 'PartyKit',
-  )
-  return within(VISIT_MS_MAX, `a visit with ${library}`, times)
-}
-
-function connecting(name: string, where: string, roundTripMs: number, ratioMax: number): Benchmark {
-  return {
-    name,
-    async run(effort) {
-      await using stack = new AsyncDisposableStack()
-      const stage = await openStage(stack, { roundTripMs })
-      const visits = effort === QUICK || roundTripMs > 0 ? 1 : LOOPBACK_VISITS_PER_RUN
-      const results = await inTurns(LIBRARIES, effort.rounds, async (library) => {
-        const [direct, answer]: [number[], number[]] = [[], []]
-        while (answer.length < visits) {
-          const guest = await stage.visit(library)
-          const { startedAtMs, answeredAtMs, directAtMs } = await timesOf(library, guest)
-          answer.push(answeredAtMs - startedAtMs)
-          if (directAtMs !== undefined) direct.push(directAtMs - startedAtMs)
-          await guest.close()
-        }
-        return {
-          answerMs: median(answer),
-          directMs: direct.length > 0 ? median(direct) : undefined,
-        }
-      })
-      return [
-        {
-          name: `${name}/direct`,
-          title: `Direct connection open, ${where}`,
-          unit: 'ms',
-          samples: samplesOf(results, ({ directMs }) => directMs),
-          goals: [{ max: ratioMax, relativeTo: 'PeerJS' }],
-        },
-        {
-          name: `${name}/answer`,
-          title: `First message answered, ${where}`,
-          unit: 'ms',
-          samples: samplesOf(results, ({ answerMs }) => answerMs),
-          goals: [],
-        },
-      ]
-    },
-  }
-}
-
-/**
- * Runs in the page before its scripts. It removes ML-KEM, ML-DSA and ChaCha20-Poly1305, which the
- * WebCrypto of most phones lacks.
- */
-function removeModernAlgorithms(): void {
-  const prototype = SubtleCrypto.prototype as unknown as Record<
-    string,
-    (...args: unknown[]) => unknown
-  >
-  const { importKey } = prototype
-  prototype.importKey = function (format, ...rest) {
-    if (String(format).startsWith('raw-'))
-      return Promise.reject(new TypeError(`unknown format ${format}`))
-    return importKey!.call(this, format, ...rest)
-  }
-  for (const name of [
-    'encapsulateBits',
-    'encapsulateKey',
-    'decapsulateBits',
-    'decapsulateKey',
-    'getPublicKey',
-  ])
-    delete prototype[name]
-  Reflect.deleteProperty(SubtleCrypto, 'supports')
-}
-
-async function makeSlowPhone(page: Page): Promise<void> {
-  await page.addInitScript(removeModernAlgorithms)
-  const session = await page.context().newCDPSession(page)
-  await session.send('Emulation.setCPUThrottlingRate', { rate: PHONE_CPU_SLOWDOWN })
-  await session.send('Network.enable')
-  // TCP already goes through our proxies, so the first rule exempts it. The rule without a pattern
-  // catches WebRTC, and delays each direction.
-  await session.send('Network.emulateNetworkConditionsByRule', {
-    offline: false,
-    matchedNetworkConditions: [
-      { urlPattern: '*://127.0.0.1:*/*', latency: 0, downloadThroughput: -1, uploadThroughput: -1 },
+    return [
       {
-        urlPattern: '',
-        latency: SLOW_4G.roundTripMs / 2,
-        downloadThroughput: SLOW_4G.downBytesPerSecond,
-        uploadThroughput: SLOW_4G.upBytesPerSecond,
+        name: 'laptop/answer',
+        title: 'First answer on a laptop',
+        samples: samplesOf(ordinary, answerOf),
+        goals: [{ max: 0.7, relativeTo: 'PeerJS' }],
+        ...shared,
       },
-    ],
-  })
+      {
+        name: 'laptop/fallback',
+        title: 'First answer on a laptop, without native algorithms',
+        samples: samplesOf({ ...ordinary, [WAYPOST]: fallback }, answerOf),
+        goals: [{ max: 0.9, relativeTo: 'PeerJS' }],
+        ...shared,
+      },
+      {
+        name: 'laptop/direct',
+        title: 'Direct link on a laptop',
+        samples: samplesOf(ordinary, ({ directMs }) => directMs),
+        goals: [{ max: 1.1, relativeTo: 'PeerJS' }],
+        ...shared,
+      },
+      {
+        name: 'laptop/udp-blocked',
+        title: 'First answer with UDP blocked and no TURN server',
+        samples: samplesOf(withoutUdp, answerOf),
+        unable,
+        // The goal is a tie, which a limit of exactly 1 would miss in half of all measurements.
+        goals: [{ max: 1.05, relativeTo: 'Waypost with UDP' }],
+        ...shared,
+      },
+    ]
+  },
 }
 
 export const slowPhone: Benchmark = {
   name: 'phone',
   async run({ rounds }) {
     await using stack = new AsyncDisposableStack()
-    const stage = await openStage(stack, SLOW_4G, LOOPBACK)
-    const samples = await inTurns(LIBRARIES, rounds, async (library) => {
-      await using guest = await stage.visit(library, makeSlowPhone)
-      const times = guest.evaluate(async () => [await visit.answered, await visit.ping()] as const)
-      const [answeredAtMs, roundTripMs] = await within(
-        VISIT_MS_MAX,
-        `a visit with ${library}`,
-        times,
-      )
-      // The comparison would be unfair if Chromium let WebRTC bypass the slow network.
-      if (roundTripMs < 0.9 * SLOW_4G.roundTripMs)
-        throw new Error(
-          `${library} was not throttled: its round trip took ${roundTripMs.toFixed(0)} ms`,
-        )
-      return answeredAtMs
+    const hosts = await openChats(stack, SLOW_4G)
+    const names = Object.keys(GUESTS) as (keyof typeof GUESTS)[]
+    const samples = await inTurns(names, rounds, async (name) => {
+      const guest = { ...GUESTS[name], isSlow: true, lacksNativeAlgorithms: true }
+      await using visit = await hosts.visit(guest)
+      return await visit.timeOf('answered')
     })
-    const goals = [
-      { max: 1_930 },
-      { max: 1, relativeTo: 'PeerJS' },
-      { max: 1, relativeTo: 'Trystero' },
-    ]
+
     return [
       {
         name: 'phone/answer',
-        title: 'Page load to first answer on a slow phone',
+        title: 'First answer on a slow phone',
         unit: 'ms',
         samples,
-        goals,
+        goals: [
+          { max: 1, relativeTo: 'PeerJS' },
+          { max: 0.95, relativeTo: 'Trystero' },
+        ],
+        caveats: caveatsOf(hosts.internet.caveat, slowCpuCaveat),
       },
     ]
   },
 }
 
-/** Returns the gzipped kilobytes of the scripts that the page had loaded by the given time. */
-async function scriptKilobytes(site: Site, page: Page, untilMs: number): Promise<number> {
-  const urls = await page.evaluate((untilMs) => {
-    const entries = performance.getEntriesByType('resource') as PerformanceResourceTiming[]
-    return entries.filter(({ responseEnd }) => responseEnd <= untilMs).map(({ name }) => name)
-  }, untilMs)
-  return (
-    [...new Set(urls)].reduce((sum, url) => sum + site.gzipBytesOf(new URL(url).pathname), 0) /
-    1_000
-  )
+export const sameMachine: Benchmark = {
+  name: 'same-machine',
+  async run(effort) {
+    await using stack = new AsyncDisposableStack()
+    const hosts = await openChats(stack, SAME_MACHINE)
+    const visitsPerRun = effort === QUICK ? 1 : SAME_MACHINE_VISITS_PER_RUN
+    const runs = await inTurns(LIBRARIES, effort.rounds, async (library) => {
+      const visits: Times[] = []
+      while (visits.length < visitsPerRun) {
+        visits.push(await timeVisit(hosts, { library }))
+      }
+      return visits
+    })
+
+    const row = (name: string, title: string, key: keyof Times): Row => ({
+      name: `same-machine/${name}`,
+      title,
+      unit: 'ms',
+      samples: samplesOf(runs, (visits) => {
+        const times = visits.flatMap((visit) => visit[key] ?? [])
+        return times.length > 0 ? median(times) : undefined
+      }),
+      goals: [],
+    })
+    return [
+      row('answer', 'First answer on the same machine', 'answerMs'),
+      row('direct', 'Direct link on the same machine', 'directMs'),
+    ]
+  },
 }
 
-function scriptSize(name: string, hasModernCrypto: boolean): Benchmark {
-  const prepare = async (page: Page) =>
-    hasModernCrypto || page.addInitScript(removeModernAlgorithms)
-  const where = hasModernCrypto ? '' : ', with JavaScript crypto'
-  return {
-    name,
-    async run({ rounds }): Promise<Row[]> {
-      await using stack = new AsyncDisposableStack()
-      const stage = await openStage(stack, LOOPBACK)
-      const visits = await inTurns(LIBRARIES, rounds, async (library) => {
-        const guest = await stage.visit(library, prepare)
-        const { answeredAtMs } = await timesOf(library, guest)
-        return { guest, first: await scriptKilobytes(stage.site, guest, answeredAtMs), all: 0 }
-      })
-      progress.show('waiting for scripts that load later')
-      await sleep(SCRIPT_COUNTED_MS)
-      for (const visit of Object.values(visits).flat())
-        visit.all = await scriptKilobytes(stage.site, visit.guest, SCRIPT_COUNTED_MS)
-      const row = (key: 'first' | 'all', title: string, max: number): Row => ({
-        name: `${name}/${key}`,
-        title: title + where,
-        unit: 'kB',
-        samples: samplesOf(visits, (visit) => visit[key]),
-        goals: hasModernCrypto ? [{ max }] : [],
-      })
-      return [
-        row('first', 'Script loaded by the first answer', 48),
-        row('all', 'Script loaded after 10 s', 75),
-      ]
-    },
-  }
+/** Returns the gzipped bytes of all scripts that the page has loaded. */
+async function loadedBytes(page: Page): Promise<number> {
+  const urls = await page.evaluate(() => {
+    return performance.getEntriesByType('resource').map(({ name }) => name)
+  })
+  return [...new Set(urls)].reduce((sum, url) => sum + gzipBytesOf(new URL(url).pathname), 0)
 }
 
-export const connectNear = connecting('connect/near', 'same machine', 0, 1.5)
-export const connectFar = connecting('connect/far', '40 ms to the servers', 40, 1)
-export const script = scriptSize('script/native', true)
-export const scriptWithFallback = scriptSize('script/fallback', false)
+/** Sizes do not vary between visits, so one run is enough. */
+export const script: Benchmark = {
+  name: 'script',
+  async run() {
+    await using stack = new AsyncDisposableStack()
+    const hosts = await openChats(stack, SAME_MACHINE)
+    const openChat = async (guest: Guest<Library>) => {
+      const visit = stack.use(await hosts.visit(guest))
+      await visit.timeOf('answered')
+      return visit.page
+    }
+    const pages = await byName(LIBRARIES, (library) => openChat({ library }))
+    const fallbackPage = await openChat({ library: WAYPOST, lacksNativeAlgorithms: true })
+
+    progress.show('waiting for scripts that load later')
+    await sleep(SCRIPT_COUNTED_MS)
+    const entry = await byName(LIBRARIES, async (name) => [entryBytesOf(pageOf('chat', name))])
+    const all = await byName(LIBRARIES, async (name) => [await loadedBytes(pages[name])])
+    const withFallback = { ...all, [WAYPOST]: [await loadedBytes(fallbackPage)] }
+
+    const inKilobytes = (bytes: Row['samples']) => ({
+      unit: 'kB',
+      samples: samplesOf(bytes, (each) => each / 1_000),
+    })
+    return [
+      {
+        name: 'script/entry',
+        title: "A chat's first script",
+        ...inKilobytes(entry),
+        goals: [{ max: 12 }],
+      },
+      {
+        name: 'script/all',
+        title: "All of a chat's scripts",
+        ...inKilobytes(all),
+        goals: [{ max: 80 }],
+      },
+      {
+        name: 'script/fallback',
+        title: "All of a chat's scripts, without native algorithms",
+        ...inKilobytes(withFallback),
+        goals: [],
+      },
+    ]
+  },
+}

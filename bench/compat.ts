@@ -16,7 +16,6 @@ import { openSocket } from './socket.ts'
 const CLIENTS = 200
 const RATE_PER_SECOND = 600
 const TEXT = 'x'.repeat(1_100)
-const GOAL = 1.2
 /** Number of unmeasured rounds that warm up each server's JIT compiler. */
 const WARM_UP_ROUNDS = 4
 
@@ -117,7 +116,6 @@ function compat(
             name + ending,
             'CPU-s/1M',
             { ours: of(0), bare: of(at + 1) },
-            ending === '' ? GOAL : null,
           ),
         )
       } finally {

@@ -1,47 +1,47 @@
-// Compares shared documents with y-websocket's own server and with Hocuspocus. Each library has a
-// writing page and a reading page (see pages/), which share a text of 10,000 characters.
+// Compares shared documents with y-websocket and y-indexeddb, and with Hocuspocus. Each library has
+// a writing page and a reading page (see pages/), which share a text of 10,000 characters.
 
-import { fork } from 'node:child_process'
-import { once } from 'node:events'
-import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import * as Y from 'yjs'
 import { installFolder } from '../scripts/install-folder.ts'
-import { root } from '../scripts/paths.ts'
 import { seeded } from '../test/support/seeded-random.ts'
 import {
   type Benchmark,
   byName,
+  caveatsOf,
   inTurns,
   median,
   progress,
   QUICK,
+  type Row,
   samplesOf,
   sleep,
   together,
   WAYPOST,
   within,
 } from './benchmark.ts'
-import { openBrowser } from './browser.ts'
+import { openBrowser, openProfile } from './browser.ts'
 import { startEdgeForPages } from './deployed-edge.ts'
-import { Network } from './network.ts'
+import { BROADBAND } from './internet.ts'
 import type {} from './pages/editor.ts'
 import { serveSite } from './site.ts'
+import { openStage, pageOf, startCompetitor } from './stage.ts'
 
 const LIBRARIES = [WAYPOST, 'y-websocket', 'Hocuspocus'] as const
-type Library = (typeof LIBRARIES)[number]
+/** The Hocuspocus page stores nothing, so it has nothing to reopen. */
+const STORING = [WAYPOST, 'y-websocket'] as const
 type Actions = Awaited<typeof editor>
 
 const TEXT_LENGTH = 10_000
 /** A run is five seconds of typing, in which Waypost signs and stores one log entry. */
 const KEYSTROKES_PER_RUN = 25
 const KEYSTROKE_PAUSE_MS = 200
-const RELOADS_PER_RUN = 3
+const REOPENINGS_PER_RUN = 3
 /** Time for Waypost's first background sync to finish. */
 const SETTLE_MS = 4_000
+/** Time for a new tab's process to finish starting. */
+const NEW_TAB_MS = 200
 const ACTION_MS_MAX = 60_000
-
-const pageOf = (library: Library) => `document-${library.toLowerCase()}`
 
 function call<Name extends keyof Actions>(
   page: Page,
@@ -58,21 +58,6 @@ function call<Name extends keyof Actions>(
   )
 }
 
-async function startServer(stack: AsyncDisposableStack, library: Library): Promise<number> {
-  if (library === WAYPOST) return stack.use(await startEdgeForPages()).port
-  const child = fork(
-    join(root, 'bench', 'competitors', 'document-server.ts'),
-    [library.toLowerCase()],
-    {
-      stdio: ['ignore', 'ignore', 'inherit', 'ipc'],
-    },
-  )
-  stack.defer(() => void child.kill())
-  const [port] = await Promise.race([once(child, 'message'), once(child, 'exit').then(() => [])])
-  if (port === undefined) throw new Error(`the ${library} server exited while starting`)
-  return port
-}
-
 /**
  * Returns a Yjs update with the initial text, which was inserted in runs of 20 characters at random
  * positions.
@@ -85,16 +70,25 @@ function initialText(): number[] {
   return [...Y.encodeStateAsUpdate(doc)]
 }
 
-/**
- * Opens a writer and a reader for each library, and waits until both have the text. Only the
- * reader's connection is delayed.
- */
-async function openPairs(stack: AsyncDisposableStack, roundTripMs: number) {
+/** Lets the writer paste the text, and waits until the reader has received and stored it. */
+async function shareText(writer: Page, reader: Page): Promise<void> {
+  await call(reader, 'shownAt', 0)
+  await call(writer, 'paste', initialText())
+  await call(reader, 'shownAt', TEXT_LENGTH)
+  await Promise.all([call(reader, 'saved'), sleep(SETTLE_MS)])
+}
+
+/** Opens a writer and a reader for each library, on this machine and without TLS. */
+async function openPairs(stack: AsyncDisposableStack) {
   installFolder('bench/competitors')
-  const site = stack.use(await serveSite(LIBRARIES.map(pageOf)))
-  const ports = await byName(LIBRARIES, (library) => startServer(stack, library))
+  const site = stack.use(await serveSite(LIBRARIES.map((library) => pageOf('document', library))))
+  const ports = await byName(LIBRARIES, async (library) => {
+    return library === WAYPOST
+      ? stack.use(await startEdgeForPages()).port
+      : startCompetitor(stack, library)
+  })
+
   progress.show('opening the documents')
-  const network = stack.use(new Network({ roundTripMs }))
   const newPage = await openBrowser(stack)
   return byName(LIBRARIES, async (library) => {
     const pair = { writer: await newPage(), reader: await newPage(), receivedBytes: 0 }
@@ -104,22 +98,21 @@ async function openPairs(stack: AsyncDisposableStack, roundTripMs: number) {
         pair.receivedBytes += payload.length
       }),
     )
-    const url = `http://127.0.0.1:${site.port}/${pageOf(library)}/?name=text`
-    await writer.goto(`${url}&port=${ports[library]}`)
-    await reader.goto(`${url}&port=${await network.route(ports[library])}`)
-    await call(reader, 'shownAt', 0)
-    await call(writer, 'paste', initialText())
-    await call(reader, 'shownAt', TEXT_LENGTH)
-    await Promise.all([call(reader, 'saved'), sleep(SETTLE_MS)])
+
+    const query = `name=text&server=http://127.0.0.1:${ports[library]}`
+    const url = `http://127.0.0.1:${site.port}/${pageOf('document', library)}/?${query}`
+    await writer.goto(url)
+    await reader.goto(url)
+    await shareText(writer, reader)
     return pair
   })
 }
 
 export const typing: Benchmark = {
-  name: 'documents/typing',
+  name: 'typing',
   async run({ rounds }) {
     await using stack = new AsyncDisposableStack()
-    const pairs = await openPairs(stack, 0)
+    const pairs = await openPairs(stack)
     progress.show('warming up')
     await byName(LIBRARIES, (library) => call(pairs[library].writer, 'type', rounds * 50, 15))
     await call(pairs[WAYPOST].reader, 'saved')
@@ -146,14 +139,14 @@ export const typing: Benchmark = {
     }
     return [
       {
-        name: 'documents/typing/delay',
+        name: 'typing/delay',
         title: 'Keystroke to the other screen',
         unit: 'ms',
         samples: samplesOf(results, ({ delayMs }) => delayMs),
-        goals: [{ max: 1.1, relativeTo: 'y-websocket' }],
+        goals: [],
       },
       {
-        name: 'documents/typing/bytes',
+        name: 'typing/bytes',
         title: 'Data received for each keystroke',
         unit: 'bytes',
         samples: samplesOf(results, ({ bytes }) => bytes),
@@ -163,31 +156,55 @@ export const typing: Benchmark = {
   },
 }
 
-function reloading(name: string, where: string, roundTripMs: number): Benchmark {
-  return {
-    name,
-    async run(effort) {
-      await using stack = new AsyncDisposableStack()
-      const pairs = await openPairs(stack, roundTripMs)
-      const reload = async (library: Library) => {
-        const { reader } = pairs[library]
+export const reopening: Benchmark = {
+  name: 'reopen',
+  async run(effort) {
+    await using stack = new AsyncDisposableStack()
+    const { internet, urlOf } = await openStage(stack, 'document', STORING, BROADBAND)
+    const newWriter = await openBrowser(stack, await internet.launchOptions('host'))
+    const newTab = await openProfile(stack, await internet.launchOptions('guest'))
+    const query = { name: 'text' }
+
+    progress.show('opening the documents')
+    await byName(STORING, async (library) => {
+      await using writer = await newWriter()
+      await using reader = await newTab()
+      await writer.goto(urlOf(library, 'host', query))
+      await reader.goto(urlOf(library, 'guest', query))
+      await shareText(writer, reader)
+    })
+
+    /** Opens the document in a new tab, and returns how long the text took to appear. */
+    async function reopen(library: (typeof STORING)[number], isOffline: boolean): Promise<number> {
+      await using tab = await newTab()
+      await using _outage = isOffline ? await internet.disconnect(tab) : undefined
+      await sleep(NEW_TAB_MS)
+
+      await tab.goto(urlOf(library, 'guest', query))
+      return (await call(tab, 'shownAt', TEXT_LENGTH)) - (await call(tab, 'loadedAt'))
+    }
+
+    async function measure(name: string, title: string, isOffline: boolean): Promise<Row> {
+      const reopeningsPerRun = effort === QUICK ? 1 : REOPENINGS_PER_RUN
+      const samples = await inTurns(STORING, effort.rounds, async (library) => {
         const times: number[] = []
-        while (times.length < (effort === QUICK ? 1 : RELOADS_PER_RUN)) {
-          await reader.reload()
-          times.push(
-            (await call(reader, 'shownAt', TEXT_LENGTH)) - (await call(reader, 'loadedAt')),
-          )
-          // Lets the page finish its background work before the next measurement.
-          await sleep(250)
+        while (times.length < reopeningsPerRun) {
+          times.push(await reopen(library, isOffline))
         }
         return median(times)
-      }
-      const samples = await inTurns(LIBRARIES, effort.rounds, reload)
-      const goals = roundTripMs === 0 ? [{ max: 1, relativeTo: 'y-websocket' }] : []
-      return [{ name, title: `Reloading a document, ${where}`, unit: 'ms', samples, goals }]
-    },
-  }
-}
+      })
 
-export const reloadNear = reloading('documents/reload/near', 'same machine', 0)
-export const reloadFar = reloading('documents/reload/far', '40 ms to the server', 40)
+      const goals = [{ max: 1.2, relativeTo: 'y-websocket' }]
+      return { name, title, unit: 'ms', samples, goals, caveats: caveatsOf(internet.caveat) }
+    }
+
+    // Chromium caches a script's compiled code when it runs for the second time.
+    progress.show('warming up')
+    await byName(STORING, (library) => reopen(library, false))
+
+    return [
+      await measure('reopen/online', 'Reopening a document', false),
+      await measure('reopen/offline', 'Reopening a document offline', true),
+    ]
+  },
+}

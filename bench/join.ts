@@ -74,7 +74,7 @@ function joining(name: string, title: string, isNewVisitor: boolean): Benchmark 
           title,
           unit: 'CPU ms',
           samples,
-          goals: isNewVisitor ? [] : [{ max: 1.2, relativeTo: BARE }],
+          goals: [],
         },
       ]
     },

@@ -36,7 +36,6 @@ const LOADS = [
   {
     name: 'mail/one',
     title: 'Storing one message',
-    ratioMax: 1.5,
     messages: SINGLE_MESSAGES,
     async apply(send: Send) {
       for (let sent = 0; sent < SINGLE_MESSAGES; sent++)
@@ -46,7 +45,6 @@ const LOADS = [
   {
     name: 'mail/burst',
     title: `Storing one message of a burst of ${BURST_MESSAGES}`,
-    ratioMax: 0.5,
     messages: BURST_MESSAGES,
     apply: (send: Send) => Promise.all(Array.from({ length: BURST_MESSAGES }, send)),
   },
@@ -112,7 +110,7 @@ export const mail: Benchmark = {
     }
     for (const { apply } of LOADS) await apply(contestants[BARE].send)
     const rows: Row[] = []
-    for (const { name, title, ratioMax, messages, apply } of LOADS) {
+    for (const { name, title, messages, apply } of LOADS) {
       const samples = await inTurns([WAYPOST, BARE], rounds, async (contestant) => {
         const { pid, send } = contestants[contestant]
         return (await cpuCost(pid, () => apply(send))) / messages
@@ -122,7 +120,7 @@ export const mail: Benchmark = {
         title,
         unit: 'CPU ms',
         samples,
-        goals: [{ max: ratioMax, relativeTo: BARE }],
+        goals: [],
       })
     }
     return rows

@@ -32,6 +32,6 @@ export const idleMemory: Benchmark = {
         for (const side of SIDES) samples[side].push(grown[side]())
       })
     }
-    return [row('idle/memory', 'KB a socket', samples, 1.2)]
+    return [row('idle/memory', 'KB a socket', samples)]
   },
 }

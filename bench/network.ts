@@ -1,5 +1,5 @@
-// Simulates the network between a browser and the servers with local TCP proxies. Chromium's own
-// throttling cannot replace them, because it does not delay the messages on a WebSocket.
+// Delays TCP connections on the loopback interface with proxies. Chromium's own throttling cannot
+// replace them, because it does not delay the messages on a WebSocket.
 
 import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
@@ -45,14 +45,13 @@ export class Network implements Disposable {
 
   /**
    * Returns a port that reaches `port` through this network. A new connection costs a round trip
-   * for the TCP handshake. With `multiplexed` it does not, which imitates HTTP/2, where all of a
-   * page's files share one connection.
+   * for the TCP handshake.
    */
-  async route(port: number, { multiplexed = false } = {}): Promise<number> {
+  async route(port: number): Promise<number> {
     if (this.#roundTripMs === 0) return port
     const server = createServer((near) => {
       const far = connect(port, '127.0.0.1')
-      const handshakeMs = multiplexed ? 0 : this.#roundTripMs
+      const handshakeMs = this.#roundTripMs
       this.#forward(near, far, this.#up, performance.now() + handshakeMs + this.#roundTripMs / 2)
       this.#forward(far, near, this.#down, 0)
     })

@@ -175,7 +175,7 @@ async function saturation(traffic: Traffic, { roundMs }: Effort): Promise<Measur
   return measurement
 }
 
-function relay(name: string, goal: number, order: typeof inTurns, round: Round): Benchmark {
+function relay(name: string, order: typeof inTurns, round: Round): Benchmark {
   return {
     name,
     run: (effort) =>
@@ -187,12 +187,12 @@ function relay(name: string, goal: number, order: typeof inTurns, round: Round):
         // The first run warms up the JIT compiler, and is not counted.
         for (const side of SIDES) await saturation(traffic[side], QUICK)
         const samples = await order(SIDES, effort.rounds, (side) => round(traffic[side], effort))
-        return rowsOf(name, goal, samples)
+        return rowsOf(name, samples)
       }),
   }
 }
 
-function rowsOf(name: string, goal: number, samples: Readonly<Record<Side, Measurement[]>>): Row[] {
+function rowsOf(name: string, samples: Readonly<Record<Side, Measurement[]>>): Row[] {
   const of = (pick: (measurement: Measurement) => number) => ({
     ours: samples.ours.map(pick),
     bare: samples.bare.map(pick),
@@ -202,7 +202,6 @@ function rowsOf(name: string, goal: number, samples: Readonly<Record<Side, Measu
       name,
       'CPU-s/1M messages',
       of(({ cpuPerMillion }) => cpuPerMillion),
-      goal,
     ),
     row(
       `${name}/p50`,
@@ -217,5 +216,5 @@ function rowsOf(name: string, goal: number, samples: Readonly<Record<Side, Measu
   ]
 }
 
-export const relayLowLoad = relay('relay/low-load', 1.15, together, lowLoad)
-export const relaySaturation = relay('relay/saturation', 0.6, inTurns, saturation)
+export const relayLowLoad = relay('relay/low-load', together, lowLoad)
+export const relaySaturation = relay('relay/saturation', inTurns, saturation)

@@ -29,7 +29,8 @@ function deliveryOf(text: string) {
 async function addMember(): Promise<void> {
   const visitor = new Visitor()
   const waypost = await visitor.connect(Number(port), { joinTimeoutMs: JOIN_MS_MAX })
-  const joined = await visitor.does(() => waypost.join(room))
+  const presence = { name: `Member ${members.length}` }
+  const joined = await visitor.does(() => waypost.join(room, { presence }))
   members.push(joined)
   joined.channel<string>('chat').on('message', (text) => {
     const delivery = deliveryOf(text)

@@ -40,7 +40,7 @@ export type CrowdRequest =
   | { readonly kind: 'join' | 'greet' | 'settle' }
   | { readonly kind: 'receive'; readonly text: string }
 
-const ROOM = 'lobby'
+export const ROOM = 'lobby'
 const MESSAGES_PER_RUN = 5
 const STEP_MS_MAX = 120_000
 /** The crowd counts as idle when it uses less than this share of a core. */
@@ -91,7 +91,7 @@ function startGroup(stack: AsyncDisposableStack, port: number) {
   }
 }
 
-async function gather(stack: AsyncDisposableStack, port: number, members: number): Promise<Crowd> {
+export async function gather(stack: AsyncDisposableStack, port: number, members: number): Promise<Crowd> {
   const [neededBytes, usableBytes] = [members ** 2 * BYTES_PER_PAIR, 0.85 * totalmem()]
   if (neededBytes > usableBytes)
     throw new Error(

@@ -4,7 +4,7 @@
 
 import { once } from 'node:events'
 import { existsSync } from 'node:fs'
-import { createServer } from 'node:http'
+import { createServer, type OutgoingHttpHeaders } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { brotliCompressSync, gzipSync } from 'node:zlib'
@@ -21,12 +21,12 @@ interface File {
 
 export interface Site extends Disposable {
   readonly port: number
-  gzipBytesOf(path: string): number
 }
 
 const PACKAGE = join(dist, 'bench', 'package')
 const buildPackage = cached(() => writePackageScripts(PACKAGE))
-const built = new Set<string>()
+/** The scripts that each page needs before it can run, by the page's name. */
+const entries = new Map<string, readonly string[]>()
 const files = new Map<string, File>()
 
 function add(path: string, type: string, text: string): void {
@@ -68,24 +68,60 @@ async function buildPage(page: string): Promise<void> {
   const preloads = imports.map((path) => `<link rel="modulepreload" href="${path}">`).join('')
   const head = `<link rel="icon" href="data:,"><script type="module" src="${entry}"></script>${preloads}`
   add(`/${page}/`, 'text/html', `<!doctype html>${head}<body>`)
-  built.add(page)
+  entries.set(page, [entry!, ...imports])
 }
 
-/** Serves each page at `/NAME/`. */
+export async function buildPages(pages: readonly string[]): Promise<void> {
+  for (const page of pages.filter((each) => !entries.has(each))) {
+    await buildPage(page)
+  }
+}
+
+/** Returns 0 for anything that is not a file of a page. */
+export function gzipBytesOf(path: string): number {
+  return files.get(path)?.gzipBytes ?? 0
+}
+
+/** Returns the gzipped size of a page's entry and of everything that it imports statically. */
+export function entryBytesOf(page: string): number {
+  return entries.get(page)!.reduce((sum, path) => sum + gzipBytesOf(path), 0)
+}
+
+/** What the responses of HTTP/1.1 and HTTP/2 have in common. */
+interface Response {
+  writeHead(status: number, headers: OutgoingHttpHeaders): { end(body: Buffer): unknown }
+}
+
+/** Serves each page that has been built at `/NAME/`. Returns false for any other URL. */
+export function servePage(url: string, response: Response): boolean {
+  const file = files.get(url.replace(/\?.*/, ''))
+  if (file === undefined) {
+    return false
+  }
+
+  const headers = {
+    'Content-Type': file.type,
+    'Content-Encoding': 'br',
+    'Cache-Control': 'max-age=3600, immutable',
+  }
+  response.writeHead(200, headers).end(file.brotli)
+  return true
+}
+
+/** Serves the pages over plain HTTP, for benchmarks in which loading them is not measured. */
 export async function serveSite(pages: readonly string[]): Promise<Site> {
-  for (const page of pages) if (!built.has(page)) await buildPage(page)
+  await buildPages(pages)
   const server = createServer(({ url = '' }, response) => {
-    const file = files.get(url.replace(/\?.*/, ''))
-    if (file === undefined) return void response.writeHead(404).end()
-    const caching = { 'Cache-Control': 'max-age=3600, immutable' }
-    response
-      .writeHead(200, { 'Content-Type': file.type, 'Content-Encoding': 'br', ...caching })
-      .end(file.brotli)
+    if (!servePage(url, response)) {
+      response.writeHead(404).end()
+    }
   })
+
   await once(server.listen(0, '127.0.0.1'), 'listening')
   return {
     port: (server.address() as AddressInfo).port,
-    gzipBytesOf: (path) => files.get(path)?.gzipBytes ?? 0,
-    [Symbol.dispose]: () => void server.close(),
+    [Symbol.dispose]() {
+      server.close()
+    },
   }
 }

@@ -4,7 +4,7 @@
 
 import type { Page } from 'playwright-core'
 import type { Peer } from '../client/index.ts'
-import { type Benchmark, type Goal, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
+import { type Benchmark, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
 import { openBrowser } from './browser.ts'
 import { startEdgeForPages } from './deployed-edge.ts'
 import { bareWorker, startWorkerd } from './server.ts'
@@ -207,7 +207,6 @@ function stream(
   path: Path,
   title: string,
   baselines: Record<string, Transfer>,
-  goal: Goal,
 ): Benchmark {
   const name = `stream/${path}`
   const transfers: Record<string, Transfer> = { [WAYPOST]: ours, ...baselines }
@@ -234,7 +233,7 @@ function stream(
           bytes
         )
       })
-      return [{ name, title, unit: 'ms', samples, goals: [goal] }]
+      return [{ name, title, unit: 'ms', samples, goals: [] }]
     },
   }
 }
@@ -243,12 +242,9 @@ export const streamRelay = stream(
   'relay',
   'Streaming 10 MB over the relay',
   { 'bare sockets': bare, 'cipher alone': encrypted },
-  { max: 1.35, relativeTo: 'bare sockets' },
 )
-// The goal is 90% of the bare throughput, which means at most 10/9 of its time.
 export const streamDirect = stream(
   'direct',
   'Streaming 10 MB over a direct connection',
   { 'data channel': bare },
-  { max: 1.11, relativeTo: 'data channel' },
 )

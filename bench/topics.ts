@@ -125,6 +125,6 @@ export const topicFanOut: Benchmark = {
         ours: await audience(servers.ours, size),
       }
       const samples = await inTurns(SIDES, effort.rounds, (side) => rounds[side]())
-      return [row('topic/fan-out', 'CPU-s/1M deliveries', samples, 1.05)]
+      return [row('topic/fan-out', 'CPU-s/1M deliveries', samples)]
     }),
 }

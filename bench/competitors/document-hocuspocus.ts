@@ -3,6 +3,6 @@
 import { HocuspocusProvider } from '@hocuspocus/provider'
 import { run } from '../pages/editor.ts'
 
-run(async (port, name) => ({
-  doc: new HocuspocusProvider({ url: `ws://127.0.0.1:${port}`, name }).document,
+run(async (server, name) => ({
+  doc: new HocuspocusProvider({ url: server.replace('http', 'ws'), name }).document,
 }))

@@ -4,20 +4,20 @@
 import { PartySocket } from 'partysocket'
 import { run } from './chat.ts'
 
-const enter = (port: string, room: string) =>
-  new PartySocket({ host: `127.0.0.1:${port}`, party: 'chat', room })
+const enter = (room: string) =>
+  new PartySocket({ host: location.host, protocol: 'wss', party: 'chat', room })
 
 run({
-  async host(port, room) {
-    const socket = enter(port, room)
+  async host(room) {
+    const socket = enter(room)
     socket.addEventListener('message', () => socket.send('Welcome'))
     await new Promise((resolve) => socket.addEventListener('open', resolve))
     return () => socket.close()
   },
-  async join(port, room, { answered }) {
-    const socket = enter(port, room)
+
+  async join(room, { answered }) {
+    const socket = enter(room)
     socket.addEventListener('message', answered)
-    // partysocket queues the message until the socket is open.
-    return () => socket.send('Hello')
+    socket.send('Hello') // partysocket queues the message until the socket is open.
   },
 })

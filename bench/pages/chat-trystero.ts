@@ -1,35 +1,23 @@
-// A chat with Trystero's torrent strategy, which finds peers through a WebTorrent tracker.
+// A chat with Trystero.
 
-import { joinRoom } from '@trystero-p2p/torrent'
 import { run } from './chat.ts'
-
-const enter = (port: string, room: string) =>
-  joinRoom(
-    {
-      appId: 'bench',
-      relayConfig: { urls: [`ws://127.0.0.1:${port}`] },
-      rtcConfig: { iceServers: [] },
-    },
-    room,
-  )
+import { announced, enter, peerJoined } from './trystero.ts'
 
 run({
-  async host(port, name) {
-    const room = enter(port, name)
+  async host(name) {
+    const room = enter(name)
     const chat = room.makeAction<string>('chat', {
-      onMessage: (): void => void chat.send('Welcome'),
+      onMessage: (): Promise<void> => chat.send('Welcome'),
     })
-    // Trystero has no event for having reached the tracker, so allow enough time for that.
-    await new Promise((resolve) => setTimeout(resolve, 600))
+    await announced()
     return () => room.leave()
   },
-  async join(port, name, { answered, direct }) {
-    const room = enter(port, name)
+
+  async join(name, { answered, direct }) {
+    const room = enter(name)
     const chat = room.makeAction<string>('chat', { onMessage: answered })
-    await new Promise((resolve) => {
-      room.onPeerJoin = resolve
-    })
+    await peerJoined(room)
     direct()
-    return () => chat.send('Hello')
+    await chat.send('Hello')
   },
 })

@@ -4,17 +4,25 @@ import { connect } from '../../client/index.ts'
 import { run } from './chat.ts'
 
 run({
-  async host(port, name) {
-    const waypost = await connect(`http://127.0.0.1:${port}/edge`)
-    const chat = (await waypost.join(name, { presence: { name: 'Host' } })).channel('chat')
-    chat.on('message', () => void chat.send('Welcome'))
+  async host(name) {
+    const connecting = connect('/edge')
+    const room = await connecting.join(name, { presence: { name: 'Host' } })
+    const chat = room.channel('chat')
+    chat.on('message', () => chat.send('Welcome'))
+
+    const waypost = await connecting
     return () => waypost.close()
   },
-  async join(port, name, { answered, direct }) {
-    const waypost = await connect(`http://127.0.0.1:${port}/edge`)
-    waypost.on('status', ({ links }) => links.some(({ via }) => via === 'direct') && direct())
-    const chat = (await waypost.join(name, { presence: { name: 'Guest' } })).channel('chat')
+
+  async join(name, { answered, direct }) {
+    const connecting = connect('/edge')
+    const room = await connecting.join(name, { presence: { name: 'Guest' } })
+    const chat = room.channel('chat')
     chat.on('message', answered)
-    return () => chat.send('Hello')
+    const sent = chat.send('Hello')
+
+    const waypost = await connecting
+    waypost.on('status', ({ links }) => links.some(({ via }) => via === 'direct') && direct())
+    await sent
   },
 })

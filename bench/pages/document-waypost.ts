@@ -5,7 +5,7 @@ import { openDocument } from '../../client/documents/index.ts'
 import { connect } from '../../client/index.ts'
 import { run } from './editor.ts'
 
-run(async (port, name) => {
-  const waypost = await connect(`http://127.0.0.1:${port}/edge`, { identity: 'me' })
+run(async (server, name) => {
+  const waypost = await connect(`${server}/edge`, { identity: 'me' })
   return openDocument(waypost, name, { password: 'correct horse' })
 })

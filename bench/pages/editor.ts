@@ -68,7 +68,8 @@ function actionsFor(shared: SharedDocument) {
 }
 
 /** Opens the document that the query string names. */
-export function run(open: (port: string, name: string) => Promise<SharedDocument>): void {
-  const { port = '', name = '' } = Object.fromEntries(new URLSearchParams(location.search))
-  globalThis.editor = open(port, name).then(actionsFor)
+export function run(open: (server: string, name: string) => Promise<SharedDocument>): void {
+  const query = Object.fromEntries(new URLSearchParams(location.search))
+  const { server = location.origin, name = '' } = query
+  globalThis.editor = open(server, name).then(actionsFor)
 }

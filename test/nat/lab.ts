@@ -14,7 +14,8 @@ import { pageSdk } from '../support/browser.ts'
 
 const EMULATOR = join(import.meta.dirname, 'emulator')
 const NATLAB = join(EMULATOR, 'natlab')
-const SERVER = '198.51.100.10'
+export const SERVER = '198.51.100.10'
+export const STUN_SERVERS = ['198.51.100.20', '198.51.100.21']
 const EDGE = `http://${SERVER}:8787`
 const PAGES = `http://${SERVER}:8788`
 const EDGE_START_MS_MAX = 90_000
@@ -90,6 +91,14 @@ export async function natlab(...args: string[]): Promise<string> {
   return stdout.trim()
 }
 
+/** Returns the options with which Playwright starts Chromium in a client's network. */
+export async function launcherIn(client: string) {
+  return {
+    executablePath: join(EMULATOR, 'chromium-in'),
+    env: { ...process.env, NATLAB_CLIENT: client, NATLAB_CHROMIUM: await findBrowser() },
+  }
+}
+
 export class Lab {
   readonly #folder = mkdtempSync(join(tmpdir(), 'waypost-nat-'))
   readonly #children: ChildProcess[] = []
@@ -130,14 +139,10 @@ export class Lab {
    */
   async page(client: string): Promise<Page> {
     const profile = mkdtempSync(join(this.#folder, 'profile-'))
+    const { executablePath, env } = await launcherIn(client)
     const context = await chromium.launchPersistentContext(profile, {
-      executablePath: join(EMULATOR, 'chromium-in'),
-      env: {
-        ...process.env,
-        NATLAB_CLIENT: client,
-        NATLAB_CHROMIUM: await findBrowser(),
-        TMPDIR: this.#folder,
-      } as Record<string, string>,
+      executablePath,
+      env: { ...env, TMPDIR: this.#folder },
       args: [
         '--headless=new',
         '--no-sandbox',

@@ -66,7 +66,7 @@ const INSECURE_HOST = 'phone.test'
 
 export const startChromium = async (): Promise<Browser> => chromium.launch(await launchOptions())
 
-async function launchOptions() {
+export async function launchOptions() {
   return {
     executablePath: await browserPath(),
     args: [
@@ -257,7 +257,7 @@ export async function losesLock(page: Page, part: string): Promise<void> {
 }
 
 /** Runs in the page before any other script. */
-function blockWebrtc(): void {
+export function blockWebrtc(): void {
   globalThis.RTCPeerConnection = class extends RTCPeerConnection {
     constructor(configuration?: RTCConfiguration) {
       super({ ...configuration, iceTransportPolicy: 'relay' })

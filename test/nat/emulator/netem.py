@@ -3,7 +3,7 @@
 This replaces tc's netem, which the kernels of many containers lack. The core router puts the connection's packets into two netfilter
 queues. This program reads their headers over netlink, and tells the kernel to drop each packet or to forward it once it is due.
 
-Usage: netem.py UPSTREAM_QUEUE DOWNSTREAM_QUEUE [delay=MS] [jitter=MS] [loss=PERCENT] [rate=KBIT]
+Usage: netem.py UPSTREAM_QUEUE DOWNSTREAM_QUEUE [delay=MS] [jitter=MS] [loss=PERCENT] [rate=KBIT] [uprate=KBIT]
 """
 import heapq
 import random
@@ -65,7 +65,9 @@ class Direction:
 
 
 def main(queues, settings):
-    directions = {queue: Direction(**settings) for queue in queues}
+    upstream, downstream = queues
+    uprate = settings.pop("uprate", settings.get("rate", 0))
+    directions = {upstream: Direction(**{**settings, "rate": uprate}), downstream: Direction(**settings)}
     netlink = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
     netlink.setsockopt(socket.SOL_SOCKET, 33, 16 << 20)  # SO_RCVBUFFORCE
     netlink.setsockopt(270, 5, 1)  # SOL_NETLINK, NETLINK_NO_ENOBUFS
