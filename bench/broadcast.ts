@@ -84,11 +84,7 @@ class Audience {
   }
 }
 
-function broadcast(
-  name: string,
-  order: typeof inTurns,
-  round: 'idle' | 'load',
-): Benchmark {
+function broadcast(name: string, order: typeof inTurns, round: 'idle' | 'load'): Benchmark {
   return {
     name,
     run: (effort) =>

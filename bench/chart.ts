@@ -1,79 +1,93 @@
-// Draws results as an SVG bar chart with one panel for each quantity. A bar shows the median, and
-// its whisker shows the range of the runs.
+// Draws the headline results as one SVG chart. Each bar is the median ratio of Waypost to a
+// competitor, and its whisker is the range of the runs. The scale is logarithmic, so that half the
+// time and twice the time are equally long bars.
 
 import { median } from './benchmark.ts'
-import { formatNumber } from './report.ts'
+import { formatRatio } from './report.ts'
 
-export interface Panel {
+export interface Bar {
   readonly title: string
-  readonly unit: string
-  readonly bars: readonly {
-    readonly label: string
-    readonly values: readonly number[]
-    readonly isOurs: boolean
-  }[]
+  readonly competitor: string
+  readonly ratios: readonly number[]
 }
 
 /** The chart is narrow, so that its text stays readable on a phone. */
 const WIDTH = 480
 const MARGIN = 16
-const LABEL_WIDTH = 104
-const VALUE_WIDTH = 96
-const TITLE_HEIGHT = 26
-const BAR_PITCH = 22
+const HEADER_HEIGHT = 44
+const ROW_HEIGHT = 44
 const BAR_HEIGHT = 14
+/** The bars lie to the right of their values. */
+const PLOT_LEFT = 190
+const PLOT_WIDTH = WIDTH - PLOT_LEFT - MARGIN
 
 /**
  * The chart has its own background, so it is also readable on a page whose theme differs from the
  * system's.
  */
 const STYLE = `
-svg { --paper: #ffffff; --ink: #1f2328; --ours: #3b82f6; --theirs: #b6bec8; font: 14px system-ui, sans-serif }
-@media (prefers-color-scheme: dark) { svg { --paper: #161b22; --ink: #e6edf3; --ours: #3b82f6; --theirs: #57606a } }
+svg { --paper: #ffffff; --ink: #1f2328; --faint: #59636e; --track: #eff2f5; --win: #3b82f6; --loss: #e8833a; font: 14px system-ui, sans-serif }
+@media (prefers-color-scheme: dark) { svg { --paper: #161b22; --ink: #e6edf3; --faint: #9198a1; --track: #262c36; --loss: #d9742b } }
 text { fill: var(--ink) }
-path { stroke: var(--ink) }
-.title { font-weight: 600 }
+path { stroke: var(--ink); fill: none }
+.strong { font-weight: 600 }
+.faint { fill: var(--faint) }
 .paper { fill: var(--paper) }
-.ours { fill: var(--ours) }
-.theirs { fill: var(--theirs) }
+.track { fill: var(--track) }
+.win { fill: var(--win) }
+.loss { fill: var(--loss) }
 `
+
+type Scale = (ratio: number) => number
 
 const escapeXml = (text: string) => text.replaceAll('&', '&amp;').replaceAll('<', '&lt;')
 
-function drawPanel({ title, unit, bars }: Panel, top: number): string[] {
-  const left = MARGIN + LABEL_WIDTH
-  const highest = Math.max(...bars.flatMap(({ values }) => values))
-  const xOf = (value: number) =>
-    Math.round(left + (value / highest) * (WIDTH - left - VALUE_WIDTH - MARGIN))
-  const drawn = bars.flatMap(({ label, values, isOurs }, index) => {
-    const y = top + TITLE_HEIGHT + index * BAR_PITCH
-    const [low, high, middle] = [
-      xOf(Math.min(...values)),
-      xOf(Math.max(...values)),
-      y + BAR_HEIGHT / 2,
-    ]
-    const width = Math.max(1, xOf(median(values)) - left)
-    return [
-      `<text x="${MARGIN}" y="${y + 12}">${escapeXml(label)}</text>`,
-      `<rect class="${isOurs ? 'ours' : 'theirs'}" x="${left}" y="${y}" width="${width}" height="${BAR_HEIGHT}"/>`,
-      ...(high > low
-        ? [`<path d="M${low} ${middle - 3}v6m0 -3H${high}m0 -3v6" fill="none"/>`]
-        : []),
-      `<text x="${high + 6}" y="${y + 12}">${formatNumber(median(values))} ${escapeXml(unit)}</text>`,
-    ]
-  })
-  return [`<text class="title" x="${MARGIN}" y="${top + 14}">${escapeXml(title)}</text>`, ...drawn]
+/** The scale leaves room for the header's words on both sides of a tie. */
+function scaleFor(bars: readonly Bar[]): Scale {
+  const ratios = bars.flatMap((bar) => bar.ratios)
+  const lowest = Math.log(Math.min(0.5, ...ratios))
+  const highest = Math.log(Math.max(2, ...ratios))
+  const left = Math.min(lowest, -highest / 2)
+  const right = Math.max(highest, -lowest / 2)
+
+  return (ratio) => Math.round(PLOT_LEFT + ((Math.log(ratio) - left) / (right - left)) * PLOT_WIDTH)
 }
 
-export function drawChart(title: string, panels: readonly Panel[]): string {
-  const elements: string[] = []
-  let height = MARGIN
-  for (const panel of panels) {
-    elements.push(...drawPanel(panel, height))
-    height += TITLE_HEIGHT + panel.bars.length * BAR_PITCH + MARGIN / 2
+function drawBar({ title, competitor, ratios }: Bar, top: number, xOf: Scale): string[] {
+  const ratio = median(ratios)
+  const y = top + 20
+  const box = (kind: string, x: number, width: number) =>
+    `<rect class="${kind}" x="${x}" y="${y}" width="${width}" height="${BAR_HEIGHT}"/>`
+
+  const value = `<tspan class="strong">${formatRatio(ratio)} ×</tspan> ${escapeXml(competitor)}`
+  const elements = [
+    `<text class="faint" x="${MARGIN}" y="${top + 13}">${escapeXml(title)}</text>`,
+    `<text x="${MARGIN}" y="${y + 12}">${value}</text>`,
+    box('track', PLOT_LEFT, PLOT_WIDTH),
+    box(ratio <= 1 ? 'win' : 'loss', xOf(Math.min(ratio, 1)), Math.abs(xOf(ratio) - xOf(1))),
+    `<path d="M${xOf(1)} ${y - 2}v${BAR_HEIGHT + 4}"/>`,
+  ]
+
+  const low = xOf(Math.min(...ratios))
+  const high = xOf(Math.max(...ratios))
+  if (high > low) {
+    elements.push(`<path d="M${low} ${y + BAR_HEIGHT / 2 - 3}v6m0 -3H${high}m0 -3v6"/>`)
   }
+  return elements
+}
+
+export function drawChart(description: string, bars: readonly Bar[]): string {
+  const xOf = scaleFor(bars)
+  const height = HEADER_HEIGHT + bars.length * ROW_HEIGHT + MARGIN / 2
+  const elements = [
+    `<text class="strong" x="${MARGIN}" y="28">Waypost needs</text>`,
+    `<text x="${xOf(1) - 8}" y="28" text-anchor="end">← less</text>`,
+    `<text x="${xOf(1) + 8}" y="28">more →</text>`,
+    ...bars.flatMap((bar, index) => drawBar(bar, HEADER_HEIGHT + index * ROW_HEIGHT, xOf)),
+  ]
+
   return `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${height}" viewBox="0 0 ${WIDTH} ${height}" role="img">
-<title>${escapeXml(title)}</title>
+<title>${escapeXml(description)}</title>
 <style>${STYLE}</style>
 <rect class="paper" width="${WIDTH}" height="${height}" rx="8"/>
 ${elements.join('\n')}

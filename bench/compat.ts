@@ -112,11 +112,7 @@ function compat(
           samples.push(await round(all, roundMs))
         const of = (server: number) => samples.slice(-rounds).map((each) => each[server]!)
         return Object.keys(others).map((ending, at) =>
-          row(
-            name + ending,
-            'CPU-s/1M',
-            { ours: of(0), bare: of(at + 1) },
-          ),
+          row(name + ending, 'CPU-s/1M', { ours: of(0), bare: of(at + 1) }),
         )
       } finally {
         for (const { server } of all) await server.stop()

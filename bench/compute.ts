@@ -11,11 +11,7 @@ import { type Benchmark, type Row, row } from './benchmark.ts'
 
 const PAGES = 8
 const LENGTH = 1_000_000
-const GOALS = [
-  { compress: false, time: 1.1, bytes: 1.02 },
-  { compress: 'int8', time: 0.5, bytes: 0.26 },
-  { compress: 'top', time: null, bytes: 0.021 },
-] as const
+const COMPRESSIONS = [false, 'int8', 'top'] as const
 
 declare global {
   var bareRing: Record<'next' | 'previous', { pc: RTCPeerConnection; channel: RTCDataChannel }>
@@ -115,7 +111,7 @@ async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top'
 }
 
 async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> {
-  const variants = ['bare', ...GOALS.map(({ compress }) => compress)] as const
+  const variants = ['bare', ...COMPRESSIONS] as const
   const results = new Map(
     variants.map((variant) => [variant, [] as Awaited<ReturnType<typeof average>>[]]),
   )
@@ -133,13 +129,12 @@ async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> 
       .slice(1)
       .map((result) => result[metric]),
   })
-  return GOALS.flatMap(({ compress, time, bytes }) => [
-    row(`compute/average/${compress || 'exact'}`, 'ms', samples(compress, 'ms'), time),
+  return COMPRESSIONS.flatMap((compress) => [
+    row(`compute/average/${compress || 'exact'}`, 'ms', samples(compress, 'ms')),
     row(
       `compute/average/${compress || 'exact'}/bytes`,
       'MB a peer',
       samples(compress, 'megabytes'),
-      bytes,
     ),
   ])
 }
@@ -152,7 +147,7 @@ async function tasks([page]: readonly Page[]): Promise<Row> {
       return performance.now() - startedMs
     }, count)
   await map(4 * PAGES) // Starts the workers.
-  return row('compute/map', 'ms', { ours: [await map(1_000)], bare: [(1_000 * 50) / PAGES] }, 1.15)
+  return row('compute/map', 'ms', { ours: [await map(1_000)], bare: [(1_000 * 50) / PAGES] })
 }
 
 const inPages: Benchmark = {
@@ -187,8 +182,8 @@ const simulated: Benchmark = {
       )
       const large = seeds.map((seed) => roundMs(64, compress, LENGTH / 4, seed))
       return [
-        row(`${name}/lost-peer`, 'ms', { ours: lost, bare }, 2),
-        row(`${name}/64-peers`, 'ms', { ours: large, bare }, 2.5),
+        row(`${name}/lost-peer`, 'ms', { ours: lost, bare }),
+        row(`${name}/64-peers`, 'ms', { ours: large, bare }),
       ]
     })
   },

@@ -33,20 +33,19 @@ export const deployedWorker = cached(async (): Promise<Worker> => {
         Object.entries(config.vars).map(([name, value]) => [name, String(value)]),
       ),
       PASS_SECRET: randomBytes(32).toString('base64url'),
-      // The default STUN servers are on the internet. No contestant gets any.
+      // The default STUN servers are on the internet.
       ICE_SERVERS: '[]',
     },
   }
 })
 
-/**
- * Starts the edge for browser pages. They all have the same address, so it gets as many free passes
- * as separate visitors would.
- */
+/** All pages have the same address, so it gets as many free passes as separate visitors would. */
+export const SETTINGS_FOR_PAGES = { FREE_PASSES_PER_HOUR: '1000000' }
+
 export async function startEdgeForPages(settings: Worker['settings'] = {}): Promise<Workerd> {
   const worker = await deployedWorker()
   return startWorkerd({
     ...worker,
-    settings: { ...worker.settings, FREE_PASSES_PER_HOUR: '1000000', ...settings },
+    settings: { ...worker.settings, ...SETTINGS_FOR_PAGES, ...settings },
   })
 }

@@ -11,6 +11,7 @@ import { SERVER } from '../test/nat/lab.ts'
 import { cached } from './benchmark.ts'
 import { servePage } from './site.ts'
 
+const PROXY_HEADERS = { 'x-forwarded-proto': 'https' }
 /** HTTP/2 forbids these headers of HTTP/1.1. */
 const CONNECTION_HEADERS = ['connection', 'keep-alive', 'transfer-encoding']
 
@@ -52,7 +53,7 @@ export async function createFront(stack: AsyncDisposableStack, port: number): Pr
 
 function forwardRequest(request: Http2ServerRequest, response: Http2ServerResponse, port: number) {
   const ordinary = Object.entries(request.headers).filter(([name]) => !name.startsWith(':'))
-  const headers = { host: request.authority, ...Object.fromEntries(ordinary) }
+  const headers = { host: request.authority, ...Object.fromEntries(ordinary), ...PROXY_HEADERS }
   const { url: path, method } = request
 
   const forwarded = send({ host: '127.0.0.1', port, path, method, headers }, (answer) => {
@@ -72,7 +73,9 @@ function forwardRequest(request: Http2ServerRequest, response: Http2ServerRespon
 
 function forwardWebSocket({ url, headers }: IncomingMessage, browser: Socket, port: number) {
   const server = connect({ host: '127.0.0.1', port, noDelay: true })
-  const lines = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`)
+  const lines = Object.entries({ ...headers, ...PROXY_HEADERS }).map(
+    ([name, value]) => `${name}: ${value}\r\n`,
+  )
   server.write(`GET ${url} HTTP/1.1\r\n${lines.join('')}\r\n`)
 
   // If either side fails, both are closed, which is all that a proxy can do about it.

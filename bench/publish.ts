@@ -1,4 +1,4 @@
-// Records rows in results.json, and generates the tables and charts of docs/benchmarks.md from that
+// Records rows in results.json, and generates the tables and the chart of docs/benchmarks.md from that
 // file. `node bench/publish.ts` regenerates them without measuring anything.
 
 import { execFileSync } from 'node:child_process'

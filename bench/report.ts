@@ -10,7 +10,7 @@ import { type Goal, median, type Row, WAYPOST } from './benchmark.ts'
 export const formatNumber = (value: number) =>
   value >= 99.95 || value === 0 ? Math.round(value).toLocaleString('en-US') : value.toPrecision(3)
 
-const formatRatio = (value: number) => value.toFixed(value < 10 ? 2 : 1)
+export const formatRatio = (value: number) => value.toFixed(value < 10 ? 2 : 1)
 
 /** Returns the median, followed by the lowest and the highest value unless they are the same. */
 export function summarize(values: readonly number[], unit: string, format = formatNumber): string {
@@ -40,15 +40,19 @@ export function describeGoal({ unit }: Row, { max, relativeTo }: Goal): string {
   return `at most ${max.toLocaleString('en-US')} ${relativeTo === undefined ? unit : `× ${relativeTo}`}`
 }
 
+const NAME_WIDTH = 24
+
 export function formatRow(row: Row): string {
   const contestants = Object.entries(row.samples).map(([name, values]) => {
     const ratio = name === WAYPOST ? '' : `ratio ${summarizeRatios(row, name)}`
-    return `${name.padEnd(15)}${summarize(values, row.unit).padEnd(31)} ${ratio}`.trimEnd()
+    return `${name.padEnd(NAME_WIDTH)}${summarize(values, row.unit).padEnd(31)} ${ratio}`.trimEnd()
   })
   const goals = row.goals.map(
     (goal) =>
-      `${'goal'.padEnd(15)}${describeGoal(row, goal).padEnd(31)} ${isMet(row, goal) ? 'met' : 'MISSED'}`,
+      `${'goal'.padEnd(NAME_WIDTH)}${describeGoal(row, goal).padEnd(31)} ${isMet(row, goal) ? 'met' : 'MISSED'}`,
   )
+  const unable = (row.unable ?? []).map((name) => `${name.padEnd(NAME_WIDTH)}cannot connect`)
+  const caveats = (row.caveats ?? []).map((caveat) => `Measured ${caveat}.`)
   const heading = row.title === row.name ? row.name : `${row.name}: ${row.title}`
-  return `${[heading, ...contestants, ...goals].join('\n  ')}\n`
+  return `${[heading, ...contestants, ...unable, ...goals, ...caveats].join('\n  ')}\n`
 }

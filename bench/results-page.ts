@@ -1,13 +1,15 @@
 // Renders the generated parts of docs/benchmarks.md. The page asks for them with a pair of
 // comments, of which the first names the section and the rows that belong in it:
-// `<!-- results edge: mail join -->` … `<!-- end -->`.
+// `<!-- results edge: mail join -->` … `<!-- end -->`. The section `headline` also fills the chart,
+// which the README shows too.
 
 import { formatMarkdown } from '../scripts/format/markdown.ts'
 import { type Row, WAYPOST } from './benchmark.ts'
-import { drawChart, type Panel } from './chart.ts'
-import { describeGoal, isMet, summarize, summarizeRatios } from './report.ts'
+import { type Bar, drawChart } from './chart.ts'
+import { describeGoal, isMet, ratiosTo, summarize, summarizeRatios } from './report.ts'
 
 export const PAGE = 'docs/benchmarks.md'
+export const CHART = 'docs/images/benchmarks/headline.svg'
 export const RESULTS = 'bench/results.json'
 
 export interface Result extends Row {
@@ -16,64 +18,63 @@ export interface Result extends Row {
   readonly machine: string
 }
 
-interface Section {
-  readonly table: readonly (readonly string[])[]
-  readonly panels: readonly Panel[]
-}
+type Table = readonly (readonly string[])[]
 
 const SECTION = /(<!-- results (\w+): (.*?) -->).*?(?=<!-- end -->)/gs
 
-function comparisons(rows: readonly Row[]): Section {
+function comparisons(rows: readonly Row[]): Table {
+  const hasGoals = rows.some(({ goals }) => goals.length > 0)
   const lines = rows.map((row) => {
-    const others = Object.entries(row.samples).filter(([name]) => name !== WAYPOST)
-    return [
-      row.title,
-      summarize(row.samples[WAYPOST]!, row.unit),
-      others
-        .map(
-          ([name, values]) =>
-            `${name}: ${summarize(values, row.unit)}, ratio ${summarizeRatios(row, name)}`,
-        )
-        .join('<br>'),
-      row.goals
-        .map((goal) => `${describeGoal(row, goal)}: ${isMet(row, goal) ? 'met' : '**missed**'}`)
-        .join('<br>'),
+    const caveats = (row.caveats ?? []).map((caveat) => `**Measured ${caveat}.**`)
+    const others = competitorsOf(row).map((name) => {
+      return `${name}: ${summarize(row.samples[name]!, row.unit)}, ratio ${summarizeRatios(row, name)}`
+    })
+    const unable = (row.unable ?? []).map((name) => `${name}: cannot connect`)
+    const goals = row.goals.map((goal) => {
+      return `${describeGoal(row, goal)}: ${isMet(row, goal) ? 'met' : '**missed**'}`
+    })
+
+    const cells = [
+      [row.title, ...caveats],
+      [summarize(row.samples[WAYPOST]!, row.unit)],
+      [...others, ...unable],
+      ...(hasGoals ? [goals] : []),
     ]
+    return cells.map((cell) => cell.join('<br>'))
   })
-  const panels = rows.map(({ title, unit, samples }) => ({
-    title,
-    unit,
-    bars: Object.entries(samples).map(([label, values]) => ({
-      label,
-      values,
-      isOurs: label === WAYPOST,
-    })),
-  }))
-  return { table: [['', WAYPOST, 'Others', 'Goal'], ...lines], panels }
+  return [['', WAYPOST, 'Others', ...(hasGoals ? ['Goal'] : [])], ...lines]
+}
+
+function competitorsOf({ samples }: Row): string[] {
+  return Object.keys(samples).filter((name) => name !== WAYPOST)
+}
+
+/**
+ * Compares each row that has a goal with its first competitor. The edge's CPU time is left out,
+ * because its baseline is not another library.
+ */
+function barsOf(rows: readonly Row[]): Bar[] {
+  const charted = rows.filter(({ goals, unit }) => goals.length > 0 && unit !== 'CPU ms')
+  return charted.map((row) => {
+    const competitor = competitorsOf(row)[0]!
+    const title = row.caveats?.length ? `${row.title} (simplified setup)` : row.title
+    return { title, competitor, ratios: ratiosTo(row, competitor) }
+  })
 }
 
 /**
  * Scaling rows are named `scaling/SIZE/METRIC`. The table has a line for each metric, and a column
  * for each size.
  */
-function growth(rows: readonly Row[]): Section {
+function growth(rows: readonly Row[]): Table {
   const sizeOf = ({ name }: Row) => Number(name.split('/')[1])
   const labelOf = (row: Row) => `${sizeOf(row).toLocaleString('en-US')} peers`
   const sorted = rows.toSorted((a, b) => sizeOf(a) - sizeOf(b))
-  const panels = [...Map.groupBy(sorted, ({ title }) => title)].map(([title, sizes]) => ({
+  const lines = [...Map.groupBy(sorted, ({ title }) => title)].map(([title, sizes]) => [
     title,
-    unit: sizes[0]!.unit,
-    bars: sizes.map((row) => ({
-      label: labelOf(row),
-      values: row.samples[WAYPOST]!,
-      isOurs: true,
-    })),
-  }))
-  const lines = panels.map(({ title, unit, bars }) => [
-    title,
-    ...bars.map(({ values }) => summarize(values, unit)),
+    ...sizes.map(({ samples, unit }) => summarize(samples[WAYPOST]!, unit)),
   ])
-  return { table: [['', ...new Set(sorted.map(labelOf))], ...lines], panels }
+  return [['', ...new Set(sorted.map(labelOf))], ...lines]
 }
 
 function provenance(results: readonly Result[]): string {
@@ -91,25 +92,29 @@ function provenance(results: readonly Result[]): string {
   return sentences.join('\n')
 }
 
-/** Returns the contents of the page and its charts by path, and the results that they show. */
+/** Returns the contents of the page and its chart by path, and the results that they show. */
 export function renderPage(page: string, results: readonly Result[]) {
   const files = new Map<string, string>()
   const shown: Result[] = []
+
   const rendered = page.replaceAll(SECTION, (_, opening: string, id: string, names: string) => {
     const rows = names
       .split(' ')
       .flatMap((wanted) => results.filter(({ name }) => `${name}/`.startsWith(`${wanted}/`)))
-    if (rows.length === 0) return `${opening}\n\nNo results have been published yet.\n\n`
+    if (id === 'headline') {
+      files.set(
+        CHART,
+        drawChart("Waypost's time and size relative to other libraries", barsOf(rows)),
+      )
+    }
+    if (rows.length === 0) {
+      return `${opening}\n\nNo results have been published yet.\n\n`
+    }
+
     shown.push(...rows)
-    const { table, panels } = id === 'scaling' ? growth(rows) : comparisons(rows)
-    const [head = [], ...body] = table
+    const [head = [], ...body] = id === 'scaling' ? growth(rows) : comparisons(rows)
     const lines = [head, head.map(() => '---'), ...body].map((cells) => `| ${cells.join(' | ')} |`)
-    const [image, description] = [
-      `images/benchmarks/${id}.svg`,
-      'Bar charts of the results in the following table',
-    ]
-    files.set(`docs/${image}`, drawChart(description, panels))
-    return `${opening}\n\n![${description}](${image})\n\n${lines.join('\n')}\n\n${provenance(rows)}\n\n`
+    return `${opening}\n\n${lines.join('\n')}\n\n${provenance(rows)}\n\n`
   })
   return { files: files.set(PAGE, formatMarkdown(rendered)), shown }
 }

@@ -4,13 +4,15 @@
 import { parseArgs } from 'node:util'
 import { type Benchmark, FULL, progress, QUICK, type Row } from './benchmark.ts'
 import { broadcastIdle, broadcastLoad } from './broadcast.ts'
-import { connectFar, connectNear, script, scriptWithFallback, slowPhone } from './chat.ts'
+import { laptop, sameMachine, script, slowPhone } from './chat.ts'
 import { compatRoutes } from './compat.ts'
 import { compute } from './compute.ts'
-import { reloadFar, reloadNear, typing } from './documents.ts'
+import { reopening, typing } from './documents.ts'
+import { largeFile } from './file.ts'
 import { joinNewRoom, joinNewVisitor } from './join.ts'
 import { mail } from './mail.ts'
 import { idleMemory } from './memory.ts'
+import { newcomer } from './newcomer.ts'
 import { busyCores, publish } from './publish.ts'
 import { relayLowLoad, relaySaturation } from './relay.ts'
 import { formatRow, isMet } from './report.ts'
@@ -19,25 +21,26 @@ import { coldStart, firstJoin } from './startup.ts'
 import { streamDirect, streamRelay } from './stream.ts'
 import { topicFanOut } from './topics.ts'
 
-const DEFAULT: readonly Benchmark[] = [
-  connectNear,
-  connectFar,
+/** The scenarios that users meet. They run by default, and all goals belong to them. */
+const HEADLINE: readonly Benchmark[] = [
+  laptop,
   slowPhone,
   script,
-  reloadNear,
-  typing,
-  streamRelay,
-  mail,
-  joinNewRoom,
+  reopening,
+  largeFile,
+  newcomer,
   coldStart,
   firstJoin,
 ]
 
 const ALL: readonly Benchmark[] = [
-  ...DEFAULT,
-  scriptWithFallback,
-  reloadFar,
+  ...HEADLINE,
+  sameMachine,
+  typing,
+  streamRelay,
   streamDirect,
+  mail,
+  joinNewRoom,
   joinNewVisitor,
   ...scaling,
   ...compute,
@@ -83,7 +86,8 @@ function select(list: string): readonly Benchmark[] {
   return [...new Set(groups.flat())]
 }
 
-const benchmarks = options.only === undefined ? (options.all ? ALL : DEFAULT) : select(options.only)
+const benchmarks =
+  options.only === undefined ? (options.all ? ALL : HEADLINE) : select(options.only)
 if (options.publish && options.quick) fail('The results of --quick are too imprecise to publish.')
 if (options.publish && (await busyCores()) > BUSY_CORES_MAX)
   fail(

@@ -91,7 +91,11 @@ function startGroup(stack: AsyncDisposableStack, port: number) {
   }
 }
 
-export async function gather(stack: AsyncDisposableStack, port: number, members: number): Promise<Crowd> {
+export async function gather(
+  stack: AsyncDisposableStack,
+  port: number,
+  members: number,
+): Promise<Crowd> {
   const [neededBytes, usableBytes] = [members ** 2 * BYTES_PER_PAIR, 0.85 * totalmem()]
   if (neededBytes > usableBytes)
     throw new Error(

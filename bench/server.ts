@@ -14,6 +14,10 @@ import type { Side } from './benchmark.ts'
 
 export interface Worker {
   readonly script: string
+  /** The modules that the script imports, by file name. */
+  readonly modules?: Readonly<Record<string, string>>
+  /** Compatibility flags in addition to those of wrangler.toml. */
+  readonly flags?: readonly string[]
   /** The Worker's Durable Object classes, by binding name. */
   readonly classes: Readonly<Record<string, string>>
   readonly settings: Readonly<Record<string, string>>
@@ -80,8 +84,13 @@ export async function startWorkerd(worker: Worker, spareIsolates = 0): Promise<W
   }))
   const workerd = launchWorker({
     project: root,
-    config: { ...config, durable_objects: { bindings }, vars: worker.settings },
-    modules: { 'worker.js': worker.script },
+    config: {
+      ...config,
+      compatibility_flags: [...config.compatibility_flags, ...(worker.flags ?? [])],
+      durable_objects: { bindings },
+      vars: worker.settings,
+    },
+    modules: { ...worker.modules, 'worker.js': worker.script },
     port: 0,
     stateFolder,
     spareIsolates,

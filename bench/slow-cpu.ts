@@ -83,7 +83,9 @@ async function processesOf(page: Page): Promise<number[]> {
 
   // Chromium does not list its zygotes, from which new renderers are forked.
   const listed = processInfo.map(({ id }) => id)
-  const parents = processInfo.filter(({ type }) => type === 'renderer').map(({ id }) => parentOf(id))
+  const parents = processInfo
+    .filter(({ type }) => type === 'renderer')
+    .map(({ id }) => parentOf(id))
   return [...new Set([...listed, ...parents.flat()])]
 }
 

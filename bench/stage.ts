@@ -10,7 +10,7 @@ import { PEER_SERVER } from '../test/compat/peerjs/library.ts'
 import { TRACKER_SERVER, WEBTORRENT_FOLDER } from '../test/compat/tracker/library.ts'
 import { startOriginal } from '../test/support/compat/wire.ts'
 import { byName, progress, WAYPOST } from './benchmark.ts'
-import { startEdgeForPages } from './deployed-edge.ts'
+import { deployedWorker, SETTINGS_FOR_PAGES } from './deployed-edge.ts'
 import { createFront } from './front.ts'
 import { type Device, type Internet, openInternet } from './internet.ts'
 import type { Conditions } from './network.ts'
@@ -66,9 +66,28 @@ export function pageOf(app: string, library: Library): string {
   return `${app}-${library.toLowerCase()}`
 }
 
+/** A client signs the origin that it calls, so the edge must see the URL as Cloudflare passes it. */
+const BEHIND_TLS = `import edge from './edge.js'
+export * from './edge.js'
+export default {
+  ...edge,
+  fetch(request, env, context) {
+    const url = new URL(request.url)
+    url.protocol = request.headers.get('X-Forwarded-Proto') ?? url.protocol
+    return edge.fetch(new Request(url, request), env, context)
+  },
+}`
+
 async function startEdge(stack: AsyncDisposableStack, { stunUrls }: Internet): Promise<number> {
+  const worker = await deployedWorker()
   const ICE_SERVERS = JSON.stringify(stunUrls.length === 0 ? [] : [{ urls: stunUrls }])
-  return stack.use(await startEdgeForPages({ ICE_SERVERS })).port
+  const edge = await startWorkerd({
+    ...worker,
+    script: BEHIND_TLS,
+    modules: { ...worker.modules, 'edge.js': worker.script },
+    settings: { ...worker.settings, ...SETTINGS_FOR_PAGES, ICE_SERVERS },
+  })
+  return stack.use(edge).port
 }
 
 /** Returns the port of the library's server. */

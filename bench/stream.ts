@@ -203,11 +203,7 @@ async function encrypted(
 type Transfer = typeof ours
 
 /** Compares Waypost with the `baselines`, which use the bare object. */
-function stream(
-  path: Path,
-  title: string,
-  baselines: Record<string, Transfer>,
-): Benchmark {
+function stream(path: Path, title: string, baselines: Record<string, Transfer>): Benchmark {
   const name = `stream/${path}`
   const transfers: Record<string, Transfer> = { [WAYPOST]: ours, ...baselines }
   return {
@@ -238,13 +234,10 @@ function stream(
   }
 }
 
-export const streamRelay = stream(
-  'relay',
-  'Streaming 10 MB over the relay',
-  { 'bare sockets': bare, 'cipher alone': encrypted },
-)
-export const streamDirect = stream(
-  'direct',
-  'Streaming 10 MB over a direct connection',
-  { 'data channel': bare },
-)
+export const streamRelay = stream('relay', 'Streaming 10 MB over the relay', {
+  'bare sockets': bare,
+  'cipher alone': encrypted,
+})
+export const streamDirect = stream('direct', 'Streaming 10 MB over a direct connection', {
+  'data channel': bare,
+})

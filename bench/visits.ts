@@ -2,7 +2,7 @@
 // empty cache, joins and sends a message, which the host answers (see pages/chat.ts).
 
 import type { Page } from 'playwright-core'
-import { byName, progress, within } from './benchmark.ts'
+import { byName, progress, sleep, within } from './benchmark.ts'
 import { openBrowser, removeNativeAlgorithms } from './browser.ts'
 import type { Internet } from './internet.ts'
 import type { Conditions } from './network.ts'
@@ -11,6 +11,8 @@ import { slowDown } from './slow-cpu.ts'
 import { type Library, openStage } from './stage.ts'
 
 const VISIT_MS_MAX = 120_000
+/** Time for the host and the new tab to finish starting, because they share the guest's cores. */
+const SETTLE_MS = 400
 
 export interface Guest<Name extends Library = Library> {
   readonly library: Name
@@ -72,6 +74,7 @@ export async function openHosts<Name extends Library>(
     ])
     resources.defer(() => host.evaluate((room) => leaveRoom(room), room))
     resources.use(page)
+    await sleep(SETTLE_MS)
 
     if (guest.lacksNativeAlgorithms) {
       await page.addInitScript(removeNativeAlgorithms)

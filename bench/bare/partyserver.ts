@@ -1,7 +1,13 @@
 // A partyserver application without Waypost. Its `Chat` class behaves like the partyserver class
 // that the benchmark runs on our edge.
 
-import { type Connection, type ConnectionContext, routePartykitRequest, Server, type WSMessage } from 'partyserver'
+import {
+  type Connection,
+  type ConnectionContext,
+  routePartykitRequest,
+  Server,
+  type WSMessage,
+} from 'partyserver'
 
 export class Chat extends Server {
   static override options = { hibernate: true }

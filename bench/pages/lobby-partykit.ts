@@ -5,7 +5,13 @@ import { run } from './lobby.ts'
 
 run(async (room, show) => {
   const query = { name: 'Newcomer' }
-  const socket = new PartySocket({ host: location.host, protocol: 'wss', party: 'lobby', room, query })
+  const socket = new PartySocket({
+    host: location.host,
+    protocol: 'wss',
+    party: 'lobby',
+    room,
+    query,
+  })
 
   const names: string[] = []
   socket.addEventListener('message', ({ data }) => {
