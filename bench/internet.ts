@@ -30,6 +30,8 @@ export interface Internet {
 }
 
 export const SAME_MACHINE: Conditions = { roundTripMs: 0 }
+/** Behind NATs, but without any delay or limit. */
+export const NEXT_DOOR: Conditions = { roundTripMs: 0 }
 export const FIBRE: Conditions = { roundTripMs: 30 }
 export const BROADBAND: Conditions = {
   roundTripMs: 30,
@@ -51,21 +53,22 @@ const obstacleToEmulation = cached(async () => {
   return obstacle
 })
 
-/** Connects the guest under the given conditions, and the host by fibre. */
+/** Connects the guest under the given conditions. A host at any distance has fibre. */
 export async function openInternet(
   stack: AsyncDisposableStack,
   guest: Conditions,
 ): Promise<Internet> {
+  const conditions = { guest, host: guest.roundTripMs === 0 ? guest : FIBRE }
   if (guest === SAME_MACHINE) {
-    return onLoopback(stack, { guest, host: SAME_MACHINE })
+    return onLoopback(stack, conditions)
   }
 
   if ((await obstacleToEmulation()) !== undefined) {
     const caveat = 'without NATs, STUN or distance between the peers'
-    return { ...onLoopback(stack, { guest, host: FIBRE }), caveat }
+    return { ...onLoopback(stack, conditions), caveat }
   }
 
-  return emulate(stack, { guest, host: FIBRE })
+  return emulate(stack, conditions)
 }
 
 async function emulate(
@@ -80,7 +83,9 @@ async function emulate(
   stack.use(cleanUpAfter('test/nat/emulator/natlab down'))
   await natlab('up', 'guest=port-restricted', 'host=port-restricted')
   for (const [device, each] of Object.entries(conditions)) {
-    await natlab('netem', device, ...netemSettings(each))
+    if (each.roundTripMs > 0) {
+      await natlab('netem', device, ...netemSettings(each))
+    }
   }
 
   async function cut(...what: string[]): Promise<AsyncDisposable> {

@@ -8,7 +8,7 @@ import { laptop, sameMachine, script, slowPhone } from './chat.ts'
 import { compatRoutes } from './compat.ts'
 import { compute } from './compute.ts'
 import { reopening, typing } from './documents.ts'
-import { largeFile } from './file.ts'
+import { distantFile, largeFile } from './file.ts'
 import { joinNewRoom, joinNewVisitor } from './join.ts'
 import { mail } from './mail.ts'
 import { idleMemory } from './memory.ts'
@@ -37,6 +37,7 @@ const ALL: readonly Benchmark[] = [
   ...HEADLINE,
   sameMachine,
   typing,
+  distantFile,
   streamRelay,
   streamDirect,
   mail,
