@@ -18,7 +18,7 @@ const HEADER_HEIGHT = 44
 const ROW_HEIGHT = 44
 const BAR_HEIGHT = 14
 /** The bars lie to the right of their values. */
-const PLOT_LEFT = 190
+const PLOT_LEFT = 210
 const PLOT_WIDTH = WIDTH - PLOT_LEFT - MARGIN
 
 /**

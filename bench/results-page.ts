@@ -51,10 +51,13 @@ function competitorsOf({ samples }: Row): string[] {
 
 /**
  * Compares each row that has a goal with its first competitor. The edge's CPU time is left out,
- * because its baseline is not another library.
+ * because its baseline is not another library. So is the first script, which would look like a win
+ * although it cannot chat by itself.
  */
 function barsOf(rows: readonly Row[]): Bar[] {
-  const charted = rows.filter(({ goals, unit }) => goals.length > 0 && unit !== 'CPU ms')
+  const charted = rows.filter(({ name, goals }) => {
+    return goals.length > 0 && !name.startsWith('startup/') && name !== 'script/entry'
+  })
   return charted.map((row) => {
     const competitor = competitorsOf(row)[0]!
     const title = row.caveats?.length ? `${row.title} (simplified setup)` : row.title

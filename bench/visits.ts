@@ -10,7 +10,7 @@ import type {} from './pages/chat.ts'
 import { slowDown } from './slow-cpu.ts'
 import { type Library, openStage } from './stage.ts'
 
-const VISIT_MS_MAX = 120_000
+const VISIT_MS_MAX = 180_000
 /** Time for the host and the new tab to finish starting, because they share the guest's cores. */
 const SETTLE_MS = 400
 

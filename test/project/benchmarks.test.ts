@@ -4,7 +4,7 @@
 import { describe, expect, it } from 'vitest'
 import { inTurns } from '../../bench/benchmark.ts'
 import { isMet, summarizeRatios } from '../../bench/report.ts'
-import { PAGE, RESULTS, type Result, renderPage } from '../../bench/results-page.ts'
+import { CHART, PAGE, RESULTS, type Result, renderPage } from '../../bench/results-page.ts'
 import { read, readJson } from './repository-files.ts'
 
 const result: Result = {
@@ -31,7 +31,7 @@ describe('the benchmarks', () => {
   })
 
   it('publish missed goals, and leave out rows that the page does not ask for', () => {
-    const page = 'Before\n<!-- results edge: mail -->\nold\n<!-- end -->\nAfter'
+    const page = 'Before\n<!-- results headline: mail -->\nold\n<!-- end -->\nAfter'
     const { files, shown } = renderPage(page, [result, { ...result, name: 'mailbox' }])
     expect(shown).toEqual([result])
     expect(files.get(PAGE)).toContain('at most 1.5 × Other: **missed**<br>at most 9 ms: met')
@@ -39,10 +39,17 @@ describe('the benchmarks', () => {
       /^Before\n.*on 2026-01-02 at commit abc1234, using a laptop.*\nAfter\n$/s,
     )
     expect(files.get(PAGE)).not.toContain('old')
-    expect(files.get('docs/images/benchmarks/edge.svg')).toContain('9.00 ms')
+    expect(files.get(CHART)).toMatch(/2\.00 ×.* Other.*class="loss"/s)
   })
 
-  it('have a results page and charts that match the recorded results', () => {
+  it('say in the table and in the chart when a machine could not provide the whole scenario', () => {
+    const page = '<!-- results headline: mail -->\n<!-- end -->'
+    const { files } = renderPage(page, [{ ...result, caveats: ['without NATs'] }])
+    expect(files.get(PAGE)).toContain('Storing one message<br>**Measured without NATs.**')
+    expect(files.get(CHART)).toContain('Storing one message (simplified setup)')
+  })
+
+  it('have a results page and a chart that match the recorded results', () => {
     for (const [path, text] of renderPage(read(PAGE), readJson(RESULTS)).files)
       expect(read(path), `Run \`node bench/publish.ts\` to regenerate ${path}`).toBe(text)
   })
