@@ -9,6 +9,8 @@ export interface Bar {
   readonly title: string
   readonly competitor: string
   readonly ratios: readonly number[]
+  /** The machine could not provide the whole scenario. */
+  readonly isSimplified: boolean
 }
 
 /** The chart is narrow, so that its text stays readable on a phone. */
@@ -53,7 +55,9 @@ function scaleFor(bars: readonly Bar[]): Scale {
   return (ratio) => Math.round(PLOT_LEFT + ((Math.log(ratio) - left) / (right - left)) * PLOT_WIDTH)
 }
 
-function drawBar({ title, competitor, ratios }: Bar, top: number, xOf: Scale): string[] {
+function drawBar(bar: Bar, top: number, xOf: Scale): string[] {
+  const { competitor, ratios } = bar
+  const title = bar.isSimplified ? `${bar.title} *` : bar.title
   const ratio = median(ratios)
   const y = top + 20
   const box = (kind: string, x: number, width: number) =>
@@ -76,15 +80,27 @@ function drawBar({ title, competitor, ratios }: Bar, top: number, xOf: Scale): s
   return elements
 }
 
+function noteOn(bars: readonly Bar[]): string | undefined {
+  if (bars.length === 0) {
+    return 'No results have been published yet.'
+  }
+  return bars.some(({ isSimplified }) => isSimplified) ? '* In a simplified setup' : undefined
+}
+
 export function drawChart(description: string, bars: readonly Bar[]): string {
   const xOf = scaleFor(bars)
-  const height = HEADER_HEIGHT + bars.length * ROW_HEIGHT + MARGIN / 2
+  const note = noteOn(bars)
+  const bottom = HEADER_HEIGHT + bars.length * ROW_HEIGHT
+  const height = bottom + (note === undefined ? MARGIN / 2 : 2 * MARGIN)
   const elements = [
     `<text class="strong" x="${MARGIN}" y="28">Waypost needs</text>`,
     `<text x="${xOf(1) - 8}" y="28" text-anchor="end">← less</text>`,
     `<text x="${xOf(1) + 8}" y="28">more →</text>`,
     ...bars.flatMap((bar, index) => drawBar(bar, HEADER_HEIGHT + index * ROW_HEIGHT, xOf)),
   ]
+  if (note !== undefined) {
+    elements.push(`<text class="faint" x="${MARGIN}" y="${bottom + MARGIN}">${note}</text>`)
+  }
 
   return `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${height}" viewBox="0 0 ${WIDTH} ${height}" role="img">
 <title>${escapeXml(description)}</title>

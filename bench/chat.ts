@@ -57,7 +57,9 @@ async function timeVisit(hosts: Hosts<Library>, guest: Guest<Library>): Promise<
   return canConnectDirectly ? { answerMs, directMs: await visit.timeOf('direct') } : { answerMs }
 }
 
-/** Checks that the libraries without a relay get no answer, which also proves that UDP is blocked. */
+/**
+ * Checks that the libraries without a relay get no answer, which also proves that UDP is blocked.
+ */
 async function confirmNoAnswerWithoutUdp(hosts: Hosts<Library>): Promise<string[]> {
   progress.show('trying PeerJS and Trystero without UDP')
   const libraries = ['PeerJS', 'Trystero'] as const
@@ -77,7 +79,9 @@ async function confirmNoAnswerWithoutUdp(hosts: Hosts<Library>): Promise<string[
   return [...libraries]
 }
 
-/** All of the laptop's rows come from the same runs, so the competitors need only one visit each. */
+/**
+ * All of the laptop's rows come from the same runs, so the competitors need only one visit each.
+ */
 export const laptop: Benchmark = {
   name: 'laptop',
   async run({ rounds }) {

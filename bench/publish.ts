@@ -1,5 +1,5 @@
-// Records rows in results.json, and generates the tables and the chart of docs/benchmarks.md from that
-// file. `node bench/publish.ts` regenerates them without measuring anything.
+// Records rows in results.json, and generates the tables and the chart of docs/benchmarks.md from
+// that file. `node bench/publish.ts` regenerates them without measuring anything.
 
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'

@@ -60,8 +60,8 @@ function barsOf(rows: readonly Row[]): Bar[] {
   })
   return charted.map((row) => {
     const competitor = competitorsOf(row)[0]!
-    const title = row.caveats?.length ? `${row.title} (simplified setup)` : row.title
-    return { title, competitor, ratios: ratiosTo(row, competitor) }
+    const isSimplified = Boolean(row.caveats?.length)
+    return { title: row.title, competitor, ratios: ratiosTo(row, competitor), isSimplified }
   })
 }
 

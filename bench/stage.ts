@@ -66,7 +66,9 @@ export function pageOf(app: string, library: Library): string {
   return `${app}-${library.toLowerCase()}`
 }
 
-/** A client signs the origin that it calls, so the edge must see the URL as Cloudflare passes it. */
+/**
+ * A client signs the origin that it calls, so the edge must see the URL as Cloudflare passes it.
+ */
 const BEHIND_TLS = `import edge from './edge.js'
 export * from './edge.js'
 export default {

@@ -46,7 +46,7 @@ describe('the benchmarks', () => {
     const page = '<!-- results headline: mail -->\n<!-- end -->'
     const { files } = renderPage(page, [{ ...result, caveats: ['without NATs'] }])
     expect(files.get(PAGE)).toContain('Storing one message<br>**Measured without NATs.**')
-    expect(files.get(CHART)).toContain('Storing one message (simplified setup)')
+    expect(files.get(CHART)).toMatch(/Storing one message \*.*\* In a simplified setup/s)
   })
 
   it('have a results page and a chart that match the recorded results', () => {
