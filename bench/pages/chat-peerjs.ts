@@ -1,4 +1,4 @@
-// A chat with PeerJS.
+// A chat with PeerJS, which can send only once its direct connection is open.
 
 import { run } from './chat.ts'
 import { hostWithPeerJs, joinWithPeerJs } from './peerjs.ts'

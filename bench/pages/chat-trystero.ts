@@ -1,4 +1,4 @@
-// A chat with Trystero.
+// A chat with Trystero, which can send only once its direct connection is open.
 
 import { run } from './chat.ts'
 import { announced, enter, peerJoined } from './trystero.ts'
