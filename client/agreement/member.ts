@@ -32,6 +32,7 @@ import {
   setAlarm,
   storageBelow,
 } from '../core/index.ts'
+import { consensusCountsOf } from './consensus-counts.ts'
 
 /**
  * Maximum number of frames from one peer that may wait for verification in a client. Further frames
@@ -86,6 +87,10 @@ export class Member {
    */
   #commitRecord: Storage['commit']
   #isClosed = false
+  /** False while we load the history, on which we could not have voted. */
+  #isCaughtUp = false
+  /** The number of the last decision on which we have voted. */
+  #votedOn = 0
 
   constructor(host: FeatureHost, founding: Vertex, owner: MemberOwner) {
     this.#host = host
@@ -130,7 +135,10 @@ export class Member {
       if (typeof message === 'string')
         return message === 'other-number' ? undefined : this.#host.dropped(message)
       await this.#dispatch({ kind: 'message', from, message })
-      if (message.kind === 'head' && from === EDGE) this.#owner.report(message)
+      if (message.kind === 'head' && from === EDGE) {
+        this.#isCaughtUp ||= message.number <= this.machine.ledger.number
+        this.#owner.report(message)
+      }
     })
   }
 
@@ -182,6 +190,7 @@ export class Member {
       case 'send':
         return this.#send(effect.to, effect.message)
       case 'vote':
+        this.#votedOn = effect.ballot.number
         return this.#vote(effect.to, effect.ballot)
       case 'save':
         return this.#saveRecord(effect.record)
@@ -196,6 +205,9 @@ export class Member {
               : this.#owner.report(effect),
           )
       case 'decided':
+        if (this.#isCaughtUp && this.isVoting) {
+          consensusCountsOf(this.#host).countBallot(this.#votedOn === effect.certificate.number)
+        }
         return Promise.all([this.#saveDecision(effect.certificate), this.#beginDecision()]).then(
           () => this.#owner.report(effect),
         )

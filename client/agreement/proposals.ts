@@ -27,11 +27,13 @@ import {
   type CallOptions,
   type FeatureHost,
   Listeners,
+  nowMs,
   type OpenHandle,
   oncePerMicrotask,
   within,
 } from '../core/index.ts'
 import type { AgreementOptions, Decision, Proposal } from './api.ts'
+import { consensusCountsOf } from './consensus-counts.ts'
 import type { Member } from './member.ts'
 
 const KEY_BYTES_MAX = 255
@@ -188,7 +190,8 @@ export class Proposals {
       id = vertex.id
       this.#waiting.set(id, decision)
       const what = `deciding '${key}'`
-      return await within(
+      const proposedAtMs = nowMs()
+      const decided = await within(
         what,
         { ...callOptions, closed, late: () => this.#unfinished('timeout', vertex) },
         () => {
@@ -196,6 +199,8 @@ export class Proposals {
           return decision.promise
         },
       )
+      consensusCountsOf(this.#host).countDecision(nowMs() - proposedAtMs)
+      return decided
     } finally {
       this.#count--
       this.#waiting.delete(id)

@@ -248,7 +248,11 @@ export class Jobs {
   }
 }
 
-function taskFrame({ task, inputs }: Pick<Call<unknown>, 'task' | 'inputs'>, job: number, index: number): Frame<'task'> {
+function taskFrame(
+  { task, inputs }: Pick<Call<unknown>, 'task' | 'inputs'>,
+  job: number,
+  index: number,
+): Frame<'task'> {
   const traceId = crypto.getRandomValues(new Uint8Array(TRACE_ID_BYTES))
   return { kind: 'task', job, index, traceId, name: task, data: inputs[index] as Uint8Array }
 }

@@ -50,7 +50,7 @@ import {
 import type { StreamHandler, Streams } from './channels/stream-router.ts'
 import type { ClientParts } from './client-parts.ts'
 import { foreignIdentityError } from './edge/socket-error.ts'
-import { type ClientFeatures, type Monitor, ROUTER_OPTIONS } from './extensions.ts'
+import { type ClientFeatures, type Monitor, ROUTER_OPTIONS, type Tracer } from './extensions.ts'
 import { declineMail } from './link/decline-mail.ts'
 import { Links, type LinksListener } from './link/links.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'

@@ -67,7 +67,7 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
 export interface Monitor {
   linkChanged(link: PeerLink): void
   /** Called when a link has taken a message, or has failed to deliver one. */
-  linkUsed(): void
+  linkUsed(link: Pick<PeerLink, 'roundTripMs' | 'waitingMessages'>, hasFailed?: boolean): void
 }
 
 export interface SpanStart {

@@ -10,27 +10,30 @@ import {
   EMPTY_QUEUES,
   totalDepth,
 } from '../../protocol/monitoring/condition.ts'
-import { nowMs, type ReportSource } from '../core/index.ts'
-import { backgroundTimer } from './timer.ts'
+import { type Alarm, nowMs, type ReportSource, setAlarm } from '../core/index.ts'
 
 /** Long enough for an ordinary burst of messages to have left. */
 const CHECK_DELAY_MS = 2_000
 
+export type MessageCounts = Readonly<Record<'delivered' | 'failed', number>>
+
 export class ConditionReports {
   readonly #source: ReportSource
   readonly #updates = new ConditionUpdates()
-  readonly #wait: ReturnType<typeof backgroundTimer>
   #everyMs = 0
-  #isCheckScheduled = false
+  #nextCheck: Alarm | undefined
   /** The room that holds our condition. It stays the same, or it would keep an outdated one. */
   #room: string | undefined
   /** The status covers this period and the previous one. These are the counts at their starts. */
-  #thisPeriod = { delivered: 0, failed: 0 }
-  #previousPeriod = this.#thisPeriod
+  #thisPeriod: MessageCounts
+  #previousPeriod: MessageCounts
 
-  constructor(source: ReportSource) {
+  /** `reported` has the counts at the start of this period. */
+  constructor(source: ReportSource, reported: MessageCounts) {
     this.#source = source
-    this.#wait = backgroundTimer(source.signal)
+    this.#thisPeriod = reported
+    this.#previousPeriod = reported
+    source.signal.addEventListener('abort', () => this.#nextCheck?.cancel())
   }
 
   start(everyMs: number): void {
@@ -39,13 +42,12 @@ export class ConditionReports {
   }
 
   checkSoon(): void {
-    if (this.#isCheckScheduled || this.#everyMs === 0) {
+    if (this.#nextCheck !== undefined || this.#everyMs === 0 || this.#source.signal.aborted) {
       return
     }
 
-    this.#isCheckScheduled = true
-    this.#wait(CHECK_DELAY_MS, () => {
-      this.#isCheckScheduled = false
+    this.#nextCheck = setAlarm(nowMs() + CHECK_DELAY_MS, () => {
+      this.#nextCheck = undefined
       this.#check(false)
     })
   }
@@ -64,9 +66,12 @@ export class ConditionReports {
     }
 
     const queueDepth = { ...EMPTY_QUEUES }
-    for (const priority of PRIORITIES) {
-      queueDepth[priority] = this.#source.queueDepth(priority)
+    for (const link of this.#source.links.values()) {
+      for (const priority of PRIORITIES) {
+        queueDepth[priority] += link.queueDepth(priority)
+      }
     }
+
     const condition = conditionOf({
       delivered: counts.delivered - this.#previousPeriod.delivered,
       failed: counts.failed - this.#previousPeriod.failed,

@@ -16,11 +16,21 @@ import {
   type ReportedLink,
   TRAFFIC_COUNTS,
 } from '../../protocol/monitoring/client-report.ts'
-import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
-import { loadCode, type ReportSource, type RoomLink, reportSource, type Waypost } from '../core/index.ts'
-import { ConditionReports } from './condition-reports.ts'
-import type { TelemetryCollector } from './telemetry.ts'
-import { backgroundTimer } from './timer.ts'
+import {
+  BACKLOG_MIN,
+  LOSS_HEALTHY,
+  REPORT_LINKS_MAX,
+  REPORT_SILENT_PERIODS,
+  ROUND_TRIP_HEALTHY_MS,
+} from '../../protocol/monitoring/limits.ts'
+import {
+  loadCode,
+  type ReportSource,
+  type RoomLink,
+  reportSource,
+  type Waypost,
+} from '../core/index.ts'
+import type { ReportSettings, TelemetryCollector } from './telemetry.ts'
 
 /**
  * Reports are jittered by up to this fraction of the period, so that clients that joined together
@@ -113,18 +123,21 @@ const FIRST_REPORT_MS_MAX = 60_000
 export function startReports(waypost: Waypost): void {
   const source = reportSource(waypost, 'network')
   const reports = new Reports(source)
-  const conditions = new ConditionReports(source)
-  const wait = backgroundTimer(source.signal)
-
+  let timer: ReturnType<typeof setTimeout> | undefined
+  const wait = (ms: number, next: () => void) => {
+    clearTimeout(timer)
+    timer = setTimeout(next, ms)
+    // Reports must not keep a Node process alive.
+    ;(timer as { unref?: () => void }).unref?.()
+  }
   const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
-    const { reportEveryMs = 0, traceSample = 0 } = (await source.edgeInfo()) ?? {}
-    if (reportEveryMs === 0) return
+    const settings: ReportSettings = (await source.edgeInfo()) ?? {}
+    const { reportEveryMs = 0 } = settings
+    if (reportEveryMs === 0 || source.signal.aborted) return
 
-    conditions.start(reportEveryMs)
-    reports.prepareTelemetry(traceSample)
+    reports.configure(settings)
     wait(Math.min(reportEveryMs, periodMsMax) * periods, () => {
       reports.send()
-      conditions.periodEnded()
       void schedule(1 + REPORT_SPREAD * (2 * Math.random() - 1))
     })
   }
@@ -137,21 +150,27 @@ export function startReports(waypost: Waypost): void {
   }
   wait(ALONE_MS, start)
   source.watch({
-    linkUsed: () => conditions.checkSoon(),
+    linkUsed: reports.observe,
     pathChanged(connectionId, path) {
       reports.counters.pathChanged(connectionId, path)
-      conditions.checkSoon()
       if (path !== undefined) {
         start()
       }
     },
   })
+  source.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
+}
+
+type LinkSigns = {
+  readonly [sign in 'roundTripMs' | 'loss' | 'waitingMessages']?: number | undefined
 }
 
 class Reports {
   readonly #source: ReportSource
   readonly counters: ClientCounters
   #telemetry: TelemetryCollector | undefined
+  #loading: Promise<void> | undefined
+  #settings: ReportSettings = {}
   #period = 0
   #reported = { delivered: 0, failed: 0 }
 
@@ -160,18 +179,33 @@ class Reports {
     this.counters = new ClientCounters(source)
   }
 
-  /** Loads the code for traces and for the links of topics, if either is needed. */
-  prepareTelemetry(traceSample: number): void {
-    const source = this.#source
-    if (traceSample === 0 && !source.extensions?.topicLinks && !this.#telemetry) {
-      return
+  configure(settings: ReportSettings): void {
+    this.#settings = settings
+    this.#telemetry?.configure(settings)
+    if (settings.traceSample || this.#source.extensions?.topicLinks) {
+      this.#loadTelemetry()
     }
+  }
 
-    loadCode(() => import('./telemetry.ts')).then((code) => {
-      this.#telemetry ??= new code.TelemetryCollector(source)
-      this.#telemetry.traces.sample = traceSample
-      source.setTracer(this.#telemetry.traces)
-    }, source.reportFailure('loading the telemetry'))
+  /** Until a link shows a sign of trouble, the client's condition can only be the normal one. */
+  readonly observe = (link: LinkSigns, hasFailed = false): void => {
+    const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
+    const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
+    if (hasFailed || isPoor || waitingMessages >= BACKLOG_MIN) {
+      this.#loadTelemetry()
+    }
+    this.#telemetry?.conditions.checkSoon()
+  }
+
+  #loadTelemetry(): void {
+    const retryWhile = () => !this.#source.signal.aborted
+    this.#loading ??= loadCode(() => import('./telemetry.ts'), { retryWhile }).then(
+      (code) => {
+        this.#telemetry = new code.TelemetryCollector(this.#source, this.#reported)
+        this.#telemetry.configure(this.#settings)
+      },
+      () => {}, // The download is given up only when the client has closed.
+    )
   }
 
   /**
@@ -198,7 +232,11 @@ class Reports {
     let isFirst = true
     for (const room of rooms) {
       const reported = this.#choose(room.links.filter(({ peer }) => !known.has(peer)))
-      for (const { peer } of room.links) known.add(peer)
+      for (const link of room.links) {
+        known.add(link.peer)
+        this.observe(link)
+      }
+
       const telemetry = this.#telemetry?.take(room.name)
       const isEmpty = reported.length === 0 && messages.delivered + messages.failed === 0
       if (isEmpty && telemetry === undefined && isSilentPeriod) continue
@@ -207,6 +245,7 @@ class Reports {
       isFirst = false
       messages = { delivered: 0, failed: 0 }
     }
+    this.#telemetry?.conditions.periodEnded()
   }
 
   /** Chooses which links to report if there are too many. Both ends rank a link the same way. */

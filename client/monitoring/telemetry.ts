@@ -1,5 +1,5 @@
-// Collects the optional part of the reports. A client loads this only if the edge traces, or once
-// it has opened a topic.
+// The optional part of the reports: the client's condition, its traces, and the links of its topics.
+// A client loads this at the first sign of trouble, if the edge traces, or once it has opened a topic.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
@@ -7,21 +7,36 @@ import { pairRank } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
 import { encodeTelemetry, type ReportedOutsideLink } from '../../protocol/monitoring/telemetry.ts'
 import type { ReportSource } from '../core/index.ts'
+import { ConditionReports, type MessageCounts } from './condition-reports.ts'
 import { Traces } from './traces.ts'
 
+export interface ReportSettings {
+  readonly reportEveryMs?: number
+  readonly traceSample?: number
+}
+
 export class TelemetryCollector {
-  readonly traces = new Traces()
+  readonly conditions: ConditionReports
+  readonly #traces = new Traces()
   readonly #source: ReportSource
 
-  constructor(source: ReportSource) {
+  constructor(source: ReportSource, reported: MessageCounts) {
     this.#source = source
+    this.conditions = new ConditionReports(source, reported)
+    source.setTracer(this.#traces)
+  }
+
+  /** Applies the edge's settings, which the client asks for in each period. */
+  configure({ reportEveryMs = 0, traceSample = 0 }: ReportSettings): void {
+    this.#traces.sample = traceSample
+    this.conditions.start(reportEveryMs)
   }
 
   /** Returns what the next report to this room should carry, if anything. */
   take(room: string): Uint8Array | undefined {
     const firstGroup = this.#source.rooms.find(({ name }) => name.startsWith(GROUP_PREFIX))
     const outsideLinks = room === firstGroup?.name ? this.#outsideLinks() : []
-    const spans = this.traces.take()
+    const spans = this.#traces.take()
 
     const isEmpty = spans.length === 0 && outsideLinks.length === 0
     return isEmpty ? undefined : encodeTelemetry({ spans, outsideLinks })

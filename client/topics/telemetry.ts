@@ -1,8 +1,11 @@
 // What topics contribute to the client's reports: their links, and the spans of their messages.
 
 import { type TopicMessage, traceIdOf } from '../../protocol/topics/message.ts'
-import { type FeatureHost, oncePer } from '../core/index.ts'
-import type { Neighbours } from './neighbours.ts'
+import { type Endpoint, type FeatureHost, oncePer } from '../core/index.ts'
+
+interface Neighbours {
+  readonly endpoints: readonly Endpoint[]
+}
 
 const openTopicsOf = oncePer((host: FeatureHost) => {
   const topics = new Set<Neighbours>()

@@ -73,12 +73,22 @@ function describeFreshness({ health: { failure, loadedAtMs }, everyMs }: StatusP
   return `No update for ${age}. This data is from ${clock(loadedAtMs)}. ${failure.message}`
 }
 
-function Tiles({ peers, peerStatus, rooms, meshes, links, traffic, dht, consensus }: NetworkHealth) {
+function Tiles({
+  peers,
+  peerStatus,
+  rooms,
+  meshes,
+  links,
+  traffic,
+  dht,
+  consensus,
+}: NetworkHealth) {
   const all = links.direct + links.relay
   const direct = all === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / all)} %`
   const delivered =
     traffic.successRate === null ? UNKNOWN : `${Math.floor(traffic.successRate * 1_000) / 10} %`
-  const participation = consensus.participation === null ? UNKNOWN : percent(consensus.participation)
+  const participation =
+    consensus.participation === null ? UNKNOWN : percent(consensus.participation)
 
   return (
     <dl class="tiles">

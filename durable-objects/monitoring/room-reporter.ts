@@ -18,7 +18,11 @@ import { FRAME } from '../../protocol/core/wire/frame-registry.ts'
 import { tryDecodeReport } from '../../protocol/monitoring/client-report.ts'
 import { type Condition, tryDecodeCondition } from '../../protocol/monitoring/condition.ts'
 import { encodeNote, type Note, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
-import { NO_TELEMETRY, type ReportedSpan, tryDecodeTelemetry } from '../../protocol/monitoring/telemetry.ts'
+import {
+  NO_TELEMETRY,
+  type ReportedSpan,
+  tryDecodeTelemetry,
+} from '../../protocol/monitoring/telemetry.ts'
 import { exportSpans, type TraceSettings } from '../core/edge-object.ts'
 import type { ObservedRoom, RoomObserver } from '../core/feature.ts'
 import { type MetricsEnv, MetricsReporter } from '../core/metrics-reporter.ts'
@@ -69,7 +73,12 @@ export class RoomReporter implements RoomObserver {
   }
 
   #restore(member: Member): void {
-    const { own, condition, room, version = 0 }: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
+    const {
+      own,
+      condition,
+      room,
+      version = 0,
+    }: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
     if (own !== undefined) this.#monitor.members.set(member.address, own)
     if (condition !== undefined) this.#monitor.conditions.set(member.address, condition)
     if (version <= this.#version) return

@@ -5,6 +5,7 @@
 import * as t from '../core/base/codec.ts'
 import { PRIORITIES, type Priority } from '../core/base/priority-queue.ts'
 import { FULL, type Rate, take } from '../core/base/token-bucket.ts'
+import { BACKLOG_MIN, LOSS_HEALTHY, ROUND_TRIP_HEALTHY_MS } from './limits.ts'
 
 /** Messages that wait to be sent, by priority. */
 export type QueueDepth = Readonly<Record<Priority, number>>
@@ -31,14 +32,15 @@ interface Limits {
   readonly loss: number
 }
 
-/** The round trip is long enough for a link that crosses a continent or goes through a relay. */
-export const HEALTHY: Limits = { success: 0.95, roundTripMs: 300, loss: 0.05 }
+export const HEALTHY: Limits = {
+  success: 0.95,
+  roundTripMs: ROUND_TRIP_HEALTHY_MS,
+  loss: LOSS_HEALTHY,
+}
 export const DEGRADED: Limits = { success: 0.8, roundTripMs: 1_500, loss: 0.2 }
 /** The success rate is ignored if it is based on fewer messages than this. */
 export const SUCCESS_MESSAGES_MIN = 20
 
-/** A few messages wait whenever a peer reconnects, so fewer than this are not a backlog. */
-const BACKLOG_MIN = 10
 /** A backlog is reported again once it has grown or shrunk by this fraction. */
 const BACKLOG_CHANGE = 0.25
 /** A client may send this many conditions in each period, and as many at once. */

@@ -15,6 +15,12 @@ export const REPORT_LINKS_MAX = 24
 /** Maximum number of trace spans per report. Further sampled messages are not traced. */
 export const REPORT_SPANS_MAX = 16
 
+/** This is long enough for a link that crosses a continent or goes through a relay. */
+export const ROUND_TRIP_HEALTHY_MS = 300
+export const LOSS_HEALTHY = 0.05
+/** A few messages wait whenever a peer reconnects, so fewer than this are not a backlog. */
+export const BACKLOG_MIN = 10
+
 /**
  * A room that stops reporting, for example after a crash, is removed from the metrics after this
  * time. That is long enough for a quiet room to miss one report.

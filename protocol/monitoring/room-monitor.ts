@@ -13,7 +13,14 @@ import type { Region } from '../core/edge/regions.ts'
 import { peerIdText } from '../core/identity/peer-id.ts'
 import type { LinkQuality } from '../core/link/link-meter.ts'
 import { NOTE_LENGTH_MAX } from '../core/room/server/limits.ts'
-import { type ClientCounts, type ClientReport, CONSENSUS_COUNTS, COUNTED_ERRORS, cappedCount, TRAFFIC_COUNTS } from './client-report.ts'
+import {
+  type ClientCounts,
+  type ClientReport,
+  CONSENSUS_COUNTS,
+  COUNTED_ERRORS,
+  cappedCount,
+  TRAFFIC_COUNTS,
+} from './client-report.ts'
 import { type Condition, conditionRate, EMPTY_QUEUES, NORMAL, totalDepth } from './condition.ts'
 import { healthWindowMs } from './health.ts'
 import { roomLifetimeMs } from './limits.ts'
@@ -26,7 +33,7 @@ import type { Link, OutsideLink, PeerFacts, RegionName, RoomDetail } from './top
  * its previous report. Honest clients wait at least 0.75 periods.
  */
 const REPORT_EARLIEST = 0.5
-/** A client's links are dropped if it has not reported for this number of periods. */
+/** A client's links and condition are dropped if it has not repeated them for this many periods. */
 const LINK_LIFETIME_PERIODS = 3
 /**
  * A report contributes at most this many messages to the totals, so that one dishonest client among
@@ -138,7 +145,13 @@ export class RoomMonitor {
   }
 
   /** Records a member's report. Returns false if it arrived too soon after the previous one. */
-  receive(address: number, region: RegionName, report: ClientReport, nowMs: number, outsideLinks: readonly ReportedOutsideLink[] = []): boolean {
+  receive(
+    address: number,
+    region: RegionName,
+    report: ClientReport,
+    nowMs: number,
+    outsideLinks: readonly ReportedOutsideLink[] = [],
+  ): boolean {
     const before = this.members.get(address)
     if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_EARLIEST) return false
     const links = report.links.map(
@@ -162,7 +175,11 @@ export class RoomMonitor {
   }
 
   /** Records a member's condition. If it has changed, the room should report at once. */
-  receiveCondition(address: number, condition: Condition, nowMs: number): 'changed' | 'unchanged' | 'rate-limited' {
+  receiveCondition(
+    address: number,
+    condition: Condition,
+    nowMs: number,
+  ): 'changed' | 'unchanged' | 'rate-limited' {
     const before = this.conditions.get(address)
     // Twice the client's burst, because the network can bunch its messages.
     const { perSecond, burst } = conditionRate(this.#everyMs)
@@ -252,7 +269,8 @@ export class RoomMonitor {
     if (hasCounts) Object.assign(state, { counts: {}, countsSentAtMs: nowMs })
     if (all.length < 2) state.wasComplete = false
     const backlog = this.#backlogOf(all, nowMs)
-    const gauges = all.length === 0 ? undefined : { ...links, ...group, ...backlog, size: all.length }
+    const gauges =
+      all.length === 0 ? undefined : { ...links, ...group, ...backlog, size: all.length }
     return { gauges, detail, counts, lifetimeMs: roomLifetimeMs(this.#everyMs) }
   }
 
@@ -264,7 +282,10 @@ export class RoomMonitor {
     const isRecent = (atMs = -Infinity) => nowMs - atMs < roomLifetimeMs(this.#everyMs)
 
     const condition = this.conditions.get(address)
-    if (condition !== undefined && isRecent(condition.atMs)) {
+    if (
+      condition !== undefined &&
+      nowMs - condition.atMs <= this.#everyMs * LINK_LIFETIME_PERIODS
+    ) {
       const { status, queueDepth } = condition
       return totalDepth(queueDepth) > 0 ? { status, queueDepth } : { status }
     }

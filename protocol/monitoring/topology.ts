@@ -18,7 +18,13 @@ export type Path = 'direct' | 'relay'
  * A peer with several endpoints or rooms has the first of these statuses that applies to any of
  * them.
  */
-export const PEER_STATUSES = ['unhealthy', 'degraded', 'healthy', 'unknown', 'disconnected'] as const
+export const PEER_STATUSES = [
+  'unhealthy',
+  'degraded',
+  'healthy',
+  'unknown',
+  'disconnected',
+] as const
 export type PeerStatus = (typeof PEER_STATUSES)[number]
 
 /**

@@ -18,7 +18,10 @@ import { contactPut, idOf, type MailOwner, newOwner } from './participants.ts'
 import { MailSocket } from './socket.edge.ts'
 
 const stats = async (network: string) =>
-  (await fetchEdge(`/network/queue/stats?network=${network}`)).body.mail as unknown as Record<string, unknown>
+  (await fetchEdge(`/network/queue/stats?network=${network}`)).body.mail as unknown as Record<
+    string,
+    unknown
+  >
 
 const mailboxOf = ({ id, network }: MailOwner) => mailboxObject(id, network)
 

@@ -14,7 +14,11 @@ import {
 } from '../../protocol/core/room/server/limits.ts'
 import { newMember, packMember } from '../../protocol/core/room/server/member.ts'
 import { REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import { CONSENSUS_COUNTS, COUNTED_ERRORS, TRAFFIC_COUNTS } from '../../protocol/monitoring/client-report.ts'
+import {
+  CONSENSUS_COUNTS,
+  COUNTED_ERRORS,
+  TRAFFIC_COUNTS,
+} from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
 import { encodeNote, RoomMonitor } from '../../protocol/monitoring/room-monitor.ts'
 import { member } from '../core/room/client/fake-room.ts'
@@ -69,7 +73,12 @@ function largestNote(): string {
   for (const name of [...Object.keys(counts), ...refusals, 'messages', 'bytes', 'dropped']) {
     counts[name] = LARGE
   }
-  return encodeNote({ own: monitor.members.get(0), condition: monitor.conditions.get(0), room: monitor.state, version: LARGE })
+  return encodeNote({
+    own: monitor.members.get(0),
+    condition: monitor.conditions.get(0),
+    room: monitor.state,
+    version: LARGE,
+  })
 }
 
 it('the largest note stays within its part of an attachment', () => {

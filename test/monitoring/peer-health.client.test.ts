@@ -1,5 +1,5 @@
-// Tests peer status, traffic, link quality, topic meshes and message traces with real clients, real
-// WebRTC and a real edge. The test acts as the trace collector.
+// Tests peer status, traffic, link quality, backlogs, consensus, topic meshes and traces with real
+// clients, real WebRTC and a real edge. The test acts as the trace collector.
 
 import { once } from 'node:events'
 import { createServer } from 'node:http'
@@ -10,15 +10,27 @@ import {
   type Socket,
 } from 'node:net'
 import { json } from 'node:stream/consumers'
+import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { openAgreement } from '../../client/agreement/index.ts'
+import { openCompute } from '../../client/compute/index.ts'
+import { configure, joinOverlay } from '../../client/connections/index.ts'
+import { type Endpoint, hostOf } from '../../client/core/index.ts'
 import { connect } from '../../client/node.ts'
 import { openTopic } from '../../client/topics/index.ts'
-import type { NetworkHealth } from '../../protocol/monitoring/health.ts'
+import { reportLinks } from '../../client/topics/telemetry.ts'
+import type { NetworkHealth, QueueStats } from '../../protocol/monitoring/health.ts'
 import type { findPeer, Topology } from '../../protocol/monitoring/topology.ts'
-import { openClient } from '../support/clients.ts'
+import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
-type Span = { traceId: string; spanId: string; parentSpanId?: string; name: string }
+interface Span {
+  readonly traceId: string
+  readonly spanId: string
+  readonly parentSpanId?: string
+  readonly name: string
+  readonly attributes: { key: string; value: { intValue?: string; stringValue?: string } }[]
+}
 
 const spans: Span[] = []
 const collector = createServer(async (request, response) => {
@@ -47,6 +59,124 @@ const read = async <Body>(path: string, network: string) =>
 const peerOf = (id: string, network: string) =>
   read<ReturnType<typeof findPeer>>(`peer/${id}`, network)
 const eventually = (check: () => unknown) => vi.waitFor(check, { timeout: 40_000, interval: 300 })
+
+/** A peer that has reported its traffic also knows the edge's sampling rate. */
+const hasReported = (id: string, network: string) =>
+  eventually(async () => expect((await peerOf(id, network)).traffic).toBeDefined())
+
+async function pairIn(network: string, url = edge.url) {
+  const [ada, bob] = [await openClient(url, { network }), await openClient(url, { network })]
+  const [room, other] = [await ada.join('lobby'), await bob.join('lobby')]
+  return { ada, bob, room, other }
+}
+
+/** Waits for a span of the receiver, and returns it together with its parent. */
+async function traceOf(name: string) {
+  return vi.waitUntil(
+    () => {
+      const child = spans.find((span) => span.name === name)
+      const parent = spans.find((span) => span.spanId === child?.parentSpanId)
+      return child && parent && { child, parent }
+    },
+    { timeout: 20_000 },
+  )
+}
+
+function sizeOf({ attributes }: Span): number {
+  return Number(attributes.find(({ key }) => key === 'waypost.message.size')?.value.intValue)
+}
+
+it('shows a status at once, and a backlog while it lasts, long before the first report', async () => {
+  const slow = await LocalEdge.start({ vars: { NETWORK_VIEW: 'open' }, onLog: () => {} })
+  onTestFinished(() => slow.stop())
+  const { ada, bob, room, other } = await pairIn('default', slow.url)
+  const peer = async () => (await fetch(`${slow.url}/network/peer/${ada.id}`)).json()
+  const shows = (expected: object) =>
+    expect.poll(peer, { timeout: 12_000, interval: 300 }).toMatchObject(expected)
+  await shows({ status: 'healthy', queueDepth: { low: 0 } })
+
+  other.channel('chat').on('message', () => {})
+  await room.channel('chat').send('hello', { to: bob.id })
+  await configure(ada, { sendsPerSecond: 1 })
+  const options = { to: bob.id, priority: 'low', timeoutMs: 7_000 } as const
+  const outcomes = Array.from({ length: 500 }, (_, number) =>
+    codeOf(room.channel('chat').send(number, options)),
+  )
+
+  await shows({ queueDepth: { high: 0, low: expect.toSatisfy((depth: number) => depth > 400) } })
+  const stats = (await (await fetch(`${slow.url}/network/queue/stats`)).json()) as QueueStats
+  expect(stats).toMatchObject({ backloggedPeers: 1, mail: { total: { depth: 0 } } })
+  expect(stats.queueDepth.low).toBeGreaterThan(400)
+
+  await Promise.all(outcomes)
+  await shows({ status: 'unhealthy', queueDepth: { low: 0 } })
+}, 90_000)
+
+it('traces a topic message and a task from one end to the other', async () => {
+  const network = 'traces'
+  const { ada, bob, room, other } = await pairIn(network)
+  await Promise.all([hasReported(ada.id, network), hasReported(bob.id, network)])
+
+  const [topic] = await Promise.all([openTopic(ada, 'news'), openTopic(bob, 'news')])
+  await topic.send(crypto.getRandomValues(new Uint8Array(2_000)))
+  const message = await traceOf('receive topic message')
+  expect(message.parent).toMatchObject({ name: 'send topic message' })
+  expect(sizeOf(message.child)).toBeGreaterThan(2_000)
+
+  const worker = () => new Worker(new URL('../compute/tasks.ts', import.meta.url), { execArgv: [] })
+  await openCompute(other, { worker, workers: 1 })
+  const compute = await openCompute(room)
+  await compute.map([3], 'echo', { copies: 1 })
+  const task = await traceOf('run task')
+  expect(task.parent).toMatchObject({ name: 'send task', traceId: task.child.traceId })
+}, 90_000)
+
+it('shows the time to a decision, and who took part', async () => {
+  const network = 'consensus'
+  const { ada, bob, room, other } = await pairIn(network)
+  const members = [ada.id, bob.id]
+  const agreement = await openAgreement(room, { members })
+  await openAgreement(other, { members })
+  await agreement.propose('colour', 'red')
+  await agreement.propose('size', 3)
+
+  await eventually(async () => {
+    const { consensus } = await read<NetworkHealth>('health', network)
+    expect(consensus).toMatchObject({ decisions: 2, participation: 1 })
+    expect(consensus.meanDecisionMs).toBeGreaterThan(0)
+    expect((await peerOf(bob.id, network)).traffic).toMatchObject({ ballots: 2, votes: 2 })
+  })
+}, 90_000)
+
+it('shows a link between two groups', async () => {
+  // A topic needs 129 subscribers for a second group, so this test assigns the groups itself.
+  const network = 'groups'
+  const [east, west] = ['waypost/group/east', 'waypost/group/west']
+  const subscribe = async (home: string, temporary?: string) => {
+    const waypost = await connect(edge.url, { network, iceServers: [] })
+    onTestFinished(() => waypost.close())
+
+    const endpoints: Endpoint[] = []
+    const overlay = await joinOverlay(waypost, 'news', {
+      neighbour: (endpoint) => endpoints.push(endpoint),
+      message: () => {},
+    })
+    const host = hostOf(waypost, 'topics')
+    reportLinks(host, { endpoints }, host.signal)
+    overlay.setGroups(home, temporary)
+    overlay.setSize(200)
+    return waypost
+  }
+  const resident = await subscribe(east)
+  const visitor = await subscribe(west, east)
+
+  await eventually(async () => {
+    const { rooms, links } = await read<Topology>('topology', network)
+    expect(rooms.map(({ members }) => members)).toEqual([1, 1])
+    expect(links).toEqual([{ a: 0, b: 1, path: 'direct', rttMs: expect.any(Number) }])
+    expect((await peerOf(visitor.id, network)).links).toMatchObject([{ peer: resident.id }])
+  })
+}, 90_000)
 
 it('shows the links of a topic mesh in the health, the topology and each peer', async () => {
   const network = 'mesh'
@@ -77,11 +207,7 @@ it('counts a peer’s traffic, measures its link, and traces its message to the 
   ]
   const [room, other] = [await ada.join('lobby'), await bob.join('lobby')]
   other.channel('photos').on('message', () => {})
-  // A peer that has reported also knows the edge's sampling rate.
-  await eventually(async () => {
-    const { healthy, degraded } = (await read<NetworkHealth>('health', network)).peerStatus
-    expect(healthy + degraded).toBe(2) // On a busy machine, slow round trips can degrade a peer.
-  })
+  await Promise.all([hasReported(ada.id, network), hasReported(bob.id, network)])
   const { id } = await room.channel('photos').send(new Uint8Array(100_000), { to: bob.id })
 
   await eventually(async () => {
@@ -98,6 +224,9 @@ it('counts a peer’s traffic, measures its link, and traces its message to the 
   const [received, sent] = trace().toSorted((one, other) => one.name.localeCompare(other.name))
   expect(sent).toMatchObject({ name: 'send message' })
   expect(received).toMatchObject({ name: 'receive message', parentSpanId: sent?.spanId })
+  expect(trace().map(sizeOf)).toEqual(
+    Array(2).fill(expect.toSatisfy((size: number) => size > 100_000)),
+  )
   for (const secret of [ada.id, bob.id, 'photos', 'lobby'])
     expect(JSON.stringify(trace())).not.toContain(secret)
 }, 90_000)

@@ -12,7 +12,13 @@ import {
   REPORT_MESSAGES_MAX,
   RoomMonitor,
 } from '../../protocol/monitoring/room-monitor.ts'
-import { distinctPeers, findPeer, type RoomDetail, roomsOfPeer, topologyOf } from '../../protocol/monitoring/topology.ts'
+import {
+  distinctPeers,
+  findPeer,
+  type RoomDetail,
+  roomsOfPeer,
+  topologyOf,
+} from '../../protocol/monitoring/topology.ts'
 import { idOf } from './summaries.ts'
 
 const EVERY_MS = 60_000

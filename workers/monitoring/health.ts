@@ -27,7 +27,13 @@ const Health = s.object(
     peers: s.described('Distinct peers in all rooms', s.count),
     peerStatus: s.described(
       'Peers by status. Disconnected peers are not included in `peers`',
-      s.object({ healthy: s.count, degraded: s.count, unhealthy: s.count, disconnected: s.count, unknown: s.count }),
+      s.object({
+        healthy: s.count,
+        degraded: s.count,
+        unhealthy: s.count,
+        disconnected: s.count,
+        unknown: s.count,
+      }),
     ),
     version: s.described('The version of Waypost on this edge', s.text()),
     meshes: s.described(
@@ -120,28 +126,28 @@ const flow = {
   expired: s.count,
 }
 const MailStats = s.object({
-    mailboxes: s.count,
-    total: s.object({
-      ...flow,
-      bytes: s.count,
-      oldestAgeMs: s.nullable(
-        s.described('A lower bound. Mailboxes report only the hour of arrival', s.ms),
-      ),
-      oldestAgeMsMax: s.nullable(s.ms),
-      known: s.count,
-      refused: s.count,
-    }),
-    priorities: s.perPriority(s.object(flow)),
-    refused: s.object(
-      Object.fromEntries(MAIL_REFUSALS.map((reason) => [reason, s.count])) as Record<
-        MailRefusal,
-        typeof s.count
-      >,
+  mailboxes: s.count,
+  total: s.object({
+    ...flow,
+    bytes: s.count,
+    oldestAgeMs: s.nullable(
+      s.described('A lower bound. Mailboxes report only the hour of arrival', s.ms),
     ),
-    staleMsMax: s.described(
-      'Maximum age of these totals, which grows with the number of mailboxes',
-      s.ms,
-    ),
+    oldestAgeMsMax: s.nullable(s.ms),
+    known: s.count,
+    refused: s.count,
+  }),
+  priorities: s.perPriority(s.object(flow)),
+  refused: s.object(
+    Object.fromEntries(MAIL_REFUSALS.map((reason) => [reason, s.count])) as Record<
+      MailRefusal,
+      typeof s.count
+    >,
+  ),
+  staleMsMax: s.described(
+    'Maximum age of these totals, which grows with the number of mailboxes',
+    s.ms,
+  ),
 })
 
 const QueueStats = s.object(

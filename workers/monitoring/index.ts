@@ -56,7 +56,8 @@ const GAUGES: Readonly<
   waypost_network_mailboxes: ['Number of mailboxes.', ({ queues }) => queues.mail.mailboxes],
   waypost_network_messages: [
     'Messages waiting in mailboxes, by priority.',
-    ({ queues }) => PRIORITIES.map((priority) => [{ priority }, queues.mail.priorities[priority].depth]),
+    ({ queues }) =>
+      PRIORITIES.map((priority) => [{ priority }, queues.mail.priorities[priority].depth]),
   ],
   waypost_network_message_bytes: [
     'Total size in bytes of the messages waiting in mailboxes.',

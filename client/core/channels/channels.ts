@@ -313,7 +313,7 @@ export class Channels<From extends Contact> {
   }
 
   #receiveContent(message: ReceivedContent<From>): void {
-    const { channel, id, via, from } = message
+    const { channel, via, from } = message
     this.#owner.tracer?.traceMessage(message, message.size, via)
 
     const named = this.admit(channel, from)

@@ -23,14 +23,14 @@ export function attachMeter(link: PeerLink, client: WaypostClient): void {
     read: () => meter.qualityOn(link.via),
     track(bytes, sending) {
       meter.sent(bytes, nowMs())
-      client.monitor?.linkUsed()
+      client.monitor?.linkUsed(link)
 
       sending.then(
         (via) => meter.settled(bytes, via, nowMs()),
         ({ code, cause }) => {
           const hasFailed = LINK_FAILURES.includes(code) && !cause
           meter.settled(bytes, hasFailed ? 'failed' : 'cancelled', nowMs())
-          client.monitor?.linkUsed()
+          client.monitor?.linkUsed(link, hasFailed)
         },
       )
     },

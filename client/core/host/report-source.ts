@@ -1,7 +1,6 @@
 // What the reports to the edge need to know about a client. Every client sends them, so they use
 // this instead of a `FeatureHost`, whose code a page without features does not download.
 
-import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { On, Waypost } from '../api.ts'
 import { clientOf } from '../client.ts'
@@ -9,7 +8,7 @@ import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
 import type { Extensions, Monitor, Tracer } from '../extensions.ts'
 import type { DeliveryCounts, PeerLink } from '../link/peer-link.ts'
-import type { FeatureHost, RoomLinks } from './feature-host.ts'
+import type { RoomLinks } from './feature-host.ts'
 import { attachMeter, joinedRooms } from './link-measurements.ts'
 
 export interface ReportSource {
@@ -22,10 +21,8 @@ export interface ReportSource {
   readonly rooms: readonly RoomLinks[]
   /** Undefined until a feature is open. */
   readonly extensions: Extensions | undefined
-  /** Counts the messages of one priority that wait on all links. */
-  queueDepth(priority: Priority): number
+  readonly links: ReadonlyMap<string, Pick<PeerLink, 'queueDepth'>>
   setTracer(tracer: Tracer): void
-  readonly reportFailure: FeatureHost['reportFailure']
   readonly onEdge: On<EdgeEvents>
   /** Resolves to undefined if the request fails. */
   edgeInfo(): Promise<EdgeInfo | undefined>
@@ -51,6 +48,7 @@ export function reportSource(waypost: Waypost, feature: string): ReportSource {
       const isReachable = link.isReachable && !link.isClosed
       const path = links.direct?.receivedAtMs(link) === undefined ? 'relay' : 'direct'
       pathChanged(link.connectionId, isReachable ? path : undefined)
+      linkUsed(link)
     }
 
     client.monitor = { linkChanged, linkUsed }
@@ -70,12 +68,10 @@ export function reportSource(waypost: Waypost, feature: string): ReportSource {
     get extensions() {
       return client.features?.extensions
     },
-    queueDepth: (priority) =>
-      [...links.all.values()].reduce((sum, link) => sum + link.queueDepth(priority), 0),
+    links: links.all,
     setTracer(tracer) {
       client.roomTracer = tracer
     },
-    reportFailure: (activity) => client.parts.failures.reporter(activity),
     onEdge: (event, listener) => edges.events.add(event, listener),
     edgeInfo: () => edges.current.fetchInfo().catch(() => undefined),
     watch,

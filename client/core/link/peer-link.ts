@@ -388,6 +388,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
     return this.#negotiation?.isConnecting === true
   }
 
+  get waitingMessages(): number {
+    return this.#link.waitingMessages
+  }
+
   queueDepth(priority: Priority): number {
     return this.#link.queueDepth(priority)
   }
@@ -455,7 +459,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     // A lower limit applies only to the application's messages. Replies, presence and reports of
     // missed messages must still get through.
     const queueMax = lane === 'control' ? this.settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
-    if (lane !== 'streams' && this.#link.waitingMessages >= queueMax)
+    if (lane !== 'streams' && this.waitingMessages >= queueMax)
       throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
     if (lane !== 'service') this.connect()
     else if (!this.isReachable) this.secure.want()

@@ -155,7 +155,11 @@ it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` 
 })
 
 it('a page that only chats never loads the code for streams or for other features', async () => {
-  const [page] = await chat.openPair(browser, edge.url, (page) => page.clock.install())
+  const [page] = await chat.openPair(browser, edge.url, async (page) => {
+    await page.clock.install()
+    // A jump of the clock can make a round trip look slow, which the page would want to report.
+    await page.route(/\/assets\/telemetry-/, () => {})
+  })
   await expect
     .poll(() => page.clock.runFor(1_000).then(() => filesOf(page)))
     .toEqual(expect.arrayContaining(['direct', 'reports', 'requests']))
