@@ -170,7 +170,9 @@ class Reports {
   readonly counters: ClientCounters
   #telemetry: TelemetryCollector | undefined
   #loading: Promise<void> | undefined
-  #settings: ReportSettings = {}
+  /** Undefined unless the edge wants reports. */
+  #settings: ReportSettings | undefined
+  #hadTrouble = false
   #period = 0
   #reported = { delivered: 0, failed: 0 }
 
@@ -182,7 +184,7 @@ class Reports {
   configure(settings: ReportSettings): void {
     this.#settings = settings
     this.#telemetry?.configure(settings)
-    if (settings.traceSample || this.#source.extensions?.topicLinks) {
+    if (this.#hadTrouble || settings.traceSample || this.#source.extensions?.topicLinks) {
       this.#loadTelemetry()
     }
   }
@@ -191,7 +193,8 @@ class Reports {
   readonly observe = (link: LinkSigns, hasFailed = false): void => {
     const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
     const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
-    if (hasFailed || isPoor || waitingMessages >= BACKLOG_MIN) {
+    this.#hadTrouble ||= hasFailed || isPoor || waitingMessages >= BACKLOG_MIN
+    if (this.#hadTrouble && this.#settings) {
       this.#loadTelemetry()
     }
     this.#telemetry?.conditions.checkSoon()

@@ -27,7 +27,7 @@ export class TelemetryCollector {
   }
 
   /** Applies the edge's settings, which the client asks for in each period. */
-  configure({ reportEveryMs = 0, traceSample = 0 }: ReportSettings): void {
+  configure({ reportEveryMs = 0, traceSample = 0 }: ReportSettings = {}): void {
     this.#traces.sample = traceSample
     this.conditions.start(reportEveryMs)
   }
