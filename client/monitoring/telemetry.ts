@@ -1,5 +1,6 @@
-// The optional part of the reports: the client's condition, its traces, and the links of its topics.
-// A client loads this at the first sign of trouble, if the edge traces, or once it has opened a topic.
+// The optional part of the reports: the client's condition, its traces, and the links of its
+// topics. A client loads this at the first sign of trouble, if the edge traces, or once it has
+// opened a topic.
 
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'

@@ -9,7 +9,14 @@ import type { NetworkHealth, QueueStats } from './responses.ts'
 
 const PRIORITY_NAMES = { critical: 'Critical', high: 'High', normal: 'Normal', low: 'Low' } as const
 
-export function QueuePanel({ everyMs, ...source }: PollingProps) {
+type Backlog = NetworkHealth['backlog']
+
+interface QueueProps extends PollingProps {
+  /** It comes with the health, which is polled more often than the statistics of mail. */
+  readonly backlog: Backlog | undefined
+}
+
+export function QueuePanel({ everyMs, backlog, ...source }: QueueProps) {
   const queues = useResource<QueueStats>('network/queue/stats', source)
   usePolling(queues, everyMs)
 
@@ -17,9 +24,9 @@ export function QueuePanel({ everyMs, ...source }: PollingProps) {
 
   return (
     <Panel id="queues" title="Queued messages">
-      <Note>{failure?.message ?? (value && describeBacklog(value))}</Note>
-      {value && value.depth > 0 && <Bars bars={barsOf((kind) => value.queueDepth[kind])} />}
-      {value && <p class="empty">{describeMail(value.mail)}</p>}
+      {backlog && <p class="empty">{describeBacklog(backlog)}</p>}
+      {backlog && backlog.depth > 0 && <Bars bars={barsOf((kind) => backlog.queueDepth[kind])} />}
+      <Note>{failure?.message ?? (value && describeMail(value.mail))}</Note>
       {value && value.mail.total.depth > 0 && (
         <Bars bars={barsOf((kind) => value.mail.priorities[kind].depth)} />
       )}
@@ -31,7 +38,7 @@ function barsOf(depthOf: (priority: Priority) => number) {
   return PRIORITIES.map((kind) => ({ kind, name: PRIORITY_NAMES[kind], value: depthOf(kind) }))
 }
 
-function describeBacklog({ depth, backloggedPeers }: QueueStats): string {
+function describeBacklog({ depth, backloggedPeers }: Backlog): string {
   if (depth === 0) {
     return 'No peer has a backlog.'
   }

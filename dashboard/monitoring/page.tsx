@@ -62,14 +62,14 @@ function NetworkPanels({ network, isActive }: { network: string; isActive: boole
       {Object.entries<FC<PollingProps>>(featurePanels).map(([name, FeaturePanel]) => (
         <FeaturePanel key={name} {...polling} />
       ))}
-      <QueuePanel {...polling} />
+      <QueuePanel {...polling} backlog={value?.backlog} />
       {value && <RefusalsPanel {...value} />}
     </div>
   )
 }
 
 /** Summarises a network's totals. When they change, the topology has probably changed too. */
-function fingerprint({ peers, peerStatus, rooms, links }: NetworkHealth): string {
+function fingerprint({ peers, peerStatus, rooms, links, backlog }: NetworkHealth): string {
   const { degraded, unhealthy } = peerStatus
-  return [peers, degraded, unhealthy, rooms, links.direct, links.relay, links.oneSided].join()
+  return [peers, degraded, unhealthy, backlog.backloggedPeers, rooms, links.direct, links.relay, links.oneSided].join()
 }

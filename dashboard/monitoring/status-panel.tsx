@@ -128,7 +128,7 @@ function Tiles({
         <Tile
           name="Time to a decision"
           value={latency(consensus.meanDecisionMs)}
-          detail={`${plural(consensus.decisions, 'decision')}, ${participation} of voters took part`}
+          detail={`${plural(consensus.decisions, 'decision')}, ${participation} voted`}
         />
       )}
     </dl>

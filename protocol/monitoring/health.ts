@@ -99,6 +99,7 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
     regions: peersByRegion,
     refusals: top('refused'),
     dht: { shards, splits, records, bytes, gets, found, puts, refusals: top('dhtRefused') },
+    backlog: backlogOf(roomSum),
     consensus: consensusOf(counts),
     mail: {
       mailboxes: countOf(mailboxSum, 'sources'),

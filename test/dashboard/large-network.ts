@@ -105,6 +105,7 @@ export class LargeNetwork {
       ],
       peers: peers.length,
       peerStatus: { healthy: peers.length, degraded: 0, unhealthy: 0, disconnected: 3, unknown: 0 },
+      backlog: BACKLOG,
       consensus: { decisions: 42, meanDecisionMs: 380, participation: 0.96 },
       rooms: rooms.length,
       meshes: { groups: 0, members: 0 },
@@ -156,13 +157,12 @@ const MAIL = {
   refused: {},
 }
 
-const QUEUES = {
-  network: 'default',
+const BACKLOG = {
   depth: 530,
   queueDepth: { critical: 0, high: 40, normal: 410, low: 80 },
   backloggedPeers: 3,
-  mail: MAIL,
 }
+const QUEUES = { network: 'default', ...BACKLOG, mail: MAIL }
 
 const MINUTE_MS = 60_000
 

@@ -45,7 +45,13 @@ beforeAll(async () => {
   await once(collector.listen(0, '127.0.0.1'), 'listening')
   const TRACE_COLLECTOR = `http://127.0.0.1:${(collector.address() as AddressInfo).port}/v1/traces`
   edge = await LocalEdge.start({
-    vars: { REPORT_EVERY_MS: 1_000, NETWORK_VIEW: 'open', TRACE_SAMPLE: 1, TRACE_COLLECTOR, AGREEMENT_ROOMS: 'room *' },
+    vars: {
+      REPORT_EVERY_MS: 1_000,
+      NETWORK_VIEW: 'open',
+      TRACE_SAMPLE: 1,
+      TRACE_COLLECTOR,
+      AGREEMENT_ROOMS: 'lobby',
+    },
     onLog: () => {},
   })
 })

@@ -1,4 +1,4 @@
-// The routes that report a network's health and the messages that wait in its clients and mailboxes.
+// The routes that report a network's health, and what waits in its clients and mailboxes.
 
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
 import { MAIL_REFUSALS, type MailRefusal } from '../../protocol/mail/frames.ts'
@@ -12,6 +12,12 @@ export const rttMs = s.nullable(
   s.described('Round-trip time, or null if no peer has reported it', s.count),
 )
 const refusals = s.described('Counts of the most frequent refusal codes', s.record(s.count))
+
+const backlog = {
+  depth: s.described('Messages that wait in the priority queues of all clients', s.count),
+  queueDepth: s.described('The same messages, by priority', s.perPriority(s.count)),
+  backloggedPeers: s.described('Clients in which ten or more messages wait', s.count),
+}
 
 const Health = s.object(
   {
@@ -83,6 +89,7 @@ const Health = s.object(
       puts: s.described('Writes during `traffic.windowMs`', s.count),
       refusals,
     }),
+    backlog: s.object(backlog),
     consensus: s.described(
       'The decisions of agreements and DAGs during `traffic.windowMs`',
       s.object({
@@ -153,9 +160,7 @@ const MailStats = s.object({
 const QueueStats = s.object(
   {
     network: s.networkName,
-    depth: s.described('Messages that wait in the priority queues of all clients', s.count),
-    queueDepth: s.described('The same messages, by priority', s.perPriority(s.count)),
-    backloggedPeers: s.described('Clients in which ten or more messages wait', s.count),
+    ...backlog,
     mail: MailStats,
   },
   'QueueStats',
