@@ -71,5 +71,14 @@ function NetworkPanels({ network, isActive }: { network: string; isActive: boole
 /** Summarises a network's totals. When they change, the topology has probably changed too. */
 function fingerprint({ peers, peerStatus, rooms, links, backlog }: NetworkHealth): string {
   const { degraded, unhealthy } = peerStatus
-  return [peers, degraded, unhealthy, backlog.backloggedPeers, rooms, links.direct, links.relay, links.oneSided].join()
+  return [
+    peers,
+    degraded,
+    unhealthy,
+    backlog.backloggedPeers,
+    rooms,
+    links.direct,
+    links.relay,
+    links.oneSided,
+  ].join()
 }

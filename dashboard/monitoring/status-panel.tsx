@@ -89,15 +89,14 @@ function Tiles({
     traffic.successRate === null ? UNKNOWN : `${Math.floor(traffic.successRate * 1_000) / 10} %`
   const participation =
     consensus.participation === null ? UNKNOWN : percent(consensus.participation)
+  const others = (['degraded', 'unhealthy', 'disconnected'] as const).map(
+    (status) => `${count(peerStatus[status])}\u00a0${status}`,
+  )
 
   return (
     <dl class="tiles">
       <Tile name="Peers" value={count(peers)} detail={`in ${plural(rooms, 'room')}`} />
-      <Tile
-        name="Healthy peers"
-        value={count(peerStatus.healthy)}
-        detail={`${count(peerStatus.degraded)} degraded, ${count(peerStatus.unhealthy)} unhealthy, ${count(peerStatus.disconnected)} disconnected`}
-      />
+      <Tile name="Healthy peers" value={count(peerStatus.healthy)} detail={others.join(', ')} />
       <Tile
         name="Topic mesh peers"
         value={count(meshes.members)}

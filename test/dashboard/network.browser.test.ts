@@ -78,7 +78,7 @@ describe('network page', () => {
     await tab.find('#peer-search').fill(other.id)
     await tab.find('#peer-search').press('Enter')
     await tab.shows('.details', other.id)
-    await tab.shows('.tiles', /Healthy peers\d+ degraded, \d+ unhealthy, 0 disconnected/)
+    await tab.shows('.tiles', /Healthy peers\d+\sdegraded, \d+\sunhealthy, 0\sdisconnected/)
     await tab.shows('.details', /Status(healthy|degraded|unhealthy).*Received\d+ messages?/)
     // The page shows the room's name as text, never as markup.
     await tab.shows('.details', MARKUP)

@@ -68,7 +68,7 @@ export const NOT_FUZZED: Readonly<Record<string, readonly string[]>> = {
   ],
   'It takes numbers from a hash or an id, or it is an encoder.': [
     'client/documents/opening.ts',
-    'client/monitoring/message-traces.ts',
+    'client/monitoring/traces.ts',
     'protocol/agreement/crypto/signatures.ts',
     'protocol/core/admission/proof-of-work-solver.ts',
     'protocol/dht/crypto/merkle-tree.ts',
