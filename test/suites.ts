@@ -95,7 +95,7 @@ const INTEGRATION = [
   'attachments/attachments.client',
   'core/{api,identity}/*.client',
   'core/failover/failover.client',
-  'dht/{content,dht}.client',
+  'dht/{balancer,content,dht}.client',
   'mail/{ageing,devices,false-answers,processes}.client',
   '{faults/short,mail/mailbox}.faults',
 
@@ -116,7 +116,7 @@ const WITH_CHROMIUM = [
   'examples/{functions,partykit,workspace}.build',
   'faults/short.faults',
   'project/first-app.build',
-  'recipes/pages.recipes',
+  'recipes/{pages,webassembly}.recipes',
 ]
 
 const all = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] })

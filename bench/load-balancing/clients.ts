@@ -2,17 +2,16 @@
 // what real clients could know: the relay order from the bootstrap response, ping times for the
 // first few relays, and slightly stale loads.
 
+import {
+  BOUNDED_LOAD,
+  indexOfMin,
+  type Strategy,
+  type Target,
+} from '../../protocol/core/edge/balancing-strategies.ts'
 import type { Region } from '../../protocol/core/edge/regions.ts'
 import { peopleIn, seededLatency, seededRegion } from '../../test/sim/latency.ts'
 import { Random } from '../../test/sim/random.ts'
-import {
-  BOUNDED_LOAD,
-  byScore,
-  indexOfMin,
-  STRATEGIES,
-  type Strategy,
-  type Target,
-} from './strategies.ts'
+import { byScore, STRATEGIES } from './strategies.ts'
 
 export interface CrowdSetup {
   readonly clients: number
@@ -66,7 +65,7 @@ export interface CrowdOutcome {
 
 interface Relay extends Target {
   inFlight: number
-  isWell: boolean
+  isHealthy: boolean
   load: number
 }
 
@@ -103,7 +102,7 @@ export class Crowd {
     const now: Relay[] = this.#relays.map((known, i) => ({
       ...known,
       id: `relay ${i}`,
-      isWell: true,
+      isHealthy: true,
       inFlight: 0,
       load: 0,
     }))
@@ -216,7 +215,7 @@ function reported(now: readonly Relay[], clients: number): readonly Relay[] {
   return now.map((relay, i) => ({
     ...relay,
     load: Math.min(1, relay.inFlight / (shares[i] as number) / 2),
-    isWell: relay.inFlight <= OVERLOADED * (shares[i] as number),
+    isHealthy: relay.inFlight <= OVERLOADED * (shares[i] as number),
   }))
 }
 

@@ -1,6 +1,7 @@
 // Wires up the connection pool, bandwidth shaping, circuits and overlays of one client, and routes
 // incoming frames to them.
 
+import { createRepeater } from '../../protocol/connections/error-correction.ts'
 import { keyOf, type OverlayFrame, tryDecodeFrame } from '../../protocol/connections/frames.ts'
 import { DEGREE_MAX, SLOW_KBPS } from '../../protocol/connections/limits.ts'
 import {
@@ -153,6 +154,7 @@ export class Connections {
    * frames.
    */
   readonly overlays = new Map<number, JoinedOverlay>()
+  #areLinksConfigured = false
 
   constructor(host: FeatureHost, isLive: () => boolean) {
     this.host = host
@@ -174,13 +176,27 @@ export class Connections {
 
   configure(changes: Partial<ConnectionSettings>): void {
     Object.assign(this.settings, changedSettings(this.settings, changes))
-    const { uploadKbps, peerUploadKbps } = this.settings
-    const redundancy =
-      Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS ? 'off' : this.settings.redundancy
-    this.host.links.configure({ ...this.settings, redundancy, shaper: this.traffic })
+    this.#configureLinks()
+    for (const { endpoint } of this.host.links.all) {
+      this.traffic.announceLimit(endpoint)
+    }
+
     this.pool.configured()
     void this.circuits.configured()
     for (const overlay of this.overlays.values()) overlay.configured()
+  }
+
+  #configureLinks(): void {
+    const { uploadKbps, peerUploadKbps, redundancy, errorCorrection } = this.settings
+    const isSlow = Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS
+
+    this.#areLinksConfigured = true
+    this.host.links.configure({
+      ...this.settings,
+      redundancy: isSlow ? 'off' : redundancy,
+      repeater: errorCorrection === 'on' && !isSlow ? createRepeater : undefined,
+      shaper: this.traffic,
+    })
   }
 
   hold(peer: Contact | string): HeldLink {
@@ -204,6 +220,10 @@ export class Connections {
       case 'probe':
         return // A probe needs no reply, because the link acknowledges it.
       case 'limit':
+        // Messages pass through the shaper only once the links know of it.
+        if (!this.#areLinksConfigured && Number.isFinite(frame.kbps)) {
+          this.#configureLinks()
+        }
         return this.traffic.limited(from, frame)
       case 'held':
         return this.pool.heldByPeer(from, frame.isHeld)

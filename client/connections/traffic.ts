@@ -56,13 +56,11 @@ export class Traffic implements StreamShaper {
       roundTripOf: (peer) => host.links.of(endpointOf(peer))?.roundTripMs,
     })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    host.links.onChange((endpoint) =>
-      this.#runner.dispatch({
-        kind: 'linkChanged',
-        peer: keyOf(endpoint),
-        hasEnded: host.links.of(endpoint) === undefined,
-      }),
-    )
+    host.links.onChange((endpoint) => {
+      const hasEnded = host.links.of(endpoint) === undefined
+      this.#runner.dispatch({ kind: 'linkChanged', peer: keyOf(endpoint), hasEnded })
+      this.announceLimit(endpoint)
+    })
     host.signal.addEventListener('abort', () => this.#close(), { once: true })
     if (host.signal.aborted) this.#close()
   }
@@ -123,7 +121,7 @@ export class Traffic implements StreamShaper {
     const isOfChannel = lane === 'control' || lane === 'replies'
     const { priority = 'normal', share = isOfChannel ? 'live' : 'exempt' } = options
     let isCounted = lane === 'control'
-    if (share === 'exempt' || !this.#machine.limitsMessage(isCounted)) return undefined
+    if (share === 'exempt' || !this.#machine.limitsMessage(keyOf(link), isCounted)) return undefined
     const request = { kind: 'fragment', peer: keyOf(link), share, priority } as const
     const credits = this.#credits.get(link) ?? {}
     this.#credits.set(link, credits)
@@ -149,7 +147,7 @@ export class Traffic implements StreamShaper {
   }
 
   broadcastTurn(bytes: number): Promise<unknown> | undefined {
-    if (this.#host.signal.aborted || !this.#machine.limitsMessage(false)) return undefined
+    if (this.#host.signal.aborted || !this.#machine.limitsMessage(EDGE, false)) return undefined
     // All frames use one priority, so that they stay in order. If the queue is full, the frame is
     // sent anyway.
     const request = {
@@ -183,6 +181,20 @@ export class Traffic implements StreamShaper {
 
   moved(endpoint: Endpoint, isOurs: boolean, bytes: number): void {
     this.#runner.dispatch({ kind: 'moved', peer: keyOf(endpoint), isOurs, bytes })
+  }
+
+  /** See `MessageShaper`. */
+  received(from: Endpoint, bytes: number): void {
+    if (this.#machine.limitsDownload) {
+      this.#runner.dispatch({ kind: 'received', peer: keyOf(from), bytes })
+    }
+  }
+
+  /** Tells a peer our download limit, unless that would take a handshake. */
+  announceLimit(to: Endpoint): void {
+    if (this.#machine.limitsDownload && this.#host.links.of(to)?.isReachable) {
+      this.#runner.dispatch({ kind: 'reachable', peer: keyOf(to) })
+    }
   }
 
   limited(by: Endpoint, { isLive, kbps }: Limit): void {

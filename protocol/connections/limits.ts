@@ -10,7 +10,7 @@ export const ANSWER_WAIT_MS = 5_000
 export const INTRODUCTIONS_MAX = 12
 /**
  * Bulk streams keep yielding for this long after an unreliable message, because such messages
- * suggest a game or a call. A download limit that a peer sends us expires after the same time.
+ * suggest a game or a call. A peer's report of its own live traffic expires after the same time.
  */
 export const LIVE_MS = 5_000
 /**

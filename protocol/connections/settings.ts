@@ -34,11 +34,13 @@ export const CHOICES = {
    * peers should use the same cluster settings.
    */
   clusters: ['off', 'on'],
-  /**
-   * Whether critical messages take two paths, and unreliable ones are repeated on a lossy path. A
-   * slow upload turns this off too.
-   */
+  /** Whether critical messages take two paths. A slow upload turns this off too. */
   redundancy: ['auto', 'off'],
+  /**
+   * Whether unreliable messages are repeated on a lossy direct path. Both peers must turn it on,
+   * and a slow upload turns it off.
+   */
+  errorCorrection: ['off', 'on'],
 } as const
 
 /** Rate limits, in total and per peer. `Infinity` means unlimited. */
@@ -50,8 +52,8 @@ export const RATES = {
   uploadKbps: Number.POSITIVE_INFINITY,
   peerUploadKbps: Number.POSITIVE_INFINITY,
   /**
-   * The download limits apply to incoming streams. These limits are sent to the other peers, who
-   * are expected to respect them.
+   * The download limits apply to incoming streams and reliable channel messages. They are sent to
+   * the other peers, who respect them if they have the feature `connections`.
    */
   downloadKbps: Number.POSITIVE_INFINITY,
   peerDownloadKbps: Number.POSITIVE_INFINITY,
@@ -193,5 +195,6 @@ export const DEFAULTS: ConnectionSettings = {
   bulkYields: 'auto',
   clusters: 'off',
   redundancy: 'auto',
+  errorCorrection: 'off',
   supernodes: [],
 }

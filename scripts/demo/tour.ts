@@ -2,10 +2,11 @@
 // its own result.
 
 import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
 import { openAgreement } from '../../client/agreement/index.ts'
 import { openCompute } from '../../client/compute/index.ts'
 import { type NetworkState, openNetworkState, verifyVertex } from '../../client/dag/index.ts'
-import { openDht } from '../../client/dht/index.ts'
+import { type BalancerRequestOptions, openBalancer, openDht } from '../../client/dht/index.ts'
 import type { WaypostError } from '../../client/index.ts'
 import type { Tier } from '../../dashboard/tour/state.ts'
 import type { Narrator } from './narrator.ts'
@@ -128,6 +129,46 @@ const content: Step = {
       bytes.equals(copy),
       `${reader.name} downloaded and verified ${cid.slice(0, 20)}…`,
     )
+  },
+}
+
+const balancing: Step = {
+  title: 'Requests are balanced',
+  story:
+    'Three desktops announce that they can render. A phone sends its requests to them in turn. ' +
+    'When one of them stops answering, its request fails over to another.',
+  async run(network, narrator) {
+    const [phone, renderers] = [network.first('phone'), network.all('desktop').slice(1)]
+    narrator.highlight([phone, ...renderers])
+
+    const rooms = await Promise.all(renderers.map(({ waypost }) => waypost.join('renderers')))
+    const broken = new Set<string>()
+    let unanswered = 0
+    for (const [index, { name, waypost }] of renderers.entries()) {
+      rooms[index]?.channel('render').on('message', async (_, { signal }) => {
+        if (broken.has(name)) {
+          unanswered++
+          await once(signal, 'abort')
+        }
+        return name
+      })
+      await (await openDht(waypost)).announce({ capabilities: ['render'] }, PATIENT)
+    }
+
+    const room = await phone.waypost.join('renderers')
+    const balancer = await openBalancer(room, 'render', { strategy: 'round-robin', ...PATIENT })
+    const render = (options: BalancerRequestOptions) =>
+      Promise.all(renderers.map(() => balancer.request('a scene', { ...PATIENT, ...options })))
+    const names = await render({})
+    narrator.check(new Set(names).size === 3, `3 requests went to ${names.join(', ')}`)
+
+    broken.add(String(names[0]))
+    const answers = await render({ idempotent: true, attemptTimeoutMs: 5_000 })
+    narrator.check(
+      unanswered > 0 && !answers.includes(names[0]),
+      `${names[0]} stopped answering, and the next 3 were answered by ${answers.join(', ')}`,
+    )
+    await Promise.all([room, ...rooms].map((each) => each.close()))
   },
 }
 
@@ -411,6 +452,7 @@ export const TOUR: readonly Step[] = [
   mesh,
   gossip,
   content,
+  balancing,
   mail,
   dag,
   training,

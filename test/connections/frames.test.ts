@@ -1,4 +1,4 @@
-// The wire format of connection frames, redundant datagrams, and the validation in `configure()`.
+// The wire format of connection frames, and the validation in `configure()`.
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'

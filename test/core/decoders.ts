@@ -19,7 +19,7 @@ import {
 import { parseEdges } from '../../protocol/core/edge/settings/filter-lists.ts'
 import { parseTraceparent } from '../../protocol/core/edge/trace/trace-context.ts'
 import { decodeEvent } from '../../protocol/core/edge/tunnel/events.ts'
-import { DatagramReceiver, DatagramSender } from '../../protocol/core/link/redundancy.ts'
+import { unpackDatagram } from '../../protocol/core/link/datagrams.ts'
 import { decodeLogged } from '../../protocol/core/room/delivery/logged-message.ts'
 import { readPosition } from '../../protocol/core/room/delivery/messages.ts'
 import { readFrame, unpad } from '../../protocol/core/room/key/frames.ts'
@@ -65,8 +65,8 @@ export const decoders: Decoders = {
   'protocol/core/edge/tunnel/events.ts': { decodeEvent: ofText(decodeEvent) },
   'protocol/core/room/key/frames.ts': { readFrame, unpad },
   'protocol/core/room/key/messages.ts': { keyMessage: (bytes) => t.tryDecode(KEY_MESSAGE, bytes) },
-  'protocol/core/link/redundancy.ts': {
-    datagram: (bytes) => new DatagramReceiver().unpack(bytes, new DatagramSender()).data,
+  'protocol/core/link/datagrams.ts': {
+    datagram: (bytes) => unpackDatagram(bytes, undefined).data,
   },
   'protocol/core/room/delivery/logged-message.ts': { decodeLogged },
   'protocol/core/room/delivery/messages.ts': {

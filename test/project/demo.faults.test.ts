@@ -43,7 +43,7 @@ it(
     const hasEnded = () =>
       output.includes('Stop with Ctrl-C') || demo.exitCode !== null || demo.signalCode !== null
     await expect.poll(hasEnded, { timeout: TOUR_MS_MAX }).toBe(true)
-    expect(/All \d steps passed/.test(output), output).toBe(true)
+    expect(/All \d+ steps passed/.test(output), output).toBe(true)
 
     const get = (path: string) => fetch(`http://localhost:${port}${path}`)
     expect(await (await get('/')).text()).toContain('<title>Waypost')

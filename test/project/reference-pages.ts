@@ -67,7 +67,7 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   },
   'waypost/dht': {
     intro: `A public distributed hash table for content, signed names and peer announcements. ${guide('dht')}`,
-    first: 'openDht Dht DhtCalls',
+    first: 'openDht Dht DhtCalls openBalancer Balancer',
   },
   'waypost/server': {
     intro: `Lets your own server log users in, send messages and edit documents. ${guide('server')}`,

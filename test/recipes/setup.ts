@@ -37,7 +37,7 @@ export default function setup(): void {
       /^```(?!sh)\w+\n([\s\S]*?)^```$/gm,
     )
     for (const [, code = ''] of blocks) {
-      const [, name] = /^(?:\/\/|<!--) ([\w.-]+)(?: -->)?\n/.exec(code) ?? []
+      const [, name] = /^(?:\/\/|;;|<!--) ([\w.-]+)(?: -->)?\n/.exec(code) ?? []
       if (name === undefined) throw new Error(`a code block in ${page} does not name its file`)
       writeFileSync(join(folder, name), code)
     }

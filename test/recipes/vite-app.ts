@@ -16,7 +16,10 @@ const configOf = (recipe: string): InlineConfig => ({
   configFile: false,
   logLevel: 'error',
   resolve: {
-    alias: [{ find: /^waypost(\/\w+)?$/, replacement: join(root, 'client$1', 'index.ts') }],
+    alias: [
+      { find: 'waypost/compute/worker', replacement: join(root, 'client', 'compute', 'worker.ts') },
+      { find: /^waypost(\/\w+)?$/, replacement: join(root, 'client$1', 'index.ts') },
+    ],
   },
   plugins: [
     vue(),

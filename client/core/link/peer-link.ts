@@ -184,10 +184,10 @@ export interface Handling {
  */
 export const UNACKNOWLEDGED: Handling = { accept() {}, refuse() {}, finish() {} }
 
-/**
- * Applies bandwidth limits to reliable messages. Both methods return undefined if no limit applies.
- */
+/** Applies bandwidth limits to reliable messages. A result of undefined means that none applies. */
 export interface MessageShaper {
+  /** Counts a channel message or a reply towards the download limit. */
+  received(from: Endpoint, bytes: number): void
   gateOf(link: Endpoint & { wake(): void }, lane: Lane, options: LinkSendOptions): Gate | undefined
   /**
    * Resolves when a frame of this size may be sent to the edge, which forwards it to a whole room.
@@ -595,6 +595,8 @@ export class PeerLink implements Endpoint, ConnectableLink {
     const consumed = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes })
     if (lane === 'streams' || lane === 'service')
       return this.#listener.receiveService(this, lane, data, consumed)
+
+    this.settings.shaper?.received(this, bytes)
     let state: 'undecided' | 'decided' | 'finished' = 'undecided'
     const decide = (rejection?: Rejection) => {
       if (state !== 'undecided') return

@@ -57,7 +57,7 @@ export interface Request {
   readonly priority: Priority
 }
 
-/** A receiver's limits for incoming streams. */
+/** What a receiver asks of a sender: to let bulk streams yield, and to keep to a rate. */
 export interface Limit {
   readonly isLive: boolean
   readonly kbps: number
@@ -80,6 +80,10 @@ export type BandwidthInput =
       readonly isOurs: boolean
       readonly bytes: number
     }
+  /** The peer sent us a reliable channel message. */
+  | { readonly kind: 'received'; readonly peer: string; readonly bytes: number }
+  /** The peer can reach us, and should know our download limit before it sends anything. */
+  | { readonly kind: 'reachable'; readonly peer: string }
   /** The peer acknowledged the probe, or the probe was lost. */
   | { readonly kind: 'probed'; readonly peer: string }
   | ({ readonly kind: 'limit'; readonly peer: string } & Limit)
@@ -113,12 +117,17 @@ class PeerState {
   readonly sends = PRIORITIES.map(() => new Bucket())
   /** Enforces the rate limit that the peer has requested. */
   readonly requested = new Bucket()
-  limit: (Limit & { readonly untilMs: number }) | undefined
+  requestedKbps = UNLIMITED
+  /** Until this time, the peer counts as having live traffic. */
+  liveUntilMs = Number.NEGATIVE_INFINITY
   pacer: Pacer | undefined
   /** When the current batch of messages will be sent. */
   batchUntilMs = 0
-  receivedAtMs = Number.NEGATIVE_INFINITY
-  limitSentAtMs = Number.NEGATIVE_INFINITY
+  /** When the peer last used enough of our download to get a part of the limit. */
+  busyAtMs = Number.NEGATIVE_INFINITY
+  /** The bytes of the messages that the peer has sent us recently. */
+  received = { sinceMs: Number.NEGATIVE_INFINITY, bytes: 0 }
+  sentLimit: { readonly kbps: number; readonly atMs: number } | undefined
   /**
    * The most recently measured throughput of our streams. It is undefined until the streams have
    * transferred data for one second.
@@ -201,13 +210,37 @@ class Shares {
   }
 
   push(request: Request): void {
-    const queue = this.#queues[SHARES.indexOf(request.share)] as ShareQueue
+    const queue = this.#queueOf(request)
     if (queue.requests.length === 0) queue.served = Math.max(queue.served, this.#level)
     queue.requests.push(request)
   }
 
-  /** Removes and returns the next request that may be sent now. */
-  shift(nowMs: number): Request | undefined {
+  /**
+   * Removes and returns the requests that may be sent now.
+   *
+   * A stream or a lane asks for its next chunk only once the previous one is granted. If the
+   * tokens that a late timer has let pile up were spent at once, every share would get one chunk,
+   * whatever its weight. So we stop when a share runs empty, and continue with the next input,
+   * which is usually that share's next request.
+   */
+  takeReady(nowMs: number): Request[] {
+    const isLimited = this.#settings.uploadKbps < UNLIMITED
+    const taken: Request[] = []
+
+    for (let next = this.#shift(nowMs); next !== undefined; next = this.#shift(nowMs)) {
+      taken.push(next)
+      if (isLimited && this.#queueOf(next).requests.length === 0) {
+        break
+      }
+    }
+    return taken
+  }
+
+  #queueOf({ share }: Request): ShareQueue {
+    return this.#queues[SHARES.indexOf(share)] as ShareQueue
+  }
+
+  #shift(nowMs: number): Request | undefined {
     if (this.readyAtMs > nowMs) return undefined
     const { uploadKbps, burstMs } = this.#settings
     const ready = this.#queues.filter((queue) => this.#readyAtMs(queue) <= nowMs)
@@ -242,10 +275,15 @@ class Shares {
 const CHUNK_MS = 10
 const CHUNK_BYTES_MIN = 1_000
 /**
- * A receiver resends its download limit at this interval, well before the limit expires at the
- * sender.
+ * While data arrives, a receiver resends its limit at this interval, well before the sender would
+ * stop yielding to its live traffic.
  */
 const RESEND_LIMIT_MS = LIVE_MS / 3
+/**
+ * The download limit is divided only among peers that stream, or whose messages use more than this
+ * fraction of it. Otherwise each line of a chat would halve the speed of a file.
+ */
+const BUSY_SENDER_FRACTION = 0.02
 /** A link counts as slow for this long after it was congested. */
 const SLOW_MS = 60_000
 /** The per-peer forwarding limit never shrinks below this fraction of its setting. */
@@ -266,6 +304,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   #forwardedBytes = 0
   #forwardFactor = 1
   #adaptedAtMs: number | undefined
+  #hasLimitedDownload = false
   #nowMs = 0
   #effects: BandwidthEffect[] = []
 
@@ -276,23 +315,18 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   get wakeAtMs(): number | undefined {
     const atMs = Math.min(this.#delayed[0]?.atMs ?? UNLIMITED, this.#shares.readyAtMs)
-    return atMs === UNLIMITED ? undefined : Math.ceil(atMs)
+    return atMs === UNLIMITED ? undefined : Math.ceil(Math.max(atMs, this.#nowMs))
   }
 
   /** Returns false if no limit applies to a message, which can then bypass this machine. */
-  limitsMessage(isCounted: boolean): boolean {
-    const { uploadKbps, peerUploadKbps, sendsPerSecond } = this.#config.settings
-    return Math.min(uploadKbps, peerUploadKbps, isCounted ? sendsPerSecond : UNLIMITED) < UNLIMITED
+  limitsMessage(peer: string, isCounted: boolean): boolean {
+    const { sendsPerSecond } = this.#config.settings
+    return this.#maxKbpsTo(peer) < UNLIMITED || (isCounted && sendsPerSecond < UNLIMITED)
   }
 
   /** Returns false if no limit applies to a stream. Such a stream can bypass this machine. */
   limitsStream(peer: string, share: Request['share'], nowMs: number): boolean {
-    const { uploadKbps, peerUploadKbps } = this.#config.settings
-    const requestedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
-    return (
-      Math.min(uploadKbps, peerUploadKbps, requestedKbps) < UNLIMITED ||
-      this.#yields(peer, share, nowMs)
-    )
+    return this.#maxKbpsTo(peer) < UNLIMITED || this.#yields(peer, share, nowMs)
   }
 
   /**
@@ -321,8 +355,9 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const due = this.#delayed.findIndex(({ atMs }) => atMs > nowMs)
     for (const { request } of this.#delayed.splice(0, due < 0 ? UNLIMITED : due))
       this.#shares.push(request)
-    for (let next = this.#shares.shift(nowMs); next !== undefined; next = this.#shares.shift(nowMs))
-      this.#effects.push({ kind: 'grant', ticket: next.ticket, bytes: next.bytes })
+    for (const { ticket, bytes } of this.#shares.takeReady(nowMs)) {
+      this.#effects.push({ kind: 'grant', ticket, bytes })
+    }
     return this.#effects
   }
 
@@ -336,16 +371,20 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
         return this.#stream(input)
       case 'moved':
         if (input.isOurs) return this.#state(input.peer).acknowledged(input.bytes, this.#nowMs)
-        return this.#sendLimit(input.peer)
+        this.#state(input.peer).busyAtMs = this.#nowMs
+        return this.#refreshLimit(input.peer)
+      case 'received':
+        return this.#received(input.peer, input.bytes)
+      case 'reachable':
+        return this.#announceLimit(input.peer)
       case 'probed':
         return this.#states.get(input.peer)?.pacer?.probed(QUEUE_DELAY_MS, this.#nowMs)
-      case 'limit':
-        this.#state(input.peer).limit = {
-          isLive: input.isLive,
-          kbps: input.kbps,
-          untilMs: this.#nowMs + LIVE_MS,
-        }
+      case 'limit': {
+        const state = this.#state(input.peer)
+        state.requestedKbps = input.kbps
+        state.liveUntilMs = this.#nowMs + (input.isLive ? LIVE_MS : 0)
         return
+      }
       case 'linkChanged':
         if (input.hasEnded) this.#states.delete(input.peer)
         else if (this.#states.has(input.peer)) this.#state(input.peer).pacer = undefined
@@ -374,7 +413,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   #fragment(request: Request, isCounted: boolean): void {
     const { peerUploadKbps, sendsPerSecond, priorityRatio, burstMs } = this.#config.settings
-    const { upload, sends } = this.#state(request.peer)
+    const { upload, sends, requested, requestedKbps } = this.#state(request.peer)
     const rank = PRIORITIES.indexOf(request.priority)
     const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
     // A bucket counts kilobits, so each message is charged as one of them.
@@ -382,7 +421,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       ? sends[rank]?.reserve(KILOBIT_BYTES, perSecond, burstMs, this.#nowMs)
       : 0
     const atMs = upload.reserve(request.bytes, peerUploadKbps, burstMs, this.#nowMs)
-    this.#delay(request, Math.max(atMs, countedAtMs ?? 0))
+    const allowedAtMs = requested.reserve(request.bytes, requestedKbps, burstMs, this.#nowMs)
+    this.#delay(request, Math.max(atMs, allowedAtMs, countedAtMs ?? 0))
   }
 
   /**
@@ -426,20 +466,19 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   #stream(request: Request): void {
     const { peer, share } = request
-    const { uploadKbps, peerUploadKbps, burstMs } = this.#config.settings
+    const { peerUploadKbps, burstMs } = this.#config.settings
     const nowMs = this.#nowMs
     const state = this.#state(peer)
-    const requestedKbps = this.#limitOf(peer, nowMs)?.kbps ?? UNLIMITED
     const pacer = this.#yields(peer, share, nowMs) ? this.#pacerOf(peer) : undefined
     if (pacer?.probes(nowMs)) this.#effects.push({ kind: 'probe', peer })
-    const kbps = Math.min(uploadKbps, peerUploadKbps, requestedKbps, pacer?.kbps ?? UNLIMITED)
+    const kbps = Math.min(this.#maxKbpsTo(peer), pacer?.kbps ?? UNLIMITED)
     const bytes = Math.min(
       request.bytes,
       Math.max(CHUNK_BYTES_MIN, Math.floor((kbps * CHUNK_MS) / 8)),
     )
     const atMs = Math.max(
       state.upload.reserve(bytes, peerUploadKbps, burstMs, nowMs),
-      state.requested.reserve(bytes, requestedKbps, burstMs, nowMs),
+      state.requested.reserve(bytes, state.requestedKbps, burstMs, nowMs),
       pacer?.reserve(bytes, nowMs) ?? nowMs,
     )
     this.#delay({ ...request, bytes }, atMs)
@@ -457,7 +496,8 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
    */
   #yields(peer: string, share: Request['share'], nowMs: number): boolean {
     if (share !== 'bulk' || this.#config.settings.bulkYields === 'never') return false
-    return this.#isLive || this.#limitOf(peer, nowMs)?.isLive === true
+    const state = this.#states.get(peer)
+    return this.#isLive || (state !== undefined && nowMs < state.liveUntilMs)
   }
 
   get #isLive(): boolean {
@@ -465,30 +505,70 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     return bulkYields === 'always' || (bulkYields === 'auto' && this.#config.isLive())
   }
 
+  // ---- download limits --------------------------------------------------------------------------
+  //
+  // Only a sender can control its rate, so a receiver tells each peer its part of the limit. That
+  // rate holds until it is replaced, so that it also covers a burst after a long silence.
+
   /**
-   * Only the sender of a stream can control its rate, so a receiver sends its download limit to
-   * every peer that streams to it.
+   * Stays true after a limit is lifted, because a peer that we could not reach at that moment may
+   * still keep to it.
    */
-  #sendLimit(peer: string): void {
+  get limitsDownload(): boolean {
     const { downloadKbps, peerDownloadKbps } = this.#config.settings
+    this.#hasLimitedDownload ||= Math.min(downloadKbps, peerDownloadKbps) < UNLIMITED
+    return this.#hasLimitedDownload
+  }
+
+  #received(peer: string, bytes: number): void {
     const state = this.#state(peer)
-    state.receivedAtMs = this.#nowMs
-    if (this.#nowMs < state.limitSentAtMs + RESEND_LIMIT_MS) return
-    const senders = [...this.#states.values()].filter(
-      ({ receivedAtMs }) => this.#nowMs < receivedAtMs + RESEND_LIMIT_MS,
-    )
-    const limit = {
-      isLive: this.#isLive,
-      kbps: Math.min(peerDownloadKbps, downloadKbps / senders.length),
+    if (this.#nowMs >= state.received.sinceMs + RESEND_LIMIT_MS) {
+      state.received = { sinceMs: this.#nowMs, bytes: 0 }
     }
-    if (!limit.isLive && limit.kbps === UNLIMITED) return
-    state.limitSentAtMs = this.#nowMs
+    state.received.bytes += bytes
+
+    const kbps = (state.received.bytes * 8) / RESEND_LIMIT_MS
+    if (kbps > BUSY_SENDER_FRACTION * this.#config.settings.downloadKbps) {
+      state.busyAtMs = this.#nowMs
+    }
+    this.#refreshLimit(peer)
+  }
+
+  #refreshLimit(peer: string): void {
+    const { sentLimit } = this.#state(peer)
+    if (sentLimit !== undefined && this.#nowMs < sentLimit.atMs + RESEND_LIMIT_MS) {
+      return
+    }
+
+    if (this.#isLive || this.limitsDownload) {
+      this.#sendLimit(peer, { isLive: this.#isLive, kbps: this.#downloadKbpsFor(peer) })
+    }
+  }
+
+  #announceLimit(peer: string): void {
+    const kbps = this.#downloadKbpsFor(peer)
+    if (kbps !== this.#state(peer).sentLimit?.kbps) {
+      this.#sendLimit(peer, { isLive: this.#isLive, kbps })
+    }
+  }
+
+  #sendLimit(peer: string, limit: Limit): void {
+    this.#state(peer).sentLimit = { kbps: limit.kbps, atMs: this.#nowMs }
     this.#effects.push({ kind: 'limit', peer, ...limit })
   }
 
-  #limitOf(peer: string, nowMs: number): Limit | undefined {
-    const limit = this.#states.get(peer)?.limit
-    return limit !== undefined && nowMs < limit.untilMs ? limit : undefined
+  #downloadKbpsFor(peer: string): number {
+    const { downloadKbps, peerDownloadKbps } = this.#config.settings
+    const otherSenders = [...this.#states].filter(
+      ([other, { busyAtMs }]) => other !== peer && this.#nowMs < busyAtMs + RESEND_LIMIT_MS,
+    )
+    return Math.min(peerDownloadKbps, downloadKbps / (otherSenders.length + 1))
+  }
+
+  /** The lowest of our upload limits and the peer's download limit. */
+  #maxKbpsTo(peer: string): number {
+    const { uploadKbps, peerUploadKbps } = this.#config.settings
+    return Math.min(uploadKbps, peerUploadKbps, this.#states.get(peer)?.requestedKbps ?? UNLIMITED)
   }
 
   #delay(request: Request, atMs: number): void {

@@ -1,6 +1,7 @@
 // Limits of a link: message and window sizes, timeouts, and when it switches paths.
 
 import { KIB, MIB } from '../base/units.ts'
+import type { Repeater } from './datagrams.ts'
 
 /**
  * Maximum payload of one link frame. A payload of this size, with all its headers, nearly fills a
@@ -40,6 +41,8 @@ export interface LinkSettings {
   /** Undefined until configured, so that its default loads with the code for direct connections. */
   readonly pingIntervalMs?: number
   readonly redundancy?: 'auto' | 'off'
+  /** Creates the error correction of a direct path. Without it, datagrams are sent once. */
+  readonly repeater?: (() => Repeater) | undefined
 }
 /**
  * The bounds of the retransmission timeout. The timeout starts at twice the round-trip time, and

@@ -28,10 +28,10 @@ import {
   type LinkFrame,
   tryDecode,
 } from '../wire/frames.ts'
+import type { Unpacked } from './datagrams.ts'
 import { LINK_OVERHEAD_BYTES, LINK_WINDOW_BYTES, RESEND_MIN_MS } from './limits.ts'
 import type { PathHealth } from './path-health.ts'
 import { type Acknowledgement, ReceivingLane, type UnreadBytes } from './receiver.ts'
-import type { Unpacked } from './redundancy.ts'
 import { smoothed } from './round-trip.ts'
 import { type Gate, SendingLane } from './sender.ts'
 

@@ -4,17 +4,18 @@
 // too needs a direct path. See README.md.
 
 import { backoffMs } from '../base/backoff.ts'
+import { encode } from '../base/basic-codecs.ts'
 import type { PathName } from '../base/traffic.ts'
 import { RELAY_CENTS } from '../webrtc/paths/limits.ts'
 import { PATHS, PathChoice, type PathPrices, silentAfterMs } from '../webrtc/paths/path-choice.ts'
 import type { Frame, LinkDataFrame } from '../wire/frames.ts'
+import { DATAGRAM, type Repeater, type Unpacked, unpackDatagram } from './datagrams.ts'
 import {
   FRAGMENT_BYTES_MAX,
   type LinkSettings,
   PATH_SILENCE_MIN_MS,
   PATH_SILENCE_MS,
 } from './limits.ts'
-import { DatagramReceiver, DatagramSender, type Unpacked } from './redundancy.ts'
 import { smoothed } from './round-trip.ts'
 import type { SendingLane } from './sender.ts'
 
@@ -57,12 +58,6 @@ type State =
 /** Approximate number of pings over which the loss rate is averaged. */
 const LOSS_PINGS = 8
 
-/**
- * Above this round-trip time, each datagram is repeated at least once, because a report of loss
- * would take long to arrive.
- */
-const FAR_MS = 200
-
 interface IdleOptions {
   /** True on exactly one side of the link. */
   readonly polite?: boolean
@@ -101,8 +96,8 @@ export class PathHealth {
   /** True once a message has taken both paths. */
   #hasCopied = false
   #isPingDue = false
-  readonly #sender = new DatagramSender()
-  #receiver = new DatagramReceiver()
+  #datagramsSent = 0
+  #repeater: Repeater | undefined
   readonly #choice: PathChoice
   readonly #settings: Partial<LinkSettings>
   readonly #idle: IdleOptions
@@ -179,7 +174,7 @@ export class PathHealth {
   opened(nowMs: number): void {
     this.#choice.opened()
     // The peer may have a new link, which numbers its datagrams from the start.
-    this.#receiver = new DatagramReceiver()
+    this.#repeater = undefined
     this.#state = { kind: 'alive', sinceMs: nowMs }
     this.markActive(nowMs)
     this.#isPingDue = true
@@ -240,12 +235,20 @@ export class PathHealth {
 
   /** Returns what to send on the direct path for one datagram. */
   pack(data: Uint8Array, nowMs: number): Uint8Array[] {
-    const copies = Math.max(this.#sender.requested, Number((this.#roundTripMs ?? 0) > FAR_MS))
-    return this.#sender.pack(data, this.#settings.redundancy === 'off' ? 0 : copies, nowMs)
+    const number = ++this.#datagramsSent
+    const copies = this.#currentRepeater()?.copiesWith(number, data, nowMs) ?? []
+    return [...copies, encode(DATAGRAM, { kind: 'original', number, data })]
   }
 
   unpack(bytes: Uint8Array): Unpacked {
-    return this.#receiver.unpack(bytes, this.#sender)
+    return unpackDatagram(bytes, this.#currentRepeater())
+  }
+
+  /** Follows the setting, which may change while the path is open. */
+  #currentRepeater(): Repeater | undefined {
+    const { repeater: create } = this.#settings
+    this.#repeater = create && (this.#repeater ?? create())
+    return this.#repeater
   }
 
   /**

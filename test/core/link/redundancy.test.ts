@@ -1,5 +1,4 @@
-// Tests what a link sends more than once: critical messages on both paths, and copies of datagrams
-// on a lossy direct path.
+// Tests critical messages, which a link sends on both of its paths.
 
 import { describe, expect, it } from 'vitest'
 import { FAIR, seeded, World } from './simulation.ts'
@@ -74,58 +73,5 @@ describe('a critical message', () => {
       expect(world.b.texts('control')).toEqual(texts)
       expect([...world.a.outcomes.values()]).toEqual(texts.map(() => 'acknowledged'))
     }
-  })
-})
-
-describe('datagrams on a direct path', () => {
-  /**
-   * Sends datagrams at 60 Hz in packets that are lost as a whole. Returns the percentage lost, and
-   * the frames sent for each datagram.
-   */
-  function play(world: World, loss: number, count = 3_000) {
-    const random = seeded(7)
-    world.a.sent.length = world.b.datagrams.length = 0
-    for (let i = 0; i < count; i++) {
-      const isLost = random() < loss
-      world.passes = (from, frame) => !isLost || from === world.b || frame.kind !== 'linkDatagram'
-      world.give(world.a, { kind: 'datagram', data: new TextEncoder().encode(`${world.nowMs}`) })
-      world.after(16)
-    }
-    world.after(1_000)
-    expect(new Set(world.b.datagrams).size).toBe(world.b.datagrams.length)
-    return {
-      lost: 100 * (1 - world.b.datagrams.length / count),
-      frames: countOf(world, 'linkDatagram') / count,
-    }
-  }
-
-  it('are repeated more often as the loss rises, and not at all once it has ended', () => {
-    const world = bothPaths()
-    expect(play(world, 0)).toEqual({ lost: 0, frames: 1 })
-    const results = [0.02, 0.1, 0.2].map((loss) => play(world, loss))
-    for (const { lost } of results) expect(lost).toBeLessThan(1)
-    expect(results.map(({ frames }) => Math.round(frames))).toEqual([2, 3, 4])
-    play(world, 0, 1_000)
-    expect(play(world, 0)).toEqual({ lost: 0, frames: 1 })
-  })
-
-  it('are repeated once on a distant path, and never with redundancy off', () => {
-    const world = new World()
-    world.weather.webrtc = { ...FAIR, delayMs: 110 }
-    world.opens('webrtc')
-    world.after(1_000)
-    expect(play(world, 0).frames).toBeCloseTo(2)
-    world.settings.redundancy = 'off'
-    expect(play(world, 0.2).frames).toBe(1)
-  })
-
-  it('keep arriving after the peer has lost its link and numbers them from the start', () => {
-    const world = bothPaths()
-    play(world, 0, 300)
-    world.breaks('webrtc')
-    world.a.begins(101)
-    world.opens('webrtc')
-    world.after(1_000)
-    expect(play(world, 0, 300).lost).toBe(0)
   })
 })

@@ -5,6 +5,7 @@ import { concat } from '../../../protocol/core/base/bytes.ts'
 import type { DropReason } from '../../../protocol/core/base/drops.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { PathName } from '../../../protocol/core/base/traffic.ts'
+import type { Repeater } from '../../../protocol/core/link/datagrams.ts'
 import { LINK_WINDOW_BYTES } from '../../../protocol/core/link/limits.ts'
 import {
   type LinkEffect,
@@ -90,7 +91,7 @@ export class World {
   readonly up: Record<PathName, boolean> = { relay: false, webrtc: false }
   weather: Record<PathName, Weather> = { relay: FAIR, webrtc: FAIR }
   cents: Record<PathName, number> = { webrtc: 0, relay: RELAY_CENTS }
-  readonly settings: { redundancy?: 'auto' | 'off' } = {}
+  readonly settings: { redundancy?: 'auto' | 'off'; repeater?: () => Repeater } = {}
   /** Called for each frame before it is sent. Return false to drop the frame. */
   passes: (from: Side, frame: LinkFrame, path: PathName) => boolean = () => true
   readonly #random: () => number

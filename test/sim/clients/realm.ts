@@ -126,6 +126,8 @@ export class Realm {
   cryptoMs = 0
   /** Maximum time to download a lazily loaded module. */
   downloadMs = 0
+  /** How late every timer fires, as it does on a busy thread. */
+  timerLagMs = 0
   readonly downloads = new Map<string, Promise<void>>()
   isDead = false
   wakesAtMs = 0
@@ -213,7 +215,7 @@ export class Realm {
     )
     if (this.stage.log) timer.origin = new Error().stack?.split('\n').slice(3, 7).join('')
     this.timers.add(timer)
-    this.#arm(timer, this.stage.world.nowMs + timer.delayMs)
+    this.#arm(timer, this.stage.world.nowMs + timer.delayMs + this.timerLagMs)
     return timer
   }
 

@@ -114,9 +114,13 @@ export type BreakerVerdict =
  */
 export type CallOutcome = 'succeeded' | 'failed' | 'inconclusive'
 
+/** How long a call and a probe may take. See `BREAKER`. */
+type Patience = Readonly<Record<'slowMs' | 'probeMs', number>>
+
 export class CircuitBreaker {
   readonly #callsMin: number
   readonly #random: Random
+  readonly #patience: Patience
   /** The counts of the latest time slices that had calls, oldest first. */
   #slices: { readonly number: number; counts: CallCounts }[] = []
   #state: BreakerState = 'closed'
@@ -131,13 +135,24 @@ export class CircuitBreaker {
    * @param callsMin Minimum number of calls in the window before the breaker can open.
    * @param random Adds jitter, so that different isolates do not all probe at the same moment.
    */
-  constructor(callsMin = OBJECT_CALLS_MIN, random: Random = () => 0.5) {
+  constructor(
+    callsMin = OBJECT_CALLS_MIN,
+    random: Random = () => 0.5,
+    patience: Patience = BREAKER,
+  ) {
     this.#callsMin = callsMin
     this.#random = random
+    this.#patience = patience
   }
 
   get state(): BreakerState {
     return this.#state
+  }
+
+  /** Returns true if `tryCall` would pass now, without beginning a call. */
+  wouldPass(nowMs: number): boolean {
+    this.#expireProbe(nowMs)
+    return this.#state === 'open' ? nowMs >= this.#openUntilMs : this.#probe === undefined
   }
 
   tryCall(nowMs: number): BreakerVerdict {
@@ -152,7 +167,7 @@ export class CircuitBreaker {
     const call = { beganAtMs: nowMs, epoch: this.#epoch }
     if (this.#state === 'closed') return { pass: true, call }
     if (this.#probe !== undefined)
-      return { pass: false, retryAfterMs: this.#probe.beganAtMs + BREAKER.probeMs - nowMs }
+      return { pass: false, retryAfterMs: this.#probe.beganAtMs + this.#patience.probeMs - nowMs }
     this.#probe = call
     return { pass: true, call }
   }
@@ -179,7 +194,7 @@ export class CircuitBreaker {
 
   isBad(call: { readonly beganAtMs: number }, outcome: CallOutcome, nowMs: number): boolean {
     if (outcome === 'inconclusive') return false
-    return outcome === 'failed' || nowMs - call.beganAtMs >= BREAKER.slowMs
+    return outcome === 'failed' || nowMs - call.beganAtMs >= this.#patience.slowMs
   }
 
   counts(nowMs: number): CallCounts {
@@ -212,7 +227,7 @@ export class CircuitBreaker {
 
   #expireProbe(nowMs: number): void {
     const probe = this.#probe
-    if (probe !== undefined && nowMs - probe.beganAtMs >= BREAKER.probeMs) this.#open(nowMs)
+    if (probe !== undefined && nowMs - probe.beganAtMs >= this.#patience.probeMs) this.#open(nowMs)
   }
 
   #open(nowMs: number): void {

@@ -1,5 +1,6 @@
 // Forward error correction for the datagrams on a direct path. The relay needs none, because it
-// runs over TCP.
+// runs over TCP. It is off by default, because WebRTC retransmits a lost datagram twice, and we
+// have measured no gain on top of that (docs/measurements.md).
 //
 // Datagrams are numbered. From the gaps in those numbers, the receiver measures the loss rate, and
 // asks for as many copies of each datagram as it takes to make loss rare. Pings cannot measure
@@ -7,18 +8,8 @@
 // travel with later datagrams, so they add bytes to packets that are sent anyway. The receiver
 // discards duplicates.
 
-import * as t from '../base/basic-codecs.ts'
-
-const numbered = { number: t.u32, data: t.rest }
-/**
- * The contents of a `linkDatagram` frame on a direct path. A `report` asks for this number of
- * copies from now on.
- */
-const DATAGRAM = t.union({
-  original: numbered,
-  copy: numbered,
-  report: { copies: t.oneOf(0, 1, 2, 3) },
-})
+import * as t from '../core/base/basic-codecs.ts'
+import { DATAGRAM, type Datagram, type Repeater, type Unpacked } from '../core/link/datagrams.ts'
 
 /**
  * The receiver asks for the fewest copies that bring independent losses down to this rate. Three
@@ -50,19 +41,26 @@ const AGE_MAX_MS = 500
  */
 const WINDOW = 256
 
-/**
- * `data` is for the application, and is undefined for a duplicate, a report or malformed bytes.
- * `report` must be sent back reliably.
- */
-export type Unpacked = {
-  readonly data?: Uint8Array | undefined
-  readonly report?: Uint8Array | undefined
+export function createRepeater(): Repeater {
+  const sender = new DatagramSender()
+  const receiver = new DatagramReceiver()
+
+  return {
+    copiesWith: (number, data, nowMs) => sender.copiesWith(number, data, nowMs),
+    receive(datagram) {
+      if (datagram.kind !== 'report') {
+        return receiver.receive(datagram)
+      }
+
+      sender.copies = datagram.copies
+      return {}
+    },
+  }
 }
 
-export class DatagramSender {
+class DatagramSender {
   /** The number of copies that the receiver has asked for. */
-  requested = 0
-  #number = 0
+  copies = 0
   #recent: {
     readonly copy: Uint8Array
     readonly untilMs: number
@@ -70,12 +68,9 @@ export class DatagramSender {
     left: number
   }[] = []
 
-  /**
-   * Returns the datagrams to send: the copies that are due, followed by the new datagram, which
-   * will be repeated `copies` times.
-   */
-  pack(data: Uint8Array, copies: number, nowMs: number): Uint8Array[] {
-    const number = ++this.#number
+  /** Returns the copies that are due, and remembers the new datagram for later ones. */
+  copiesWith(number: number, data: Uint8Array, nowMs: number): Uint8Array[] {
+    const { copies } = this
     const datagrams: Uint8Array[] = []
     let space = PACKET_BYTES - data.length
     this.#recent = this.#recent
@@ -93,24 +88,25 @@ export class DatagramSender {
       const copy = t.encode(DATAGRAM, { kind: 'copy', number, data })
       this.#recent.push({ copy, untilMs: nowMs + AGE_MAX_MS, sentAtMs: nowMs, left: copies })
     }
-    return [...datagrams, t.encode(DATAGRAM, { kind: 'original', number, data })]
+    return datagrams
   }
 }
 
-export class DatagramReceiver {
+class DatagramReceiver {
   /** The highest number received so far, for each remainder modulo `WINDOW`. */
   readonly #seen = new Uint32Array(WINDOW)
   #sample: { readonly after: number; received: number } | undefined
+  /** Earlier datagrams may have been delivered before error correction was turned on. */
+  #firstNumber = Number.POSITIVE_INFINITY
   #loss = 0
   #reported: number | undefined
 
-  /** Reports from the peer are passed on to our own `sender`. */
-  unpack(bytes: Uint8Array, sender: DatagramSender): Unpacked {
-    const datagram = t.tryDecode(DATAGRAM, bytes)
-    if (datagram?.kind === 'report') sender.requested = datagram.copies
-    if (datagram === undefined || datagram.kind === 'report') return {}
-    const { kind, number, data } = datagram
-    const isNew = number > (this.#seen[number % WINDOW] as number)
+  receive({ kind, number, data }: Exclude<Datagram, { kind: 'report' }>): Unpacked {
+    if (kind === 'original') {
+      this.#firstNumber = Math.min(this.#firstNumber, number)
+    }
+
+    const isNew = number >= this.#firstNumber && number > (this.#seen[number % WINDOW] as number)
     if (isNew) this.#seen[number % WINDOW] = number
     return {
       data: isNew ? data : undefined,
@@ -118,7 +114,10 @@ export class DatagramReceiver {
     }
   }
 
-  /** Returns a report if the number of copies that we need has changed. */
+  /**
+   * Returns a report after each sample, unless we have needed no copies twice in a row. The sender
+   * may have turned error correction on since our last report.
+   */
   #measure(number: number): Uint8Array | undefined {
     this.#sample ??= { after: number - 1, received: 0 }
     const [received, sent] = [++this.#sample.received, number - this.#sample.after]
@@ -127,7 +126,7 @@ export class DatagramReceiver {
     this.#loss = Math.max(1 - received / sent, this.#loss * LOSS_DECAY)
     const copies =
       ([0, 1, 2] as const).find((each) => this.#loss ** (each + 1) <= RESIDUAL_LOSS) ?? 3
-    if (copies === this.#reported) return undefined
+    if (copies === 0 && this.#reported === 0) return undefined
     this.#reported = copies
     return t.encode(DATAGRAM, { kind: 'report', copies })
   }

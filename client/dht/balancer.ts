@@ -1,0 +1,229 @@
+// Sends each request to one of a room's members that announce a capability.
+// protocol/dht/balancer.ts decides which one, and when a request may be repeated.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { type BalancerStrategy, STRATEGIES } from '../../protocol/core/edge/balancing-strategies.ts'
+import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
+import {
+  type AttemptOutcome,
+  type BalancedRequest,
+  type Candidate,
+  LoadBalancer,
+} from '../../protocol/dht/balancer.ts'
+import { isCapability } from '../../protocol/dht/records/announcement.ts'
+import {
+  type ApplicationRoom,
+  checkChoice,
+  checkDuration,
+  checkOptions,
+  type FeatureHost,
+  nowMs,
+  type PeerId,
+  type Room,
+  within,
+} from '../core/index.ts'
+import type { BalancerRequestOptions, DhtCalls, FoundPeer } from './api.ts'
+
+/** A request renews the list of capable members once it is this old. */
+const REFRESH_MS = 30_000
+/** After a join, or while no member is capable, the list is renewed this much sooner. */
+const REFRESH_MIN_MS = 1_000
+/**
+ * A search reads up to this many announcements, some from peers that are offline or elsewhere. In
+ * a room that is no larger, reading each member's announcement costs the same and misses nobody.
+ */
+const LOOKUPS_MAX = 20
+const ATTEMPT_TIMEOUT_MS = 10_000
+
+interface BalancerSetup {
+  readonly host: FeatureHost
+  readonly dht: DhtCalls
+  readonly access: ApplicationRoom
+  readonly capability: string
+  readonly strategy: BalancerStrategy
+  readonly closed: AbortSignal
+}
+
+export class RoomBalancer {
+  readonly #setup: BalancerSetup
+  readonly #machine: LoadBalancer
+  /** The announced region of each peer with the capability. */
+  #capable = new Map<string, string>()
+  #ownRegion: Region | undefined
+  #refreshing: Promise<void> | undefined
+  #refreshedAtMs = Number.NEGATIVE_INFINITY
+  #hasNewMembers = false
+
+  constructor(setup: BalancerSetup) {
+    const { capability, strategy } = setup
+    checkChoice('openBalancer: strategy', strategy, Object.keys(STRATEGIES))
+    if (!isCapability(capability)) {
+      throw new RangeError(
+        `openBalancer: capability must be a short lowercase name such as 'gpu', not '${capability}'`,
+      )
+    }
+
+    this.#setup = setup
+    this.#machine = new LoadBalancer(strategy, Math.random)
+  }
+
+  get peers(): readonly PeerId[] {
+    return this.#candidates().map(({ id }) => id as PeerId)
+  }
+
+  memberJoined(): void {
+    this.#hasNewMembers = true
+  }
+
+  refresh(): Promise<void> {
+    this.#refreshing ??= this.#findCapable().finally(() => {
+      this.#refreshing = undefined
+      this.#refreshedAtMs = nowMs()
+    })
+    return this.#refreshing
+  }
+
+  async request(
+    room: Room<object>,
+    message: unknown,
+    options: BalancerRequestOptions = {},
+  ): Promise<unknown> {
+    const { attemptTimeoutMs, ...others } = options
+    checkOptions('request', others, ['key', 'idempotent', 'timeoutMs', 'signal'])
+    checkDuration('request: attemptTimeoutMs', attemptTimeoutMs)
+
+    const { key, idempotent = false, timeoutMs, signal } = options
+    const { capability, strategy, closed } = this.#setup
+    if (typeof idempotent !== 'boolean') {
+      throw new TypeError('request: idempotent must be true or false')
+    }
+    if (strategy === 'consistent-hash' && typeof key !== 'string') {
+      throw new TypeError("request: the strategy 'consistent-hash' needs a string as `key`")
+    }
+
+    // A request that cannot be repeated gains nothing from giving up on its peer early.
+    const attemptMs = attemptTimeoutMs ?? (idempotent ? ATTEMPT_TIMEOUT_MS : Infinity)
+    const request = { key: key ?? '', isIdempotent: idempotent, tried: new Set<string>() }
+    return within('request', { timeoutMs, signal, closed }, async (ended) => {
+      await this.#refreshIfStale()
+
+      const channel = room.channel(capability)
+      const send = (to: PeerId) =>
+        channel.request(message, { to, timeoutMs: attemptMs, signal: ended })
+      return this.#tryPeers({ ...request, region: this.#ownRegion }, send, ended)
+    })
+  }
+
+  async #tryPeers(
+    request: BalancedRequest,
+    send: (to: PeerId) => Promise<unknown>,
+    signal: AbortSignal,
+  ): Promise<unknown> {
+    let lastError: unknown
+
+    while (true) {
+      signal.throwIfAborted()
+      const attempt = this.#machine.begin(request, this.#candidates(), nowMs())
+      if (attempt === undefined) {
+        throw lastError ?? nobodyError(this.#setup.capability)
+      }
+
+      try {
+        const reply = await send(attempt.peer as PeerId)
+        attempt.end('answered', nowMs())
+        return reply
+      } catch (error) {
+        const mayRepeat = attempt.end(outcomeOf(signal.reason ?? error), nowMs())
+        if (!mayRepeat) {
+          throw error
+        }
+        lastError = error
+      }
+    }
+  }
+
+  /** Waits for the new list only if the old one has nobody to offer. */
+  async #refreshIfStale(): Promise<void> {
+    const isEmpty = this.#candidates().length === 0
+    const ageMaxMs = isEmpty || this.#hasNewMembers ? REFRESH_MIN_MS : REFRESH_MS
+    if (nowMs() < this.#refreshedAtMs + ageMaxMs) {
+      return
+    }
+
+    if (isEmpty) {
+      await this.refresh()
+    } else if (this.#refreshing === undefined) {
+      this.refresh().catch(this.#setup.host.reportFailure('finding capable peers'))
+    }
+  }
+
+  async #findCapable(): Promise<void> {
+    const { host, dht, access, capability, closed: signal } = this.#setup
+    this.#hasNewMembers = false
+
+    const members = [...new Set(access.members.map(({ id }) => id))]
+    const announced =
+      members.length > LOOKUPS_MAX
+        ? await dht.peers({ capability, limit: LOOKUPS_MAX, signal })
+        : await Promise.all(members.map((peer) => this.#announcementOf(peer)))
+
+    this.#ownRegion = regionOf((await host.edge.info())?.region)
+    this.#capable = new Map()
+    for (const about of announced) {
+      if (about?.capabilities.includes(capability)) {
+        this.#capable.set(about.peer, about.region)
+      }
+    }
+  }
+
+  async #announcementOf(peer: PeerId): Promise<(FoundPeer & { peer: PeerId }) | undefined> {
+    const { dht, closed: signal } = this.#setup
+    try {
+      return { ...(await dht.findPeer(peer, { signal })), peer }
+    } catch (error) {
+      const { code } = error as WaypostError
+      if (code === 'not-found' || code === 'unverified') {
+        return undefined
+      }
+      throw error
+    }
+  }
+
+  /** A peer with several tabs in the room counts once. */
+  #candidates(): Candidate[] {
+    const { access } = this.#setup
+    const candidates = new Map<string, Candidate>()
+
+    for (const member of access.members) {
+      const { id } = member
+      const region = this.#capable.get(id)
+      if (region !== undefined) {
+        candidates.set(id, { id, region: regionOf(region), isConnected: !access.isCutOff(member) })
+      }
+    }
+    return [...candidates.values()]
+  }
+}
+
+function regionOf(name = ''): Region | undefined {
+  return isRegion(name) ? name : undefined
+}
+
+function outcomeOf(error: unknown): AttemptOutcome {
+  if (!(error instanceof WaypostError)) {
+    return 'cancelled'
+  }
+
+  if (error.code === 'queue-full' || error.cause === 'overloaded') {
+    return 'unsent'
+  }
+
+  const isOurs = ['aborted', 'closed', 'too-large'].includes(error.code)
+  return isOurs ? 'cancelled' : 'failed'
+}
+
+function nobodyError(capability: string): WaypostError {
+  return new WaypostError('peer-unreachable', `no member of the room announces '${capability}'`, {
+    hint: 'A peer must join the room, and list the capability in `dht.announce()`.',
+  })
+}

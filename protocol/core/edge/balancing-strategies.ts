@@ -1,0 +1,135 @@
+// The strategies by which a load balancer chooses one of several targets.
+
+import type { Random } from '../base/machine-interface.ts'
+import { hash } from '../base/rendezvous-hash.ts'
+import { milesBetween, type Region } from './regions.ts'
+
+export interface Target {
+  readonly id: string
+  readonly region?: Region | undefined
+  /** The response time, if it has been measured. */
+  readonly latencyMs?: number | undefined
+  /** Capacity relative to the other targets. */
+  readonly weight: number
+  /** An unhealthy target is chosen only if there is no healthy one. */
+  readonly isHealthy: boolean
+  readonly inFlight: number
+}
+
+export interface Caller {
+  readonly region: Region | undefined
+  /** Requests with the same key should go to the same target. */
+  readonly key: string
+}
+
+/** Returns the index of the chosen target. There must be at least one. */
+export type Strategy = (targets: readonly Target[], caller: Caller) => number
+
+/** How a balancer chooses the peer for a request. */
+export type BalancerStrategy =
+  | 'least-connections'
+  | 'round-robin'
+  | 'weighted-response-time'
+  | 'geographic'
+  | 'consistent-hash'
+
+export const STRATEGIES: Readonly<Record<BalancerStrategy, (random: Random) => Strategy>> = {
+  'least-connections': leastConnections,
+  'round-robin': roundRobin,
+  'weighted-response-time': weightedResponseTime,
+  geographic: () => geographic,
+  'consistent-hash': () => consistentHash,
+}
+
+/**
+ * Maximum load of a target under consistent hashing, as a multiple of its fair share. Beyond that,
+ * a key goes to its next target.
+ */
+export const BOUNDED_LOAD = 1.25
+/** A target in an unknown region counts as being on the other side of the Earth. */
+const UNKNOWN_MILES = 12_500
+/** The load counts as at most this distance, so it only breaks ties within a region. */
+const LOAD_MILES_MAX = 100
+const FULL_COST = 1e6
+const UNHEALTHY_COST = 1e9
+
+function leastConnections(random: Random): Strategy {
+  // The random fraction breaks ties.
+  return (targets) => indexOfMin(targets, ({ inFlight, weight }) => (inFlight + random()) / weight)
+}
+
+/** Smoothed, so that a target with a high weight is not chosen several times in a row. */
+function roundRobin(): Strategy {
+  let owed = new Map<string, number>()
+
+  return (targets) => {
+    // An unhealthy target saves up no turns, or it would get a burst when it recovers.
+    const weightOf = ({ isHealthy, weight }: Target) => (isHealthy ? weight : 0)
+    owed = new Map(targets.map((target) => [target.id, owedTo(target) + weightOf(target)]))
+
+    const index = indexOfMin(targets, (target) => -owedTo(target))
+    const chosen = targets[index] as Target
+    owed.set(chosen.id, owedTo(chosen) - sumOf(targets.map(weightOf)))
+    return index
+  }
+
+  function owedTo({ id }: Target): number {
+    return owed.get(id) ?? 0
+  }
+}
+
+/** A target that has not been measured counts as fast, so that it soon is. */
+function weightedResponseTime(random: Random): Strategy {
+  return (targets) =>
+    draw(targets, random, ({ latencyMs = 1, weight }) => weight / Math.max(1, latencyMs))
+}
+
+function geographic(targets: readonly Target[], caller: Caller): number {
+  const loadOf = ({ inFlight, weight }: Target) => inFlight / weight
+  const maxLoad = Math.max(...targets.map(loadOf))
+
+  return indexOfMin(targets, (target) => {
+    const miles =
+      caller.region && target.region ? milesBetween(caller.region, target.region) : UNKNOWN_MILES
+    return miles + (LOAD_MILES_MAX * loadOf(target)) / (maxLoad + 1)
+  })
+}
+
+/** Weighted rendezvous hashing with bounded loads. */
+function consistentHash(targets: readonly Target[], { key }: Caller): number {
+  const requests = 1 + sumOf(targets.map(({ inFlight }) => inFlight))
+  const weights = sumOf(targets.map(({ weight }) => weight))
+
+  return indexOfMin(targets, ({ id, weight, inFlight }) => {
+    const isFull = inFlight + 1 > Math.ceil((BOUNDED_LOAD * requests * weight) / weights)
+    const fraction = (hash(`${key}\n${id}`) + 1) / (2 ** 32 + 1)
+    return -Math.log(fraction) / weight + (isFull ? FULL_COST : 0)
+  })
+}
+
+/** Returns the index of the cheapest healthy target. */
+export function indexOfMin(targets: readonly Target[], costOf: (target: Target) => number): number {
+  const costs = targets.map((target) => costOf(target) + (target.isHealthy ? 0 : UNHEALTHY_COST))
+  return costs.indexOf(Math.min(...costs))
+}
+
+/** Returns a random index. A target with twice the share is twice as likely. */
+export function draw(
+  targets: readonly Target[],
+  random: Random,
+  shareOf: (target: Target) => number,
+): number {
+  const isAnyHealthy = targets.some(({ isHealthy }) => isHealthy)
+  const shares = targets.map((target) => (target.isHealthy || !isAnyHealthy ? shareOf(target) : 0))
+
+  let left = random() * sumOf(shares)
+  const found = shares.findIndex((share) => {
+    left -= share
+    return left < 0
+  })
+  return found < 0 ? shares.findLastIndex((share) => share > 0) : found
+}
+
+function sumOf(numbers: readonly number[]): number {
+  return numbers.reduce((sum, each) => sum + each, 0)
+}

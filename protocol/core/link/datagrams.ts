@@ -1,0 +1,40 @@
+// The datagrams of a direct path. Each is sent once, unless a feature supplies a repeater for
+// forward error correction. A peer without one ignores the copies.
+
+import * as t from '../base/basic-codecs.ts'
+
+const numbered = { number: t.u32, data: t.rest }
+/**
+ * The contents of a `linkDatagram` frame on a direct path. A `report` asks for this number of
+ * copies from now on.
+ */
+export const DATAGRAM = t.union({
+  original: numbered,
+  copy: numbered,
+  report: { copies: t.oneOf(0, 1, 2, 3) },
+})
+export type Datagram = t.Infer<typeof DATAGRAM>
+
+/**
+ * `data` is for the application, and is undefined for a duplicate, a report or malformed bytes.
+ * `report` must be sent back reliably.
+ */
+export type Unpacked = {
+  readonly data?: Uint8Array | undefined
+  readonly report?: Uint8Array | undefined
+}
+
+/** Corrects errors on one direct path. */
+export interface Repeater {
+  /** Returns the copies of earlier datagrams that should travel with this one. */
+  copiesWith(number: number, data: Uint8Array, nowMs: number): Uint8Array[]
+  receive(datagram: Datagram): Unpacked
+}
+
+export function unpackDatagram(bytes: Uint8Array, repeater: Repeater | undefined): Unpacked {
+  const datagram = t.tryDecode(DATAGRAM, bytes)
+  if (datagram !== undefined && repeater !== undefined) {
+    return repeater.receive(datagram)
+  }
+  return datagram?.kind === 'original' ? datagram : {}
+}
