@@ -45,6 +45,7 @@ export {
   nowMs,
   REAL_TIME,
   setAlarm,
+  TIMER_MAX_MS,
   type Time,
   wallClockMs,
   watchClock,

@@ -4,6 +4,7 @@
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { type BalancerStrategy, STRATEGIES } from '../../protocol/core/edge/balancing-strategies.ts'
 import { isRegion, type Region } from '../../protocol/core/edge/regions.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
   type AttemptOutcome,
   type BalancedRequest,
@@ -18,8 +19,8 @@ import {
   checkOptions,
   type FeatureHost,
   nowMs,
-  type PeerId,
   type Room,
+  TIMER_MAX_MS,
   within,
 } from '../core/index.ts'
 import type { BalancerRequestOptions, DhtCalls, FoundPeer } from './api.ts'
@@ -90,7 +91,7 @@ export class RoomBalancer {
   ): Promise<unknown> {
     const { attemptTimeoutMs, ...others } = options
     checkOptions('request', others, ['key', 'idempotent', 'timeoutMs', 'signal'])
-    checkDuration('request: attemptTimeoutMs', attemptTimeoutMs)
+    checkDuration('request: attemptTimeoutMs', attemptTimeoutMs, TIMER_MAX_MS)
 
     const { key, idempotent = false, timeoutMs, signal } = options
     const { capability, strategy, closed } = this.#setup
@@ -102,7 +103,7 @@ export class RoomBalancer {
     }
 
     // A request that cannot be repeated gains nothing from giving up on its peer early.
-    const attemptMs = attemptTimeoutMs ?? (idempotent ? ATTEMPT_TIMEOUT_MS : Infinity)
+    const attemptMs = attemptTimeoutMs ?? (idempotent ? ATTEMPT_TIMEOUT_MS : TIMER_MAX_MS)
     const request = { key: key ?? '', isIdempotent: idempotent, tried: new Set<string>() }
     return within('request', { timeoutMs, signal, closed }, async (ended) => {
       await this.#refreshIfStale()

@@ -132,46 +132,6 @@ const content: Step = {
   },
 }
 
-const balancing: Step = {
-  title: 'Requests are balanced',
-  story:
-    'Three desktops announce that they can render. A phone sends its requests to them in turn. ' +
-    'When one of them stops answering, its request fails over to another.',
-  async run(network, narrator) {
-    const [phone, renderers] = [network.first('phone'), network.all('desktop').slice(1)]
-    narrator.highlight([phone, ...renderers])
-
-    const rooms = await Promise.all(renderers.map(({ waypost }) => waypost.join('renderers')))
-    const broken = new Set<string>()
-    let unanswered = 0
-    for (const [index, { name, waypost }] of renderers.entries()) {
-      rooms[index]?.channel('render').on('message', async (_, { signal }) => {
-        if (broken.has(name)) {
-          unanswered++
-          await once(signal, 'abort')
-        }
-        return name
-      })
-      await (await openDht(waypost)).announce({ capabilities: ['render'] }, PATIENT)
-    }
-
-    const room = await phone.waypost.join('renderers')
-    const balancer = await openBalancer(room, 'render', { strategy: 'round-robin', ...PATIENT })
-    const render = (options: BalancerRequestOptions) =>
-      Promise.all(renderers.map(() => balancer.request('a scene', { ...PATIENT, ...options })))
-    const names = await render({})
-    narrator.check(new Set(names).size === 3, `3 requests went to ${names.join(', ')}`)
-
-    broken.add(String(names[0]))
-    const answers = await render({ idempotent: true, attemptTimeoutMs: 5_000 })
-    narrator.check(
-      unanswered > 0 && !answers.includes(names[0]),
-      `${names[0]} stopped answering, and the next 3 were answered by ${answers.join(', ')}`,
-    )
-    await Promise.all([room, ...rooms].map((each) => each.close()))
-  },
-}
-
 const mail: Step = {
   title: 'Mail reaches a peer that was offline',
   story:
@@ -448,15 +408,55 @@ const outage: Step = {
   },
 }
 
+const balancing: Step = {
+  title: 'Requests are balanced',
+  story:
+    'Three desktops announce that they can render. A phone sends its requests to them in turn. ' +
+    'When one of them stops answering, its request fails over to another.',
+  async run(network, narrator) {
+    const [phone, renderers] = [network.first('phone'), network.all('desktop').slice(1)]
+    narrator.highlight([phone, ...renderers])
+
+    const rooms = await Promise.all(renderers.map(({ waypost }) => waypost.join('renderers')))
+    const broken = new Set<string>()
+    let unanswered = 0
+    for (const [index, { name, waypost }] of renderers.entries()) {
+      rooms[index]?.channel('render').on('message', async (_, { signal }) => {
+        if (broken.has(name)) {
+          unanswered++
+          await once(signal, 'abort')
+        }
+        return name
+      })
+      await (await openDht(waypost)).announce({ capabilities: ['render'] }, PATIENT)
+    }
+
+    const room = await phone.waypost.join('renderers')
+    const balancer = await openBalancer(room, 'render', { strategy: 'round-robin', ...PATIENT })
+    const render = (options: BalancerRequestOptions) =>
+      Promise.all(renderers.map(() => balancer.request('a scene', { ...PATIENT, ...options })))
+    const names = await render({})
+    narrator.check(new Set(names).size === 3, `3 requests went to ${names.join(', ')}`)
+
+    broken.add(String(names[0]))
+    const answers = await render({ idempotent: true, attemptTimeoutMs: 5_000 })
+    narrator.check(
+      unanswered > 0 && !answers.includes(names[0]),
+      `${names[0]} stopped answering, and the next 3 were answered by ${answers.join(', ')}`,
+    )
+    await Promise.all([room, ...rooms].map((each) => each.close()))
+  },
+}
+
 export const TOUR: readonly Step[] = [
   mesh,
   gossip,
   content,
-  balancing,
   mail,
   dag,
   training,
   ban,
   clusters,
   outage,
+  balancing,
 ]

@@ -237,6 +237,18 @@ describe('bandwidth control for streams', () => {
     ])
   })
 
+  it('counts a sender of messages only if it uses a noticeable part of the download limit', () => {
+    const receiver = new Sender({ downloadKbps: 1_000 })
+    const received = (peer: string, bytes: number) =>
+      receiver.give({ kind: 'received', peer, bytes })
+
+    expect([...received('a', 100), ...received('b', 50_000), ...received('c', 100)]).toMatchObject([
+      { peer: 'a', kbps: 1_000 },
+      { peer: 'b', kbps: 1_000 },
+      { peer: 'c', kbps: 500 },
+    ])
+  })
+
   it.each([
     { kbps: 500, roundTripMs: 60, noiseMs: 5, peers: 1 },
     { kbps: 2_000, roundTripMs: 30, noiseMs: 15, peers: 1 },

@@ -66,14 +66,6 @@ describe('a limited upload', () => {
       const received = await saturate(streams, timerLagMs)
       const total = [...received.values()].reduce((sum, bytes) => sum + bytes, 0)
       const percentOf = (share: Share) => (100 * (received.get(share) ?? 0)) / total
-      console.log(
-        'SHARES',
-        timerLagMs,
-        percentOf('bulk'),
-        percentOf('consensus'),
-        percentOf('telemetry'),
-        (total * 8) / MEASURED_MS,
-      )
 
       // The weights are 40, 10 and 5. A precision of -1 allows a difference of five.
       expect(percentOf('bulk')).toBeCloseTo(72.7, -1)

@@ -220,8 +220,8 @@ class Shares {
    *
    * A stream or a lane asks for its next chunk only once the previous one is granted. If the
    * tokens that a late timer has let pile up were spent at once, every share would get one chunk,
-   * whatever its weight. So we stop when a share runs empty, and continue with the next input,
-   * which is usually that share's next request.
+   * whatever its weight. So we stop when a share runs empty, and continue with the next request,
+   * which usually comes from that share, or else with a timer.
    */
   takeReady(nowMs: number): Request[] {
     const isLimited = this.#settings.uploadKbps < UNLIMITED
@@ -315,7 +315,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
 
   get wakeAtMs(): number | undefined {
     const atMs = Math.min(this.#delayed[0]?.atMs ?? UNLIMITED, this.#shares.readyAtMs)
-    return atMs === UNLIMITED ? undefined : Math.ceil(Math.max(atMs, this.#nowMs))
+    return atMs === UNLIMITED ? undefined : Math.max(Math.ceil(atMs), Math.floor(this.#nowMs))
   }
 
   /** Returns false if no limit applies to a message, which can then bypass this machine. */
@@ -352,13 +352,22 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     this.#nowMs = nowMs
     this.#effects = []
     this.#receive(input)
+
+    // Acknowledgements arrive in batches. If each of them granted a request, the shares that are
+    // about to ask again would be passed over (see `Shares.takeReady`).
+    if (input.kind === 'wake' || 'ticket' in input) {
+      this.#grant(nowMs)
+    }
+    return this.#effects
+  }
+
+  #grant(nowMs: number): void {
     const due = this.#delayed.findIndex(({ atMs }) => atMs > nowMs)
     for (const { request } of this.#delayed.splice(0, due < 0 ? UNLIMITED : due))
       this.#shares.push(request)
     for (const { ticket, bytes } of this.#shares.takeReady(nowMs)) {
       this.#effects.push({ kind: 'grant', ticket, bytes })
     }
-    return this.#effects
   }
 
   #receive(input: BandwidthInput): void {
