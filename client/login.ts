@@ -2,10 +2,7 @@
 // login handler names. Without an answer, it opens that of the last user.
 
 import type { LoginGrant } from '../protocol/core/access/login.ts'
-import { utf8 } from '../protocol/core/base/bytes.ts'
-import { toBase64url } from '../protocol/core/base/encoding.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
-import { IDENTITY_NAME_LENGTH_MAX } from '../protocol/core/identity/storage/limits.ts'
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
 import { type Auth, answerTo, askHandler, checkAuth } from './core/edge/login-handler.ts'
@@ -16,8 +13,8 @@ import {
   sendFirstRequest,
 } from './core/edge/login-request.ts'
 import { LoginSession, secretIn, signedOutError } from './core/edge/login-session.ts'
-import { openSuite } from './core/identity/identity.ts'
 import { identitiesIn, markOutdated } from './core/identity/identity-manager.ts'
+import { identityNameOf } from './core/identity/identity-name.ts'
 
 /** `waypost/node` adds the folder in which identities are stored. */
 type LoginOptions = ConnectOptions & { readonly directory?: string }
@@ -171,17 +168,6 @@ function followLogin(client: WaypostClient, session: LoginSession, lastUser: Las
   })
 
   session.ended.then((error) => client.close(error)).catch(failures.reporter('closing'))
-}
-
-/** An identity's name must be short and printable, whereas a user id can be any string. */
-async function identityNameOf(userId: string): Promise<string> {
-  const name = userId.isWellFormed() ? encodeURIComponent(userId) : undefined
-  if (name !== undefined && name.length <= IDENTITY_NAME_LENGTH_MAX) {
-    return name
-  }
-
-  const { hash } = await openSuite()
-  return `#${toBase64url(await hash.sha256(utf8(JSON.stringify(userId))))}`
 }
 
 /**

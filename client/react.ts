@@ -131,7 +131,7 @@ const DOCUMENTS: Kind<
   async open(parent, name, options) {
     const { openDocument } = await loadDocuments()
     return name === true
-      ? openDocument(parent as JoinedRoom, options)
+      ? openDocument((await parent) as JoinedRoom, options)
       : openDocument(parent as Waypost, name, options)
   },
   watch: (document, changed) =>
@@ -145,6 +145,7 @@ const DOCUMENTS: Kind<
     members: members.list(),
   }),
   isReadableWhenClosed: true,
+  opensEarly: true,
   reopensAfter: 'discarded',
 }
 
@@ -152,6 +153,8 @@ const DOCUMENTS: Kind<
  * Opens a document while the component is mounted. The component re-renders when the document's
  * status or members change, but not on every edit. Use `useContent` or an editor to show the
  * content. After edits have been discarded, the hook opens a new copy.
+ *
+ * Given the result of `connect()`, it returns this device's copy while the client is still starting.
  *
  * @example
  * const [notes, { saved, members, error }] = useDocument(waypost, 'notes')

@@ -13,6 +13,7 @@ export { type Meeting, meet } from './host/meeting.ts'
 export { openStream } from './host/open-stream.ts'
 export { type ReportSource, reportSource } from './host/report-source.ts'
 export { accessOf, type ApplicationRoom } from './host/room-access.ts'
+export { type EarlyStorage, openEarlyStorage } from './identity/early-storage.ts'
 
 // Types that the host takes and returns.
 export type { Endpoint, FeatureStatus, WaypostStream } from './base/types.ts'
@@ -78,10 +79,10 @@ export type {
   Via,
   Waypost,
 } from './api.ts'
-export type { OpenHandle } from './base/handles.ts'
+export { OpenHandle, Shared } from './base/handles.ts'
 export { openHandle, type Resource } from './host/open-handle.ts'
 export { compress, decompress } from './base/deflate.ts'
-export { loadCode } from './base/lazy-code.ts'
+export { awaitCode, loadCode } from './base/lazy-code.ts'
 export { missingFeatureError } from './base/missing-feature.ts'
 export { Listeners } from './base/listeners.ts'
 export { oncePer } from './base/once-per.ts'

@@ -8,6 +8,7 @@
 // Tabs share the stored rows without a lock. That is safe because a tab only deletes a row after it
 // has written other rows with the same content.
 
+import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
@@ -17,6 +18,7 @@ import type { WaitingEdit } from '../../protocol/documents/append-schedule.ts'
 import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { type Entry, oncePerMicrotask, type Storage } from '../core/index.ts'
+import type { Role } from './api.ts'
 import { Coverage, harmfulUpdates, mergeInHalves } from './updates.ts'
 
 export interface LogRow extends LogPosition {
@@ -60,11 +62,17 @@ export interface DeviceLogOptions {
  */
 const MERGE_AT_ROWS = 256
 
+export const TAB_ID_BYTES = 9
+
 /** Key prefixes in this feature's storage. Each prefix is followed by the document's id. */
 export const FOLDERS = {
   roster: 'roster/',
   /** The hash of the newest roster entry that the edge has confirmed. */
   confirmed: 'confirmed/',
+  /** This client's last known role, for a page that cannot yet derive it from the roster. */
+  role: 'role/',
+  /** The id of a document. This prefix is followed by a hash of how it was opened. */
+  shortcut: 'shortcut/',
   log: 'log/',
   pending: 'pending/',
   /**
@@ -99,7 +107,8 @@ export class DeviceLog {
   onCommit = () => {}
   /** Called when a checkpoint lacks content of the log, which has become pending again. */
   onOmission: (bytes: number) => void = () => {}
-  readonly #options: DeviceLogOptions
+  #options: DeviceLogOptions
+  #role: Role | undefined
   readonly #changes = new Map<string, Uint8Array | undefined>()
   readonly #commitSoon = oncePerMicrotask(() => void this.commit())
   #coverage: Coverage | undefined
@@ -119,6 +128,10 @@ export class DeviceLog {
   get base(): number {
     const [first] = this.rows
     return first === undefined || first.previous ? 0 : first.seq
+  }
+
+  get role(): Role | undefined {
+    return this.#role
   }
 
   get isOpaque(): boolean {
@@ -161,7 +174,13 @@ export class DeviceLog {
     // Read the pending rows first, because another tab may move their content to the log between
     // our two reads.
     const pending = await list(FOLDERS.pending)
-    const [roster, stored] = await Promise.all([list(FOLDERS.roster), list(FOLDERS.log)])
+    const [roster, stored, role] = await Promise.all([
+      list(FOLDERS.roster),
+      list(FOLDERS.log),
+      this.isOpaque ? undefined : storage.get(FOLDERS.role + name),
+    ])
+    this.#role = role && (new TextDecoder().decode(role) as Role)
+
     const rows = stored.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
     const next = new Map(rows.map((row) => [String(row.previous), row]))
     let row = rows.findLast(({ previous }) => !previous) ?? next.get(String(LOG_START.digest))
@@ -173,6 +192,20 @@ export class DeviceLog {
     this.#release(strays)
     const updates = [...rows.map(({ update }) => update), ...pending.map(([, update]) => update)]
     return { roster: roster.map(([, bytes]) => bytes), updates }
+  }
+
+  /** Continues with another connection to the same storage, after the commits that have begun. */
+  moveTo({ storage, freeStorage }: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
+    return this.#commits.run(async () => {
+      this.#options = { ...this.#options, storage, freeStorage }
+    })
+  }
+
+  saveRole(role: Role | undefined): void {
+    if (role !== this.#role && !this.isOpaque) {
+      this.#role = role
+      this.#change(FOLDERS.role + this.#options.name, role && utf8(role))
+    }
   }
 
   saveRosterEntry(index: number, bytes: Uint8Array): void {

@@ -14,7 +14,8 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
-import { type OpenDocuments, reportUncaught } from './open-documents.ts'
+import type { OpenDocuments } from './open-documents.ts'
+import { reportUncaught } from './problems.ts'
 import type { SyncedDocument } from './synced-document.ts'
 
 export type DocumentApi = Omit<SharedDocument, keyof Handle>

@@ -1,20 +1,9 @@
 // `waypost/documents`: local-first Yjs documents that sync through an encrypted log at the edge.
+//
+// A page shows its stored documents with this file's static imports alone, so they must not include
+// the core.
 
-import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
-import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import {
-  accessOf,
-  type CallOptions,
-  checkOptions,
-  type FeatureHost,
-  hostOf,
-  loadCode,
-  type Room,
-  type Waypost,
-  within,
-} from '../core/index.ts'
+import { awaitCode, type CallOptions, loadCode, type Room, type Waypost } from '../core/index.ts'
 import type { DocumentMover } from '../users/index.ts'
 import type {
   DocumentOptions,
@@ -23,20 +12,8 @@ import type {
   ListOptions,
   SharedDocument,
 } from './api.ts'
-import { syncInBackground } from './background-sync.ts'
-import { FOLDERS, SUCCESSOR } from './device-log.ts'
-import {
-  type DocumentUrl,
-  parseUrl,
-  privateAccess,
-  seedOfPassword,
-  sharedAccess,
-  urlAccess,
-} from './document-access.ts'
+import { openWhileConnecting } from './early-handle.ts'
 import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
-import type { DocumentAccess } from './membership.ts'
-import { OpenDocuments } from './open-documents.ts'
-import { checkSettings, type FoundDocument, openFound } from './opening.ts'
 
 export type {
   DocumentEvents,
@@ -60,12 +37,15 @@ export type {
   MailHistoryOptions,
 } from './mail-history.ts'
 
-/** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
-const LIST_WAIT_MS = 3_000
+const loadCalls = () => awaitCode(loadCode(() => import('./calls.ts')))
 
 /**
  * Opens a document, and resolves with the content stored on this device. The call waits for the
  * edge only the first time that you open a URL, or a room's document without a password.
+ *
+ * When a page loads, pass the result of `connect()` without awaiting it. The stored content then
+ * shows, and can be edited, while the client starts. If `connect()` fails afterwards, the handle
+ * closes with its error.
  *
  * The document reconnects automatically. If the edge or your `token()` refuses the user, the handle
  * closes and `error` says why. Handles on the same document share one Y.Doc.
@@ -73,11 +53,12 @@ const LIST_WAIT_MS = 3_000
  * @throws {WaypostError} `timeout` after `timeoutMs`, `not-allowed` if the URL does not grant
  * access to this identity, `invalid-url` if it is incomplete, or `deleted`.
  * @example
- * const notes = await openDocument(waypost, 'notes')
+ * const connecting = connect('/edge', { identity: 'ada' })
+ * const notes = await openDocument(connecting, 'notes')
  * notes.doc.getText('body').insert(0, 'Works offline.')
  */
 export function openDocument(
-  waypost: Waypost,
+  waypost: Waypost | Promise<Waypost>,
   document: string | { readonly room: string },
   options?: DocumentOptions,
 ): Promise<SharedDocument>
@@ -86,8 +67,8 @@ export function openDocument(
  * room's password if there is one. Otherwise your server supplies it, and the user's token decides
  * the role. The document stays open when you leave the room.
  *
- * Joining needs the edge. To open this device's copy offline, name the room instead:
- * `openDocument(waypost, { room: 'acme/board' })`.
+ * Joining needs the edge. To show this device's copy at once, also offline, name the room instead:
+ * `openDocument(connecting, { room: 'acme/board' })`.
  *
  * @throws {WaypostError} `not-allowed` if the room has neither a password nor tokens.
  * @example
@@ -99,114 +80,22 @@ export function openDocument(
   options?: Omit<DocumentOptions, 'password'>,
 ): Promise<SharedDocument>
 export async function openDocument(
-  source: Waypost | Pick<Room, 'name' | 'state'>,
+  source: Waypost | Promise<Waypost> | Pick<Room, 'name' | 'state'>,
   documentOrOptions?: string | { readonly room: string } | DocumentOptions,
   options: DocumentOptions = {},
 ): Promise<SharedDocument> {
-  if (isRoom(source)) {
-    return openJoinedRoom(source, (documentOrOptions ?? {}) as DocumentOptions)
+  if (source instanceof Promise) {
+    return openWhileConnecting(source, documentOrOptions, options, loadCalls)
   }
 
-  const target = targetOf(documentOrOptions)
-  const settings = checkSettings(options, target.url)
-  const host = hostOf(source, 'documents')
-  host.edges.forgetRefusal()
-  return openFound(host, findAccess(host, target, settings.password), settings)
+  const calls = await loadCalls()
+  return isRoom(source)
+    ? calls.openJoinedRoom(source, (documentOrOptions ?? {}) as DocumentOptions)
+    : calls.openDocument(source, documentOrOptions, options)
 }
 
 function isRoom(source: Waypost | Pick<Room, 'name' | 'state'>): source is Room {
   return typeof (source as Room | undefined)?.state === 'string'
-}
-
-function openJoinedRoom(room: Room, options: DocumentOptions): Promise<SharedDocument> {
-  if (typeof options !== 'object' || 'password' in options) {
-    throw new TypeError(
-      'openDocument: a room has one document, which takes no name. Pass its password to `join()`',
-    )
-  }
-
-  // A closed room has forgotten its password, so we would open another document.
-  const { waypost, name, password } = accessOf(room, 'openDocument')
-  if (room.state === 'closed') {
-    throw new WaypostError('closed', `the room '${name}' is closed`)
-  }
-
-  const withPassword = password === undefined ? options : { ...options, password }
-  return openDocument(waypost, { room: name }, withPassword)
-}
-
-/** What the application has asked to open. The URL of a room's document has a `room` too. */
-interface Target {
-  readonly name?: string
-  readonly url?: DocumentUrl
-  readonly room?: string | undefined
-}
-
-function targetOf(document: unknown): Target {
-  if (typeof document === 'string' && document !== '') {
-    const url = parseUrl(document)
-    return url === undefined ? { name: document } : { url, room: url.room }
-  }
-
-  const room = (document as Target | undefined)?.room
-  if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
-    throw new TypeError(
-      "openDocument: expected a name or a URL, as a non-empty string, or { room } with a room's name",
-    )
-  }
-  return { room }
-}
-
-async function findAccess(
-  host: FeatureHost,
-  { name = '', url, room }: Target,
-  password: string | undefined,
-): Promise<FoundDocument> {
-  const documents = OpenDocuments.of(host)
-  await documents.erased
-
-  let seed: Uint8Array | undefined
-  if (password !== undefined) {
-    seed = await seedOfPassword(host, room === undefined ? name : { room }, password)
-  } else if (url !== undefined && url.seed === undefined) {
-    seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
-  }
-
-  const origin = url ? { invitedTo: url.name ?? '' } : { name }
-  if (room !== undefined) {
-    const { roomAccess } = await loadCode(() => import('./room-document.ts'))
-    const access = await roomAccess(documents, { name: room, password }, { id: url?.id, seed })
-    return { access, origin: { room, ...(seed && { seed }) } }
-  }
-  if (seed !== undefined) {
-    return { access: await sharedAccess(host, seed), origin: { ...origin, seed } }
-  }
-  if (url !== undefined) {
-    return { access: await urlAccess(host, url), origin }
-  }
-
-  // A name would create its document again, so we ask the edge whether it has been undeleted.
-  const { creation, ...access } = await ownAccess(documents, name)
-  const id = toBase64url(access.id)
-  if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id))) {
-    return { access, origin, wasDeleted: true }
-  }
-  return { access: { ...access, ...(creation && { creation }) }, origin }
-}
-
-async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
-  const { host } = documents
-  const [own, isSuccessor] = await Promise.all([
-    privateAccess(host, `name ${name}`),
-    host.client.hasPredecessor() || host.storage.get(SUCCESSOR + host.self.id),
-  ])
-
-  if (!isSuccessor) {
-    return own
-  }
-
-  const { inheritedAccess } = await loadCode(() => import('./replacement.ts'))
-  return inheritedAccess(documents, name, own)
 }
 
 /**
@@ -223,15 +112,7 @@ export async function listDocuments(
   waypost: Waypost,
   options: ListOptions = {},
 ): Promise<ListedDocument[]> {
-  checkOptions('listDocuments', options, ['deleted', 'timeoutMs', 'signal'])
-  const host = hostOf(waypost, 'documents')
-  const documents = OpenDocuments.of(host)
-  host.edges.forgetRefusal()
-  syncInBackground(documents)
-  const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
-  return within('listDocuments', { ...options, closed: host.signal }, async () =>
-    (await loadCode(() => import('./catalogue.ts'))).listCatalogue(documents, edgeWaitMs, options),
-  )
+  return (await loadCalls()).listDocuments(waypost, options)
 }
 
 /**
@@ -248,16 +129,13 @@ export async function listDocuments(
  * )
  */
 export function watchDocuments(waypost: Waypost, listener: ListListener): () => void {
-  if (typeof listener !== 'function')
+  if (typeof listener !== 'function') {
     throw new TypeError('watchDocuments: the listener must be a function')
-  const host = hostOf(waypost, 'documents')
-  const documents = OpenDocuments.of(host)
+  }
+
   const stopped = new AbortController()
-  const signal = AbortSignal.any([host.signal, stopped.signal])
-  host.edges.forgetRefusal()
-  syncInBackground(documents)
-  loadCode(() => import('./catalogue.ts'))
-    .then((code) => code.watchCatalogue(documents, signal, listener))
+  loadCalls()
+    .then((calls) => calls.watchDocuments(waypost, listener, stopped.signal))
     .catch((error) => stopped.signal.aborted || listener([], error))
   return () => stopped.abort()
 }
@@ -277,17 +155,7 @@ export async function dismissDocument(
   url: string,
   options: CallOptions = {},
 ): Promise<void> {
-  checkOptions('dismissDocument', options, ['timeoutMs', 'signal'])
-  const id = parseUrl(String(url))?.id
-  if (id === undefined)
-    throw new TypeError('dismissDocument: expected the `url` of a listed document')
-  const host = hostOf(waypost, 'documents')
-  await within('dismissDocument', { ...options, closed: host.signal }, async () =>
-    (await loadCode(() => import('./catalogue.ts'))).dismissShare(
-      OpenDocuments.of(host),
-      toBase64url(id),
-    ),
-  )
+  return (await loadCalls()).dismissDocument(waypost, url, options)
 }
 
 /**
@@ -305,19 +173,7 @@ export async function undeleteDocument(
   nameOrUrl: string,
   options: CallOptions = {},
 ): Promise<void> {
-  checkOptions('undeleteDocument', options, ['timeoutMs', 'signal'])
-  if (typeof nameOrUrl !== 'string' || nameOrUrl === '') {
-    throw new TypeError('undeleteDocument: expected a name or a URL, as a non-empty string')
-  }
-
-  const host = hostOf(waypost, 'documents')
-  host.edges.forgetRefusal()
-
-  await within('undeleteDocument', { ...options, closed: host.signal }, async (signal) => {
-    const { undelete } = await loadCode(() => import('./undelete.ts'))
-    const found = await findAccess(host, targetOf(nameOrUrl), undefined)
-    await undelete(OpenDocuments.of(host), found, { ...options, signal })
-  })
+  return (await loadCalls()).undeleteDocument(waypost, nameOrUrl, options)
 }
 
 /**
@@ -337,15 +193,7 @@ export async function openMailHistory<Content = unknown>(
   name: string,
   options: MailHistoryOptions<Content> = {},
 ): Promise<MailHistory<Content>> {
-  checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
-  hostOf(waypost, 'documents').client.requireFeature('mail', 'openMailHistory')
-
-  const { schema, ...limits } = options
-  const channel = waypost.channel<Content>(name, schema && { schema })
-  const { DocumentHistory } = await loadCode(() => import('./mail-history.ts'))
-  const settings = { ...limits, listed: false }
-  const document = await openDocument(waypost, `waypost/mail-history/${name}`, settings)
-  return new DocumentHistory(document, channel)
+  return (await loadCalls()).openMailHistory(waypost, name, options)
 }
 
 /**

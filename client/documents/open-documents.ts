@@ -17,14 +17,15 @@ import {
   type Endpoint,
   type FeatureHost,
   oncePer,
-  openTabChannel,
   REAL_TIME,
   wallClockMs,
 } from '../core/index.ts'
 import { FOLDERS } from './device-log.ts'
+import { openDiscardChannel } from './divergence.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
 import type { DocumentAccess } from './membership.ts'
 import { PeerLinks } from './peer-links.ts'
+import { reportUncaught } from './problems.ts'
 import { Replica, type ReplicaOptions } from './replica.ts'
 import { SyncedDocument } from './synced-document.ts'
 
@@ -63,15 +64,6 @@ function openLogSocket(
   })
   socket.start()
   return socket
-}
-
-/**
- * Unlike a throw, this does not crash a Node process. That matters because a malicious edit can
- * make an observer throw.
- */
-export function reportUncaught(error: unknown): void {
-  // biome-ignore lint/suspicious/noConsole: Node has no reportError
-  ;(globalThis.reportError ?? console.error)(error)
 }
 
 interface OpenDocument {
@@ -254,16 +246,9 @@ export class OpenDocuments {
     })
   }
 
-  /**
-   * Opens the channel that makes every replica of a document on this device give up its unsent
-   * edits, including those of the background sync.
-   */
   #discardsOf(name: string): BroadcastChannel | undefined {
     const { isPersistent, network, self } = this.host
-    // The backend's Durable Object has no such channels, and no other tabs.
-    return isPersistent && typeof BroadcastChannel === 'function'
-      ? openTabChannel(`waypost discards ${network} ${self.id} ${name}`)
-      : undefined
+    return isPersistent ? openDiscardChannel(network, self.id, name) : undefined
   }
 
   async hasCopy(name: string): Promise<boolean> {
@@ -288,7 +273,7 @@ export class OpenDocuments {
     this.erased = Promise.all([this.erased, device.freeze()])
       .then(async () => {
         const changes = await this.#deletionsOf(name, folders)
-        for (const folder of [FOLDERS.confirmed, FOLDERS.checked])
+        for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.role])
           changes.set(folder + name, undefined)
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
         this.note(access, { isDeleted: true, deletedAtMs: wallClockMs() })
@@ -369,6 +354,7 @@ export class OpenDocuments {
         replica.device.saveCheckedDate(wallClockMs())
       }
       wasSynced = document.synced
+      replica.device.saveRole(document.role)
 
       const { problem } = replica.log
       // A device log that is already frozen means that the application has called
@@ -385,6 +371,7 @@ export class OpenDocuments {
     try {
       this.host.signal.throwIfAborted()
       limits?.signal?.throwIfAborted()
+      replica.device.saveRole(document.role)
       replica.log.connect()
       // A device that has a copy of a room's document can open it with an outdated key too.
       const { group, roster, slot } = replica.membership

@@ -4,13 +4,14 @@ import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { Hash } from '../../protocol/core/crypto/suite.ts'
-import { checkOptions, type FeatureHost, loadCode, openHandle } from '../core/index.ts'
-import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
+import { type FeatureHost, loadCode, openHandle } from '../core/index.ts'
+import type { DocumentEvents, SharedDocument } from './api.ts'
+import type { Settings } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
-import type { DocumentUrl } from './document-access.ts'
 import { apiOf, type DocumentApi, reportLossOnClose, reportTo } from './document-handle.ts'
 import type { DocumentAccess } from './membership.ts'
 import { type CatalogueNote, OpenDocuments } from './open-documents.ts'
+import { claimStoredCopy } from './stored-copies.ts'
 import { limitsOf, type SyncedDocument } from './synced-document.ts'
 
 export interface FoundDocument {
@@ -19,37 +20,6 @@ export interface FoundDocument {
   readonly origin: Pick<CatalogueNote, 'name' | 'invitedTo' | 'seed' | 'room'>
   /** True if this device has erased the document, which therefore needs no initial content. */
   readonly wasDeleted?: boolean
-}
-
-type Settings = ReturnType<typeof checkSettings>
-
-export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
-  const known = ['password', 'doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']
-  checkOptions('openDocument', options, known)
-  const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options
-
-  // Reject `password: undefined`, which would silently open a private document instead of the
-  // shared one.
-  const isPassword = typeof password === 'string' && password !== ''
-  if ('password' in options && (!isPassword || url !== undefined)) {
-    throw new TypeError(
-      'openDocument: password must be a non-empty string, and cannot be combined with a URL',
-    )
-  }
-  if (!(doc instanceof Y.Doc)) {
-    throw new TypeError('openDocument: doc must be a Y.Doc. Is yjs installed twice?')
-  }
-  if (initial !== undefined && typeof initial !== 'function') {
-    throw new TypeError('openDocument: initial must be a function')
-  }
-  if (!Number.isInteger(schema) || schema < 0 || schema > 0xffff) {
-    throw new RangeError('openDocument: version must be a whole number from 0 to 65535')
-  }
-  if (typeof listed !== 'boolean') {
-    throw new TypeError('openDocument: listed must be a boolean')
-  }
-
-  return { options, password, doc, initial: url ? undefined : initial, schema, listed }
 }
 
 export async function openFound(
@@ -91,7 +61,7 @@ export async function openFound(
       note()
       if (host.isPersistent) {
         syncInBackground(documents)
-        persistAfterFirstEdit(settings.doc)
+        persistAfterFirstEdit(document.doc)
       }
       return document
     },
@@ -119,11 +89,18 @@ async function load(
   settings: Settings,
   { access, origin, wasDeleted }: FoundDocument,
 ) {
-  const { doc, initial, schema, listed } = settings
+  const { options, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
+
+  const copy = claimStoredCopy(host.waypost, toBase64url(access.id))
+  const doc = copy?.doc ?? settings.doc
+  if (options.doc !== undefined && options.doc !== doc) {
+    throw new TypeError('the document is already open with another `doc`; pass the same one each time')
+  }
+
   const first =
     initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
-  const replica = await documents.load(access, { doc, schema, ...first })
+  const replica = await documents.load(access, { doc, schema, copy, ...first })
   const item = {
     schema,
     openedAtMs: Date.now(),

@@ -18,14 +18,19 @@ type AwarenessChanges = Readonly<Record<'added' | 'updated' | 'removed', number[
 /** The address of a socket at the edge, or the connection id of a linked peer. */
 type Sender = number | string
 
+export function newAwareness(doc: Doc): Awareness {
+  const awareness = new Awareness(doc)
+  clearInterval(awareness._checkInterval)
+  return awareness
+}
+
 export class DocumentPresence {
   readonly awareness: Awareness
   /** The latest sender of each Yjs client's state. */
   readonly #senders = new Map<number, Sender>()
 
-  constructor(doc: Doc, time: Time, send: (state: Uint8Array) => void) {
-    this.awareness = new Awareness(doc)
-    clearInterval(this.awareness._checkInterval)
+  constructor(awareness: Awareness, time: Time, send: (state: Uint8Array) => void) {
+    this.awareness = awareness
     const sendState = throttle(time, LIVE_PERIOD_MS.awareness, () => send(this.state))
     this.awareness.on(
       'update',

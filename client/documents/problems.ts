@@ -45,3 +45,20 @@ export function problemError(problem: keyof typeof PROBLEMS): WaypostError {
   const [message, hint] = PROBLEMS[problem]
   return new WaypostError(problem, message, hint === undefined ? {} : { hint })
 }
+
+/**
+ * Unlike a throw, this does not crash a Node process. That matters because a malicious edit can
+ * make an observer throw.
+ */
+export function reportUncaught(error: unknown): void {
+  // biome-ignore lint/suspicious/noConsole: Node has no reportError
+  ;(globalThis.reportError ?? console.error)(error)
+}
+
+export function unsavedEditsError(cause: unknown): WaypostError {
+  const reason = cause instanceof Error ? cause.message : 'the edge did not confirm them in time'
+  return new WaypostError('unsent-work', `a document was closed with unsaved edits: ${reason}`, {
+    cause,
+    hint: 'Its `doc` still has them. Before closing, wait for `sync()` or call `discardUnsent()`.',
+  })
+}

@@ -7,10 +7,6 @@
 //
 // A writer also records other clients' live edits as pending, because its own edits may depend on
 // them and their author might fail to append them (protocol/documents/append-schedule.ts).
-//
-// A Y.Doc can neither refuse an edit nor forget one, and later edits depend on earlier ones. So
-// once a reader has edited a Y.Doc, or its unsent edits have been discarded, it has *diverged*: it
-// still receives edits, but nothing in it is ever stored or sent again.
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
@@ -27,22 +23,18 @@ import {
   LIVE_PERIOD_MS,
 } from '../../protocol/documents/limits.ts'
 import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
-import { DeviceLog } from './device-log.ts'
+import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
+import { diverged } from './divergence.ts'
 import { LogSync, type SyncPorts } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
 import { PeerSync, type SyncPeer } from './peer-sync.ts'
-import { DocumentPresence, throttle } from './presence.ts'
+import { DocumentPresence, newAwareness, throttle } from './presence.ts'
 import { problemError } from './problems.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { applyUpdates, Coverage, isFormatCleanup, mergeInHalves } from './updates.ts'
 
 /** The average interval between sweep requests, across all clients of a document. */
 const DOCUMENT_SWEEP_MS = 15_000
-
-/**
- * Divergence belongs to the Y.Doc, because an application can pass its own Y.Doc to `openDocument`
- * a second time.
- */
-const diverged = new WeakSet<Y.Doc>()
 
 export interface ReplicaPorts extends SyncPorts {
   readonly suite: Suite
@@ -55,6 +47,8 @@ export interface ReplicaPorts extends SyncPorts {
 export interface ReplicaOptions {
   readonly doc: Y.Doc
   readonly schema: number
+  /** Set if the page has opened `doc` from storage already. The replica takes it over. */
+  readonly copy?: StoredCopy | undefined
   /**
    * Verifies the log without decrypting it, which is enough to change the roster. Only for the
    * application's server.
@@ -104,27 +98,24 @@ export class Replica {
     access: DocumentAccess,
     options: ReplicaOptions,
   ): Promise<Replica> {
-    const { suite } = ports
-    if (diverged.has(options.doc)) throw problemError('discarded')
-    // The '~' tells `signOut()` that pending updates of the catalogue are not the user's work.
-    const tab = (access.creation?.salt === CATALOGUE_SALT ? '~' : '') + toBase64url(suite.random(9))
-    const device = new DeviceLog({
-      ...ports,
-      name: toBase64url(access.id),
-      tab,
-      // All rooms share the server's thread, and a valid update can take minutes to apply. The
-      // server is also never offline, and no budget would pay for its copy.
-      isOpaque: access.isServer ?? false,
-      isRosterOnly: options.isRosterOnly ?? false,
-    })
+    const { doc, copy } = options
+    if (copy === undefined && diverged.has(doc)) throw problemError('discarded')
+
+    if (copy !== undefined) {
+      await copy.moveTo(ports)
+    }
+
+    const device = copy?.device ?? newDeviceLog(ports, access, options)
     const [{ roster, updates }, confirmed] = await Promise.all([
-      device.load(),
+      copy === undefined ? device.load() : { roster: copy.roster, updates: [] },
       device.loadConfirmedHash(),
     ])
-    const membership = new Membership(suite, access, device)
+    const membership = new Membership(ports.suite, access, device)
     await membership.load(roster, access.creation, confirmed)
-    if (updates.length === 0 && options.initial && !membership.isReader)
-      Y.applyUpdate(options.doc, await options.initial())
+
+    const isEmpty = copy === undefined && updates.length === 0
+    if (isEmpty && options.initial && !membership.isReader)
+      Y.applyUpdate(doc, await options.initial())
     return new Replica(toBase64url(access.id), ports, membership, device, options, updates)
   }
 
@@ -133,7 +124,7 @@ export class Replica {
     ports: ReplicaPorts,
     membership: Membership,
     device: DeviceLog,
-    { doc, schema }: ReplicaOptions,
+    { doc, schema, copy }: ReplicaOptions,
     updates: Uint8Array[],
   ) {
     const { time } = ports
@@ -146,7 +137,8 @@ export class Replica {
     this.#sendEdits = throttle(time, LIVE_PERIOD_MS.edit, () =>
       this.#sendLive('edit', this.#unsent.splice(0)),
     )
-    this.presence = new DocumentPresence(doc, time, (state) => this.#sendAwareness(state))
+    const awareness = copy?.awareness ?? newAwareness(doc)
+    this.presence = new DocumentPresence(awareness, time, (state) => this.#sendAwareness(state))
     this.log = new LogSync({
       ...ports,
       schema,
@@ -176,7 +168,12 @@ export class Replica {
     device.onOmission = (bytes) => this.#appends.contentOmitted(bytes, time.nowMs())
     // Resend our awareness state, because the others drop states encrypted with an old key.
     membership.onChange = () => this.presence.announce()
-    if (doc.store.clients.size > 0) this.#addOwnContent(Y.encodeStateAsUpdate(doc))
+    if (copy !== undefined) {
+      copy.handOver()
+      void device.commit() // If the copy's last commit has failed, this starts the retries.
+    } else if (doc.store.clients.size > 0) {
+      this.#addOwnContent(Y.encodeStateAsUpdate(doc))
+    }
     doc.on('afterTransaction', this.#detectReaderEdit)
     doc.on('beforeTransaction', this.#detectDamageSoon)
     this.#restore(updates)
@@ -477,4 +474,18 @@ export class Replica {
           error instanceof WireError ? this.#ports.dropped('malformed') : this.#ports.failed(error),
         )
   }
+}
+
+function newDeviceLog(ports: ReplicaPorts, access: DocumentAccess, options: ReplicaOptions) {
+  // The '~' tells `signOut()` that pending updates of the catalogue are not the user's work.
+  const mark = access.creation?.salt === CATALOGUE_SALT ? '~' : ''
+  return new DeviceLog({
+    ...ports,
+    name: toBase64url(access.id),
+    tab: mark + toBase64url(ports.suite.random(TAB_ID_BYTES)),
+    // All rooms share the server's thread, and a valid update can take minutes to apply. The
+    // server is also never offline, and no budget would pay for its copy.
+    isOpaque: access.isServer ?? false,
+    isRosterOnly: options.isRosterOnly ?? false,
+  })
 }

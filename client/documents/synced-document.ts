@@ -24,10 +24,10 @@ import {
   within,
 } from '../core/index.ts'
 import type { DocumentMembers, DocumentVersion, Member, Role, SharedDocument } from './api.ts'
-import { formatUrl, parseUrl } from './document-access.ts'
+import { formatUrl, parseUrl } from './document-url.ts'
 import type { RosterTask } from './log-sync.ts'
 import type { PublishedIdentity } from './membership.ts'
-import { type DocumentProblem, problemError } from './problems.ts'
+import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
 import type { Replica } from './replica.ts'
 import { restoringUpdate } from './restore.ts'
 import { applyUpdates } from './updates.ts'
@@ -241,12 +241,7 @@ export class SyncedDocument {
       return undefined
     }
 
-    const cause = this.#eviction ?? this.error ?? this.#replica.log.cause
-    const reason = cause instanceof Error ? cause.message : 'the edge did not confirm them in time'
-    return new WaypostError('unsent-work', `a document was closed with unsaved edits: ${reason}`, {
-      cause,
-      hint: 'Its `doc` still has them. Before closing, wait for `sync()` or call `discardUnsent()`.',
-    })
+    return unsavedEditsError(this.#eviction ?? this.error ?? this.#replica.log.cause)
   }
 
   /** After an eviction even the edge's copy may be out of reach, because its keys were here. */

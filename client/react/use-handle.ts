@@ -24,6 +24,8 @@ export interface Kind<Parent, Name, Options, Opened, Details> {
   read(opened: Opened): Details & Pick<Handle, 'state' | 'error'>
   /** True if the hook keeps returning a closed handle, because its content can still be read. */
   readonly isReadableWhenClosed?: boolean
+  /** True if `open` also takes a promise of the parent, and may finish before it. */
+  readonly opensEarly?: boolean
   /** If a handle closes with this error code, the hook opens a new one. */
   readonly reopensAfter?: WaypostError['code']
 }
@@ -81,13 +83,18 @@ export function useHandle<
     const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
     // Even a parent that is ready is awaited. StrictMode unmounts a new component at once, and that
     // first mount should open nothing.
-    const opening = Promise.resolve(parent).then((parent) => {
+    const opening = Promise.resolve(kind.opensEarly ? undefined : parent).then((resolved) => {
+      const source = (resolved ?? parent) as Parent
       const open = () =>
-        kind.open(parent, name, { ...withLatestCallbacks(request), signal } as Options)
+        kind.open(source, name, { ...withLatestCallbacks(request), signal } as Options)
+
       return keepTrying(
         () => openAfterClosing(open),
         signal,
-        (error) => show({ error }),
+        async (error) => {
+          await parent // If the parent has failed, another attempt cannot succeed.
+          show({ error })
+        },
       )
     })
     opening.then(
@@ -164,7 +171,7 @@ async function openAfterClosing<Opened>(open: () => Promise<Opened>): Promise<Op
 async function keepTrying<Value>(
   attempt: () => Promise<Value>,
   signal: AbortSignal,
-  onFailure: (error: HookError) => void,
+  onFailure: (error: HookError) => unknown,
 ): Promise<Value> {
   for (let failures = 0; ; failures++) {
     signal.throwIfAborted()
@@ -173,7 +180,7 @@ async function keepTrying<Value>(
     } catch (thrown) {
       const error = thrown as WaypostError
       if (!TEMPORARY.includes(error?.code) && error?.retryAfterMs === undefined) throw error
-      onFailure(error)
+      await onFailure(error)
       const delayMs = backoffMs(failures, RECONNECT_BASE_MS, RECONNECT_MAX_MS) * Math.random()
       await sleep(Math.max(error.retryAfterMs ?? 0, delayMs), signal)
     }

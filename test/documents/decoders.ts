@@ -1,7 +1,7 @@
 // The decoders of this folder's code that read bytes from a peer or the network.
 // `npm run test:long -- fuzz` fuzzes them.
 
-import { parseUrl } from '../../client/documents/document-access.ts'
+import { parseUrl } from '../../client/documents/document-url.ts'
 import { Reader } from '../../protocol/core/base/bytes.ts'
 import {
   blobOf,

@@ -2,7 +2,8 @@
 
 import { expect } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
-import { type DocumentUrl, parseUrl, urlAccess } from '../../client/documents/document-access.ts'
+import { urlAccess } from '../../client/documents/document-access.ts'
+import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
 import type { SharedDocument } from '../../client/documents/index.ts'
 import type { DocumentAccess } from '../../client/documents/membership.ts'
 import type { Waypost } from '../../client/index.ts'

@@ -1,7 +1,7 @@
 // Tests joining a document, refused and discarded edits, and deletion.
 
 import { beforeEach, expect, it } from 'vitest'
-import { type DocumentUrl, parseUrl } from '../../client/documents/document-access.ts'
+import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
 import type { Role } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type DocumentCopy, listNames, openCopy, SETTLE_MS } from '../sim/clients/document-copy.ts'

@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
-import { parseUrl } from '../../client/documents/document-access.ts'
+import { parseUrl } from '../../client/documents/document-url.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'

@@ -3,6 +3,7 @@
 import type { LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
+import { oncePer } from '../base/once-per.ts'
 import { type Auth, type SentRequest, sendRequest } from './login-request.ts'
 
 export type { Auth }
@@ -32,9 +33,12 @@ export function askHandler(
   return answerTo(sendRequest(auth, request, cancel))
 }
 
+/** A body can be read only once, but early-storage.ts also waits for the first answer. */
+const readOnce = oncePer((response: Promise<Response>) => response.then(readAnswer))
+
 export async function answerTo({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
   try {
-    return await orAborted(response.then(readAnswer), signal)
+    return await orAborted(readOnce(response), signal)
   } catch (cause) {
     cancel?.throwIfAborted()
     throw cause instanceof WaypostError ? cause : failure(cause)

@@ -7,6 +7,7 @@ import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Identity as Peer } from '../../../protocol/core/identity/keys.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { FEATURE_KEY_LABEL, identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
@@ -122,7 +123,7 @@ const SECRET_LOCK = 'secret'
 /** Where an identity is stored, and how to open it. */
 interface Place {
   readonly device: Device
-  readonly cryptography: StorageCrypto
+  readonly cryptography: StorageCrypto & { readonly suite: Suite }
   readonly name: string
   readonly passphrase: string | undefined
 }
@@ -490,7 +491,7 @@ async function forget(directory: string | undefined, name: string): Promise<void
 async function deviceFor(
   directory: string | undefined,
   hosted?: Device,
-): Promise<{ device: Device; cryptography: StorageCrypto }> {
+): Promise<Pick<Place, 'device' | 'cryptography'>> {
   checkDirectory('identities', directory)
   const subtle = subtleFor('identities')
   const isBrowser = typeof indexedDB !== 'undefined'

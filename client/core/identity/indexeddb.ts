@@ -60,6 +60,12 @@ export const browserDevice: Device = {
   },
 }
 
+/** Resolves to undefined, and creates nothing, if the identity has no database. */
+export async function openExistingDatabase(name: string): Promise<Database | undefined> {
+  const connection = await attempt('IndexedDB', () => openExisting(PREFIX + name, 0))
+  return connection && new IndexedDb(name, connection)
+}
+
 class IndexedDb implements Database {
   readonly #name: string
   readonly #storeNames: string

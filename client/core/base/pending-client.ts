@@ -1,0 +1,14 @@
+// What is known about a client as soon as `connect()` has been called. This is part of a page's
+// first script.
+
+import type { ConnectOptions } from '../api.ts'
+import type { FirstRequest } from '../edge/login-request.ts'
+
+export interface PendingClient {
+  readonly options: ConnectOptions
+  /** Set in a page that has passed `auth`. */
+  loginRequest?: FirstRequest | undefined
+}
+
+/** Keyed by the result of `connect()`. */
+export const pendingClients = /* @__PURE__ */ new WeakMap<object, PendingClient>()

@@ -1,0 +1,164 @@
+// Opens a feature's storage in a browser while `connect()` is still under way. This needs only
+// AES-GCM and HMAC, so it waits neither for the core nor for the post-quantum cryptography.
+//
+// It handles only the plain case of a returning user. Whenever `connect()` would have to create,
+// derive or refuse an identity, there is no early storage, and the feature waits for the client.
+
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { openSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import type { Waypost } from '../api.ts'
+import { type PendingClient, pendingClients } from '../base/pending-client.ts'
+import { subtleFor } from '../base/platform.ts'
+import { answerTo } from '../edge/login-handler.ts'
+import type { FirstRequest } from '../edge/login-request.ts'
+import { type Database, encryptedStorage } from './encrypted-storage.ts'
+import { FORMER, OUTDATED, storageOfKey, watchEnd } from './identity-lifecycle.ts'
+import { identityNameOf } from './identity-name.ts'
+import { browserDevice, openExistingDatabase } from './indexeddb.ts'
+import { type Storage, storageBelow } from './storage.ts'
+
+/**
+ * How long the last user's data waits for the login handler. Someone else may have logged in since,
+ * and should not see it while the handler is about to say so.
+ */
+const LOGIN_WAIT_MS = 1_000
+
+export interface EarlyStorage {
+  readonly identityId: PeerId
+  readonly network: string
+  readonly suite: Pick<Suite, 'hash' | 'random'>
+  /** The same entries as in `FeatureHost.storage`, for a feature whose data outlasts a key. */
+  readonly storage: Storage
+  /** A feature may read ahead, but must show nothing unless this resolves to true. */
+  readonly isAllowed: Promise<boolean>
+  /** Resolves when any tab has deleted or replaced the identity, or it has been evicted. */
+  readonly ended: Promise<WaypostError>
+  close(): Promise<void>
+}
+
+interface ExpectedIdentity {
+  readonly name: string
+  readonly passphrase?: string | undefined
+}
+
+/**
+ * Resolves to undefined if the feature has to wait for the client. That includes every failure,
+ * because `connect()` takes the same steps and reports it.
+ */
+export async function openEarlyStorage(
+  connecting: Promise<Waypost>,
+  feature: string,
+): Promise<EarlyStorage | undefined> {
+  const pending = pendingClients.get(connecting)
+  if (pending === undefined || typeof indexedDB === 'undefined' || (await hasSettled(connecting))) {
+    return undefined
+  }
+
+  let database: Database | undefined
+  let early: EarlyStorage | undefined
+  try {
+    const expected = await expectedIdentity(pending)
+    database = expected && (await openExistingDatabase(expected.name))
+    early = expected && database && (await unlock(pending, expected, database, feature))
+  } catch {
+    early = undefined
+  }
+
+  if (early === undefined) {
+    database?.close()
+  }
+  return early
+}
+
+/** A race goes to the first promise in the list that has already settled. */
+function hasSettled(promise: Promise<object>): Promise<boolean> {
+  return Promise.race([promise, false]).then(Boolean, () => true)
+}
+
+async function expectedIdentity({
+  options: { identity, replace },
+  loginRequest,
+}: PendingClient): Promise<ExpectedIdentity | undefined> {
+  if (replace !== undefined) {
+    return undefined
+  }
+
+  if (loginRequest !== undefined) {
+    const { lastUserId } = loginRequest
+    return lastUserId === undefined ? undefined : { name: await identityNameOf(lastUserId) }
+  }
+  return typeof identity === 'string' ? { name: identity } : identity
+}
+
+async function unlock(
+  { options, loginRequest }: PendingClient,
+  { name, passphrase }: ExpectedIdentity,
+  database: Database,
+  feature: string,
+): Promise<EarlyStorage | undefined> {
+  const stored = await database.identity()
+  if (typeof stored !== 'object') {
+    return undefined
+  }
+
+  const subtle = subtleFor('identities')
+  const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+  const cryptography = { subtle, suite: { hash: nativeHash(subtle), random } }
+  const { id, locked, key, sealed } = stored
+  const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
+  if (typeof secrets === 'string') {
+    return undefined
+  }
+
+  secrets.root.fill(0)
+  const whole = await encryptedStorage(cryptography, secrets.store, database)
+  secrets.store.fill(0)
+
+  const identityId = peerIdText(id)
+  const { network = DEFAULT_NETWORK } = options
+  const checks = Promise.all([
+    whole.get(OUTDATED + identityId).then((mark) => mark === undefined),
+    loginRequest === undefined
+      ? isRemoved(whole, identityId, network).then((removed) => !removed)
+      : isLoginPlausible(loginRequest, identityId),
+  ])
+  const { ended, stop } = watchEnd(browserDevice, database, name, identityId)
+
+  return {
+    identityId,
+    network,
+    suite: cryptography.suite,
+    storage: storageBelow(whole, `${feature}/${network}/`),
+    isAllowed: checks.then(
+      (results) => results.every(Boolean),
+      () => false,
+    ),
+    ended,
+    close() {
+      stop()
+      return whole.close()
+    },
+  }
+}
+
+/** The feature `users` leaves this mark. With `auth`, the login decides instead. */
+async function isRemoved(whole: Storage, id: PeerId, network: string): Promise<boolean> {
+  const hasFormer = (await whole.list(FORMER)).length > 0
+  const storage = await storageOfKey(whole, id, hasFormer)
+  return (await storage.get(`users/${network}/removed`)) !== undefined
+}
+
+/** Like `connect()`, we assume that the last user is still logged in if the handler is silent. */
+function isLoginPlausible(request: FirstRequest, id: PeerId): Promise<boolean> {
+  const isConfirmed = answerTo(request).then(
+    (answer) =>
+      typeof answer === 'object' && answer.userId === request.lastUserId && (answer.id ?? id) === id,
+    (error: WaypostError) => error.code === 'edge-unreachable',
+  )
+  return withDeadline(isConfirmed, LOGIN_WAIT_MS, () => true)
+}

@@ -1,0 +1,18 @@
+// Names the stored identity of a logged-in user.
+
+import { utf8 } from '../../../protocol/core/base/bytes.ts'
+import { toBase64url } from '../../../protocol/core/base/encoding.ts'
+import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
+import { IDENTITY_NAME_LENGTH_MAX } from '../../../protocol/core/identity/storage/limits.ts'
+import { subtleFor } from '../base/platform.ts'
+
+/** An identity's name must be short and printable, whereas a user id can be any string. */
+export async function identityNameOf(userId: string): Promise<string> {
+  const name = userId.isWellFormed() ? encodeURIComponent(userId) : undefined
+  if (name !== undefined && name.length <= IDENTITY_NAME_LENGTH_MAX) {
+    return name
+  }
+
+  const hash = nativeHash(subtleFor('identities'))
+  return `#${toBase64url(await hash.sha256(utf8(JSON.stringify(userId))))}`
+}

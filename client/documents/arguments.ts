@@ -1,0 +1,60 @@
+// Checks the arguments of `openDocument()`.
+
+import * as Y from 'yjs'
+import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
+import { checkOptions } from '../core/index.ts'
+import type { DocumentOptions } from './api.ts'
+import { type DocumentUrl, parseUrl } from './document-url.ts'
+
+/** What the application has asked to open. The URL of a room's document has a `room` too. */
+export interface Target {
+  readonly name?: string
+  readonly url?: DocumentUrl
+  readonly room?: string | undefined
+}
+
+export function targetOf(document: unknown): Target {
+  if (typeof document === 'string' && document !== '') {
+    const url = parseUrl(document)
+    return url === undefined ? { name: document } : { url, room: url.room }
+  }
+
+  const room = (document as Target | undefined)?.room
+  if (typeof room !== 'string' || !isRoomName(room) || isReservedName(room)) {
+    throw new TypeError(
+      "openDocument: expected a name or a URL, as a non-empty string, or { room } with a room's name",
+    )
+  }
+  return { room }
+}
+
+export type Settings = ReturnType<typeof checkSettings>
+
+export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
+  const known = ['password', 'doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']
+  checkOptions('openDocument', options, known)
+  const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options
+
+  // Reject `password: undefined`, which would silently open a private document instead of the
+  // shared one.
+  const isPassword = typeof password === 'string' && password !== ''
+  if ('password' in options && (!isPassword || url !== undefined)) {
+    throw new TypeError(
+      'openDocument: password must be a non-empty string, and cannot be combined with a URL',
+    )
+  }
+  if (!(doc instanceof Y.Doc)) {
+    throw new TypeError('openDocument: doc must be a Y.Doc. Is yjs installed twice?')
+  }
+  if (initial !== undefined && typeof initial !== 'function') {
+    throw new TypeError('openDocument: initial must be a function')
+  }
+  if (!Number.isInteger(schema) || schema < 0 || schema > 0xffff) {
+    throw new RangeError('openDocument: version must be a whole number from 0 to 65535')
+  }
+  if (typeof listed !== 'boolean') {
+    throw new TypeError('openDocument: listed must be a boolean')
+  }
+
+  return { options, password, doc, initial: url ? undefined : initial, schema, listed }
+}

@@ -1,0 +1,195 @@
+// The calls of `waypost/documents`, which index.ts documents and loads on demand. Unlike index.ts,
+// this file needs the core.
+
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
+import { accessOf, type CallOptions, checkOptions, type FeatureHost, hostOf, isServer, loadCode, type Room, type Waypost, within } from '../core/index.ts'
+import type { DocumentOptions, ListedDocument, ListListener, ListOptions, SharedDocument } from './api.ts'
+import { checkSettings, type Target, targetOf } from './arguments.ts'
+import { syncInBackground } from './background-sync.ts'
+import { FOLDERS, SUCCESSOR } from './device-log.ts'
+import { privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
+import { parseUrl } from './document-url.ts'
+import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
+import type { DocumentAccess } from './membership.ts'
+import { OpenDocuments } from './open-documents.ts'
+import { type FoundDocument, openFound } from './opening.ts'
+import { saveShortcut } from './shortcuts.ts'
+
+/** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
+const LIST_WAIT_MS = 3_000
+
+export async function openDocument(
+  waypost: Waypost,
+  document: unknown,
+  options: DocumentOptions,
+): Promise<SharedDocument> {
+  const target = targetOf(document)
+  const settings = checkSettings(options, target.url)
+  const { password } = settings
+  const host = hostOf(waypost, 'documents')
+  host.edges.forgetRefusal()
+
+  const opened = await openFound(host, findAccess(host, target, password), settings)
+
+  if (host.isPersistent && !isServer()) {
+    const { storage, suite, self } = host
+    saveShortcut({ storage, suite, identityId: self.id }, { ...target, password }, opened.id).catch(
+      host.reportFailure("storing a document's shortcut"),
+    )
+  }
+  return opened
+}
+
+export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<SharedDocument> {
+  if (typeof options !== 'object' || 'password' in options) {
+    throw new TypeError(
+      'openDocument: a room has one document, which takes no name. Pass its password to `join()`',
+    )
+  }
+
+  // A closed room has forgotten its password, so we would open another document.
+  const { waypost, name, password } = accessOf(room, 'openDocument')
+  if (room.state === 'closed') {
+    throw new WaypostError('closed', `the room '${name}' is closed`)
+  }
+
+  const withPassword = password === undefined ? options : { ...options, password }
+  return openDocument(waypost, { room: name }, withPassword)
+}
+
+async function findAccess(
+  host: FeatureHost,
+  { name = '', url, room }: Target,
+  password: string | undefined,
+): Promise<FoundDocument> {
+  const documents = OpenDocuments.of(host)
+  await documents.erased
+
+  let seed: Uint8Array | undefined
+  if (password !== undefined) {
+    seed = await seedOfPassword(host, room === undefined ? name : { room }, password)
+  } else if (url !== undefined && url.seed === undefined) {
+    seed = await host.storage.get(FOLDERS.seed + toBase64url(url.id))
+  }
+
+  const origin = url ? { invitedTo: url.name ?? '' } : { name }
+  if (room !== undefined) {
+    const { roomAccess } = await loadCode(() => import('./room-document.ts'))
+    const access = await roomAccess(documents, { name: room, password }, { id: url?.id, seed })
+    return { access, origin: { room, ...(seed && { seed }) } }
+  }
+  if (seed !== undefined) {
+    return { access: await sharedAccess(host, seed), origin: { ...origin, seed } }
+  }
+  if (url !== undefined) {
+    return { access: await urlAccess(host, url), origin }
+  }
+
+  // A name would create its document again, so we ask the edge whether it has been undeleted.
+  const { creation, ...access } = await ownAccess(documents, name)
+  const id = toBase64url(access.id)
+  if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id))) {
+    return { access, origin, wasDeleted: true }
+  }
+  return { access: { ...access, ...(creation && { creation }) }, origin }
+}
+
+async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
+  const { host } = documents
+  const [own, isSuccessor] = await Promise.all([
+    privateAccess(host, `name ${name}`),
+    host.client.hasPredecessor() || host.storage.get(SUCCESSOR + host.self.id),
+  ])
+
+  if (!isSuccessor) {
+    return own
+  }
+
+  const { inheritedAccess } = await loadCode(() => import('./replacement.ts'))
+  return inheritedAccess(documents, name, own)
+}
+
+export async function listDocuments(
+  waypost: Waypost,
+  options: ListOptions,
+): Promise<ListedDocument[]> {
+  checkOptions('listDocuments', options, ['deleted', 'timeoutMs', 'signal'])
+  const host = hostOf(waypost, 'documents')
+  const documents = OpenDocuments.of(host)
+  host.edges.forgetRefusal()
+  syncInBackground(documents)
+  const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
+  return within('listDocuments', { ...options, closed: host.signal }, async () =>
+    (await loadCode(() => import('./catalogue.ts'))).listCatalogue(documents, edgeWaitMs, options),
+  )
+}
+
+export async function watchDocuments(
+  waypost: Waypost,
+  listener: ListListener,
+  stopped: AbortSignal,
+): Promise<void> {
+  const host = hostOf(waypost, 'documents')
+  const documents = OpenDocuments.of(host)
+  host.edges.forgetRefusal()
+  syncInBackground(documents)
+
+  const { watchCatalogue } = await loadCode(() => import('./catalogue.ts'))
+  await watchCatalogue(documents, AbortSignal.any([host.signal, stopped]), listener)
+}
+
+export async function dismissDocument(
+  waypost: Waypost,
+  url: string,
+  options: CallOptions,
+): Promise<void> {
+  checkOptions('dismissDocument', options, ['timeoutMs', 'signal'])
+  const id = parseUrl(String(url))?.id
+  if (id === undefined)
+    throw new TypeError('dismissDocument: expected the `url` of a listed document')
+  const host = hostOf(waypost, 'documents')
+  await within('dismissDocument', { ...options, closed: host.signal }, async () =>
+    (await loadCode(() => import('./catalogue.ts'))).dismissShare(
+      OpenDocuments.of(host),
+      toBase64url(id),
+    ),
+  )
+}
+
+export async function undeleteDocument(
+  waypost: Waypost,
+  nameOrUrl: string,
+  options: CallOptions,
+): Promise<void> {
+  checkOptions('undeleteDocument', options, ['timeoutMs', 'signal'])
+  if (typeof nameOrUrl !== 'string' || nameOrUrl === '') {
+    throw new TypeError('undeleteDocument: expected a name or a URL, as a non-empty string')
+  }
+
+  const host = hostOf(waypost, 'documents')
+  host.edges.forgetRefusal()
+
+  await within('undeleteDocument', { ...options, closed: host.signal }, async (signal) => {
+    const { undelete } = await loadCode(() => import('./undelete.ts'))
+    const found = await findAccess(host, targetOf(nameOrUrl), undefined)
+    await undelete(OpenDocuments.of(host), found, { ...options, signal })
+  })
+}
+
+export async function openMailHistory<Content = unknown>(
+  waypost: Waypost,
+  name: string,
+  options: MailHistoryOptions<Content>,
+): Promise<MailHistory<Content>> {
+  checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
+  hostOf(waypost, 'documents').client.requireFeature('mail', 'openMailHistory')
+
+  const { schema, ...limits } = options
+  const channel = waypost.channel<Content>(name, schema && { schema })
+  const { DocumentHistory } = await loadCode(() => import('./mail-history.ts'))
+  const settings = { ...limits, listed: false }
+  const document = await openDocument(waypost, `waypost/mail-history/${name}`, settings)
+  return new DocumentHistory(document, channel)
+}

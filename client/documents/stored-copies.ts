@@ -1,0 +1,84 @@
+// Keeps track of the documents that a page has opened before its client has started, so that all
+// handles of a document share one Y.Doc, whether they are opened before or afterwards.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { type EarlyStorage, oncePer, openEarlyStorage, type Waypost } from '../core/index.ts'
+import { readShortcut, type Shortcut } from './shortcuts.ts'
+import { readContent, type StoredContent, StoredCopy } from './stored-copy.ts'
+
+interface StoredCopies {
+  readonly byId: Map<string, StoredCopy>
+  /** The documents that the client has begun to open. It is too late to make copies of them. */
+  readonly claimed: Set<string>
+}
+
+const copiesOfClient = new WeakMap<Waypost, StoredCopies>()
+
+const copiesOf = oncePer((connecting: Promise<Waypost>) => {
+  const copies: StoredCopies = { byId: new Map(), claimed: new Set() }
+  // The callers of `openDocument()` get the error.
+  connecting.then((waypost) => copiesOfClient.set(waypost, copies)).catch(() => {})
+  return copies
+})
+
+/** The client calls this before it reads a document from storage. */
+export function claimStoredCopy(waypost: Waypost, id: string): StoredCopy | undefined {
+  const copies = copiesOfClient.get(waypost)
+  const copy = copies?.byId.get(id)
+  copies?.claimed.add(id)
+  return copy?.state === 'open' && copy.identityId === waypost.id ? copy : undefined
+}
+
+/** Resolves to undefined if the document has to wait for the client. */
+export async function openStoredCopy(
+  connecting: Promise<Waypost>,
+  shortcut: Shortcut,
+): Promise<StoredCopy | undefined> {
+  const { byId, claimed } = copiesOf(connecting)
+  const early = await openEarlyStorage(connecting, 'documents')
+  if (early === undefined) {
+    return undefined
+  }
+
+  // The client reads the same entries, and then repairs the damage or reports the failure.
+  const content = await findContent(early, shortcut).catch(() => undefined)
+  const isUsable = content !== undefined && (await early.isAllowed) && !claimed.has(content.id)
+  const shared = isUsable ? byId.get(content.id) : undefined
+  if (!isUsable || shared?.state === 'open') {
+    void early.close()
+    return shared?.retain()
+  }
+
+  const copy = new StoredCopy(early, content)
+  byId.set(copy.id, copy)
+  copy.events.add('change', () => {
+    if (copy.state !== 'open' && byId.get(copy.id) === copy) {
+      byId.delete(copy.id)
+    }
+  })
+  endIfRefused(copy, connecting)
+  return copy.retain()
+}
+
+async function findContent(
+  early: EarlyStorage,
+  shortcut: Shortcut,
+): Promise<StoredContent | undefined> {
+  const id = await readShortcut(early, shortcut)
+  return id === undefined ? undefined : readContent(early, id)
+}
+
+/** Whoever is typing may not be the owner of the storage. A failed download is no such refusal. */
+function endIfRefused(copy: StoredCopy, connecting: Promise<Waypost>): void {
+  connecting.then(
+    ({ id }) => id === copy.identityId || copy.end(otherIdentityError()),
+    (error: WaypostError) => error.code === 'edge-unreachable' || copy.end(error),
+  )
+}
+
+function otherIdentityError(): WaypostError {
+  const problem = 'the document was opened for an identity that is no longer the current one'
+  return new WaypostError('identity-replaced', problem, {
+    hint: 'Another user has logged in, or this one has a new identity. Open the document again.',
+  })
+}

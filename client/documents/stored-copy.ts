@@ -1,0 +1,181 @@
+// A document that a page has opened from its storage before the client has started. The copy stores
+// the user's edits as pending updates, until a replica takes over its Y.Doc and its device log.
+//
+// Nothing is verified here, because the device stores only what it has verified.
+
+import type { Awareness } from 'y-protocols/awareness'
+import * as Y from 'yjs'
+import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
+import { type EarlyStorage, Listeners } from '../core/index.ts'
+import type { Role, SharedDocument } from './api.ts'
+import { DeviceLog, type DeviceLogOptions, TAB_ID_BYTES } from './device-log.ts'
+import { diverged, openDiscardChannel } from './divergence.ts'
+import { newAwareness } from './presence.ts'
+import { problemError, unsavedEditsError } from './problems.ts'
+import { applyUpdates } from './updates.ts'
+
+export interface StoredContent {
+  readonly id: string
+  readonly role: Role
+  readonly doc: Y.Doc
+  readonly device: DeviceLog
+  readonly roster: readonly Uint8Array[]
+}
+
+/** Resolves to undefined unless the device has content, and was a member when it last heard. */
+export async function readContent(
+  { storage, suite }: EarlyStorage,
+  id: string,
+): Promise<StoredContent | undefined> {
+  const device = new DeviceLog({
+    storage,
+    name: id,
+    tab: toBase64url(suite.random(TAB_ID_BYTES)),
+    isOpaque: false,
+    isRosterOnly: false,
+    freeStorage: async () => false,
+  })
+  const { roster, updates } = await device.load()
+  const { role } = device
+  if (role === undefined || updates.length === 0) {
+    return undefined
+  }
+
+  const doc = new Y.Doc()
+  applyUpdates(doc, updates)
+  return { id, role, doc, device, roster }
+}
+
+export class StoredCopy {
+  readonly id: string
+  readonly role: Role
+  readonly doc: Y.Doc
+  readonly awareness: Awareness
+  readonly device: DeviceLog
+  readonly roster: readonly Uint8Array[]
+  readonly events = new Listeners<{ change(): void }>('copy', ['change'])
+  /** Only an open copy stores edits. */
+  state: 'open' | 'handed-over' | 'ended' = 'open'
+  readonly #early: EarlyStorage
+  readonly #discards: BroadcastChannel | undefined
+  #handles = 0
+  #error: WaypostError | undefined
+
+  constructor(early: EarlyStorage, { id, role, doc, device, roster }: StoredContent) {
+    this.id = id
+    this.role = role
+    this.doc = doc
+    this.awareness = newAwareness(doc)
+    this.device = device
+    this.roster = roster
+    this.#early = early
+
+    doc.on('update', this.#store)
+    device.onCommit = () => this.#changed()
+    void early.ended.then((error) => this.end(error))
+    this.#discards = openDiscardChannel(early.network, early.identityId, id)
+    this.#discards?.addEventListener('message', () => this.#discard())
+  }
+
+  get identityId(): string {
+    return this.#early.identityId
+  }
+
+  get saved(): SharedDocument['saved'] {
+    if (diverged.has(this.doc) || this.#error?.code === 'storage-evicted') {
+      return 'memory'
+    }
+    if (this.device.pending.size === 0) {
+      return 'edge'
+    }
+    return this.device.isStored ? 'device' : 'memory'
+  }
+
+  get error(): WaypostError | undefined {
+    return this.#error
+  }
+
+  /** Counts a handle, which must call `release()`. */
+  retain(): this {
+    this.#handles++
+    return this
+  }
+
+  /** Rejects if the last handle leaves an edit behind that exists only in memory. */
+  async release(): Promise<void> {
+    this.#handles--
+    if (this.#handles > 0 || this.state === 'handed-over') {
+      return
+    }
+
+    await this.end()
+    await this.device.commit()
+    if (this.saved === 'memory' && !this.device.isFrozen && this.#error?.code !== 'signed-out') {
+      throw unsavedEditsError(this.#error)
+    }
+  }
+
+  /** Stores further edits through the client, while the replica is being prepared. */
+  async moveTo(client: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
+    await this.device.moveTo(client)
+    await this.#early.close()
+  }
+
+  /** The replica must listen for edits from this very moment. */
+  handOver(): void {
+    this.#stop('handed-over')
+  }
+
+  /** Stores the edits so far, and no later ones. */
+  async end(error?: WaypostError): Promise<void> {
+    if (this.state !== 'open') {
+      return
+    }
+
+    this.#error = error ?? this.#error
+    this.#stop('ended')
+    await this.device.commit()
+    await this.#early.close()
+  }
+
+  #stop(state: StoredCopy['state']): void {
+    this.doc.off('update', this.#store)
+    this.#discards?.close()
+
+    if (this.state === 'open') {
+      this.state = state
+      this.events.emit('change')
+    }
+  }
+
+  readonly #store = (update: Uint8Array): void => {
+    if (this.role === 'read') {
+      diverged.add(this.doc)
+    } else {
+      this.device.addPending(update, 0)
+    }
+    this.#changed()
+  }
+
+  #discard(): void {
+    diverged.add(this.doc)
+    void this.device.freeze()
+    void this.end(problemError('discarded'))
+  }
+
+  #changed(): void {
+    const problem = this.#problem
+    if (this.state === 'open' && problem !== this.#error?.code) {
+      this.#error = problem && problemError(problem)
+    }
+    this.events.emit('change')
+  }
+
+  get #problem(): 'storage-failed' | 'read-only' | undefined {
+    if (this.device.hasFailed) {
+      return 'storage-failed'
+    }
+    return diverged.has(this.doc) ? 'read-only' : undefined
+  }
+}
