@@ -4,8 +4,25 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { accessOf, type CallOptions, checkOptions, type FeatureHost, hostOf, isServer, loadCode, type Room, type Waypost, within } from '../core/index.ts'
-import type { DocumentOptions, ListedDocument, ListListener, ListOptions, SharedDocument } from './api.ts'
+import {
+  accessOf,
+  type CallOptions,
+  checkOptions,
+  type FeatureHost,
+  hostOf,
+  isServer,
+  loadCode,
+  type Room,
+  type Waypost,
+  within,
+} from '../core/index.ts'
+import type {
+  DocumentOptions,
+  ListedDocument,
+  ListListener,
+  ListOptions,
+  SharedDocument,
+} from './api.ts'
 import { checkSettings, type Target, targetOf } from './arguments.ts'
 import { syncInBackground } from './background-sync.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'

@@ -195,7 +195,10 @@ export class DeviceLog {
   }
 
   /** Continues with another connection to the same storage, after the commits that have begun. */
-  moveTo({ storage, freeStorage }: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
+  moveTo({
+    storage,
+    freeStorage,
+  }: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
     return this.#commits.run(async () => {
       this.#options = { ...this.#options, storage, freeStorage }
     })

@@ -30,7 +30,9 @@ export async function openWhileConnecting(
 
   // The application's own Y.Doc may have content and observers, which only a replica can handle.
   const copy = await within('openDocument', limits, async (ended) => {
-    const found = options.doc ? undefined : await openStoredCopy(connecting, { ...target, password })
+    const found = options.doc
+      ? undefined
+      : await openStoredCopy(connecting, { ...target, password })
     if (ended.aborted) {
       await found?.release()
     }
@@ -120,7 +122,8 @@ class EarlyHandle {
         this.#forward('versionAt', options, (document) => document.versionAt(date, options)),
       restore: (version, options) =>
         this.#forward('restore', options, (document) => document.restore(version, options)),
-      discardUnsent: () => this.#forward('discardUnsent', {}, (document) => document.discardUnsent()),
+      discardUnsent: () =>
+        this.#forward('discardUnsent', {}, (document) => document.discardUnsent()),
     }
   }
 
@@ -178,7 +181,12 @@ class EarlyHandle {
     this.#shared.setState('closed', error)
   }
 
-  readonly #reportLateEdit = (_update: unknown, _origin: unknown, _doc: unknown, { local }: Transaction) => {
+  readonly #reportLateEdit = (
+    _update: unknown,
+    _origin: unknown,
+    _doc: unknown,
+    { local }: Transaction,
+  ) => {
     if (local && !this.#hasLateEdit) {
       this.#hasLateEdit = true
       reportUncaught(this.#shared.closedError())
@@ -202,6 +210,8 @@ class EarlyHandle {
   }
 
   async #release(): Promise<void> {
-    await Promise.all([this.#attached?.close(), this.#copy.release()]).finally(this.#stopWatchingCopy)
+    await Promise.all([this.#attached?.close(), this.#copy.release()]).finally(
+      this.#stopWatchingCopy,
+    )
   }
 }

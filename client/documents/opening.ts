@@ -95,7 +95,9 @@ async function load(
   const copy = claimStoredCopy(host.waypost, toBase64url(access.id))
   const doc = copy?.doc ?? settings.doc
   if (options.doc !== undefined && options.doc !== doc) {
-    throw new TypeError('the document is already open with another `doc`; pass the same one each time')
+    throw new TypeError(
+      'the document is already open with another `doc`; pass the same one each time',
+    )
   }
 
   const first =

@@ -5,8 +5,8 @@
 // derive or refuse an identity, there is no early storage, and the feature waits for the client.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -157,7 +157,9 @@ async function isRemoved(whole: Storage, id: PeerId, network: string): Promise<b
 function isLoginPlausible(request: FirstRequest, id: PeerId): Promise<boolean> {
   const isConfirmed = answerTo(request).then(
     (answer) =>
-      typeof answer === 'object' && answer.userId === request.lastUserId && (answer.id ?? id) === id,
+      typeof answer === 'object' &&
+      answer.userId === request.lastUserId &&
+      (answer.id ?? id) === id,
     (error: WaypostError) => error.code === 'edge-unreachable',
   )
   return withDeadline(isConfirmed, LOGIN_WAIT_MS, () => true)
