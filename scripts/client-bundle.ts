@@ -41,6 +41,15 @@ const PACKAGE_CHUNKS = {
   'read-stream': 'protocol/core/base/read-stream.ts',
   'server-user': 'protocol/core/access/server-user.ts',
   'token-bucket': 'protocol/core/base/token-bucket.ts',
+  // A stored document opens with these, and must not wait for the core.
+  handles: [
+    'client/core/base/deadline.ts',
+    'client/core/base/handles.ts',
+    'client/core/base/machine-runner.ts',
+    'client/core/base/once-per.ts',
+    'protocol/core/base/codec.ts',
+    'protocol/core/base/timeouts.ts',
+  ],
   ...LATER_CHUNKS,
 }
 
@@ -117,8 +126,11 @@ function groupOf(name: string, ids: readonly string[]) {
   return { name, test: (id: string) => ids.includes(id), includeDependenciesRecursively: true }
 }
 
-function groupsOf(chunks: Readonly<Record<string, string>>) {
-  return Object.entries(chunks).map(([name, path]) => groupOf(name, [join(root, path)]))
+function groupsOf(chunks: Readonly<Record<string, string | readonly string[]>>) {
+  return Object.entries(chunks).map(([name, paths]) => {
+    const ids = [paths].flat().map((path) => join(root, path))
+    return groupOf(name, ids)
+  })
 }
 
 /**

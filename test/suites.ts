@@ -104,7 +104,7 @@ const INTEGRATION = [
   'core/page/page-size.browser',
   'core/webrtc/{relay,turn}.browser',
   'dashboard/playground.browser',
-  'documents/documents.browser',
+  'documents/{documents,storage-first}.browser',
   'media/calls.browser',
   'project/readme.browser',
   'react/react.browser',

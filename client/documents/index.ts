@@ -91,7 +91,7 @@ export async function openDocument(
   const calls = await loadCalls()
   return isRoom(source)
     ? calls.openJoinedRoom(source, (documentOrOptions ?? {}) as DocumentOptions)
-    : calls.openDocument(source, documentOrOptions, options)
+    : calls.openDocument(source as Waypost, documentOrOptions, options)
 }
 
 function isRoom(source: Waypost | Pick<Room, 'name' | 'state'>): source is Room {

@@ -56,7 +56,7 @@ export async function openStoredCopy(
       byId.delete(copy.id)
     }
   })
-  endIfRefused(copy, connecting)
+  void endIfRefused(copy, connecting)
   return copy.retain()
 }
 
@@ -69,11 +69,17 @@ async function findContent(
 }
 
 /** Whoever is typing may not be the owner of the storage. A failed download is no such refusal. */
-function endIfRefused(copy: StoredCopy, connecting: Promise<Waypost>): void {
-  connecting.then(
-    ({ id }) => id === copy.identityId || copy.end(otherIdentityError()),
-    (error: WaypostError) => error.code === 'edge-unreachable' || copy.end(error),
-  )
+async function endIfRefused(copy: StoredCopy, connecting: Promise<Waypost>): Promise<void> {
+  try {
+    const { id } = await connecting
+    if (id !== copy.identityId) {
+      await copy.end(otherIdentityError())
+    }
+  } catch (error) {
+    if (error instanceof WaypostError && error.code !== 'edge-unreachable') {
+      await copy.end(error)
+    }
+  }
 }
 
 function otherIdentityError(): WaypostError {

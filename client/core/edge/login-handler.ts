@@ -3,7 +3,6 @@
 import type { LoginGrant, LoginRefusal, LoginRequest } from '../../../protocol/core/access/login.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
-import { oncePer } from '../base/once-per.ts'
 import { type Auth, type SentRequest, sendRequest } from './login-request.ts'
 
 export type { Auth }
@@ -34,11 +33,14 @@ export function askHandler(
 }
 
 /** A body can be read only once, but early-storage.ts also waits for the first answer. */
-const readOnce = oncePer((response: Promise<Response>) => response.then(readAnswer))
+const answers = new WeakMap<Promise<Response>, Promise<LoginAnswer>>()
 
 export async function answerTo({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
+  const answer = answers.get(response) ?? response.then(readAnswer)
+  answers.set(response, answer)
+
   try {
-    return await orAborted(readOnce(response), signal)
+    return await orAborted(answer, signal)
   } catch (cause) {
     cancel?.throwIfAborted()
     throw cause instanceof WaypostError ? cause : failure(cause)

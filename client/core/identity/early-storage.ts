@@ -11,12 +11,14 @@ import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { openSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Waypost } from '../api.ts'
 import { type PendingClient, pendingClients } from '../base/pending-client.ts'
 import { subtleFor } from '../base/platform.ts'
 import { answerTo } from '../edge/login-handler.ts'
 import type { FirstRequest } from '../edge/login-request.ts'
 import { type Database, encryptedStorage } from './encrypted-storage.ts'
+import { openSuite } from './identity.ts'
 import { FORMER, OUTDATED, storageOfKey, watchEnd } from './identity-lifecycle.ts'
 import { identityNameOf } from './identity-name.ts'
 import { browserDevice, openExistingDatabase } from './indexeddb.ts'
@@ -106,9 +108,7 @@ async function unlock(
     return undefined
   }
 
-  const subtle = subtleFor('identities')
-  const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
-  const cryptography = { subtle, suite: { hash: nativeHash(subtle), random } }
+  const cryptography = storageCryptography()
   const { id, locked, key, sealed } = stored
   const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
   if (typeof secrets === 'string') {
@@ -144,6 +144,17 @@ async function unlock(
       return whole.close()
     },
   }
+}
+
+/** Only a passphrase needs the suite's cipher, which the browser may have to download. */
+function storageCryptography(): StorageCrypto {
+  const subtle = subtleFor('identities')
+  const suite: StorageCrypto['suite'] = {
+    hash: nativeHash(subtle),
+    random: (length) => crypto.getRandomValues(new Uint8Array(length)),
+    aead: { key: async (bytes) => (await openSuite()).aead.key(bytes) },
+  }
+  return { subtle, suite }
 }
 
 /** The feature `users` leaves this mark. With `auth`, the login decides instead. */

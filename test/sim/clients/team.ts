@@ -13,6 +13,7 @@ import type { hostOf } from '../../../client/core/index.ts'
 import type * as Tokens from '../../../client/create-token.ts'
 import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
 import type * as DocumentAccess from '../../../client/documents/document-access.ts'
+import type * as DocumentUrls from '../../../client/documents/document-url.ts'
 import type * as Documents from '../../../client/documents/index.ts'
 import type { OpenDocuments } from '../../../client/documents/open-documents.ts'
 import type {
@@ -54,6 +55,7 @@ const ENTRY = `
   export { OpenDocuments } from './client/documents/open-documents.ts'
   export { syncClosedDocuments } from './client/documents/catalogue.ts'
   export * from './client/documents/document-access.ts'
+  export * from './client/documents/document-url.ts'
   export * as Y from 'yjs'
   export { worker }
   export const objects = Object.fromEntries(
@@ -75,6 +77,7 @@ interface Internals {
 /** The functions of the simulated product. Those that a test imports itself run in real time. */
 export type Sdk = typeof Documents &
   typeof DocumentAccess &
+  typeof DocumentUrls &
   typeof Users &
   typeof Tokens &
   Internals & { readonly connect: typeof connect; readonly identities: typeof identities }

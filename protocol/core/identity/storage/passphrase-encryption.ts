@@ -17,7 +17,7 @@ export const PASSPHRASE_ROUNDS_MAX = 10_000_000
 
 export interface StorageCrypto {
   readonly subtle: Subtle
-  readonly suite: Pick<Suite, 'hash' | 'random'>
+  readonly suite: Pick<Suite, 'aead' | 'hash' | 'random'>
 }
 
 const SALT_BYTES = 16

@@ -1,0 +1,284 @@
+// A page that Vite has built from the package reopens its documents while the core and the
+// JavaScript cryptography are withheld.
+
+import type { Page } from 'playwright-core'
+import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
+import { createIdentitySecret, createToken } from '../../client/create-token.ts'
+import { listDevices, removeDevice } from '../../client/users.ts'
+import { Browser } from '../server/login-app.ts'
+import { TestBrowser } from '../support/browser.ts'
+import { ChatPage } from '../support/chat-page.ts'
+import { newRoom, openClient } from '../support/clients.ts'
+import { LocalEdge } from '../support/local-edge.ts'
+import { TOKEN_SECRET } from '../support/tokens.ts'
+import { deviceDirectory, newUser } from '../support/users.ts'
+
+const APP = `import { connect } from 'waypost'
+import { openDocument } from 'waypost/documents'
+
+const { client, document, options } = JSON.parse(decodeURIComponent(location.search.slice(1)))
+const { token, secret, ...rest } = client
+const user = token && { token: () => token, identity: { name: 'ada', secret: () => secret } }
+const connecting = connect(location.hash.slice(1), { ...rest, ...user })
+Object.assign(globalThis, { connecting, openDocument, errors: [] })
+addEventListener('error', ({ error }) => errors.push(error.code))
+
+openDocument(connecting, document, options).then(
+  (notes) => Object.assign(globalThis, { notes, text: notes.doc.getText() }),
+  (error) => { globalThis.refusal = error.code },
+)`
+
+const SOON = { timeout: 15_000 }
+const AUTH = { auth: '/login' }
+
+interface Visit {
+  readonly client: object
+  readonly document: string | { readonly room: string }
+  readonly options?: object
+}
+
+let chromium: TestBrowser
+let edge: LocalEdge
+let app: ChatPage
+
+beforeAll(async () => {
+  ;[chromium, edge, app] = await Promise.all([
+    TestBrowser.launch(),
+    LocalEdge.start({ vars: { TOKEN_SECRET } }),
+    ChatPage.build(APP),
+  ])
+}, 90_000)
+afterEach(() => chromium?.closePages())
+afterAll(() => Promise.all([chromium?.close(), edge?.stop(), app?.close()]))
+
+/** Opens a browser whose requests to the login handler have the session of `login`. */
+async function newDevice(login?: Browser): Promise<Page> {
+  const page = await chromium.emptyPage()
+
+  await page.context().route('**/login', async (route) => {
+    if (login === undefined || login.isOffline) {
+      return route.abort()
+    }
+
+    const request = route.request()
+    const init = { method: 'POST', headers: request.headers(), body: request.postData() }
+    const response = await login.auth(init)
+    return route.fulfill({ status: response.status, body: await response.text() })
+  })
+  return page
+}
+
+async function load(page: Page, visit: Visit): Promise<void> {
+  await page.goto('about:blank')
+  await app.open(page, edge.url, visit)
+  await page.waitForLoadState()
+}
+
+/** Resolves to a function that lets the withheld scripts arrive. */
+async function loadWithoutCore(page: Page, visit: Visit): Promise<() => void> {
+  const released = Promise.withResolvers<void>()
+  await page.goto('about:blank')
+  await page.unrouteAll({ behavior: 'ignoreErrors' })
+  await page.route(/\/assets\/(core|cryptography)-/, async (route) => {
+    await released.promise
+    await route.continue()
+  })
+
+  await load(page, visit)
+  return released.resolve
+}
+
+function shows(page: Page, expected: object): Promise<void> {
+  const read = `({
+    refusal: globalThis.refusal, text: globalThis.text?.toString(), ...(globalThis.notes && {
+      state: notes.state, role: notes.role, saved: notes.saved, error: notes.error?.code,
+    }),
+  })`
+  return expect.poll(() => page.evaluate(read), SOON).toMatchObject(expected)
+}
+
+async function type(page: Page, text: string): Promise<void> {
+  await page.evaluate(`text.insert(text.length, ${JSON.stringify(text)})`)
+}
+
+/** Visits a room's document for the first time, and writes to it. */
+async function firstVisit() {
+  const userId = newUser('ada')
+  const login = await new Browser(edge.url).logIn(userId)
+  const visit = { client: AUTH, document: { room: `acme/${newRoom()}` } }
+  const page = await newDevice(login)
+
+  await load(page, visit)
+  await shows(page, { state: 'connected' })
+  await type(page, 'one')
+  await page.evaluate('notes.sync()')
+  return { userId, login, visit, page }
+}
+
+it('shows and stores edits without the core or a login handler, and syncs them later', async () => {
+  const { login, visit, page } = await firstVisit()
+
+  login.isOffline = true
+  await loadWithoutCore(page, visit)
+  await shows(page, { text: 'one', state: 'connecting', role: 'write', saved: 'edge' })
+  await type(page, ' two')
+  await shows(page, { saved: 'device' })
+
+  login.isOffline = false
+  const release = await loadWithoutCore(page, visit)
+  await shows(page, { text: 'one two', saved: 'device' })
+  await type(page, ' three')
+  await page.evaluate("notes.awareness.setLocalStateField('user', 'Ada')")
+  const syncing = page.evaluate('notes.sync()')
+  release()
+  await syncing
+  await shows(page, { state: 'connected', saved: 'edge' })
+
+  const bob = await newDevice(await new Browser(edge.url).logIn(newUser('bob')))
+  await load(bob, visit)
+  await shows(bob, { text: 'one two three' })
+  await expect
+    .poll(() => bob.evaluate('[...notes.awareness.getStates().values()]'), SOON)
+    .toContainEqual({ user: 'Ada' })
+  await type(bob, ' four')
+  await shows(page, { text: 'one two three four' })
+
+  // Signing out rejects if an early edit has stayed behind as unsent.
+  await page.evaluate('connecting.then((waypost) => waypost.signOut())')
+  await shows(page, { state: 'closed', error: 'signed-out' })
+})
+
+it('shares one Y.Doc among early and later handles, and merges the edits of two tabs', async () => {
+  const { visit, page } = await firstVisit()
+  const second = await page.context().newPage()
+  const releases = [await loadWithoutCore(page, visit), await loadWithoutCore(second, visit)]
+  for (const tab of [page, second]) {
+    await shows(tab, { text: 'one' })
+    await type(tab, '!')
+  }
+
+  const reopen = (client: string) =>
+    page.evaluate(`(async () => {
+      const other = await openDocument(${client}, ${JSON.stringify(visit.document)})
+      await other.close()
+      return other.doc === notes.doc
+    })()`)
+  expect(await reopen('connecting')).toBe(true)
+  const later = reopen('await connecting')
+  for (const release of releases) {
+    release()
+  }
+
+  expect(await later).toBe(true)
+  for (const tab of [page, second]) {
+    await shows(tab, { text: 'one!!', state: 'connected', saved: 'edge' })
+  }
+})
+
+it("does not show the last user's copy once the handler names nobody, or somebody else", async () => {
+  const { login, visit, page, userId } = await firstVisit()
+
+  login.session = undefined
+  const release = await loadWithoutCore(page, visit)
+  await shows(page, { refusal: 'signed-out', text: undefined })
+  release()
+
+  await login.logIn(userId)
+  await load(page, visit)
+  await shows(page, { text: 'one', state: 'connected' })
+
+  await login.logIn(newUser('eve'), { rooms: ['other/*'] })
+  await load(page, visit)
+  await shows(page, { refusal: 'not-allowed', text: undefined })
+})
+
+it('closes the copy if a slow handler refuses, and keeps its edits for the next login', async () => {
+  const { visit, page } = await firstVisit()
+  const answered = Promise.withResolvers<void>()
+  await page.route('**/login', async (route) => {
+    await answered.promise
+    await route.fulfill({ status: 401 })
+  })
+
+  await load(page, visit)
+  await shows(page, { text: 'one' })
+  await type(page, ' two')
+  answered.resolve()
+  await shows(page, { state: 'closed', error: 'signed-out', saved: 'device' })
+  await type(page, ' lost')
+  await shows(page, { saved: 'memory' })
+  expect(await page.evaluate('errors')).toEqual(['closed'])
+
+  await page.unrouteAll()
+  await load(page, visit)
+  await shows(page, { text: 'one two', saved: 'edge' })
+})
+
+it('closes the copy when another tab signs out', async () => {
+  const { visit, page } = await firstVisit()
+  const second = await page.context().newPage()
+  await loadWithoutCore(second, visit)
+  await shows(second, { text: 'one' })
+
+  await page.evaluate('connecting.then((waypost) => waypost.signOut())')
+
+  await shows(second, { state: 'closed', error: 'signed-out' })
+})
+
+it("never stores a reader's edit", async () => {
+  const { visit } = await firstVisit()
+  const reader = await new Browser(edge.url).logIn(newUser('bob'), { readOnly: ['acme/*'] })
+  const page = await newDevice(reader)
+  await load(page, visit)
+  await shows(page, { text: 'one', role: 'read' })
+  await page.evaluate('notes.close()') // The content is on disk afterwards.
+
+  const release = await loadWithoutCore(page, visit)
+  await shows(page, { text: 'one', role: 'read' })
+  await type(page, ' forged')
+  await shows(page, { error: 'read-only', saved: 'memory' })
+  release()
+  await shows(page, { state: 'connected', error: 'read-only', saved: 'memory' })
+
+  await loadWithoutCore(page, visit)
+  await shows(page, { text: 'one' })
+})
+
+it("needs the identity's passphrase and the document's password", async () => {
+  const client = { identity: { name: 'ada', passphrase: 'open sesame' } }
+  const visit = { client, document: 'notes', options: { password: 'correct horse' } }
+  const page = await newDevice()
+  await load(page, visit)
+  await shows(page, { text: '' })
+  await type(page, 'secret')
+  await shows(page, { saved: 'device' })
+
+  await load(page, { ...visit, client: { identity: 'ada' } })
+  await shows(page, { refusal: 'identity-locked', text: undefined })
+  await load(page, { ...visit, options: { password: 'wrong' } })
+  await shows(page, { text: '' })
+
+  await loadWithoutCore(page, visit)
+  await shows(page, { text: 'secret' })
+})
+
+it('does not open on a device that knows of its removal', async () => {
+  const userId = newUser('ada')
+  const token = await createToken(TOKEN_SECRET, { userId })
+  const secret = await createIdentitySecret(TOKEN_SECRET, { userId })
+  const visit = { client: { token, secret }, document: 'notes' }
+  const page = await newDevice()
+  await load(page, visit)
+  await shows(page, { state: 'connected' })
+  await type(page, 'one')
+  await page.evaluate('notes.sync()')
+
+  const identity = { name: 'ada', secret: () => secret, directory: deviceDirectory(1) }
+  const laptop = await openClient(edge.url, { identity, token: () => token })
+  const browser = (await listDevices(laptop)).find(({ isCurrent }) => !isCurrent)
+  await removeDevice(laptop, browser?.id ?? '')
+  await shows(page, { state: 'closed', error: 'device-removed' })
+
+  await load(page, visit)
+  await shows(page, { refusal: 'device-removed', text: undefined })
+})
