@@ -23,8 +23,10 @@ $('#invite').onclick = copyLink
 
 // Everyone who uses this browser shares this identity. With logins, pass
 // `{ name: user.id, secret }` instead.
-const waypost = await connect('/edge', { identity: 'guest' }).catch(fail)
-const notes = await openDocument(waypost, 'notes', { password }).catch(fail)
+const connecting = connect('/edge', { identity: 'guest' })
+
+// After a reload, this resolves with the stored text while the client is still starting.
+const notes = await openDocument(connecting, 'notes', { password }).catch(fail)
 
 const editor = new Editor({
   element: $('#editor'),
