@@ -41,15 +41,9 @@ const PACKAGE_CHUNKS = {
   'read-stream': 'protocol/core/base/read-stream.ts',
   'server-user': 'protocol/core/access/server-user.ts',
   'token-bucket': 'protocol/core/base/token-bucket.ts',
-  // A stored document opens with these, and must not wait for the core.
-  handles: [
-    'client/core/base/deadline.ts',
-    'client/core/base/handles.ts',
-    'client/core/base/machine-runner.ts',
-    'client/core/base/once-per.ts',
-    'protocol/core/base/codec.ts',
-    'protocol/core/base/timeouts.ts',
-  ],
+  // With these two in the core, every React application would have the core in its first script.
+  backoff: 'protocol/core/base/backoff.ts',
+  'once-per': 'client/core/base/once-per.ts',
   ...LATER_CHUNKS,
 }
 
