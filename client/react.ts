@@ -134,9 +134,12 @@ export type DocumentDetails = Pick<SharedDocument, 'role' | 'synced' | 'saved'> 
 type JoinedRoom = Pick<Room, 'name' | 'state'>
 type DocumentName = string | { readonly room: string }
 
+/** Wraps a promise, so that `useHandle` does not wait for it. */
+type PendingParent = { readonly pending: Promise<unknown> }
+
 /** The name is `true` if the parent is a room, which has only one document. */
 const DOCUMENTS: Kind<
-  Waypost | JoinedRoom,
+  Waypost | JoinedRoom | PendingParent,
   DocumentName | true,
   DocumentOptions,
   SharedDocument,
@@ -144,9 +147,10 @@ const DOCUMENTS: Kind<
 > = {
   async open(parent, name, options) {
     const { openDocument } = await loadDocuments()
+    const source = 'pending' in parent ? parent.pending : parent
     return name === true
-      ? openDocument((await parent) as JoinedRoom, options)
-      : openDocument(parent as Waypost, name, options)
+      ? openDocument((await source) as JoinedRoom, options)
+      : openDocument(source as Waypost | Promise<Waypost>, name, options)
   },
   watch: (document, changed) =>
     (['state', 'status', 'members'] as const).map((event) => document.on(event, changed)),
@@ -159,7 +163,7 @@ const DOCUMENTS: Kind<
     members: members.list(),
   }),
   isReadableWhenClosed: true,
-  opensEarly: true,
+  standInFor: (parent) => (parent instanceof Promise ? { pending: parent } : undefined),
   reopensAfter: 'discarded',
 }
 

@@ -28,8 +28,6 @@ export interface Kind<Parent, Name, Options, Opened, Details> {
   read(opened: Opened): Details & Pick<Handle, 'state' | 'error'>
   /** True if the hook keeps returning a closed handle, because its content can still be read. */
   readonly isReadableWhenClosed?: boolean
-  /** True if `open` also takes a promise of the parent, and may finish before it. */
-  readonly opensEarly?: boolean
   /** If a handle closes with this error code, the hook opens a new one. */
   readonly reopensAfter?: WaypostError['code']
 }
