@@ -44,6 +44,14 @@ const PACKAGE_CHUNKS = {
   // With these two in the core, every React application would have the core in its first script.
   backoff: 'protocol/core/base/backoff.ts',
   'once-per': 'client/core/base/once-per.ts',
+  // A stored document opens with these, and must not wait for the core.
+  handles: [
+    'client/core/base/deadline.ts',
+    'client/core/base/handles.ts',
+    'client/core/base/machine-runner.ts',
+    'protocol/core/base/codec.ts',
+    'protocol/core/base/timeouts.ts',
+  ],
   ...LATER_CHUNKS,
 }
 
