@@ -13,16 +13,16 @@ import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id
 import { openSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Waypost } from '../api.ts'
-import { type PendingClient, pendingClients } from '../base/pending-client.ts'
 import { subtleFor } from '../base/platform.ts'
 import { answerTo } from '../edge/login-handler.ts'
 import type { FirstRequest } from '../edge/login-request.ts'
-import { type Database, encryptedStorage } from './encrypted-storage.ts'
-import { openSuite } from './identity.ts'
-import { FORMER, OUTDATED, storageOfKey, watchEnd } from './identity-lifecycle.ts'
-import { identityNameOf } from './identity-name.ts'
-import { browserDevice, openExistingDatabase } from './indexeddb.ts'
-import { type Storage, storageBelow } from './storage.ts'
+import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
+import { type Database, encryptedStorage } from '../identity/encrypted-storage.ts'
+import { openSuite } from '../identity/identity.ts'
+import { FORMER, OUTDATED, storageOfKey, watchEnd } from '../identity/identity-lifecycle.ts'
+import { identityNameOf } from '../identity/identity-name.ts'
+import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
+import { type Storage, storageBelow } from '../identity/storage.ts'
 
 /**
  * How long the last user's data waits for the login handler. Someone else may have logged in since,

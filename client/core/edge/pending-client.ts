@@ -2,7 +2,7 @@
 // first script.
 
 import type { ConnectOptions } from '../api.ts'
-import type { FirstRequest } from '../edge/login-request.ts'
+import type { FirstRequest } from './login-request.ts'
 
 export interface PendingClient {
   readonly options: ConnectOptions
