@@ -2,7 +2,13 @@
 // handles of a document share one Y.Doc, whether they are opened before or afterwards.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type EarlyStorage, oncePer, openEarlyStorage, type Waypost } from '../core/index.ts'
+import {
+  type EarlyStorage,
+  oncePer,
+  openEarlyStorage,
+  runBeforeClient,
+  type Waypost,
+} from '../core/index.ts'
 import { readShortcut, type Shortcut } from './shortcuts.ts'
 import { readContent, type StoredContent, StoredCopy } from './stored-copy.ts'
 
@@ -30,7 +36,16 @@ export function claimStoredCopy(waypost: Waypost, id: string): StoredCopy | unde
 }
 
 /** Resolves to undefined if the document has to wait for the client. */
-export async function openStoredCopy(
+export function openStoredCopy(
+  connecting: Promise<Waypost>,
+  shortcut: Shortcut,
+): Promise<StoredCopy | undefined> {
+  const opening = findOrReadCopy(connecting, shortcut)
+  runBeforeClient(connecting, opening)
+  return opening
+}
+
+async function findOrReadCopy(
   connecting: Promise<Waypost>,
   shortcut: Shortcut,
 ): Promise<StoredCopy | undefined> {

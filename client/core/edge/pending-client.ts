@@ -8,6 +8,8 @@ export interface PendingClient {
   readonly options: ConnectOptions
   /** Set in a page that has passed `auth`. */
   loginRequest?: FirstRequest | undefined
+  /** Work that the user is waiting for. Deriving the identity's keys would compete with it. */
+  urgentWork?: Promise<unknown>
 }
 
 /** Keyed by the result of `connect()`. */

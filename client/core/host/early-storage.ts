@@ -77,6 +77,17 @@ export async function openEarlyStorage(
   return early
 }
 
+/**
+ * Makes the client wait for this work before it derives its keys, which blocks the page's thread
+ * where they are computed in JavaScript. The work must not wait for the client.
+ */
+export function runBeforeClient(connecting: Promise<Waypost>, work: Promise<unknown>): void {
+  const pending = pendingClients.get(connecting)
+  if (pending !== undefined) {
+    pending.urgentWork = Promise.allSettled([pending.urgentWork, work])
+  }
+}
+
 /** A race goes to the first promise in the list that has already settled. */
 function hasSettled(promise: Promise<object>): Promise<boolean> {
   return Promise.race([promise, false]).then(Boolean, () => true)
