@@ -180,7 +180,7 @@ const DOCUMENTS: Kind<
  * status or members change, but not on every edit. Use `useContent` or an editor to show the
  * content. After edits have been discarded, the hook opens a new copy.
  *
- * Given the result of `connect()`, it returns this device's copy while the client is still starting.
+ * Given the result of `connect()`, it returns this device's copy while the client starts.
  *
  * @example
  * const [notes, { saved, members, error }] = useDocument(waypost, 'notes')
