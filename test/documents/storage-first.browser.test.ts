@@ -154,8 +154,8 @@ it('shares one Y.Doc among early and later handles, and merges the edits of two 
   const releases = [await loadWithoutCore(page, visit), await loadWithoutCore(second, visit)]
   for (const tab of [page, second]) {
     await shows(tab, { text: 'one' })
-    await type(tab, '!')
   }
+  await Promise.all([type(page, '!'), type(second, '!')])
 
   const reopen = (client: string) =>
     page.evaluate(`(async () => {
