@@ -60,7 +60,9 @@ import { type BlobKind, LogStore, type Rows, storedBytes } from './log-store.ts'
  */
 export const NEW_DOCUMENT_COST = { rows: 14, bytes: 24_576 } as const
 
-/** The roster entries that add a slot. Each pays in advance for the `remove` that will follow it. */
+/**
+ * The roster entries that add a slot. Each pays in advance for the `remove` that will follow it.
+ */
 const PREPAYING_KINDS: readonly EntryKind[] = ['invite', 'join', 'add', 'replace', 'group']
 /** An upper bound for a `remove` of one slot, without its envelopes and its retained hashes. */
 const REMOVAL_BYTES = SIZES.signature + 256
