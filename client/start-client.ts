@@ -6,10 +6,11 @@ import type { ConnectOptions } from './core/api.ts'
 import { type LoadOptions, loadCode } from './core/base/lazy-code.ts'
 import { missingFeatureError } from './core/base/missing-feature.ts'
 import { WaypostClient } from './core/client.ts'
-import { type ClientParts, type FirstParts, loadWebRtc } from './core/client-parts.ts'
+import type { ClientParts, FirstParts } from './core/client-parts.ts'
 import { type Edge, loadRequests } from './core/edge/edge.ts'
 import { Edges } from './core/edge/edges.ts'
 import { BLOCKED, setBlocked } from './core/room/blocked-peers.ts'
+import { loadWebRtc } from './core/webrtc/load.ts'
 import { type FeatureCode, type LoadedFeatures, loadUserChecks } from './load-features.ts'
 
 const loadDebugLog = () => loadCode(() => import('./core/debug-log.ts'))

@@ -231,7 +231,8 @@ it("never stores a reader's edit", async () => {
   const page = await newDevice(reader)
   await load(page, visit)
   await shows(page, { text: 'one', role: 'read' })
-  await page.evaluate('notes.close()') // The content is on disk afterwards.
+  await page.evaluate('notes.sync()')
+  await page.evaluate('connecting.then((waypost) => waypost.close())') // This waits for the disk.
 
   const release = await loadWithoutCore(page, visit)
   await shows(page, { text: 'one', role: 'read' })

@@ -10,7 +10,6 @@ import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
 import { type Hello, makeHello } from '../../../protocol/core/session/handshake/hello.ts'
 import { joinSubprotocols, WIRE_VERSION } from '../../../protocol/core/wire/join-request.ts'
 import { nowMs } from '../base/monotonic-time.ts'
-import { loadWebRtc } from '../client-parts.ts'
 import type { Edge } from './edge.ts'
 
 /** The others see us in the room but get no answer, so we leave if the core takes longer. */
@@ -132,9 +131,14 @@ export class EarlyJoin {
 export class EarlyJoins {
   /** A room has no join until the identity is open. */
   readonly #byRoom = new Map<string, EarlyJoin | undefined>()
+  readonly #loadWebRtc: () => Promise<unknown>
   #edge: Edge | undefined
   #spareHello: Promise<Hello> | undefined
   #isAccepting = true
+
+  constructor(loadWebRtc: () => Promise<unknown>) {
+    this.#loadWebRtc = loadWebRtc
+  }
 
   add(room: string): void {
     if (!this.#isAccepting || this.#byRoom.get(room) !== undefined) {
@@ -145,7 +149,7 @@ export class EarlyJoins {
     this.#byRoom.set(room, edge && new EarlyJoin(edge, room, this.takeHello()))
 
     if (edge !== undefined && !edge.client.notDirect) {
-      loadWebRtc().catch(() => {}) // The room loads it again, and reports a failure.
+      this.#loadWebRtc().catch(() => {}) // The room loads it again, and reports a failure.
     }
   }
 
