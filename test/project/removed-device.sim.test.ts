@@ -283,12 +283,19 @@ it('recovers although the thief fights back at each step', async () => {
   await (await openCopy(thief, 'diary')).run((document) => document.delete())
 
   const junk = await openCopy(thief, 'junk')
-  const invitations: string[] = []
-  const invite = () =>
-    junk.run(({ members }) => members.invite('read')).then((url) => invitations.push(url))
+  const invite = () => junk.run(({ members }) => members.invite('read'))
   while ((await errorCode(invite())) !== 'quota') {}
-  const cancel = () => junk.run(({ members }) => members.remove(invitations.pop() as string))
-  while ((await errorCode(cancel())) !== 'quota') {}
+  await junk.close()
+
+  const deleteAndUndelete = async () => {
+    await (await openCopy(thief, 'junk')).run((document) => document.delete())
+    await thief.run((waypost) => sdk.undeleteDocument(waypost, 'junk'))
+  }
+  await expect(async () => {
+    for (let count = 0; count < 50; count++) {
+      await deleteAndUndelete()
+    }
+  }).rejects.toMatchObject({ code: 'quota' })
 
   await removePhone()
   expect(await errorCode(stolen.run((document) => document.delete()))).toBe('not-allowed')
@@ -306,7 +313,7 @@ it('recovers although the thief fights back at each step', async () => {
   expect(await listNames(ada)).toContain('board')
   await team.advance(SETTLE_MS)
   const deleted = await ada.run((waypost) => sdk.listDocuments(waypost, { deleted: true }))
-  expect(deleted.map(({ name }) => name)).toEqual(['diary'])
+  expect(deleted.map(({ name }) => name)).toContain('diary')
   await ada.run((waypost) => sdk.undeleteDocument(waypost, 'diary'))
   await (await openCopy(ada, 'diary')).expectText('private')
 
