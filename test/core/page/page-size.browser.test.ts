@@ -19,7 +19,7 @@ const FIRST_BYTES_MAX = 84_500
 const FALLBACK_BYTES_MAX = 20_000
 const TOTAL_BYTES_MAX = 106_700
 
-const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|core|rolldown-runtime)-)/
+const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|core|handles|rolldown-runtime)-)/
 
 const REACT_APP = `import { createElement, StrictMode } from 'react'
 import { createRoot } from 'react-dom/client'
