@@ -6,6 +6,6 @@ import { connect } from '../../client/index.ts'
 import { run } from './editor.ts'
 
 run(async (server, name) => {
-  const waypost = await connect(`${server}/edge`, { identity: 'me' })
-  return openDocument(waypost, name, { password: 'correct horse' })
+  const connecting = connect(`${server}/edge`, { identity: 'me' })
+  return openDocument(connecting, name, { password: 'correct horse' })
 })

@@ -48,15 +48,16 @@ export async function openDocument(
   const host = hostOf(waypost, 'documents')
   host.edges.forgetRefusal()
 
-  const opened = await openFound(host, findAccess(host, target, password), settings)
-
-  if (host.isPersistent && !isServer()) {
-    const { storage, suite, self } = host
-    saveShortcut({ storage, suite, identityId: self.id }, { ...target, password }, opened.id).catch(
-      host.reportFailure("storing a document's shortcut"),
-    )
-  }
-  return opened
+  const finding = findAccess(host, target, password).then((found) => {
+    if (host.isPersistent && !isServer()) {
+      const owner = { storage: host.storage, suite: host.suite, identityId: host.self.id }
+      saveShortcut(owner, { ...target, password }, toBase64url(found.access.id)).catch(
+        host.reportFailure("storing a document's shortcut"),
+      )
+    }
+    return found
+  })
+  return openFound(host, finding, settings)
 }
 
 export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<SharedDocument> {
