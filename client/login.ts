@@ -5,7 +5,13 @@ import type { LoginGrant } from '../protocol/core/access/login.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import type { ConnectOptions, IdentitySecret } from './core/api.ts'
 import type { WaypostClient } from './core/client.ts'
-import { type Auth, answerTo, askHandler, checkAuth } from './core/edge/login-handler.ts'
+import {
+  type Auth,
+  allowsOfflineStart,
+  answerTo,
+  askHandler,
+  checkAuth,
+} from './core/edge/login-handler.ts'
 import {
   type FirstRequest,
   lastUserKey,
@@ -141,8 +147,7 @@ async function logIn(
       throw new WaypostError('aborted', 'connect was aborted', { cause: signal.reason })
     }
 
-    const isRefusal = error instanceof WaypostError && error.code !== 'edge-unreachable'
-    if (isRefusal || lastUserId === undefined) {
+    if (!allowsOfflineStart(error) || lastUserId === undefined) {
       throw error
     }
     return { session: new LoginSession(auth, lastUserId) }

@@ -10,6 +10,8 @@ import {
 import { leaseClockMs, loadCode, oncePer } from '../core/index.ts'
 import type { OpenDocuments } from './open-documents.ts'
 
+export const loadCatalogue = () => loadCode(() => import('./catalogue.ts'))
+
 /** Timers stand still while the device sleeps, so we look at the clock at least this often. */
 const TIMER_MAX_MS = 300_000
 
@@ -66,7 +68,7 @@ class BackgroundSync {
 
   async #runRound(round: { isRefresh: boolean }): Promise<RoundOutcome> {
     try {
-      const { syncClosedDocuments } = await loadCode(() => import('./catalogue.ts'))
+      const { syncClosedDocuments } = await loadCatalogue()
       return await syncClosedDocuments(this.#documents, round)
     } catch (error) {
       this.#documents.host.reportFailure('syncing in the background')(error)

@@ -16,6 +16,7 @@ import {
   type Waypost,
   within,
 } from '../core/index.ts'
+import type { DocumentMover } from '../users/index.ts'
 import type {
   DocumentOptions,
   ListedDocument,
@@ -24,7 +25,7 @@ import type {
   SharedDocument,
 } from './api.ts'
 import { checkSettings, type Target, targetOf } from './arguments.ts'
-import { syncInBackground } from './background-sync.ts'
+import { loadCatalogue, syncInBackground } from './background-sync.ts'
 import { FOLDERS, SUCCESSOR } from './device-log.ts'
 import { privateAccess, seedOfPassword, sharedAccess, urlAccess } from './document-access.ts'
 import { parseUrl } from './document-url.ts'
@@ -36,6 +37,8 @@ import { saveShortcut } from './shortcuts.ts'
 
 /** How long `listDocuments` waits for catalogue updates from the identity's other devices. */
 const LIST_WAIT_MS = 3_000
+
+const loadReplacement = () => loadCode(() => import('./replacement.ts'))
 
 export async function openDocument(
   waypost: Waypost,
@@ -125,7 +128,7 @@ async function ownAccess(documents: OpenDocuments, name: string): Promise<Docume
     return own
   }
 
-  const { inheritedAccess } = await loadCode(() => import('./replacement.ts'))
+  const { inheritedAccess } = await loadReplacement()
   return inheritedAccess(documents, name, own)
 }
 
@@ -140,7 +143,7 @@ export async function listDocuments(
   syncInBackground(documents)
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () =>
-    (await loadCode(() => import('./catalogue.ts'))).listCatalogue(documents, edgeWaitMs, options),
+    (await loadCatalogue()).listCatalogue(documents, edgeWaitMs, options),
   )
 }
 
@@ -154,7 +157,7 @@ export async function watchDocuments(
   host.edges.forgetRefusal()
   syncInBackground(documents)
 
-  const { watchCatalogue } = await loadCode(() => import('./catalogue.ts'))
+  const { watchCatalogue } = await loadCatalogue()
   await watchCatalogue(documents, AbortSignal.any([host.signal, stopped]), listener)
 }
 
@@ -169,10 +172,7 @@ export async function dismissDocument(
     throw new TypeError('dismissDocument: expected the `url` of a listed document')
   const host = hostOf(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () =>
-    (await loadCode(() => import('./catalogue.ts'))).dismissShare(
-      OpenDocuments.of(host),
-      toBase64url(id),
-    ),
+    (await loadCatalogue()).dismissShare(OpenDocuments.of(host), toBase64url(id)),
   )
 }
 
@@ -211,3 +211,6 @@ export async function openMailHistory<Content = unknown>(
   const document = await openDocument(waypost, `waypost/mail-history/${name}`, settings)
   return new DocumentHistory(document, channel)
 }
+
+export const moveDocuments: DocumentMover = async (waypost, next) =>
+  (await loadReplacement()).moveAll(waypost, next)

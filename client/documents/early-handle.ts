@@ -5,31 +5,27 @@ import type { Transaction } from 'yjs'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { type CallOptions, nowMs, OpenHandle, Shared, type Waypost, within } from '../core/index.ts'
+import { type CallOptions, OpenHandle, Shared, type Waypost, within } from '../core/index.ts'
 import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
 import { checkSettings, targetOf } from './arguments.ts'
 import type { DocumentApi } from './document-handle.ts'
 import { formatUrl } from './document-url.ts'
+import { loadCalls, waitWithin } from './load.ts'
 import { reportUncaught } from './problems.ts'
 import { openStoredCopy } from './stored-copies.ts'
 import type { StoredCopy } from './stored-copy.ts'
-
-type Calls = typeof import('./calls.ts')
 
 export async function openWhileConnecting(
   connecting: Promise<Waypost>,
   document: unknown,
   options: DocumentOptions,
-  loadCalls: () => Promise<Calls>,
 ): Promise<SharedDocument> {
   const target = targetOf(document)
   const { password } = checkSettings(options, target.url)
-  const { timeoutMs = Infinity, signal, ...settings } = options
-  const endMs = nowMs() + timeoutMs
-  const limits = { timeoutMs, signal, closed: new AbortController().signal }
+  const { timeoutMs, signal, ...settings } = options
 
   // The application's own Y.Doc may have content and observers, which only a replica can handle.
-  const copy = await within('openDocument', limits, async (ended) => {
+  const { result: copy, rest } = await waitWithin('openDocument', options, async (ended) => {
     const found = options.doc
       ? undefined
       : await openStoredCopy(connecting, { ...target, password })
@@ -50,11 +46,15 @@ export async function openWhileConnecting(
   }
 
   starting.catch(() => {}) // It is awaited below, unless the call has been aborted.
-  const remainingMs = () => Math.max(1, endMs - nowMs())
-  const waitLimits = { ...limits, timeoutMs: remainingMs() }
-  const [waypost, calls] = await within('openDocument', waitLimits, () => starting)
-  const rest = options.timeoutMs === undefined ? {} : { timeoutMs: remainingMs() }
-  return calls.openDocument(waypost, document, { ...options, ...rest })
+  const started = await waitWithin('openDocument', rest, () => starting)
+  const [waypost, calls] = started.result
+  return calls.openDocument(waypost, document, started.rest)
+}
+
+function otherDocumentError(): WaypostError {
+  return new WaypostError('identity-replaced', 'this name now belongs to another document', {
+    hint: 'Open it again, and pass this `doc` to keep the content.',
+  })
 }
 
 class EarlyHandle {
@@ -139,9 +139,8 @@ class EarlyHandle {
   async #attach(document: SharedDocument): Promise<SharedDocument> {
     if (this.#handle.signal.aborted || document.doc !== this.#copy.doc) {
       await document.close()
-      throw new WaypostError('identity-replaced', 'this name now belongs to another document', {
-        hint: 'Open it again, and pass this `doc` to keep the content.',
-      })
+      this.#handle.signal.throwIfAborted()
+      throw this.#copy.closedError ?? otherDocumentError()
     }
 
     this.#attached = document
@@ -168,14 +167,14 @@ class EarlyHandle {
     }
   }
 
-  /** If the copy is still open, it stores edits until the application calls `close()`. */
+  /** Edits are still stored until the application calls `close()`, unless the copy has ended. */
   #fail(cause: unknown): void {
     const error =
       cause instanceof WaypostError
         ? cause
         : new WaypostError('closed', `the document could not be opened: ${cause}`, { cause })
 
-    if (this.#copy.state === 'handed-over' && !this.#handle.signal.aborted) {
+    if (this.#copy.isAbandoned && !this.#handle.signal.aborted) {
       this.#copy.doc.on('update', this.#reportLateEdit)
     }
     this.#shared.setState('closed', error)
@@ -210,7 +209,8 @@ class EarlyHandle {
   }
 
   async #release(): Promise<void> {
-    await Promise.all([this.#attached?.close(), this.#copy.release()]).finally(
+    // The copy goes first, because only a document's last handle reports lost edits.
+    await Promise.all([this.#copy.release(), this.#attached?.close()]).finally(
       this.#stopWatchingCopy,
     )
   }

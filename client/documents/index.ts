@@ -3,7 +3,7 @@
 // A page shows its stored documents with this file's static imports alone, so they must not include
 // the core.
 
-import { awaitCode, type CallOptions, loadCode, type Room, type Waypost } from '../core/index.ts'
+import type { CallOptions, Room, Waypost } from '../core/index.ts'
 import type { DocumentMover } from '../users/index.ts'
 import type {
   DocumentOptions,
@@ -13,6 +13,7 @@ import type {
   SharedDocument,
 } from './api.ts'
 import { openWhileConnecting } from './early-handle.ts'
+import { loadCalls, preloadCalls, waitWithin } from './load.ts'
 import type { MailHistory, MailHistoryOptions } from './mail-history.ts'
 
 export type {
@@ -37,7 +38,9 @@ export type {
   MailHistoryOptions,
 } from './mail-history.ts'
 
-const loadCalls = () => awaitCode(loadCode(() => import('./calls.ts')))
+if (typeof location !== 'undefined') {
+  preloadCalls()
+}
 
 /**
  * Opens a document, and resolves with the content stored on this device. The call waits for the
@@ -85,13 +88,14 @@ export async function openDocument(
   options: DocumentOptions = {},
 ): Promise<SharedDocument> {
   if (source instanceof Promise) {
-    return openWhileConnecting(source, documentOrOptions, options, loadCalls)
+    return openWhileConnecting(source, documentOrOptions, options)
   }
 
-  const calls = await loadCalls()
+  const given = isRoom(source) ? ((documentOrOptions ?? {}) as DocumentOptions) : options
+  const { result: calls, rest } = await waitWithin('openDocument', given, loadCalls)
   return isRoom(source)
-    ? calls.openJoinedRoom(source, (documentOrOptions ?? {}) as DocumentOptions)
-    : calls.openDocument(source as Waypost, documentOrOptions, options)
+    ? calls.openJoinedRoom(source, rest)
+    : calls.openDocument(source as Waypost, documentOrOptions, rest)
 }
 
 function isRoom(source: Waypost | Pick<Room, 'name' | 'state'>): source is Room {
@@ -112,7 +116,8 @@ export async function listDocuments(
   waypost: Waypost,
   options: ListOptions = {},
 ): Promise<ListedDocument[]> {
-  return (await loadCalls()).listDocuments(waypost, options)
+  const { result: calls, rest } = await waitWithin('listDocuments', options, loadCalls)
+  return calls.listDocuments(waypost, rest)
 }
 
 /**
@@ -155,7 +160,8 @@ export async function dismissDocument(
   url: string,
   options: CallOptions = {},
 ): Promise<void> {
-  return (await loadCalls()).dismissDocument(waypost, url, options)
+  const { result: calls, rest } = await waitWithin('dismissDocument', options, loadCalls)
+  return calls.dismissDocument(waypost, url, rest)
 }
 
 /**
@@ -173,7 +179,8 @@ export async function undeleteDocument(
   nameOrUrl: string,
   options: CallOptions = {},
 ): Promise<void> {
-  return (await loadCalls()).undeleteDocument(waypost, nameOrUrl, options)
+  const { result: calls, rest } = await waitWithin('undeleteDocument', options, loadCalls)
+  return calls.undeleteDocument(waypost, nameOrUrl, rest)
 }
 
 /**
@@ -193,7 +200,8 @@ export async function openMailHistory<Content = unknown>(
   name: string,
   options: MailHistoryOptions<Content> = {},
 ): Promise<MailHistory<Content>> {
-  return (await loadCalls()).openMailHistory(waypost, name, options)
+  const { result: calls, rest } = await waitWithin('openMailHistory', options, loadCalls)
+  return calls.openMailHistory(waypost, name, rest)
 }
 
 /**
@@ -204,4 +212,4 @@ export async function openMailHistory<Content = unknown>(
  * await replaceIdentity(waypost, { secret, documents: moveDocuments })
  */
 export const moveDocuments: DocumentMover = async (waypost, next) =>
-  (await loadCode(() => import('./replacement.ts'))).moveAll(waypost, next)
+  (await loadCalls()).moveDocuments(waypost, next)

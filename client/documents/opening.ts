@@ -7,11 +7,13 @@ import type { Hash } from '../../protocol/core/crypto/suite.ts'
 import { type FeatureHost, loadCode, openHandle } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import type { Settings } from './arguments.ts'
-import { syncInBackground } from './background-sync.ts'
+import { loadCatalogue, syncInBackground } from './background-sync.ts'
 import { apiOf, type DocumentApi, reportLossOnClose, reportTo } from './document-handle.ts'
 import type { DocumentAccess } from './membership.ts'
 import { type CatalogueNote, OpenDocuments } from './open-documents.ts'
+import { reportUncaught } from './problems.ts'
 import { claimStoredCopy } from './stored-copies.ts'
+import type { StoredCopy } from './stored-copy.ts'
 import { limitsOf, type SyncedDocument } from './synced-document.ts'
 
 export interface FoundDocument {
@@ -37,7 +39,14 @@ export async function openFound(
     create: async (resource) => {
       const documents = OpenDocuments.of(host)
       await documents.releaseDoc(settings.doc)
-      const { access, replica, note } = await load(host, settings, await found)
+      const { access } = await found
+      resource.closed.throwIfAborted()
+
+      const copy = claimStoredCopy(host.waypost, toBase64url(access.id))
+      copy?.hold(resource)
+      const { replica, note } = await load(host, settings, await found, copy).finally(() => {
+        copy?.release().catch(reportUncaught)
+      })
       resource.timeoutError = (timeoutMs) =>
         limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
       // If every caller has given up, this closes the replica again.
@@ -55,8 +64,7 @@ export async function openFound(
         lazy(async () => (await loadSharing()).sharingOf(documents, document.id, name)),
       )
       document.findName = async () =>
-        name ??
-        (await loadCode(() => import('./catalogue.ts'))).listedName(documents, document.id, 0)
+        name ?? (await loadCatalogue()).listedName(documents, document.id, 0)
       void documents.syncWithPeers(document)
       note()
       if (host.isPersistent) {
@@ -88,11 +96,11 @@ async function load(
   host: FeatureHost,
   settings: Settings,
   { access, origin, wasDeleted }: FoundDocument,
+  copy: StoredCopy | undefined,
 ) {
   const { options, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
 
-  const copy = claimStoredCopy(host.waypost, toBase64url(access.id))
   const doc = copy?.doc ?? settings.doc
   if (options.doc !== undefined && options.doc !== doc) {
     throw new TypeError(
@@ -123,7 +131,7 @@ async function load(
         isUnopened: false,
       })
   }
-  return { access, replica, note }
+  return { replica, note }
 }
 
 /**

@@ -113,6 +113,10 @@ export class Replica {
     const membership = new Membership(ports.suite, access, device)
     await membership.load(roster, access.creation, confirmed)
 
+    if (copy?.state === 'ended') {
+      throw copy.error
+    }
+
     const isEmpty = copy === undefined && updates.length === 0
     if (isEmpty && options.initial && !membership.isReader)
       Y.applyUpdate(doc, await options.initial())

@@ -27,12 +27,12 @@ const copiesOf = oncePer((connecting: Promise<Waypost>) => {
   return copies
 })
 
-/** The client calls this before it reads a document from storage. */
+/** The client calls this before it reads a document from storage, and must release the copy. */
 export function claimStoredCopy(waypost: Waypost, id: string): StoredCopy | undefined {
   const copies = copiesOfClient.get(waypost)
   const copy = copies?.byId.get(id)
   copies?.claimed.add(id)
-  return copy?.state === 'open' && copy.identityId === waypost.id ? copy : undefined
+  return copy?.state === 'open' && copy.identityId === waypost.id ? copy.retain() : undefined
 }
 
 /** Resolves to undefined if the document has to wait for the client. */
@@ -57,11 +57,15 @@ async function findOrReadCopy(
 
   // The client reads the same entries, and then repairs the damage or reports the failure.
   const content = await findContent(early, shortcut).catch(() => undefined)
-  const isUsable = content !== undefined && (await early.isAllowed) && !claimed.has(content.id)
-  const shared = isUsable ? byId.get(content.id) : undefined
-  if (!isUsable || shared?.state === 'open') {
+  if (content === undefined || !(await early.isAllowed) || claimed.has(content.id)) {
     void early.close()
-    return shared?.retain()
+    return undefined
+  }
+
+  const shared = byId.get(content.id)
+  if (shared !== undefined) {
+    void early.close()
+    return shared.retain()
   }
 
   const copy = new StoredCopy(early, content)

@@ -7,8 +7,8 @@ import type { Awareness } from 'y-protocols/awareness'
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
-import { type EarlyStorage, Listeners } from '../core/index.ts'
-import type { Role, SharedDocument } from './api.ts'
+import { type EarlyStorage, Listeners, OpenHandle, type Shared } from '../core/index.ts'
+import type { DocumentEvents, Role, SharedDocument } from './api.ts'
 import { DeviceLog, type DeviceLogOptions, TAB_ID_BYTES } from './device-log.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
 import { newAwareness } from './presence.ts'
@@ -60,6 +60,8 @@ export class StoredCopy {
   readonly #early: EarlyStorage
   readonly #discards: BroadcastChannel | undefined
   #handles = 0
+  #document: Shared<DocumentEvents> | undefined
+  #placeholder: OpenHandle<DocumentEvents> | undefined
   #error: WaypostError | undefined
 
   constructor(early: EarlyStorage, { id, role, doc, device, roster }: StoredContent) {
@@ -96,7 +98,17 @@ export class StoredCopy {
     return this.#error
   }
 
-  /** Counts a handle, which must call `release()`. */
+  /** Set if the document that has adopted this copy has closed by itself. */
+  get closedError(): WaypostError | undefined {
+    return this.#document?.state === 'closed' ? this.#document.error : undefined
+  }
+
+  /** True if the copy has been handed over to a document that stores no more edits. */
+  get isAbandoned(): boolean {
+    return this.state === 'handed-over' && this.#document?.released !== undefined
+  }
+
+  /** Counts a handle, or a replica that is loading. It must call `release()`. */
   retain(): this {
     this.#handles++
     return this
@@ -105,15 +117,28 @@ export class StoredCopy {
   /** Rejects if the last handle leaves an edit behind that exists only in memory. */
   async release(): Promise<void> {
     this.#handles--
-    if (this.#handles > 0 || this.state === 'handed-over') {
-      return
+    if (this.#handles > 0) {
+      return this.device.commit()
     }
 
-    await this.end()
+    if (this.state === 'handed-over') {
+      return this.#placeholder?.close()
+    }
+
+    await Promise.all([this.end(), this.#placeholder?.close()])
     await this.device.commit()
     if (this.saved === 'memory' && !this.device.isFrozen && this.#error?.code !== 'signed-out') {
       throw unsavedEditsError(this.#error)
     }
+  }
+
+  /**
+   * Keeps the document that is about to adopt this copy open for as long as the copy has handles.
+   * Another caller may open and close it before they have attached.
+   */
+  hold(document: Shared<DocumentEvents>): void {
+    this.#document = document
+    this.#placeholder = new OpenHandle(document)
   }
 
   /** Stores further edits through the client, while the replica is being prepared. */

@@ -1,7 +1,7 @@
 // The team's board. Its cards are in the room's document, which everyone who may enter the room can
 // edit, and so can the bot in functions.ts. A card's photo is an attachment of that document.
 import { useState } from 'react'
-import type { Waypost } from 'waypost'
+import type { LoggedInWaypost, Waypost } from 'waypost'
 import type { Attachment } from 'waypost/attachments'
 import type { SharedDocument } from 'waypost/documents'
 import { useContent } from 'waypost/react'
@@ -16,13 +16,13 @@ const COLUMNS = [
 ] as const
 
 interface Props {
-  waypost: Waypost
+  /** Undefined while the client starts. */
+  waypost: LoggedInWaypost | undefined
   /** The room's document. */
   team: SharedDocument
-  me: string
 }
 
-export function Board({ waypost, team, me }: Props) {
+export function Board({ waypost, team }: Props) {
   const stored = team.doc.getMap<Card>('cards')
   const cards =
     useContent(team, () => [...stored.values()].sort((a, b) => a.createdAt - b.createdAt)) ?? []
@@ -31,8 +31,17 @@ export function Board({ waypost, team, me }: Props) {
   const [movedId, setMovedId] = useState<string>()
 
   const add = (text: string, photo?: Attachment) => {
-    const id = crypto.randomUUID()
-    stored.set(id, { id, text, photo, column: 'todo', from: me, createdAt: Date.now() })
+    if (waypost !== undefined) {
+      const id = crypto.randomUUID()
+      stored.set(id, {
+        id,
+        text,
+        photo,
+        column: 'todo',
+        from: waypost.userId,
+        createdAt: Date.now(),
+      })
+    }
   }
 
   const move = (card: Card, column: Card['column']) => {
@@ -54,6 +63,7 @@ export function Board({ waypost, team, me }: Props) {
       <Composer
         label="New card"
         submitLabel="Add card"
+        disabled={waypost === undefined}
         upload={(file) => team.attach(file)}
         onSend={add}
       />
@@ -108,7 +118,7 @@ function BoardHeading({ team }: { team: SharedDocument }) {
 }
 
 interface CardProps {
-  waypost: Waypost
+  waypost: Waypost | undefined
   card: Card
   /** The label of the button that moves the card to the next column. */
   action: string

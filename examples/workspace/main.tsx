@@ -4,11 +4,11 @@
 import { StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import { mail } from 'waypost/mail'
-import { useWaypost } from 'waypost/react'
+import { useDocument, useWaypost } from 'waypost/react'
 import { signOutEverywhere } from 'waypost/users'
 import { $ } from '../shared/ui.ts'
 import { Avatar, Problem, post, useAction } from './components.tsx'
-import { TEAM } from './team.ts'
+import { ROOM, TEAM } from './team.ts'
 import { Workspace } from './workspace.tsx'
 
 // `npx waypost deploy` writes sw.js, with which the page starts without a network.
@@ -17,10 +17,13 @@ if (import.meta.env.PROD) {
 }
 
 function App() {
-  const [waypost, { state, error, retry }] = useWaypost('/edge', {
+  const [waypost, { state, error, retry, connecting }] = useWaypost('/edge', {
     auth: '/api/waypost',
     features: [mail],
   })
+
+  // With `connecting`, this device's copy of the board shows while the client is still starting.
+  const [team, teamStatus] = useDocument(connecting, { room: ROOM })
 
   // Replacing the user's keys restarts the client, and the notice about it has to outlast that.
   const [notice, setNotice] = useState('')
@@ -33,8 +36,16 @@ function App() {
     return <SignIn onSignedIn={onSignedIn} />
   }
 
-  if (waypost !== undefined) {
-    return <Workspace waypost={waypost} me={waypost.userId} notice={notice} onNotice={setNotice} />
+  if (waypost !== undefined || team !== undefined) {
+    return (
+      <Workspace
+        waypost={waypost}
+        team={team}
+        teamStatus={teamStatus}
+        notice={notice}
+        onNotice={setNotice}
+      />
+    )
   }
 
   return (

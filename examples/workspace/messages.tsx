@@ -26,7 +26,7 @@ const NOTES: Partial<Record<HistoryMessage['state'], string>> = {
 
 export type DirectMessages = ReturnType<typeof useDirectMessages>
 
-export function useDirectMessages(waypost: Waypost) {
+export function useDirectMessages(waypost: Waypost | undefined) {
   const [history, { messages, error }] = useMailHistory<Mail>(waypost, 'direct-messages')
 
   // A colleague's client can send anything.

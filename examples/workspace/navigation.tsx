@@ -143,7 +143,7 @@ function Teammate({ room, userId }: { room: Room<Presence> | undefined; userId: 
 /** With this prefix, no title that a user chooses can name one of the app's other documents. */
 const PAGE = 'pages/'
 
-export function usePages(waypost: Waypost) {
+export function usePages(waypost: Waypost | undefined) {
   const [documents = [], { error }] = useDocuments(waypost)
 
   const pages = documents

@@ -16,7 +16,7 @@ export interface Message {
 }
 
 /** Downloads and decrypts a photo. An `Attachment` is only a small reference to it. */
-export function Photo({ waypost, photo }: { waypost: Waypost; photo: Attachment }) {
+export function Photo({ waypost, photo }: { waypost: Waypost | undefined; photo: Attachment }) {
   const [url, { progress, isWaitingForEdge, error, retry }] = useAttachment(waypost, photo)
 
   if (error) {

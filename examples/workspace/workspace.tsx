@@ -1,7 +1,8 @@
-// The page of a user who is signed in. It opens what must stay open in every view: the team's room
-// and its document, direct messages and transfers.
-import type { Waypost } from 'waypost'
-import { useDocument, useRoom, useTransfers } from 'waypost/react'
+// The page of a user who is signed in. It opens what must stay open in every view: the team's room,
+// direct messages and transfers.
+import type { LoggedInWaypost } from 'waypost'
+import type { SharedDocument } from 'waypost/documents'
+import { type HandleStatus, useRoom, useTransfers } from 'waypost/react'
 import { Board } from './board.tsx'
 import { Chat } from './chat.tsx'
 import { Empty, Problem, useRoute } from './components.tsx'
@@ -16,18 +17,18 @@ import { type Presence, ROOM } from './team.ts'
 const device = matchMedia('(pointer: coarse)').matches ? 'phone' : 'computer'
 
 interface Props {
-  waypost: Waypost
-  me: string
+  /** Undefined while the client starts. Only the board can be shown until then. */
+  waypost: LoggedInWaypost | undefined
+  /** The room's document. */
+  team: SharedDocument | undefined
+  teamStatus: HandleStatus
   notice: string
   onNotice(text: string): void
 }
 
-export function Workspace({ waypost, me, notice, onNotice }: Props) {
+export function Workspace({ waypost, team, teamStatus, notice, onNotice }: Props) {
   const { view, target } = useRoute()
   const [room, roomStatus] = useRoom<Presence>(waypost, ROOM, { presence: { device } })
-
-  // `useDocument(room)` opens the same document, but waits for the room, which needs a network.
-  const [team, teamStatus] = useDocument(waypost, { room: ROOM })
   const isTeamView = view === 'board' || view === 'chat'
 
   const documents = usePages(waypost)
@@ -39,15 +40,17 @@ export function Workspace({ waypost, me, notice, onNotice }: Props) {
 
   return (
     <div className="workspace">
-      <Navigation
-        waypost={waypost}
-        me={me}
-        room={room}
-        state={roomStatus.state}
-        documents={documents}
-        unread={messages.unread}
-        offers={offers}
-      />
+      {waypost && (
+        <Navigation
+          waypost={waypost}
+          me={waypost.userId}
+          room={room}
+          state={roomStatus.state}
+          documents={documents}
+          unread={messages.unread}
+          offers={offers}
+        />
+      )}
       <main>
         {notice && (
           <p className="notice row wrap" role="status">
@@ -66,28 +69,30 @@ export function Workspace({ waypost, me, notice, onNotice }: Props) {
         </Problem>
 
         {isTeamView && !team && !failed && <Empty icon={view}>Loading…</Empty>}
-        {view === 'board' && team && <Board waypost={waypost} team={team} me={me} />}
-        {view === 'chat' && team && <Chat waypost={waypost} room={room} team={team} me={me} />}
-        {view === 'document' && (
+        {view === 'board' && team && <Board waypost={waypost} team={team} />}
+        {view === 'chat' && waypost && team && (
+          <Chat waypost={waypost} room={room} team={team} me={waypost.userId} />
+        )}
+        {view === 'document' && waypost && (
           <DocumentView
             key={target}
             waypost={waypost}
             nameOrUrl={target}
             title={documents.titleOf(target)}
-            me={me}
+            me={waypost.userId}
           />
         )}
-        {view === 'messages' && (
+        {view === 'messages' && waypost && (
           <Conversation
             key={target}
             waypost={waypost}
             messages={messages}
-            me={me}
+            me={waypost.userId}
             userId={target}
           />
         )}
         {view === 'files' && <Files room={room} transfers={transfers} sendFile={sendFile} />}
-        {view === 'devices' && <Devices waypost={waypost} onNotice={onNotice} />}
+        {view === 'devices' && waypost && <Devices waypost={waypost} onNotice={onNotice} />}
       </main>
       <Cursors room={room} />
     </div>

@@ -5,6 +5,7 @@ import type { Page } from 'playwright-core'
 import { afterAll, afterEach, beforeAll, expect, it } from 'vitest'
 import { createIdentitySecret, createToken } from '../../client/create-token.ts'
 import { listDevices, removeDevice } from '../../client/users.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { Browser } from '../server/login-app.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { ChatPage } from '../support/chat-page.ts'
@@ -16,25 +17,43 @@ import { deviceDirectory, newUser } from '../support/users.ts'
 const APP = `import { connect } from 'waypost'
 import { openDocument } from 'waypost/documents'
 
-const { client, document, options } = JSON.parse(decodeURIComponent(location.search.slice(1)))
+const { client, document, options, usesReact } = JSON.parse(decodeURIComponent(location.search.slice(1)))
 const { token, secret, ...rest } = client
 const user = token && { token: () => token, identity: { name: 'ada', secret: () => secret } }
-const connecting = connect(location.hash.slice(1), { ...rest, ...user })
-Object.assign(globalThis, { connecting, openDocument, errors: [] })
+const leaving = new AbortController()
+const edge = location.hash.slice(1)
+const settings = { ...rest, ...user, signal: leaving.signal }
+const show = (notes) => Object.assign(globalThis, { notes, text: notes?.doc.getText() })
+Object.assign(globalThis, { leaving, openDocument, errors: [] })
 addEventListener('error', ({ error }) => errors.push(error.code))
 
-openDocument(connecting, document, options).then(
-  (notes) => Object.assign(globalThis, { notes, text: notes.doc.getText() }),
-  (error) => { globalThis.refusal = error.code },
-)`
+if (usesReact) {
+  Promise.all([import('react'), import('react-dom/client'), import('waypost/react')]).then(render)
+} else {
+  globalThis.connecting = connect(edge, settings)
+}
+if (!usesReact && document !== undefined) {
+  openDocument(connecting, document, options).then(show, ({ code }) => { globalThis.refusal = code })
+}
+
+function render([{ createElement }, { createRoot }, { useDocument, useWaypost }]) {
+  function Notes() {
+    const [, { connecting }] = useWaypost(edge, settings)
+    const [notes, { state }] = useDocument(connecting, document, options)
+    show(notes)
+    return state
+  }
+  createRoot(globalThis.document.body).render(createElement(Notes))
+}`
 
 const SOON = { timeout: 15_000 }
 const AUTH = { auth: '/login' }
 
 interface Visit {
   readonly client: object
-  readonly document: string | { readonly room: string }
+  readonly document?: string | { readonly room: string }
   readonly options?: object
+  readonly usesReact?: boolean
 }
 
 let chromium: TestBrowser
@@ -102,10 +121,10 @@ async function type(page: Page, text: string): Promise<void> {
 }
 
 /** Visits a room's document for the first time, and writes to it. */
-async function firstVisit() {
+async function firstVisit(options = {}) {
   const userId = newUser('ada')
   const login = await new Browser(edge.url).logIn(userId)
-  const visit = { client: AUTH, document: { room: `acme/${newRoom()}` } }
+  const visit = { client: AUTH, document: { room: `acme/${newRoom()}` }, options }
   const page = await newDevice(login)
 
   await load(page, visit)
@@ -192,26 +211,106 @@ it("does not show the last user's copy once the handler names nobody, or somebod
   await shows(page, { refusal: 'not-allowed', text: undefined })
 })
 
-it('closes the copy if a slow handler refuses, and keeps its edits for the next login', async () => {
+it('shows nothing while a slow handler is about to refuse', async () => {
   const { visit, page } = await firstVisit()
-  const answered = Promise.withResolvers<void>()
   await page.route('**/login', async (route) => {
-    await answered.promise
+    await sleep(2_000)
     await route.fulfill({ status: 401 })
   })
 
   await load(page, visit)
+
+  await shows(page, { refusal: 'signed-out', text: undefined })
+})
+
+it('opens as the last user, like connect(), if the handler never answers', async () => {
+  const { visit, page } = await firstVisit()
+  await page.context().route('**/login', () => {})
+
+  await loadWithoutCore(page, visit)
+
+  await shows(page, { text: 'one' })
+  expect(await page.evaluate('performance.now()')).toBeGreaterThan(5_000)
+})
+
+it('closes the copy if connect() fails, and keeps its edits for the next time', async () => {
+  const { visit, page } = await firstVisit()
+  const release = await loadWithoutCore(page, visit)
   await shows(page, { text: 'one' })
   await type(page, ' two')
-  answered.resolve()
-  await shows(page, { state: 'closed', error: 'signed-out', saved: 'device' })
+
+  await page.evaluate('leaving.abort()')
+  await shows(page, { state: 'closed', error: 'aborted', saved: 'device' })
   await type(page, ' lost')
   await shows(page, { saved: 'memory' })
   expect(await page.evaluate('errors')).toEqual(['closed'])
 
-  await page.unrouteAll()
+  release()
   await load(page, visit)
   await shows(page, { text: 'one two', saved: 'edge' })
+})
+
+it('keeps storing edits if another handle opens and closes before the first attaches', async () => {
+  const { visit, page } = await firstVisit({ password: 'slow' })
+  const release = await loadWithoutCore(page, visit)
+  await shows(page, { text: 'one' })
+
+  // The first handle has to hash the password, whereas the URL leads straight to the document.
+  await page.evaluate(`{
+    const { digest } = SubtleCrypto.prototype
+    globalThis.hashing = Promise.withResolvers()
+    SubtleCrypto.prototype.digest = async function (algorithm, bytes) {
+      if (new TextDecoder().decode(bytes).includes('"slow"')) await hashing.promise
+      return digest.call(this, algorithm, bytes)
+    }
+  }`)
+  release()
+  await page.evaluate('(async () => (await openDocument(await connecting, notes.url)).close())()')
+  await type(page, ' two')
+  await shows(page, { state: 'connecting' })
+  await page.evaluate('hashing.resolve()')
+
+  await shows(page, { state: 'connected', saved: 'edge', error: undefined })
+  await page.evaluate('notes.close()')
+  await load(page, visit)
+  await shows(page, { text: 'one two' })
+})
+
+it('gives a React component the copy, and keeps the handle when the client starts', async () => {
+  const { visit, page } = await firstVisit()
+  const release = await loadWithoutCore(page, { ...visit, usesReact: true })
+  await shows(page, { text: 'one', state: 'connecting' })
+  await type(page, ' two')
+  await page.evaluate('void (globalThis.first = notes)')
+
+  release()
+
+  await expect.poll(() => page.textContent('body'), SOON).toBe('connected')
+  await shows(page, { text: 'one two', saved: 'edge' })
+  expect(await page.evaluate('notes === first')).toBe(true)
+})
+
+it('downloads its code before the first call, which may come when the site is down', async () => {
+  const page = await newDevice(await new Browser(edge.url).logIn(newUser('ada')))
+  const downloaded = page.waitForEvent('requestfinished', (request) =>
+    /\/calls-/.test(request.url()),
+  )
+
+  await load(page, { client: AUTH })
+
+  await downloaded
+})
+
+it('keeps to its timeout while its code is downloading', async () => {
+  const page = await newDevice(await new Browser(edge.url).logIn(newUser('ada')))
+  await page.route(/\/assets\/calls-/, () => {})
+  await load(page, { client: AUTH })
+
+  const code = await page.evaluate(`connecting
+    .then((waypost) => openDocument(waypost, 'notes', { timeoutMs: 50 }))
+    .catch(({ code }) => code)`)
+
+  expect(code).toBe('timeout')
 })
 
 it('closes the copy when another tab signs out', async () => {
@@ -259,7 +358,7 @@ it("needs the identity's passphrase and the document's password", async () => {
   await load(page, { ...visit, options: { password: 'wrong' } })
   await shows(page, { text: '' })
 
-  await loadWithoutCore(page, visit)
+  await load(page, visit)
   await shows(page, { text: 'secret' })
 })
 

@@ -116,7 +116,9 @@ async function asUsers(app: string, browser: Browser, url: string): Promise<void
   await logIn(bob, 'bob')
   await see(ada, 'ada (you), bob')
 
-  await editMain(app, [ada, bob], (code) => code + blocks(6, 'ts')[0])
+  await editMain(app, [ada, bob], (code) =>
+    code.replace(/^(?=const name =)/m, () => blocks(6, 'ts')[0]),
+  )
   await submit(ada, 'add', { text: 'Buy milk' })
   await bob.getByLabel('Buy milk').check()
   await ada.locator('#tasks input:checked').waitFor()

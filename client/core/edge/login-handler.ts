@@ -47,6 +47,11 @@ export async function answerTo({ response, signal, cancel }: SentRequest): Promi
   }
 }
 
+/** A device starts as its last user if the handler fails or is silent, but not if it refuses. */
+export function allowsOfflineStart(error: unknown): boolean {
+  return !(error instanceof WaypostError) || error.code === 'edge-unreachable'
+}
+
 async function readAnswer(response: Response): Promise<LoginAnswer> {
   const { ok, status } = response
   const body: Partial<LoginGrant & LoginRefusal> | null = await response.json().catch(() => null)

@@ -2,11 +2,10 @@
 // AES-GCM and HMAC, so it waits neither for the core nor for the post-quantum cryptography.
 //
 // It handles only the plain case of a returning user. Whenever `connect()` would have to create,
-// derive or refuse an identity, there is no early storage, and the feature waits for the client.
+// derive or refuse an identity, or hash a passphrase, the feature waits for the client instead.
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
-import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -14,7 +13,7 @@ import { openSecrets } from '../../../protocol/core/identity/storage/identity-re
 import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
 import type { Waypost } from '../api.ts'
 import { subtleFor } from '../base/platform.ts'
-import { answerTo } from '../edge/login-handler.ts'
+import { allowsOfflineStart, answerTo } from '../edge/login-handler.ts'
 import type { FirstRequest } from '../edge/login-request.ts'
 import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
 import { type Database, encryptedStorage } from '../identity/encrypted-storage.ts'
@@ -23,12 +22,6 @@ import { FORMER, OUTDATED, storageOfKey, watchEnd } from '../identity/identity-l
 import { identityNameOf } from '../identity/identity-name.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
 import { type Storage, storageBelow } from '../identity/storage.ts'
-
-/**
- * How long the last user's data waits for the login handler. Someone else may have logged in since,
- * and should not see it while the handler is about to say so.
- */
-const LOGIN_WAIT_MS = 1_000
 
 export interface EarlyStorage {
   readonly identityId: PeerId
@@ -41,11 +34,6 @@ export interface EarlyStorage {
   /** Resolves when any tab has deleted or replaced the identity, or it has been evicted. */
   readonly ended: Promise<WaypostError>
   close(): Promise<void>
-}
-
-interface ExpectedIdentity {
-  readonly name: string
-  readonly passphrase?: string | undefined
 }
 
 /**
@@ -61,16 +49,13 @@ export async function openEarlyStorage(
     return undefined
   }
 
-  let database: Database | undefined
-  let early: EarlyStorage | undefined
-  try {
-    const expected = await expectedIdentity(pending)
-    database = expected && (await openExistingDatabase(expected.name))
-    early = expected && database && (await unlock(pending, expected, database, feature))
-  } catch {
-    early = undefined
+  const name = await expectedName(pending).catch(() => undefined)
+  if (name === undefined) {
+    return undefined
   }
 
+  const database = await openExistingDatabase(name).catch(() => undefined)
+  const early = database && (await unlock(pending, name, database, feature).catch(() => undefined))
   if (early === undefined) {
     database?.close()
   }
@@ -93,24 +78,28 @@ function hasSettled(promise: Promise<object>): Promise<boolean> {
   return Promise.race([promise, false]).then(Boolean, () => true)
 }
 
-async function expectedIdentity({
+async function expectedName({
   options: { identity, replace },
   loginRequest,
-}: PendingClient): Promise<ExpectedIdentity | undefined> {
+}: PendingClient): Promise<string | undefined> {
   if (replace !== undefined) {
     return undefined
   }
 
   if (loginRequest !== undefined) {
     const { lastUserId } = loginRequest
-    return lastUserId === undefined ? undefined : { name: await identityNameOf(lastUserId) }
+    return lastUserId === undefined ? undefined : identityNameOf(lastUserId)
   }
-  return typeof identity === 'string' ? { name: identity } : identity
+
+  if (typeof identity === 'string') {
+    return identity
+  }
+  return identity?.passphrase === undefined ? identity?.name : undefined
 }
 
 async function unlock(
   { options, loginRequest }: PendingClient,
-  { name, passphrase }: ExpectedIdentity,
+  name: string,
   database: Database,
   feature: string,
 ): Promise<EarlyStorage | undefined> {
@@ -121,7 +110,7 @@ async function unlock(
 
   const cryptography = storageCryptography()
   const { id, locked, key, sealed } = stored
-  const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
+  const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, undefined)
   if (typeof secrets === 'string') {
     return undefined
   }
@@ -136,7 +125,7 @@ async function unlock(
     whole.get(OUTDATED + identityId).then((mark) => mark === undefined),
     loginRequest === undefined
       ? isRemoved(whole, identityId, network).then((removed) => !removed)
-      : isLoginPlausible(loginRequest, identityId),
+      : isLoggedIn(loginRequest, identityId),
   ])
   const { ended, stop } = watchEnd(browserDevice, database, name, identityId)
 
@@ -146,7 +135,7 @@ async function unlock(
     suite: cryptography.suite,
     storage: storageBelow(whole, `${feature}/${network}/`),
     isAllowed: checks.then(
-      (results) => results.every(Boolean),
+      (results) => results.every(Boolean) && !options.signal?.aborted,
       () => false,
     ),
     ended,
@@ -157,7 +146,7 @@ async function unlock(
   }
 }
 
-/** Only a passphrase needs the suite's cipher, which the browser may have to download. */
+/** Only a passphrase would need the suite's cipher, which the browser may have to download. */
 function storageCryptography(): StorageCrypto {
   const subtle = subtleFor('identities')
   const suite: StorageCrypto['suite'] = {
@@ -175,14 +164,13 @@ async function isRemoved(whole: Storage, id: PeerId, network: string): Promise<b
   return (await storage.get(`users/${network}/removed`)) !== undefined
 }
 
-/** Like `connect()`, we assume that the last user is still logged in if the handler is silent. */
-function isLoginPlausible(request: FirstRequest, id: PeerId): Promise<boolean> {
-  const isConfirmed = answerTo(request).then(
-    (answer) =>
-      typeof answer === 'object' &&
-      answer.userId === request.lastUserId &&
-      (answer.id ?? id) === id,
-    (error: WaypostError) => error.code === 'edge-unreachable',
-  )
-  return withDeadline(isConfirmed, LOGIN_WAIT_MS, () => true)
+/** True if `connect()` is going to start as this identity, whether online or offline. */
+async function isLoggedIn(request: FirstRequest, id: PeerId): Promise<boolean> {
+  try {
+    const answer = await answerTo(request)
+    const isLastUser = typeof answer === 'object' && answer.userId === request.lastUserId
+    return isLastUser && (answer.id ?? id) === id
+  } catch (error) {
+    return allowsOfflineStart(error)
+  }
 }
