@@ -142,9 +142,12 @@ export type DocumentDetails = Pick<SharedDocument, 'role' | 'synced' | 'saved'> 
 type JoinedRoom = Pick<Room, 'name' | 'state'>
 type DocumentName = string | { readonly room: string }
 
+/** Wraps a promise, so that `useHandle` does not wait for it. */
+type PendingParent = { readonly pending: Promise<unknown> }
+
 /** The name is `true` if the parent is a room, which has only one document. */
 const DOCUMENTS: Kind<
-  Waypost | JoinedRoom,
+  Waypost | JoinedRoom | PendingParent,
   DocumentName | true,
   DocumentOptions,
   SharedDocument,
@@ -152,9 +155,10 @@ const DOCUMENTS: Kind<
 > = {
   async open(parent, name, options) {
     const { openDocument } = await loadDocuments()
+    const source = 'pending' in parent ? parent.pending : parent
     return name === true
-      ? openDocument(parent as JoinedRoom, options)
-      : openDocument(parent as Waypost, name, options)
+      ? openDocument((await source) as JoinedRoom, options)
+      : openDocument(source as Waypost | Promise<Waypost>, name, options)
   },
   watch: (document, changed) =>
     (['state', 'status', 'members'] as const).map((event) => document.on(event, changed)),
@@ -167,6 +171,7 @@ const DOCUMENTS: Kind<
     members: members.list(),
   }),
   isReadableWhenClosed: true,
+  standInFor: (parent) => (parent instanceof Promise ? { pending: parent } : undefined),
   reopensAfter: 'discarded',
 }
 
@@ -174,6 +179,8 @@ const DOCUMENTS: Kind<
  * Opens a document while the component is mounted. The component re-renders when the document's
  * status or members change, but not on every edit. Use `useContent` or an editor to show the
  * content. After edits have been discarded, the hook opens a new copy.
+ *
+ * Given the result of `connect()`, it returns this device's copy while the client starts.
  *
  * @example
  * const [notes, { saved, members, error }] = useDocument(waypost, 'notes')
