@@ -22,6 +22,12 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
    */
   readonly members?: MemberList
   /**
+   * The initial members who propose and vote, up to 64. The other members append to DAGs and verify
+   * every decision. An agreement that was founded with different validators is refused. By default,
+   * all members vote.
+   */
+  readonly validators?: MemberList
+  /**
    * Decides whether this client votes for another member's proposal, for example by asking the
    * user. Any answer other than `true` is a final no. By default, the client approves everything
    * except changes to a network's `supernodes`.
@@ -37,6 +43,15 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
   approve?(proposal: OpenProposal<Value | readonly PeerId[]>): boolean | Promise<boolean>
 }
 
+/** The options of `agreement.updateMembers()`. */
+export interface UpdateMembersOptions extends CallOptions {
+  /**
+   * The members who propose and vote, up to 64. By default, the current validators who stay members
+   * keep that role. If validators have never been named, all members vote.
+   */
+  readonly validators?: MemberList
+}
+
 /**
  * A group that makes final decisions by voting, as returned by `openAgreement()`. While too few
  * members are reachable for a quorum, the agreement is halted, and `error` has the code
@@ -45,12 +60,14 @@ export interface AgreementOptions<Value = unknown> extends CallOptions {
 export interface Agreement<Value = unknown> extends Handle {
   /** The hash of the founding record. Pass it to `verifyDecision` to check a proof. */
   readonly id: string
-  /** The peers that vote. */
+  /** All members, whether or not they vote. */
   readonly members: readonly PeerId[]
-  /** The members who cannot be reached at the moment. */
+  /** The members who propose and vote. These are all members, unless you have named some. */
+  readonly validators: readonly PeerId[]
+  /** The validators who cannot be reached at the moment. */
   readonly missing: readonly PeerId[]
   /**
-   * True if you are a member and your vote is on this device. Your other devices can read and
+   * True if you are a validator and your vote is on this device. Your other devices can read and
    * propose, but get no calls of `approve`.
    */
   readonly canVote: boolean
@@ -73,12 +90,13 @@ export interface Agreement<Value = unknown> extends Handle {
    */
   propose(key: string, value: Value, options?: CallOptions): Promise<Decision<Value>>
   /**
-   * Proposes a complete new list of up to 500 members. The current members vote on it.
+   * Proposes a complete new list of up to 500 members. The current validators vote on it.
    *
+   * @throws {WaypostError} `too-large` if more than 64 members would vote.
    * @example
    * await agreement.updateMembers([...agreement.members, peer.id])
    */
-  updateMembers(members: MemberList, options?: CallOptions): Promise<Decision<readonly PeerId[]>>
+  updateMembers(members: MemberList, options?: UpdateMembersOptions): Promise<Decision<readonly PeerId[]>>
   /**
    * Returns the newest decision for a key, or undefined if there is none yet.
    *

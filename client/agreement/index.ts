@@ -25,7 +25,7 @@ import {
 } from '../core/index.ts'
 import { accesses } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
-import { checkMembers } from './members.ts'
+import { checkMembership, checkVoterCount } from './members.ts'
 import { OpenAgreement, type Scope } from './open-agreement.ts'
 import { isPeerList, proposalOf } from './proposals.ts'
 
@@ -36,6 +36,7 @@ export type {
   AgreementOptions,
   Decision,
   MemberList,
+  UpdateMembersOptions,
   OpenProposal,
   Proposal,
   VerifiedDecision,
@@ -55,11 +56,15 @@ export async function openAgreement<Value = unknown>(
   of: AnyRoom | Waypost,
   options: AgreementOptions<Value> = {},
 ): Promise<Agreement<Value>> {
-  checkOptions('openAgreement', options, ['id', 'members', 'approve', 'timeoutMs', 'signal'])
+  checkOptions('openAgreement', options, ['id', 'members', 'validators', 'approve', 'timeoutMs', 'signal'])
   // Reject an `id` that is undefined by mistake. Otherwise we would accept whichever agreement
   // happens to exist.
   if ('id' in options) checkId('openAgreement', options.id)
-  if (options.members !== undefined) checkMembers('openAgreement', options.members)
+  if (options.members !== undefined || options.validators !== undefined) {
+    const { members = [], validators } = options
+    checkMembership('openAgreement', { members, validators })
+    checkVoterCount(validators ?? members)
+  }
   if (typeof (options.approve ?? checkId) !== 'function')
     throw new TypeError('openAgreement: approve must be a function')
   const isClient = typeof (of as Waypost | undefined)?.join === 'function'

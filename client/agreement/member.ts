@@ -1,9 +1,9 @@
 // Hosts the member machine in a client. It verifies incoming messages, signs votes, and stores what
 // it has signed. Tasks run one at a time.
 
-import { checkMessage, signBallot, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
+import { checkMessage, signBallot } from '../../protocol/agreement/crypto/signatures.ts'
 import { decodeMessage, encodeMessage } from '../../protocol/agreement/crypto/wire.ts'
-import { type Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
+import { Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_FRAME_BYTES_MAX } from '../../protocol/agreement/limits.ts'
 import { MemberMachine } from '../../protocol/agreement/member/machine.ts'
 import type {
@@ -16,7 +16,7 @@ import {
   type Certificate,
   EDGE,
   EVERYONE,
-  MEMBERS,
+  VALIDATORS,
   type Message,
   type Vertex,
 } from '../../protocol/agreement/types.ts'
@@ -64,11 +64,9 @@ const RECORD = t.record({ number: t.u32, round: t.u32, voted: t.sized(t.text, t.
 
 export class Member {
   readonly machine: MemberMachine
-  /** The members whose commit votes count towards the decision that is currently being made. */
-  signers: Pick<Epoch, 'has'>
   /** True if this device holds the member's vote. Only one of its tabs does the voting. */
   canVote = false
-  /** The members who cannot be reached at the moment. The owner keeps this list current. */
+  /** The validators who cannot be reached at the moment. The owner keeps this list current. */
   missing: readonly string[] = []
   #device: string | undefined
   readonly #host: FeatureHost
@@ -93,7 +91,6 @@ export class Member {
     this.#storage = storageBelow(host.storage, `${founding.id}/`)
     this.#commitRecord = this.#storage.commit
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
-    this.signers = this.machine.ledger.epoch
     this.#enqueue(() => this.#beginDecision().then(() => this.#loadDecisions()))
     // Tabs with the same identity share a key, so only the tab that holds this lock may vote.
     this.#storage.lock('voting', { onLost: owner.lostLock }).then((unlock) => {
@@ -208,17 +205,16 @@ export class Member {
     if (to === EDGE) return this.#owner.send(EDGE, encodeMessage(message))
     const { self, ledger } = this.machine
     const isFor = (peer: string) =>
-      to === peer || to === EVERYONE || (to === MEMBERS && ledger.epoch.has(peer))
+      to === peer || to === EVERYONE || (to === VALIDATORS && ledger.epoch.isValidator(peer))
     const bytes = encodeMessage(message)
     for (const endpoint of this.#owner.endpoints())
       if (isFor(endpoint.id)) this.#owner.send(endpoint, bytes)
     if (isFor(self)) this.dispatch({ kind: 'message', from: self, message })
   }
 
-  /** Works out who signs the current decision, and whether this device votes on it. */
+  /** Works out whether this device votes on the current decision. */
   async #beginDecision(): Promise<void> {
     const { ledger, self } = this.machine
-    this.signers = await signersOf(this.#host.suite.hash, ledger.epoch, ledger.number)
     const device = ledger.deviceOf(self)
     if (device !== this.#device)
       this.canVote = device !== undefined && (await this.#owner.isThisDevice(device))
@@ -228,7 +224,6 @@ export class Member {
   async #vote(to: string, ballot: Ballot): Promise<void> {
     const { self } = this.#host
     const { founding, epoch } = this.machine.ledger
-    if (ballot.phase === 'commit' && !this.signers.has(self.id)) return
     const signature = await signBallot(self.key, founding.id, epoch, ballot)
     this.#send(to, { kind: 'vote', ...ballot, signer: self.id, signature })
   }
@@ -247,7 +242,7 @@ export class Member {
       const message = (await decodeMessage(this.#host.suite.hash, bytes)) as Certificate
       // Another tab may have stored a later checkpoint, whose certificates were not signed by our
       // current members.
-      if (message.votes.length !== this.machine.ledger.epoch.signaturesFor('commit')) return
+      if (message.votes.length !== this.machine.ledger.epoch.quorum) return
       this.#loaded = message.number
       await this.#dispatch({ kind: 'message', from: EDGE, message })
     }

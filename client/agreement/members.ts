@@ -3,8 +3,9 @@
 
 import { sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { type Ledger, ORIGINAL_DEVICE } from '../../protocol/agreement/ledger.ts'
-import { MEMBERS_MAX } from '../../protocol/agreement/limits.ts'
+import { MEMBERS_MAX, VALIDATORS_MAX } from '../../protocol/agreement/limits.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { checkPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
@@ -12,12 +13,37 @@ import type { Endpoint, FeatureHost, Waypost } from '../core/index.ts'
 import { usersOf } from '../users/index.ts'
 import type { MemberList } from './api.ts'
 
-export function checkMembers(what: string, members: MemberList): void {
+/** The members, and those of them who vote. */
+interface Membership {
+  readonly members: MemberList
+  readonly validators?: MemberList | undefined
+}
+
+export function checkMembership(what: string, { members, validators }: Membership): void {
+  checkList(what, 'members', members)
+  if (validators !== undefined) {
+    checkList(what, 'validators', validators)
+  }
+}
+
+/** Throws if too many members would vote. */
+export function checkVoterCount(voters: MemberList): void {
+  const { size } = new Set(voters)
+  if (size > VALIDATORS_MAX) {
+    throw new WaypostError('too-large', `at most ${VALIDATORS_MAX} members can vote, not ${size}`, {
+      hint: 'Name a few members as `validators`. The others still append to DAGs and verify every decision.',
+    })
+  }
+}
+
+function checkList(what: string, name: string, members: MemberList): void {
   if (!Array.isArray(members))
-    throw new TypeError(`${what}: members must be an array of peer ids or { userId }`)
+    throw new TypeError(`${what}: ${name} must be an array of peer ids or { userId }`)
   for (const member of members) if (typeof member?.userId !== 'string') checkPeerId(member)
   const { size } = new Set(members)
-  if (size === 0 || size > MEMBERS_MAX)
+  if (size === 0)
+    throw new RangeError(`${what}: ${name} must not be empty`)
+  if (size > MEMBERS_MAX)
     throw new RangeError(
       `${what}: an agreement must have 1 to ${MEMBERS_MAX} members, not ${size}; other peers can read it without being members`,
     )
@@ -26,7 +52,7 @@ export function checkMembers(what: string, members: MemberList): void {
 /**
  * Resolves to each member's peer id, followed by the ids of any identities that it has replaced.
  */
-export function idsOf(waypost: Waypost, members: MemberList): Promise<[string, ...string[]][]> {
+function idsOf(waypost: Waypost, members: MemberList): Promise<[string, ...string[]][]> {
   const resolve = async (member: MemberList[number]): Promise<[string, ...string[]]> => {
     if (typeof member === 'string') return [member]
     const { id, previousIds } = await usersOf(waypost).find(member.userId)
@@ -35,14 +61,25 @@ export function idsOf(waypost: Waypost, members: MemberList): Promise<[string, .
   return Promise.all(members.map(resolve))
 }
 
+/** Resolves to true if `peers` holds exactly the expected members, under any of their ids. */
+export async function areExactly(
+  waypost: Waypost,
+  expected: MemberList,
+  peers: readonly string[],
+): Promise<boolean> {
+  const candidates = await idsOf(waypost, expected)
+  const found = new Set(candidates.map((ids) => ids.find((id) => peers.includes(id))))
+  return !found.has(undefined) && found.size === peers.length
+}
+
 /**
- * Resolves to the members in canonical order, and to the device of each. Current members keep their
- * device. A new member gets the one that is in the room, or else the one that the directory saw
- * last, or else the one that generated its identity.
+ * Resolves to the members and validators in canonical order, and to the device of each validator.
+ * Current validators keep their device. A new one gets the one that is in the room, or else the one
+ * that the directory saw last, or else the one that generated its identity.
  */
 export async function listOf(
   { waypost, self, links }: FeatureHost,
-  members: MemberList,
+  { members, validators }: Membership,
   others: readonly Endpoint[],
   ledger?: Ledger,
 ) {
@@ -53,13 +90,31 @@ export async function listOf(
     const deviceId = links.isEdgeClosed ? await usersOf(waypost).lastDeviceOf(peer) : undefined
     return deviceId === undefined ? ORIGINAL_DEVICE : nameOf(deviceId)
   }
-  const value = sortPeers((await idsOf(waypost, members)).map(([id]) => id))
-  return {
-    value,
-    devices: await Promise.all(
-      value.map((peer) => ledger?.deviceOf(peer) ?? present.get(peer) ?? ofAbsent(peer)),
-    ),
+  const sortedIds = async (list: MemberList) =>
+    sortPeers((await idsOf(waypost, list)).map(([id]) => id))
+
+  const value = await sortedIds(members)
+  const named = validators ? await sortedIds(validators) : remainingValidators(value, ledger)
+  if (named?.length === 0 || named?.some((peer) => !value.includes(peer))) {
+    throw new RangeError('the validators must be one or more of the members')
   }
+
+  const voters = named ?? value
+  checkVoterCount(voters)
+  const devices = await Promise.all(
+    voters.map((peer) => ledger?.deviceOf(peer) ?? present.get(peer) ?? ofAbsent(peer)),
+  )
+  return { value, validators: named ?? [], devices }
+}
+
+/**
+ * Returns the validators who stay members, or undefined if no list of validators is in force.
+ * Adding a member must not hand out a vote by accident.
+ */
+function remainingValidators(members: readonly string[], ledger?: Ledger): string[] | undefined {
+  return ledger?.epoch.namesValidators
+    ? ledger.epoch.validators.filter((peer) => members.includes(peer))
+    : undefined
 }
 
 /**

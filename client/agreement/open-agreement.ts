@@ -9,7 +9,7 @@ import {
   idBytes,
   type Welcome,
 } from '../../protocol/agreement/crypto/wire.ts'
-import type { Ledger } from '../../protocol/agreement/ledger.ts'
+import { Epoch, type Ledger } from '../../protocol/agreement/ledger.ts'
 import { AGREEMENT_PING_MS } from '../../protocol/agreement/limits.ts'
 import { agreementObjectName, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import { EDGE, type Vertex } from '../../protocol/agreement/types.ts'
@@ -34,7 +34,7 @@ import {
 } from '../core/index.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision, Proposal } from './api.ts'
 import { Member, type Report } from './member.ts'
-import { checkMembers, idsOf, isThisDevice, listOf } from './members.ts'
+import { areExactly, checkMembership, isThisDevice, listOf } from './members.ts'
 import {
   type Content,
   checkProposal,
@@ -135,15 +135,11 @@ export class OpenAgreement {
     const present = new Set<string>(
       [...reached, ...(member.canVote ? [this.#host.self] : [])].map(({ id }) => id),
     )
-    member.missing = epoch.members.filter(
+    member.missing = epoch.validators.filter(
       (peer) => !present.has(peer) && peer !== member.machine.ledger.edge,
     )
-    const hasQuorum =
-      [...present].filter((peer) => epoch.has(peer)).length >= epoch.quorum &&
-      [...present].filter((peer) => member.signers.has(peer)).length >=
-        epoch.signaturesFor('commit')
-    const isCutOff = epoch.isLarge && !this.#isConnected
-    const error = isCutOff || !hasQuorum ? haltedError(member, isCutOff) : undefined
+    const hasQuorum = [...present].filter((peer) => epoch.isValidator(peer)).length >= epoch.quorum
+    const error = hasQuorum ? undefined : haltedError(member)
     this.#resource.setState(
       this.#isConnected ? 'connected' : 'reconnecting',
       error?.message === this.#resource.error?.message ? this.#resource.error : error,
@@ -215,19 +211,15 @@ export class OpenAgreement {
     )
     const expected = this.#parts?.member.machine.ledger.founding.id ?? this.#options.id
     if (welcome.founding.length === 0 && expected === undefined) {
-      const list = await listOf(
-        this.#host,
-        this.#options.members ?? [self.id],
-        this.#scope.endpoints(),
-      )
-      const [value, devices] = [[welcome.edge, ...list.value], list.devices]
+      const { members = [self.id], validators } = this.#options
+      const list = await listOf(this.#host, { members, validators }, this.#scope.endpoints())
       const draft = {
+        ...list,
         agreement: room,
         timeMs: Date.now(),
         seen: 0,
         key: 'founding',
-        value,
-        devices,
+        value: [welcome.edge, ...list.value],
       }
       const vertex = await signVertex(suite.hash, self.key, draft)
       return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
@@ -258,22 +250,28 @@ export class OpenAgreement {
       'unverified',
       `the edge has ${found} agreement for '${this.#scope.name}'`,
       {
-        hint: 'Check `id` and `members`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
+        hint: 'Check `id`, `members` and `validators`. If they are correct, a stranger founded the agreement first, it was deleted, or the edge is misbehaving.',
       },
     )
   }
 
   /**
-   * Checks that the agreement was founded with the expected members. If a stranger had founded the
-   * agreement as its only member, that stranger could still forge proofs after adding the expected
-   * members.
+   * Checks that the agreement was founded with the expected members and validators. If a stranger
+   * had founded it as its only validator, that stranger could still forge proofs after adding the
+   * expected ones.
    */
-  async #hasFirstMembers({ value }: Vertex, { members }: AgreementOptions): Promise<boolean> {
-    if (members === undefined) return true
-    const first = (value as string[]).slice(1)
-    const expected = await idsOf(this.#host.waypost, members)
-    const found = new Set(expected.map((ids) => ids.find((id) => first.includes(id))))
-    return !found.has(undefined) && found.size === first.length
+  async #hasFirstMembers(founding: Vertex, options: AgreementOptions): Promise<boolean> {
+    const { members, validators } = options
+    if (members === undefined) {
+      return true
+    }
+
+    const { waypost } = this.#host
+    const first = new Epoch(founding)
+    return (
+      (await areExactly(waypost, members, first.members)) &&
+      areExactly(waypost, validators ?? members, first.validators)
+    )
   }
 
   #begin(founding: Vertex): { member: Member; proposals: Proposals } {
@@ -345,12 +343,13 @@ export class OpenAgreement {
   access() {
     const { member, proposals } = this.#parts as { member: Member; proposals: Proposals }
     const { ledger, decisions } = member.machine
-    const isMember = (peer: string) => ledger.epoch.has(peer) && !ledger.isBanned(peer)
+    const isMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
     return {
       ...this.#scope,
       waypost: this.#host.waypost,
       id: ledger.founding.id,
       members: () => ledger.epoch.members.filter(isMember),
+      validators: () => ledger.epoch.validators.filter(isMember),
       /** The other endpoints of those members that are in the room and may send. */
       peers: () => this.#voters.filter(({ id }) => isMember(id)),
       isVoting: () => member.isVoting,
@@ -395,10 +394,16 @@ export class OpenAgreement {
       this.#scope.requireSend?.()
       return proposals.propose(content, callOptions)
     }
+    const withoutEdge = (peers: readonly string[]) =>
+      peers.filter((peer) => !ledger.isOfNetwork || peer !== ledger.edge)
+
     return {
       id: ledger.founding.id,
       get members() {
-        return ledger.epoch.members.filter((peer) => !ledger.isOfNetwork || peer !== ledger.edge)
+        return withoutEdge(ledger.epoch.members)
+      },
+      get validators() {
+        return withoutEdge(ledger.epoch.validators)
       },
       get missing() {
         return member.missing
@@ -410,11 +415,14 @@ export class OpenAgreement {
         checkProposal(key, value)
         return propose('propose', { key, value }, callOptions)
       },
-      updateMembers: async (members, callOptions) => {
-        checkMembers('updateMembers', members)
+      updateMembers: async (members, updateOptions = {}) => {
+        checkOptions('updateMembers', updateOptions, ['validators', 'timeoutMs', 'signal'])
+        const { validators, ...callOptions } = updateOptions
+        checkMembership('updateMembers', { members, validators })
+
         // A list that is decided during the lookups must count as a conflict.
         const seen = ledger.number - 1
-        const list = await listOf(this.#host, members, this.#scope.endpoints(), ledger)
+        const list = await listOf(this.#host, { members, validators }, this.#scope.endpoints(), ledger)
         return propose('updateMembers', { key: 'members', seen, ...list }, callOptions) as Promise<
           Decision<string[]>
         >
@@ -429,22 +437,22 @@ export class OpenAgreement {
   }
 }
 
-function haltedError({ missing, machine }: Member, isCutOff: boolean): WaypostError {
+function haltedError({ missing, machine }: Member): WaypostError {
   const away =
     missing.length > 0 ? `these members are missing: ${namesOf(missing)}` : 'it has no members yet'
   const hint = missing.includes(machine.self)
     ? "This member's vote is on another device. Open the agreement there, or call `moveVoteHere()` while enough others are online."
-    : 'Voting resumes when more than two thirds of the members are back.'
+    : 'Voting resumes when more than two thirds of the validators are back.'
   return new WaypostError(
     'too-few-peers',
-    `the agreement has halted, because ${isCutOff ? 'the edge is unreachable' : away}`,
+    `the agreement has halted, because ${away}`,
     { hint },
   )
 }
 
 function fullError(): WaypostError {
   const hint =
-    'Raise AGREEMENT_BYTES_MAX at the edge. Until then, only agreements of up to 64 members can keep deciding.'
+    'Raise AGREEMENT_BYTES_MAX at the edge. Until then, the validators decide over their own links.'
   return new WaypostError(
     'too-large',
     'the edge has reached its storage limit for this agreement',

@@ -15,7 +15,7 @@ import {
   withdrawalKey,
 } from '../../protocol/agreement/ledger.ts'
 import {
-  openProposalsMax,
+  OPEN_PROPOSALS_MAX,
   RULE_VALUE_BYTES_MAX,
   VALUE_BYTES_MAX,
 } from '../../protocol/agreement/limits.ts'
@@ -108,8 +108,8 @@ function errorOf(objection: Objection | undefined, key: string): Error {
     return new TypeError(
       `propose: invalid value for '${key}'; \`owner\` takes a peer id or null, \`ban/…\` takes true or false, and \`role/<peer id>\` takes a short string or null`,
     )
-  if (objection === 'not-a-member')
-    return refused('only members may propose', 'Ask a member to call `updateMembers`.')
+  if (objection === 'not-a-validator')
+    return refused('only members that vote may propose', 'Ask a validator to call `updateMembers`. Members that are not validators can append to a DAG.')
   if (objection === 'restricted')
     return refused(
       `this peer may not propose '${key}'`,
@@ -172,7 +172,7 @@ export class Proposals {
     const { ledger } = this.#member.machine
     if (this.#namesSupernodes(key) && !isPeerList(value))
       throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
-    if (this.#count >= openProposalsMax(ledger.epoch.members.length))
+    if (this.#count >= OPEN_PROPOSALS_MAX)
       throw new WaypostError('queue-full', `this peer already has ${this.#count} open proposals`, {
         hint: 'Wait for them to be decided before proposing more.',
       })
@@ -261,12 +261,10 @@ export class Proposals {
   }
 
   #unfinished(code: 'rejected' | 'timeout', vertex: Vertex): WaypostError {
-    const { machine, missing: away } = this.#member
+    const { machine } = this.#member
     const tally = machine.tallyOf(vertex)
-    if (machine.ledger.epoch.isLarge)
-      tally.missing = tally.missing.filter((peer) => away.includes(peer))
     const silent = tally.missing.length > 0 ? `, with no answer from ${namesOf(tally.missing)}` : ''
-    const count = `${tally.no.length} of ${machine.ledger.epoch.members.length} members`
+    const count = `${tally.no.length} of ${machine.ledger.epoch.validators.length} members`
     const error =
       code === 'rejected'
         ? new WaypostError(code, `the proposal for '${vertex.key}' was rejected by ${count}`, {

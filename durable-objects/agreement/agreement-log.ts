@@ -34,7 +34,7 @@ import { BUSY, SocketObject, type SocketSettings, type Upgrade } from '../core/s
 import { deleteEverything, markStored } from '../core/storage-events.ts'
 import { Outbox } from './outbox.ts'
 import { type BanChanges, userIdOf } from './room-bans.ts'
-import { type Peers, StoredLog } from './stored-log.ts'
+import { StoredLog } from './stored-log.ts'
 
 /**
  * The rate limit on the bytes that a client sends or requests on one socket. A socket that exceeds
@@ -89,7 +89,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
    * Broadcasts are held until the current task ends, so that the room starts enforcing a ban before
    * the members learn of that ban.
    */
-  readonly #broadcasts: [frame: Uint8Array, to: Peers | undefined][] = []
+  readonly #broadcasts: Uint8Array[] = []
   readonly #budget = new Budget(this.env, Date.now)
   #log: StoredLog | undefined
   readonly #queue = new SerialQueue()
@@ -108,7 +108,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       if (this.#isBanned(attachment)) return { code: 'not-allowed', retryAfterMs: 0 }
       this.#closeSurplusSockets(caller.peer)
       if (!this.sockets.admits(upgrade.caller)) return BUSY
-      if (this.sockets.all.size >= AGREEMENT_SOCKETS_MAX && !log.ledger?.epoch.has(caller.peer))
+      if (this.sockets.all.size >= AGREEMENT_SOCKETS_MAX && !log.ledger?.epoch.isMember(caller.peer))
         return BUSY
       this.sockets.add(upgrade, attachment)
       this.#welcome(upgrade.socket, log, pass)
@@ -163,7 +163,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
     return this.#queue.run(async () => {
       try {
         const result = await task(this.#log ?? (await this.#open()))
-        for (const [frame, to] of this.#broadcasts.splice(0)) this.#broadcast(frame, to)
+        for (const frame of this.#broadcasts.splice(0)) {
+this.#outbox.add(frame, [...this.sockets.all.keys()])
+}
         return result
       } catch (error) {
         // After a failure, the in-memory state may differ from storage, so the next task reloads
@@ -181,7 +183,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       name: this.#name,
       budget: this.#budget,
       bytesMax: this.#settings.AGREEMENT_BYTES_MAX,
-      send: (frame, to) => this.#broadcasts.push([frame, to]),
+      send: (frame) => this.#broadcasts.push(frame),
       decided: (vertex) => this.#decided(vertex),
     })
     if (this.#isOfNetwork && this.#log.ledger === undefined) await this.#log.foundNetwork()
@@ -289,12 +291,5 @@ export class AgreementLog extends SocketObject<LogSettings> {
   #welcome(socket: WebSocket, { edge, ledger }: StoredLog, pass: string): void {
     const founding = ledger?.founding.bytes ?? NO_BYTES
     this.sockets.send(socket, encode(EDGE_FRAME, { kind: 'welcome', edge, pass, founding }))
-  }
-
-  #broadcast(frame: Uint8Array, to: Peers | undefined): void {
-    const sockets = [...this.sockets.all].flatMap(([socket, { peer }]) =>
-      !to || to.has(peer) ? socket : [],
-    )
-    this.#outbox.add(frame, sockets)
   }
 }

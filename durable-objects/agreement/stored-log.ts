@@ -8,7 +8,6 @@ import {
   isSignedFor,
   roomHash,
   signBallot,
-  signersOf,
   signVertex,
 } from '../../protocol/agreement/crypto/signatures.ts'
 import {
@@ -20,7 +19,6 @@ import {
 import { type Entries, type Entry, Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
 import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
 import {
-  isForSigners,
   type LogEffect,
   LogMachine,
   type OfferRecord,
@@ -37,16 +35,14 @@ import { suite } from '../core/native-suite.ts'
 /** The edge adds decisions to a `sync` response until the response reaches this size. */
 const SYNC_BYTES = 512 * KIB
 
-export type Peers = Pick<Epoch, 'has'>
-
 export interface LogOwner {
   readonly kv: SyncKvStorage
   /** The object's name, made of the network and the room. */
   readonly name: string
   readonly bytesMax: number
   readonly budget: Budget
-  /** Sends a frame to the peers in `to`, or to all peers if `to` is omitted. */
-  send(frame: Uint8Array, to?: Peers): void
+  /** Sends a frame to all peers. */
+  send(frame: Uint8Array): void
   decided(vertex: Vertex): void
 }
 
@@ -72,11 +68,6 @@ export class StoredLog {
   readonly #owner: LogOwner
   readonly #key: SigningKey
   #machine: LogMachine | undefined
-  /**
-   * The stored lock, encoded as a frame. The same frame is sent to every member that requests the
-   * lock.
-   */
-  #lockFrame: Uint8Array | undefined
 
   static exists(kv: SyncKvStorage): boolean {
     return kv.get('seed') !== undefined
@@ -182,10 +173,10 @@ export class StoredLog {
    * Resolves to one page of the checkpoint. If there are more pages, the trailing `head` message
    * prompts the peer to request the next one.
    */
-  async #checkpointFrom(first: number, isSigner: boolean): Promise<readonly Uint8Array[]> {
+  async #checkpointFrom(first: number): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner
     const last = kv.get<Entry>('entry/members')?.number ?? 0
-    if (first > last) return this.#since(first, isSigner)
+    if (first > last) return this.#since(first)
     const range = { start: newestRow(first), end: newestRow(last + 1), limit: CHECKPOINT_PAGE }
     const messages: Uint8Array[] = []
     const rows = [...kv.list<Newest>(range)]
@@ -199,7 +190,7 @@ export class StoredLog {
       messages.push(bytes)
     }
     const isComplete = rows.at(-1)?.[1].number === last
-    return [...messages, ...(isComplete ? this.#since(last + 1, isSigner) : [this.#headMessage()])]
+    return [...messages, ...(isComplete ? this.#since(last + 1) : [this.#headMessage()])]
   }
 
   /**
@@ -210,11 +201,10 @@ export class StoredLog {
     const message = await checkMessage(suite, this.ledger as Ledger, bytes)
     if (typeof message === 'string') return message === 'other-number' ? NO_BYTES : undefined
     if (message.kind === 'sync') {
-      const isSigner = (await this.#signers()).has(from)
       return encodeBatch(
         message.takesCheckpoint && this.ledger?.isOfNetwork
-          ? await this.#checkpointFrom(message.number, isSigner)
-          : this.#since(message.number, isSigner),
+          ? await this.#checkpointFrom(message.number)
+          : this.#since(message.number),
       )
     }
     if (message.kind === 'proposal' && message.vertex.proposer !== from) return NO_BYTES
@@ -224,9 +214,7 @@ export class StoredLog {
     const effects = await this.#dispatch(from, message)
     if (cost !== undefined && !effects.some(({ kind }) => kind.startsWith('store')))
       budget.refund(payer, cost)
-    if (!effects.some(({ kind }) => kind === 'sendLock')) return NO_BYTES
-    this.#lockFrame ??= encodeBatch([this.#owner.kv.get<Uint8Array>('lock') as Uint8Array])
-    return this.#lockFrame
+    return NO_BYTES
   }
 
   get #head(): Head {
@@ -238,7 +226,7 @@ export class StoredLog {
     return encodeMessage({ kind: 'head', number, isFull: bytes >= this.#owner.bytesMax })
   }
 
-  #since(first: number, isSigner: boolean): readonly Uint8Array[] {
+  #since(first: number): readonly Uint8Array[] {
     const { ledger, current } = this.#machine as LogMachine
     const messages: Uint8Array[] = []
     let number = Math.max(1, first)
@@ -248,13 +236,8 @@ export class StoredLog {
       bytes += decision.length
     }
     const rest =
-      number === ledger.number ? current.filter((each) => isSigner || !isForSigners(each)) : []
+      number === ledger.number ? current : []
     return [...messages, ...rest.map(encodeMessage), this.#headMessage()]
-  }
-
-  #signers(): Promise<Peers> {
-    const { epoch, number } = this.ledger as Ledger
-    return signersOf(suite.hash, epoch, number)
   }
 
   async #load(): Promise<void> {
@@ -291,16 +274,14 @@ export class StoredLog {
 
   async #dispatch(from: string, message: Message): Promise<readonly LogEffect[]> {
     if (this.#isFull) return []
-    const signers = await this.#signers()
     const effects = (this.#machine as LogMachine).receive(
       { kind: 'message', from, message },
-      Date.now(),
     )
     for (const effect of effects) {
       // A vote is always the last effect, so this `await` never splits one input's writes across
       // transactions.
       if (effect.kind === 'vote') await this.#dispatch(this.edge, await this.#sign(effect.ballot))
-      else if (effect.kind !== 'sendLock') this.#perform(effect, signers)
+      else this.#perform(effect)
     }
     return effects
   }
@@ -309,16 +290,11 @@ export class StoredLog {
     return this.#head.bytes >= this.#owner.bytesMax
   }
 
-  #perform(effect: Exclude<LogEffect, { kind: 'vote' | 'sendLock' }>, signers: Peers): void {
+  #perform(effect: Exclude<LogEffect, { kind: 'vote' }>): void {
     const { kv } = this.#owner
     switch (effect.kind) {
       case 'broadcast':
-        return this.#owner.send(
-          encodeBatch([encodeMessage(effect.message)]),
-          isForSigners(effect.message) ? signers : undefined,
-        )
-      case 'storeLock':
-        return kv.put('lock', encodeMessage(effect.certificate).slice())
+        return this.#owner.send(encodeBatch([encodeMessage(effect.message)]))
       case 'storeProposal':
         return kv.put(`open/${effect.vertex.id}`, effect.vertex)
       case 'deleteProposal':
@@ -337,8 +313,6 @@ export class StoredLog {
     kv.put(`decision/${number}`, bytes)
     kv.put('head', { number: number + 1, bytes: this.#head.bytes + bytes.length })
     if (vertex.key === 'members') kv.put('epoch', vertex)
-    kv.delete('lock')
-    this.#lockFrame = undefined
     if (this.#isFull) this.#owner.send(encodeBatch([this.#headMessage()]))
     this.#owner.decided(vertex)
   }

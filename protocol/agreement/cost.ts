@@ -19,8 +19,8 @@ const cost = (rows: number, bytes: number): Cost => ({
  */
 export const NEW_AGREEMENT_COST = cost(8, 24_576)
 /**
- * Rows budgeted per decision. They cover writing and deleting the proposal, its offers and its
- * lock. They also cover the decision, the key's entry and index, the current decision number and a
+ * Rows budgeted per decision. They cover writing and deleting the proposal and its offer.
+ * They also cover the decision, the key's entry and index, the current decision number and a
  * possible ban.
  */
 const DECISION_ROWS = 16
@@ -33,11 +33,10 @@ export function costOfMessage(message: Message, length: number, epoch: Epoch): C
   // The size counts twice, because the value is stored both in the decision and in the entry for
   // its key.
   if (message.kind === 'proposal')
-    return cost(DECISION_ROWS, 2 * length + epoch.signaturesFor('commit') * SIZES.signature)
+    return cost(DECISION_ROWS, 2 * length + epoch.quorum * SIZES.signature)
   if (message.kind === 'certificate' && message.phase === 'commit')
     return cost(DECISION_ROWS, 2 * length)
-  // In a large agreement, a member's status can make the edge store another offer.
-  return message.kind === 'status' && epoch.isLarge ? cost(1, 0) : undefined
+  return undefined
 }
 
 export const costOfFounding = (length: number) => cost(1, length)

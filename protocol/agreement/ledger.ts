@@ -8,7 +8,7 @@
 // - `withdrawn/<member>/<vertex>` closes one of the member's proposals for good.
 
 import { isPeerId } from '../core/identity/peer-id.ts'
-import { openProposalsMax, SIGNERS_MAX, TWO_PHASE_MEMBERS_MAX } from './limits.ts'
+import { OPEN_PROPOSALS_MAX } from './limits.ts'
 import type { Certificate, Phase, Vertex, Vote } from './types.ts'
 
 /**
@@ -27,7 +27,7 @@ export class Approvals {
     this.#ofMember.set(member, approved)
   }
 
-  /** Returns the open vertices that over two thirds of the members approve. */
+  /** Returns the open vertices that over two thirds of the validators approve. */
   candidates({ open, epoch }: Ledger): readonly Vertex[] {
     const needed = epoch.quorum
     if (this.#ofMember.size < needed) return []
@@ -51,7 +51,7 @@ export class Tally {
     const all = this.#votes.get(phase) ?? new Map<string, Vote>()
     if (all.has(vote.signer)) return undefined
     this.#votes.set(phase, all.set(vote.signer, vote))
-    const needed = epoch.signaturesFor(phase)
+    const needed = phase === 'offer' ? 1 : epoch.quorum
     if (all.size < needed) return undefined
     const votes = [...all.values()].filter((each) => each.vertex === vertex.id)
     return votes.length === needed
@@ -72,44 +72,39 @@ export class Epoch {
   readonly id: string
   /** Sorted by peer id. */
   readonly members: readonly string[]
+  /** The members who propose and vote, sorted by peer id. The others can only append to DAGs. */
+  readonly validators: readonly string[]
+  /** False if the list names no validators, so that every member is one. */
+  readonly namesValidators: boolean
   /** The newest decision that the proposer of the member list had seen. */
   readonly seen: number
-  /** Maps each member to the device that held its vote after the decision `seen`. */
+  /** Maps each validator to the device that held its vote after the decision `seen`. */
   readonly devices: ReadonlyMap<string, string>
+  readonly #members: ReadonlySet<string>
 
-  constructor({
-    id,
-    key,
-    value,
-    devices,
-    seen,
-  }: Pick<Vertex, 'id' | 'key' | 'value' | 'devices' | 'seen'>) {
+  constructor({ id, key, value, validators = [], devices = [], seen }: Vertex) {
     this.id = id
     this.seen = seen
     this.members = (value as string[]).slice(key === 'founding' ? 1 : 0)
-    this.devices = new Map(this.members.map((peer, at) => [peer, devices?.[at] ?? ORIGINAL_DEVICE]))
+    this.#members = new Set(this.members)
+    this.namesValidators = validators.length > 0
+    this.validators = this.namesValidators ? validators : this.members
+    this.devices = new Map(
+      this.validators.map((peer, at) => [peer, devices[at] ?? ORIGINAL_DEVICE]),
+    )
   }
 
-  has(peer: string): boolean {
+  isMember(peer: string): boolean {
+    return this.#members.has(peer)
+  }
+
+  isValidator(peer: string): boolean {
     return this.devices.has(peer)
   }
 
-  get isLarge(): boolean {
-    return this.members.length > TWO_PHASE_MEMBERS_MAX
-  }
-
-  /** The number of votes that a quorum needs, which is just over two thirds of the members. */
+  /** The number of votes that a quorum needs, which is just over two thirds of the validators. */
   get quorum(): number {
-    return quorumOf(this.members.length)
-  }
-
-  /**
-   * Returns how many signatures a certificate needs. Commits need fewer in a large agreement,
-   * because only the randomly selected signers commit.
-   */
-  signaturesFor(phase: Phase): number {
-    if (phase === 'offer') return 1
-    return phase === 'commit' ? Math.min(this.quorum, quorumOf(SIGNERS_MAX)) : this.quorum
+    return quorumOf(this.validators.length)
   }
 }
 
@@ -138,7 +133,7 @@ export interface Entries {
 export type Objection =
   | 'conflict'
   | 'unknown-past'
-  | 'not-a-member'
+  | 'not-a-validator'
   | 'restricted'
   | 'invalid'
   | 'withdrawn'
@@ -187,15 +182,15 @@ export class Ledger {
   }
 
   /**
-   * Returns the one device that may sign the member's votes on the current decision, or undefined
-   * for a non-member. The devices of an identity share its key but not their voting records, so two
+   * Returns the one device that may sign a validator's votes on the current decision, or undefined
+   * for any other peer. The devices of an identity share its key but not their voting records, so two
    * of them could sign conflicting votes. The answer depends only on earlier decisions, so all
    * devices agree on it without communicating.
    */
   deviceOf(peer: string): string | undefined {
     const moved = this.#entries.get(`device/${peer}`)
     const isNewer = moved !== undefined && moved.number > this.epoch.seen
-    return isNewer && this.epoch.has(peer) ? (moved.value as string) : this.epoch.devices.get(peer)
+    return isNewer && this.epoch.isValidator(peer) ? (moved.value as string) : this.epoch.devices.get(peer)
   }
 
   /** Returns the reason why the vertex may not be decided now, or undefined if it may. */
@@ -219,7 +214,7 @@ export class Ledger {
       return proposer === this.edge && this.#isSmallChange(value as string[])
         ? undefined
         : 'restricted'
-    if (!this.epoch.has(proposer) || this.isBanned(proposer)) return 'not-a-member'
+    if (!this.epoch.isValidator(proposer) || this.isBanned(proposer)) return 'not-a-validator'
     if (key !== 'members' && !key.startsWith('ban/') && !key.startsWith('role/')) return undefined
     const owner = this.#value('owner') ?? proposer
     return owner === proposer || this.#value(`role/${proposer}`) === 'moderator'
@@ -236,13 +231,12 @@ export class Ledger {
   add(vertex: Vertex, protectedId?: string): Vertex | undefined {
     if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) return undefined
     this.open.set(vertex.id, vertex)
-    const limit = openProposalsMax(this.epoch.members.length)
-    if (this.open.size <= limit) return undefined
+    if (this.open.size <= OPEN_PROPOSALS_MAX) return undefined
     const own = [...this.open.values()].filter(
       ({ proposer, key }) =>
         proposer === vertex.proposer && isHousekeeping(key) === isHousekeeping(vertex.key),
     )
-    if (own.length <= limit) return undefined
+    if (own.length <= OPEN_PROPOSALS_MAX) return undefined
     const [oldest = vertex] = own
       .filter(({ id }) => id !== protectedId)
       .sort((a, b) => a.timeMs - b.timeMs)
@@ -271,7 +265,7 @@ export class Ledger {
 
   #isSmallChange(next: readonly string[]): boolean {
     const { members } = this.epoch
-    const remaining = next.filter((peer) => this.epoch.has(peer)).length
+    const remaining = next.filter((peer) => this.epoch.isValidator(peer)).length
     return (
       this.number === 1 ||
       members.length + next.length - 2 * remaining <= changesMax(members.length)

@@ -8,15 +8,10 @@ import { KIB, MIB } from '../core/base/units.ts'
  */
 export const MEMBERS_MAX = 500
 /**
- * Agreements of up to this size vote in two phases, and can continue without the edge. Larger ones
- * vote in three phases.
+ * Maximum number of members that vote. A certificate holds the signatures of over two thirds of
+ * them, which is 226 kB at this size, and every peer downloads it.
  */
-export const TWO_PHASE_MEMBERS_MAX = 64
-/**
- * Number of signers that are randomly selected for each decision of a large agreement. The
- * resulting certificate is 353 kB.
- */
-export const SIGNERS_MAX = 100
+export const VALIDATORS_MAX = 64
 
 export const VALUE_BYTES_MAX = 16 * KIB
 /**
@@ -24,12 +19,8 @@ export const VALUE_BYTES_MAX = 16 * KIB
  * form, which can be 200 times larger.
  */
 export const RULE_VALUE_BYTES_MAX = 128
-/**
- * Returns the maximum number of open proposals per member. A further proposal replaces that
- * member's oldest.
- */
-export const openProposalsMax = (members: number): number =>
-  members > TWO_PHASE_MEMBERS_MAX ? 2 : 8
+/** Maximum number of open proposals per validator. A further proposal replaces its oldest. */
+export const OPEN_PROPOSALS_MAX = 8
 
 /**
  * How long members wait for the leader of a round. This is enough for many round trips, but is

@@ -1,18 +1,13 @@
 // Chooses the members that the edge proposes for a network's agreement.
 
 import { changesMax } from './ledger.ts'
-import { TWO_PHASE_MEMBERS_MAX } from './limits.ts'
+import { VALIDATORS_MAX } from './limits.ts'
 
 /**
  * Minimum size of a network's first member list. Four is the smallest group that can tolerate one
  * malicious member.
  */
 const NETWORK_MEMBERS_MIN = 4
-/**
- * Maximum number of members in a network's agreement. The limit is low because the edge stores
- * every new member list, and because only small agreements can continue without the edge.
- */
-const NETWORK_MEMBERS_MAX = TWO_PHASE_MEMBERS_MAX
 /**
  * Maximum number of network members from one IP address block, unless tokens identify their users.
  */
@@ -46,7 +41,7 @@ export function nextMembers(
     const { peer, userId, block } = applicant
     const group = userId === undefined ? `block/${block || peer}` : `user/${userId}`
     const count = counts.get(group) ?? 0
-    if (wanted.has(peer) || wanted.size === NETWORK_MEMBERS_MAX) continue
+    if (wanted.has(peer) || wanted.size === VALIDATORS_MAX) continue
     if (count < (userId === undefined ? BLOCK_MEMBERS_MAX : 1)) wanted.add(peer)
     counts.set(group, count + 1)
   }

@@ -18,15 +18,14 @@ export interface Vertex {
    * CBOR-encoded.
    */
   readonly value: unknown
-  /**
-   * In a list of members, the device that votes for each member, in the order of the list. See
-   * `Ledger.deviceOf`.
-   */
+  /** In a list of members, those who vote. If it is empty, they all do. */
+  readonly validators?: readonly string[]
+  /** In a list of members, the device that votes for each validator. See `Ledger.deviceOf`. */
   readonly devices?: readonly string[]
   readonly bytes: Uint8Array
 }
 
-export type Phase = 'offer' | 'prepare' | 'precommit' | 'commit'
+export type Phase = 'offer' | 'prepare' | 'commit'
 
 /** The signed part of a vote. */
 export interface Ballot {
@@ -48,7 +47,7 @@ export interface Vote extends Ballot, Signed {
 
 /**
  * Signatures on one ballot. An offer is signed by the leader, a quorum of `prepare` votes forms a
- * lock, and `commit` votes from over two thirds of the signers make a decision final.
+ * lock, and `commit` votes from over two thirds of the validators make a decision final.
  */
 export interface Certificate extends Omit<Ballot, 'vertex'> {
   readonly kind: 'certificate'
@@ -80,10 +79,7 @@ export type Message =
    */
   | { readonly kind: 'answer'; readonly vertex: string; readonly isApproved: boolean }
 
-/** The round number of the edge's final offer for a decision in a large agreement. */
-export const FINAL_ROUND = 2 ** 31
-
-/** Destinations other than peer ids. `MEMBERS` and `EVERYONE` include the sender. */
+/** Destinations other than peer ids. `VALIDATORS` and `EVERYONE` include the sender. */
 export const EDGE = 'edge'
-export const MEMBERS = 'members'
+export const VALIDATORS = 'validators'
 export const EVERYONE = 'everyone'

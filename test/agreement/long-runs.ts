@@ -10,11 +10,10 @@ import { attacked, type Counts, type Setup, undisturbed } from './simulation/sce
  * fifth of the members are hostile.
  */
 const SIZES = [
-  [400, 0.01],
   [60, 0.0005],
   [20, 0.0045],
   [10, 0.035],
-  [5, 0.95],
+  [5, 0.96],
 ] as const
 const SLICES = 100
 
@@ -48,7 +47,7 @@ const safety: LongRun = {
       )
     }
     const counts = Object.entries(sums).map(([name, sum]) => [name, JSON.stringify(sum)])
-    const doubles = total('forks') + total('twoPrecommitted')
+    const doubles = total('forks')
     const faults = doubles === 0 ? [] : [`${doubles} decisions have two conflicting certificates`]
     return { faults, counts: Object.fromEntries(counts) }
   },
@@ -107,8 +106,7 @@ const verifiers: LongRun = {
     for (const [members, share] of [
       [4, 0.8],
       [16, 0.15],
-      [64, 0.025],
-      [400, 0.025],
+      [64, 0.05],
     ] as const)
       for (const { proof, id } of await simulatedProofs(members, Math.ceil(size * share), seed)) {
         const bytes =
@@ -132,19 +130,13 @@ export const runs: LongRuns = {
   verifiers,
   /** The size is the number of members. */
   'real-edge': {
-    size: 400,
+    size: 64,
     run: async (size, options) => (await import('./real-edge.ts')).onRealEdge(size, options),
   },
-  fifth: attacks(100, { members: 400, hostile: 80 }, false),
-  'fifth-bad-draw': attacks(100, { members: 400, hostile: 80, hostileSigners: 45 }, false),
-  'below-third': attacks(100, { members: 400, hostile: 133 }, false),
-  third: attacks(100, { members: 400, hostile: 134 }, true),
   'below-third-of-64': attacks(100, { members: 64, hostile: 21 }, false),
   'third-of-64': attacks(100, { members: 64, hostile: 22 }, true),
-  'tenth-disagrees': attacks(50, { members: 400, hostile: 40, tactics: ['disagree'] }, false),
-  'fifth-disagrees': attacks(50, { members: 400, hostile: 80, tactics: ['disagree'] }, false),
+  'fifth-disagrees': attacks(50, { members: 60, hostile: 12, tactics: ['disagree'] }, false),
   'speed-4': speed(1_000, 4),
   'speed-16': speed(1_000, 16),
   'speed-64': speed(300, 64),
-  'speed-400': speed(100, 400),
 }

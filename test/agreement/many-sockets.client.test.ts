@@ -11,7 +11,7 @@ import {
   AGREEMENT_PING_MS,
   AGREEMENT_UNREAD_MAX,
   PEER_SOCKETS_MAX,
-  SIGNERS_MAX,
+  VALIDATORS_MAX,
 } from '../../protocol/agreement/limits.ts'
 import { tryDecode } from '../../protocol/core/base/basic-codecs.ts'
 import { roomObjectName } from '../../protocol/core/base/names.ts'
@@ -22,7 +22,7 @@ import { certify, realId, realVertex } from './signed-history.ts'
 const SOCKETS = 400
 const SLOWLY = { timeout: 60_000 }
 
-it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
+it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
   timeout: 180_000,
 }, async () => {
   const edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'hall' } })
@@ -58,7 +58,7 @@ it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
   while (sockets.length < SOCKETS) await open()
 
   const members = sortPeers(
-    await Promise.all(Array.from({ length: SIGNERS_MAX }, (_, at) => realId(`${at}`))),
+    await Promise.all(Array.from({ length: VALIDATORS_MAX }, (_, at) => realId(`${at}`))),
   )
   const agreement = await roomHash(suite.hash, roomObjectName(network, 'hall'))
   const draft = {
@@ -78,9 +78,9 @@ it('sends a certificate of 352 kB to 400 sockets without closing any of them', {
   })
   const header = { phase: 'commit', number: 1, round: 0 } as const
   const certificate = encodeMessage(
-    await certify(epoch, header, vertex, members.slice(0, epoch.signaturesFor('commit'))),
+    await certify(epoch, header, vertex, members.slice(0, epoch.quorum)),
   )
-  expect(SOCKETS * certificate.length).toBeGreaterThan(2 * AGREEMENT_UNREAD_MAX)
+  expect(SOCKETS * certificate.length).toBeGreaterThan(AGREEMENT_UNREAD_MAX)
   sockets[0]?.send(encodeMessage({ kind: 'proposal', vertex: founding }))
   sockets[0]?.send(certificate)
 

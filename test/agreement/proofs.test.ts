@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { expect, it } from 'vitest'
 import { Proposals } from '../../client/agreement/proposals.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
-import { checkMessage, signersOf } from '../../protocol/agreement/crypto/signatures.ts'
+import { checkMessage } from '../../protocol/agreement/crypto/signatures.ts'
 import {
   decodeMessage,
   encodeMessage,
@@ -13,7 +13,7 @@ import {
   isSync,
 } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch, Ledger } from '../../protocol/agreement/ledger.ts'
-import { MEMBERS_MAX } from '../../protocol/agreement/limits.ts'
+import { VALIDATORS_MAX } from '../../protocol/agreement/limits.ts'
 import type { Message, Signed } from '../../protocol/agreement/types.ts'
 import { Random } from '../sim/random.ts'
 import {
@@ -52,7 +52,7 @@ it('keeps the independent verifier within 120 lines and free of imports', () => 
 
 it.each([
   [5, 12],
-  [110, 1],
+  [60, 1],
 ])(
   'both verifiers accept the proofs from %i simulated members, and reject them when one bit is flipped',
   async (members, decisions) => {
@@ -107,11 +107,11 @@ it.each([
   expect(await verdictOn(encodeProof(founding, [await forge()]), founding.id)).toBe('invalid')
 })
 
-it('refuses to decode a certificate with more votes than an agreement can have members', async () => {
+it('refuses to decode a certificate with more votes than an agreement can have validators', async () => {
   const withVotes = (count: number) =>
     decodeMessage(suite.hash, encodeMessage({ ...valid, votes: Array(count).fill(valid.votes[0]) }))
-  await expect(withVotes(MEMBERS_MAX)).resolves.toMatchObject({ kind: 'certificate' })
-  await expect(withVotes(MEMBERS_MAX + 1)).rejects.toMatchObject({ name: 'WireError' })
+  await expect(withVotes(VALIDATORS_MAX)).resolves.toMatchObject({ kind: 'certificate' })
+  await expect(withVotes(VALIDATORS_MAX + 1)).rejects.toMatchObject({ name: 'WireError' })
 })
 
 it('requires a proof to start at the expected founding decision and to contain a certificate', async () => {
@@ -121,40 +121,24 @@ it('requires a proof to start at the expected founding decision and to contain a
   expect(await verdictOn(encodeProof(founding, [valid, valid]), founding.id)).toBe('invalid')
 })
 
-it('accepts only the randomly selected signers when there are more than 100 members', async () => {
-  const large = await realFounding(Array.from({ length: 110 }, (_, at) => `peer ${at}`))
-  const all = new Epoch(large)
-  const drawn = await signersOf(suite.hash, all, 1)
-  const others = all.members.filter((peer) => !drawn.has(peer))
-  expect(others).toHaveLength(10)
-  const signers = [others[0] as string, ...all.members.filter((peer) => drawn.has(peer))].slice(
-    0,
-    67,
-  )
-  const decided = await realVertex(large.id, { ...vertex, proposer: 'peer 0' })
-  expect(
-    await verdictOn(encodeProof(large, [await certify(all, COMMIT, decided, signers)]), large.id),
-  ).toBe('invalid')
+it('counts only the votes of validators', async () => {
+  const listed = await realFounding(['ada', 'bob', 'cy', 'eve'], ['ada', 'bob'])
+  const decided = await realVertex(listed.id, { ...vertex, proposer: 'ada' })
+  const verdictWith = async (signers: string[]) => {
+    const certificate = await certify(new Epoch(listed), COMMIT, decided, signers)
+    return verdictOn(encodeProof(listed, [certificate]), listed.id)
+  }
+
+  expect(await verdictWith([ada, bob])).toBe('valid')
+  expect(await verdictWith([ada, eve])).toBe('invalid')
+  expect(await verdictWith([ada, cy, eve])).toBe('invalid')
 })
 
-it('accepts a certificate with 267 precommits from 400 members, and rejects one with fewer', async () => {
-  const large = await realFounding(Array.from({ length: 400 }, (_, at) => `peer ${at}`))
-  const ledger = new Ledger(large)
-  const decided = await realVertex(large.id, { ...vertex, proposer: 'peer 0' })
-  const whole = await certify(
-    ledger.epoch,
-    { ...COMMIT, phase: 'precommit' },
-    decided,
-    ledger.epoch.members.slice(0, 267),
-  )
-  const check = (count: number) =>
-    checkMessage(suite, ledger, encodeMessage({ ...whole, votes: whole.votes.slice(0, count) }))
-  expect(await check(267)).toMatchObject({ phase: 'precommit', votes: { length: 267 } })
-  expect([await check(266), await check(255), await check(67)]).toEqual([
-    'forged',
-    'forged',
-    'forged',
-  ])
+it('refuses to decode a list with too many voters, or with a validator that is not a member', async () => {
+  const crowd = Array.from({ length: VALIDATORS_MAX + 1 }, (_, at) => `peer ${at}`)
+  await expect(realFounding(crowd)).rejects.toMatchObject({ name: 'WireError' })
+  await expect(realFounding(crowd, ['eve'])).rejects.toMatchObject({ name: 'WireError' })
+  await expect(realFounding(crowd, ['peer 1'])).resolves.toMatchObject({ key: 'founding' })
 })
 
 it('round-trips every kind of message, and never throws for truncated or modified bytes', async () => {

@@ -3,14 +3,13 @@
 
 import { expect, it } from 'vitest'
 import { Ledger, ORIGINAL_DEVICE, withdrawalKey } from '../../protocol/agreement/ledger.ts'
-import { LogMachine, type OfferRecord } from '../../protocol/agreement/log/machine.ts'
 import type { MemberEffect } from '../../protocol/agreement/member/types.ts'
 import { type Applicant, nextMembers } from '../../protocol/agreement/network-members.ts'
 import { matchesRoom, NETWORK_ROOM } from '../../protocol/agreement/settings.ts'
 import {
   type Certificate,
   EDGE,
-  FINAL_ROUND,
+  type Message,
   type Phase,
   type Vertex,
 } from '../../protocol/agreement/types.ts'
@@ -63,7 +62,7 @@ it('lets only the owner and moderators propose bans, roles and members once a ro
   expect(new Set([...objections(ada), ...objections(bob)])).toEqual(new Set([undefined]))
   expect(new Set(objections(cy))).toEqual(new Set(['restricted']))
   expect(ledger.objection(vertexOf(cy, 'owner', cy, 2))).toBeUndefined()
-  expect(ledger.objection(vertexOf(eve, 'owner', eve, 2))).toBe('not-a-member')
+  expect(ledger.objection(vertexOf(eve, 'owner', eve, 2))).toBe('not-a-validator')
 })
 
 it("drops a member's oldest open proposal when the member makes a ninth, unless that proposal is already being voted on", () => {
@@ -181,7 +180,7 @@ it('remembers a lock across a reload, and refuses a different vertex from a late
   expect(votes()).toEqual([`commit ${first.id}`, `prepare ${first.id}`])
 })
 
-it.each([5, 70])(
+it.each([5, 64])(
   'decides a later proposal ahead of an earlier one that lacks approvals, in an agreement of %i members',
   (members) => {
     const world = new World({ members, hostile: 0 }, new Random(1))
@@ -197,31 +196,10 @@ it.each([5, 70])(
   },
 )
 
-it('precommits only one vertex per decision number in a large agreement, even after a reload', () => {
-  const { world, peer, dispatch, votes, first, second } = isolatedMember(70)
-  dispatch(certificateOf('offer', 0, second))
-  dispatch(certificateOf('offer', FINAL_ROUND, first))
-  world.reload(peer)
-  dispatch(certificateOf('offer', FINAL_ROUND, second))
-  dispatch(certificateOf('prepare', 0, second))
-  expect(votes()).toEqual([`prepare ${second.id}`, `precommit ${first.id}`])
-})
-
-it('precommits an unapproved vertex in a large agreement only if the vertex has a lock', () => {
-  const { world, peer, votes, first, second } = isolatedMember(70)
-  const receive = (message: Certificate) =>
-    world.dispatch(peer, { kind: 'message', from: EDGE, message })
-  receive(certificateOf('offer', FINAL_ROUND, first))
-  receive(certificateOf('prepare', 0, second))
-  expect(votes()).toEqual([])
-  receive(certificateOf('prepare', 0, first))
-  expect(votes()).toEqual([`precommit ${first.id}`])
-})
-
 it('delays other proposals by only one timeout when hostile members falsely approve a proposal', () => {
-  const world = new World({ members: 100, hostile: 20 }, new Random(1))
+  const world = new World({ members: 50, hostile: 10 }, new Random(1))
   const [proposer] = world.honest as [Peer]
-  world.approves = (peer, { key }) => key !== 'false' || world.honest.indexOf(peer) < 50
+  world.approves = (peer, { key }) => key !== 'false' || world.honest.indexOf(peer) < 25
   const times = ['false', 'second', 'third'].map((key) => {
     const [vertex, beganAtMs] = [world.vertex(proposer.id, 0, key, 1), world.queue.nowMs]
     world.dispatch(proposer, { kind: 'propose', vertex })
@@ -246,52 +224,44 @@ it('delays other proposals by only one timeout when hostile members falsely appr
   expect(times[2]).toBeLessThan(1_500)
 })
 
-it('recovers a decision from other members when the edge of a large agreement hides it', () => {
-  const world = new World({ members: 70, hostile: 0 }, new Random(1))
+it('fetches a decision that the edge hides from one of the members that have it', () => {
+  const world = new World({ members: 20, hostile: 0 }, new Random(1))
   const [proposer, victim] = world.peers as [Peer, Peer]
   world.moveTo(victim, 1)
   world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, 'key', 1) })
   world.queue.runs(2_000)
+
+  const certificates: Message[] = []
+  world.sent = (message) => message.kind === 'certificate' && certificates.push(message)
   world.adversary = { receive() {}, signed() {}, intercepts: (from) => from === victim.id }
   world.moveTo(victim, 0)
   world.queue.runs(30_000)
-  expect(victim.machine?.decisions).toHaveLength(0)
-  world.queue.runs(60_000)
+
   expect(victim.machine?.decisions).toHaveLength(1)
+  expect(certificates).toHaveLength(1)
 })
 
-it('accepts proposals only from the edge in a large agreement', () => {
-  const { world, peer, first, second } = isolatedMember(70)
-  world.dispatch(peer, {
-    kind: 'message',
-    from: first.proposer,
-    message: { kind: 'proposal', vertex: first },
-  })
-  world.dispatch(peer, {
-    kind: 'message',
-    from: first.proposer,
-    message: certificateOf('offer', 0, second, first.proposer),
-  })
-  expect(peer.machine?.ledger.open.size).toBe(0)
-})
+it('decides with the validators alone, whatever the other members do', () => {
+  const world = new World({ members: 100, validators: 7, hostile: 0 }, new Random(1))
+  const { validators = [] } = world.founding
+  const voters = new Set<string>()
+  world.observe = ({ id }, { kind }) => kind === 'vote' && voters.add(id)
 
-it('offers each candidate proposal of a large agreement in turn, even if the log restarts before every timeout', () => {
-  const members = Array.from({ length: 70 }, (_, at) => `${at}`)
-  const ledger = new Ledger(vertexOf('0', 'founding', ['edge', ...members]))
-  const vertices = ['0', '1', '2'].map((peer) => vertexOf(peer, `key ${peer}`, 1))
-  const approved = vertices.map(({ id }) => id)
-  for (const vertex of vertices) ledger.add(vertex)
-  const offers: OfferRecord[] = []
-  for (let round = 0; round < 6; round++) {
-    const log = new LogMachine(ledger, offers.at(-1))
-    for (const from of members)
-      for (const effect of log.receive(
-        { kind: 'message', from, message: { kind: 'status', number: 1, round, approved } },
-        round * 60_000,
-      ))
-        if (effect.kind === 'storeOffer') offers.push(effect.record)
+  // The other members try to take over, and to drive the validators into a later round.
+  for (const { id } of world.peers.filter((peer) => !validators.includes(peer.id))) {
+    const vertex = world.vertex(id, 0, 'members', [id])
+    for (const to of [EDGE, ...validators]) {
+      world.send(id, to, { kind: 'proposal', vertex })
+      world.send(id, to, { kind: 'status', number: 1, round: 9, approved: [vertex.id] })
+    }
   }
-  expect(offers.map(({ ballot }) => ballot.vertex)).toEqual([...approved, ...approved])
+  const proposer = world.byId.get(validators[0] as string) as Peer
+  world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, 'key', 1) })
+  world.queue.runs(1_500)
+
+  expect(world.decisions).toMatchObject([{ round: 0, vertex: { key: 'key' }, votes: { length: 5 } }])
+  expect(world.peers.filter(({ machine }) => machine?.decisions.length !== 1)).toEqual([])
+  expect(voters).toEqual(new Set(validators))
 })
 
 it('signs for only one of two conflicting offers when a member has two devices with separate storage', () => {
@@ -351,7 +321,7 @@ it('counts refusals only from members, and once for each member', () => {
   ])
 })
 
-it.each([4, 70])(
+it.each([4, 64])(
   'withdraws a refused proposal among %i members, even if the refusals are lost at first',
   (members) => {
     const world = new World({ members, hostile: 0 }, new Random(1))

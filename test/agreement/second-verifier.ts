@@ -46,28 +46,18 @@ async function parseVertex(bytes: Buffer) {
   take(8 + 4)
   const key = counted(1).toString()
   const value = counted(2)
+  const validators = take(32 * take(1).readUInt8())
   counted(2)
   take(KEY + SIGNATURE)
   need(isDone())
-  return { id: await sha256(bytes), agreement, key, value }
+  return { id: await sha256(bytes), agreement, key, value, validators }
 }
 
-/** Returns the hex ids of the members that may sign the decision with this number. */
-async function signersOf(
-  epoch: Awaited<ReturnType<typeof parseVertex>>,
-  number: Buffer,
-): Promise<string[]> {
-  const members = (epoch.value.toString('hex').match(/.{64}/g) ?? []).slice(
-    epoch.key === 'founding' ? 1 : 0,
-  )
-  if (members.length <= 100) return members
-  const drawn: string[] = []
-  for (let block = 0; drawn.length < 100; block++) {
-    const hash = await sha256(epoch.id, number, Uint8Array.of(block))
-    for (let at = 0; at < 32 && drawn.length < 100; at += 4)
-      drawn.push(...members.splice(hash.readUInt32BE(at) % members.length, 1))
-  }
-  return drawn
+/** Returns the hex ids of the members that vote in the epoch. */
+function validatorsOf(epoch: Awaited<ReturnType<typeof parseVertex>>): string[] {
+  const members = epoch.value.subarray(epoch.key === 'founding' ? 32 : 0)
+  const ids = epoch.validators.length > 0 ? epoch.validators : members
+  return ids.toString('hex').match(/.{64}/g) ?? []
 }
 
 async function isSigned(key: Buffer, signature: Buffer, message: Buffer): Promise<boolean> {
@@ -94,7 +84,7 @@ async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
     const number = header.readUInt32BE(0)
     const vertex = await parseVertex(counted(2))
     need(header[4] === COMMIT && number > (last?.number ?? 0) && vertex.agreement.equals(agreement))
-    const signers = await signersOf(epoch, header.subarray(0, 4))
+    const signers = validatorsOf(epoch)
     const count = take(2).readUInt16BE()
     need(count === Math.floor((2 * signers.length) / 3) + 1)
     let previous = ''

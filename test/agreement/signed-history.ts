@@ -4,7 +4,7 @@
 import { verifyDecision } from '../../client/agreement/index.ts'
 import { decisionOf } from '../../client/agreement/proposals.ts'
 import { openSuite } from '../../client/core/identity/identity.ts'
-import { signBallot, signersOf, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
+import { signBallot, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { encodeValue, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'
 import type { Ballot, Certificate, Vertex } from '../../protocol/agreement/types.ts'
@@ -37,7 +37,7 @@ export async function realId(name: string): Promise<string> {
  */
 export async function realVertex(
   agreement: string,
-  vertex: Pick<Vertex, 'proposer' | 'key' | 'value' | 'seen'>,
+  vertex: Pick<Vertex, 'proposer' | 'key' | 'value' | 'seen' | 'validators'>,
 ): Promise<Vertex> {
   let { value } = vertex
   if (vertex.key === 'members' || vertex.key === 'founding') {
@@ -49,15 +49,17 @@ export async function realVertex(
     agreement,
     timeMs: 0,
     value,
+    validators: sortPeers(await Promise.all((vertex.validators ?? []).map(realId))),
   })
 }
 
-export const realFounding = (members: readonly string[]): Promise<Vertex> =>
+export const realFounding = (members: readonly string[], validators: readonly string[] = []): Promise<Vertex> =>
   realVertex('A'.repeat(43), {
     proposer: members[0] as string,
     seen: 0,
     key: 'founding',
     value: [EDGE_KEY, ...members],
+    validators,
   })
 
 export async function certify(
@@ -79,8 +81,6 @@ export async function certify(
 
 /**
  * Returns a proof for each simulated decision, using the same rounds and signers as the simulation.
- * With more than 100 members, the signers are selected again, because the real selection depends on
- * real hashes.
  */
 async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }[]> {
   const founding = await realFounding((world.founding.value as string[]).slice(1))
@@ -88,11 +88,7 @@ async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }
   let epoch = new Epoch(founding)
   for (const decision of world.decisions) {
     const vertex = await realVertex(founding.id, decision.vertex)
-    const drawn = await signersOf(suite.hash, epoch, decision.number)
-    const signers =
-      drawn === epoch
-        ? await Promise.all(decision.votes.map(({ signer }) => realId(signer)))
-        : epoch.members.filter((peer) => drawn.has(peer)).slice(0, epoch.signaturesFor('commit'))
+    const signers = await Promise.all(decision.votes.map(({ signer }) => realId(signer)))
     all.push(await certify(epoch, decision, vertex, signers))
     if (vertex.key === 'members') epoch = new Epoch(vertex)
   }

@@ -1,4 +1,4 @@
-// A worker thread that hosts some of the clients for real-edge.ts. If hundreds of clients shared
+// A worker thread that hosts some of the clients for real-edge.ts. If all clients shared
 // one event loop, they would process the edge's pongs too late.
 
 import { on } from 'node:events'

@@ -2,18 +2,16 @@
 // that have passed these checks.
 
 import { tryDecode } from '../../core/base/basic-codecs.ts'
-import { concat, Reader, utf8, Writer } from '../../core/base/bytes.ts'
+import { concat, utf8 } from '../../core/base/bytes.ts'
 import { toBase64url } from '../../core/base/encoding.ts'
 import { type Hash, SIZES, type SigningKey, type Suite } from '../../core/crypto/suite.ts'
 import { Epoch, type Ledger } from '../ledger.ts'
-import { SIGNERS_MAX } from '../limits.ts'
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 import {
   type Draft,
   decodeVertex,
   encodeBallot,
   encodeDraft,
-  idBytes,
   identifyCertificate,
   identifyMessage,
   identifyVertex,
@@ -97,37 +95,6 @@ export async function signBallot(
   ])
 }
 
-/** Caches the most recent random selection of signers for each epoch. */
-const draws = new WeakMap<
-  Epoch,
-  { readonly number: number; readonly signers: ReadonlySet<string> }
->()
-
-/**
- * Resolves to the members whose commits count for a decision. If there are over 100 members, 100
- * are selected pseudorandomly using SHA-256.
- */
-export async function signersOf(
-  hash: Hash,
-  epoch: Epoch,
-  number: number,
-): Promise<Pick<Epoch, 'has'>> {
-  if (epoch.members.length <= SIGNERS_MAX) return epoch
-  const known = draws.get(epoch)
-  if (known?.number === number) return known.signers
-  const seed = (block: number) => new Writer().bytes(idBytes(epoch.id)).u32(number).u8(block).done()
-  const blocks = Array.from({ length: Math.ceil(SIGNERS_MAX / 8) }, (_, block) =>
-    hash.sha256(seed(block)),
-  )
-  const reader = new Reader(concat(await Promise.all(blocks)))
-  const left = [...epoch.members]
-  const signers = new Set(
-    Array.from({ length: SIGNERS_MAX }, () => left.splice(reader.u32() % left.length, 1)).flat(),
-  )
-  draws.set(epoch, { number, signers })
-  return signers
-}
-
 async function areSigned(
   crypto: Crypto,
   bytes: Uint8Array,
@@ -144,9 +111,7 @@ async function areVotes(
   ballot: Ballot,
   votes: readonly Signed[],
 ): Promise<boolean> {
-  const signers =
-    ballot.phase === 'commit' ? await signersOf(crypto.hash, epoch, ballot.number) : epoch
-  if (ballot.phase === 'offer' || !votes.every(({ signer }) => signers.has(signer))) return false
+  if (ballot.phase === 'offer' || !votes.every(({ signer }) => epoch.isValidator(signer))) return false
   return areSigned(crypto, ballotBytes('', epoch, ballot), votes)
 }
 
@@ -154,7 +119,7 @@ async function areVotes(
 async function hasQuorum(crypto: Crypto, epoch: Epoch, certificate: Certificate): Promise<boolean> {
   const { vertex, votes } = certificate
   return (
-    votes.length === epoch.signaturesFor(certificate.phase) &&
+    votes.length === epoch.quorum &&
     isSorted(votes.map(({ signer }) => signer)) &&
     areVotes(crypto, epoch, { ...certificate, vertex: vertex.id }, votes)
   )

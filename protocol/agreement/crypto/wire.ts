@@ -14,16 +14,13 @@ import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { parsePeerId, peerIdCodec } from '../../core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../../core/wire/frame-registry.ts'
 import { isRuleKey } from '../ledger.ts'
-import { MEMBERS_MAX, RULE_VALUE_BYTES_MAX, VALUE_BYTES_MAX } from '../limits.ts'
+import { MEMBERS_MAX, OPEN_PROPOSALS_MAX, RULE_VALUE_BYTES_MAX, VALIDATORS_MAX, VALUE_BYTES_MAX } from '../limits.ts'
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 
 const VERSION = 1
 export const SIGNED_BYTES = SIZES.signaturePublicKey + SIZES.signature
-/**
- * Maximum number of approvals in one status message. That is enough for two open proposals and two
- * housekeeping proposals from each of 500 members.
- */
-const APPROVALS_MAX = 2_048
+/** A status can approve all open proposals and housekeeping proposals of every validator. */
+const APPROVALS_MAX = 2 * OPEN_PROPOSALS_MAX * VALIDATORS_MAX
 
 export const idBytes = (id: string): Uint8Array => fromBase64url(id) as Uint8Array
 const PEER_LIST = t.list(peerIdCodec)
@@ -68,7 +65,7 @@ export function copyOfValue({ key, value }: Vertex): unknown {
   return isRuleKey(key) ? value : decodeCbor(value as Uint8Array)[0]
 }
 
-export type Draft = Pick<Vertex, 'agreement' | 'timeMs' | 'seen' | 'key' | 'value' | 'devices'>
+export type Draft = Pick<Vertex, 'agreement' | 'timeMs' | 'seen' | 'key' | 'value' | 'validators' | 'devices'>
 
 const ID = t.base64url(SIZES.hash)
 const DRAFT_FIELDS = t.record({
@@ -77,21 +74,22 @@ const DRAFT_FIELDS = t.record({
   seen: t.u32,
   key: t.checked(t.sized(t.text, t.u8), (key) => key !== ''),
   value: t.sized(t.rest, t.atMost(t.u16, VALUE_BYTES_MAX)),
-  devices: t.sized(t.list(t.base64url(SESSION_BYTES), { max: MEMBERS_MAX })),
+  validators: t.list(peerIdCodec, { count: t.u8, max: VALIDATORS_MAX }),
+  devices: t.sized(t.list(t.base64url(SESSION_BYTES), { max: VALIDATORS_MAX })),
 })
 const DRAFT = t.prefixed(VERSION, DRAFT_FIELDS)
 const VERTEX = t.mapped(t.sized(t.rest), parseVertex, ({ bytes }) => bytes)
 const SIGNED = { signature: t.bytes(SIGNED_BYTES) }
 const HEADER = {
   number: t.u32,
-  phase: t.oneOf('offer', 'prepare', 'commit', 'precommit'),
+  phase: t.oneOf('offer', 'prepare', 'commit'),
   round: t.u32,
 }
 const BALLOT = t.record({ scope: ID, ...HEADER, vertex: ID })
 const CERTIFICATE = t.record({
   ...HEADER,
   vertex: VERTEX,
-  votes: t.list(t.record(SIGNED), { count: t.u16, max: MEMBERS_MAX }),
+  votes: t.list(t.record(SIGNED), { count: t.u16, max: VALIDATORS_MAX }),
 })
 export const PROOF = t.record({ anchor: VERTEX, certificates: t.list(CERTIFICATE) })
 export const MESSAGE = t.union({
@@ -112,7 +110,9 @@ export const isSync = (bytes: Uint8Array): boolean => bytes[0] === 4
 
 /** Returns the part of a vertex that its proposer signs. */
 export function encodeDraft(draft: Draft): Uint8Array {
-  return t.encode(DRAFT, { devices: [], ...draft, value: encodeValue(draft.key, draft.value) })
+  const value = encodeValue(draft.key, draft.value)
+  const validators = (draft.validators ?? []) as PeerId[]
+  return t.encode(DRAFT, { devices: [], ...draft, value, validators })
 }
 
 /** Returns the bytes that a vote signs. `scope` is the id of the epoch or of the agreement. */
@@ -144,8 +144,25 @@ function withSortedVotes(certificate: Certificate): Certificate {
 function parseVertex(source: Uint8Array): Omit<Vertex, 'id' | 'proposer'> {
   const bytes = source.slice()
   const draft = t.decode(DRAFT, bytes.subarray(0, -SIGNED_BYTES))
-  if (draft.devices.length > 0 && !isList(draft.key)) t.badValue()
-  return { ...draft, value: decodeValue(draft.key, draft.value), bytes }
+  const value = decodeValue(draft.key, draft.value)
+
+  if (isList(draft.key)) {
+    checkValidators(draft.validators, (value as string[]).slice(draft.key === 'founding' ? 1 : 0))
+  } else if (draft.validators.length + draft.devices.length > 0) {
+    t.badValue()
+  }
+
+  return { ...draft, value, bytes }
+}
+
+function checkValidators(validators: readonly string[], members: readonly string[]): void {
+  const isValid =
+    validators.length === 0
+      ? members.length <= VALIDATORS_MAX
+      : isSorted(validators) && validators.every((peer) => members.includes(peer))
+  if (!isValid) {
+    t.badValue()
+  }
 }
 
 /** Rejects with a WireError if the bytes are not a valid vertex. */

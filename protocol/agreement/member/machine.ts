@@ -1,6 +1,6 @@
-// The state machine of a peer in an agreement. Every peer follows the decisions, and members also
-// vote. A peer communicates through the edge, and falls back on direct links to the other members
-// when decisions stall. The voting rules themselves are in two-phase.ts and three-phase.ts.
+// The state machine of a peer in an agreement. Every peer follows the decisions, and validators
+// also vote. A peer communicates through the edge, and falls back on direct links to the validators
+// when decisions stall. The voting rules themselves are in two-phase.ts.
 //
 // Refusals are not binding, because a malicious member can refuse and then vote, and a later list
 // of members can approve. A proposer that has collected enough refusals therefore proposes to
@@ -8,12 +8,11 @@
 
 import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
-import { type Epoch, type Ledger, withdrawalKey } from '../ledger.ts'
+import { type Ledger, withdrawalKey } from '../ledger.ts'
 import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
-import { type Certificate, EDGE, MEMBERS, type Message, type Vertex } from '../types.ts'
-import { ThreePhase } from './three-phase.ts'
+import { type Certificate, EDGE, VALIDATORS, type Message, type Vertex } from '../types.ts'
 import { TwoPhase } from './two-phase.ts'
-import type { MemberEffect, MemberInput, Voter, Voting, VotingRecord } from './types.ts'
+import type { MemberEffect, MemberInput, Voter, VotingRecord } from './types.ts'
 
 /**
  * Extra time that the edge gets to make its offer when the approvals that complete a quorum arrive
@@ -30,11 +29,6 @@ const CATCH_UP_DECISIONS = 4
  * made conflicting offers.
  */
 const GOSSIP_PEERS = 3
-/**
- * How long members of a large agreement wait for the edge to deliver a decision before they send it
- * over direct links. Sending it sooner would swamp members that are merely slow.
- */
-const LARGE_GOSSIP_DELAY_MS = 60_000
 
 const NO_EFFECTS: readonly MemberEffect[] = []
 
@@ -55,11 +49,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #record: VotingRecord | undefined
   /** The name under which this device holds the member's vote, or last held it. */
   #device: string | undefined
-  #voting: Voting | undefined
+  #voting: TwoPhase | undefined
   /** The members' answers to each of our proposals, and our own answer to each open proposal. */
   readonly #answers = new WeakMap<Vertex, Map<string, boolean>>()
   readonly #ownAnswers = new WeakMap<Vertex, boolean>()
-  #partners: { readonly epoch: Epoch; readonly peers: string[] } | undefined
   /** The edge's newest offers for the current decision and for the previous one. */
   #edgeOffers: (Certificate | undefined)[] = []
   #sharedOffer: Certificate | undefined
@@ -73,8 +66,6 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #checkpointEnd = 0
   /** When we last sent a catch-up response to each peer. */
   readonly #caughtUpAtMs = new Map<string, number>()
-  /** For each decision, the earliest time at which we may send it to peers that lack it. */
-  readonly #shareFromMs: number[] = []
   /**
    * True after the first timeout for the current decision. From then on, members exchange their
    * status directly.
@@ -102,7 +93,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   tallyOf(vertex: Vertex): Record<'yes' | 'no' | 'missing', string[]> {
     const answers = this.#answers.get(vertex)
     const who = (answer?: boolean) =>
-      this.ledger.epoch.members.filter((peer) => answers?.get(peer) === answer)
+      this.ledger.epoch.validators.filter((peer) => answers?.get(peer) === answer)
     return { yes: who(true), no: who(false), missing: who(undefined) }
   }
 
@@ -141,7 +132,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         if (input.kind === 'refused') return this.emit({ kind: 'saveRefusal', vertex })
         this.approved.add(input.vertex)
         this.#sendStatus(EDGE)
-        return this.#isStalled ? this.#sendStatus(MEMBERS) : undefined
+        return this.#isStalled ? this.#sendStatus(VALIDATORS) : undefined
       }
       case 'restore':
         this.#record = input.record
@@ -164,12 +155,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       return from === EDGE ? this.#receiveHead(message.number, nowMs) : undefined
     if (message.kind === 'answer')
       return this.#receiveAnswer(from, message.vertex, message.isApproved)
-    // In a large agreement, proposals are accepted only from the edge. Over direct links, a
-    // proposer could replace its proposal at some members but not at others.
-    const mayOpen = from === EDGE || !ledger.epoch.isLarge
     if (message.kind === 'proposal') {
-      if (!mayOpen) return
-      if (from === message.vertex.proposer && ledger.epoch.has(from)) this.#stall()
+      if (from === message.vertex.proposer && ledger.epoch.isValidator(from)) this.#stall()
       return this.#open(message.vertex, nowMs)
     }
     const isOffer = message.kind === 'certificate' && message.phase === 'offer'
@@ -182,33 +169,24 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
         ? this.#catchUp(from, message.number, nowMs)
         : undefined
     if (isDecision) return this.#decide(from, message, nowMs)
-    if (isOffer && mayOpen) this.#open(message.vertex, nowMs)
-    if (message.kind !== 'status' || ledger.epoch.has(from))
+    if (isOffer) this.#open(message.vertex, nowMs)
+    if (message.kind !== 'status' || ledger.epoch.isValidator(from))
       this.#dispatchToVoting(from, message, nowMs)
   }
 
   #receiveAnswer(from: string, id: string, isApproved: boolean): void {
     const { open, epoch } = this.ledger
     const vertex = open.get(id)
-    if (vertex?.proposer !== this.self || !epoch.has(from)) return
+    if (vertex?.proposer !== this.self || !epoch.isValidator(from)) return
     this.#answers.set(vertex, (this.#answers.get(vertex) ?? new Map()).set(from, isApproved))
-    if (isApproved || epoch.members.length - this.tallyOf(vertex).no.length >= epoch.quorum) return
+    if (isApproved || epoch.validators.length - this.tallyOf(vertex).no.length >= epoch.quorum) return
     if (!this.#ownProposals().some(({ key }) => key === withdrawalKey(vertex)))
       this.emit({ kind: 'withdraw', vertex })
   }
 
-  /**
-   * In a large agreement only refusals are sent, because each link to the proposer costs a
-   * handshake.
-   */
   #sendAnswer(vertex: Vertex): void {
     const isApproved = this.#ownAnswers.get(vertex)
-    if (
-      isApproved === undefined ||
-      this.#voting === undefined ||
-      (isApproved && this.ledger.epoch.isLarge)
-    )
-      return
+    if (isApproved === undefined || this.#voting === undefined) return
     this.#send(vertex.proposer, { kind: 'answer', vertex: vertex.id, isApproved })
   }
 
@@ -217,11 +195,9 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     if (voting === undefined) return
     const { round, wantedRound, isBusy } = voting
     voting.receive(from, message, nowMs)
-    if (voting instanceof ThreePhase)
-      return voting.round > round ? this.#expectProgress(nowMs) : undefined
     if (voting.wantedRound > wantedRound) {
       this.#isStalled = true
-      this.#sendStatus(MEMBERS)
+      this.#sendStatus(VALIDATORS)
     }
     if (voting.round > round)
       this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * (1 + Math.log2(voting.round))
@@ -255,27 +231,23 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    */
   #catchUp(peer: string, number: number, nowMs: number): void {
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
-    const name = this.ledger.epoch.has(peer) ? peer : 'non-members'
+    const name = this.ledger.epoch.isMember(peer) ? peer : 'non-members'
     const caughtUpAtMs = this.#caughtUpAtMs.get(name) ?? -NEVER
     if (peer === EDGE || nowMs - caughtUpAtMs < 1_000) return
     for (const [other, atMs] of this.#caughtUpAtMs)
       if (nowMs - atMs >= 1_000) this.#caughtUpAtMs.delete(other)
     this.#caughtUpAtMs.set(name, nowMs)
     if (number > this.ledger.number) this.#sendStatus(peer)
-    else if (nowMs >= (this.#shareFromMs.at(number - this.ledger.number) ?? 0))
-      this.#sendDecisions(peer, number)
+    else this.#sendDecisions(peer, number)
   }
 
   #compareOffer(from: string, offer: Certificate): void {
     const known = this.#edgeOffers.find(
       (each) => each?.number === offer.number && each.round === offer.round,
     )
-    // In two-phase voting, the edge leads only round 0. An offer for another round must not
-    // overwrite the offer that we hold as evidence against the edge.
-    const isNewest = this.ledger.epoch.isLarge
-      ? offer.round > (this.#edgeOffers[0]?.round ?? -1)
-      : offer.round === 0
-    if (known === undefined && isNewest && offer.number === this.ledger.number)
+    // The edge leads only round 0. An offer for another round must not overwrite the offer that we
+    // hold as evidence against the edge.
+    if (known === undefined && offer.round === 0 && offer.number === this.ledger.number)
       this.#edgeOffers[0] = offer
     if (known === undefined || known.vertex.id === offer.vertex.id || this.#isEdgeAccused) return
     this.#isEdgeAccused = true
@@ -298,11 +270,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const [offer] = this.#edgeOffers
     // The edge may have offered the winning vertex to other members. Sharing the offer that we
     // received lets them prove that the edge made conflicting offers.
-    if (offer !== undefined && offer.vertex.id !== certificate.vertex.id && !ledger.epoch.isLarge)
-      this.#send(MEMBERS, offer)
+    if (offer !== undefined && offer.vertex.id !== certificate.vertex.id)
+      this.#send(VALIDATORS, offer)
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
-    this.#shareFromMs.push(nowMs + (ledger.epoch.isLarge ? LARGE_GOSSIP_DELAY_MS : 0))
     this.#edgeOffers = [undefined, offer]
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.vertex.id)
@@ -322,7 +293,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * another device holds its vote.
    */
   #begin(nowMs: number): void {
-    const { number, epoch, open } = this.ledger
+    const { number, open } = this.ledger
     const wasVoting = this.#voting !== undefined
     const saved = this.#record
     this.#voting = undefined
@@ -332,7 +303,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.ledger.deviceOf(this.self) === this.#device
     ) {
       const record = saved.number === number ? saved : { number, round: 0 }
-      this.#voting = epoch.isLarge ? new ThreePhase(this, record) : new TwoPhase(this, record)
+      this.#voting = new TwoPhase(this, record)
       if (!wasVoting)
         for (const vertex of open.values()) this.emit({ kind: 'requestApproval', vertex })
     }
@@ -343,9 +314,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
-    // While the edge is disconnected, members of a small agreement switch to direct links
-    // immediately.
-    const skipsEdge = !this.#isConnected && !this.#isStalled && !this.ledger.epoch.isLarge
+    // While the edge is disconnected, validators switch to direct links immediately.
+    const skipsEdge = !this.#isConnected && !this.#isStalled
     this.#timeoutAtMs = Math.min(this.#timeoutAtMs, nowMs + (skipsEdge ? 0 : withinMs))
   }
 
@@ -356,14 +326,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       nowMs + Math.min(LEADER_TIMEOUT_MS * 1.25 ** this.#timeouts++, LEADER_TIMEOUT_MAX_MS)
     this.#voting?.timeOut()
     for (const vertex of this.ledger.open.values()) this.#sendAnswer(vertex)
-    if (this.ledger.epoch.isLarge) {
-      this.#planGossip(nowMs)
-      return this.#sendStatus(EDGE)
-    }
     this.#shareOffer()
     this.#isStalled = true
     for (const vertex of this.#ownProposals()) this.#shareProposal(vertex)
-    this.#sendStatus(MEMBERS)
+    this.#sendStatus(VALIDATORS)
   }
 
   /**
@@ -371,7 +337,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * a decision through the edge.
    */
   #stall(): void {
-    if (!this.#isStalled && this.approved.size > 0) this.#sendStatus(MEMBERS)
+    if (!this.#isStalled && this.approved.size > 0) this.#sendStatus(VALIDATORS)
     this.#isStalled = true
   }
 
@@ -386,8 +352,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #planGossip(nowMs: number): void {
-    const delayMs = this.ledger.epoch.isLarge ? LARGE_GOSSIP_DELAY_MS : LEADER_TIMEOUT_MS
-    this.#gossipAtMs = Math.min(this.#gossipAtMs, nowMs + delayMs)
+    this.#gossipAtMs = Math.min(this.#gossipAtMs, nowMs + LEADER_TIMEOUT_MS)
   }
 
   /** Sends the edge's offer to a few members, in case they received a different one. */
@@ -409,22 +374,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     return [...this.ledger.open.values()].filter(({ proposer }) => proposer === this.self)
   }
 
-  /**
-   * Picks the members to gossip with. In a large agreement we reuse the same members, because each
-   * new link costs a handshake.
-   */
   #gossipPeers(): readonly string[] {
-    const { epoch } = this.ledger
-    if (this.#partners?.epoch !== epoch || !epoch.isLarge) {
-      const others = epoch.members.filter((peer) => peer !== this.self)
-      const draw = () => others.splice(Math.floor(this.random() * others.length), 1)
-      this.#partners = { epoch, peers: Array.from({ length: GOSSIP_PEERS }, draw).flat() }
-    }
-    return this.#partners.peers
+    const others = this.ledger.epoch.validators.filter((peer) => peer !== this.self)
+    const draw = () => others.splice(Math.floor(this.random() * others.length), 1)
+    return Array.from({ length: GOSSIP_PEERS }, draw).flat()
   }
 
   #shareProposal(vertex: Vertex): void {
-    this.#send(MEMBERS, { kind: 'proposal', vertex })
+    this.#send(VALIDATORS, { kind: 'proposal', vertex })
   }
 
   #sendDecisions(to: string, from: number): void {

@@ -1,5 +1,5 @@
-// The voting protocol for up to 64 members. Like HotStuff-2, it has two phases. The edge leads
-// round 0, and members lead later rounds in turn.
+// The voting protocol for one decision. Like HotStuff-2, it has two phases. The edge leads
+// round 0, and validators lead later rounds in turn.
 //
 // 1. A member prepares at most one vertex per round, and never goes back to an earlier round.
 // 2. A member commits a vertex only if that vertex is locked in the member's current round, and
@@ -15,20 +15,21 @@ import {
   type Certificate,
   EDGE,
   EVERYONE,
-  MEMBERS,
+  VALIDATORS,
   type Message,
   type Phase,
   type Status,
   type Vertex,
   type Vote,
 } from '../types.ts'
-import type { Voter, Voting, VotingRecord } from './types.ts'
+import type { Voter, VotingRecord } from './types.ts'
 
 /** How long a new leader waits for slow members to send their locks before it makes an offer. */
 const LOCK_WAIT_MS = 500
 
-export class TwoPhase implements Voting {
+export class TwoPhase {
   wakeAtMs = NEVER
+  /** The round that this member has requested to move to. */
   wantedRound: number
   round: number
   readonly #voter: Voter
@@ -52,6 +53,7 @@ export class TwoPhase implements Voting {
     this.#lock = lock
   }
 
+  /** True if a vertex is ready to be decided, whether or not this member approves it. */
   get isBusy(): boolean {
     return this.#lock !== undefined || this.#candidates().length > 0
   }
@@ -65,6 +67,7 @@ export class TwoPhase implements Voting {
       this.#receiveLock(message, nowMs)
   }
 
+  /** Takes any protocol steps that have become possible. */
   advance(nowMs: number): void {
     if (nowMs >= this.wakeAtMs) this.wakeAtMs = NEVER
     if (this.wakeAtMs === NEVER) this.#lead()
@@ -81,6 +84,7 @@ export class TwoPhase implements Voting {
     if (this.isBusy) this.#want(this.round + 1)
   }
 
+  /** Resends our votes, in case the edge has restarted and lost them. */
   repeat(): void {
     if (this.round > 0) return
     if (this.#prepared !== undefined) this.#vote('prepare', this.#prepared)
@@ -109,13 +113,13 @@ export class TwoPhase implements Voting {
    * least one of them must be honest. Enters that round once a quorum has requested it.
    */
   #receiveStatus(from: string, { round, approved }: Status, nowMs: number): void {
-    const { members, quorum } = this.#voter.ledger.epoch
+    const { validators, quorum } = this.#voter.ledger.epoch
     this.#statuses ??= { approvals: new Approvals(), rounds: new Map() }
     this.#statuses.approvals.set(from, approved)
     this.#statuses.rounds.set(from, round)
     if (round <= this.round) return
     const rounds = [...this.#statuses.rounds.values()].sort((a, b) => b - a)
-    const joined = rounds[members.length - quorum] ?? 0
+    const joined = rounds[validators.length - quorum] ?? 0
     if (joined > this.wantedRound) this.#want(joined)
     this.#enter(rounds[quorum - 1] ?? 0, nowMs)
   }
@@ -148,7 +152,7 @@ export class TwoPhase implements Voting {
     if (vertex === undefined) return
     this.#leading.vertex = vertex
     if (this.#lock !== undefined)
-      this.#voter.emit({ kind: 'send', to: MEMBERS, message: this.#lock })
+      this.#voter.emit({ kind: 'send', to: VALIDATORS, message: this.#lock })
     this.#vote('offer', vertex.id)
   }
 
@@ -158,7 +162,7 @@ export class TwoPhase implements Voting {
     if (vote.phase === 'offer' && vote.signer !== this.#voter.self) return
     const message = tally?.add(vote, vertex, this.#voter.ledger.epoch)
     if (message !== undefined)
-      this.#voter.emit({ kind: 'send', to: vote.phase === 'commit' ? EVERYONE : MEMBERS, message })
+      this.#voter.emit({ kind: 'send', to: vote.phase === 'commit' ? EVERYONE : VALIDATORS, message })
   }
 
   #candidates(): readonly Vertex[] {
@@ -166,8 +170,8 @@ export class TwoPhase implements Voting {
   }
 
   #leaderOf(round: number): string {
-    const { members } = this.#voter.ledger.epoch
-    return round === 0 ? EDGE : (members[(this.#number + round) % members.length] as string)
+    const { validators } = this.#voter.ledger.epoch
+    return round === 0 ? EDGE : (validators[(this.#number + round) % validators.length] as string)
   }
 
   #vote(phase: Phase, vertex: string): void {

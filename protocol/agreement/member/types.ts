@@ -1,5 +1,4 @@
-// The inputs and effects of the member machine, and the interface that its two voting protocols
-// implement.
+// The inputs and effects of the member machine.
 
 import type { Random } from '../../core/base/machine-interface.ts'
 import type { Ledger, Objection } from '../ledger.ts'
@@ -12,10 +11,7 @@ import type { Ballot, Certificate, Message, Vertex } from '../types.ts'
 export interface VotingRecord {
   readonly number: number
   readonly round: number
-  /**
-   * The vertex that the member prepared in this round (two-phase voting), or that it precommitted
-   * (three-phase voting).
-   */
+  /** The vertex that the member prepared in this round. */
   readonly voted?: string | undefined
   readonly lock?: Certificate | undefined
 }
@@ -34,9 +30,7 @@ export type MemberInput =
 
 export type MemberEffect =
   | { readonly kind: 'send'; readonly to: string; readonly message: Message }
-  /**
-   * Sign the ballot and send the vote. Skip a `commit` if the member was not selected as a signer.
-   */
+  /** Sign the ballot and send the vote. */
   | { readonly kind: 'vote'; readonly to: string; readonly ballot: Ballot }
   /** Store the record, and wait for the write to finish before running the next effect. */
   | { readonly kind: 'save'; readonly record: VotingRecord }
@@ -65,21 +59,4 @@ export interface Voter {
   readonly approved: ReadonlySet<string>
   readonly random: Random
   emit(effect: MemberEffect): void
-}
-
-/** The voting protocol for one decision number. */
-export interface Voting {
-  readonly wakeAtMs: number
-  readonly round: number
-  /** The round that this member has requested to move to. */
-  readonly wantedRound: number
-  /** True if a vertex is ready to be decided, whether or not this member approves it. */
-  readonly isBusy: boolean
-  receive(from: string, message: Message, nowMs: number): void
-  /** Takes any protocol steps that have become possible. */
-  advance(nowMs: number): void
-  /** Called when the leader timeout expires. */
-  timeOut(): void
-  /** Resends our votes, in case the edge has restarted and lost them. */
-  repeat(): void
 }

@@ -6,9 +6,7 @@ import {
   type Ballot,
   type Certificate,
   EDGE,
-  FINAL_ROUND,
   type Message,
-  type Phase,
   type Status,
   type Vertex,
   type Vote,
@@ -44,25 +42,17 @@ interface Attack {
 export class Attacker implements Adversary {
   /** Decision numbers for which the signed votes are enough to certify two vertices. */
   readonly forks = new Set<number>()
-  /**
-   * Decision numbers with a quorum of precommits for two vertices. In that case, only a favourable
-   * selection of signers prevents a fork.
-   */
-  readonly twoPrecommitted = new Set<number>()
   readonly #world: World
-  readonly #isLarge: boolean
   /** The first epoch. Later epochs have the same size. */
   readonly #epoch: Epoch
   /** The honest votes, indexed by decision number and then by ballot. */
   readonly #votes: Map<string, Vote[]>[] = []
   readonly #certified: string[] = []
-  readonly #precommitted: string[] = []
   #attack: Attack | undefined
 
   constructor(world: World) {
     this.#world = world
     this.#epoch = new Epoch(world.founding)
-    this.#isLarge = this.#epoch.isLarge
   }
 
   /**
@@ -77,10 +67,7 @@ export class Attacker implements Adversary {
   ): void {
     const world = this.#world
     const honest = members.filter((id) => world.byId.get(id)?.machine)
-    // Add spare targets, so that a single member's refusal does not always spoil an attack on a
-    // large agreement.
-    const spare = this.#isLarge ? world.random.pick([0, 12]) : 0
-    const targets = new Set(honest.slice(0, this.#missing('prepare', number) + spare))
+    const targets = new Set(honest.slice(0, this.#missing))
     const attack = {
       number,
       tactic,
@@ -94,12 +81,8 @@ export class Attacker implements Adversary {
     this.#attack = attack
     if (tactic === 'split' || tactic === 'withhold')
       world.queue.after(300, () =>
-        this.#isLarge ? this.#offerFinally(attack) : this.#lead(attack, 0, EDGE_KEY),
+        this.#lead(attack, 0, EDGE_KEY),
       )
-  }
-
-  get hasMadeFinalOffers(): boolean {
-    return this.#isLarge && this.#attack?.led.has(0) === true
   }
 
   /**
@@ -110,7 +93,6 @@ export class Attacker implements Adversary {
     const attack = this.#attack
     if (attack === undefined) return
     attack.isOver = true
-    if (this.hasMadeFinalOffers) this.#offerFinally(attack)
     for (const votes of this.#votes[attack.number]?.values() ?? []) this.#certify(attack, votes, 1)
     for (const peer of this.#world.honest)
       this.#world.dispatch(peer, { kind: 'edge', isConnected: peer.side === 0 })
@@ -123,11 +105,7 @@ export class Attacker implements Adversary {
     const votes = byBallot.get(key) ?? []
     if (phase === 'offer' || votes.some((each) => each.signer === signer)) return
     this.#votes[number] = byBallot.set(key, votes)
-    if (votes.push(vote) !== this.#missing(phase, number)) return
-    if (phase === 'precommit') {
-      this.#precommitted[number] ??= vertex
-      if (this.#precommitted[number] !== vertex) this.twoPrecommitted.add(number)
-    }
+    if (votes.push(vote) !== this.#missing) return
     if (phase === 'commit') {
       this.#certified[number] ??= vertex
       if (this.#certified[number] !== vertex) this.forks.add(number)
@@ -138,9 +116,7 @@ export class Attacker implements Adversary {
       ? [1]
       : phase === 'prepare'
         ? [1, 1, 0.7, 0.3]
-        : this.#isLarge
-          ? [0]
-          : [0, 0, 0.3, 1]
+        : [0, 0, 0.3, 1]
     this.#certify(attack, votes, this.#world.random.pick(shares))
   }
 
@@ -165,24 +141,18 @@ export class Attacker implements Adversary {
         round: 0,
         approved: [...vertices, message.vertex].map(({ id }) => id),
       })
-    else if (message.kind === 'status' && message.number === number && !this.#isLarge)
+    else if (message.kind === 'status' && message.number === number)
       this.#echo(attack, to, from, message)
     else if (
       message.kind === 'certificate' &&
       message.phase !== 'commit' &&
       message.number === number
     ) {
-      const phase = this.#phaseAfter(message)
-      if (phase === 'commit' && !world.isSigner(to.id, number)) return
+      const phase = message.phase === 'offer' ? 'prepare' : 'commit'
       if (!attack.isOver && !world.random.chance(0.7)) return
-      const round = this.#isLarge ? 0 : message.round
+      const { round } = message
       world.send(to.id, from, voteOf(to.id, { number, phase, round, vertex: message.vertex.id }))
     }
-  }
-
-  #phaseAfter({ phase, round }: Certificate): Phase {
-    if (phase === 'offer') return round === FINAL_ROUND ? 'precommit' : 'prepare'
-    return this.#isLarge && phase === 'prepare' ? 'precommit' : 'commit'
   }
 
   /**
@@ -215,26 +185,6 @@ export class Attacker implements Adversary {
     }
   }
 
-  /**
-   * Attacks a large agreement by making the edge send final offers without a lock. With the `split`
-   * tactic, the edge later offers each target the other vertex too.
-   */
-  #offerFinally(attack: Attack, isAgain = false): void {
-    const { number, vertices, targets, members, tactic } = attack
-    attack.led.add(0)
-    for (const to of members) {
-      const isSecond = tactic === 'split' && (isAgain || !targets.has(to))
-      this.#offer(to, EDGE_KEY, {
-        phase: 'offer',
-        number,
-        round: FINAL_ROUND,
-        vertex: vertices[isSecond ? 1 : 0],
-      })
-    }
-    if (tactic === 'split' && !isAgain)
-      this.#world.queue.after(1_000, () => attack.isOver || this.#offerFinally(attack, true))
-  }
-
   #offer(to: string, signer: string, offer: Omit<Certificate, 'kind' | 'votes'>): void {
     const votes = [voteOf(signer, { ...offer, vertex: offer.vertex.id })]
     this.#world.send(signer === EDGE_KEY ? EDGE : signer, to, {
@@ -253,31 +203,22 @@ export class Attacker implements Adversary {
     const ballot = honest[0] as Ballot
     const { phase, number, round } = ballot
     const vertex = vertices.find(({ id }) => id === ballot.vertex)
-    const missing = this.#missing(phase, number)
+    const missing = this.#missing
     if (vertex === undefined || honest.length < missing) return
     const votes = [
-      ...this.#hostileVoters(phase, number).map(({ id }) => voteOf(id, ballot)),
+      ...world.hostile.map(({ id }) => voteOf(id, ballot)),
       ...honest.slice(0, missing),
     ]
     const certificate: Certificate = { kind: 'certificate', phase, number, round, vertex, votes }
     const from = world.hostile[0]?.id ?? EDGE
-    if (isOver && phase !== 'precommit') world.send(from, EDGE, certificate)
-    if (phase === 'precommit') {
-      // The certificates for the two vertices each go to just enough signers, taken from opposite
-      // ends of the signer list.
-      const signers = world.honest.filter(({ id }) => world.isSigner(id, number))
-      const count = isOver ? signers.length : this.#missing('commit', number)
-      for (const { id } of vertex === vertices[0] ? signers.slice(0, count) : signers.slice(-count))
-        world.send(EDGE, id, certificate)
-      return
-    }
+    if (isOver) world.send(from, EDGE, certificate)
     // After two conflicting offers, each lock is sent only to the members that were offered its
     // vertex.
     const isForSide =
       tactic === 'split' && phase === 'prepare' && !isOver && world.random.chance(0.7)
     const peers = isForSide ? honest.map(({ signer }) => signer) : world.honest.map(({ id }) => id)
     const lateShare = isOver ? 0 : world.random.pick([0, 0, 0.3])
-    for (const id of isOver && this.#isLarge ? [] : peers)
+    for (const id of peers)
       if (world.random.chance(share))
         world.send(
           from,
@@ -287,15 +228,8 @@ export class Attacker implements Adversary {
         )
   }
 
-  #hostileVoters(phase: Phase, number: number): readonly Peer[] {
-    const world = this.#world
-    return phase === 'commit'
-      ? world.hostile.filter(({ id }) => world.isSigner(id, number))
-      : world.hostile
-  }
-
-  /** Returns how many honest votes a certificate needs besides the hostile ones. */
-  #missing(phase: Phase, number: number): number {
-    return this.#epoch.signaturesFor(phase) - this.#hostileVoters(phase, number).length
+  /** How many honest votes a certificate needs besides the hostile ones. */
+  get #missing(): number {
+    return this.#epoch.quorum - this.#world.hostile.length
   }
 }

@@ -1,7 +1,6 @@
 // Runs many decisions from a seed, either under attack or, in order to measure latency, without any
 // faults.
 
-import { TWO_PHASE_MEMBERS_MAX } from '../../../protocol/agreement/limits.ts'
 import type { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
 import { EDGE, type Vertex } from '../../../protocol/agreement/types.ts'
 import { Random } from '../../sim/random.ts'
@@ -30,14 +29,8 @@ const newCounts = () => ({
   decided: 0,
   /** Decision numbers with certificates for two vertices, whether or not any peer saw both. */
   forks: 0,
-  twoPrecommitted: 0,
   /** Decisions that were still open five minutes after the attack had ended. */
   undecided: 0,
-  /**
-   * Decisions that stayed open because the edge of a large agreement made final offers without a
-   * lock. There is no recovery from this.
-   */
-  haltedByEdge: 0,
   ledByMembers: 0,
   edgeAccused: 0,
   partitions: 0,
@@ -58,7 +51,7 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
   for (
     let run = 0;
     counts.decided + counts.forks < setup.decisions &&
-    counts.undecided + counts.haltedByEdge < setup.decisions;
+    counts.undecided < setup.decisions;
     run++
   ) {
     const world = new World(setup, new Random(`${setup.seed}/${run}`))
@@ -70,12 +63,11 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
       const beganAtMs = world.queue.nowMs
       const isDecided = decideOne(world, attacker, setup, counts)
       if (attacker.forks.size > 0) break
-      counts[isDecided ? 'decided' : attacker.hasMadeFinalOffers ? 'haltedByEdge' : 'undecided']++
+      counts[isDecided ? 'decided' : 'undecided']++
       if (!isDecided) break
       times.push(world.queue.nowMs - beganAtMs)
     }
     counts.forks += attacker.forks.size
-    counts.twoPrecommitted += attacker.twoPrecommitted.size
     counts.ledByMembers += world.decisions.filter(({ round }) => round > 0).length
     counts.epochs += world.decisions.filter(({ vertex }) => vertex.key === 'members').length
     setup.ended?.(world)
@@ -105,7 +97,7 @@ function propose(
 ): Vertex | undefined {
   const seen = world.decisions.length
   const able = world.honest.filter(
-    ({ id, machine }) => machine?.ledger.number === seen + 1 && machine.ledger.epoch.has(id),
+    ({ id, machine }) => machine?.ledger.number === seen + 1 && machine.ledger.epoch.isValidator(id),
   )
   if (able.length === 0) return undefined
   const peer = world.random.pick(able)
@@ -116,14 +108,13 @@ function propose(
 
 function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Counts): boolean {
   const { random, queue } = world
-  const isLarge = setup.members > TWO_PHASE_MEMBERS_MAX
   // Most peers learn the last decision before the next proposal.
   queue.runs(random.pick([50, 300, 300]))
   const number = world.decisions.length + 1
   const listed = world.decisions.findLast(({ vertex }) => vertex.key === 'members')?.vertex.value
   const members = (listed ?? (world.founding.value as string[]).slice(1)) as string[]
   const hasFaults = setup.hasFaults !== false
-  const key = hasFaults && !isLarge && random.chance(0.05) ? 'members' : `key ${random.below(3)}`
+  const key = hasFaults && random.chance(0.05) ? 'members' : `key ${random.below(3)}`
   const makeValue = () => (key === 'members' ? swapOne(world, members) : random.below(1_000))
   const own = () => {
     const vertex = world.vertex(
@@ -140,10 +131,8 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   attacker.begin(number, random.pick(setup.tactics ?? TACTICS), members, [first, second])
   const attackMs =
     setup.attackMs ??
-    (isLarge
-      ? random.pick([500, 500, 1_000, 1_000, 1_500, 5_000])
-      : random.pick([2_000, 8_000, 40_000]))
-  if (hasFaults) addFaults(world, counts, isLarge ? attackMs : 8_000)
+random.pick([2_000, 8_000, 40_000])
+  if (hasFaults) addFaults(world, counts, 8_000)
   const isOver = () => world.decisions.length >= number || attacker.forks.size > 0
   if (queue.runUntil(isOver, attackMs)) return true
   attacker.relent()
@@ -152,7 +141,6 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   for (let waits = 0; waits < 15; waits++) {
     if (queue.runUntil(isOver, 20_000)) return true
     propose(world, key, makeValue)
-    if (attacker.hasMadeFinalOffers) attacker.relent()
   }
   return false
 }

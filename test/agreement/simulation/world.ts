@@ -3,7 +3,7 @@
 //
 // Signatures are simulated: a vote carries its signer's name, and only this file creates votes in
 // the name of an honest member. An attacker therefore sees every vote that was signed, but cannot
-// forge any. Bandwidth and verification time are not simulated.
+// forge any. Bandwidth and verification time are left to the `deliver` hook.
 
 import {
   Epoch,
@@ -12,8 +12,7 @@ import {
   ORIGINAL_DEVICE,
   withdrawalKey,
 } from '../../../protocol/agreement/ledger.ts'
-import { SIGNERS_MAX } from '../../../protocol/agreement/limits.ts'
-import { isForSigners, LogMachine } from '../../../protocol/agreement/log/machine.ts'
+import { LogMachine } from '../../../protocol/agreement/log/machine.ts'
 import { MemberMachine } from '../../../protocol/agreement/member/machine.ts'
 import type {
   MemberEffect,
@@ -25,7 +24,7 @@ import {
   type Certificate,
   EDGE,
   EVERYONE,
-  MEMBERS,
+  VALIDATORS,
   type Message,
   type Vertex,
   type Vote,
@@ -68,11 +67,8 @@ export interface Adversary {
 export interface WorldOptions {
   readonly members: number
   readonly hostile: number
-  /**
-   * The number of hostile members in each selection of signers. By default, the selection is
-   * random.
-   */
-  readonly hostileSigners?: number | undefined
+  /** How many of the members vote. By default, all do. */
+  readonly validators?: number
 }
 
 /** Interns a string by using it as a property name, which makes comparing it fast. */
@@ -110,17 +106,18 @@ export class World {
   /** Whether proposers withdraw a proposal that too many members have refused. */
   withdraws = false
   observe: (peer: Peer, effect: MemberEffect) => void = () => {}
-  readonly #options: WorldOptions
+  /** Called when an input reaches an honest peer from the network or from its timer. */
+  deliver = (peer: Peer, input: MemberInput): void => this.dispatch(peer, input)
+  /** If set, proposals are approved by whoever observes `requestApproval`. */
+  leavesApprovals = false
+  sent: (message: Message) => void = () => {}
   readonly #log: LogMachine
   readonly #stored: Certificate[] = []
-  readonly #draws = new Map<number, ReadonlySet<string>>()
   /** The first epoch, which all peers share to save memory. */
   readonly #firstEpoch: Epoch
-  #lock: Certificate | undefined
   #vertices = 0
 
   constructor(options: WorldOptions, random: Random) {
-    this.#options = options
     this.random = random
     const centre = centreOf('enam')
     this.peers = Array.from({ length: options.members + 1 }, (_, at) => {
@@ -139,7 +136,10 @@ export class World {
     this.hostile = this.peers.slice(0, options.hostile)
     this.honest = this.peers.slice(options.hostile)
     const members = random.sample(idsOf(this.peers.slice(0, -1)), options.members)
-    this.founding = this.vertex(members[0] as string, 0, 'founding', [EDGE_KEY, ...members])
+    this.founding = {
+...this.vertex(members[0] as string, 0, 'founding', [EDGE_KEY, ...members]),
+validators: members.slice(0, options.validators ?? 0),
+}
     this.#firstEpoch = new Epoch(this.founding)
     this.#log = new LogMachine(new Ledger(this.founding), undefined)
     for (const peer of this.honest) this.reload(peer)
@@ -178,24 +178,6 @@ export class World {
     if (changes) this.dispatch(peer, { kind: 'edge', isConnected: side === 0 })
   }
 
-  isSigner(peer: string, number: number): boolean {
-    const { members, hostileSigners } = this.#options
-    if (members <= SIGNERS_MAX) return true
-    const draw = (peers: readonly Peer[], count: number) => this.random.sample(idsOf(peers), count)
-    const signers =
-      this.#draws.get(number) ??
-      new Set(
-        hostileSigners === undefined
-          ? draw(this.peers.slice(0, -1), SIGNERS_MAX)
-          : [
-              ...draw(this.hostile, hostileSigners),
-              ...draw(this.honest.slice(0, -1), SIGNERS_MAX - hostileSigners),
-            ],
-      )
-    this.#draws.set(number, signers)
-    return signers.has(peer)
-  }
-
   dispatch(peer: Peer, input: MemberInput): void {
     const { machine } = peer
     if (machine === undefined) return
@@ -207,7 +189,7 @@ export class World {
     this.queue.at(Math.ceil(atMs), () => {
       if (peer.wakeAtMs !== atMs) return
       peer.wakeAtMs = NEVER
-      this.dispatch(peer, { kind: 'wake' })
+      this.deliver(peer, { kind: 'wake' })
     })
   }
 
@@ -220,10 +202,11 @@ export class World {
     const isHostile = (sender && !sender.machine) || (receiver && !receiver.machine)
     if (!isHostile && (sender?.side ?? 0) !== (receiver?.side ?? 0)) return
     const latencyMs = from === to ? 0 : (sender?.latencyMs ?? 0) + (receiver?.latencyMs ?? 0)
+    if (from !== to) this.sent(message)
     this.queue.after(latencyMs + delayMs, () => {
       if (receiver === undefined) this.#receiveAtEdge(from, message)
       else if (receiver.machine === undefined) this.adversary?.receive(receiver, from, message)
-      else this.dispatch(receiver, { kind: 'message', from, message })
+      else this.deliver(receiver, { kind: 'message', from, message })
     })
   }
 
@@ -232,7 +215,7 @@ export class World {
     if (effect.kind === 'save') peer.record = effect.record
     else if (effect.kind === 'decided')
       this.decisions[effect.certificate.number - 1] ??= effect.certificate
-    else if (effect.kind === 'requestApproval') {
+    else if (effect.kind === 'requestApproval' && !this.leavesApprovals) {
       const kind =
         isHousekeeping(effect.vertex.key) || this.approves(peer, effect.vertex)
           ? 'approved'
@@ -247,10 +230,7 @@ export class World {
       )
       if (this.withdraws)
         this.queue.after(0, () => this.dispatch(peer, { kind: 'propose', vertex }))
-    } else if (
-      effect.kind === 'vote' &&
-      (effect.ballot.phase !== 'commit' || this.isSigner(peer.id, effect.ballot.number))
-    ) {
+    } else if (effect.kind === 'vote') {
       const vote = voteOf(peer.id, effect.ballot)
       this.adversary?.signed(vote)
       this.send(peer.id, effect.to, vote)
@@ -259,13 +239,9 @@ export class World {
   }
 
   #sendAll(peer: Peer, { ledger }: MemberMachine, to: string, message: Message): void {
-    if (to === MEMBERS) for (const id of ledger.epoch.members) this.send(peer.id, id, message)
+    if (to === VALIDATORS) for (const id of ledger.epoch.validators) this.send(peer.id, id, message)
     else if (to === EVERYONE) for (const { id } of this.peers) this.send(peer.id, id, message)
     else this.send(peer.id, to, message)
-  }
-
-  #isFor(peer: string, message: Message): boolean {
-    return !isForSigners(message) || this.isSigner(peer, this.#log.ledger.number)
   }
 
   #receiveAtEdge(from: string, message: Message): void {
@@ -275,7 +251,7 @@ export class World {
       const decisions = this.#stored.slice(message.number - 1, message.number - 1 + SYNC_DECISIONS)
       const rest =
         message.number + decisions.length === ledger.number
-          ? current.filter((each) => this.#isFor(from, each))
+          ? current
           : []
       for (const each of [
         ...decisions,
@@ -285,13 +261,11 @@ export class World {
         this.send(EDGE, from, each)
       return
     }
-    for (const effect of this.#log.receive({ kind: 'message', from, message }, this.queue.nowMs)) {
+    for (const effect of this.#log.receive({ kind: 'message', from, message })) {
       if (effect.kind === 'broadcast') {
         for (const { id } of this.peers)
-          if (this.#isFor(id, effect.message)) this.send(EDGE, id, effect.message)
-      } else if (effect.kind === 'storeLock') this.#lock = effect.certificate
-      else if (effect.kind === 'sendLock') this.send(EDGE, from, this.#lock as Certificate)
-      else if (effect.kind === 'storeDecision') this.#stored.push(effect.certificate)
+          this.send(EDGE, id, effect.message)
+      } else if (effect.kind === 'storeDecision') this.#stored.push(effect.certificate)
       else if (effect.kind === 'vote')
         this.#receiveAtEdge(EDGE_KEY, voteOf(EDGE_KEY, effect.ballot))
     }
