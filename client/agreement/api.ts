@@ -96,7 +96,10 @@ export interface Agreement<Value = unknown> extends Handle {
    * @example
    * await agreement.updateMembers([...agreement.members, peer.id])
    */
-  updateMembers(members: MemberList, options?: UpdateMembersOptions): Promise<Decision<readonly PeerId[]>>
+  updateMembers(
+    members: MemberList,
+    options?: UpdateMembersOptions,
+  ): Promise<Decision<readonly PeerId[]>>
   /**
    * Returns the newest decision for a key, or undefined if there is none yet.
    *

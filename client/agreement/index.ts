@@ -36,9 +36,9 @@ export type {
   AgreementOptions,
   Decision,
   MemberList,
-  UpdateMembersOptions,
   OpenProposal,
   Proposal,
+  UpdateMembersOptions,
   VerifiedDecision,
 } from './api.ts'
 
@@ -56,7 +56,14 @@ export async function openAgreement<Value = unknown>(
   of: AnyRoom | Waypost,
   options: AgreementOptions<Value> = {},
 ): Promise<Agreement<Value>> {
-  checkOptions('openAgreement', options, ['id', 'members', 'validators', 'approve', 'timeoutMs', 'signal'])
+  checkOptions('openAgreement', options, [
+    'id',
+    'members',
+    'validators',
+    'approve',
+    'timeoutMs',
+    'signal',
+  ])
   // Reject an `id` that is undefined by mistake. Otherwise we would accept whichever agreement
   // happens to exist.
   if ('id' in options) checkId('openAgreement', options.id)

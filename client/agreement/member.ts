@@ -16,8 +16,8 @@ import {
   type Certificate,
   EDGE,
   EVERYONE,
-  VALIDATORS,
   type Message,
+  VALIDATORS,
   type Vertex,
 } from '../../protocol/agreement/types.ts'
 import * as t from '../../protocol/core/base/codec.ts'

@@ -41,8 +41,7 @@ function checkList(what: string, name: string, members: MemberList): void {
     throw new TypeError(`${what}: ${name} must be an array of peer ids or { userId }`)
   for (const member of members) if (typeof member?.userId !== 'string') checkPeerId(member)
   const { size } = new Set(members)
-  if (size === 0)
-    throw new RangeError(`${what}: ${name} must not be empty`)
+  if (size === 0) throw new RangeError(`${what}: ${name} must not be empty`)
   if (size > MEMBERS_MAX)
     throw new RangeError(
       `${what}: an agreement must have 1 to ${MEMBERS_MAX} members, not ${size}; other peers can read it without being members`,

@@ -422,7 +422,12 @@ export class OpenAgreement {
 
         // A list that is decided during the lookups must count as a conflict.
         const seen = ledger.number - 1
-        const list = await listOf(this.#host, { members, validators }, this.#scope.endpoints(), ledger)
+        const list = await listOf(
+          this.#host,
+          { members, validators },
+          this.#scope.endpoints(),
+          ledger,
+        )
         return propose('updateMembers', { key: 'members', seen, ...list }, callOptions) as Promise<
           Decision<string[]>
         >
@@ -443,11 +448,7 @@ function haltedError({ missing, machine }: Member): WaypostError {
   const hint = missing.includes(machine.self)
     ? "This member's vote is on another device. Open the agreement there, or call `moveVoteHere()` while enough others are online."
     : 'Voting resumes when more than two thirds of the validators are back.'
-  return new WaypostError(
-    'too-few-peers',
-    `the agreement has halted, because ${away}`,
-    { hint },
-  )
+  return new WaypostError('too-few-peers', `the agreement has halted, because ${away}`, { hint })
 }
 
 function fullError(): WaypostError {

@@ -109,7 +109,10 @@ function errorOf(objection: Objection | undefined, key: string): Error {
       `propose: invalid value for '${key}'; \`owner\` takes a peer id or null, \`ban/…\` takes true or false, and \`role/<peer id>\` takes a short string or null`,
     )
   if (objection === 'not-a-validator')
-    return refused('only members that vote may propose', 'Ask a validator to call `updateMembers`. Members that are not validators can append to a DAG.')
+    return refused(
+      'only members that vote may propose',
+      'Ask a validator to call `updateMembers`. Members that are not validators can append to a DAG.',
+    )
   if (objection === 'restricted')
     return refused(
       `this peer may not propose '${key}'`,

@@ -39,10 +39,10 @@ export interface Dag<Value = unknown, Entry = unknown> extends Handle {
   readonly data: ReadonlyMap<string, Entry>
   /** The number of the newest checkpoint. Each decision makes one. */
   readonly checkpoint: number
-  /** The number of vertices that are waiting for a decision. */
+  /** The number of vertices that this device holds and that are waiting for a decision. */
   readonly pending: number
   /**
-   * Signs a vertex, sends it to the members at once, and resolves when it is final. You need not
+   * Signs a vertex, sends it to the validators at once, and resolves when it is final. You need not
    * wait before you append the next one.
    *
    * @throws {WaypostError} `declined` if it has lost a conflict, `rejected` if it is invalid, and
@@ -65,8 +65,8 @@ export interface Dag<Value = unknown, Entry = unknown> extends Handle {
 /** The events of a DAG. */
 export interface DagEvents<Value = unknown> extends HandleEvents {
   /**
-   * A valid vertex and all its ancestors have arrived. It is not final yet, and members see pending
-   * vertices in different orders.
+   * A valid vertex and all its ancestors have arrived. It is not final yet, and validators see pending
+   * vertices in different orders. Other members get this event only for their own vertices.
    */
   vertex(vertex: Vertex<Value>): void
   /** A vertex has become final. All members get these events in the same order. */

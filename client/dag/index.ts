@@ -5,7 +5,12 @@ import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
-import { applyChange, changesFor, isValidChange } from '../../protocol/dag/network-state.ts'
+import {
+  applyChange,
+  changesFor,
+  isValidChange,
+  type TopologyChange,
+} from '../../protocol/dag/network-state.ts'
 import { type Agreement, agreementAccessOf, verifyDecision } from '../agreement/index.ts'
 import {
   type CallOptions,
@@ -86,7 +91,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
           'timeout',
           `no member has supplied the newest state of the DAG '${name}'`,
           {
-            hint: 'Only members can read a DAG, and the edge does not store it. Another member must have it open.',
+            hint: 'Only members can read a DAG, and the edge does not store it. A validator must have it open.',
           },
         )
       return dag.start()
@@ -190,17 +195,15 @@ export async function openNetworkState(
   }
   let isAnnounced = false
   let isReporting = false
+  // Only a voting device reports links, because two devices of one member would contradict each
+  // other. A member without a vote still confirms departures.
+  const isOurs = ({ type }: TopologyChange) =>
+    access.validators().includes(self.id) ? access.isVoting() : type === 'node-left'
   const report = async () => {
-    // Of a member's devices only the voting one reports links, because the others would contradict
-    // it.
     if (isReporting || dag.error?.code === 'too-few-peers' || !access.members().includes(self.id))
       return
     const isListed = isAnnounced && dag.data.has(self.id)
-    const changes = !isListed
-      ? [joined]
-      : access.isVoting()
-        ? changesFor(self.id, dag.data, observe)
-        : []
+    const changes = isListed ? changesFor(self.id, dag.data, observe).filter(isOurs) : [joined]
     const failed = (error: WaypostError) =>
       error.code === 'declined' ||
       dag.signal.aborted ||

@@ -11,7 +11,7 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { KIB } from '../../protocol/core/base/units.ts'
 import { type Batch, dataOf } from '../../protocol/dag/batch.ts'
 import * as wire from '../../protocol/dag/crypto/wire.ts'
-import { UNCHECKED_BYTES_MAX, VALUE_BYTES_MAX } from '../../protocol/dag/limits.ts'
+import { uncheckedBytesMax, VALUE_BYTES_MAX } from '../../protocol/dag/limits.ts'
 import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
 import type { AgreementAccess, Decision } from '../agreement/index.ts'
 import {
@@ -38,7 +38,7 @@ const ERRORS = {
   ],
   timeout: [
     'the vertex is not final yet',
-    'Over two thirds of the members must have this DAG open.',
+    'Over two thirds of the validators must have this DAG open.',
   ],
   'not-found': [
     'the vertex has expired, or its outcome was pruned',
@@ -71,6 +71,7 @@ export class OpenDag {
   readonly #caughtUp = Promise.withResolvers<OpenDag>()
   readonly #decisions = new Map<number | undefined, Decision>()
   readonly #appends = new Map<string, PromiseWithResolvers<FinalVertex>>()
+  /** The members whose messages are waiting for verification. */
   readonly #inboxes = new Map<string, { bytes: number; queue: SerialQueue }>()
   /** The members to whom a large answer is on its way. They get no other until it has arrived. */
   readonly #downloading = new Set<string>()
@@ -79,6 +80,8 @@ export class OpenDag {
    * each small proposal.
    */
   readonly #stored = new WeakSet<Batch>()
+  /** The members that do not vote share this queue, so together they get one validator's share. */
+  readonly #othersChecks = new SerialQueue()
   readonly #signing = new SerialQueue()
   readonly #saving = new SerialQueue()
   #previous: string | undefined
@@ -111,6 +114,7 @@ export class OpenDag {
       random: Math.random,
       validate: this.#validate,
       apply: (vertex, data) => attempt(() => apply?.(vertexOf(vertex), data) !== false),
+      hasBacklog: () => this.#inboxes.size > 0,
       isOpening: () => resource.state === 'connecting',
       mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
     })
@@ -153,12 +157,17 @@ export class OpenDag {
       return this.#host.dropped('not-a-member')
     const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
     const cost = bytes.length + KIB
-    if (inbox.bytes + cost > UNCHECKED_BYTES_MAX) return this.#host.dropped('rate-limited')
+    if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement))
+      return this.#host.dropped('rate-limited')
     this.#inboxes.set(from.id, inbox)
     inbox.bytes += cost
     const handle = async () => {
-      const message = await this.#check(bytes.subarray(this.#scope.length))
+      const check = () => this.#check(bytes.subarray(this.#scope.length))
+      const isValidator = this.#agreement.validators().includes(from.id)
+      const message = await (isValidator ? check() : this.#othersChecks.run(check))
+
       inbox.bytes -= cost
+      if (inbox.bytes === 0) this.#inboxes.delete(from.id)
       if (message === undefined) this.#host.dropped('malformed')
       else this.runner.dispatch({ ...message, from })
     }
@@ -215,7 +224,7 @@ export class OpenDag {
     this.#agreement.requireSend?.()
     if (!members.includes(self.id)) throw errorOf('not-allowed')
     if (!this.#validate(vertex)) throw errorOf('rejected')
-    if (!pool.hasRoomFor(vertex, members.length)) throw errorOf('queue-full')
+    if (!pool.hasRoomFor(vertex, this.#agreement)) throw errorOf('queue-full')
     this.#previous = vertex.id
     this.#appends.set(vertex.id, final)
     this.runner.dispatch({ kind: 'append', vertex })

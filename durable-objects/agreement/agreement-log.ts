@@ -108,7 +108,10 @@ export class AgreementLog extends SocketObject<LogSettings> {
       if (this.#isBanned(attachment)) return { code: 'not-allowed', retryAfterMs: 0 }
       this.#closeSurplusSockets(caller.peer)
       if (!this.sockets.admits(upgrade.caller)) return BUSY
-      if (this.sockets.all.size >= AGREEMENT_SOCKETS_MAX && !log.ledger?.epoch.isMember(caller.peer))
+      if (
+        this.sockets.all.size >= AGREEMENT_SOCKETS_MAX &&
+        !log.ledger?.epoch.isMember(caller.peer)
+      )
         return BUSY
       this.sockets.add(upgrade, attachment)
       this.#welcome(upgrade.socket, log, pass)
@@ -164,8 +167,8 @@ export class AgreementLog extends SocketObject<LogSettings> {
       try {
         const result = await task(this.#log ?? (await this.#open()))
         for (const frame of this.#broadcasts.splice(0)) {
-this.#outbox.add(frame, [...this.sockets.all.keys()])
-}
+          this.#outbox.add(frame, [...this.sockets.all.keys()])
+        }
         return result
       } catch (error) {
         // After a failure, the in-memory state may differ from storage, so the next task reloads

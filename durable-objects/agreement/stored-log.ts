@@ -235,8 +235,7 @@ export class StoredLog {
       messages.push(decision)
       bytes += decision.length
     }
-    const rest =
-      number === ledger.number ? current : []
+    const rest = number === ledger.number ? current : []
     return [...messages, ...rest.map(encodeMessage), this.#headMessage()]
   }
 
@@ -274,9 +273,7 @@ export class StoredLog {
 
   async #dispatch(from: string, message: Message): Promise<readonly LogEffect[]> {
     if (this.#isFull) return []
-    const effects = (this.#machine as LogMachine).receive(
-      { kind: 'message', from, message },
-    )
+    const effects = (this.#machine as LogMachine).receive({ kind: 'message', from, message })
     for (const effect of effects) {
       // A vote is always the last effect, so this `await` never splits one input's writes across
       // transactions.

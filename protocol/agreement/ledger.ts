@@ -190,7 +190,9 @@ export class Ledger {
   deviceOf(peer: string): string | undefined {
     const moved = this.#entries.get(`device/${peer}`)
     const isNewer = moved !== undefined && moved.number > this.epoch.seen
-    return isNewer && this.epoch.isValidator(peer) ? (moved.value as string) : this.epoch.devices.get(peer)
+    return isNewer && this.epoch.isValidator(peer)
+      ? (moved.value as string)
+      : this.epoch.devices.get(peer)
   }
 
   /** Returns the reason why the vertex may not be decided now, or undefined if it may. */

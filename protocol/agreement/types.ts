@@ -71,7 +71,10 @@ export type Message =
   | { readonly kind: 'proposal'; readonly vertex: Vertex }
   /** Requests everything from this decision number onwards. */
   | { readonly kind: 'sync'; readonly number: number; readonly takesCheckpoint: boolean }
-  /** Ends the edge's response to `sync`, and carries the number of the decision in progress. */
+  /**
+   * Carries the number of the decision in progress. It ends the edge's response to `sync`, and is a
+   * peer's response to an outdated status.
+   */
   | { readonly kind: 'head'; readonly number: number; readonly isFull: boolean }
   /**
    * Tells a proposer whether the sender approves its proposal. It travels over a link, so the edge

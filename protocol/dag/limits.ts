@@ -20,10 +20,10 @@ export const TIPS_MAX = 280
  */
 export const BATCH_BYTES_MAX = 8 * MIB
 /**
- * Maximum size of one member's messages that wait for verification: a burst of its own vertices,
+ * Maximum size of one validator's messages that wait for verification: a burst of its own vertices,
  * and one batch. Further ones are dropped.
  */
-export const UNCHECKED_BYTES_MAX = 3 * BATCH_BYTES_MAX
+const UNCHECKED_BYTES_MAX = 3 * BATCH_BYTES_MAX
 /**
  * Maximum encoded size of a DAG's data. If a batch would exceed it, the vertices of the authors who
  * cause that are declined.
@@ -40,13 +40,43 @@ export const LIFETIME_CHECKPOINTS = 32
  */
 export const HISTORY_BYTES_MAX = 16 * MIB
 
-/** Returns how many hostile members an agreement tolerates. */
-export const hostileMax = (members: number): number => Math.ceil(members / 3) - 1
+/** Returns how many hostile validators an agreement tolerates. */
+export const hostileMax = (validators: number): number => Math.ceil(validators / 3) - 1
+
+/** Who may append to a DAG, and who of them votes. */
+export interface Roles {
+  members(): readonly string[]
+  validators(): readonly string[]
+}
 
 /**
- * Returns how many bytes of one author's pending vertices a member holds. Further ones are dropped,
- * and `append` rejects. The hostile members together, who are fewer than a third, can fill no more
- * than one batch.
+ * Returns how many bytes of one author's pending vertices a validator holds. Further ones are
+ * dropped, and `append` rejects. The hostile validators together, who are fewer than a third, can
+ * fill no more than one batch. The other members may all be hostile, and can fill two.
  */
-export const pendingBytesMax = (members: number): number =>
-  BATCH_BYTES_MAX / Math.max(1, hostileMax(members))
+export function pendingBytesMax(author: string, roles: Roles): number {
+  const validators = roles.validators()
+  const validatorShare = BATCH_BYTES_MAX / Math.max(1, hostileMax(validators.length))
+  if (validators.includes(author)) {
+    return validatorShare
+  }
+
+  const others = roles.members().length - validators.length
+  return Math.min(validatorShare, (2 * BATCH_BYTES_MAX) / others)
+}
+
+/** Returns how many bytes of one member's messages may wait for verification. */
+export function uncheckedBytesMax(sender: string, roles: Roles): number {
+  const isValidator = roles.validators().includes(sender)
+  return isValidator ? UNCHECKED_BYTES_MAX : 2 * pendingBytesMax(sender, roles)
+}
+
+/**
+ * Returns the bytes per second with which we answer one member's requests. The members that do not
+ * vote share a total, so that they cannot use up a validator's bandwidth or its budget at the edge.
+ */
+export function answerRateFor(member: string, roles: Roles): number {
+  const validators = roles.validators()
+  const others = roles.members().length - validators.length
+  return validators.includes(member) ? MIB : Math.min(MIB, (8 * MIB) / others)
+}

@@ -1,11 +1,12 @@
 // The state machine of one member of a DAG. The host verifies signatures, and connects the machine
 // to the agreement.
 //
-// An author sends each vertex to all members at once. The members take turns to propose the pending
-// vertices as the next batch. A member approves a proposal only once it holds every ancestor of the
-// tips, has validated them, and has computed the same order and checkpoint as the proposer. It
-// stores the batch before it approves, so honest members can supply every batch that is ever
-// decided.
+// An author sends each vertex to all validators at once. They take turns to propose the pending
+// vertices as the next batch. A validator approves a proposal only once it holds every ancestor of
+// the tips, has validated them, and has computed the same order and checkpoint as the proposer. It
+// stores the batch before it approves, so honest validators can supply every batch that is ever
+// decided. The other members fetch each decided batch from one validator, and check it against the
+// decision.
 //
 // Whatever is missing is requested with `sync`. The answer is a single message, and a proposal is
 // checked against that message as well as the pool. A hostile author can therefore fill its share
@@ -15,56 +16,52 @@
 
 import * as t from '../core/base/codec.ts'
 import type { Machine, Random } from '../core/base/machine-interface.ts'
-import { pickOne } from '../core/base/random.ts'
 import { FULL, take } from '../core/base/token-bucket.ts'
-import { MIB, NEVER } from '../core/base/units.ts'
+import { NEVER } from '../core/base/units.ts'
 import { type Apply, type Batch, bytesOf, FIRST_CHECKPOINT, outcomeOf } from './batch.ts'
 import * as wire from './crypto/wire.ts'
-import { HISTORY_BYTES_MAX, hostileMax, LIFETIME_CHECKPOINTS } from './limits.ts'
+import {
+  answerRateFor,
+  HISTORY_BYTES_MAX,
+  hostileMax,
+  LIFETIME_CHECKPOINTS,
+  type Roles,
+} from './limits.ts'
 import { type Find, Pool } from './pool.ts'
+import { type Peer, RequestSchedule, WAIT_MIN_MS } from './requests.ts'
 
 /** How often the machine checks its deadlines while it has ready vertices. */
 const TICK_MS = 100
-/** How long a member has to get its proposal decided, before the next member makes one. */
+/** How long a validator has to get its proposal decided, before the next one makes its own. */
 const TURN_MS = 3_000
 /**
- * The first wait for missing vertices, which may still be on their way, and the longest wait
- * between requests.
+ * Turns last this many times longer once we have approved a proposal. Its vote is probably just
+ * slow, but a hostile proposer may also have shown its batch to too few validators.
  */
-const SYNC_MIN_MS = 500
-const SYNC_MAX_MS = 8_000
+const TURN_STRETCH = 4
 /** How many requests of one member we answer. The burst lets it replay our whole history. */
 const SYNC_RATE = { perSecond: 2, burst: LIFETIME_CHECKPOINTS }
-/**
- * Answers also count by their size, so that tiny requests cannot use up our bandwidth or our budget
- * at the edge.
- */
-const SYNC_BYTES_PER_MS = MIB / 1_000
-/**
- * How long we wait for a batch after enough members have offered a checkpoint instead. Every member
- * is asked within this time.
- */
-const SKIP_WAIT_MS = SYNC_MAX_MS + 4_000
+/** How long we wait for a batch after enough validators have offered a checkpoint instead. */
+const SKIP_WAIT_MS = 12_000
 /**
  * If a vertex has been ready for this many checkpoints, the others may lack it or a hostile
  * proposer may be omitting it.
  */
 const OVERDUE_CHECKPOINTS = 4
 
-export type Peer = { readonly id: string; readonly connectionId: string }
-
 /** What the machine reads from the agreement and the application. */
-export interface Context {
+export interface Context extends Roles {
   readonly self: string
   readonly batchMs: number
   readonly random: Random
   readonly apply: Apply
   validate(vertex: wire.Vertex): boolean
-  members(): readonly string[]
   /** The endpoints of members that are present, including our own other tabs and devices. */
   peers(): readonly Peer[]
   /** True if this tab votes, and the agreement has a quorum. */
   mayPropose(): boolean
+  /** True while received messages are waiting for verification. */
+  hasBacklog(): boolean
   isOpen(proposal: string): boolean
   /**
    * True until the application has its handle. Until then, it misses nothing if we skip to a
@@ -124,14 +121,14 @@ export class DagMachine implements Machine<Input, Effect> {
    */
   readonly #proposers = new Set<string>()
   readonly #syncBuckets = new Map<string, number>()
-  /** The members who have sent us a later checkpoint in place of the next batch. */
+  /** The validators who have sent us a later checkpoint in place of the next batch. */
   readonly #skippers = new Set<string>()
   #skipAtMs = NEVER
   #hasProposed = false
+  #hasApproved = false
   #votingBeganAtMs = NEVER
   #turnsBeginAtMs = NEVER
-  #syncAtMs = NEVER
-  #syncWaitMs = SYNC_MIN_MS
+  readonly #requests = new RequestSchedule()
 
   constructor(context: Context) {
     this.#context = context
@@ -156,13 +153,24 @@ export class DagMachine implements Machine<Input, Effect> {
     if (!this.isBehind) {
       this.#propose(nowMs)
       this.#vote((id) => pool.pending.get(id) ?? received.get(id), nowMs)
-    } else if ('from' in input && this.checkpoint !== checkpoint)
+    } else if (
+      'from' in input &&
+      this.checkpoint !== checkpoint &&
+      this.#isValidator(input.from.id)
+    )
       this.#request(input.from, 'behind')
-    if (nowMs >= this.#syncAtMs) this.#sync()
+
+    const requests = this.#requests
+    if (requests.takeTurn(nowMs, this.#context.hasBacklog)) this.#sync()
     const hasWork = this.#questions.size + pool.pending.size > 0 || this.isBehind
-    this.#syncAtMs = hasWork ? Math.min(this.#syncAtMs, nowMs + this.#syncWaitMs) : NEVER
-    if (!hasWork) this.wakeAtMs = undefined
-    else this.wakeAtMs = pool.ready.size > 0 ? nowMs + TICK_MS : this.#syncAtMs
+    if (hasWork) {
+      requests.plan(nowMs + requests.waitMs)
+      this.wakeAtMs = pool.ready.size > 0 ? nowMs + TICK_MS : requests.atMs
+    } else {
+      requests.atMs = NEVER
+      this.wakeAtMs = undefined
+    }
+
     return this.#effects.splice(0)
   }
 
@@ -174,7 +182,7 @@ export class DagMachine implements Machine<Input, Effect> {
         return
       case 'append':
         this.pool.pending.set(input.vertex.id, input.vertex)
-        for (const to of this.#context.peers())
+        for (const to of this.#validatorPeers())
           this.#send(to, { kind: 'vertices', vertices: [input.vertex] })
         return
       case 'sync':
@@ -187,7 +195,8 @@ export class DagMachine implements Machine<Input, Effect> {
         const summary = wire.decodeValue(wire.SUMMARY, value)
         if (summary === undefined || summary.number <= this.checkpoint.number) return
         const claim = { ...summary, proposer, digest: wire.digestOf(value as Uint8Array) }
-        this.#syncAtMs = Math.min(this.#syncAtMs, nowMs + SYNC_MIN_MS)
+        // Vertices are sent only to validators, so nobody else need wait for them.
+        this.#requests.plan(nowMs + (this.#isValidator(this.#context.self) ? WAIT_MIN_MS : 0))
         if (input.kind === 'asked') this.#questions.set(id, claim)
         else this.#decided.set(claim.number, claim)
         return
@@ -208,7 +217,7 @@ export class DagMachine implements Machine<Input, Effect> {
     if (this.pool.isSettled(vertex.id) || this.pool.pending.has(vertex.id)) return false
     const members = this.#context.members()
     const isValid = members.includes(vertex.author) && this.#context.validate(vertex)
-    if (isValid && this.pool.hasRoomFor(vertex, members.length))
+    if (isValid && this.pool.hasRoomFor(vertex, this.#context))
       this.pool.pending.set(vertex.id, vertex)
     else this.#effects.push({ kind: 'dropped', reason: isValid ? 'over-window' : 'invalid' })
     return isValid
@@ -235,16 +244,17 @@ export class DagMachine implements Machine<Input, Effect> {
 
   #propose(nowMs: number): void {
     if (this.pool.ready.size === 0 || this.#hasProposed) return
-    const { self, batchMs, peers, random, mayPropose } = this.#context
+    const { self, batchMs, mayPropose } = this.#context
     if (this.#turnsBeginAtMs === NEVER) {
       // The vertices are listed in the order in which they became ready.
       const [readySince = 0] = this.pool.ready.values()
       const isOverdue = readySince + OVERDUE_CHECKPOINTS <= this.checkpoint.number
       this.#turnsBeginAtMs = nowMs + (isOverdue ? 0 : batchMs)
-      const anyone = pickOne(peers(), random)
-      if (isOverdue && anyone) this.#request(anyone, 'gossip')
+      if (isOverdue) this.#requestFromOne(this.#validatorPeers(), 'gossip')
     }
-    if (nowMs < this.#turnsBeginAtMs + this.#waitOf(self) || !mayPropose()) return
+    if (!mayPropose()) return
+    const waitMs = this.#waitOf(self) * (this.#hasApproved ? TURN_STRETCH : 1)
+    if (nowMs < this.#turnsBeginAtMs + waitMs) return
     this.#hasProposed = true
     this.#effects.push({
       kind: 'propose',
@@ -252,10 +262,10 @@ export class DagMachine implements Machine<Input, Effect> {
     })
   }
 
-  /** Returns how long a member must wait for its turn. One that is not in the room comes last. */
+  /** Returns how long a validator must wait for its turn. One that is not here comes last. */
   #waitOf(member: string): number {
     const present = [
-      ...new Set([this.#context.self, ...this.#context.peers().map(({ id }) => id)]),
+      ...new Set([this.#context.self, ...this.#validatorPeers().map(({ id }) => id)]),
     ].sort()
     const at = present.indexOf(member)
     return TURN_MS * (at < 0 ? present.length : (at + this.checkpoint.number) % present.length)
@@ -279,6 +289,7 @@ export class DagMachine implements Machine<Input, Effect> {
       // and omit a vertex until it expires.
       if (nowMs < this.#votingBeganAtMs + this.#waitOf(claim.proposer)) continue
       this.#questions.delete(id)
+      this.#hasApproved = true
       this.#effects.push({ kind: 'approve', id, batch })
     }
   }
@@ -310,12 +321,25 @@ export class DagMachine implements Machine<Input, Effect> {
     const decided = this.#decided.get(checkpoint.number)
     if (!decided || decided.checkpoint !== wire.digestOf(t.encode(wire.CHECKPOINT, checkpoint)))
       return
-    const { members, peers, isOpening } = this.#context
-    if (this.#skippers.add(from.id).size > hostileMax(members().length)) {
-      const waitMs = peers().every(({ id }) => this.#skippers.has(id)) ? 0 : SKIP_WAIT_MS
-      this.#skipAtMs = Math.min(this.#skipAtMs, nowMs + waitMs)
+    if (!this.#isValidator(from.id)) return
+
+    const { validators, isOpening } = this.#context
+    if (!isOpening()) {
+      const isNew = !this.#skippers.has(from.id)
+      this.#skippers.add(from.id)
+      const others = this.#validatorPeers().filter(({ id }) => !this.#skippers.has(id))
+
+      if (this.#skippers.size <= hostileMax(validators().length)) {
+        if (isNew) this.#requestFromOne(others, 'behind')
+      } else if (others.length === 0) {
+        this.#skipAtMs = nowMs
+      } else if (this.#skipAtMs === NEVER) {
+        this.#skipAtMs = nowMs + SKIP_WAIT_MS
+        for (const peer of others) this.#request(peer, 'behind')
+      }
+      if (nowMs < this.#skipAtMs) return
     }
-    if (nowMs < this.#skipAtMs && !isOpening()) return
+
     this.history.length = 0
     this.#advance(checkpoint)
     this.#effects.push({ kind: 'checkpoint', checkpoint })
@@ -338,32 +362,47 @@ export class DagMachine implements Machine<Input, Effect> {
   #beginTurns(): void {
     this.pool.prune(this.checkpoint, this.#context.members())
     this.#proposers.clear()
-    this.#hasProposed = false
-    this.#turnsBeginAtMs = this.#votingBeganAtMs = this.#syncAtMs = NEVER
-    this.#syncWaitMs = SYNC_MIN_MS
+    this.#hasProposed = this.#hasApproved = false
+    this.#turnsBeginAtMs = this.#votingBeganAtMs = NEVER
+    this.#requests.reset()
   }
 
   /**
-   * Asks proposers for their batches. If we are behind or our vertices are not getting final, it
-   * also asks a random member, and later all if we are still behind.
+   * Asks one validator for the decided batch that we lack, or else one proposer for its batch. If
+   * our vertices are not getting final, it also compares the pending ones with a validator.
    */
   #sync(): void {
-    const peers = this.#context.peers()
-    const anyone = pickOne(peers, this.#context.random)
+    const peers = this.#validatorPeers()
+    if (this.isBehind) {
+      // Once the wait for the batch is running, another copy of the checkpoint is what ends it.
+      const isSkipping = this.#skipAtMs !== NEVER
+      const asked = isSkipping ? peers.filter(({ id }) => this.#skippers.has(id)) : peers
+      this.#requestFromOne(asked.length > 0 ? asked : peers, 'behind')
+      return
+    }
+
     const lacking = [...this.#questions.values()].filter(
       ({ digest }) => !this.#candidates.has(digest),
     )
-    const isLate = this.#syncWaitMs > TURN_MS
-    for (const peer of peers) {
-      const question = this.isBehind
-        ? undefined
-        : lacking.find(({ proposer }) => proposer === peer.id)
-      if (question !== undefined) this.#request(peer, 'fetch', question)
-      else if (this.isBehind && (peer === anyone || isLate)) this.#request(peer, 'behind')
-      else if (peer === anyone && isLate) this.#request(peer, 'gossip')
+    const claimOf = ({ id }: Peer) => lacking.find(({ proposer }) => proposer === id)
+    const proposer = this.#requests.choose(peers.filter(claimOf), this.#context.random)
+    if (proposer !== undefined) {
+      this.#request(proposer, 'fetch', claimOf(proposer))
     }
-    this.#syncWaitMs = Math.min(2 * this.#syncWaitMs, SYNC_MAX_MS)
-    this.#syncAtMs = NEVER
+
+    if (this.#requests.waitMs > 2 * TURN_MS) {
+      this.#requestFromOne(
+        peers.filter((peer) => peer !== proposer),
+        'gossip',
+      )
+    }
+  }
+
+  #requestFromOne(peers: readonly Peer[], reason: Sync['reason']): void {
+    const peer = this.#requests.choose(peers, this.#context.random)
+    if (peer !== undefined) {
+      this.#request(peer, reason)
+    }
   }
 
   #request(
@@ -374,27 +413,63 @@ export class DagMachine implements Machine<Input, Effect> {
     this.#send(peer, {
       kind: 'sync',
       reason,
+      number: this.checkpoint.number,
       digest: claim?.digest ?? '',
       have: [...this.pool.pending.keys()],
     })
   }
 
-  #answer(peer: Peer, { reason, digest, have }: Sync, nowMs: number): void {
+  #answer(peer: Peer, request: Sync, nowMs: number): void {
     const taken = take(this.#syncBuckets.get(peer.id) ?? FULL, SYNC_RATE, 1, nowMs)
-    if (!taken.ok) return void this.#effects.push({ kind: 'dropped', reason: 'rate-limited' })
+    if (!taken.ok) {
+      this.#effects.push({ kind: 'dropped', reason: 'rate-limited' })
+      return
+    }
+
+    // Answers also count by their size, because a tiny request can have a large one.
+    const answer = this.#answerTo(peer, request)
+    const bytes =
+      answer?.kind === 'checkpoint'
+        ? answer.checkpoint.data.length
+        : bytesOf(answer?.vertices ?? [])
+    const costMs = (1_000 * bytes) / answerRateFor(peer.id, this.#context)
+    this.#syncBuckets.set(peer.id, taken.paidUntilMs + costMs)
+    if (answer !== undefined) {
+      this.#send(peer, answer)
+    }
+
+    // A device that does not vote cannot propose, so this is how its lost vertices reach the
+    // validators.
+    const isUnknown = (id: string) => !this.pool.pending.has(id) && !this.pool.isSettled(id)
+    if (request.reason === 'gossip' && request.have.some(isUnknown)) {
+      this.#request(peer, 'fetch')
+    }
+  }
+
+  #answerTo(peer: Peer, request: Sync): Exclude<wire.Message, Sync> | undefined {
+    const { reason, number, digest, have } = request
+    const { checkpoint } = this
     const batch =
       this.#candidates.get(digest)?.batch ?? this.history.find((each) => each.digest === digest)
-    const isPruned = !batch && reason === 'behind'
+    if (batch === undefined && reason === 'behind') {
+      return checkpoint.number > number ? { kind: 'checkpoint', checkpoint } : undefined
+    }
+
+    // Pending vertices are of use only to a validator. If it is ahead of us, ours may be final.
+    const wantsPending = this.#isValidator(peer.id) && number <= checkpoint.number
+    const offered = batch?.vertices ?? (wantsPending ? this.pool.nextBatch() : [])
     const held = new Set(have)
-    const vertices = (batch?.vertices ?? this.pool.nextBatch()).filter(({ id }) => !held.has(id))
-    const bytes = isPruned ? this.checkpoint.data.length : bytesOf(vertices)
-    this.#syncBuckets.set(peer.id, taken.paidUntilMs + bytes / SYNC_BYTES_PER_MS)
-    if (isPruned) this.#send(peer, { kind: 'checkpoint', checkpoint: this.checkpoint })
-    else if (vertices.length > 0) this.#send(peer, { kind: 'vertices', vertices })
-    // A device that does not vote cannot propose, so this is how its lost vertices reach the
-    // others.
-    if (reason === 'gossip' && have.some((id) => !this.pool.pending.has(id)))
-      this.#request(peer, 'fetch')
+    const vertices = offered.filter(({ id }) => !held.has(id))
+    return vertices.length > 0 ? { kind: 'vertices', vertices } : undefined
+  }
+
+  #isValidator(member: string): boolean {
+    return this.#context.validators().includes(member)
+  }
+
+  #validatorPeers(): Peer[] {
+    const validators = new Set(this.#context.validators())
+    return this.#context.peers().filter(({ id }) => validators.has(id))
   }
 
   #send(to: Peer, message: wire.Message): void {

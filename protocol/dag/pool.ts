@@ -7,7 +7,7 @@
 
 import { bytesOf, isExpired, tipsOf } from './batch.ts'
 import type { Checkpoint, Vertex } from './crypto/wire.ts'
-import { BATCH_BYTES_MAX, PARENTS_MAX, pendingBytesMax, TIPS_MAX } from './limits.ts'
+import { BATCH_BYTES_MAX, PARENTS_MAX, pendingBytesMax, type Roles, TIPS_MAX } from './limits.ts'
 
 export type Find = (id: string) => Vertex | undefined
 
@@ -26,9 +26,9 @@ export class Pool {
   }
 
   /** Returns false if the vertex would take its author over the limit on pending vertices. */
-  hasRoomFor(vertex: Vertex, members: number): boolean {
+  hasRoomFor(vertex: Vertex, roles: Roles): boolean {
     const held = [...this.pending.values()].filter(({ author }) => author === vertex.author)
-    return bytesOf([...held, vertex]) <= pendingBytesMax(members)
+    return bytesOf([...held, vertex]) <= pendingBytesMax(vertex.author, roles)
   }
 
   /** Returns the vertices that have become ready. */

@@ -219,6 +219,10 @@ it('explains how to fix invalid calls, a room that does not have agreements enab
     peerIdText(crypto.getRandomValues(new Uint8Array(32))),
   )
   await expect(agreement.updateMembers(crowd)).rejects.toThrow(/1 to 500 members, not 501/)
+  await expect(agreement.updateMembers(crowd.slice(0, 65))).rejects.toMatchObject({
+    code: 'too-large',
+    hint: expect.stringContaining('`validators`'),
+  })
   await expect(agreement.propose('owner', 'bob')).rejects.toThrow(/takes a peer id/)
   await expect(agreement.propose('text', 'x'.repeat(17_000))).rejects.toMatchObject({
     hint: expect.stringContaining('propose its CID'),

@@ -259,7 +259,9 @@ it('decides with the validators alone, whatever the other members do', () => {
   world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, 'key', 1) })
   world.queue.runs(1_500)
 
-  expect(world.decisions).toMatchObject([{ round: 0, vertex: { key: 'key' }, votes: { length: 5 } }])
+  expect(world.decisions).toMatchObject([
+    { round: 0, vertex: { key: 'key' }, votes: { length: 5 } },
+  ])
   expect(world.peers.filter(({ machine }) => machine?.decisions.length !== 1)).toEqual([])
   expect(voters).toEqual(new Set(validators))
 })

@@ -53,7 +53,10 @@ export async function realVertex(
   })
 }
 
-export const realFounding = (members: readonly string[], validators: readonly string[] = []): Promise<Vertex> =>
+export const realFounding = (
+  members: readonly string[],
+  validators: readonly string[] = [],
+): Promise<Vertex> =>
   realVertex('A'.repeat(43), {
     proposer: members[0] as string,
     seen: 0,

@@ -2,6 +2,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { agreementAccessOf } from '../../client/agreement/access.ts'
+import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { hostOf } from '../../client/core/index.ts'
 import { verifyVertex } from '../../client/dag/index.ts'
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
@@ -10,9 +11,9 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { encode } from '../../protocol/core/base/codec.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { CONTENT, MESSAGE, scopeOf } from '../../protocol/dag/crypto/wire.ts'
-import { codeOf } from '../support/clients.ts'
+import { codeOf, openRoom } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
-import { agree, openAll, orderOf } from './seats.ts'
+import { agree, type Four, openAll, orderOf } from './seats.ts'
 
 let edge: LocalEdge
 beforeAll(async () => {
@@ -88,4 +89,32 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
   await dags[1].append('3A')
   for (const dag of dags) await expect.poll(() => [...dag.data.keys()].sort()).toEqual(['2A', '3A'])
   expect(isDecided).toBe(false)
+})
+
+it('lets two validators decide for members that only append and verify', async () => {
+  const { clients, rooms } = await openRoom(edge.url, Array(5).fill({}))
+  const members = clients.map(({ id }) => id)
+  const validators = members.slice(0, 2)
+  const agreements = (await Promise.all(
+    rooms.map((room) => openAgreement(room, { members, validators })),
+  )) as Four<Agreement>
+  const [validator, , , member] = agreements
+
+  expect([member.canVote, member.validators.toSorted()]).toEqual([false, validators.toSorted()])
+  expect(await codeOf(member.updateMembers(members, { validators: members }))).toBe('not-allowed')
+  expect(await codeOf(openAgreement(rooms[0]!, { members }))).toBe('unverified')
+
+  const dags = await openAll(agreements)
+  const codes = await Promise.all(dags.slice(2).map((dag) => codeOf(dag.append('1A'))))
+  expect(codes.toSorted()).toEqual(['declined', 'declined', 'none'])
+
+  // A new list keeps the validators, and a promoted member can vote.
+  await validator.updateMembers(members.slice(0, 4))
+  expect(validator.validators.toSorted()).toEqual(validators.toSorted())
+  await validator.updateMembers(members, { validators: members.slice(3, 4) })
+  await expect.poll(() => member.canVote).toBe(true)
+
+  const { proof } = await dags[0].append('2A')
+  expect(await verifyVertex(proof, member.id, 'seats')).toMatchObject({ author: members[0] })
+  for (const dag of dags) await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[0]))
 })

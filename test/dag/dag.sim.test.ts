@@ -8,13 +8,13 @@ import { MIB } from '../../protocol/core/base/units.ts'
 import { bytesOf, dataOf, FIRST_CHECKPOINT, outcomeOf } from '../../protocol/dag/batch.ts'
 import { ORDER, type Vertex } from '../../protocol/dag/crypto/wire.ts'
 import { LIFETIME_CHECKPOINTS, pendingBytesMax } from '../../protocol/dag/limits.ts'
-import type { Peer } from '../../protocol/dag/machine.ts'
 import {
   applyChange,
   changesFor,
   type NetworkNode,
   type TopologyChange,
 } from '../../protocol/dag/network-state.ts'
+import type { Peer } from '../../protocol/dag/requests.ts'
 import { expectReleased } from '../support/released.ts'
 import { apply, contentOf, type Device, World } from './world.ts'
 
@@ -175,7 +175,9 @@ it.each(['unrelated vertices', 'a chain'])(
     }
     world.run(100)
     for (const { machine, drops } of world.devices) {
-      expect(bytesOf([...machine.pool.pending.values()])).toBeLessThanOrEqual(pendingBytesMax(4))
+      expect(bytesOf([...machine.pool.pending.values()])).toBeLessThanOrEqual(
+        pendingBytesMax(evil.id, world.roles),
+      )
       expect(drops).toContain('over-window')
     }
     const vertices = world.devices.map((device) => world.append(device))
@@ -189,9 +191,11 @@ it('bounds vertices whose parents never arrive, and requests that are repeated',
   const missing = world.vertex(evil.id, 'withheld')
   give(ada, ...Array.from({ length: 2_000 }, () => world.vertex(evil.id, 'orphan', [missing.id])))
   for (let count = 0; count < 100; count++)
-    world.send(evil, ada, { kind: 'sync', reason: 'gossip', digest: '', have: [] })
+    world.send(evil, ada, { kind: 'sync', reason: 'gossip', number: 0, digest: '', have: [] })
   world.run(200)
-  expect(bytesOf([...ada.machine.pool.pending.values()])).toBeLessThanOrEqual(pendingBytesMax(4))
+  expect(bytesOf([...ada.machine.pool.pending.values()])).toBeLessThanOrEqual(
+    pendingBytesMax(evil.id, world.roles),
+  )
   expect(ada.drops.filter((reason) => reason === 'rate-limited').length).toBe(
     100 - LIFETIME_CHECKPOINTS,
   )
@@ -202,9 +206,15 @@ it.each([
   { victim: 'a voter', batchMs: 60_000, hasPrivateParent: false },
   { victim: 'a voter', batchMs: 250, hasPrivateParent: true },
   { victim: 'a second device', batchMs: 250, hasPrivateParent: true },
+  { victim: 'a non-validator', batchMs: 250, hasPrivateParent: false },
+  { victim: 'a non-validator', batchMs: 250, hasPrivateParent: true },
 ])('finalises a vertex that a quicker hostile proposer keeps omitting: %j', (scenario) => {
   const { world, ada, evil } = four()
-  const author = scenario.victim === 'a voter' ? ada : world.addDevice(ada.id)
+  let author = ada
+  if (scenario.victim !== 'a voter') {
+    author =
+      scenario.victim === 'a second device' ? world.addDevice(ada.id) : world.addNonValidator()
+  }
   world.batchMs = scenario.batchMs
   for (const device of world.devices) world.restart(device)
   // The other members cannot propose a vertex whose parent only its author holds, and do not notice
@@ -228,6 +238,57 @@ it.each([
   }
   expect(ada.final).toContain(censored.id)
   expect(world.decisions.length).toBeLessThan(12)
+})
+
+it('finalises the vertex of a non-validator although every copy of it was lost', () => {
+  const { world } = four()
+  const author = world.addNonValidator()
+  world.loss = 1
+  const vertex = world.append(author)
+  world.loss = 0
+  world.run(60_000)
+  expectFinal(world, [vertex])
+})
+
+it('keeps a non-validator from accepting a batch or checkpoint that was not decided', () => {
+  const { world, ada, evil, give } = four()
+  const victim = world.addNonValidator()
+  const [vertex, forged] = [world.append(ada, 'seat 1'), world.vertex(evil.id, 'seat 1')]
+  while (world.decisions.length === 0) world.run(10)
+  world.loss = 1
+  world.run(100)
+
+  const { checkpoint } = outcomeOf(FIRST_CHECKPOINT, [forged], apply)
+  for (const from of [evil, ...world.devices]) {
+    world.dispatch(victim, { kind: 'checkpoint', from, checkpoint })
+  }
+  world.loss = 0
+  give(victim, forged)
+  world.run(30_000)
+  expect([victim.final[0], victim.skips, victim.data.get('seat 1')]).toEqual([
+    vertex.id,
+    [],
+    vertex.id,
+  ])
+})
+
+it('goes on while fifty non-validators flood each validator with different vertices', () => {
+  const { world } = four()
+  const author = world.addNonValidator()
+  const flooders = Array.from({ length: 50 }, (_, at) => `flooder${at}`)
+  world.others.push(...flooders)
+
+  for (const validator of world.devices.slice(0, 3)) {
+    for (const id of flooders) {
+      const vertices = Array.from({ length: 80 }, () => world.vertex(id, 'spam'))
+      world.dispatch(validator, { kind: 'vertices', from: { id, connectionId: id }, vertices })
+    }
+    expect(bytesOf([...validator.machine.pool.pending.values()])).toBeLessThanOrEqual(16 * MIB)
+  }
+
+  const vertex = world.append(author)
+  world.run(10_000)
+  expect(author.final).toContain(vertex.id)
 })
 
 it('does not skip when a restarted member sides with a hostile one, while another still has the batch', () => {
@@ -263,7 +324,7 @@ it('does not skip to the checkpoint of a hostile member while honest ones have t
 /** Returns the vertices with which the device answers a request for its pending ones. */
 const answerOf = (device: Device, from: Peer, nowMs: number) =>
   device.machine
-    .receive({ kind: 'sync', reason: 'fetch', digest: '', have: [], from }, nowMs)
+    .receive({ kind: 'sync', reason: 'fetch', number: 0, digest: '', have: [], from }, nowMs)
     .flatMap((effect) =>
       effect.kind === 'send' && effect.message.kind === 'vertices' ? effect.message.vertices : [],
     )
@@ -409,6 +470,7 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     const { random, devices, hostile } = world
     const pick = <Item>(items: readonly Item[]) => items[random.below(items.length)] as Item
     world.addDevice('member1')
+    const nonValidator = world.addNonValidator()
     world.loss = 0.2
     const stable: Vertex[] = []
     const forged: Vertex[] = []
@@ -417,7 +479,7 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
       // that stay up must become final.
       stable.push(
         world.append(
-          pick([devices[0], devices[1], devices[5]]) as Device,
+          pick([devices[0], devices[1], devices[5], nonValidator]) as Device,
           `seat ${random.below(40)}`,
         ),
       )

@@ -8,7 +8,8 @@ import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { type Apply, type Batch, dataOf, outcomeOf } from '../../protocol/dag/batch.ts'
 import { digestOf, type Message, type Vertex } from '../../protocol/dag/crypto/wire.ts'
-import { DagMachine, type Effect, type Input, type Peer } from '../../protocol/dag/machine.ts'
+import { DagMachine, type Effect, type Input } from '../../protocol/dag/machine.ts'
+import type { Peer } from '../../protocol/dag/requests.ts'
 import { Random } from '../sim/random.ts'
 
 /** The size of a real vertex with a small value. All simulated vertices share these bytes. */
@@ -63,6 +64,12 @@ export class World {
   readonly devices: Device[] = []
   readonly hostile: Peer[]
   members: string[]
+  /** The members that are not validators. */
+  readonly others: string[] = []
+  readonly roles = {
+    members: () => [...this.members, ...this.others],
+    validators: () => this.members,
+  }
   readonly decisions: Proposal[] = []
   /** Every batch that an honest member has approved. */
   readonly approved: Batch[] = []
@@ -79,6 +86,13 @@ export class World {
     const ids = Array.from({ length: honest }, (_, at) => `member${at}`)
     this.members = [...ids, ...this.hostile.map(({ id }) => id)]
     for (const id of ids) this.addDevice(id, true)
+  }
+
+  /** Adds a member that appends and verifies, but does not vote. */
+  addNonValidator(): Device {
+    const id = `other${this.others.length}`
+    this.others.push(id)
+    return this.addDevice(id)
   }
 
   addDevice(id: string, votes = false): Device {
@@ -100,12 +114,13 @@ export class World {
       random: () => this.random.unit(),
       apply: (vertex, data) => device.apply(vertex, data),
       validate,
-      members: () => this.members,
+      ...this.roles,
+      hasBacklog: () => false,
       peers: () =>
         [
           ...this.devices.filter((each) => each !== device && each.isOnline),
           ...this.hostile,
-        ].filter(({ id }) => this.members.includes(id)),
+        ].filter(({ id }) => this.roles.members().includes(id)),
       mayPropose: () => device.votes,
       isOpening: () => false,
       isOpen: (id) => this.#open.has(id),

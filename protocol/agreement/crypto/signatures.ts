@@ -111,7 +111,8 @@ async function areVotes(
   ballot: Ballot,
   votes: readonly Signed[],
 ): Promise<boolean> {
-  if (ballot.phase === 'offer' || !votes.every(({ signer }) => epoch.isValidator(signer))) return false
+  if (ballot.phase === 'offer' || !votes.every(({ signer }) => epoch.isValidator(signer)))
+    return false
   return areSigned(crypto, ballotBytes('', epoch, ballot), votes)
 }
 

@@ -14,7 +14,13 @@ import { type PeerId, peerIdText } from '../../core/identity/peer-id.ts'
 import { parsePeerId, peerIdCodec } from '../../core/identity/peer-id-codec.ts'
 import { SESSION_BYTES } from '../../core/wire/frame-registry.ts'
 import { isRuleKey } from '../ledger.ts'
-import { MEMBERS_MAX, OPEN_PROPOSALS_MAX, RULE_VALUE_BYTES_MAX, VALIDATORS_MAX, VALUE_BYTES_MAX } from '../limits.ts'
+import {
+  MEMBERS_MAX,
+  OPEN_PROPOSALS_MAX,
+  RULE_VALUE_BYTES_MAX,
+  VALIDATORS_MAX,
+  VALUE_BYTES_MAX,
+} from '../limits.ts'
 import type { Ballot, Certificate, Message, Signed, Vertex } from '../types.ts'
 
 const VERSION = 1
@@ -65,7 +71,10 @@ export function copyOfValue({ key, value }: Vertex): unknown {
   return isRuleKey(key) ? value : decodeCbor(value as Uint8Array)[0]
 }
 
-export type Draft = Pick<Vertex, 'agreement' | 'timeMs' | 'seen' | 'key' | 'value' | 'validators' | 'devices'>
+export type Draft = Pick<
+  Vertex,
+  'agreement' | 'timeMs' | 'seen' | 'key' | 'value' | 'validators' | 'devices'
+>
 
 const ID = t.base64url(SIZES.hash)
 const DRAFT_FIELDS = t.record({

@@ -10,7 +10,8 @@ import type { Machine, Random } from '../../core/base/machine-interface.ts'
 import { NEVER } from '../../core/base/units.ts'
 import { type Ledger, withdrawalKey } from '../ledger.ts'
 import { LEADER_TIMEOUT_MAX_MS, LEADER_TIMEOUT_MS } from '../limits.ts'
-import { type Certificate, EDGE, VALIDATORS, type Message, type Vertex } from '../types.ts'
+import { type Certificate, EDGE, type Message, VALIDATORS, type Vertex } from '../types.ts'
+import { CatchUp } from './catch-up.ts'
 import { TwoPhase } from './two-phase.ts'
 import type { MemberEffect, MemberInput, Voter, VotingRecord } from './types.ts'
 
@@ -29,6 +30,8 @@ const CATCH_UP_DECISIONS = 4
  * made conflicting offers.
  */
 const GOSSIP_PEERS = 3
+
+type Numbered = Extract<Message, { number: number }>
 
 const NO_EFFECTS: readonly MemberEffect[] = []
 
@@ -64,6 +67,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * we never forward them.
    */
   #checkpointEnd = 0
+  readonly #catchUp = new CatchUp()
   /** When we last sent a catch-up response to each peer. */
   readonly #caughtUpAtMs = new Map<string, number>()
   /**
@@ -82,7 +86,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   get wakeAtMs(): number | undefined {
-    const atMs = Math.min(this.#timeoutAtMs, this.#gossipAtMs, this.#voting?.wakeAtMs ?? NEVER)
+    const atMs = Math.min(
+      this.#timeoutAtMs,
+      this.#gossipAtMs,
+      this.#catchUp.wakeAtMs,
+      this.#voting?.wakeAtMs ?? NEVER,
+    )
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -104,6 +113,12 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   receive(input: MemberInput, nowMs: number): readonly MemberEffect[] {
     this.#handle(input, nowMs)
     this.#voting?.advance(nowMs)
+
+    const peerAhead = this.#catchUp.takeNext(nowMs)
+    if (peerAhead !== undefined) {
+      this.#requestDecisions(peerAhead)
+    }
+
     if (this.#effects.length === 0) return NO_EFFECTS
     const effects = this.#effects
     this.#effects = []
@@ -151,8 +166,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #receiveMessage(from: string, message: Message, nowMs: number): void {
     const { ledger } = this
-    if (message.kind === 'head')
-      return from === EDGE ? this.#receiveHead(message.number, nowMs) : undefined
+    if (message.kind === 'head' && from === EDGE) return this.#receiveHead(message.number, nowMs)
     if (message.kind === 'answer')
       return this.#receiveAnswer(from, message.vertex, message.isApproved)
     if (message.kind === 'proposal') {
@@ -164,10 +178,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const isDecision = message.kind === 'certificate' && message.phase === 'commit'
     if (isDecision && from === EDGE && ledger.takesCheckpoint && message.number >= ledger.number)
       this.#checkpointEnd = ledger.number = message.number
-    if (message.number !== ledger.number)
-      return message.kind === 'status' || message.kind === 'sync'
-        ? this.#catchUp(from, message.number, nowMs)
-        : undefined
+    if (message.number !== ledger.number) return this.#compareNumber(from, message, nowMs)
     if (isDecision) return this.#decide(from, message, nowMs)
     if (isOffer) this.#open(message.vertex, nowMs)
     if (message.kind !== 'status' || ledger.epoch.isValidator(from))
@@ -179,7 +190,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const vertex = open.get(id)
     if (vertex?.proposer !== this.self || !epoch.isValidator(from)) return
     this.#answers.set(vertex, (this.#answers.get(vertex) ?? new Map()).set(from, isApproved))
-    if (isApproved || epoch.validators.length - this.tallyOf(vertex).no.length >= epoch.quorum) return
+    if (isApproved || epoch.validators.length - this.tallyOf(vertex).no.length >= epoch.quorum)
+      return
     if (!this.#ownProposals().some(({ key }) => key === withdrawalKey(vertex)))
       this.emit({ kind: 'withdraw', vertex })
   }
@@ -224,21 +236,34 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     this.#planGossip(nowMs)
   }
 
-  /**
-   * Handles a peer that is on a different decision number. If the peer is behind, we send it the
-   * missing decisions. If the peer is ahead, we send our status, which prompts the peer to send the
-   * decisions that we lack.
-   */
-  #catchUp(peer: string, number: number, nowMs: number): void {
+  /** Handles a message about another decision than ours. See catch-up.ts. */
+  #compareNumber(peer: string, { kind, number }: Numbered, nowMs: number): void {
+    if (peer === EDGE || kind === 'vote' || kind === 'certificate') {
+      return
+    }
+
+    if (number > this.ledger.number) {
+      // Only validators get a place in the line, so that others cannot fill it with false claims.
+      // A newer validator is asked once we have the decision that appointed it.
+      if (this.ledger.epoch.isValidator(peer)) {
+        this.#catchUp.noteAhead(peer, number)
+      }
+    } else if (kind === 'status') {
+      this.#send(peer, { kind: 'head', number: this.ledger.number, isFull: false })
+    } else if (kind === 'sync') {
+      this.#answerSync(peer, number, nowMs)
+    }
+  }
+
+  #answerSync(peer: string, number: number, nowMs: number): void {
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
     const name = this.ledger.epoch.isMember(peer) ? peer : 'non-members'
     const caughtUpAtMs = this.#caughtUpAtMs.get(name) ?? -NEVER
-    if (peer === EDGE || nowMs - caughtUpAtMs < 1_000) return
+    if (nowMs - caughtUpAtMs < 1_000) return
     for (const [other, atMs] of this.#caughtUpAtMs)
       if (nowMs - atMs >= 1_000) this.#caughtUpAtMs.delete(other)
     this.#caughtUpAtMs.set(name, nowMs)
-    if (number > this.ledger.number) this.#sendStatus(peer)
-    else this.#sendDecisions(peer, number)
+    this.#sendDecisions(peer, number)
   }
 
   #compareOffer(from: string, offer: Certificate): void {
@@ -274,6 +299,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#send(VALIDATORS, offer)
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
+    this.#catchUp.advanceTo(ledger.number)
     this.#edgeOffers = [undefined, offer]
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.vertex.id)
@@ -398,16 +424,17 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    */
   #sendStatus(to: string): void {
     const { number } = this.ledger
-    if (this.#voting === undefined)
-      return to === EDGE
-        ? undefined
-        : this.#send(to, { kind: 'sync', number, takesCheckpoint: false })
+    if (this.#voting === undefined) return to === EDGE ? undefined : this.#requestDecisions(to)
     this.#send(to, {
       kind: 'status',
       number,
       round: this.#voting.wantedRound,
       approved: [...this.approved],
     })
+  }
+
+  #requestDecisions(peer: string): void {
+    this.#send(peer, { kind: 'sync', number: this.ledger.number, takesCheckpoint: false })
   }
 
   #sync(): void {

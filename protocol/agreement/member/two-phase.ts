@@ -15,10 +15,10 @@ import {
   type Certificate,
   EDGE,
   EVERYONE,
-  VALIDATORS,
   type Message,
   type Phase,
   type Status,
+  VALIDATORS,
   type Vertex,
   type Vote,
 } from '../types.ts'
@@ -36,6 +36,8 @@ export class TwoPhase {
   readonly #number: number
   #prepared: string | undefined
   #lock: Certificate | undefined
+  /** The newest round to whose leader we have sent our lock. */
+  #lockSentForRound = 0
   #offer: Certificate | undefined
   /**
    * The status of other members, as reported over links. It is undefined until the first status
@@ -102,6 +104,7 @@ export class TwoPhase {
   #receiveLock(lock: Certificate, nowMs: number): void {
     if (lock.round <= (this.#lock?.round ?? -1)) return
     this.#lock = lock
+    this.#lockSentForRound = 0
     if (lock.round < this.round) return
     this.#enter(lock.round, nowMs)
     this.#save()
@@ -127,7 +130,12 @@ export class TwoPhase {
   #want(round: number): void {
     this.wantedRound = Math.max(this.wantedRound, round)
     const to = this.#leaderOf(this.wantedRound)
-    if (this.#lock !== undefined) this.#voter.emit({ kind: 'send', to, message: this.#lock })
+
+    // A lock is large, and a leader that has not answered is more likely slow than without it.
+    if (this.#lock !== undefined && this.#lockSentForRound < this.wantedRound) {
+      this.#lockSentForRound = this.wantedRound
+      this.#voter.emit({ kind: 'send', to, message: this.#lock })
+    }
   }
 
   #enter(round: number, nowMs: number): void {
@@ -162,7 +170,11 @@ export class TwoPhase {
     if (vote.phase === 'offer' && vote.signer !== this.#voter.self) return
     const message = tally?.add(vote, vertex, this.#voter.ledger.epoch)
     if (message !== undefined)
-      this.#voter.emit({ kind: 'send', to: vote.phase === 'commit' ? EVERYONE : VALIDATORS, message })
+      this.#voter.emit({
+        kind: 'send',
+        to: vote.phase === 'commit' ? EVERYONE : VALIDATORS,
+        message,
+      })
   }
 
   #candidates(): readonly Vertex[] {

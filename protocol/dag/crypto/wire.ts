@@ -58,9 +58,14 @@ export const MESSAGE = t.union({
   checkpoint: { checkpoint: CHECKPOINT },
   /**
    * Requests the vertices that are not in `have`: those of the batch with this digest, or else
-   * pending ones.
+   * pending ones. `number` is the sender's checkpoint.
    */
-  sync: { reason: t.oneOf('fetch', 'gossip', 'behind'), digest: TEXT, have: t.list(ID) },
+  sync: {
+    reason: t.oneOf('fetch', 'gossip', 'behind'),
+    number: t.u32,
+    digest: TEXT,
+    have: t.list(ID),
+  },
 })
 /** A message whose vertices have been verified. */
 export type Message =

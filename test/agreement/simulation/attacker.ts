@@ -80,9 +80,7 @@ export class Attacker implements Adversary {
     }
     this.#attack = attack
     if (tactic === 'split' || tactic === 'withhold')
-      world.queue.after(300, () =>
-        this.#lead(attack, 0, EDGE_KEY),
-      )
+      world.queue.after(300, () => this.#lead(attack, 0, EDGE_KEY))
   }
 
   /**
@@ -112,11 +110,7 @@ export class Attacker implements Adversary {
     }
     const attack = this.#attack
     if (attack?.number !== number || !attack.led.has(round)) return
-    const shares = attack.isOver
-      ? [1]
-      : phase === 'prepare'
-        ? [1, 1, 0.7, 0.3]
-        : [0, 0, 0.3, 1]
+    const shares = attack.isOver ? [1] : phase === 'prepare' ? [1, 1, 0.7, 0.3] : [0, 0, 0.3, 1]
     this.#certify(attack, votes, this.#world.random.pick(shares))
   }
 

@@ -50,8 +50,7 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
   const times: number[] = []
   for (
     let run = 0;
-    counts.decided + counts.forks < setup.decisions &&
-    counts.undecided < setup.decisions;
+    counts.decided + counts.forks < setup.decisions && counts.undecided < setup.decisions;
     run++
   ) {
     const world = new World(setup, new Random(`${setup.seed}/${run}`))
@@ -97,7 +96,8 @@ function propose(
 ): Vertex | undefined {
   const seen = world.decisions.length
   const able = world.honest.filter(
-    ({ id, machine }) => machine?.ledger.number === seen + 1 && machine.ledger.epoch.isValidator(id),
+    ({ id, machine }) =>
+      machine?.ledger.number === seen + 1 && machine.ledger.epoch.isValidator(id),
   )
   if (able.length === 0) return undefined
   const peer = world.random.pick(able)
@@ -129,9 +129,7 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
   const first = propose(world, key, makeValue) ?? own()
   const second = (random.chance(0.3) ? propose(world, key, makeValue) : undefined) ?? own()
   attacker.begin(number, random.pick(setup.tactics ?? TACTICS), members, [first, second])
-  const attackMs =
-    setup.attackMs ??
-random.pick([2_000, 8_000, 40_000])
+  const attackMs = setup.attackMs ?? random.pick([2_000, 8_000, 40_000])
   if (hasFaults) addFaults(world, counts, 8_000)
   const isOver = () => world.decisions.length >= number || attacker.forks.size > 0
   if (queue.runUntil(isOver, attackMs)) return true

@@ -24,8 +24,8 @@ import {
   type Certificate,
   EDGE,
   EVERYONE,
-  VALIDATORS,
   type Message,
+  VALIDATORS,
   type Vertex,
   type Vote,
 } from '../../../protocol/agreement/types.ts'
@@ -137,9 +137,9 @@ export class World {
     this.honest = this.peers.slice(options.hostile)
     const members = random.sample(idsOf(this.peers.slice(0, -1)), options.members)
     this.founding = {
-...this.vertex(members[0] as string, 0, 'founding', [EDGE_KEY, ...members]),
-validators: members.slice(0, options.validators ?? 0),
-}
+      ...this.vertex(members[0] as string, 0, 'founding', [EDGE_KEY, ...members]),
+      validators: members.slice(0, options.validators ?? 0),
+    }
     this.#firstEpoch = new Epoch(this.founding)
     this.#log = new LogMachine(new Ledger(this.founding), undefined)
     for (const peer of this.honest) this.reload(peer)
@@ -249,10 +249,7 @@ validators: members.slice(0, options.validators ?? 0),
     if (message.kind === 'sync') {
       const { ledger, current } = this.#log
       const decisions = this.#stored.slice(message.number - 1, message.number - 1 + SYNC_DECISIONS)
-      const rest =
-        message.number + decisions.length === ledger.number
-          ? current
-          : []
+      const rest = message.number + decisions.length === ledger.number ? current : []
       for (const each of [
         ...decisions,
         ...rest,
@@ -263,8 +260,7 @@ validators: members.slice(0, options.validators ?? 0),
     }
     for (const effect of this.#log.receive({ kind: 'message', from, message })) {
       if (effect.kind === 'broadcast') {
-        for (const { id } of this.peers)
-          this.send(EDGE, id, effect.message)
+        for (const { id } of this.peers) this.send(EDGE, id, effect.message)
       } else if (effect.kind === 'storeDecision') this.#stored.push(effect.certificate)
       else if (effect.kind === 'vote')
         this.#receiveAtEdge(EDGE_KEY, voteOf(EDGE_KEY, effect.ballot))

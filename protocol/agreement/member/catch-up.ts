@@ -1,0 +1,45 @@
+// Chooses the peer from which we request the decisions that the edge has not delivered.
+//
+// A member that is behind is usually just slow, and already has those decisions in its queue. If
+// every peer that noticed sent them again, the copies would slow it down further. Peers therefore
+// only announce their decision number, and the member asks one of them at a time.
+
+import { NEVER } from '../../core/base/units.ts'
+
+/** How long a peer has to answer before we ask the next one. */
+const ANSWER_WAIT_MS = 2_000
+
+export class CatchUp {
+  /** The peers that claim to be ahead, with their decision numbers, in the order of asking. */
+  readonly #ahead = new Map<string, number>()
+  #nextRequestAtMs = 0
+
+  get wakeAtMs(): number {
+    return this.#ahead.size > 0 ? this.#nextRequestAtMs : NEVER
+  }
+
+  noteAhead(peer: string, number: number): void {
+    this.#ahead.set(peer, number)
+  }
+
+  /** Forgets the peers that are no longer ahead, now that we work on the decision `number`. */
+  advanceTo(number: number): void {
+    for (const [peer, claimed] of this.#ahead) {
+      if (claimed <= number) {
+        this.#ahead.delete(peer)
+      }
+    }
+  }
+
+  /** Returns the peer to ask now, if any. It goes to the back of the line if it announces again. */
+  takeNext(nowMs: number): string | undefined {
+    if (nowMs < this.wakeAtMs) {
+      return undefined
+    }
+
+    const [peer] = this.#ahead.keys()
+    this.#ahead.delete(peer as string)
+    this.#nextRequestAtMs = nowMs + ANSWER_WAIT_MS
+    return peer
+  }
+}

@@ -1,0 +1,67 @@
+// Decides when a member requests missing vertices, and whom it asks.
+//
+// A slow member lacks vertices mostly because it has not verified them yet, and an answer only adds
+// to its backlog. So it waits for the backlog first, asks one peer at a time, and doubles the wait
+// after each request.
+
+import type { Random } from '../core/base/machine-interface.ts'
+import { pickOne } from '../core/base/random.ts'
+import { NEVER } from '../core/base/units.ts'
+
+/** The first wait for missing vertices, which may still be on their way. */
+export const WAIT_MIN_MS = 500
+const WAIT_MAX_MS = 8_000
+/** A backlog delays a request only for this long, because a hostile member can keep one up. */
+const BACKLOG_WAIT_MAX_MS = 8_000
+
+export type Peer = { readonly id: string; readonly connectionId: string }
+
+export class RequestSchedule {
+  atMs = NEVER
+  waitMs = WAIT_MIN_MS
+  #backlogSinceMs = NEVER
+  /** How often we have asked each endpoint since the last checkpoint, by connection id. */
+  readonly #counts = new Map<string, number>()
+
+  /** Makes sure that a request is due no later than `atMs`. */
+  plan(atMs: number): void {
+    this.atMs = Math.min(this.atMs, atMs)
+  }
+
+  /** Returns true if it is time for a request, and then lengthens the next wait. */
+  takeTurn(nowMs: number, hasBacklog: () => boolean): boolean {
+    if (nowMs < this.atMs) {
+      return false
+    }
+
+    this.#backlogSinceMs = Math.min(this.#backlogSinceMs, nowMs)
+    if (hasBacklog() && nowMs < this.#backlogSinceMs + BACKLOG_WAIT_MAX_MS) {
+      this.atMs = nowMs + WAIT_MIN_MS
+      return false
+    }
+
+    this.atMs = this.#backlogSinceMs = NEVER
+    this.waitMs = Math.min(2 * this.waitMs, WAIT_MAX_MS)
+    return true
+  }
+
+  /** Picks one of the peers that we have asked least often, so that each gets its turn. */
+  choose(peers: readonly Peer[], random: Random): Peer | undefined {
+    const countOf = ({ connectionId }: Peer) => this.#counts.get(connectionId) ?? 0
+    const least = Math.min(...peers.map(countOf))
+    const chosen = pickOne(
+      peers.filter((peer) => countOf(peer) === least),
+      random,
+    )
+    if (chosen !== undefined) {
+      this.#counts.set(chosen.connectionId, least + 1)
+    }
+    return chosen
+  }
+
+  reset(): void {
+    this.atMs = this.#backlogSinceMs = NEVER
+    this.waitMs = WAIT_MIN_MS
+    this.#counts.clear()
+  }
+}
