@@ -114,7 +114,7 @@ export class OpenDag {
       random: Math.random,
       validate: this.#validate,
       apply: (vertex, data) => attempt(() => apply?.(vertexOf(vertex), data) !== false),
-      hasBacklog: () => this.#inboxes.size > 0,
+      hasBacklog: () => agreement.validators().some((id) => this.#inboxes.has(id)),
       isOpening: () => resource.state === 'connecting',
       mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
     })

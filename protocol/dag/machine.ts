@@ -35,8 +35,8 @@ const TICK_MS = 100
 /** How long a validator has to get its proposal decided, before the next one makes its own. */
 const TURN_MS = 3_000
 /**
- * Turns last this many times longer once we have approved a proposal. Its vote is probably just
- * slow, but a hostile proposer may also have shown its batch to too few validators.
+ * Turns last this many times longer while we have a backlog, or have approved a proposal. The vote
+ * is then probably just slow, but a hostile proposer may have shown its batch to too few validators.
  */
 const TURN_STRETCH = 4
 /** How many requests of one member we answer. The burst lets it replay our whole history. */
@@ -60,7 +60,7 @@ export interface Context extends Roles {
   peers(): readonly Peer[]
   /** True if this tab votes, and the agreement has a quorum. */
   mayPropose(): boolean
-  /** True while received messages are waiting for verification. */
+  /** True while messages from validators are waiting for verification. */
   hasBacklog(): boolean
   isOpen(proposal: string): boolean
   /**
@@ -253,7 +253,8 @@ export class DagMachine implements Machine<Input, Effect> {
       if (isOverdue) this.#requestFromOne(this.#validatorPeers(), 'gossip')
     }
     if (!mayPropose()) return
-    const waitMs = this.#waitOf(self) * (this.#hasApproved ? TURN_STRETCH : 1)
+    const isSlow = this.#hasApproved || this.#context.hasBacklog()
+    const waitMs = this.#waitOf(self) * (isSlow ? TURN_STRETCH : 1)
     if (nowMs < this.#turnsBeginAtMs + waitMs) return
     this.#hasProposed = true
     this.#effects.push({

@@ -72,7 +72,7 @@ class Device {
       validators: () => epoch.validators,
       peers: () => world.devices.filter((each) => each !== this),
       mayPropose: () => epoch.isValidator(peer.id),
-      hasBacklog: () => [...this.#queues.keys()].some((name) => name !== AGREEMENT_QUEUE),
+      hasBacklog: () => epoch.validators.some((id) => this.#queues.has(id)),
       isOpen: (id) => open.has(id),
       isOpening: () => false,
     })

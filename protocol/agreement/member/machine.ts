@@ -205,14 +205,15 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   #dispatchToVoting(from: string, message: Message, nowMs: number): void {
     const voting = this.#voting
     if (voting === undefined) return
-    const { round, wantedRound, isBusy } = voting
+    const { round, wantedRound, lockedRound, isBusy } = voting
     voting.receive(from, message, nowMs)
     if (voting.wantedRound > wantedRound) {
       this.#isStalled = true
       this.#sendStatus(VALIDATORS)
     }
-    if (voting.round > round)
-      this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * (1 + Math.log2(voting.round))
+    // A new lock is progress too. A slow device may have spent its whole timeout verifying it.
+    if (voting.round > round || voting.lockedRound > lockedRound)
+      this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * (1 + Math.log2(Math.max(1, voting.round)))
     if (isBusy || !voting.isBusy) return
     // The approvals that we received over direct links have just reached a quorum.
     if (message.kind === 'status' && round === 0) this.#expectProgress(nowMs, EDGE_GRACE_MS)
@@ -354,7 +355,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     for (const vertex of this.ledger.open.values()) this.#sendAnswer(vertex)
     this.#shareOffer()
     this.#isStalled = true
-    for (const vertex of this.#ownProposals()) this.#shareProposal(vertex)
+
+    // Proposals are large, and rarely lost, so we resend them at doubling intervals.
+    const isResendDue = Number.isInteger(Math.log2(this.#timeouts))
+    for (const vertex of isResendDue ? this.#ownProposals() : []) this.#shareProposal(vertex)
     this.#sendStatus(VALIDATORS)
   }
 

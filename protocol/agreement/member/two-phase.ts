@@ -60,6 +60,11 @@ export class TwoPhase {
     return this.#lock !== undefined || this.#candidates().length > 0
   }
 
+  /** The round of our newest lock, or -1 if we have none. */
+  get lockedRound(): number {
+    return this.#lock?.round ?? -1
+  }
+
   receive(from: string, message: Message, nowMs: number): void {
     if (message.kind === 'status') this.#receiveStatus(from, message, nowMs)
     else if (message.kind === 'vote') this.#count(message)
@@ -102,7 +107,7 @@ export class TwoPhase {
   }
 
   #receiveLock(lock: Certificate, nowMs: number): void {
-    if (lock.round <= (this.#lock?.round ?? -1)) return
+    if (lock.round <= this.lockedRound) return
     this.#lock = lock
     this.#lockSentForRound = 0
     if (lock.round < this.round) return
