@@ -91,24 +91,8 @@ export function useHandle<
       unmounted.signal.aborted ||
       setResult((last) => ({ ...(last?.of === request && last), of: request, ...fields }))
 
-    const open = (ready: Parent) => {
-      const opening = kind.open(ready, name, { ...withLatestCallbacks(request), signal } as Options)
-      if (kind.showsOpening) {
-        show({ opening })
-      }
-      return opening
-    }
-
-    const onFailure = async (error: HookError) => {
-      await parent // If the failure is the parent's, this throws, because no retry can help.
-      show({ error, opening: undefined })
-    }
-
-    // Even a parent that is ready is awaited. StrictMode unmounts a new component at once, and that
-    // first mount should open nothing.
-    const opening = Promise.resolve(kind.standInFor?.(parent) ?? parent).then((ready) =>
-      keepTrying(() => openAfterClosing(() => open(ready)), signal, onFailure),
-    )
+    const latestOptions = () => ({ ...withLatestCallbacks(request), signal }) as Options
+    const opening = openWithRetries(kind, { parent, name, latestOptions, signal }, show)
     opening.then(
       (opened) => show({ opened, error: undefined }),
       (error) => show({ error, isFinal: true }),
@@ -138,6 +122,39 @@ export function useHandle<
     [isFinal, error, opening, details, retry],
   )
   return [status.state === 'closed' && !kind.isReadableWhenClosed ? undefined : opened, status]
+}
+
+interface OpenRequest<Parent, Name, Options> {
+  readonly parent: Parent | Promise<Parent>
+  readonly name: Name
+  readonly latestOptions: () => Options
+  readonly signal: AbortSignal
+}
+
+/** Calls `show` with the fields of the hook's result that change in the meantime. */
+async function openWithRetries<Parent, Name, Options, Opened>(
+  kind: Kind<Parent, Name, Options, Opened, unknown>,
+  { parent, name, latestOptions, signal }: OpenRequest<Parent, Name, Options>,
+  show: (fields: object) => void,
+): Promise<Opened> {
+  // Even a parent that is ready is awaited. StrictMode unmounts a new component at once, and that
+  // first mount should open nothing.
+  const ready = await (kind.standInFor?.(parent) ?? parent)
+
+  const open = () => {
+    const opening = kind.open(ready, name, latestOptions())
+    if (kind.showsOpening) {
+      show({ opening })
+    }
+    return opening
+  }
+
+  const onFailure = async (error: HookError) => {
+    await parent // If the failure is the parent's, this throws, because no retry can help.
+    show({ error, opening: undefined })
+  }
+
+  return keepTrying(() => openAfterClosing(open), signal, onFailure)
 }
 
 function withLatestCallbacks(request: { readonly options: object | undefined }): object {

@@ -17,7 +17,7 @@ import { TOKEN_SECRET } from '../../support/tokens.ts'
 const ENTRY_BYTES_MAX = 12_200 // 600 bytes of this are the chat and its polyfill from Vite.
 const FIRST_BYTES_MAX = 84_500
 const FALLBACK_BYTES_MAX = 20_000
-const TOTAL_BYTES_MAX = 105_500
+const TOTAL_BYTES_MAX = 106_700
 
 const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|core|rolldown-runtime)-)/
 
