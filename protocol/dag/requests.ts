@@ -10,7 +10,9 @@ import { NEVER } from '../core/base/units.ts'
 
 /** The first wait for missing vertices, which may still be on their way. */
 export const WAIT_MIN_MS = 500
-const WAIT_MAX_MS = 8_000
+/** The first wait for an answer, and the longest one. */
+const ANSWER_WAIT_MIN_MS = 2_000
+const ANSWER_WAIT_MAX_MS = 8_000
 /** A backlog delays a request only for this long, because a hostile member can keep one up. */
 const BACKLOG_WAIT_MAX_MS = 8_000
 
@@ -41,7 +43,7 @@ export class RequestSchedule {
     }
 
     this.atMs = this.#backlogSinceMs = NEVER
-    this.waitMs = Math.min(2 * this.waitMs, WAIT_MAX_MS)
+    this.waitMs = Math.min(Math.max(2 * this.waitMs, ANSWER_WAIT_MIN_MS), ANSWER_WAIT_MAX_MS)
     return true
   }
 
