@@ -32,13 +32,24 @@ export function askHandler(
   return answerTo(sendRequest(auth, request, cancel))
 }
 
+/** A body can be read only once, but early-storage.ts also waits for the first answer. */
+const answers = new WeakMap<Promise<Response>, Promise<LoginAnswer>>()
+
 export async function answerTo({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
+  const answer = answers.get(response) ?? response.then(readAnswer)
+  answers.set(response, answer)
+
   try {
-    return await orAborted(response.then(readAnswer), signal)
+    return await orAborted(answer, signal)
   } catch (cause) {
     cancel?.throwIfAborted()
     throw cause instanceof WaypostError ? cause : failure(cause)
   }
+}
+
+/** A device starts as its last user if the handler fails or is silent, but not if it refuses. */
+export function allowsOfflineStart(error: unknown): boolean {
+  return !(error instanceof WaypostError) || error.code === 'edge-unreachable'
 }
 
 async function readAnswer(response: Response): Promise<LoginAnswer> {
