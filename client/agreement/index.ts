@@ -56,24 +56,7 @@ export async function openAgreement<Value = unknown>(
   of: AnyRoom | Waypost,
   options: AgreementOptions<Value> = {},
 ): Promise<Agreement<Value>> {
-  checkOptions('openAgreement', options, [
-    'id',
-    'members',
-    'validators',
-    'approve',
-    'timeoutMs',
-    'signal',
-  ])
-  // Reject an `id` that is undefined by mistake. Otherwise we would accept whichever agreement
-  // happens to exist.
-  if ('id' in options) checkId('openAgreement', options.id)
-  if (options.members !== undefined || options.validators !== undefined) {
-    const { members = [], validators } = options
-    checkMembership('openAgreement', { members, validators })
-    checkVoterCount(validators ?? members)
-  }
-  if (typeof (options.approve ?? checkId) !== 'function')
-    throw new TypeError('openAgreement: approve must be a function')
+  checkAgreementOptions(options as AgreementOptions)
   const isClient = typeof (of as Waypost | undefined)?.join === 'function'
   const room = isClient ? undefined : (of as AnyRoom)
   const access = isClient ? undefined : accessOf(of as AnyRoom, 'openAgreement')
@@ -151,6 +134,27 @@ export async function verifyDecision<Value = unknown>(
     ...proposalOf(certificate.vertex),
     number: certificate.number,
   } as VerifiedDecision<Value>
+}
+
+function checkAgreementOptions(options: AgreementOptions): void {
+  const names = ['id', 'members', 'validators', 'approve', 'timeoutMs', 'signal'] as const
+  checkOptions('openAgreement', options, names)
+
+  // Reject an `id` that is undefined by mistake. Otherwise we would accept whichever agreement
+  // happens to exist.
+  if ('id' in options) {
+    checkId('openAgreement', options.id)
+  }
+
+  if (options.members !== undefined || options.validators !== undefined) {
+    const { members = [], validators } = options
+    checkMembership('openAgreement', { members, validators })
+    checkVoterCount(validators ?? members)
+  }
+
+  if (typeof (options.approve ?? checkId) !== 'function') {
+    throw new TypeError('openAgreement: approve must be a function')
+  }
 }
 
 function checkId(what: string, id: unknown): void {

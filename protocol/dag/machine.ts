@@ -36,7 +36,8 @@ const TICK_MS = 100
 const TURN_MS = 3_000
 /**
  * Turns last this many times longer while we have a backlog, or have approved a proposal. The vote
- * is then probably just slow, but a hostile proposer may have shown its batch to too few validators.
+ * is then probably just slow. Turns still end, because a hostile proposer may have shown its batch
+ * to too few validators.
  */
 const TURN_STRETCH = 4
 /** How many requests of one member we answer. The burst lets it replay our whole history. */
