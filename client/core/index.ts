@@ -46,6 +46,7 @@ export {
   nowMs,
   REAL_TIME,
   setAlarm,
+  TIMER_MAX_MS,
   type Time,
   wallClockMs,
   watchClock,
