@@ -65,8 +65,8 @@ export interface Dag<Value = unknown, Entry = unknown> extends Handle {
 /** The events of a DAG. */
 export interface DagEvents<Value = unknown> extends HandleEvents {
   /**
-   * A valid vertex and all its ancestors have arrived. It is not final yet, and validators see pending
-   * vertices in different orders. Other members get this event only for their own vertices.
+   * A valid vertex and all its ancestors have arrived. It is not final yet, and validators see
+   * pending vertices in different orders. Other members get this event only for their own vertices.
    */
   vertex(vertex: Vertex<Value>): void
   /** A vertex has become final. All members get these events in the same order. */

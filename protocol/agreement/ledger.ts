@@ -183,8 +183,8 @@ export class Ledger {
 
   /**
    * Returns the one device that may sign a validator's votes on the current decision, or undefined
-   * for any other peer. The devices of an identity share its key but not their voting records, so two
-   * of them could sign conflicting votes. The answer depends only on earlier decisions, so all
+   * for any other peer. The devices of an identity share its key but not their voting records, so
+   * two of them could sign conflicting votes. The answer depends only on earlier decisions, so all
    * devices agree on it without communicating.
    */
   deviceOf(peer: string): string | undefined {
