@@ -3,9 +3,9 @@
 //
 // It generates the same Worker as `deploy`, wraps it so that it sees the real client address
 // (workers/self-hosted.ts), and hands it to workerd. workerd does everything else: it bundles the
-// Worker, serves the files, stores the objects, and forms the cluster. This process only checks the
-// settings beforehand and supervises the shutdown. It does not restart a crashed workerd, which is
-// the job of systemd or the container runtime.
+// Worker, serves the files, stores the objects, and forms the cluster. This process checks the
+// settings beforehand, passes connections on (front-server.ts) and supervises the shutdown. It does
+// not restart a crashed workerd, which is the job of systemd or the container runtime.
 //
 // Except for a site that Vite builds, everything is written to the data folder, so the
 // application's folder can be read-only:
@@ -38,6 +38,7 @@ import { copyDashboard } from './assets.ts'
 import { CommandError } from './command-error.ts'
 import { closingSetting, newSecret, refuseAccidentalOpening } from './dev-vars.ts'
 import { removeEmptyDatabases } from './empty-databases.ts'
+import { FrontServer } from './front-server.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { type Project, readPackageJson } from './project.ts'
 import { onParentExit, testedVersion, toolFolder } from './tools.ts'
@@ -98,16 +99,7 @@ export async function serve(project: Project, folder: string | undefined, option
       '--cluster and --node must be used together.',
       'For example: --cluster s3://my-bucket/waypost --node 10.0.0.1:7000',
     )
-  if (!/.:\d+$/.test(listen))
-    throw new CommandError(
-      `"${listen}" is not an address with a port.`,
-      'For example: --listen 127.0.0.1:8080',
-    )
-  if (!(await builtSettings()).isProxyList(proxy))
-    throw new CommandError(
-      `"${proxy}" is not a list of IP addresses.`,
-      'For example: --proxy ::1,10.0.0.0/8',
-    )
+  await checkAddresses(listen, proxy)
   const chosen = options.data ?? project.workFolder('serve')
   const { data, lock } = lockFolder(chosen)
   const [work, state, settingsFile] = [
@@ -137,7 +129,7 @@ export async function serve(project: Project, folder: string | undefined, option
   const configFile = join(work, 'workerd.json')
   writeFileSync(configFile, JSON.stringify(config), { mode: 0o600 })
   const stopped = stopSignal()
-  const args = [configFile, '--socket-addr', `http=${listen}`, '--data-dir', state]
+  const args = [configFile, '--socket-addr', 'http=127.0.0.1:0', '--data-dir', state]
   const env = {
     WORKERD_ESBUILD: createRequire(join(wrangler, 'package.json')).resolve('esbuild/bin/esbuild'),
     WORKERD_CLUSTER_BUCKET: cluster,
@@ -147,7 +139,13 @@ export async function serve(project: Project, folder: string | undefined, option
     env,
   })
   // The file contains the secrets, and workerd reads it only once.
-  const { port } = await workerd.listening.finally(() => rmSync(configFile))
+  const inner = await workerd.listening.finally(() => rmSync(configFile))
+  const front = new FrontServer(inner.port)
+  void workerd.ended.then(() => front.close())
+  const port = await front.listen(listen).catch(async (error) => {
+    await workerd.stop()
+    throw error
+  })
 
   const origin = `http://${listen.replace(/^\*/, 'localhost').replace(/:\d+$/, '')}:${port}`
   const app = project.hasWorker || (site ?? project.functions) ? `  your app  ${origin}/\n` : ''
@@ -159,9 +157,26 @@ export async function serve(project: Project, folder: string | undefined, option
   if (cluster === undefined && process.platform === 'linux') void sweep(state, workerd.child)
   if (!(await Promise.race([stopped, workerd.ended])))
     throw new CommandError('workerd has stopped.', 'See its output above for the cause.')
+  front.stopListening()
   await workerd.stop(cluster === undefined ? DRAIN_MS : HANDOVER_MS)
   lock.close()
   say('Waypost has stopped.')
+}
+
+async function checkAddresses(listen: string, proxy: string): Promise<void> {
+  if (!/.:\d+$/.test(listen)) {
+    throw new CommandError(
+      `"${listen}" is not an address with a port.`,
+      'For example: --listen 127.0.0.1:8080',
+    )
+  }
+
+  if (!(await builtSettings()).isProxyList(proxy)) {
+    throw new CommandError(
+      `"${proxy}" is not a list of IP addresses.`,
+      'For example: --proxy ::1,10.0.0.0/8',
+    )
+  }
 }
 
 function printWarnings(config: { readonly vars: Vars }): void {

@@ -2,9 +2,9 @@
 // the edge relies on: it tells the Worker who is calling, and whether the call used HTTPS.
 //
 // Rate limits, budgets and the audit log read the client's address from CF-Connecting-IP.
-// Cloudflare overwrites that header, but bare workerd passes on whatever the client sent. So we
-// overwrite it too, with the address of the TCP connection. Forwarding headers count only if that
-// connection comes from a proxy that the operator has declared.
+// Cloudflare overwrites that header, and so does cli/front-server.ts, with the address of the TCP
+// connection. Forwarding headers count only if that connection comes from a proxy that the operator
+// has declared.
 
 import {
   type AddressList,
@@ -12,7 +12,6 @@ import {
   parseAddressList,
 } from '../protocol/core/edge/settings/address-list.ts'
 import { refusedSocketOf } from './core/refusal.ts'
-import { cfOf } from './core/region.ts'
 
 interface Handler {
   fetch(request: Request, env: never, context: ExecutionContext): Response | Promise<Response>
@@ -38,7 +37,7 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
       const url = new URL(request.url)
       const headers = new Headers(request.headers)
       const forwarded = headers.get('X-Forwarded-For')?.split(',') ?? []
-      let address = bareAddress(String(cfOf(request).clientIp ?? ''))
+      let address = bareAddress(headers.get('CF-Connecting-IP') ?? '')
       if (isAddressAllowed(trusted, address)) {
         if (headers.get('X-Forwarded-Proto') === 'https') url.protocol = 'https:'
       } else if (forwarded.length > 0 && Date.now() - warnedAtMs > WARNING_INTERVAL_MS) {
@@ -72,9 +71,8 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
 }
 
 /**
- * workerd keeps reading from a closed socket until the client answers, and buffers up to 32 MiB of
- * an unfinished message. So a stranger could fill the memory of even a closed edge. Aborting the
- * request is the only way to drop the connection.
+ * workerd keeps a closed socket until the client answers, so a stranger could use up the file
+ * descriptors of even a closed edge. Aborting the request is the only way to drop the connection.
  */
 async function dropUnlessClosed(socket: WebSocket, context: ExecutionContext): Promise<void> {
   await scheduler.wait(CLOSE_MS)

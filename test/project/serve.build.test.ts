@@ -16,7 +16,7 @@ import {
   statSync,
   symlinkSync,
 } from 'node:fs'
-import { get } from 'node:http'
+import { get, request } from 'node:http'
 import { connect } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
@@ -24,6 +24,8 @@ import { promisify } from 'node:util'
 import { afterAll, expect, it, onTestFinished } from 'vitest'
 import { removeEmptyDatabases } from '../../cli/empty-databases.ts'
 import { openDocument } from '../../client/documents/index.ts'
+import { SLOW_BODIES_PER_ADDRESS_MAX } from '../../protocol/core/edge/rate-limit/slow-bodies.ts'
+import { WIRE_VERSION } from '../../protocol/core/wire/frame-registry.ts'
 import { root } from '../../scripts/paths.ts'
 import { body, saved, shows } from '../documents/helpers.ts'
 import { ExampleApp } from '../examples/example-app.ts'
@@ -31,7 +33,7 @@ import { hasMailbox, openMailPeer } from '../mail/clients.ts'
 import { ADMIN_TOKEN, runCli } from '../support/cli.ts'
 import { openClient, openRoom } from '../support/clients.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
-import { TEST_SECRET } from '../support/passes.ts'
+import { offerOf, TEST_SECRET } from '../support/passes.ts'
 import { findProgram } from '../support/platforms/programs.ts'
 import { needs } from '../support/requirements.ts'
 import { startBucket } from '../support/seaweed.ts'
@@ -50,6 +52,23 @@ app.write(
     : new Response(null, { status: 404 }) }`,
 )
 afterAll(() => app.remove())
+
+const UPGRADE_HEADERS = {
+  Upgrade: 'websocket',
+  Connection: 'Upgrade',
+  'Sec-WebSocket-Version': '13',
+  'Sec-WebSocket-Key': `${'A'.repeat(22)}==`,
+}
+
+const newJoin = () =>
+  ({
+    kind: 'join',
+    version: WIRE_VERSION,
+    peer: crypto.getRandomValues(new Uint8Array(32)),
+    session: new Uint8Array(16),
+    hello: new Uint8Array(),
+    metadata: new Uint8Array(),
+  }) as const
 
 const cli = join(root, 'dist/cli/index.js')
 const serve = (args: readonly string[] = [], env = {}, { folder } = app) =>
@@ -181,6 +200,55 @@ it('passes the named variables to functions, and drops a refused socket that kee
   socket.resume().write(Buffer.from(`82ff0000000001000000${'00'.repeat(100)}`, 'hex'))
   await expect.poll(() => socket.destroyed, { timeout: 30_000 }).toBe(true)
   await expect.poll(() => edge.output).toContain('dropped a refused WebSocket')
+})
+
+it('keeps rooms working while request bodies are unfinished, and ends those requests', async () => {
+  await using edge = await serve(['--proxy', '127.0.0.1'])
+  const statuses = Array.from({ length: 100 }, async () => {
+    const headers = { 'Content-Length': 225, 'X-Forwarded-For': '203.0.113.1' }
+    const unfinished = request(`${edge.url}/v1/passes`, { method: 'POST', headers })
+    onTestFinished(() => void unfinished.destroy())
+    unfinished.on('error', () => {}).flushHeaders()
+    const [response] = await once(unfinished, 'response')
+    return response.statusCode
+  })
+
+  expect(await Promise.race(statuses)).toBe(429)
+  await openRoom(edge.url, [{}, {}])
+
+  const timeouts = (await Promise.all(statuses)).filter((status) => status === 408)
+  expect(timeouts).toHaveLength(SLOW_BODIES_PER_ADDRESS_MAX)
+})
+
+it('bounds the memory that unfinished messages hold', needs('Linux'), async () => {
+  await using edge = await serve()
+  const children = readFileSync(`/proc/${edge.pid}/task/${edge.pid}/children`, 'utf8')
+  const residentMb = () =>
+    [edge.pid, ...children.trim().split(' ')]
+      .map((pid) => /VmRSS:\s*(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1])
+      .reduce((sum, kilobytes) => sum + Number(kilobytes) / 1_000, 0)
+  await openRoom(edge.url, [{}, {}])
+  const beforeMb = residentMb()
+
+  // Each socket sends 31 MiB of a message of 32 MiB.
+  const header = Buffer.from('82ff0000000001fffff000000000', 'hex')
+  const payload = Buffer.alloc(31 * 2 ** 20)
+  for (let count = 0; count < 20; count++) {
+    const offered = await offerOf(newJoin(), { secret: edge.settings.PASS_SECRET as string })
+    const upgrade = get(`${edge.url}/v1/rooms/room${count}`, {
+      headers: { ...UPGRADE_HEADERS, 'Sec-WebSocket-Protocol': offered.join() },
+    })
+    const [, socket] = await once(upgrade, 'upgrade')
+    onTestFinished(() => socket.destroy())
+    socket.on('error', () => {}).write(header)
+    await new Promise((resolve) => socket.write(payload, resolve))
+  }
+
+  const grownMb = residentMb() - beforeMb
+  console.log(`620 MiB of unfinished messages added ${Math.round(grownMb)} MB`)
+  expect(grownMb).toBeLessThan(250)
+  expect(edge.output).not.toContain('refused')
+  await openRoom(edge.url, [{}, {}])
 })
 
 it('limits clients by their real address, and believes forwarding headers only from a declared proxy', async () => {

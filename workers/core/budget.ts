@@ -5,12 +5,14 @@ import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { PAYERS } from '../../protocol/core/edge/budget/limits.ts'
 import { type Cost, withReserve } from '../../protocol/core/edge/budget/machine.ts'
 import type { EdgeContext, Env } from './feature.ts'
-import { keyedHash, limitedAddress } from './middleware/client-address.ts'
+import { keyedHash, limitedAddress, splitAddress } from './middleware/client-address.ts'
+
+const ACCOUNTS_PER_RANGE = 8
 
 /**
  * Returns the budget to charge. This is the user's budget if there is a user id, or the budget of
  * the client's address if there is none. The hash is keyed, so an attacker cannot choose a user id
- * or address that shares someone else's budget.
+ * or address range that shares someone else's budget.
  */
 export async function payerOf(c: EdgeContext, userId = c.get('userId')): Promise<Payer> {
   const payer = await payerOfRequest(c.req.raw, c.env, userId)
@@ -20,7 +22,22 @@ export async function payerOf(c: EdgeContext, userId = c.get('userId')): Promise
 export async function payerOfRequest(request: Request, env: Env, userId?: string): Promise<Payer> {
   const address = limitedAddress(request, env)
   if (address === undefined) return undefined
-  return userId === undefined ? payerCalled(env, `payer at ${address}`) : payerOfUser(env, userId)
+  return userId === undefined ? payerCalled(env, accountAt(address)) : payerOfUser(env, userId)
+}
+
+/**
+ * One home often has the 256 subnets of a /56, and anyone can get a /48. So all subnets of a /48
+ * share a few accounts, and each /56 in it reaches only two of them, which leaves the others to its
+ * neighbours.
+ */
+function accountAt(address: string): string {
+  const { range, subnet } = splitAddress(address)
+  if (subnet === undefined) {
+    return `payer at ${range}`
+  }
+
+  const home = subnet >> 8
+  return `payer at ${range} ${(home + (subnet % 2)) % ACCOUNTS_PER_RANGE}`
 }
 
 export const payerOfUser = (env: Env, userId: string) => payerCalled(env, `payer named ${userId}`)

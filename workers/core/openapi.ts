@@ -23,6 +23,7 @@ const COMMON_ERRORS: Codes = {
     'network-denied',
     'disabled',
   ],
+  408: ['timeout'],
   413: ['too-large'],
   429: ['rate-limited', 'quota'],
   500: ['misconfigured', 'internal'],

@@ -10,6 +10,7 @@ import { KIB } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { REQUEST_BYTES_MAX } from '../../protocol/core/edge/rate-limit/limits.ts'
 import type { EdgeContext, Route } from './feature.ts'
+import { awaitBody } from './middleware/load-shedding.ts'
 import { refuse } from './refusal.ts'
 import { JSON_TYPE, OCTETS, type Schema } from './schema.ts'
 
@@ -84,9 +85,8 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
       'unsupported-media-type',
       `the Content-Type must be ${types.join(' or ')}`,
     )
-  const bytes = await readStream(bodyOf(c.req.raw), bytesMax)
-  if (bytes === undefined)
-    return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
+  const bytes = await readBody(c, bytesMax)
+  if (bytes instanceof Response) return bytes
   c.set('bytes', bytes)
   const schema = body.content[JSON_TYPE]
   if (schema === undefined) return undefined
@@ -97,6 +97,16 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
   }
   const problem = problemOf(schema, c.get('body'), 'body')
   return problem === undefined ? undefined : refuse(c, 400, 'malformed', problem)
+}
+
+/** Returns the whole body, or a refusal if it is too large or too slow. */
+export async function readBody(
+  c: EdgeContext,
+  bytesMax = REQUEST_BYTES_MAX,
+): Promise<Uint8Array | Response> {
+  const expectedBytes = Number(c.req.header('Content-Length') ?? bytesMax)
+  const body = await awaitBody(c, readStream(bodyOf(c.req.raw), bytesMax), expectedBytes)
+  return body ?? refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
 }
 
 /** A request can make us allocate this much before it has sent any of its body. */

@@ -42,7 +42,7 @@ describe('the ledger', () => {
 
   it('refuses everyone until the next day once the deployment’s budget is reached, even after a restart', () => {
     const ledger = new Ledger(1)
-    for (let payer = 0; payer < 12; payer++) drain(ledger, payer, WRITE, DAY_MS)
+    for (let payer = 0; payer < 100; payer++) drain(ledger, payer, WRITE, DAY_MS)
     expect(ledger.state.total.rows).toBeLessThanOrEqual(DEPLOYMENT_BUDGET.rows)
     const restarted = new Ledger(1, ledger.state)
     expect(restarted.exhausted(2 * DAY_MS - 1)).toContain("the edge's daily")
@@ -70,7 +70,9 @@ describe('the ledger', () => {
     const large = { rows: 2, bytes: 100_000, retentionDays: 180 }
     for (let day = 1; day <= 20; day++)
       for (let payer = 0; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
-    expect(ledger.exhausted(20 * DAY_MS)).toContain('storage is nearly full')
+    expect(drain(ledger, 0, { ...large, bytes: 1_000_000 }, 20 * DAY_MS).exhausted).toContain(
+      'storage is nearly full',
+    )
     ledger.release(STORED_BYTES_MAX / 2)
     expect(drain(ledger, 1, large, 21 * DAY_MS).grants).toBe(PAYER_BUDGET.bytes / large.bytes)
   })

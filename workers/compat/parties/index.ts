@@ -10,6 +10,7 @@ import type { AdmittedClient, EdgeContext, EdgeFeature, Route, Routes } from '..
 import { isUpgrade, Misconfigured, refuse } from '../../core/refusal.ts'
 import { type CompatObjects, refuseIfFull, SOCKET } from '../../core/routes/socket.ts'
 import * as s from '../../core/schema.ts'
+import { readBody } from '../../core/validation.ts'
 
 /** The application reads `{ userId, claims }` from this query parameter. */
 const USER_PARAMETER = 'waypostUser'
@@ -79,9 +80,17 @@ async function passToParty(
     throw new Misconfigured(
       `add the Durable Object binding ${binding} to your wrangler configuration`,
     )
+
+  // If the object waited for the body, a slow sender would count as a request in flight.
+  const body = c.req.raw.body === null ? null : await readBody(c)
+  if (body instanceof Response) {
+    return body
+  }
+
+  const original = body === null ? c.req.raw : new Request(c.req.raw, { body: body.slice() })
   const response = await objects
     .getByName(objectNameOf(c))
-    .fetch(partyRequest(c.req.raw, server, c.get('compat')))
+    .fetch(partyRequest(original, server, c.get('compat')))
   return isUpgrade(c.req.raw) ? refuseIfFull(c, response) : response
 }
 

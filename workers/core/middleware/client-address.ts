@@ -65,6 +65,17 @@ export function addressOf(request: Request): string | undefined {
   return address.includes(':') ? prefixOf(address) : address
 }
 
+/**
+ * Splits the result of `limitedAddress` into its /48 and the number of its subnet within that. An
+ * IPv4 address is a range of its own.
+ */
+export function splitAddress(address: string): { range: string; subnet?: number } {
+  const [, range, subnet] = /^(.*):([\da-f]+)::\/64$/.exec(address) ?? []
+  return range === undefined || subnet === undefined
+    ? { range: address }
+    : { range: `${range}::/48`, subnet: Number.parseInt(subnet, 16) }
+}
+
 /** Development servers report a loopback address, which Cloudflare never does. */
 const isLoopback = (address: string) => address === '::1' || address.startsWith('127.')
 

@@ -1,12 +1,19 @@
 // Applies the load shedder (protocol/core/edge/rate-limit/load-shedder.ts) at two points.
 // `shedEarly` runs before routing, where a refusal takes a third less CPU time than at any later
 // stage. `shedLoad` runs after the other checks, because it needs the route's priority.
+// A request does not count as in flight while it waits for its own body (`awaitBody`).
 
 import type { Next } from 'hono'
 import { checkPass } from '../../../protocol/core/admission/pass.ts'
 import { knownPassSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { IN_FLIGHT_MAX, LoadShedder } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+import {
+  bodyDeadlineMs,
+  PROMPT_BODY_MS,
+  SlowBodies,
+} from '../../../protocol/core/edge/rate-limit/slow-bodies.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { offeredPass } from '../../../protocol/core/room/upgrade-headers.ts'
 import { splitCredentials } from '../access/authorization.ts'
@@ -17,11 +24,17 @@ import type { EdgeContext, Env } from '../feature.ts'
 import { counters, isSlow } from '../metrics/counters.ts'
 import { bearerOf, refuse } from '../refusal.ts'
 import { settingsIfValid } from '../settings/settings.ts'
-import { limitedAddress } from './client-address.ts'
+import { limitedAddress, splitAddress } from './client-address.ts'
 import { headersFor } from './response-headers.ts'
+
+const SLOW = Symbol('slow')
+const SLOW_RETRY_MS = 5_000
 
 /** Shared by all requests of this isolate. */
 export const shedder = new LoadShedder()
+const slowBodies = new SlowBodies()
+/** The requests that the shedder counts at the moment. */
+const inFlight = new WeakSet<EdgeContext>()
 
 /**
  * Rate limits each address while too many requests are arriving. In the normal case it returns
@@ -50,6 +63,7 @@ async function refuseEarly(
     return undefined
   }
 
+  shedder.noteShed('flood', Date.now())
   counters.refusals.add('code="rate-limited",over="early"')
   const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`
   // WebSocket upgrades get this HTTP response too, because opening a socket just to send the reason
@@ -92,18 +106,86 @@ export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | u
     return undefined
   }
 
-  const priority = c.get('priority')
-  const nowMs = Date.now()
-  const retryAfterMs = shedder.enter(priority, isSlow(nowMs), nowMs, IN_FLIGHT_MAX)
-  if (retryAfterMs > 0) {
-    counters.shed.add(`priority="${priority}"`)
-    c.get('meter').wasShed = true
-    return refuse(c, 503, 'overloaded', 'the edge is overloaded; try again later', { retryAfterMs })
+  const refusal = enter(c)
+  if (refusal !== undefined) {
+    return refusal
   }
+
   try {
     await next()
   } finally {
-    shedder.leave(priority)
+    leave(c)
   }
   return undefined
+}
+
+function enter(c: EdgeContext): Response | undefined {
+  const priority = c.get('priority')
+  const nowMs = Date.now()
+  const retryAfterMs = shedder.enter(priority, isSlow(nowMs), nowMs, IN_FLIGHT_MAX)
+  if (retryAfterMs === 0) {
+    inFlight.add(c)
+    return undefined
+  }
+
+  shedder.noteShed('in-flight', nowMs)
+  counters.shed.add(`priority="${priority}"`)
+  c.get('meter').wasShed = true
+  return refuse(c, 503, 'overloaded', 'the edge is overloaded; try again later', { retryAfterMs })
+}
+
+/** Returns false if the request was not counted. */
+function leave(c: EdgeContext): boolean {
+  const wasCounted = inFlight.delete(c)
+  if (wasCounted) {
+    shedder.leave(c.get('priority'))
+  }
+  return wasCounted
+}
+
+/**
+ * Waits for a body of up to `bytes` bytes, or returns a refusal. The sender decides how long that
+ * takes, so the request gives up its place among those in flight until the body has arrived.
+ */
+export async function awaitBody<Body>(
+  c: EdgeContext,
+  arriving: Promise<Body>,
+  bytes: number,
+): Promise<Body | Response> {
+  if (!leave(c)) {
+    return arriving
+  }
+
+  const prompt = await withDeadline(arriving, PROMPT_BODY_MS, () => SLOW)
+  const body = prompt === SLOW ? await awaitSlowBody(c, arriving, bytes) : await arriving
+  return body instanceof Response ? body : (enter(c) ?? body)
+}
+
+async function awaitSlowBody<Body>(
+  c: EdgeContext,
+  arriving: Promise<Body>,
+  bytes: number,
+): Promise<Body | Response> {
+  const address = limitedAddress(c.req.raw, c.env)
+  if (address === undefined) {
+    return arriving
+  }
+
+  const nowMs = Date.now()
+  const deadlineMs = bodyDeadlineMs(bytes)
+  const slowBody = { address: splitAddress(address).range, untilMs: nowMs + deadlineMs }
+  if (!slowBodies.add(slowBody, nowMs)) {
+    shedder.noteShed('slow-bodies', nowMs)
+    return refuse(c, 429, 'rate-limited', 'too many slow uploads are in progress', {
+      retryAfterMs: SLOW_RETRY_MS,
+    })
+  }
+
+  try {
+    return await withDeadline(arriving, deadlineMs, () =>
+      refuse(c, 408, 'timeout', `the request's body did not arrive within ${deadlineMs} ms`),
+    )
+  } finally {
+    slowBodies.remove(slowBody)
+  }
 }

@@ -1,6 +1,7 @@
 // The health route. For anonymous callers it makes one cached call to the `budget` service. That
 // call shows that Durable Objects respond and that no quota has run out. With the admin token it
-// also probes one object of each class and reports budget usage.
+// also probes one object of each class and reports budget usage. Either way, it says whether this
+// isolate has just refused requests to protect itself.
 
 import { withDeadline } from '../../../protocol/core/base/promises.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
@@ -10,6 +11,7 @@ import { serviceClient } from '../../../protocol/core/edge/service-object.ts'
 import { refuseUnlessAdmin } from '../admin-token.ts'
 import type { EdgeContext, EdgeFeature, Namespace, Route } from '../feature.ts'
 import { isolate } from '../metrics/counters.ts'
+import { shedder } from '../middleware/load-shedding.ts'
 import { ADMIN_ERRORS } from '../openapi.ts'
 import * as s from '../schema.ts'
 
@@ -22,6 +24,12 @@ const PROBE_TIMEOUT_MS = 3_000
 const CHECK_CACHE_MS = 30_000
 /** The name of the object that is probed. It cannot collide with a network's name. */
 const PROBED = '/health'
+
+const SHEDDING = {
+  'in-flight': 'too many requests are in flight',
+  flood: 'requests arrive too fast, so each address is limited',
+  'slow-bodies': 'too many request bodies are unfinished, so further slow ones are refused',
+}
 
 const Probe = s.anyOf(
   s.object({ ok: s.only(true), latencyMs: s.ms }),
@@ -36,8 +44,11 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
   const probes = Object.fromEntries(Object.values(objects).map((name) => [name, Probe]))
   const body = s.object(
     {
-      status: s.oneOf(['ok', 'quota', 'unavailable']),
+      status: s.oneOf(['ok', 'quota', 'unavailable', 'overloaded']),
       reason: s.optional(s.described('The cause, if the status is not `ok`', s.text())),
+      shedding: s.optional(
+        s.described('Why requests were refused in the last ten seconds', s.text()),
+      ),
       version: s.text(),
       uptimeMs: s.described('The uptime of this isolate', s.ms),
       objects: s.optional(
@@ -60,7 +71,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
     priority: 'critical',
     responses: {
       200: s.json('The edge is healthy', body),
-      503: s.json('A quota is used up, or an object did not answer', body),
+      503: s.json('A quota is used up, an object did not answer, or the edge is overloaded', body),
     },
     errors: ADMIN_ERRORS,
     handler: (c) => health(c, objects),
@@ -79,8 +90,17 @@ interface Check<Value> {
 async function health(c: EdgeContext, classes: Classes): Promise<Response> {
   const { startedAtMs } = isolate()
   const uptimeMs = Date.now() - startedAtMs
-  const answer = ({ status, reason }: Check<unknown>, details = {}) =>
-    c.json({ status, reason, version: VERSION, uptimeMs, ...details }, status === 'ok' ? 200 : 503)
+  const answer = (checked: Check<unknown>, details = {}) => {
+    const cause = shedder.shedding(Date.now())
+    const shedding = cause && SHEDDING[cause]
+
+    // The other causes affect only the addresses that send too much.
+    const isOverloaded = checked.status === 'ok' && cause === 'in-flight'
+    const { status, reason } = isOverloaded ? { status: 'overloaded', reason: shedding } : checked
+
+    const body = { status, reason, shedding, version: VERSION, uptimeMs, ...details }
+    return c.json(body, status === 'ok' ? 200 : 503)
+  }
   if (c.req.header('Authorization') === undefined) {
     // Requests can share this promise, because `measure` keeps the originating request alive until
     // the promise settles.

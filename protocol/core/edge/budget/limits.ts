@@ -25,6 +25,17 @@ export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
  */
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
 /**
+ * Once this fraction of the deployment's budget is used, a payer's budget begins to shrink. It
+ * falls with the square of what is left, so each further heavy payer takes less than the one before.
+ */
+export const SHRINK_FROM = 0.5
+/**
+ * The fraction of `PAYER_BUDGET` that a payer keeps until the deployment has nothing left. It pays
+ * for a new mailbox and more than a dozen messages. A larger `BUDGET_SCALE` does not raise it, so a
+ * larger deployment withstands more attackers.
+ */
+export const LIGHT_USE = 0.02
+/**
  * What a payer may write in addition once a budget is used up, but only to take access away from
  * someone or to recover from a theft. It moves about 250 documents to a new identity.
  */

@@ -7,6 +7,9 @@
 // granted bytes expire, so that it can bound the total that is stored. It never grants more than
 // what remains of a budget.
 //
+// A few payers must not use up the day for everyone. As the deployment's budget runs out, each
+// payer's budget therefore shrinks, which stops the heavy ones and leaves the rest to light ones.
+//
 // Full storage must not block all writes for months. As storage fills up, the daily byte budgets
 // therefore shrink to a sustainable rate.
 //
@@ -22,11 +25,13 @@ import { DAY_MS } from '../../base/units.ts'
 import {
   DEPLOYMENT_BUDGET,
   DEPLOYMENT_RESERVE,
+  LIGHT_USE,
   PAYER_BUDGET,
   PAYER_RESERVE,
   PAYERS,
   REFILLS_PER_DAY,
   RETENTION_DAYS_MAX,
+  SHRINK_FROM,
   STORED_BYTES_MAX,
   STORED_RESERVE_BYTES,
   TYPICAL_WRITE,
@@ -246,16 +251,41 @@ export class Ledger {
       STORED_BYTES_MAX - STORED_RESERVE_BYTES - (this.storedBytes - total.bytes) / this.#scale
     const todayBytes = Math.max(0, roomBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
     const share = Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
-    const fits = (budget: Amount, used: Amount) =>
-      covers(
-        { rows: budget.rows * this.#scale, bytes: budget.bytes * this.#scale * share },
-        plus(used, more),
-      )
+    const scaled = ({ rows, bytes }: Amount) => ({
+      rows: rows * this.#scale,
+      bytes: bytes * this.#scale * share,
+    })
     const why = share < 1 ? '; it has been reduced because storage is nearly full' : ''
-    if (!fits(DEPLOYMENT_BUDGET, total)) return `the edge's daily storage budget is used up${why}`
-    if (payer !== undefined && !fits(PAYER_BUDGET, this.state.payers.get(payer) ?? NOTHING))
-      return `the daily storage budget of this address or user is used up${why}`
-    return undefined
+
+    const deployment = scaled(DEPLOYMENT_BUDGET)
+    const newTotal = plus(total, more)
+    if (!covers(deployment, newTotal)) {
+      return `the edge's daily storage budget is used up${why}`
+    }
+    if (payer === undefined) {
+      return undefined
+    }
+
+    const usedUp = 'the daily storage budget of this address or user is used up'
+    const full = scaled(PAYER_BUDGET)
+    const used = plus(this.state.payers.get(payer) ?? NOTHING, more)
+    if (!covers(full, used)) {
+      return usedUp + why
+    }
+
+    const shrunk = {
+      rows: full.rows * this.#payerFraction(newTotal.rows / deployment.rows),
+      bytes: full.bytes * this.#payerFraction(newTotal.bytes / deployment.bytes),
+    }
+    return covers(shrunk, used)
+      ? undefined
+      : `${usedUp}; it has been reduced because the edge's own is running out`
+  }
+
+  /** Returns how much of its budget a payer gets when this much of the deployment's is used. */
+  #payerFraction(usedFraction: number): number {
+    const left = Math.min(1, (1 - usedFraction) / (1 - SHRINK_FROM))
+    return Math.max(left ** 2, LIGHT_USE / Math.max(1, this.#scale))
   }
 
   #turnTo(nowMs: number): void {

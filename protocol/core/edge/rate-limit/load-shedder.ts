@@ -51,6 +51,12 @@ const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as co
 const WEIGHTS = PRIORITIES.reduce((sum, priority) => sum + 1 / COST[priority], 0)
 const shareOf = (priority: Priority) => 1 / COST[priority] / WEIGHTS
 
+/** The reasons for refusing a request, most serious first. */
+const CAUSES = ['in-flight', 'flood', 'slow-bodies'] as const
+export type ShedCause = (typeof CAUSES)[number]
+/** The health check reports a refusal for this long. */
+const REPORT_MS = 10_000
+
 /**
  * The admission methods return 0 if the request is admitted, or else the number of milliseconds
  * that the client should wait.
@@ -63,6 +69,19 @@ export class LoadShedder {
   #floodedUntilMs = 0
   /** The start times of the requests in flight, oldest first. */
   readonly #started: Record<Priority, number[]> = { critical: [], high: [], normal: [], low: [] }
+  readonly #shedAtMs = new Map<ShedCause, number>()
+
+  noteShed(cause: ShedCause, nowMs: number): void {
+    this.#shedAtMs.set(cause, nowMs)
+  }
+
+  /** Returns the most serious reason for which a request was refused recently. */
+  shedding(nowMs: number): ShedCause | undefined {
+    return CAUSES.find((cause) => {
+      const atMs = this.#shedAtMs.get(cause)
+      return atMs !== undefined && nowMs - atMs < REPORT_MS
+    })
+  }
 
   /**
    * Counts an arriving request, and returns true while requests arrive too fast. A limit of 0

@@ -1,0 +1,77 @@
+// Tests requests whose bodies arrive slowly or never, and what /health says about shedding.
+
+import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
+import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
+import { shedder } from '../../../workers/core/middleware/load-shedding.ts'
+import { ask, enters, newAddress } from '../admission/gate-requests.edge.ts'
+import { deployedWith } from '../signaling-room/rooms.edge.ts'
+
+/** Rate limits only slow this attack down, so the tests do without them. */
+const UNLIMITED = {
+  RATE_ADDRESS_PER_SECOND: 0,
+  RATE_NETWORK_PER_SECOND: 0,
+  OVERLOAD_REQUESTS_PER_SECOND: 0,
+}
+/** This fraction of the real limit takes fewer requests to fill. */
+const SLOTS = IN_FLIGHT_MAX / 32
+
+afterEach(() => vi.restoreAllMocks())
+
+function limitSlots(slots: number) {
+  const enter = shedder.enter.bind(shedder)
+  return vi
+    .spyOn(shedder, 'enter')
+    .mockImplementation((priority, isSlow, nowMs) => enter(priority, isSlow, nowMs, slots))
+}
+
+/** Begins a request for a pass, whose body ends only when `finish` is called. */
+function beginRequest(from: string) {
+  const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>()
+  const answer = ask('/v1/passes', { from, method: 'POST', body: readable })
+  const finish = async () => {
+    await writable.close().catch(() => 'the edge has already refused the request')
+    return answer
+  }
+
+  onTestFinished(async () => {
+    await finish()
+  })
+  return { answer, finish }
+}
+
+async function health() {
+  const { status, text } = await ask('/health')
+  return { http: status, ...JSON.parse(text) }
+}
+
+it('lets others join while one address leaves its requests unfinished', () =>
+  deployedWith(UNLIMITED, async () => {
+    const entered = limitSlots(SLOTS)
+    const attacker = newAddress()
+    const attack = Array.from({ length: SLOTS + 8 }, () => beginRequest(attacker))
+    await expect.poll(() => entered.mock.calls.length).toBeGreaterThanOrEqual(attack.length)
+
+    const socket = await enters('calm', { 'CF-Connecting-IP': newAddress() })
+    expect((await socket.next('welcome')).kind).toBe('welcome')
+
+    const refused = await Promise.race(attack.map(({ answer }) => answer))
+    expect(refused.code).toBe('rate-limited')
+    expect(await health()).toMatchObject({
+      http: 200,
+      shedding: expect.stringContaining('unfinished'),
+    })
+
+    // A prompt request from the attacker's own address still reaches its handler.
+    expect((await beginRequest(attacker).finish()).status).toBe(400)
+  }))
+
+it('answers /health with 503 while it refuses requests for lack of capacity', async () => {
+  const entered = limitSlots(0)
+  expect((await ask('/v1/bootstrap')).code).toBe('overloaded')
+  entered.mockRestore()
+
+  expect(await health()).toMatchObject({ http: 503, status: 'overloaded' })
+
+  vi.spyOn(Date, 'now').mockReturnValue(Date.now() + 60_000)
+  expect(await health()).toMatchObject({ http: 200, status: 'ok' })
+})
