@@ -128,7 +128,9 @@ describe('load shedding', () => {
     expect((await fetchEdge('/v1/passes', { method: 'POST' })).body.error.code).not.toBe(
       'overloaded',
     )
-    for (let i = 0; i < 20; i++) expect((await fetchEdge('/health')).status).toBe(200)
+    for (let i = 0; i < 20; i++) {
+      expect((await fetchEdge('/health')).body.status).toBe('overloaded')
+    }
     release()
     const ends = (await Promise.all(reading)).map(({ status }) => status)
     expect(ends.filter((status) => status === 200).length).toBeGreaterThanOrEqual(7)

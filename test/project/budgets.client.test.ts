@@ -241,6 +241,19 @@ it('gives each user of a closed edge one budget, regardless of the addresses tha
   expect(await put('bob', '203.0.113.1')).toBe('none')
 })
 
+it("lets a light user join and write after one home's IPv6 range has written all that it can", async () => {
+  await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.01' }, cloud: FAST })
+  for (let subnet = 0; subnet < 20; subnet++) {
+    const url = edge.urlFrom(`2001:db8:1:${subnet.toString(16)}::1`)
+    await exhaust(url, [ATTACKS['single provider records']])
+  }
+
+  const url = edge.urlFrom('2001:db8:1:400::1')
+  await openRoom(url, [{}, {}])
+  expect(await ATTACKS['single provider records'](url)).toBe(true)
+  expect((await healthOf(edge)).status).toBe('ok')
+})
+
 it('reports an exhausted deployment budget in /health and in the doctor until the next day', async () => {
   await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.002' }, cloud: FAST })
   for (let address = 0; address < 6; address++)
