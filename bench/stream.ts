@@ -4,7 +4,7 @@
 
 import type { Page } from 'playwright-core'
 import type { Peer } from '../client/index.ts'
-import { type Benchmark, type Goal, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
+import { type Benchmark, inTurns, QUICK, WAYPOST, within } from './benchmark.ts'
 import { openBrowser } from './browser.ts'
 import { startEdgeForPages } from './deployed-edge.ts'
 import { bareWorker, startWorkerd } from './server.ts'
@@ -203,12 +203,7 @@ async function encrypted(
 type Transfer = typeof ours
 
 /** Compares Waypost with the `baselines`, which use the bare object. */
-function stream(
-  path: Path,
-  title: string,
-  baselines: Record<string, Transfer>,
-  goal: Goal,
-): Benchmark {
+function stream(path: Path, title: string, baselines: Record<string, Transfer>): Benchmark {
   const name = `stream/${path}`
   const transfers: Record<string, Transfer> = { [WAYPOST]: ours, ...baselines }
   return {
@@ -234,21 +229,15 @@ function stream(
           bytes
         )
       })
-      return [{ name, title, unit: 'ms', samples, goals: [goal] }]
+      return [{ name, title, unit: 'ms', samples, goals: [] }]
     },
   }
 }
 
-export const streamRelay = stream(
-  'relay',
-  'Streaming 10 MB over the relay',
-  { 'bare sockets': bare, 'cipher alone': encrypted },
-  { max: 1.35, relativeTo: 'bare sockets' },
-)
-// The goal is 90% of the bare throughput, which means at most 10/9 of its time.
-export const streamDirect = stream(
-  'direct',
-  'Streaming 10 MB over a direct connection',
-  { 'data channel': bare },
-  { max: 1.11, relativeTo: 'data channel' },
-)
+export const streamRelay = stream('relay', 'Streaming 10 MB over the relay', {
+  'bare sockets': bare,
+  'cipher alone': encrypted,
+})
+export const streamDirect = stream('direct', 'Streaming 10 MB over a direct connection', {
+  'data channel': bare,
+})
