@@ -32,9 +32,15 @@ export function askHandler(
   return answerTo(sendRequest(auth, request, cancel))
 }
 
+/** A body can be read only once, but early-storage.ts also waits for the first answer. */
+const answers = new WeakMap<Promise<Response>, Promise<LoginAnswer>>()
+
 export async function answerTo({ response, signal, cancel }: SentRequest): Promise<LoginAnswer> {
+  const answer = answers.get(response) ?? response.then(readAnswer)
+  answers.set(response, answer)
+
   try {
-    return await orAborted(response.then(readAnswer), signal)
+    return await orAborted(answer, signal)
   } catch (cause) {
     cancel?.throwIfAborted()
     throw cause instanceof WaypostError ? cause : failure(cause)
