@@ -1,11 +1,15 @@
+// Tests the limits on request bodies that are slow to arrive.
+
 import { expect, it } from 'vitest'
-import { CHUNK_BYTES } from '../../../protocol/attachments/limits.ts'
+import { KIB } from '../../../protocol/core/base/units.ts'
 import {
   bodyDeadlineMs,
   SLOW_BODIES_MAX,
   SLOW_BODIES_PER_ADDRESS_MAX,
   SlowBodies,
 } from '../../../protocol/core/edge/rate-limit/slow-bodies.ts'
+
+const CHUNK_BYTES = 512 * KIB
 
 /** Returns how many slow bodies the address can add. */
 function fill(bodies: SlowBodies, address: string, nowMs = 0): number {
