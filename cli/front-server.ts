@@ -12,7 +12,7 @@ import {
   request,
   type ServerResponse,
 } from 'node:http'
-import type { AddressInfo, Socket } from 'node:net'
+import { type AddressInfo, Socket } from 'node:net'
 import { type Duplex, pipeline } from 'node:stream'
 import { CommandError } from './command-error.ts'
 import { MessagePool } from './unfinished-messages.ts'
@@ -33,6 +33,21 @@ const SERVER_OPTIONS = {
 const HOP_BY_HOP = /^(connection|keep-alive|transfer-encoding)$/i
 /** How long a client may take to read the last bytes after workerd has closed its socket. */
 const LINGER_MS = 5_000
+
+/**
+ * workerd closes the connection as soon as it has refused a large body. A failed write would
+ * destroy the socket before we have read that refusal, so we leave it to the reading side to report
+ * the end of the connection.
+ */
+class WorkerdSocket extends Socket {
+  override _write(chunk: Buffer, encoding: BufferEncoding, done: () => void): void {
+    super._write(chunk, encoding, () => done())
+  }
+
+  override _writev(chunks: { chunk: Buffer; encoding: BufferEncoding }[], done: () => void): void {
+    super._writev?.(chunks, () => done())
+  }
+}
 
 export class FrontServer {
   readonly #workerdPort: number
@@ -81,7 +96,7 @@ export class FrontServer {
       host: '127.0.0.1',
       port: this.#workerdPort,
       // workerd may close a connection after it has refused a body, so we never reuse one.
-      agent: false,
+      createConnection: () => new WorkerdSocket().connect(this.#workerdPort, '127.0.0.1'),
       maxHeaderSize: SERVER_OPTIONS.maxHeaderSize,
       method: incoming.method,
       path: incoming.url,

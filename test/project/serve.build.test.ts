@@ -220,6 +220,15 @@ it('keeps rooms working while request bodies are unfinished, and ends those requ
   expect(timeouts).toHaveLength(SLOW_BODIES_PER_ADDRESS_MAX)
 })
 
+it('passes on the refusal of a large body that is still being sent', async () => {
+  await using edge = await serve()
+  const init = { method: 'POST', body: new Uint8Array(600_000) }
+
+  for (let count = 0; count < 20; count++) {
+    expect((await fetch(`${edge.url}/v1/passes`, init)).status).toBe(413)
+  }
+})
+
 it('bounds the memory that unfinished messages hold', needs('Linux'), async () => {
   await using edge = await serve()
   const children = readFileSync(`/proc/${edge.pid}/task/${edge.pid}/children`, 'utf8')
