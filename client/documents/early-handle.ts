@@ -4,6 +4,7 @@
 import type { Transaction } from 'yjs'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { sleep } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { type CallOptions, OpenHandle, Shared, type Waypost, within } from '../core/index.ts'
 import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
@@ -35,18 +36,18 @@ export async function openWhileConnecting(
     return found
   })
 
-  const starting = Promise.all([connecting, loadCalls()])
+  const start = () => Promise.all([connecting, loadCalls()])
   if (copy !== undefined) {
     const url = formatUrl({ id: fromBase64url(copy.id) ?? NO_BYTES, room: target.room })
     return new EarlyHandle(copy, url, async (closed) => {
-      const [waypost, calls] = await starting
+      await sleep(0) // The application shows the copy first.
+      const [waypost, calls] = await start()
       closed.throwIfAborted()
       return calls.openDocument(waypost, document, { ...settings, signal: closed })
     }).api
   }
 
-  starting.catch(() => {}) // It is awaited below, unless the call has been aborted.
-  const started = await waitWithin('openDocument', rest, () => starting)
+  const started = await waitWithin('openDocument', rest, start)
   const [waypost, calls] = started.result
   return calls.openDocument(waypost, document, started.rest)
 }

@@ -27,6 +27,7 @@ import type { DocumentAccess } from './membership.ts'
 import { PeerLinks } from './peer-links.ts'
 import { reportUncaught } from './problems.ts'
 import { Replica, type ReplicaOptions } from './replica.ts'
+import { shortcutsTo } from './shortcuts.ts'
 import { SyncedDocument } from './synced-document.ts'
 
 const DOCUMENT_PING_MS = 10_000
@@ -275,6 +276,9 @@ export class OpenDocuments {
         const changes = await this.#deletionsOf(name, folders)
         for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.role])
           changes.set(folder + name, undefined)
+        for (const key of await shortcutsTo(this.host.storage, name)) {
+          changes.set(key, undefined)
+        }
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
         this.note(access, { isDeleted: true, deletedAtMs: wallClockMs() })
       })

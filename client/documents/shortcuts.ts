@@ -1,7 +1,7 @@
 // Remembers which document an application's arguments have led to. Deriving its id again would take
 // the post-quantum cryptography, which a page does not have at first.
 
-import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { EarlyStorage } from '../core/index.ts'
 import type { Target } from './arguments.ts'
@@ -20,6 +20,12 @@ export async function saveShortcut(owner: Owner, shortcut: Shortcut, id: string)
   if ((await readShortcut(owner, shortcut)) !== id) {
     await owner.storage.commit(new Map([[await keyOf(owner, shortcut), utf8(id)]]))
   }
+}
+
+/** Resolves to the storage keys of all shortcuts to a document. */
+export async function shortcutsTo(storage: Owner['storage'], id: string): Promise<string[]> {
+  const shortcuts = await storage.list(FOLDERS.shortcut)
+  return shortcuts.filter(([, target]) => equalBytes(target, utf8(id))).map(([key]) => key)
 }
 
 /** The identity counts, because a name may lead to another document after a replacement. */

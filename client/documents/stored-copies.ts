@@ -36,27 +36,24 @@ export function claimStoredCopy(waypost: Waypost, id: string): StoredCopy | unde
 }
 
 /** Resolves to undefined if the document has to wait for the client. */
-export function openStoredCopy(
-  connecting: Promise<Waypost>,
-  shortcut: Shortcut,
-): Promise<StoredCopy | undefined> {
-  const opening = findOrReadCopy(connecting, shortcut)
-  runBeforeClient(connecting, opening)
-  return opening
-}
-
-async function findOrReadCopy(
+export async function openStoredCopy(
   connecting: Promise<Waypost>,
   shortcut: Shortcut,
 ): Promise<StoredCopy | undefined> {
   const { byId, claimed } = copiesOf(connecting)
-  const early = await openEarlyStorage(connecting, 'documents')
+  const opening = openEarlyStorage(connecting, 'documents')
+
+  // The client reads the same entries, and then repairs the damage or reports the failure.
+  const reading = opening
+    .then((early) => early && findContent(early, shortcut))
+    .catch(() => undefined)
+  runBeforeClient(connecting, reading)
+
+  const [early, content] = await Promise.all([opening, reading])
   if (early === undefined) {
     return undefined
   }
 
-  // The client reads the same entries, and then repairs the damage or reports the failure.
-  const content = await findContent(early, shortcut).catch(() => undefined)
   if (content === undefined || !(await early.isAllowed) || claimed.has(content.id)) {
     void early.close()
     return undefined

@@ -8,7 +8,7 @@ export interface PendingClient {
   readonly options: ConnectOptions
   /** Set in a page that has passed `auth`. */
   loginRequest?: FirstRequest | undefined
-  /** Work that the user is waiting for. Deriving the identity's keys would compete with it. */
+  /** Work that the user is waiting for. The core and the identity's keys would delay it. */
   urgentWork?: Promise<unknown>
 }
 

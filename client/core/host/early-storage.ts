@@ -6,6 +6,7 @@
 
 import type { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -63,13 +64,14 @@ export async function openEarlyStorage(
 }
 
 /**
- * Makes the client wait for this work before it derives its keys, which blocks the page's thread
- * where they are computed in JavaScript. The work must not wait for the client.
+ * Makes the client wait for this work, and for the application to use its result, before it loads
+ * the core and derives its keys. Both block the page's thread. The work must wait neither
+ * for the client nor for the network.
  */
 export function runBeforeClient(connecting: Promise<Waypost>, work: Promise<unknown>): void {
   const pending = pendingClients.get(connecting)
   if (pending !== undefined) {
-    pending.urgentWork = Promise.allSettled([pending.urgentWork, work])
+    pending.urgentWork = Promise.allSettled([pending.urgentWork, work.then(() => sleep(0))])
   }
 }
 
