@@ -26,7 +26,8 @@ export const DEPLOYMENT_BUDGET = { rows: 70_000, bytes: 400 * MB } as const
 export const PAYER_BUDGET = { rows: 6_000, bytes: 60 * MB } as const
 /**
  * Once this fraction of the deployment's budget is used, a payer's budget begins to shrink. It
- * falls with the square of what is left, so each further heavy payer takes less than the one before.
+ * falls with the square of what is left, so each further heavy payer takes less than the one
+ * before.
  */
 export const SHRINK_FROM = 0.5
 /**
