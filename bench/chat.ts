@@ -19,7 +19,7 @@ import type { Conditions } from './network.ts'
 import { entryBytesOf, gzipBytesOf } from './site.ts'
 import { slowCpuCaveat } from './slow-cpu.ts'
 import { pageOf } from './stage.ts'
-import { type Guest, type Hosts, openHosts } from './visits.ts'
+import { type Guest, type Hosts, openHosts, type Setup } from './visits.ts'
 
 const LIBRARIES = [WAYPOST, 'PeerJS', 'Trystero', 'PartyKit'] as const
 type Library = (typeof LIBRARIES)[number]
@@ -41,8 +41,16 @@ const SAME_MACHINE_VISITS_PER_RUN = 3
 const PATIENCE_MS = 10_000
 const SCRIPT_COUNTED_MS = 10_000
 
-const openChats = (stack: AsyncDisposableStack, conditions: Conditions) =>
-  openHosts(stack, { app: 'chat', libraries: LIBRARIES, conditions })
+const NATIVE = LIBRARIES.map((library) => ({ library }))
+const FALLBACK = { library: WAYPOST, lacksNativeAlgorithms: true } as const
+
+function openChats(
+  stack: AsyncDisposableStack,
+  conditions: Conditions,
+  setups: readonly Setup<Library>[],
+): Promise<Hosts<Library>> {
+  return openHosts(stack, { app: 'chat', setups, conditions })
+}
 
 interface Times {
   readonly answerMs: number
@@ -86,10 +94,10 @@ export const laptop: Benchmark = {
   name: 'laptop',
   async run({ rounds }) {
     await using stack = new AsyncDisposableStack()
-    const hosts = await openChats(stack, BROADBAND)
+    const hosts = await openChats(stack, BROADBAND, [...NATIVE, FALLBACK])
     const guests = {
       ...GUESTS,
-      fallback: { library: WAYPOST, lacksNativeAlgorithms: true },
+      fallback: FALLBACK,
       blocked: { library: WAYPOST, isUdpBlocked: true },
     } as const
     const names = Object.keys(guests) as (keyof typeof guests)[]
@@ -144,7 +152,8 @@ export const slowPhone: Benchmark = {
   name: 'phone',
   async run({ rounds }) {
     await using stack = new AsyncDisposableStack()
-    const hosts = await openChats(stack, SLOW_4G)
+    const setups = LIBRARIES.map((library) => ({ library, lacksNativeAlgorithms: true }))
+    const hosts = await openChats(stack, SLOW_4G, setups)
     const names = Object.keys(GUESTS) as (keyof typeof GUESTS)[]
     const samples = await inTurns(names, rounds, async (name) => {
       const guest = { ...GUESTS[name], isSlow: true, lacksNativeAlgorithms: true }
@@ -172,7 +181,7 @@ export const sameMachine: Benchmark = {
   name: 'same-machine',
   async run(effort) {
     await using stack = new AsyncDisposableStack()
-    const hosts = await openChats(stack, SAME_MACHINE)
+    const hosts = await openChats(stack, SAME_MACHINE, NATIVE)
     const visitsPerRun = effort === QUICK ? 1 : SAME_MACHINE_VISITS_PER_RUN
     const runs = await inTurns(LIBRARIES, effort.rounds, async (library) => {
       const visits: Times[] = []
@@ -212,14 +221,14 @@ export const script: Benchmark = {
   name: 'script',
   async run() {
     await using stack = new AsyncDisposableStack()
-    const hosts = await openChats(stack, SAME_MACHINE)
+    const hosts = await openChats(stack, SAME_MACHINE, [...NATIVE, FALLBACK])
     const openChat = async (guest: Guest<Library>) => {
       const visit = stack.use(await hosts.visit(guest))
       await visit.timeOf('answered')
       return visit.page
     }
     const pages = await byName(LIBRARIES, (library) => openChat({ library }))
-    const fallbackPage = await openChat({ library: WAYPOST, lacksNativeAlgorithms: true })
+    const fallbackPage = await openChat(FALLBACK)
 
     progress.show('waiting for scripts that load later')
     await sleep(SCRIPT_COUNTED_MS)

@@ -19,12 +19,8 @@ function sendingFile(
     name,
     async run({ rounds }) {
       await using stack = new AsyncDisposableStack()
-      const hosts = await openHosts(stack, {
-        app: 'file',
-        libraries: LIBRARIES,
-        conditions,
-        hostsLackNativeAlgorithms: true,
-      })
+      const setups = LIBRARIES.map((library) => ({ library, lacksNativeAlgorithms: true }))
+      const hosts = await openHosts(stack, { app: 'file', setups, conditions })
       const samples = await inTurns(LIBRARIES, rounds, async (library) => {
         const query = { bytes: `${FILE_BYTES}` }
         await using visit = await hosts.visit({ library, lacksNativeAlgorithms: true, query })

@@ -29,7 +29,7 @@ export interface Internet {
   disconnect(guest: Page): Promise<AsyncDisposable>
 }
 
-export const SAME_MACHINE: Conditions = { roundTripMs: 0 }
+export const SAME_MACHINE: Conditions = { roundTripMs: 0, isLoopback: true }
 /** Behind NATs, but without any delay or limit. */
 export const NEXT_DOOR: Conditions = { roundTripMs: 0 }
 export const FIBRE: Conditions = { roundTripMs: 30 }
@@ -59,7 +59,7 @@ export async function openInternet(
   guest: Conditions,
 ): Promise<Internet> {
   const conditions = { guest, host: guest.roundTripMs === 0 ? guest : FIBRE }
-  if (guest === SAME_MACHINE) {
+  if (guest.isLoopback) {
     return onLoopback(stack, conditions)
   }
 

@@ -8,6 +8,8 @@ export interface Conditions {
   readonly roundTripMs: number
   readonly downBytesPerSecond?: number
   readonly upBytesPerSecond?: number
+  /** True if the peers use the loopback interface, and so have no NATs between them. */
+  readonly isLoopback?: boolean
 }
 
 /**

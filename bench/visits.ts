@@ -2,7 +2,7 @@
 // empty cache, joins and sends a message, which the host answers (see pages/chat.ts).
 
 import type { Page } from 'playwright-core'
-import { byName, progress, sleep, within } from './benchmark.ts'
+import { progress, sleep, within } from './benchmark.ts'
 import { openBrowser, removeNativeAlgorithms } from './browser.ts'
 import type { Internet } from './internet.ts'
 import type { Conditions } from './network.ts'
@@ -14,9 +14,13 @@ const VISIT_MS_MAX = 180_000
 /** Time for the host and the new tab to finish starting, because they share the guest's cores. */
 const SETTLE_MS = 400
 
-export interface Guest<Name extends Library = Library> {
+/** What a guest and its host have in common. */
+export interface Setup<Name extends Library = Library> {
   readonly library: Name
   readonly lacksNativeAlgorithms?: boolean
+}
+
+export interface Guest<Name extends Library = Library> extends Setup<Name> {
   readonly isUdpBlocked?: boolean
   readonly isSlow?: boolean
   /** Further parameters for the guest's page. */
@@ -37,33 +41,42 @@ export interface Hosts<Name extends Library> {
 
 interface Scene<Name extends Library> {
   readonly app: string
-  readonly libraries: readonly Name[]
+  readonly setups: readonly Setup<Name>[]
   /** The guest's connection. */
   readonly conditions: Conditions
-  readonly hostsLackNativeAlgorithms?: boolean
 }
 
-/** Opens a host for each library. One visit warms each of them up, as earlier guests would have. */
+function describeSetup({ library, lacksNativeAlgorithms }: Setup): string {
+  return lacksNativeAlgorithms ? `${library} without native algorithms` : library
+}
+
+/** Opens a host for each setup. One visit warms each of them up, as earlier guests would have. */
 export async function openHosts<Name extends Library>(
   stack: AsyncDisposableStack,
-  { app, libraries, conditions, hostsLackNativeAlgorithms }: Scene<Name>,
+  { app, setups, conditions }: Scene<Name>,
 ): Promise<Hosts<Name>> {
+  const libraries = [...new Set(setups.map(({ library }) => library))]
   const { internet, urlOf } = await openStage(stack, app, libraries, conditions)
   const newHostPage = await openBrowser(stack, await internet.launchOptions('host'))
   const newGuestPage = await openBrowser(stack, await internet.launchOptions('guest'))
 
-  const hosts = await byName(libraries, async (library) => {
+  const hosts = new Map<string, Page>()
+  for (const setup of setups) {
     const host = await newHostPage()
-    if (hostsLackNativeAlgorithms) {
+    if (setup.lacksNativeAlgorithms) {
       await host.addInitScript(removeNativeAlgorithms)
     }
-    await host.goto(urlOf(library, 'host'))
-    return host
-  })
+    await host.goto(urlOf(setup.library, 'host'))
+    hosts.set(describeSetup(setup), host)
+  }
 
   async function visit(guest: Guest<Name>): Promise<Visit> {
     const { library } = guest
-    const host = hosts[library]
+    const host = hosts.get(describeSetup(guest))
+    if (host === undefined) {
+      throw new Error(`the scene has no host for ${describeSetup(guest)}`)
+    }
+
     const room = crypto.randomUUID()
     await using resources = new AsyncDisposableStack()
 
@@ -99,12 +112,12 @@ export async function openHosts<Name extends Library>(
   }
 
   progress.show('warming up')
-  await byName(libraries, async (library) => {
-    await using first = await visit({ library })
+  for (const setup of setups) {
+    await using first = await visit(setup)
     await first.timeOf('answered')
-    if (library !== 'PartyKit') {
+    if (setup.library !== 'PartyKit') {
       await first.timeOf('direct')
     }
-  })
+  }
   return { internet, visit }
 }

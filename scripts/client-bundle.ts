@@ -29,7 +29,14 @@ const CHUNKS = {
   cryptography: 'protocol/core/crypto/suite-selector.ts',
 }
 
-/** The package keeps out of the core what a server imports too, so that it never loads the core. */
+/**
+ * The package has further chunks for the modules that the core shares with code that must run
+ * without it: a server, React's hooks, and a stored document.
+ *
+ * The order matters, because a module goes to the first chunk that reaches it. List a shared module
+ * before every chunk that imports it. test/project/imports.build.test.ts and the tests that
+ * withhold the core fail if one is missing.
+ */
 const { connect: FIRST_SCRIPT, ...LATER_CHUNKS } = CHUNKS
 const PACKAGE_CHUNKS = {
   errors: 'protocol/core/base/errors.ts',

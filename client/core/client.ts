@@ -235,7 +235,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     const handle = view.open()
     clients.set(handle, this)
     room.view = view
-    room.start(begun?.hello ?? earlyJoins?.takeHello())
+    room.start(begun?.hello)
     await room
       .wait(signal, timeoutMs ?? this.parts.joinTimeoutMs ?? JOIN_WITHIN_MS)
       .catch((error) => {

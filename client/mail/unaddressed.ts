@@ -22,9 +22,11 @@ export class Unaddressed {
   readonly #context: LeaderContext
   readonly #outbox: Outbox
   readonly #receipts: Receipts
-  /** In the order of sending. */
-  readonly #messages: Map<string, StoredUnaddressed>
+  readonly #messages = new Map<string, StoredUnaddressed>()
+  /** Each user's messages are in the order of sending. */
+  readonly #byUser = new Map<string, Set<StoredUnaddressed>>()
   readonly #lookingUp = new Set<string>()
+  #bytes = 0
   #lastOrder: number
   #retry: ReturnType<typeof setAlarm> | undefined
   #isClosed = false
@@ -39,8 +41,11 @@ export class Unaddressed {
     this.#context = context
     this.#outbox = outbox
     this.#receipts = receipts
-    this.#messages = new Map(sorted.map((message) => [message.id, message]))
     this.#lastOrder = sorted.at(-1)?.order ?? 0
+
+    for (const message of sorted) {
+      this.#hold(message)
+    }
   }
 
   get ids(): string[] {
@@ -55,47 +60,64 @@ export class Unaddressed {
 
     const expiresAtMs = Math.ceil(host.clock.latestDateMs() + ttlMs)
     const message = { ...fields, expiresAtMs, order: ++this.#lastOrder }
-    const bytes = [...this.#messages.values(), message].reduce(
-      (sum, { data }) => sum + data.length,
-      0,
-    )
+    const bytes = this.#bytes + message.data.length
     if (this.#messages.size >= OUTBOX_MESSAGES_MAX || bytes > OUTBOX_BYTES_MAX) {
       this.#receipts.add({ message, state: 'failed', failure: FULL })
       return
     }
 
-    this.#messages.set(message.id, message)
+    this.#hold(message)
     UNADDRESSED.write(state.journal, message.id, message)
-    this.retry()
+
+    this.#startLookup(message.userId)
+    if (this.#retry === undefined) {
+      this.#retryAfter(RETRY_MIN_MS)
+    }
   }
 
   delete(id: string): void {
-    if (this.#messages.delete(id)) {
-      UNADDRESSED.write(this.#context.state.journal, id)
+    const message = this.#messages.get(id)
+    if (message === undefined) {
+      return
+    }
+
+    this.#messages.delete(id)
+    this.#bytes -= message.data.length
+    UNADDRESSED.write(this.#context.state.journal, id)
+
+    const ofUser = this.#byUser.get(message.userId)
+    ofUser?.delete(message)
+    if (ofUser?.size === 0) {
+      this.#byUser.delete(message.userId)
+    }
+
+    if (this.#messages.size === 0) {
+      this.#cancelRetry()
     }
   }
 
   /** Looks up the users now, and again after a growing delay for as long as messages wait. */
   retry(delayMs = RETRY_MIN_MS): void {
-    this.#retry?.cancel()
-    if (this.#isClosed || this.#messages.size === 0) {
+    this.#cancelRetry()
+    if (this.#isClosed) {
       return
     }
 
-    this.#dropExpired()
-    for (const { userId } of this.#messages.values()) {
-      if (!this.#lookingUp.has(userId)) {
-        this.#lookingUp.add(userId)
-        void this.#lookUp(userId).finally(() => this.#lookingUp.delete(userId))
-      }
+    this.#dropExpired(this.#messages.values())
+    for (const userId of this.#byUser.keys()) {
+      this.#startLookup(userId)
     }
-    this.#retry = setAlarm(nowMs() + delayMs, () => this.retry(Math.min(2 * delayMs, RETRY_MAX_MS)))
+    this.#retryAfter(delayMs)
   }
 
   /** Moves a user's messages to the outbox. Both changes are part of the same commit. */
   address({ userId, to, formerIds }: Pick<OutgoingMessage, 'userId' | 'to' | 'formerIds'>): void {
+    if (userId === undefined) {
+      return
+    }
+
     const { host, announce } = this.#context
-    this.#dropExpired()
+    this.#dropExpired(this.#byUser.get(userId) ?? [])
 
     for (const { order: _, expiresAtMs, copyToSelf, ...fields } of this.#take(userId)) {
       const ttlMs = expiresAtMs - host.clock.dateMs()
@@ -112,7 +134,33 @@ export class Unaddressed {
 
   close(): void {
     this.#isClosed = true
+    this.#cancelRetry()
+  }
+
+  #hold(message: StoredUnaddressed): void {
+    const ofUser = this.#byUser.get(message.userId) ?? new Set()
+    this.#byUser.set(message.userId, ofUser.add(message))
+    this.#messages.set(message.id, message)
+    this.#bytes += message.data.length
+  }
+
+  #retryAfter(delayMs: number): void {
+    if (!this.#isClosed && this.#messages.size > 0) {
+      const nextDelayMs = Math.min(2 * delayMs, RETRY_MAX_MS)
+      this.#retry = setAlarm(nowMs() + delayMs, () => this.retry(nextDelayMs))
+    }
+  }
+
+  #cancelRetry(): void {
     this.#retry?.cancel()
+    this.#retry = undefined
+  }
+
+  #startLookup(userId: string): void {
+    if (!this.#isClosed && !this.#lookingUp.has(userId)) {
+      this.#lookingUp.add(userId)
+      void this.#lookUp(userId).finally(() => this.#lookingUp.delete(userId))
+    }
   }
 
   async #lookUp(userId: string): Promise<void> {
@@ -141,10 +189,10 @@ export class Unaddressed {
     }
   }
 
-  #dropExpired(): void {
+  #dropExpired(messages: Iterable<StoredUnaddressed>): void {
     const dateMs = this.#context.host.clock.dateMs()
 
-    for (const message of this.#messages.values()) {
+    for (const message of messages) {
       if (message.expiresAtMs <= dateMs) {
         const problem = `the message expired before the user '${message.userId}' could be looked up`
         const failure = { code: 'edge-unreachable', message: problem } as const
@@ -154,8 +202,8 @@ export class Unaddressed {
     }
   }
 
-  #take(userId: string | undefined): StoredUnaddressed[] {
-    const messages = [...this.#messages.values()].filter((message) => message.userId === userId)
+  #take(userId: string): StoredUnaddressed[] {
+    const messages = [...(this.#byUser.get(userId) ?? [])]
     for (const { id } of messages) {
       this.delete(id)
     }

@@ -6,7 +6,6 @@ import { connect } from '../../client/connect.ts'
 import type { ConnectOptions, Feature } from '../../client/core/api.ts'
 import { DOWNLOAD_TIMEOUT_MS } from '../../client/core/base/lazy-code.ts'
 import { EARLY_JOIN_BYTES_MAX, EARLY_JOIN_WAIT_MS } from '../../client/core/edge/early-join.ts'
-import { openSuite } from '../../client/core/identity/identity.ts'
 import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
@@ -169,23 +168,4 @@ it('counts the timeout of a join from the call, and opens no socket before a pas
   expect(await codeOf(joining)).toBe('timeout')
   expect(sockets).toEqual([])
   core.resolve()
-})
-
-it('makes the keys for one join while a page awaits connect()', async () => {
-  const login = await newLogin()
-  const keyPair = vi.spyOn((await openSuite()).kem, 'keyPair')
-  const core = Promise.withResolvers<object>()
-  const slow = { name: 'slow', load: () => core.promise } as unknown as Feature
-
-  const connecting = Promise.resolve(connect(edge.url, { ...login, features: [slow] }))
-  await expect.poll(() => keyPair).toHaveBeenCalledOnce()
-  core.resolve({})
-  await using waypost = await connecting
-
-  keyPair.mockClear()
-  await waypost.join(`acme/${++rooms}`)
-  expect(keyPair).not.toHaveBeenCalled()
-
-  await waypost.join(`acme/${++rooms}`)
-  expect(keyPair).toHaveBeenCalledOnce()
 })

@@ -5,7 +5,6 @@
 // abandoned by then, that connection opens its own.
 
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
-import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { newCredentials } from '../../../protocol/core/room/key/credentials.ts'
 import { type Hello, makeHello } from '../../../protocol/core/session/handshake/hello.ts'
 import { joinSubprotocols, WIRE_VERSION } from '../../../protocol/core/wire/join-request.ts'
@@ -52,12 +51,12 @@ export class EarlyJoin {
   #subprotocols = ''
   #timer: ReturnType<typeof setTimeout> | undefined
 
-  constructor(edge: Edge, room: string, hello?: Promise<Hello>) {
+  constructor(edge: Edge, room: string) {
     const { suite, identity } = edge.client
     this.edge = edge
     this.credentials = newCredentials(suite, identity.key.preimage)
     this.pass = edge.passWithToken({ room }, room, this)
-    this.hello = hello ?? makeHello(suite)
+    this.hello = makeHello(suite)
 
     Promise.all([this.hello, this.pass])
       .then(([hello, pass]) => this.#open(room, hello, pass))
@@ -131,13 +130,13 @@ export class EarlyJoin {
 export class EarlyJoins {
   /** A room has no join until the identity is open. */
   readonly #byRoom = new Map<string, EarlyJoin | undefined>()
-  readonly #loadWebRtc: () => Promise<unknown>
+  readonly #onJoin: (edge: Edge) => void
   #edge: Edge | undefined
-  #spareHello: Promise<Hello> | undefined
   #isAccepting = true
 
-  constructor(loadWebRtc: () => Promise<unknown>) {
-    this.#loadWebRtc = loadWebRtc
+  /** `onJoin` is called whenever a join begins. */
+  constructor(onJoin: (edge: Edge) => void) {
+    this.#onJoin = onJoin
   }
 
   add(room: string): void {
@@ -146,10 +145,10 @@ export class EarlyJoins {
     }
 
     const edge = this.#edge
-    this.#byRoom.set(room, edge && new EarlyJoin(edge, room, this.takeHello()))
+    this.#byRoom.set(room, edge && new EarlyJoin(edge, room))
 
-    if (edge !== undefined && !edge.client.notDirect) {
-      this.#loadWebRtc().catch(() => {}) // The room loads it again, and reports a failure.
+    if (edge !== undefined) {
+      this.#onJoin(edge)
     }
   }
 
@@ -159,24 +158,6 @@ export class EarlyJoins {
     for (const room of this.#byRoom.keys()) {
       this.add(room)
     }
-  }
-
-  /**
-   * Uses the wait for the core to make the keys of a join that has not been asked for yet. They are
-   * the only slow part of a join that does not depend on its room.
-   */
-  prepareHello(suite: Suite): void {
-    if (this.#byRoom.size === 0) {
-      this.#spareHello = makeHello(suite)
-      this.#spareHello.catch(() => {}) // The join that takes it handles a failure.
-    }
-  }
-
-  /** Returns the prepared hello to one caller only, because no two rooms may share its keys. */
-  takeHello(): Promise<Hello> | undefined {
-    const hello = this.#spareHello
-    this.#spareHello = undefined
-    return hello
   }
 
   /** Called before the client is created. A later socket could supersede one of the client's. */

@@ -42,7 +42,7 @@ export interface DirectPathListener {
    * Called whenever an offer and its answer have been applied. A connection that learns its ends
    * only when it opens does not call this.
    */
-  described(): void
+  negotiated(): void
   received(channel: ChannelName, bytes: Uint8Array): void
   /** Returns the host of the only TURN server to use, if the peers have chosen one. */
   turnServer(): string | undefined

@@ -187,8 +187,6 @@ export class Negotiation {
       case 'opened':
         this.#profiles.ended(true)
         return this.#bound?.dispatch({ kind: 'opened', ends: path?.readEnds() })
-      case 'lost':
-        return this.#bound?.close()
       case 'failed':
         // `status()` shows the reason. The machine tries again later.
         if (effect.reason === 'no-path' || effect.reason === 'ice-failed')
@@ -232,7 +230,7 @@ export class Negotiation {
         turnServer: () => this.#profiles.turnServer,
         usesTurn: () => this.#profiles.usesTurn(),
         skipIfUnlikely: () => this.#profiles.skipIfUnlikely(),
-        described: () => this.#bound?.dispatch({ kind: 'described', ends: this.#path?.readEnds() }),
+        negotiated: () => this.#bound?.dispatch({ kind: 'described', ends: this.#path?.readEnds() }),
         received: (channel, bytes) => this.#bound?.receive(channel, bytes),
       })
       this.#bound = new BoundPath(this.#link, this.#path)

@@ -68,12 +68,16 @@ export class ProfileExchange {
   }
 
   close(): void {
+    this.#cancelProbe()
+  }
+
+  #cancelProbe(): void {
     this.#probeAlarm?.cancel()
     this.#probeAlarm = undefined
   }
 
   #measure(): void {
-    this.close()
+    this.#cancelProbe()
     void this.#network.measure().then(() => {
       if (this.#network.profile.nat !== this.#sentNat) this.#send()
       this.#decide()

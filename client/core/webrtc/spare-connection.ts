@@ -27,6 +27,7 @@ export class SpareConnection {
     this.#stopWatching = [expiry.cancel, watchNetwork(discard), watchPageHide(discard)]
     closed?.addEventListener('abort', discard)
 
+    // This shares the request that the client sent while this code was downloading.
     await servers.requestEdgeInfo()
 
     // A pool of candidates would allocate ports on a TURN server before there is any peer.

@@ -236,7 +236,7 @@ class WebRtcPath implements DirectPath {
 
   #roundApplied(): void {
     if (!this.#over) {
-      this.#listener.described()
+      this.#listener.negotiated()
     }
   }
 

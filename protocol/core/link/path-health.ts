@@ -92,7 +92,8 @@ export class PathHealth {
    * period.
    */
   #relapses = 0
-  #everAlive = false
+  /** A path counts as alive from the moment it opens, before anything has arrived on it. */
+  #hasAnswered = false
   #roundTripMs: number | undefined
   #jitterMs = 0
   /** The token of the last ping, until it is answered. */
@@ -160,7 +161,7 @@ export class PathHealth {
    */
   keepsStreams(nowMs: number): boolean {
     const isWithinTimeout = nowMs < (this.#unansweredSinceMs ?? nowMs) + STREAMS_SILENCE_MS
-    return this.#everAlive && this.#choice.path === 'webrtc' && isWithinTimeout
+    return this.#hasAnswered && this.#choice.path === 'webrtc' && isWithinTimeout
   }
 
   get roundTripMs(): number | undefined {
@@ -186,7 +187,7 @@ export class PathHealth {
     this.#pingedAtMs = Number.NEGATIVE_INFINITY
     this.#receivedAtMs = nowMs
     this.#owedSinceMs = undefined
-    this.#everAlive = false
+    this.#hasAnswered = false
     this.#relapses = 0
     this.#pendingPing = undefined
     this.#loss = 0
@@ -195,7 +196,7 @@ export class PathHealth {
   closed(): void {
     this.#state = { kind: 'down' }
     this.#roundTripMs = undefined
-    this.#everAlive = false
+    this.#hasAnswered = false
     this.#unansweredSinceMs = undefined
     this.#owedSinceMs = undefined
   }
@@ -208,12 +209,12 @@ export class PathHealth {
     if (path === 'relay' || this.#state.kind === 'down') return false
     this.#receivedAtMs = nowMs
     if (frame?.kind === 'linkAck' || frame?.kind === 'linkPong') this.#unansweredSinceMs = undefined
-    if (this.#state.kind !== 'silent' && this.#everAlive) return false
+    if (this.#state.kind !== 'silent' && this.#hasAnswered) return false
     const forMs = backoffMs(this.#relapses - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
-    this.#state = this.#everAlive
+    this.#state = this.#hasAnswered
       ? { kind: 'proving', untilMs: nowMs + forMs }
       : { kind: 'alive', sinceMs: nowMs }
-    this.#everAlive = true
+    this.#hasAnswered = true
     return true
   }
 
@@ -320,8 +321,8 @@ export class PathHealth {
 
     // High jitter suggests packet loss. Adding the jitter to the estimated round-trip time makes a
     // comparison with the relay more likely, and that comparison measures the loss.
-    const hasAnswered = this.#state.kind === 'alive' && this.#everAlive
-    const directMs = hasAnswered ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
+    const isMeasured = this.#state.kind === 'alive' && this.#hasAnswered
+    const directMs = isMeasured ? (this.#roundTripMs ?? 0) + 2 * this.#jitterMs : undefined
     const token = this.#choice.check(directMs, isRelayUp, nowMs)
     if (token !== undefined) {
       this.#owedSinceMs ??= nowMs

@@ -142,7 +142,6 @@ export type NegotiationEffect =
   | { readonly kind: 'destroy'; readonly connection: number }
   | { readonly kind: 'signal'; readonly frame: SignalFrame }
   | { readonly kind: 'opened'; readonly connection: number }
-  | { readonly kind: 'lost'; readonly connection: number }
   | { readonly kind: 'failed'; readonly reason: FailureReason }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
@@ -413,7 +412,6 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     if (c === undefined) return
     this.#connection = undefined
     this.#markClosed(c.id)
-    if (c.open) this.#emit({ kind: 'lost', connection: c.id })
     this.#emit({ kind: 'destroy', connection: c.id })
   }
 

@@ -49,7 +49,7 @@ describe('connecting', () => {
     const [late] = pair.polite.signals.filter(({ kind }) => kind === 'offer')
     if (late !== undefined) pair.give(pair.other, { kind: 'signal', frame: late })
     pair.after(20_000)
-    expect(pair.other.told.filter((each) => each === 'lost')).toEqual([])
+    expect(pair.other.told.filter((each) => !each.startsWith('drop'))).toEqual(['opened'])
     expect(pair.bothOpen).toBe(true)
   })
 

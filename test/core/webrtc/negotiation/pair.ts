@@ -182,7 +182,6 @@ export class Pair {
       case 'signal':
         return this.#carry(party, effect.frame)
       case 'opened':
-      case 'lost':
         party.told.push(effect.kind)
         return
       case 'failed':
