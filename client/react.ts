@@ -142,24 +142,27 @@ export type DocumentDetails = Pick<SharedDocument, 'role' | 'synced' | 'saved'> 
 type JoinedRoom = Pick<Room, 'name' | 'state'>
 type DocumentName = string | { readonly room: string }
 
-/** Wraps a promise, so that `useHandle` does not wait for it. */
-type PendingParent = { readonly pending: Promise<unknown> }
-
 /** The name is `true` if the parent is a room, which has only one document. */
+async function loadAndOpenDocument(
+  parent: Waypost | JoinedRoom | Promise<Waypost | JoinedRoom>,
+  name: DocumentName | true,
+  options: DocumentOptions,
+): Promise<SharedDocument> {
+  const { openDocument } = await loadDocuments()
+  return name === true
+    ? openDocument((await parent) as JoinedRoom, options)
+    : openDocument(parent as Waypost | Promise<Waypost>, name, options)
+}
+
 const DOCUMENTS: Kind<
-  Waypost | JoinedRoom | PendingParent,
+  Waypost | JoinedRoom,
   DocumentName | true,
   DocumentOptions,
   SharedDocument,
   DocumentDetails
 > = {
-  async open(parent, name, options) {
-    const { openDocument } = await loadDocuments()
-    const source = 'pending' in parent ? parent.pending : parent
-    return name === true
-      ? openDocument((await source) as JoinedRoom, options)
-      : openDocument(source as Waypost | Promise<Waypost>, name, options)
-  },
+  open: loadAndOpenDocument,
+  openEarly: loadAndOpenDocument,
   watch: (document, changed) =>
     (['state', 'status', 'members'] as const).map((event) => document.on(event, changed)),
   read: ({ state, error, role, synced, saved, members }) => ({
@@ -171,7 +174,6 @@ const DOCUMENTS: Kind<
     members: members.list(),
   }),
   isReadableWhenClosed: true,
-  standInFor: (parent) => (parent instanceof Promise ? { pending: parent } : undefined),
   reopensAfter: 'discarded',
 }
 

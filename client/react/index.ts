@@ -37,8 +37,11 @@ const NOTHING = {}
 
 const ROOMS: Kind<Pick<Waypost, 'join'>, string, JoinOptions<Fields>, Room, unknown> = {
   open: (waypost, name, options) => waypost.join(name, options),
-  // The promise from `connect()` can join while most of the client is still downloading.
-  standInFor: (waypost) => ('join' in waypost ? { join: waypost.join.bind(waypost) } : undefined),
+  async openEarly(connecting, name, options) {
+    // The promise from `connect()` can join while most of the client is still downloading.
+    const waypost = 'join' in connecting ? (connecting as Pick<Waypost, 'join'>) : await connecting
+    return waypost.join(name, options)
+  },
   watch: (room, changed) => [room.on('state', changed)],
   read: ({ state, error }) => ({ state, error }),
 }

@@ -19,8 +19,8 @@ import { useResolved, useSelected, type Watch } from './values.ts'
 /** How to open and watch one kind of handle. */
 export interface Kind<Parent, Name, Options, Opened, Details> {
   open(parent: Parent, name: Name, options: Options): Promise<Opened>
-  /** Returns a substitute if the handle can begin to open while its parent is still a promise. */
-  standInFor?(parent: Parent | Promise<Parent>): Parent | undefined
+  /** Replaces `open` if the parent is a promise. Without it, the hook waits for that promise. */
+  openEarly?(parent: Promise<Parent>, name: Name, options: Options): Promise<Opened>
   /** True if the status has `opening`, the promise that `open` returned. This costs a render. */
   readonly showsOpening?: boolean
   readonly watch: Watch<Opened>
@@ -137,12 +137,12 @@ async function openWithRetries<Parent, Name, Options, Opened>(
   { parent, name, latestOptions, signal }: OpenRequest<Parent, Name, Options>,
   show: (fields: object) => void,
 ): Promise<Opened> {
-  // Even a parent that is ready is awaited. StrictMode unmounts a new component at once, and that
-  // first mount should open nothing.
-  const ready = await (kind.standInFor?.(parent) ?? parent)
+  // This always waits, even if there is nothing to wait for. StrictMode unmounts a new component at
+  // once, and that first mount should open nothing.
+  const openWith = await openerOf(kind, parent)
 
   const open = () => {
-    const opening = kind.open(ready, name, latestOptions())
+    const opening = openWith(name, latestOptions())
     if (kind.showsOpening) {
       show({ opening })
     }
@@ -155,6 +155,18 @@ async function openWithRetries<Parent, Name, Options, Opened>(
   }
 
   return keepTrying(() => openAfterClosing(open), signal, onFailure)
+}
+
+async function openerOf<Parent, Name, Options, Opened>(
+  { open, openEarly }: Kind<Parent, Name, Options, Opened, unknown>,
+  parent: Parent | Promise<Parent>,
+): Promise<(name: Name, options: Options) => Promise<Opened>> {
+  if (openEarly !== undefined && parent instanceof Promise) {
+    return (name, options) => openEarly(parent, name, options)
+  }
+
+  const ready = await parent
+  return (name, options) => open(ready, name, options)
 }
 
 function withLatestCallbacks(request: { readonly options: object | undefined }): object {

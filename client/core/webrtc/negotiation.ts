@@ -230,7 +230,8 @@ export class Negotiation {
         turnServer: () => this.#profiles.turnServer,
         usesTurn: () => this.#profiles.usesTurn(),
         skipIfUnlikely: () => this.#profiles.skipIfUnlikely(),
-        negotiated: () => this.#bound?.dispatch({ kind: 'described', ends: this.#path?.readEnds() }),
+        negotiated: () =>
+          this.#bound?.dispatch({ kind: 'described', ends: this.#path?.readEnds() }),
         received: (channel, bytes) => this.#bound?.receive(channel, bytes),
       })
       this.#bound = new BoundPath(this.#link, this.#path)
