@@ -7,11 +7,13 @@
 // of the old content can find its way into it.
 
 import * as Y from 'yjs'
+import { decode, encode, u64 } from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
 import { type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
+import { FOLDERS } from './device-log.ts'
 import { privateAccess } from './document-access.ts'
 import type { DocumentAccess } from './membership.ts'
 import { OpenDocuments } from './open-documents.ts'
@@ -107,15 +109,20 @@ export function groupSeed(
   return hostOf(waypost, 'documents').secret(`group ${role} ${generation}`)
 }
 
-/** Connects to the first of the room's documents that is not deleted for good. */
+/**
+ * Connects to the first of the room's documents that is not deleted for good. We remember those
+ * that are, because the edge forgets a deletion if it loses data or is restored from a backup.
+ */
 async function connectCurrent(
   host: FeatureHost,
   room: string,
   { isRosterOnly }: { readonly isRosterOnly: boolean },
 ): Promise<CurrentDocument> {
   const documents = OpenDocuments.of(host)
+  const key = FOLDERS.successor + room
+  const stored = await host.storage.get(key)
 
-  for (let number = 0; ; number++) {
+  for (let number = stored === undefined ? 0 : decode(u64, stored); ; number++) {
     const isSuccessor = number > 0
     const label = isSuccessor ? `successor ${number} of room ${room}` : `room ${room}`
     const access = { ...(await privateAccess(host, label)), room: { name: room }, isServer: true }
@@ -134,7 +141,9 @@ async function connectCurrent(
     if (!log.isDeletedForGood) {
       return { access, replica, document, isSuccessor }
     }
+
     await document.close()
+    await host.storage.commit(new Map([[key, encode(u64, number + 1)]]))
   }
 }
 

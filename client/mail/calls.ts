@@ -250,6 +250,11 @@ export class Calls {
         const user = await users.find(userId)
         return { to: user.id as PeerId, userId, formerIds: user.previousIds as PeerId[] }
       } catch (error) {
+        // During an outage the message can wait, so we do not take a room's word for a new key.
+        if (isTemporary(error) && users.pins.table.get(userId) === undefined) {
+          return undefined
+        }
+
         const recipient = this.#findInRooms(userId)
         if (recipient === undefined && !isTemporary(error)) {
           throw error

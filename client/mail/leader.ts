@@ -142,8 +142,9 @@ export class Leader {
         if (message.message.to === undefined) {
           return this.unaddressed.add(message.message)
         }
-        // Earlier messages to the same user go first.
-        this.unaddressed.address(message.message)
+        if (this.unaddressed.queueBehindEarlier(message.message)) {
+          return
+        }
         return this.outbox.add(message.message)
       case 'cancel':
         this.unaddressed.delete(message.id)

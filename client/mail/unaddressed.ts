@@ -75,6 +75,22 @@ export class Unaddressed {
     }
   }
 
+  /**
+   * Keeps a user's messages in order, and returns false if no earlier one waits. The tab's key is
+   * ignored, because it may be only a room's word, which must not decide where the others go.
+   */
+  queueBehindEarlier({ to: _to, formerIds: _formerIds, ...fields }: OutgoingMessage): boolean {
+    const { id, userId } = fields
+    const isRepeated = this.#outbox.machine.find(id) !== undefined
+    if (userId === undefined || !this.#byUser.has(userId) || isRepeated) {
+      return false
+    }
+
+    // The tab has already sent its own copy.
+    this.add({ ...fields, userId, copyToSelf: false })
+    return true
+  }
+
   delete(id: string): void {
     const message = this.#messages.get(id)
     if (message === undefined) {
@@ -108,28 +124,6 @@ export class Unaddressed {
       this.#startLookup(userId)
     }
     this.#retryAfter(delayMs)
-  }
-
-  /** Moves a user's messages to the outbox. Both changes are part of the same commit. */
-  address({ userId, to, formerIds }: Pick<OutgoingMessage, 'userId' | 'to' | 'formerIds'>): void {
-    if (userId === undefined) {
-      return
-    }
-
-    const { host, announce } = this.#context
-    this.#dropExpired(this.#byUser.get(userId) ?? [])
-
-    for (const { order: _, expiresAtMs, copyToSelf, ...fields } of this.#take(userId)) {
-      const ttlMs = expiresAtMs - host.clock.dateMs()
-      const message = { ...fields, to, formerIds, ttlMs }
-      const isRepeated = this.#outbox.machine.find(message.id) !== undefined
-
-      announce({ kind: 'addressed', id: message.id, to })
-      this.#outbox.add(message, { wasStored: true })
-      if (copyToSelf && !isRepeated) {
-        this.#outbox.add(ownCopyOf(host, message), { wasStored: true })
-      }
-    }
   }
 
   close(): void {
@@ -168,7 +162,7 @@ export class Unaddressed {
     try {
       const { id, previousIds } = await users.find(userId)
       if (!this.#isClosed) {
-        this.address({ userId, to: id as PeerId, formerIds: previousIds as PeerId[] })
+        this.#address(userId, id as PeerId, previousIds as PeerId[])
       }
     } catch (error) {
       if (this.#isClosed || host.signal.aborted || isTemporary(error)) {
@@ -179,6 +173,24 @@ export class Unaddressed {
         this.#fail(userId, { code: error.code, message: error.message, hint: error.hint })
       } else {
         host.reportFailure('looking up a user')(error)
+      }
+    }
+  }
+
+  /** Moves a user's messages to the outbox. Both changes are part of the same commit. */
+  #address(userId: string, to: PeerId, formerIds: readonly PeerId[]): void {
+    const { host, announce } = this.#context
+    this.#dropExpired(this.#byUser.get(userId) ?? [])
+
+    for (const { order: _, expiresAtMs, copyToSelf, ...fields } of this.#take(userId)) {
+      const ttlMs = expiresAtMs - host.clock.dateMs()
+      const message = { ...fields, to, formerIds, ttlMs }
+      const isRepeated = this.#outbox.machine.find(message.id) !== undefined
+
+      announce({ kind: 'addressed', id: message.id, to })
+      this.#outbox.add(message, { wasStored: true })
+      if (copyToSelf && !isRepeated) {
+        this.#outbox.add(ownCopyOf(host, message), { wasStored: true })
       }
     }
   }

@@ -249,7 +249,16 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
     return false
   }
 
-  return typeof knownUsers === 'function' ? knownUsers(userId) : knownUsers.includes(userId)
+  if (typeof knownUsers !== 'function') {
+    return knownUsers.includes(userId)
+  }
+
+  // A query's empty list of rows would count as true.
+  const isKnown: unknown = await knownUsers(userId)
+  if (typeof isKnown !== 'boolean') {
+    throw new TypeError('authorize: knownUsers must return true or false')
+  }
+  return isKnown
 }
 
 async function identitySecrets(

@@ -516,13 +516,13 @@ export class LogServer {
       client.save()
     }
 
-    this.#applyChange(client, entry, change, isPrepaid ? envelopeBytes(entry) : 0)
+    this.#applyChange(client, entry, change, isPrepaid ? 0 : envelopeBytes(entry))
     for (const next of following) {
       const nextChange = await signatures.verifyChange(next, run)
       if (nextChange === undefined) {
         return 'not-allowed'
       }
-      this.#applyChange(client, next, nextChange)
+      this.#applyChange(client, next, nextChange, envelopeBytes(next))
     }
     return 'ok'
   }
@@ -602,8 +602,18 @@ export class LogServer {
     return 'ok'
   }
 
-  #applyChange(client: LogClient, entry: LogEntry, change: RosterChange, unpaidBytes = 0): void {
+  #applyChange(
+    client: LogClient,
+    entry: LogEntry,
+    change: RosterChange,
+    paidEnvelopeBytes: number,
+  ): void {
     const { log } = this
+
+    // The payment for an envelope passes on to its replacement, even if the removal has left that
+    // out. The next free removal could otherwise bring envelopes that nobody has paid for.
+    const dueEnvelopeBytes = (change.rotation?.envelopes.size ?? 0) * KEY_ENVELOPE_BYTES
+    const unpaidBytes = Math.max(0, dueEnvelopeBytes - paidEnvelopeBytes)
     const freedBytes = log.changeRoster(entry, change, this.#options.nowMs()) - unpaidBytes
     if (freedBytes > 0) {
       client.release?.(freedBytes)

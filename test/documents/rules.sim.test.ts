@@ -1,7 +1,7 @@
 // Tests the document rules that only apply after weeks, or when a member is malicious or a device
 // is damaged. The real client and log server run in the simulator.
 
-import { expect, it } from 'vitest'
+import { expect, it, vi } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
@@ -122,6 +122,38 @@ it('stores an honest removal without a budget, but not a padded one', async () =
   expect(edge.server.log.roster.check(padded)).toBeDefined()
   expect(await isAccepted(document, owner, padded)).toBe(false)
   expect(await isAccepted(document, owner, removal)).toBe(true)
+})
+
+it('removals with and without envelopes release no storage that nobody has paid for', async () => {
+  const document = await create()
+  const { owner, edge } = document
+  for (let count = 0; count < 12; count++) {
+    await document.invite('read')
+  }
+
+  const { roster } = edge.server.log
+  const envelopesBefore = roster.entries.flatMap(({ envelopes }) => envelopes).length
+  let releasedBytes = 0
+
+  // The owner's honest client would supply the missing envelopes, so the edge ignores them.
+  const receive = edge.server.receive.bind(edge.server)
+  vi.spyOn(edge.server.log, 'addEnvelopes').mockImplementation(() => {})
+  edge.server.receive = (client, frame) => {
+    client.release = (bytes) => {
+      releasedBytes += bytes
+    }
+    return receive(client, frame)
+  }
+
+  const { membership } = replicaOf(owner)
+  for (let round = 0; round < 8; round++) {
+    const removal = (await membership.remove(roster.active.at(-1)!.id, 0)) as LogEntry
+    const sent = round % 2 === 0 ? { ...removal, envelopes: [] } : removal
+    expect(await isAccepted(document, owner, sent)).toBe(true)
+  }
+
+  const envelopesAfter = roster.entries.flatMap(({ envelopes }) => envelopes).length
+  expect(releasedBytes).toBeLessThanOrEqual((envelopesBefore - envelopesAfter) * KEY_ENVELOPE_BYTES)
 })
 
 it('after a member leaves, the next admin to connect rotates the keys, and that member cannot decrypt the new ones', async () => {

@@ -5,7 +5,7 @@ import type { LeaderContext } from '../../client/mail/leader-context.ts'
 import type { Outbox } from '../../client/mail/outbox.ts'
 import type { Receipts } from '../../client/mail/receipts.ts'
 import { UNADDRESSED } from '../../client/mail/storage.ts'
-import type { UnaddressedMessage } from '../../client/mail/tab-messages.ts'
+import type { OutgoingMessage, UnaddressedMessage } from '../../client/mail/tab-messages.ts'
 import { Unaddressed } from '../../client/mail/unaddressed.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { OUTBOX_BYTES_MAX } from '../../protocol/mail/outbox/machine.ts'
@@ -27,9 +27,15 @@ function openDuringOutage() {
   const clock = { dateMs: Date.now, latestDateMs: Date.now }
   const host = { clock, signal: new AbortController().signal }
   const context = { host, state: {}, users: { find } } as unknown as LeaderContext
+  const outbox = { add: vi.fn(), machine: { find: () => undefined } }
   const receipts = { add: vi.fn() }
 
-  const unaddressed = new Unaddressed(context, [], {} as Outbox, receipts as unknown as Receipts)
+  const unaddressed = new Unaddressed(
+    context,
+    [],
+    outbox as unknown as Outbox,
+    receipts as unknown as Receipts,
+  )
   onTestFinished(() => unaddressed.close())
 
   async function send(id: string, userId: string, bytes = 1): Promise<void> {
@@ -37,7 +43,7 @@ function openDuringOutage() {
     unaddressed.add(message as UnaddressedMessage)
     await vi.advanceTimersByTimeAsync(0)
   }
-  return { unaddressed, find, receipts, send }
+  return { unaddressed, find, outbox, receipts, send }
 }
 
 it('a new message looks up only its own user', async () => {
@@ -64,6 +70,16 @@ it('the backoff starts again only once nothing waits', async () => {
   await send('third', 'cy')
   await vi.advanceTimersByTimeAsync(1_500)
   expect(find.mock.calls).toEqual([['cy'], ['cy']])
+})
+
+it("a tab's key for a later message does not decide where earlier ones go", async () => {
+  const { unaddressed, outbox, send } = openDuringOutage()
+  await send('first', 'bob')
+
+  const second = { id: 'second', userId: 'bob', to: 'a guess', data: new Uint8Array(1), ttlMs: 9 }
+  expect(unaddressed.queueBehindEarlier(second as unknown as OutgoingMessage)).toBe(true)
+  expect(unaddressed.ids).toEqual(['first', 'second'])
+  expect(outbox.add).not.toHaveBeenCalled()
 })
 
 it('a withdrawn message makes room for another', async () => {

@@ -395,6 +395,25 @@ describe('when a user signs out', () => {
 })
 
 describe('when the directory fails', () => {
+  it('mail waits for it, and does not go to whoever a room lists under that user', async () => {
+    const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
+    const guest = await openClient(edge.url, withAccess(bob.user))
+    const overheard: unknown[] = []
+    guest.channel('dm').on('message', (text) => void overheard.push(text))
+
+    const repair = breakDirectory()
+    const first = ada.dm.send('first', { to: bob.user })
+    await expect.poll(() => reportOf(ada.waypost).mail?.outbox).toBe(1)
+    await meet(ada, { waypost: guest })
+    const second = ada.dm.send('second', { to: bob.user })
+    await expect.poll(() => overheard.length + reportOf(ada.waypost).mail!.outbox).toBe(2)
+
+    repair()
+    await Promise.all([first, second])
+    expect(overheard).toEqual([])
+    await expect.poll(bob.texts).toEqual(['first', 'second'])
+  })
+
   it('mail from a new sender waits in order, also across a reload, while other mail passes', async () => {
     const [ada, bob, cyd] = await Promise.all([
       open(newUser('ada')),

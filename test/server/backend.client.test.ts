@@ -168,6 +168,17 @@ describe('users who have never logged in', () => {
     expect(knownUsers).not.toHaveBeenCalled()
   })
 
+  it('are not added if `knownUsers` returns something that is merely truthy', async () => {
+    const login = { userId: newUser('ada'), knownUsers: (async () => []) as never }
+    const request = new Request('https://example.com/login', {
+      method: 'POST',
+      headers: { 'content-type': 'application/json' },
+      body: JSON.stringify({ action: 'add-user', userId: login.userId, missingUserId: 'made-up' }),
+    })
+
+    await expect(backend.authorize(request, login)).rejects.toThrow(/knownUsers must/)
+  })
+
   it('get no secret if another id has the same UTF-8', async () => {
     await expect(backend.addUsers(['a\ud800'])).rejects.toThrow(TypeError)
   })

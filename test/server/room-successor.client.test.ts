@@ -44,5 +44,11 @@ it('says how to restore a deleted document for a week, and then starts an empty 
   await shows(await openDocument(away, { room }), 'new')
   expect((await backend.readDocument(room)).getText('body').toString()).toBe('new')
 
+  // The first document now looks as it would after a restore from a backup. Deleting makes the
+  // server look for the room's document again, and it must not return to the first.
   await setWeekOver(false)
+  await backend.deleteDocument(room)
+  await expect.poll(() => next.error?.code, { timeout: 5_000 }).toBe('deleted')
+  await backend.restoreDocument(room)
+  expect((await backend.readDocument(room)).getText('body').toString()).toBe('new')
 })
