@@ -1,13 +1,15 @@
 // Tests the document rules that only apply after weeks, or when a member is malicious or a device
 // is damaged. The real client and log server run in the simulator.
 
-import { expect, it, vi } from 'vitest'
+import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
+import type { LogClient } from '../../durable-objects/documents/log-server.ts'
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { quotaError } from '../../protocol/core/edge/budget/quota.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
 import {
+  type EntryKind,
   encodeLogEntry,
   KEY_ENVELOPE_BYTES,
   type LogEntry,
@@ -132,28 +134,37 @@ it('removals with and without envelopes release no storage that nobody has paid 
   }
 
   const { roster } = edge.server.log
-  const envelopesBefore = roster.entries.flatMap(({ envelopes }) => envelopes).length
+  const { signatures, self } = replicaOf(owner).membership
+  const invitation = roster.entries.at(-1) as LogEntry
+  const honest = (await replicaOf(owner).membership.remove(roster.active.at(-1)!.id, 0)) as LogEntry
+
+  // From here on, we take the place of the owner's client.
+  const [client] = [...edge.server.clients] as [LogClient]
   let releasedBytes = 0
-
-  // The owner's honest client would supply the missing envelopes, so the edge ignores them.
-  const receive = edge.server.receive.bind(edge.server)
-  vi.spyOn(edge.server.log, 'addEnvelopes').mockImplementation(() => {})
-  edge.server.receive = (client, frame) => {
-    client.release = (bytes) => {
-      releasedBytes += bytes
-    }
-    return receive(client, frame)
+  client.send = () => {}
+  client.release = (bytes) => {
+    releasedBytes += bytes
   }
 
-  const { membership } = replicaOf(owner)
-  for (let round = 0; round < 8; round++) {
-    const removal = (await membership.remove(roster.active.at(-1)!.id, 0)) as LogEntry
-    const sent = round % 2 === 0 ? { ...removal, envelopes: [] } : removal
-    expect(await isAccepted(document, owner, sent)).toBe(true)
+  async function append(kind: EntryKind, body: Uint8Array, envelopes: readonly Uint8Array[]) {
+    const { version } = roster
+    const fields = { kind, schema: 0, version, signer: 0, previous: roster.hashAt(version), body }
+    const entry = await signatures.sign(self.key, fields, envelopes)
+    const frame = parseDocumentFrame(documentFrame('append', 0, encodeLogEntry(entry)))
+    await edge.server.receive(client, frame!)
+    await document.pass(200)
+    expect(roster.version).toBe(version + 1)
   }
 
-  const envelopesAfter = roster.entries.flatMap(({ envelopes }) => envelopes).length
-  expect(releasedBytes).toBeLessThanOrEqual((envelopesBefore - envelopesAfter) * KEY_ENVELOPE_BYTES)
+  // A new invitation replaces each removed one, so every removal has as many envelopes.
+  for (let round = 0; round < 6; round++) {
+    const ended = new Writer().u16(1).u16(roster.active.at(-1)!.number).done()
+    const body = concat([ended, honest.body.slice(ended.length)])
+    await append('remove', body, round % 2 === 0 ? honest.envelopes : [])
+    await append('invite', invitation.body, [])
+  }
+
+  expect(releasedBytes).toBeLessThanOrEqual(KEY_ENVELOPE_BYTES)
 })
 
 it('after a member leaves, the next admin to connect rotates the keys, and that member cannot decrypt the new ones', async () => {
