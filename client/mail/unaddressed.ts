@@ -22,9 +22,11 @@ export class Unaddressed {
   readonly #context: LeaderContext
   readonly #outbox: Outbox
   readonly #receipts: Receipts
-  /** In the order of sending. */
-  readonly #messages: Map<string, StoredUnaddressed>
+  readonly #messages = new Map<string, StoredUnaddressed>()
+  /** Each user's messages are in the order of sending. */
+  readonly #byUser = new Map<string, Set<StoredUnaddressed>>()
   readonly #lookingUp = new Set<string>()
+  #bytes = 0
   #lastOrder: number
   #retry: ReturnType<typeof setAlarm> | undefined
   #isClosed = false
@@ -39,8 +41,11 @@ export class Unaddressed {
     this.#context = context
     this.#outbox = outbox
     this.#receipts = receipts
-    this.#messages = new Map(sorted.map((message) => [message.id, message]))
     this.#lastOrder = sorted.at(-1)?.order ?? 0
+
+    for (const message of sorted) {
+      this.#hold(message)
+    }
   }
 
   get ids(): string[] {
@@ -55,64 +60,101 @@ export class Unaddressed {
 
     const expiresAtMs = Math.ceil(host.clock.latestDateMs() + ttlMs)
     const message = { ...fields, expiresAtMs, order: ++this.#lastOrder }
-    const bytes = [...this.#messages.values(), message].reduce(
-      (sum, { data }) => sum + data.length,
-      0,
-    )
+    const bytes = this.#bytes + message.data.length
     if (this.#messages.size >= OUTBOX_MESSAGES_MAX || bytes > OUTBOX_BYTES_MAX) {
       this.#receipts.add({ message, state: 'failed', failure: FULL })
       return
     }
 
-    this.#messages.set(message.id, message)
+    this.#hold(message)
     UNADDRESSED.write(state.journal, message.id, message)
-    this.retry()
+
+    this.#startLookup(message.userId)
+    if (this.#retry === undefined) {
+      this.#retryAfter(RETRY_MIN_MS)
+    }
+  }
+
+  /**
+   * Keeps a user's messages in order, and returns false if no earlier one waits. The tab's key is
+   * ignored, because it may be only a room's word, which must not decide where the others go.
+   */
+  queueBehindEarlier({ to: _to, formerIds: _formerIds, ...fields }: OutgoingMessage): boolean {
+    const { id, userId } = fields
+    const isRepeated = this.#outbox.machine.find(id) !== undefined
+    if (userId === undefined || !this.#byUser.has(userId) || isRepeated) {
+      return false
+    }
+
+    // The tab has already sent its own copy.
+    this.add({ ...fields, userId, copyToSelf: false })
+    return true
   }
 
   delete(id: string): void {
-    if (this.#messages.delete(id)) {
-      UNADDRESSED.write(this.#context.state.journal, id)
+    const message = this.#messages.get(id)
+    if (message === undefined) {
+      return
+    }
+
+    this.#messages.delete(id)
+    this.#bytes -= message.data.length
+    UNADDRESSED.write(this.#context.state.journal, id)
+
+    const ofUser = this.#byUser.get(message.userId)
+    ofUser?.delete(message)
+    if (ofUser?.size === 0) {
+      this.#byUser.delete(message.userId)
+    }
+
+    if (this.#messages.size === 0) {
+      this.#cancelRetry()
     }
   }
 
   /** Looks up the users now, and again after a growing delay for as long as messages wait. */
   retry(delayMs = RETRY_MIN_MS): void {
-    this.#retry?.cancel()
-    if (this.#isClosed || this.#messages.size === 0) {
+    this.#cancelRetry()
+    if (this.#isClosed) {
       return
     }
 
-    this.#dropExpired()
-    for (const { userId } of this.#messages.values()) {
-      if (!this.#lookingUp.has(userId)) {
-        this.#lookingUp.add(userId)
-        void this.#lookUp(userId).finally(() => this.#lookingUp.delete(userId))
-      }
+    this.#dropExpired(this.#messages.values())
+    for (const userId of this.#byUser.keys()) {
+      this.#startLookup(userId)
     }
-    this.#retry = setAlarm(nowMs() + delayMs, () => this.retry(Math.min(2 * delayMs, RETRY_MAX_MS)))
-  }
-
-  /** Moves a user's messages to the outbox. Both changes are part of the same commit. */
-  address({ userId, to, formerIds }: Pick<OutgoingMessage, 'userId' | 'to' | 'formerIds'>): void {
-    const { host, announce } = this.#context
-    this.#dropExpired()
-
-    for (const { order: _, expiresAtMs, copyToSelf, ...fields } of this.#take(userId)) {
-      const ttlMs = expiresAtMs - host.clock.dateMs()
-      const message = { ...fields, to, formerIds, ttlMs }
-      const isRepeated = this.#outbox.machine.find(message.id) !== undefined
-
-      announce({ kind: 'addressed', id: message.id, to })
-      this.#outbox.add(message, { wasStored: true })
-      if (copyToSelf && !isRepeated) {
-        this.#outbox.add(ownCopyOf(host, message), { wasStored: true })
-      }
-    }
+    this.#retryAfter(delayMs)
   }
 
   close(): void {
     this.#isClosed = true
+    this.#cancelRetry()
+  }
+
+  #hold(message: StoredUnaddressed): void {
+    const ofUser = this.#byUser.get(message.userId) ?? new Set()
+    this.#byUser.set(message.userId, ofUser.add(message))
+    this.#messages.set(message.id, message)
+    this.#bytes += message.data.length
+  }
+
+  #retryAfter(delayMs: number): void {
+    if (!this.#isClosed && this.#messages.size > 0) {
+      const nextDelayMs = Math.min(2 * delayMs, RETRY_MAX_MS)
+      this.#retry = setAlarm(nowMs() + delayMs, () => this.retry(nextDelayMs))
+    }
+  }
+
+  #cancelRetry(): void {
     this.#retry?.cancel()
+    this.#retry = undefined
+  }
+
+  #startLookup(userId: string): void {
+    if (!this.#isClosed && !this.#lookingUp.has(userId)) {
+      this.#lookingUp.add(userId)
+      void this.#lookUp(userId).finally(() => this.#lookingUp.delete(userId))
+    }
   }
 
   async #lookUp(userId: string): Promise<void> {
@@ -120,7 +162,7 @@ export class Unaddressed {
     try {
       const { id, previousIds } = await users.find(userId)
       if (!this.#isClosed) {
-        this.address({ userId, to: id as PeerId, formerIds: previousIds as PeerId[] })
+        this.#address(userId, id as PeerId, previousIds as PeerId[])
       }
     } catch (error) {
       if (this.#isClosed || host.signal.aborted || isTemporary(error)) {
@@ -135,16 +177,34 @@ export class Unaddressed {
     }
   }
 
+  /** Moves a user's messages to the outbox. Both changes are part of the same commit. */
+  #address(userId: string, to: PeerId, formerIds: readonly PeerId[]): void {
+    const { host, announce } = this.#context
+    this.#dropExpired(this.#byUser.get(userId) ?? [])
+
+    for (const { order: _, expiresAtMs, copyToSelf, ...fields } of this.#take(userId)) {
+      const ttlMs = expiresAtMs - host.clock.dateMs()
+      const message = { ...fields, to, formerIds, ttlMs }
+      const isRepeated = this.#outbox.machine.find(message.id) !== undefined
+
+      announce({ kind: 'addressed', id: message.id, to })
+      this.#outbox.add(message, { wasStored: true })
+      if (copyToSelf && !isRepeated) {
+        this.#outbox.add(ownCopyOf(host, message), { wasStored: true })
+      }
+    }
+  }
+
   #fail(userId: string, failure: Failure): void {
     for (const message of this.#take(userId)) {
       this.#receipts.add({ message, state: 'failed', failure })
     }
   }
 
-  #dropExpired(): void {
+  #dropExpired(messages: Iterable<StoredUnaddressed>): void {
     const dateMs = this.#context.host.clock.dateMs()
 
-    for (const message of this.#messages.values()) {
+    for (const message of messages) {
       if (message.expiresAtMs <= dateMs) {
         const problem = `the message expired before the user '${message.userId}' could be looked up`
         const failure = { code: 'edge-unreachable', message: problem } as const
@@ -154,8 +214,8 @@ export class Unaddressed {
     }
   }
 
-  #take(userId: string | undefined): StoredUnaddressed[] {
-    const messages = [...this.#messages.values()].filter((message) => message.userId === userId)
+  #take(userId: string): StoredUnaddressed[] {
+    const messages = [...(this.#byUser.get(userId) ?? [])]
     for (const { id } of messages) {
       this.delete(id)
     }

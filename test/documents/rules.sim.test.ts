@@ -3,11 +3,13 @@
 
 import { expect, it } from 'vitest'
 import type { Replica } from '../../client/documents/replica.ts'
+import type { LogClient } from '../../durable-objects/documents/log-server.ts'
 import { concat, Writer } from '../../protocol/core/base/bytes.ts'
 import { DAY_MS, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { quotaError } from '../../protocol/core/edge/budget/quota.ts'
 import { memberKeys, memberRecord } from '../../protocol/documents/crypto/keys.ts'
 import {
+  type EntryKind,
   encodeLogEntry,
   KEY_ENVELOPE_BYTES,
   type LogEntry,
@@ -122,6 +124,47 @@ it('stores an honest removal without a budget, but not a padded one', async () =
   expect(edge.server.log.roster.check(padded)).toBeDefined()
   expect(await isAccepted(document, owner, padded)).toBe(false)
   expect(await isAccepted(document, owner, removal)).toBe(true)
+})
+
+it('removals with and without envelopes release no storage that nobody has paid for', async () => {
+  const document = await create()
+  const { owner, edge } = document
+  for (let count = 0; count < 12; count++) {
+    await document.invite('read')
+  }
+
+  const { roster } = edge.server.log
+  const { signatures, self } = replicaOf(owner).membership
+  const invitation = roster.entries.at(-1) as LogEntry
+  const honest = (await replicaOf(owner).membership.remove(roster.active.at(-1)!.id, 0)) as LogEntry
+
+  // From here on, we take the place of the owner's client.
+  const [client] = [...edge.server.clients] as [LogClient]
+  let releasedBytes = 0
+  client.send = () => {}
+  client.release = (bytes) => {
+    releasedBytes += bytes
+  }
+
+  async function append(kind: EntryKind, body: Uint8Array, envelopes: readonly Uint8Array[]) {
+    const { version } = roster
+    const fields = { kind, schema: 0, version, signer: 0, previous: roster.hashAt(version), body }
+    const entry = await signatures.sign(self.key, fields, envelopes)
+    const frame = parseDocumentFrame(documentFrame('append', 0, encodeLogEntry(entry)))
+    await edge.server.receive(client, frame!)
+    await document.pass(200)
+    expect(roster.version).toBe(version + 1)
+  }
+
+  // A new invitation replaces each removed one, so every removal has as many envelopes.
+  for (let round = 0; round < 6; round++) {
+    const ended = new Writer().u16(1).u16(roster.active.at(-1)!.number).done()
+    const body = concat([ended, honest.body.slice(ended.length)])
+    await append('remove', body, round % 2 === 0 ? honest.envelopes : [])
+    await append('invite', invitation.body, [])
+  }
+
+  expect(releasedBytes).toBeLessThanOrEqual(KEY_ENVELOPE_BYTES)
 })
 
 it('after a member leaves, the next admin to connect rotates the keys, and that member cannot decrypt the new ones', async () => {
