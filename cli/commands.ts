@@ -115,9 +115,16 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     options: {
       'dry-run': ['Build and check everything, but upload nothing'],
       temporary: ["Try it without an account, in a temporary one. This accepts Cloudflare's terms"],
+      turn: ["Set up Cloudflare's TURN service, which calls need behind strict NATs"],
+      'allow-open-turn': ['Allow --turn on an open edge, where strangers can run up your bill'],
     },
-    run: async ([folder], { 'dry-run': isDryRun = false, temporary: isTemporary = false }) =>
-      (await import('./deploy.ts')).deploy(new Project('.'), folder, { isDryRun, isTemporary }),
+    run: async ([folder], values) =>
+      (await import('./deploy.ts')).deploy(new Project('.'), folder, {
+        isDryRun: values['dry-run'] ?? false,
+        isTemporary: values.temporary ?? false,
+        withTurn: values.turn ?? false,
+        allowsOpenTurn: values['allow-open-turn'] ?? false,
+      }),
   }),
   serve: command({
     summary: 'Run your site, its functions and the edge on a server of your own',

@@ -13,7 +13,9 @@ import {
   ownDevVars,
   refuseAccidentalOpening,
 } from './dev-vars.ts'
+import { addEarlierReleases } from './earlier-releases.ts'
 import type { Project } from './project.ts'
+import { OPEN_TURN_RISK, setUpTurn } from './turn-setup.ts'
 import { addDashboardToOwnWorker, readConfig, type Settings, writeWorker } from './worker-config.ts'
 
 /**
@@ -38,46 +40,85 @@ export interface DeployOptions {
   readonly isDryRun: boolean
   /** Deploys to a temporary account that wrangler creates, which needs no login. */
   readonly isTemporary: boolean
+  /** Sets up Cloudflare's TURN service. */
+  readonly withTurn: boolean
+  readonly allowsOpenTurn: boolean
 }
 
 /** Deploys the project. If no `folder` is given, Vite builds the site. */
 export async function deploy(
   project: Project,
   folder: string | undefined,
-  { isDryRun, isTemporary }: DeployOptions,
+  options: DeployOptions,
 ): Promise<void> {
+  if (options.withTurn && options.isTemporary) {
+    throw new CommandError('--turn needs an account of your own.', 'Leave out --temporary.')
+  }
+
   const site = await siteToDeploy(project, folder)
   const worker = project.hasWorker
     ? undefined
     : await writeWorker(project, project.workFolder('deploy'), site)
-  const config = worker === undefined ? [] : ['--config', worker.path]
-  const assets = project.hasWorker && folder !== undefined ? ['--assets', folder] : []
-  const options = [...config, ...assets]
   const settings = await readConfig(project, worker?.path ?? project.wranglerConfig)
-  const { vars } = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
+  const own = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
   warnOfInvocationLogs(settings)
 
-  const account = isTemporary ? ['--temporary'] : []
+  const account = options.isTemporary ? ['--temporary'] : []
   const name = worker === undefined ? [] : ['--name', worker.name]
-  const commandToSet = (secret: string) =>
-    ['npx waypost wrangler secret put', secret, ...name, ...account].join(' ')
-
-  if (isDryRun) {
-    run(project, ['deploy', ...options, '--dry-run'])
-    warnOfLocalSecrets(project, [], commandToSet('NAME'))
-    warnOfPossibleOpening(project, { ...vars })
-    if (worker === undefined) return
-    const edge = (site ?? project.functions) === undefined ? '/' : '/edge/'
-    return say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}`)
+  const target: Target = {
+    name: own.name ?? settings.name ?? 'edge',
+    accountId: own.account_id ?? settings.account_id ?? process.env.CLOUDFLARE_ACCOUNT_ID,
+    vars: { ...own.vars },
+    workerFlags: [...(worker === undefined ? [] : ['--config', worker.path]), ...account],
+    assetFlags: project.hasWorker && folder !== undefined ? ['--assets', folder] : [],
+    commandToSet: (secret) =>
+      ['npx waypost wrangler secret put', secret, ...name, ...account].join(' '),
   }
 
-  if (isTemporary) {
+  if (options.isDryRun) {
+    rehearse(project, target, options)
+    if (worker !== undefined) {
+      const edge = (site ?? project.functions) === undefined ? '/' : '/edge/'
+      say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}`)
+    }
+    return
+  }
+
+  const work = project.workFolder('deploy')
+  const release = worker && addEarlierReleases(join(work, 'site'), join(work, 'releases'))
+  await publish(project, target, options)
+  release?.record()
+}
+
+/** The Worker that is being deployed, and the flags that name it to wrangler. */
+interface Target {
+  readonly name: string
+  readonly accountId: string | undefined
+  readonly vars: Readonly<Record<string, unknown>>
+  readonly workerFlags: readonly string[]
+  readonly assetFlags: readonly string[]
+  commandToSet(secret: string): string
+}
+
+function rehearse(project: Project, target: Target, { withTurn }: DeployOptions): void {
+  const flags = target.workerFlags.filter((flag) => flag !== '--temporary')
+  run(project, ['deploy', ...flags, ...target.assetFlags, '--dry-run'])
+
+  warnOfLocalSecrets(project, [], target.commandToSet('NAME'))
+  warnOfPossibleOpening(project, target.vars)
+  if (withTurn) {
+    say('\nA dry run neither sets up nor checks TURN.')
+  }
+}
+
+async function publish(project: Project, target: Target, options: DeployOptions): Promise<void> {
+  const { vars, commandToSet } = target
+  if (options.isTemporary) {
     say("With --temporary, you accept Cloudflare's Terms of Service and Privacy Policy.")
-  } else {
-    requireLogin(project)
   }
+  const accounts = options.isTemporary ? [] : requireLogin(project)
 
-  const known = knownSecrets(project, [...config, ...account])
+  const known = knownSecrets(project, target.workerFlags)
   const production = { ...vars, ...Object.fromEntries(known.map((secret) => [secret, true])) }
   refuseAccidentalOpening(
     project.folder,
@@ -85,23 +126,50 @@ export async function deploy(
     (secret) => `Nothing was deployed. Run \`${commandToSet(secret)}\`, and deploy again.`,
   )
 
+  const turn = options.withTurn
+    ? await setUpTurn({
+        workerName: target.name,
+        accountId: target.accountId ?? (accounts.length === 1 ? accounts[0]?.id : undefined),
+        vars,
+        secrets: known,
+        allowsOpenEdge: options.allowsOpenTurn,
+        env: process.env,
+      })
+    : undefined
+
   const secrets = {
     // The edge could generate this one, but each new isolate would then have to fetch it.
     PASS_SECRET: known.includes('PASS_SECRET') ? undefined : newSecret(),
     ADMIN_TOKEN: known.includes('ADMIN_TOKEN')
       ? undefined
       : newAdminToken(commandToSet('ADMIN_TOKEN')),
+    ...turn?.secrets,
   }
-  upload(project, [...options, ...account], secrets)
+  upload(project, [...target.workerFlags, ...target.assetFlags], secrets)
 
   say(LIMITS)
-  warnOfLocalSecrets(project, known, commandToSet('NAME'))
-  if (closingSetting(production) === undefined)
+  if (turn !== undefined) {
     say(
-      '\nWithout the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms,\n' +
-        `store mail and documents on it, and use up its daily budgets. To close it: ${commandToSet('TOKEN_SECRET')}\n` +
-        'Then deploy again, which disconnects everyone who is still inside.',
+      `\n${turn.report}\nTo test it through the edge, run \`npx waypost doctor\` with its address.`,
     )
+  }
+  warnOfLocalSecrets(project, [...known, ...Object.keys(turn?.secrets ?? {})], commandToSet('NAME'))
+  warnOfOpenEdge({ ...production, ...turn?.secrets }, commandToSet('TOKEN_SECRET'))
+}
+
+function warnOfOpenEdge(production: Readonly<Record<string, unknown>>, command: string): void {
+  if (closingSetting(production) !== undefined) {
+    return
+  }
+
+  say(
+    '\nWithout the secret TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, this edge is open: everyone can join its rooms,\n' +
+      `store mail and documents on it, and use up its daily budgets. To close it: ${command}\n` +
+      'Then deploy again, which disconnects everyone who is still inside.',
+  )
+  if (production.TURN_KEY_ID) {
+    say(`While it is open, ${OPEN_TURN_RISK}.`)
+  }
 }
 
 /** Builds the site, unless it is already in `folder`. An own Worker gets its dashboard here. */
@@ -156,8 +224,13 @@ function warnOfPossibleOpening(project: Project, vars: Readonly<Record<string, u
   }
 }
 
-function requireLogin(project: Project): void {
-  if (wrangler(project, ['whoami', '--json'], 'pipe').status === 0) return
+/** Returns the accounts that the user can deploy to. */
+function requireLogin(project: Project): readonly { readonly id: string }[] {
+  const { status, stdout } = wrangler(project, ['whoami', '--json'], 'pipe')
+  if (status === 0) {
+    return JSON.parse(stdout).accounts
+  }
+
   throw new CommandError(
     'You are not logged in to Cloudflare.',
     'Run `npx waypost wrangler login`, or set CLOUDFLARE_API_TOKEN. You can start with a free account, or try `--temporary` without one.',

@@ -15,7 +15,7 @@ import { type Credentials, tryTurn } from './turn.ts'
 const CLOCK_TOLERANCE_S = 60
 const TIMEOUT_MS = 10_000
 
-interface TurnAnswer {
+export interface TurnAnswer {
   readonly iceServers?: readonly (Credentials & { readonly urls: string | readonly string[] })[]
   readonly error?: { readonly message: string }
 }

@@ -12,7 +12,8 @@
 //
 //   settings.env   secrets and settings
 //   state/         the Durable Objects, and the cache
-//   worker/        the generated Worker and the copy of the site, which are replaced on each start
+//   worker/        the generated Worker and the copy of the site, which are replaced on each start,
+//                  and the scripts of recent releases
 //   lock           held while the server runs
 
 import type { ChildProcess } from 'node:child_process'
@@ -37,6 +38,7 @@ import { parseEnv } from 'node:util'
 import { copyDashboard } from './assets.ts'
 import { CommandError } from './command-error.ts'
 import { closingSetting, newSecret, refuseAccidentalOpening } from './dev-vars.ts'
+import { addEarlierReleases } from './earlier-releases.ts'
 import { removeEmptyDatabases } from './empty-databases.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { type Project, readPackageJson } from './project.ts'
@@ -309,6 +311,10 @@ async function workerdConfig(
           vars: { ...own.vars, FEATURES },
         })
       ).config
+  if (!project.hasWorker) {
+    addEarlierReleases(join(work, 'site'), join(work, 'releases')).record()
+  }
+
   const base = project.hasWorker ? project.folder : work
   const main = importFrom(work, resolve(base, config.main as string))
   writeFileSync(

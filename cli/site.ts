@@ -120,7 +120,7 @@ export function prepareSite(source: string, target: string): void {
 }
 
 /** Returns the URL paths of all files in the site. */
-function filesOf(source: string, folder = '/'): string[] {
+export function filesOf(source: string, folder = '/'): string[] {
   return readdirSync(join(source, folder))
     .filter((name) => !PRIVATE.test(name))
     .sort()

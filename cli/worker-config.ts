@@ -23,6 +23,7 @@ interface ModuleSettings {
 export interface Settings extends ModuleSettings {
   readonly name?: string
   readonly main?: string
+  readonly account_id?: string
   readonly durable_objects?: { readonly bindings: readonly object[] }
   readonly vars?: Readonly<Record<string, unknown>>
   readonly env?: Readonly<Record<string, Settings>>

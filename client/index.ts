@@ -29,6 +29,7 @@ export type {
   LoggedInWaypost,
   MailOptions,
   MailReceipt,
+  MediaBlockedReason,
   MessageInfo,
   On,
   Peer,

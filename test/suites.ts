@@ -73,7 +73,7 @@ const STANDARD = [
 const INTEGRATION = [
   ...EXPENSIVE,
   '**/*.edge',
-  'project/test-runner.client',
+  'project/{test-runner,turn-setup}.client',
   'server/early-join.client',
 
   // The way from a clone or the package to a running app.

@@ -672,7 +672,33 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
       readonly metadata: unknown
     },
   ): void
+  /**
+   * A call with this peer has had no path for ten seconds, so no audio or video flows. The call
+   * keeps trying, and `cleared` resolves when it connects or ends. `hint` is for the developer.
+   *
+   * @example
+   * room.on('mediaBlocked', async (peer, { reason, hint, cleared }) => {
+   *   console.warn(`No call with ${peer.id}: ${reason}. ${hint}`)
+   *   await cleared
+   * })
+   */
+  mediaBlocked(
+    peer: Peer<Presence>,
+    info: {
+      readonly reason: MediaBlockedReason
+      readonly hint: string
+      readonly cleared: Promise<void>
+    },
+  ): void
 }
+
+/** Why a call cannot connect. The guide to calls says what to do in each case. */
+export type MediaBlockedReason =
+  | 'no-answer'
+  | 'no-turn'
+  | 'no-credentials'
+  | 'turn-unreachable'
+  | 'no-path'
 
 /** A peer that can receive messages. The peer has proved that it owns the key behind its id. */
 export interface Contact {

@@ -67,6 +67,7 @@ export type {
   HandleEvents,
   IdentitySecret,
   MailReceipt,
+  MediaBlockedReason,
   On,
   PeerId,
   Receipt,

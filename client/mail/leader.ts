@@ -42,7 +42,7 @@ async function load({ host, account, device, storage }: LeaderOptions) {
 
   return {
     state: await MailState.open(host.suite, me, storage, parsePeerId(device), host.clock.dateMs),
-    deviceQuery: await account.deviceQuery(),
+    deviceCredentials: await account.deviceCredentials(),
     receipts: await RECEIPTS.read(storage),
     unaddressed: await UNADDRESSED.read(storage),
     outbox: {
@@ -77,7 +77,7 @@ export class Leader {
   private constructor(options: LeaderOptions, stored: Awaited<ReturnType<typeof load>>) {
     const { host, users, account, announce, isBlocked, broken } = options
     const { state } = stored
-    this.mailboxes = new Mailboxes(host, state, stored.deviceQuery, {
+    this.mailboxes = new Mailboxes(host, state, stored.deviceCredentials, {
       denied: ({ code, message, hint }) =>
         this.outbox.dispatch({ kind: 'denied', failure: { code, message, hint } }),
       ended: (error) => account.closeIfFatal(error),

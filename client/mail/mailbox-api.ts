@@ -2,6 +2,7 @@
 // network failures as values rather than throwing, because callers retry a failed request instead
 // of reporting an error.
 
+import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { type Challenge, readChallenge } from '../../protocol/core/admission/challenge.ts'
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -80,7 +81,7 @@ interface Answer {
 export class MailboxApi {
   readonly #edge: EdgeAccess
   readonly #denied: (error: WaypostError) => void
-  readonly #ownQuery: string
+  readonly #ownDevice: DeviceCredentials | undefined
   readonly #closing = new AbortController()
   /**
    * Each peer's first device. Requests for it omit the device id, which saves the edge a lookup.
@@ -90,10 +91,14 @@ export class MailboxApi {
 
   /**
    * `denied` is called when a closed edge or the application's `token()` refuses the user.
-   * `ownQuery` identifies this device.
+   * `ownDevice` is needed only for requests to this device's own mailbox.
    */
-  constructor(edge: EdgeAccess, denied: (error: WaypostError) => void = () => {}, ownQuery = '') {
-    this.#ownQuery = ownQuery
+  constructor(
+    edge: EdgeAccess,
+    denied: (error: WaypostError) => void = () => {},
+    ownDevice?: DeviceCredentials,
+  ) {
+    this.#ownDevice = ownDevice
     this.#denied = denied
     this.#edge = edge
   }
@@ -275,11 +280,15 @@ export class MailboxApi {
     const signal = AbortSignal.any([this.#closing.signal, this.#requests.signal])
     const { peer, device } = splitAddress(mailbox)
     const isFirst = device === peer || device === this.#firstDevices.get(peer)
-    const which = isOwn ? this.#ownQuery : isFirst ? '' : `device=${device}`
-    const query = which && `${path.includes('?') ? '&' : '?'}${which}`
+    const own = isOwn ? this.#ownDevice : undefined
+    const named = own?.id ?? (isFirst ? undefined : device)
+    const query = named === undefined ? '' : `${path.includes('?') ? '&' : '?'}device=${named}`
+    const headers = { ...init.headers, ...(own && deviceHeaders(own)) }
+
     try {
       const response = await this.#edge.fetch(`v1/mailboxes/${peer}/${path}${query}`, {
         ...init,
+        headers,
         signal,
       })
       const bytes = await readStream(response.body, bytesMax)

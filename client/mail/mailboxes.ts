@@ -5,6 +5,7 @@
 // A socket reconnects by itself until the edge refuses it. The application has no handle with which
 // to open a mailbox again, so this class then keeps trying with new sockets, at a slower pace.
 
+import { type DeviceCredentials, deviceSubprotocol } from '../../protocol/core/access/device-key.ts'
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -111,15 +112,20 @@ export class Mailboxes {
   readonly #listener: MailboxesListener
   readonly #mailboxes = new Map<EdgeAccess, Mailbox>()
   readonly #mailState: MailState
-  readonly #ownQuery: string
+  readonly #device: DeviceCredentials
   readonly #stopWatching: (() => void)[] = []
   #nextRefresh: Alarm | undefined
   #refusalStandsUntilMs = 0
   #isStarted = false
   #isClosed = false
 
-  constructor(host: FeatureHost, state: MailState, ownQuery: string, listener: MailboxesListener) {
-    this.#ownQuery = ownQuery
+  constructor(
+    host: FeatureHost,
+    state: MailState,
+    device: DeviceCredentials,
+    listener: MailboxesListener,
+  ) {
+    this.#device = device
     this.#mailState = state
     this.#host = host
     this.#listener = listener
@@ -240,9 +246,9 @@ export class Mailboxes {
     if (known !== undefined) return known
     const denied = (error: WaypostError) =>
       edge === this.#host.edges.working[0] && this.#listener.denied(error)
-    const api = new MailboxApi(edge, denied, this.#ownQuery)
+    const api = new MailboxApi(edge, denied, this.#device)
     const restorePush = () =>
-      restoreSubscription(this.#host, edge, this.#ownQuery).catch(
+      restoreSubscription(this.#host, edge, this.#device).catch(
         this.#host.reportFailure('restoring the push subscription'),
       )
     const mailbox: Mailbox = {
@@ -265,8 +271,11 @@ export class Mailboxes {
 
   #connect(mailbox: Mailbox): void {
     const socket: FeatureSocket = mailbox.edge.createSocket({
-      path: `v1/mailboxes/${this.#host.self.id}?${this.#ownQuery}`,
-      subprotocols: (pass) => mailSubprotocols(client.connecting(), pass),
+      path: `v1/mailboxes/${this.#host.self.id}?device=${this.#device.id}`,
+      subprotocols: (pass) => [
+        ...mailSubprotocols(client.connecting(), pass),
+        deviceSubprotocol(this.#device),
+      ],
       received: (bytes) => client.receive(bytes),
       passWanted: () => client.requestPass(),
       lost: () => markLost(mailbox, socket.cause),

@@ -1,6 +1,7 @@
 // Remembers this device's push subscription, because the edge deletes it when the device is
 // replaced.
 
+import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type EdgeAccess, type FeatureHost, responseError } from '../core/index.ts'
 
@@ -12,13 +13,18 @@ export function rememberSubscription(host: FeatureHost, endpoint: string | undef
 }
 
 /** Subscribes again at an edge, if the application has enabled push there. */
-export async function restoreSubscription(host: FeatureHost, edge: EdgeAccess, ownQuery: string) {
+export async function restoreSubscription(
+  host: FeatureHost,
+  edge: EdgeAccess,
+  device: DeviceCredentials,
+) {
   const stored = await host.storage.get(PUSH_ENDPOINT)
   if (stored === undefined || !host.edges.configured.includes(edge)) {
     return
   }
 
-  const response = await edge.fetch(`v1/mailboxes/${host.self.id}/push?${ownQuery}`, {
+  const response = await edge.fetch(`v1/mailboxes/${host.self.id}/push?device=${device.id}`, {
+    headers: deviceHeaders(device),
     method: 'PUT',
     body: JSON.stringify({ endpoint: new TextDecoder().decode(stored) }),
   })

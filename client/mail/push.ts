@@ -1,6 +1,7 @@
 // `waypost/push`: asks the edge to wake this device by Web Push when mail arrives while none of the
 // application's pages is open.
 
+import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
@@ -38,7 +39,7 @@ export async function enablePush(
   waypost: Waypost,
   registration: ServiceWorkerRegistration,
 ): Promise<void> {
-  const { edges, path } = await mailboxOf(waypost, 'enablePush')
+  const { edges, path, headers } = await mailboxOf(waypost, 'enablePush')
   const manager = registration?.pushManager
   if (manager === undefined)
     throw new WaypostError(
@@ -78,7 +79,9 @@ export async function enablePush(
       )
     })
   await Promise.all(
-    edges.map((edge) => request(edge, path, { method: 'PUT', body: JSON.stringify({ endpoint }) })),
+    edges.map((edge) =>
+      request(edge, path, { method: 'PUT', headers, body: JSON.stringify({ endpoint }) }),
+    ),
   )
   await rememberSubscription(hostOf(waypost, 'mail'), endpoint)
 }
@@ -90,9 +93,9 @@ export async function enablePush(
  * await disablePush(waypost)
  */
 export async function disablePush(waypost: Waypost): Promise<void> {
-  const { edges, path } = await mailboxOf(waypost, 'disablePush')
+  const { edges, path, headers } = await mailboxOf(waypost, 'disablePush')
   await rememberSubscription(hostOf(waypost, 'mail'), undefined)
-  await Promise.all(edges.map((edge) => request(edge, path, { method: 'DELETE' })))
+  await Promise.all(edges.map((edge) => request(edge, path, { method: 'DELETE', headers })))
 }
 
 /**
@@ -114,9 +117,12 @@ async function mailboxOf(waypost: Waypost, caller: string) {
   if (!host.isPersistent)
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)
   host.client.requireFeature('mail', caller)
+
+  const device = await usersOf(waypost).deviceCredentials()
   return {
     edges: host.edges.configured,
-    path: `v1/mailboxes/${host.self.id}/push?${await usersOf(waypost).deviceQuery()}`,
+    path: `v1/mailboxes/${host.self.id}/push?device=${device.id}`,
+    headers: deviceHeaders(device),
   }
 }
 

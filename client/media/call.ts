@@ -16,10 +16,12 @@ import {
   type ApplicationRoom,
   type Endpoint,
   type FeatureHost,
+  type MediaBlockedReason,
   type To,
   withCurrentRole,
   withLowHostPriority,
 } from '../core/index.ts'
+import { type Blockage, BlockageWatch, diagnose } from './blockage.ts'
 
 /**
  * The total video bitrate for all receivers of a stream. Most internet connections can upload at
@@ -28,21 +30,12 @@ import {
 const VIDEO_BITS_PER_SECOND = 3_000_000
 /** Video is unusable below this rate. */
 const VIDEO_BITS_MIN = 150_000
-/**
- * Timeout for connecting, after which a call counts as blocked. This is needed because a browser
- * without ICE candidates never reports a failure.
- */
-const CONNECT_MS_MAX = 10_000
-
-const NEEDS_TURN =
-  'No direct path to the peer, and calls do not use the relay. Set up a TURN server.'
-const TURN_FAILS =
-  'No path to the peer, not even through TURN. Check the network and the TURN server.'
 
 export interface CallStatus {
   readonly peer: string
   readonly connectionId: string
   readonly state: 'connecting' | 'connected' | 'blocked'
+  readonly reason?: MediaBlockedReason
   /** Advice on how to fix a blocked call. */
   readonly problem?: string
 }
@@ -101,8 +94,12 @@ export class Call {
   #receivers = 1
   #isOffering = false
   #isOver = false
-  /** Undefined while the call is connected. */
-  #connectingSinceMs: number | undefined = performance.now()
+  readonly #blockage = new BlockageWatch(
+    () => this.#findBlockedReason(),
+    () => this.#announceBlockage(),
+  )
+  /** The rooms in which a blockage has been reported. */
+  readonly #announcedBlockages = new WeakMap<Blockage, Set<string>>()
   /** Signals are handled one after another. */
   #work: Promise<void>
 
@@ -125,8 +122,12 @@ export class Call {
     pc.onicecandidate = ({ candidate }) =>
       candidate && this.#signal({ candidate: candidate.toJSON() })
     pc.onconnectionstatechange = () => {
-      if (pc.connectionState === 'connected') this.#connectingSinceMs = undefined
-      else this.#connectingSinceMs ??= performance.now()
+      if (pc.connectionState === 'connected') {
+        this.#blockage.clear()
+      } else {
+        this.#blockage.start()
+      }
+
       if (pc.connectionState === 'disconnected' || pc.connectionState === 'failed') this.reconnect()
     }
     pc.ontrack = ({ streams }) => {
@@ -157,12 +158,40 @@ export class Call {
 
   get status(): CallStatus {
     const endpoint = { peer: this.#endpoint.id, connectionId: this.#endpoint.connectionId }
-    if (this.#connectingSinceMs === undefined) return { ...endpoint, state: 'connected' }
-    if (performance.now() - this.#connectingSinceMs < CONNECT_MS_MAX)
-      return { ...endpoint, state: 'connecting' }
-    const urls = this.#pc?.getConfiguration().iceServers?.flatMap(({ urls }) => urls) ?? []
-    const hasTurn = urls.some((url) => url.startsWith('turn'))
-    return { ...endpoint, state: 'blocked', problem: hasTurn ? TURN_FAILS : NEEDS_TURN }
+    const blockage = this.#blockage.current
+    if (blockage !== undefined) {
+      return { ...endpoint, state: 'blocked', reason: blockage.reason, problem: blockage.hint }
+    }
+
+    const isConnected = this.#pc?.connectionState === 'connected'
+    return { ...endpoint, state: isConnected ? 'connected' : 'connecting' }
+  }
+
+  #findBlockedReason(): MediaBlockedReason {
+    // Only a client that gets its TURN servers from the edge has this part of the report.
+    const expectsTurn = this.#host.client.status().report.turn !== undefined
+    return this.#pc === undefined ? 'no-answer' : diagnose(this.#pc, expectsTurn)
+  }
+
+  /** Emits `mediaBlocked` once in each room in which either side is sharing a stream. */
+  #announceBlockage(): void {
+    const blockage = this.#blockage.current
+    if (blockage === undefined) {
+      return
+    }
+
+    const announced = this.#announcedBlockages.get(blockage) ?? new Set()
+    this.#announcedBlockages.set(blockage, announced)
+
+    for (const { room: name } of [...this.#ourStreams, ...this.#theirStreams]) {
+      const room = this.#host.rooms.get(name)
+      if (!announced.has(name) && this.#isMember(room)) {
+        announced.add(name)
+        room?.emitAbout(this.#endpoint, (listeners, peer) =>
+          listeners.emit('mediaBlocked', peer, blockage),
+        )
+      }
+    }
   }
 
   get isActive(): boolean {
@@ -216,7 +245,11 @@ export class Call {
     }
   }
 
-  #describe({ localDescription }: RTCPeerConnection): void {
+  #describe({ connectionState, localDescription }: RTCPeerConnection): void {
+    if (connectionState !== 'connected' && !this.#isOver) {
+      this.#blockage.start()
+    }
+
     if (localDescription !== null)
       this.#signal({ description: localDescription.toJSON(), streams: this.#ourStreams })
   }
@@ -309,6 +342,8 @@ export class Call {
         }),
       )
     }
+
+    this.#announceBlockage()
   }
 
   #isMember(room: ApplicationRoom | undefined): boolean {
@@ -355,6 +390,7 @@ export class Call {
 
   close(): void {
     this.#isOver = true
+    this.#blockage.clear()
     this.#pc?.close()
     for (const { ended } of this.#remote.values()) ended.resolve()
     this.#remote.clear()

@@ -4,6 +4,7 @@
 // identity fails before the application shows empty documents. Later ones resolve from storage, and
 // the enrolment is confirmed in the background once the client is online.
 
+import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -127,9 +128,9 @@ export class Users {
     return peerIdText(await this.#host.suite.hash.sha256(await this.#deviceKey()))
   }
 
-  /** Resolves to the query with which this device proves to the edge that a mailbox is its own. */
-  async deviceQuery(): Promise<string> {
-    return `device=${await this.deviceId()}&deviceKey=${toBase64url(await this.#deviceKey())}`
+  /** Resolves to what this device shows the edge to prove that a mailbox is its own. */
+  async deviceCredentials(): Promise<DeviceCredentials> {
+    return { id: await this.deviceId(), key: toBase64url(await this.#deviceKey()) }
   }
 
   /** This random secret is not included in backups, and the user's other devices never learn it. */
@@ -350,9 +351,9 @@ export class Users {
       replaces: replace?.identity ? 'any' : (this.#user?.previousIds ?? []),
       note: replace?.note ? toBase64url(replace.note) : this.#user?.note,
     }
-    const init = { method: 'PUT', body: JSON.stringify(body), withNewToken }
-    const path = `v1/users/me?deviceKey=${toBase64url(await this.#deviceKey())}`
-    const { user } = await request<Enrolment>(edge, path, init)
+    const headers = deviceHeaders(await this.deviceCredentials())
+    const init = { method: 'PUT', headers, body: JSON.stringify(body), withNewToken }
+    const { user } = await request<Enrolment>(edge, 'v1/users/me', init)
     if (user !== undefined) {
       this.#checkOwnUser(user.userId)
 

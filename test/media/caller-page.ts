@@ -6,6 +6,7 @@ import type { CallStatus } from '../../client/media/call.ts'
 
 const connections: RTCPeerConnection[] = []
 const messages: string[] = []
+const blockages: string[] = []
 let waypost: Waypost
 let room: Room
 let candidateDelayMs = 0
@@ -62,6 +63,11 @@ export const actions = {
     waypost = await sdk.connect(edge, options)
     room = await waypost.join(name)
     room.channel('chat').on('message', (text, { via }) => void messages.push(`${text} by ${via}`))
+    room.on('mediaBlocked', async (_, { reason, cleared }) => {
+      blockages.push(reason)
+      await cleared
+      blockages.pop()
+    })
     room.on('media', async (stream, { ended }) => {
       const video = document.createElement('video')
       document.body.append(Object.assign(video, { srcObject: stream, autoplay: true, width: 80 }))
@@ -86,6 +92,8 @@ export const actions = {
   leave: () => waypost.close(),
   send: (text: string) => room.channel('chat').send(text),
   takeMessages: () => messages.splice(0),
+  /** Returns the reasons of the `mediaBlocked` events that have not been cleared. */
+  blockages: () => blockages,
   vias: () => room.peers.map(({ via }) => via),
   calls: () => (waypost.status().report as { media?: CallStatus[] }).media ?? [],
   /** Returns the totals of received audio and video for each call. */

@@ -74,7 +74,9 @@ export async function chatsBy(via: 'direct' | 'relay', pair: readonly Caller[]):
     )
 }
 
-export const asksForTurn = (caller: Caller) =>
-  eventually('a status that recommends TURN', async () =>
-    /Set up a TURN server/.test((await caller('calls'))[0]?.problem ?? ''),
+export const reportsBlocked = (caller: Caller, reason: string) =>
+  eventually(`the event mediaBlocked with ${reason}`, async () =>
+    (await caller('blockages')).includes(reason),
   )
+
+export const asksForTurn = (caller: Caller) => reportsBlocked(caller, 'no-turn')

@@ -239,15 +239,20 @@ describe('a call', () => {
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
   })
 
-  it('recommends a TURN server in its status if it has not connected after ten seconds', async () => {
+  it('emits mediaBlocked and recommends a TURN server if it has not connected after ten seconds', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room, true)]
+    const reasons = [ada, bob].map((page) =>
+      page.evaluate(
+        () =>
+          new Promise((resolve) => {
+            globalThis.call.room.on('mediaBlocked', (_, { reason }) => resolve(reason))
+          }),
+      ),
+    )
     await share(ada)
-    await sees(bob, ['Ada'])
-    await bob.evaluate(() => {
-      const now = performance.now.bind(performance)
-      performance.now = () => now() + 10_000
-    })
+
+    expect(await Promise.all(reasons)).toEqual(['no-turn', 'no-turn'])
     expect(await reportOf(bob)).toMatchObject({
       media: [{ state: 'blocked', problem: expect.stringContaining('Set up a TURN server') }],
     })

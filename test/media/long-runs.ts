@@ -19,7 +19,7 @@ import {
   flowsTo,
   videoAt,
 } from './caller.ts'
-import { callOnSlowLine, callWithoutTurn, callWithTurn } from './nat-calls.ts'
+import { callOnSlowLine, callWithoutTurn, callWithTurn, callWithWrongSecret } from './nat-calls.ts'
 
 /**
  * Minimum frame rate at which video looks smooth. The fake camera produces 20 frames per second.
@@ -196,7 +196,11 @@ const people: LongRun = {
 
 export const runs: LongRuns = {
   nat: behind(['ada=symmetric', 'bob=full-cone'], callWithoutTurn),
-  turn: behind(['ada=symmetric', 'bob=port-restricted'], callWithTurn, LAB_TURN),
+  turn: behind(['ada=symmetric', 'bob=symmetric'], callWithTurn, LAB_TURN),
+  refused: behind(['ada=symmetric', 'bob=symmetric'], callWithWrongSecret, {
+    ...LAB_TURN,
+    TURN_SECRET: 'wrong',
+  }),
   line: behind(['ada=full-cone', 'bob=full-cone', 'eve=full-cone'], callOnSlowLine),
   firefox,
   restarts,

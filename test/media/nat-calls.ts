@@ -10,6 +10,7 @@ import {
   chatsBy,
   eventually,
   flowsTo,
+  reportsBlocked,
   videoAt,
 } from './caller.ts'
 
@@ -51,18 +52,30 @@ export async function callWithTurn(lab: Lab, print: Print): Promise<string[]> {
   return []
 }
 
+/** The edge signs credentials with a secret that coturn does not have. */
+export async function callWithWrongSecret(lab: Lab, print: Print): Promise<string[]> {
+  const pair = await Promise.all([enter(lab, 'ada'), enter(lab, 'bob')])
+  await pair[0]('share')
+
+  await Promise.all(pair.map((caller) => reportsBlocked(caller, 'turn-unreachable')))
+  print('both the sender and the receiver learn that TURN does not work')
+  return []
+}
+
 export async function callWithoutTurn(lab: Lab, print: Print): Promise<string[]> {
   const pair = await callAndMove(lab, print)
   await move('bob', 'port-restricted')
   await Promise.all(pair.map(asksForTurn))
   await chatsBy('relay', pair)
-  print('Bob moves to a port-restricted NAT: the status asks for TURN, and chat takes the relay')
+  print('Bob moves to a port-restricted NAT: an event asks for TURN, and chat takes the relay')
   await move('bob', 'full-cone')
   await timeFlow('Bob moves to a full-cone NAT', pair, print)
   for (const caller of pair)
     await eventually(
       'a connected call',
-      async () => (await caller('calls'))[0]?.state === 'connected',
+      async () =>
+        (await caller('calls'))[0]?.state === 'connected' &&
+        (await caller('blockages')).length === 0,
     )
   return []
 }

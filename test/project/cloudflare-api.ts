@@ -44,6 +44,7 @@ type Reply =
     }
 
 export const TEMPORARY_ACCOUNT = 'e'.repeat(32)
+export const TURN_KEY = { uid: '7'.repeat(32), key: '8'.repeat(64) }
 
 /** The replies with which wrangler creates a temporary account, as far as its source shows them. */
 function provisioningReply(path: string): Reply {
@@ -72,10 +73,23 @@ export class CloudflareApi implements Disposable {
   /** The paths of the static files in the last deploy. */
   assets: readonly string[] = []
   accounts = [{ id: 'a'.repeat(32), name: 'Personal' }]
+  readonly turnKeys: { readonly account: string; readonly name: string }[] = []
+  /** Cloudflare documents `key`, but is reported to send `secret`. */
+  turnTokenField: 'key' | 'secret' = 'secret'
+  /** The server for which the TURN service issues credentials. */
+  turnServer: object = { urls: 'turns:turn.example.test:443', username: 'a', credential: 'b' }
   /** Requests whose path matches this pattern are refused. */
   refused: RegExp | undefined
 
   readonly #server = createServer(async (request, response) => {
+    // The TURN service has another origin at Cloudflare, and does not wrap its responses.
+    if (request.url === `/turn/keys/${TURN_KEY.uid}/credentials/generate-ice-servers`) {
+      const isAuthorized = request.headers.authorization === `Bearer ${TURN_KEY.key}`
+      response.writeHead(isAuthorized ? 201 : 401)
+      response.end(JSON.stringify(isAuthorized ? { iceServers: [this.turnServer] } : {}))
+      return
+    }
+
     const reply = await this.#reply(request)
     const success = 'result' in reply
     response.writeHead(success ? 200 : reply.status, { 'Content-Type': 'application/json' })
@@ -111,6 +125,11 @@ export class CloudflareApi implements Disposable {
     if (path.endsWith('/workers/subdomain')) return { result: { subdomain: 'ada' } }
     if (path.endsWith('/domains/changeset'))
       return { result: { added: [], removed: [], updated: [], conflicting: [] } }
+    if (request.method === 'POST' && path.endsWith('/calls/turn_keys')) {
+      const { name } = JSON.parse(body.toString())
+      this.turnKeys.push({ account: path.split('/')[2] ?? '', name })
+      return { result: { uid: TURN_KEY.uid, [this.turnTokenField]: TURN_KEY.key, name } }
+    }
     if (path.startsWith('/provisioning/')) return provisioningReply(path)
     if (path.endsWith('/assets-upload-session')) {
       this.assets = Object.keys(JSON.parse(body.toString()).manifest)

@@ -8,7 +8,7 @@ import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
 import { root } from '../../scripts/paths.ts'
 import { ExampleApp } from '../examples/example-app.ts'
-import { CloudflareApi, TEMPORARY_ACCOUNT, type Upload } from './cloudflare-api.ts'
+import { CloudflareApi, TEMPORARY_ACCOUNT, TURN_KEY, type Upload } from './cloudflare-api.ts'
 import { readJson } from './repository-files.ts'
 
 /** For each optional feature, a string from its code that survives minification. */
@@ -165,4 +165,31 @@ it('deploys without a login to a temporary account', async () => {
   expect(ok, output).toBe(true)
   expect(output).toContain('https://claim.example.test')
   expect(api.uploads.map(({ account }) => account)).toEqual([TEMPORARY_ACCOUNT])
+})
+
+it('sets up TURN on an open edge only if told to, and keeps it and the old scripts on the next deploy', async () => {
+  using api = new CloudflareApi()
+  const { app, variables } = await setUp(api)
+  app.write('wrangler.toml', `[vars]\nTURN_API_BASE = "${variables.CLOUDFLARE_API_BASE_URL}"\n`)
+  app.write('one/assets/files-B4x_9Qz1.js', 'one')
+  app.write('two/assets/files-k7Lp2_Zq.js', 'two')
+
+  const refused = await app.runWith(variables, 'deploy', 'one', '--turn')
+  expect(refused).toEqual({ ok: false, output: expect.stringContaining('--allow-open-turn') })
+  expect([api.uploads, api.turnKeys]).toEqual([[], []])
+
+  const first = await app.runWith(variables, 'deploy', 'one', '--turn', '--allow-open-turn')
+  expect(first.ok, first.output).toBe(true)
+  expect(first.output).not.toContain(TURN_KEY.key)
+  expect(api.turnKeys).toEqual([{ account: api.accounts[0]?.id, name: 'waypost-chat' }])
+  expect(api.secrets).toMatchObject({ TURN_KEY_ID: TURN_KEY.uid, TURN_KEY_API_TOKEN: TURN_KEY.key })
+
+  const second = await app.runWith(variables, 'deploy', 'two')
+  expect(second).toEqual({ ok: true, output: expect.stringContaining('at your expense') })
+  expect(api.uploads.at(-1)?.bindings).not.toContainEqual(
+    expect.objectContaining({ name: 'TURN_KEY_ID', type: 'plain_text' }),
+  )
+  expect(api.assets).toEqual(
+    expect.arrayContaining(['/assets/files-B4x_9Qz1.js', '/assets/files-k7Lp2_Zq.js']),
+  )
 })

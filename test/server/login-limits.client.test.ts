@@ -9,6 +9,7 @@ import type { Waypost } from '../../client/index.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { request } from '../../client/users/requests.ts'
 import { replaceIdentity } from '../../client/users.ts'
+import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -64,8 +65,8 @@ async function drainReserve(thief: Waypost): Promise<void> {
       const key = randomBytes(32)
       const device = peerIdText(hash('sha256', key, 'buffer'))
       const body = JSON.stringify({ device, replaces: [] })
-      const path = `v1/users/me?deviceKey=${key.toString('base64url')}`
-      await request(host.edge, path, { method: 'PUT', body, withNewToken })
+      const headers = deviceHeaders({ id: device, key: key.toString('base64url') })
+      await request(host.edge, 'v1/users/me', { method: 'PUT', headers, body, withNewToken })
       withNewToken = false
     }
   }).rejects.toMatchObject({ code: 'quota' })

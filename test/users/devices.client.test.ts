@@ -6,6 +6,7 @@ import type { Waypost, WaypostError } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 import { listDevices, removeDevice } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
+import { DEVICE_KEY_HEADER } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -35,22 +36,33 @@ async function withMailbox(userId: string, device: number) {
 }
 
 /** Sends a request as someone who has the identity's key and this token. */
-async function send(peer: string, token: string, method: string, path: string, body?: object) {
+async function send(
+  peer: string,
+  token: string,
+  method: string,
+  path: string,
+  body?: object,
+  deviceKey?: string,
+) {
   const Authorization = `Bearer ${await passFor(parsePeerId(peer))}.${toBase64url(utf8(token))}`
-  const headers = { Authorization, 'Content-Type': 'application/json' }
+  const headers = {
+    Authorization,
+    'Content-Type': 'application/json',
+    ...(deviceKey && { [DEVICE_KEY_HEADER]: deviceKey }),
+  }
   return (
     await fetch(`${edge.url}/v1/${path}`, { method, headers, body: JSON.stringify(body) })
   ).json()
 }
 
-/** Enrols a device that never connects, and resolves to its id and the query that proves it. */
+/** Enrols a device that never connects, and resolves to its id and the key that proves it. */
 async function enrolOfflineDevice(peer: string, userId: string) {
   const key = crypto.getRandomValues(new Uint8Array(32))
   const device = peerIdText(new Uint8Array(await crypto.subtle.digest('SHA-256', key)))
-  const proof = `deviceKey=${toBase64url(key)}`
+  const proof = toBase64url(key)
 
   const token = await createToken(TOKEN_SECRET, { userId })
-  const answer = await send(peer, token, 'PUT', `users/me?${proof}`, { device, replaces: [] })
+  const answer = await send(peer, token, 'PUT', 'users/me', { device, replaces: [] }, proof)
   expect(answer).toMatchObject({ user: { userId } })
   return { device, proof }
 }
@@ -100,17 +112,15 @@ it('refuses a device that was away during its removal, which then stays closed w
 it('deletes the mail of a removed device, and stores no more for it', async () => {
   const adaId = newUser('ada')
   const [phone, laptop] = [await withMailbox(adaId, 1), await withMailbox(adaId, 2)]
-  const [phoneId, [, key]] = [
-    await deviceOf(phone),
-    (await usersOf(phone).deviceQuery()).split('&'),
-  ]
+  const phoneId = await deviceOf(phone)
+  const { key } = await usersOf(phone).deviceCredentials()
   await phone.close()
   const dm = (await openUser(edge.url, newUser('bob'))).channel('dm')
   // A request that names no device reads the first slot, which was the phone's.
-  const stored = async (query = key) => {
+  const stored = async (deviceKey = key) => {
     const token = await createToken(TOKEN_SECRET, { userId: adaId })
-    return (await send(laptop.id, token, 'GET', `mailboxes/${laptop.id}/messages?${query}`))
-      .messages.length
+    const path = `mailboxes/${laptop.id}/messages`
+    return (await send(laptop.id, token, 'GET', path, undefined, deviceKey)).messages.length
   }
   await dm.send('before', { to: laptop.id })
   await expect.poll(() => stored()).toBe(1)

@@ -10,6 +10,7 @@ import { createToken } from '../../client/server/index.ts'
 import { removeDevice } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
+import { DEVICE_KEY_HEADER } from '../../protocol/core/access/device-key.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { HEAD_BYTES, ONE_TIME_BYTES } from '../../protocol/mail/crypto/prekey-publication.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
@@ -150,13 +151,20 @@ it("refuses the owner's requests without the key of the mailbox's device", async
     'base64url',
   )
   const headers = { Authorization: `Bearer ${await passFor(parsePeerId(waypost.id))}.${token}` }
-  const read = async (query: string) =>
-    (await fetch(`${edge.url}/v1/mailboxes/${waypost.id}/messages?${query}`, { headers })).status
-  const device = `device=${await deviceOf(waypost)}`
-  for (const query of ['', device, `${device}&deviceKey=${'A'.repeat(43)}`])
-    expect(await read(query)).toBe(403)
-  const own = await usersOf(waypost).deviceQuery()
-  expect(await read(own)).toBe(200)
+  const read = async (query: string, key?: string) => {
+    const url = `${edge.url}/v1/mailboxes/${waypost.id}/messages?${query}`
+    const proof = key === undefined ? {} : { [DEVICE_KEY_HEADER]: key }
+    return (await fetch(url, { headers: { ...headers, ...proof } })).status
+  }
+  const { id, key } = await usersOf(waypost).deviceCredentials()
+  const device = `device=${id}`
+
+  expect(await read('')).toBe(403)
+  expect(await read(device)).toBe(403)
+  expect(await read(device, 'A'.repeat(43))).toBe(403)
+  expect(await read(`${device}&deviceKey=${key}`)).toBe(403)
+  expect(await read(device, key)).toBe(200)
+
   // After a sign-out, the mailbox keeps mail for the next device. Not even a valid token lets the
   // former device read it.
   await waypost.signOut()
@@ -164,7 +172,7 @@ it("refuses the owner's requests without the key of the mailbox's device", async
     'base64url',
   )
   headers.Authorization = headers.Authorization.replace(token, fresh)
-  expect([await read(own), await read(own.replace(`${device}&`, ''))]).toEqual([404, 403])
+  expect([await read(device, key), await read('', key)]).toEqual([404, 403])
 })
 
 it('encrypts mail again that a restored device cannot decrypt', async () => {

@@ -2,6 +2,7 @@
 // have the mailbox id as its subject. Senders need no pass, because each envelope carries its own
 // proof.
 
+import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
@@ -71,7 +72,10 @@ export interface MailboxStub extends LeaseStub {
 export const mailboxQuery = {
   network: s.networkName,
   device: s.described("One of the owner's devices. Default: the first", s.peerId),
-  deviceKey: s.described(
+}
+
+const OWNER_HEADERS = {
+  [DEVICE_KEY_HEADER]: s.described(
     "The secret whose SHA-256 is the device's id. A user's own requests need it",
     s.base64urlOf(32),
   ),
@@ -133,13 +137,12 @@ export function withDeviceCheck(route: Route): Route {
     if (first?.isRemoved)
       return refuse(c, 403, 'not-allowed', "this mailbox's device has been removed")
     const device = named ?? first?.id
-    const key = fromBase64url(c.req.query('deviceKey') ?? '') ?? new Uint8Array()
+    const key = fromBase64url(presentedDeviceKey(c.req.raw.headers)) ?? new Uint8Array()
     const isOwn = device === undefined || device === peerIdText(await hash.sha256(key))
-    return isOwn
-      ? route.handler(c)
-      : refuse(c, 403, 'not-allowed', "this needs the device's `deviceKey`")
+    return isOwn ? route.handler(c) : refuse(c, 403, 'not-allowed', "this needs the device's key")
   }
-  return route.access === OWNER ? { ...route, handler } : route
+  const headers = { ...route.headers, ...OWNER_HEADERS }
+  return route.access === OWNER ? { ...route, headers, handler } : route
 }
 
 export function refuseUnknownDevice(c: EdgeContext): Response {

@@ -1,6 +1,7 @@
 // The routes of the user directory, and those with which an identity lists and removes its devices,
 // or vouches for a newcomer.
 
+import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -122,9 +123,12 @@ const routes: Routes = {
   'PUT /v1/users/me': {
     summary: "Enrol the caller's identity and device for the user that its token names",
     access: {},
-    query: {
-      ...query,
-      deviceKey: s.described("The secret whose SHA-256 is the device's id", s.base64urlOf(32)),
+    query,
+    headers: {
+      [DEVICE_KEY_HEADER]: s.described(
+        "The secret whose SHA-256 is the device's id",
+        s.base64urlOf(32),
+      ),
     },
     body: s.json(
       'The device, and what it may replace',
@@ -240,7 +244,7 @@ async function enrolGuest(c: EdgeContext, id: PeerId): Promise<void> {
 }
 
 async function provenDeviceOf(c: EdgeContext): Promise<PeerId> {
-  const key = fromBase64url(c.req.query('deviceKey') ?? '') ?? new Uint8Array()
+  const key = fromBase64url(presentedDeviceKey(c.req.raw.headers)) ?? new Uint8Array()
   return peerIdText(await hash.sha256(key))
 }
 
@@ -253,7 +257,7 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
 
   // Otherwise a device could put its own login on another one's record.
   if (request.device !== (await provenDeviceOf(c))) {
-    return refuse(c, 403, 'not-allowed', "this needs the device's `deviceKey`")
+    return refuse(c, 403, 'not-allowed', "this needs the device's key")
   }
 
   const applicant = {

@@ -32,6 +32,8 @@ export interface ApplicationRoom {
     member: Endpoint,
     emit: (listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>, from: Peer) => void,
   ): void
+  /** Like `emitFrom`, but for our own news about a member, which needs no right to send. */
+  emitAbout: ApplicationRoom['emitFrom']
 }
 
 /**
@@ -72,5 +74,13 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
         (peer) => emit(view.shared, peer),
         () => client.dropped('not-allowed'),
       ),
+    emitAbout: (member, emit) =>
+      view?.admit({
+        from: member,
+        bytes: 0,
+        followsJoin: true,
+        proceed: ({ peer }) => emit(view.shared, peer as Peer),
+        refuse: () => {}, // The application does not see this member.
+      }),
   }
 }

@@ -164,6 +164,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       'host',
       'missed',
       'media',
+      'mediaBlocked',
       'server',
       'unapproved',
     ] as const
@@ -235,8 +236,8 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
 
     const { on } = room
     const checkedOn: typeof on = (event, listener) => {
-      if (event === 'media') {
-        this.#client.requireFeature('calls', "the event 'media'")
+      if (event === 'media' || event === 'mediaBlocked') {
+        this.#client.requireFeature('calls', `the event '${event}'`)
       }
       return on(event, listener)
     }

@@ -4,11 +4,13 @@
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from 'vitest'
+import type { PathInfo } from '../../../protocol/core/edge/bootstrap.ts'
 import {
   TURN_RETRY_MS,
   TURN_UPSTREAM_BYTES_MAX,
   TURN_UPSTREAM_MS,
 } from '../../../protocol/core/edge/turn/limits.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { passFor } from '../../support/passes.ts'
 
@@ -93,6 +95,13 @@ async function ask() {
 }
 
 describe('credentials from Cloudflare’s TURN service', () => {
+  it('cost more than links may spend by default', async () => {
+    const response = await fetch(`${edge.url}/v1/bootstrap`)
+    const { paths } = (await response.json()) as { paths: PathInfo }
+
+    expect(paths.turnCents).toBeGreaterThan(paths.centsMax)
+  })
+
   it('are requested with the configured key and lifetime, and are returned without the URLs that browsers block', async () => {
     const beforeMs = Date.now()
     const { status, headers, body } = await ask()
@@ -128,7 +137,10 @@ describe('credentials from Cloudflare’s TURN service', () => {
       `Bearer ${TOKEN}`,
       'application/json',
     ])
-    expect(JSON.parse(said)).toEqual({ ttl: 600 })
+    expect(JSON.parse(said)).toEqual({
+      ttl: 600,
+      customIdentifier: peerIdText(new Uint8Array(32).fill(peers)),
+    })
   })
 
   const server = GIVEN.iceServers[1]

@@ -28,7 +28,7 @@ const COMMON_HEADERS = {
 const PREFLIGHT_HEADERS = {
   'Access-Control-Allow-Methods': METHODS.join(','),
   'Access-Control-Allow-Headers':
-    'Authorization,Content-Type,If-None-Match,Waypost-Key,traceparent',
+    'Authorization,Content-Type,If-None-Match,Waypost-Device-Key,Waypost-Key,traceparent',
   'Access-Control-Max-Age': '86400',
 }
 

@@ -9,6 +9,7 @@ import {
   TURN_REQUESTS_PER_SECOND,
   TURN_RETRY_MS,
 } from '../../../protocol/core/edge/turn/limits.ts'
+import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import type { EdgeContext, Routes } from '../feature.ts'
 import { refuse } from '../refusal.ts'
 import { regionOf } from '../region.ts'
@@ -110,11 +111,12 @@ async function serversOf(
   expiresAtMs: number,
 ): Promise<Pick<TurnCredentials, 'iceServers' | 'turnServers'> | UpstreamFailure> {
   const settings = c.get('settings')
+  const { subject } = c.get('pass')
   if (settings.TURN_URLS.length === 0) {
-    const iceServers = await cloudflareServers(settings)
+    const iceServers = await cloudflareServers(settings, c.get('userId') ?? peerIdText(subject))
     return typeof iceServers === 'string' ? iceServers : { iceServers }
   }
-  const { subject } = c.get('pass')
+
   const peer = { id: toBase64url(subject), region: regionOf(c.req.raw) || undefined }
   const ranked = rankTurnServers(settings.TURN_URLS, settings.TURN_REGIONS, peer)
   // A browser reserves a port at each server in its list, so connections start with only the

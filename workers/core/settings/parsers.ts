@@ -61,8 +61,6 @@ export function parseHeaders(name: string, text: string): Readonly<Record<string
   throw new RangeError(`${name} must be JSON: an object of header names and their values`)
 }
 
-export const TURN_API_BASE = 'https://rtc.live.cloudflare.com/v1'
-
 /** Returns the URL without a trailing slash, or undefined if it is not an HTTP URL. */
 export function parseBase(text: string): string | undefined {
   const { protocol } = URL.parse(text) ?? {}

@@ -32,6 +32,7 @@ import {
   text,
   type ValuesOf,
 } from '../../../protocol/core/edge/settings/setting-types.ts'
+import { TURN_API_BASE } from '../../../protocol/core/edge/turn/cloudflare.ts'
 import { ROOM_SETTINGS } from '../../../protocol/core/room/server/config.ts'
 import { PATH_CENTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { ACCESS_SETTINGS } from '../access/settings.ts'
@@ -45,7 +46,6 @@ import {
   parseShare,
   parseTurnRegions,
   parseTurnUrls,
-  TURN_API_BASE,
 } from './parsers.ts'
 
 /**
@@ -99,7 +99,7 @@ export const SETTINGS = {
     parseNamedIceServers,
   ),
   PATH_CENTS_MAX: text<number>(
-    "Highest cost of a path that links will choose, in cents per GB. Values below 5 exclude Cloudflare's TURN, and values below 0.1 use the relay only when nothing else works",
+    "Highest cost of a path that links will choose, in cents per GB. The default keeps Cloudflare's TURN for calls, and 5 lets messages and files use it too. Values below 0.1 use the relay only when nothing else works",
     `${PATH_CENTS_MAX}`,
     'must be a number from 0',
     parseCents,

@@ -9,6 +9,7 @@ import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import type { Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
+import { turnCredentialsUrl } from '../../../protocol/core/edge/turn/cloudflare.ts'
 import {
   TURN_UPSTREAM_BYTES_MAX,
   TURN_UPSTREAM_MS,
@@ -62,18 +63,28 @@ function hostOf(url: string): string {
  */
 export type UpstreamFailure = 'turn-refused' | 'turn-unavailable'
 
+const IDENTIFIER_LENGTH_MAX = 128
+
+/**
+ * Cloudflare's analytics attribute the traffic of these credentials to `holder`. That is a plain
+ * id, so that the operator can ban it. Cloudflare runs the edge, and sees the id there anyway.
+ */
 export async function cloudflareServers(
   settings: Settings,
+  holder: string,
 ): Promise<readonly IceServer[] | UpstreamFailure> {
   const { TURN_API_BASE: base, TURN_KEY_API_TOKEN: token, TURN_LIFETIME_MS: lifetimeMs } = settings
-  const address = `${base}/turn/keys/${encodeURIComponent(settings.TURN_KEY_ID)}/credentials/generate-ice-servers`
+  const address = turnCredentialsUrl(base, settings.TURN_KEY_ID)
   let response: Response
   let body: Uint8Array | undefined
   try {
     response = await fetch(address, {
       method: 'POST',
       headers: { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' },
-      body: JSON.stringify({ ttl: Math.floor(lifetimeMs / 1_000) }),
+      body: JSON.stringify({
+        ttl: Math.floor(lifetimeMs / 1_000),
+        customIdentifier: holder.slice(0, IDENTIFIER_LENGTH_MAX),
+      }),
       // Following a redirect would leak the API token.
       redirect: 'manual',
       signal: AbortSignal.timeout(TURN_UPSTREAM_MS),

@@ -5,8 +5,8 @@
  */
 export const RELAY_CENTS = 0.1
 export const CLOUDFLARE_TURN_CENTS = 5
-/** The default price limit, which excludes no path. */
-export const PATH_CENTS_MAX = 5
+/** The default price limit keeps Cloudflare's TURN for calls, which have no other fallback. */
+export const PATH_CENTS_MAX = 1
 
 /** How long the first NAT measurement waits for a connection attempt to end. */
 export const PROBE_DELAY_MS = 1_000

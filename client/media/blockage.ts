@@ -1,0 +1,78 @@
+// Notices when a call has had no path for too long, and works out why.
+
+import type { MediaBlockedReason } from '../core/index.ts'
+
+/** A browser without ICE candidates never reports a failure, so we need a timeout of our own. */
+export const CONNECT_MS_MAX = 10_000
+
+const HINTS: Readonly<Record<MediaBlockedReason, string>> = {
+  'no-answer': 'The peer has not answered. Check that it connects with the feature `calls`.',
+  'no-turn': 'No direct path to the peer, and calls do not use the relay. Set up a TURN server.',
+  'no-credentials': 'The edge has not issued credentials for TURN. Run `npx waypost doctor`.',
+  'turn-unreachable':
+    'The TURN server is down, is blocked by this network, or refuses the credentials.',
+  'no-path': "TURN works from here, so the peer's network may block it.",
+}
+
+export interface Blockage {
+  readonly reason: MediaBlockedReason
+  readonly hint: string
+  /** Resolves when the call connects or ends. */
+  readonly cleared: Promise<void>
+}
+
+type Connection = Pick<
+  RTCPeerConnection,
+  'getConfiguration' | 'localDescription' | 'remoteDescription'
+>
+
+/** `expectsTurn` is true if this client gets its TURN servers from the edge. */
+export function diagnose(connection: Connection, expectsTurn: boolean): MediaBlockedReason {
+  if (connection.remoteDescription === null) {
+    return 'no-answer'
+  }
+
+  const urls = connection.getConfiguration().iceServers?.flatMap(({ urls }) => urls) ?? []
+  if (!urls.some((url) => url.startsWith('turn'))) {
+    return expectsTurn ? 'no-credentials' : 'no-turn'
+  }
+
+  const hasRelayedAddress = connection.localDescription?.sdp.includes(' typ relay')
+  return hasRelayedAddress ? 'no-path' : 'turn-unreachable'
+}
+
+export class BlockageWatch {
+  readonly #findReason: () => MediaBlockedReason
+  readonly #onBlocked: () => void
+  #timer: ReturnType<typeof setTimeout> | undefined
+  #current: Blockage | undefined
+  #resolveCleared: (() => void) | undefined
+
+  constructor(findReason: () => MediaBlockedReason, onBlocked: () => void) {
+    this.#findReason = findReason
+    this.#onBlocked = onBlocked
+  }
+
+  get current(): Blockage | undefined {
+    return this.#current
+  }
+
+  /** Starts the timeout. Further calls do nothing until `clear`, so an outage is reported once. */
+  start(): void {
+    this.#timer ??= setTimeout(() => {
+      const reason = this.#findReason()
+      const { promise, resolve } = Promise.withResolvers<void>()
+      this.#current = { reason, hint: HINTS[reason], cleared: promise }
+      this.#resolveCleared = resolve
+
+      this.#onBlocked()
+    }, CONNECT_MS_MAX)
+  }
+
+  clear(): void {
+    clearTimeout(this.#timer)
+    this.#timer = undefined
+    this.#current = undefined
+    this.#resolveCleared?.()
+  }
+}
