@@ -122,9 +122,11 @@ export class Call {
     pc.onicecandidate = ({ candidate }) =>
       candidate && this.#signal({ candidate: candidate.toJSON() })
     pc.onconnectionstatechange = () => {
-      if (pc.connectionState === 'connected') {
+      // A late answer gets another ten seconds, and then the reason that applies to it.
+      if (pc.connectionState === 'connected' || this.#blockage.current?.reason === 'no-answer') {
         this.#blockage.clear()
-      } else {
+      }
+      if (pc.connectionState !== 'connected') {
         this.#blockage.start()
       }
 
@@ -168,8 +170,7 @@ export class Call {
   }
 
   #findBlockedReason(): MediaBlockedReason {
-    // Only a client that gets its TURN servers from the edge has this part of the report.
-    const expectsTurn = this.#host.client.status().report.turn !== undefined
+    const expectsTurn = this.#host.links.usesEdgeTurn
     return this.#pc === undefined ? 'no-answer' : diagnose(this.#pc, expectsTurn)
   }
 

@@ -226,6 +226,8 @@ export interface LinkControl {
   readonly activity: LinkActivity
   /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
   rtcConfiguration(): Promise<RTCConfiguration>
+  /** True if that configuration should contain TURN servers with credentials from the edge. */
+  readonly usesEdgeTurn: boolean
   /**
    * The rooms that this client is in, including the groups of topic meshes, with its links to their
    * members.

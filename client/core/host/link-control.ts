@@ -70,6 +70,9 @@ export function linkControl(
     // the address of a `relayOnly` client.
     rtcConfiguration: async () =>
       (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
+    get usesEdgeTurn() {
+      return links.direct?.turn !== undefined
+    },
     get rooms() {
       return joinedRooms(client, feature)
     },
