@@ -2,7 +2,7 @@
 // the uploaded Worker contains.
 
 import { execFile } from 'node:child_process'
-import { readFileSync, rmSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { expect, it, onTestFinished } from 'vitest'
@@ -171,6 +171,10 @@ it('sets up TURN on an open edge only if told to, and keeps it and the old scrip
   using api = new CloudflareApi()
   const { app, variables } = await setUp(api)
   app.write('wrangler.toml', `[vars]\nTURN_API_BASE = "${variables.CLOUDFLARE_API_BASE_URL}"\n`)
+  for (const site of ['one', 'two']) {
+    mkdirSync(join(app.folder, site, 'assets'), { recursive: true })
+    app.write(`${site}/index.html`, '')
+  }
   app.write('one/assets/files-B4x_9Qz1.js', 'one')
   app.write('two/assets/files-k7Lp2_Zq.js', 'two')
 

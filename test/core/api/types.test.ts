@@ -29,6 +29,7 @@ async function useTypes(waypost: Waypost): Promise<void> {
       | 'host'
       | 'missed'
       | 'media'
+      | 'mediaBlocked'
       | 'state'
     >()
 
