@@ -17,7 +17,10 @@ const NATLAB = join(EMULATOR, 'natlab')
 export const SERVER = '198.51.100.10'
 export const STUN_SERVERS = ['198.51.100.20', '198.51.100.21']
 const EDGE = `http://${SERVER}:8787`
-const PAGES = `http://${SERVER}:8788`
+// A name below localhost makes a secure context, also in Chromium's headless shell, which ignores
+// the flag for that.
+const PAGES_HOST = 'pages.localhost'
+const PAGES = `http://${PAGES_HOST}:8788`
 const EDGE_START_MS_MAX = 90_000
 // These settings are for local runs only. No deployment uses them.
 const VARS = {
@@ -154,7 +157,8 @@ export class Lab {
         '--disable-sync',
         '--use-fake-device-for-media-stream',
         '--autoplay-policy=no-user-gesture-required',
-        `--unsafely-treat-insecure-origin-as-secure=${PAGES},${EDGE}`,
+        `--host-resolver-rules=MAP ${PAGES_HOST} ${SERVER}`,
+        `--unsafely-treat-insecure-origin-as-secure=${EDGE}`,
       ],
     })
     this.#contexts.add(context)
