@@ -1,0 +1,176 @@
+// Opens a feature's storage in a browser while `connect()` is still under way. This needs only
+// AES-GCM and HMAC, so it waits neither for the core nor for the post-quantum cryptography.
+//
+// It handles only the plain case of a returning user. Whenever `connect()` would have to create,
+// derive or refuse an identity, or hash a passphrase, the feature waits for the client instead.
+
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
+import { nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
+import { type PeerId, peerIdText } from '../../../protocol/core/identity/peer-id.ts'
+import { openSecrets } from '../../../protocol/core/identity/storage/identity-record.ts'
+import type { StorageCrypto } from '../../../protocol/core/identity/storage/passphrase-encryption.ts'
+import type { Waypost } from '../api.ts'
+import { subtleFor } from '../base/platform.ts'
+import { allowsOfflineStart, answerTo } from '../edge/login-handler.ts'
+import type { FirstRequest } from '../edge/login-request.ts'
+import { type PendingClient, pendingClients } from '../edge/pending-client.ts'
+import { type Database, encryptedStorage } from '../identity/encrypted-storage.ts'
+import { openSuite } from '../identity/identity.ts'
+import { FORMER, OUTDATED, storageOfKey, watchEnd } from '../identity/identity-lifecycle.ts'
+import { identityNameOf } from '../identity/identity-name.ts'
+import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
+import { type Storage, storageBelow } from '../identity/storage.ts'
+
+export interface EarlyStorage {
+  readonly identityId: PeerId
+  readonly network: string
+  readonly suite: Pick<Suite, 'hash' | 'random'>
+  /** The same entries as in `FeatureHost.storage`, for a feature whose data outlasts a key. */
+  readonly storage: Storage
+  /** A feature may read ahead, but must show nothing unless this resolves to true. */
+  readonly isAllowed: Promise<boolean>
+  /** Resolves when any tab has deleted or replaced the identity, or it has been evicted. */
+  readonly ended: Promise<WaypostError>
+  close(): Promise<void>
+}
+
+/**
+ * Resolves to undefined if the feature has to wait for the client. That includes every failure,
+ * because `connect()` takes the same steps and reports it.
+ */
+export async function openEarlyStorage(
+  connecting: Promise<Waypost>,
+  feature: string,
+): Promise<EarlyStorage | undefined> {
+  const pending = pendingClients.get(connecting)
+  if (pending === undefined || typeof indexedDB === 'undefined' || (await hasSettled(connecting))) {
+    return undefined
+  }
+
+  const name = await expectedName(pending).catch(() => undefined)
+  if (name === undefined) {
+    return undefined
+  }
+
+  const database = await openExistingDatabase(name).catch(() => undefined)
+  const early = database && (await unlock(pending, name, database, feature).catch(() => undefined))
+  if (early === undefined) {
+    database?.close()
+  }
+  return early
+}
+
+/**
+ * Makes the client wait for this work before it derives its keys, which blocks the page's thread
+ * where they are computed in JavaScript. The work must not wait for the client.
+ */
+export function runBeforeClient(connecting: Promise<Waypost>, work: Promise<unknown>): void {
+  const pending = pendingClients.get(connecting)
+  if (pending !== undefined) {
+    pending.urgentWork = Promise.allSettled([pending.urgentWork, work])
+  }
+}
+
+/** A race goes to the first promise in the list that has already settled. */
+function hasSettled(promise: Promise<object>): Promise<boolean> {
+  return Promise.race([promise, false]).then(Boolean, () => true)
+}
+
+async function expectedName({
+  options: { identity, replace },
+  loginRequest,
+}: PendingClient): Promise<string | undefined> {
+  if (replace !== undefined) {
+    return undefined
+  }
+
+  if (loginRequest !== undefined) {
+    const { lastUserId } = loginRequest
+    return lastUserId === undefined ? undefined : identityNameOf(lastUserId)
+  }
+
+  if (typeof identity === 'string') {
+    return identity
+  }
+  return identity?.passphrase === undefined ? identity?.name : undefined
+}
+
+async function unlock(
+  { options, loginRequest }: PendingClient,
+  name: string,
+  database: Database,
+  feature: string,
+): Promise<EarlyStorage | undefined> {
+  const stored = await database.identity()
+  if (typeof stored !== 'object') {
+    return undefined
+  }
+
+  const cryptography = storageCryptography()
+  const { id, locked, key, sealed } = stored
+  const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, undefined)
+  if (typeof secrets === 'string') {
+    return undefined
+  }
+
+  secrets.root.fill(0)
+  const whole = await encryptedStorage(cryptography, secrets.store, database)
+  secrets.store.fill(0)
+
+  const identityId = peerIdText(id)
+  const { network = DEFAULT_NETWORK } = options
+  const checks = Promise.all([
+    whole.get(OUTDATED + identityId).then((mark) => mark === undefined),
+    loginRequest === undefined
+      ? isRemoved(whole, identityId, network).then((removed) => !removed)
+      : isLoggedIn(loginRequest, identityId),
+  ])
+  const { ended, stop } = watchEnd(browserDevice, database, name, identityId)
+
+  return {
+    identityId,
+    network,
+    suite: cryptography.suite,
+    storage: storageBelow(whole, `${feature}/${network}/`),
+    isAllowed: checks.then(
+      (results) => results.every(Boolean) && !options.signal?.aborted,
+      () => false,
+    ),
+    ended,
+    close() {
+      stop()
+      return whole.close()
+    },
+  }
+}
+
+/** Only a passphrase would need the suite's cipher, which the browser may have to download. */
+function storageCryptography(): StorageCrypto {
+  const subtle = subtleFor('identities')
+  const suite: StorageCrypto['suite'] = {
+    hash: nativeHash(subtle),
+    random: (length) => crypto.getRandomValues(new Uint8Array(length)),
+    aead: { key: async (bytes) => (await openSuite()).aead.key(bytes) },
+  }
+  return { subtle, suite }
+}
+
+/** The feature `users` leaves this mark. With `auth`, the login decides instead. */
+async function isRemoved(whole: Storage, id: PeerId, network: string): Promise<boolean> {
+  const hasFormer = (await whole.list(FORMER)).length > 0
+  const storage = await storageOfKey(whole, id, hasFormer)
+  return (await storage.get(`users/${network}/removed`)) !== undefined
+}
+
+/** True if `connect()` is going to start as this identity, whether online or offline. */
+async function isLoggedIn(request: FirstRequest, id: PeerId): Promise<boolean> {
+  try {
+    const answer = await answerTo(request)
+    const isLastUser = typeof answer === 'object' && answer.userId === request.lastUserId
+    return isLastUser && (answer.id ?? id) === id
+  } catch (error) {
+    return allowsOfflineStart(error)
+  }
+}
