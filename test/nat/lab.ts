@@ -156,6 +156,7 @@ export class Lab {
         '--disable-component-update',
         '--disable-sync',
         '--use-fake-device-for-media-stream',
+        '--use-fake-ui-for-media-stream',
         '--autoplay-policy=no-user-gesture-required',
         `--host-resolver-rules=MAP ${PAGES_HOST} ${SERVER}`,
         `--unsafely-treat-insecure-origin-as-secure=${EDGE}`,
