@@ -1,7 +1,7 @@
 // Sends the edge periodic reports, which provide the data for the dashboard and the health API. In
 // each room, the client reports its links to that room's members. In each period, one of these
-// reports also carries the client's message counts, offline time, errors and trace spans. The edge
-// sets the period.
+// reports also carries the client's message counts, offline time and errors. The edge sets the
+// period. A change in the client's status or backlog does not wait for it.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
@@ -16,9 +16,21 @@ import {
   type ReportedLink,
   TRAFFIC_COUNTS,
 } from '../../protocol/monitoring/client-report.ts'
-import { REPORT_LINKS_MAX, REPORT_SILENT_PERIODS } from '../../protocol/monitoring/limits.ts'
-import { type ReportSource, type RoomLink, reportSource, type Waypost } from '../core/index.ts'
-import { MessageTraces } from './message-traces.ts'
+import {
+  BACKLOG_MIN,
+  LOSS_HEALTHY,
+  REPORT_LINKS_MAX,
+  REPORT_SILENT_PERIODS,
+  ROUND_TRIP_HEALTHY_MS,
+} from '../../protocol/monitoring/limits.ts'
+import {
+  loadCode,
+  type ReportSource,
+  type RoomLink,
+  reportSource,
+  type Waypost,
+} from '../core/index.ts'
+import type { ReportSettings, TelemetryCollector } from './telemetry.ts'
 
 /**
  * Reports are jittered by up to this fraction of the period, so that clients that joined together
@@ -61,7 +73,7 @@ class ClientCounters {
     const traffic = this.#source.counts
     for (const name of TRAFFIC_COUNTS) this.#add(name, traffic[name] - (this.#traffic[name] ?? 0))
     this.#traffic = traffic
-    const counts = this.#counts
+    const counts = { ...this.#counts, ...this.#source.extensions?.takeConsensusCounts?.() }
     errors = {}
     this.#counts = {}
     this.#sinceMs = performance.now()
@@ -119,9 +131,11 @@ export function startReports(waypost: Waypost): void {
     ;(timer as { unref?: () => void }).unref?.()
   }
   const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
-    const { reportEveryMs = 0, traceSample = 0 } = (await source.edgeInfo()) ?? {}
-    reports.traces.sample = traceSample
+    const settings: ReportSettings = (await source.edgeInfo()) ?? {}
+    const { reportEveryMs = 0 } = settings
     if (reportEveryMs === 0 || source.signal.aborted) return
+
+    reports.configure(settings)
     wait(Math.min(reportEveryMs, periodMsMax) * periods, () => {
       reports.send()
       void schedule(1 + REPORT_SPREAD * (2 * Math.random() - 1))
@@ -136,7 +150,7 @@ export function startReports(waypost: Waypost): void {
   }
   wait(ALONE_MS, start)
   source.watch({
-    traceMessage: reports.traces.trace,
+    linkUsed: reports.observe,
     pathChanged(connectionId, path) {
       reports.counters.pathChanged(connectionId, path)
       if (path !== undefined) {
@@ -147,16 +161,54 @@ export function startReports(waypost: Waypost): void {
   source.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
 }
 
+type LinkSigns = {
+  readonly [sign in 'roundTripMs' | 'loss' | 'waitingMessages']?: number | undefined
+}
+
 class Reports {
-  readonly traces = new MessageTraces()
   readonly #source: ReportSource
   readonly counters: ClientCounters
+  #telemetry: TelemetryCollector | undefined
+  #loading: Promise<void> | undefined
+  /** Undefined unless the edge wants reports. */
+  #settings: ReportSettings | undefined
+  #hadTrouble = false
   #period = 0
   #reported = { delivered: 0, failed: 0 }
 
   constructor(source: ReportSource) {
     this.#source = source
     this.counters = new ClientCounters(source)
+  }
+
+  configure(settings: ReportSettings): void {
+    this.#settings = settings
+    this.#telemetry?.configure(settings)
+    if (this.#hadTrouble || settings.traceSample || this.#source.extensions?.topicLinks) {
+      this.#loadTelemetry()
+    }
+  }
+
+  /** Until a link shows a sign of trouble, the client's condition can only be the normal one. */
+  readonly observe = (link: LinkSigns, hasFailed = false): void => {
+    const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
+    const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
+    this.#hadTrouble ||= hasFailed || isPoor || waitingMessages >= BACKLOG_MIN
+    if (this.#hadTrouble && this.#settings) {
+      this.#loadTelemetry()
+    }
+    this.#telemetry?.conditions.checkSoon()
+  }
+
+  #loadTelemetry(): void {
+    const retryWhile = () => !this.#source.signal.aborted
+    this.#loading ??= loadCode(() => import('./telemetry.ts'), { retryWhile }).then(
+      (code) => {
+        this.#telemetry = new code.TelemetryCollector(this.#source, this.#reported)
+        this.#telemetry.configure(this.#settings)
+      },
+      () => {}, // The download is given up only when the client has closed.
+    )
   }
 
   /**
@@ -183,14 +235,20 @@ class Reports {
     let isFirst = true
     for (const room of rooms) {
       const reported = this.#choose(room.links.filter(({ peer }) => !known.has(peer)))
-      for (const { peer } of room.links) known.add(peer)
+      for (const link of room.links) {
+        known.add(link.peer)
+        this.observe(link)
+      }
+
+      const telemetry = this.#telemetry?.take(room.name)
       const isEmpty = reported.length === 0 && messages.delivered + messages.failed === 0
-      if (isEmpty && isSilentPeriod) continue
-      const own = isFirst && { counts: this.counters.take(), spans: this.traces.take() }
-      room.sendToEdge(encodeReport({ native, ...messages, ...own, links: reported }))
+      if (isEmpty && telemetry === undefined && isSilentPeriod) continue
+      const own = isFirst && { counts: this.counters.take() }
+      room.sendToEdge(encodeReport({ native, ...messages, ...own, telemetry, links: reported }))
       isFirst = false
       messages = { delivered: 0, failed: 0 }
     }
+    this.#telemetry?.conditions.periodEnded()
   }
 
   /** Chooses which links to report if there are too many. Both ends rank a link the same way. */

@@ -1,6 +1,7 @@
-// Bar charts of the messages that are queued in mailboxes, and of the most frequent refusals.
+// Bar charts of the messages that are queued in clients and in mailboxes, and of the most frequent
+// refusals.
 
-import { PRIORITIES } from '../../protocol/core/base/priority-queue.ts'
+import { PRIORITIES, type Priority } from '../../protocol/core/base/priority-queue.ts'
 import { type PollingProps, usePolling, useResource } from '../edge/resource.ts'
 import { bytes, count, duration, plural } from '../format.ts'
 import { Note, Panel } from '../ui/panel.tsx'
@@ -8,26 +9,43 @@ import type { NetworkHealth, QueueStats } from './responses.ts'
 
 const PRIORITY_NAMES = { critical: 'Critical', high: 'High', normal: 'Normal', low: 'Low' } as const
 
-export function QueuePanel({ everyMs, ...source }: PollingProps) {
+type Backlog = NetworkHealth['backlog']
+
+interface QueueProps extends PollingProps {
+  /** It comes with the health, which is polled more often than the statistics of mail. */
+  readonly backlog: Backlog | undefined
+}
+
+export function QueuePanel({ everyMs, backlog, ...source }: QueueProps) {
   const queues = useResource<QueueStats>('network/queue/stats', source)
   usePolling(queues, everyMs)
 
   const { value, failure } = queues
-  const bars = PRIORITIES.map((kind) => ({
-    kind,
-    name: PRIORITY_NAMES[kind],
-    value: value?.priorities[kind].depth ?? 0,
-  }))
 
   return (
     <Panel id="queues" title="Queued messages">
-      <Note>{failure?.message ?? (value && describeQueues(value))}</Note>
-      {value && value.total.depth > 0 && <Bars bars={bars} />}
+      {backlog && <p class="empty">{describeBacklog(backlog)}</p>}
+      {backlog && backlog.depth > 0 && <Bars bars={barsOf((kind) => backlog.queueDepth[kind])} />}
+      <Note>{failure?.message ?? (value && describeMail(value.mail))}</Note>
+      {value && value.mail.total.depth > 0 && (
+        <Bars bars={barsOf((kind) => value.mail.priorities[kind].depth)} />
+      )}
     </Panel>
   )
 }
 
-function describeQueues({ mailboxes, total }: QueueStats): string {
+function barsOf(depthOf: (priority: Priority) => number) {
+  return PRIORITIES.map((kind) => ({ kind, name: PRIORITY_NAMES[kind], value: depthOf(kind) }))
+}
+
+function describeBacklog({ depth, backloggedPeers }: Backlog): string {
+  if (depth === 0) {
+    return 'No peer has a backlog.'
+  }
+  return `${plural(depth, 'message')} in the send queues of ${plural(backloggedPeers, 'peer')}.`
+}
+
+function describeMail({ mailboxes, total }: QueueStats['mail']): string {
   if (total.depth === 0) {
     return 'No mail is waiting.'
   }

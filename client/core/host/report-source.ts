@@ -6,7 +6,7 @@ import type { On, Waypost } from '../api.ts'
 import { clientOf } from '../client.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
-import type { Monitor } from '../extensions.ts'
+import type { Extensions, Monitor, Tracer } from '../extensions.ts'
 import type { DeliveryCounts, PeerLink } from '../link/peer-link.ts'
 import type { RoomLinks } from './feature-host.ts'
 import { attachMeter, joinedRooms } from './link-measurements.ts'
@@ -19,6 +19,10 @@ export interface ReportSource {
   readonly signal: AbortSignal
   readonly counts: Readonly<DeliveryCounts>
   readonly rooms: readonly RoomLinks[]
+  /** Undefined until a feature is open. */
+  readonly extensions: Extensions | undefined
+  readonly links: ReadonlyMap<string, Pick<PeerLink, 'queueDepth'>>
+  setTracer(tracer: Tracer): void
   readonly onEdge: On<EdgeEvents>
   /** Resolves to undefined if the request fails. */
   edgeInfo(): Promise<EdgeInfo | undefined>
@@ -26,7 +30,7 @@ export interface ReportSource {
   watch(watcher: ReportWatcher): void
 }
 
-export interface ReportWatcher extends Pick<Monitor, 'traceMessage'> {
+export interface ReportWatcher extends Pick<Monitor, 'linkUsed'> {
   /** `path` is undefined while the endpoint is unreachable. */
   pathChanged(connectionId: string, path: 'direct' | 'relay' | undefined): void
 }
@@ -37,16 +41,17 @@ export function reportSource(waypost: Waypost, feature: string): ReportSource {
   const { links } = client
   const { identity, suite, edges } = client.parts
 
-  function watch({ pathChanged, traceMessage }: ReportWatcher): void {
+  function watch({ pathChanged, linkUsed }: ReportWatcher): void {
     const linkChanged = (link: PeerLink) => {
-      attachMeter(link)
+      attachMeter(link, client)
 
       const isReachable = link.isReachable && !link.isClosed
       const path = links.direct?.receivedAtMs(link) === undefined ? 'relay' : 'direct'
       pathChanged(link.connectionId, isReachable ? path : undefined)
+      linkUsed(link)
     }
 
-    client.monitor = { linkChanged, traceMessage }
+    client.monitor = { linkChanged, linkUsed }
     links.all.forEach(linkChanged)
   }
 
@@ -59,6 +64,13 @@ export function reportSource(waypost: Waypost, feature: string): ReportSource {
     },
     get rooms() {
       return joinedRooms(client, feature)
+    },
+    get extensions() {
+      return client.features?.extensions
+    },
+    links: links.all,
+    setTracer(tracer) {
+      client.roomTracer = tracer
     },
     onEdge: (event, listener) => edges.events.add(event, listener),
     edgeInfo: () => edges.current.fetchInfo().catch(() => undefined),
