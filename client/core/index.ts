@@ -72,6 +72,7 @@ export type {
   HandleEvents,
   IdentitySecret,
   MailReceipt,
+  MediaBlockedReason,
   On,
   PeerId,
   Receipt,
