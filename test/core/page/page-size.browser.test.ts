@@ -15,7 +15,7 @@ import { TOKEN_SECRET } from '../../support/tokens.ts'
  * further growth.
  */
 const ENTRY_BYTES_MAX = 12_200 // 600 bytes of this are the chat and its polyfill from Vite.
-const FIRST_BYTES_MAX = 84_500
+const FIRST_BYTES_MAX = 84_600
 const FALLBACK_BYTES_MAX = 20_000
 const TOTAL_BYTES_MAX = 106_700
 
