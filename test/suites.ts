@@ -96,6 +96,7 @@ const INTEGRATION = [
   'core/{api,identity}/*.client',
   'core/failover/failover.client',
   'dht/{balancer,content,dht}.client',
+  'dht/mesh/departure.client',
   'mail/{ageing,devices,false-answers,processes}.client',
   '{faults/short,mail/mailbox}.faults',
 

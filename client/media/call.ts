@@ -123,12 +123,10 @@ export class Call {
       candidate && this.#signal({ candidate: candidate.toJSON() })
     pc.onconnectionstatechange = () => {
       // A late answer gets another ten seconds, and then the reason that applies to it.
-      if (pc.connectionState === 'connected' || this.#blockage.current?.reason === 'no-answer') {
+      if (this.#blockage.current?.reason === 'no-answer') {
         this.#blockage.clear()
       }
-      if (pc.connectionState !== 'connected') {
-        this.#blockage.start()
-      }
+      this.#watchBlockage()
 
       if (pc.connectionState === 'disconnected' || pc.connectionState === 'failed') this.reconnect()
     }
@@ -167,6 +165,16 @@ export class Call {
 
     const isConnected = this.#pc?.connectionState === 'connected'
     return { ...endpoint, state: isConnected ? 'connected' : 'connecting' }
+  }
+
+  /** The connection outlives the last stream, but without one there is nothing to be blocked. */
+  #watchBlockage(): void {
+    const hasStreams = this.#ourStreams.length + this.#theirStreams.length > 0
+    if (this.#isOver || !hasStreams || this.#pc?.connectionState === 'connected') {
+      this.#blockage.clear()
+    } else if (this.#pc?.localDescription) {
+      this.#blockage.start()
+    }
   }
 
   #findBlockedReason(): MediaBlockedReason {
@@ -218,6 +226,8 @@ export class Call {
       metadata: toBase64url(metadata),
     }))
     for (const { room } of this.#ourStreams) this.#allRooms.add(room)
+    this.#watchBlockage()
+
     this.#do(async (pc) => {
       for (const [stream, senders] of this.#senders) {
         await replaceOrRemoveTracks(pc, streams.has(stream) ? stream.getTracks() : [], senders)
@@ -246,10 +256,8 @@ export class Call {
     }
   }
 
-  #describe({ connectionState, localDescription }: RTCPeerConnection): void {
-    if (connectionState !== 'connected' && !this.#isOver) {
-      this.#blockage.start()
-    }
+  #describe({ localDescription }: RTCPeerConnection): void {
+    this.#watchBlockage()
 
     if (localDescription !== null)
       this.#signal({ description: localDescription.toJSON(), streams: this.#ourStreams })
@@ -303,6 +311,8 @@ export class Call {
           metadata: decodeCbor(fromBase64url(metadata) ?? new Uint8Array())[0],
         }))
         for (const { room } of streams) this.#allRooms.add(room)
+        this.#watchBlockage()
+
         if (!isOffer) return pc.setRemoteDescription(description)
         const answering = isCrossing && pc.remoteDescription === null ? this.#replace(pc) : pc
         const sdp = withCurrentRole(description.sdp ?? '', answering)

@@ -239,22 +239,34 @@ describe('a call', () => {
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
   })
 
-  it('emits mediaBlocked and recommends a TURN server if it has not connected after ten seconds', async () => {
+  it('emits mediaBlocked after ten seconds without a path, and clears it on hanging up', async () => {
     const room = newRoom()
     const [ada, bob] = [await join('Ada', room), await join('Bob', room, true)]
-    const reasons = [ada, bob].map((page) =>
-      page.evaluate(
-        () =>
-          new Promise((resolve) => {
-            globalThis.call.room.on('mediaBlocked', (_, { reason }) => resolve(reason))
-          }),
+    const notices = await Promise.all(
+      [ada, bob].map((page) =>
+        page.evaluateHandle(() => {
+          const reasons: string[] = []
+          globalThis.call.room.on('mediaBlocked', async (_, { reason, cleared }) => {
+            reasons.push(reason)
+            await cleared
+            reasons.pop()
+          })
+          return reasons
+        }),
       ),
     )
-    await share(ada)
+    const shown = () => Promise.all(notices.map((reasons) => reasons.jsonValue()))
 
-    expect(await Promise.all(reasons)).toEqual(['no-turn', 'no-turn'])
-    expect(await reportOf(bob)).toMatchObject({
-      media: [{ state: 'blocked', problem: expect.stringContaining('Set up a TURN server') }],
-    })
+    // The second attempt uses the same connection, and must be reported too.
+    for (const caller of [ada, bob]) {
+      await share(caller)
+      await expect.poll(shown, { timeout: 30_000 }).toEqual([['no-turn'], ['no-turn']])
+      expect(await reportOf(bob)).toMatchObject({
+        media: [{ state: 'blocked', problem: expect.stringContaining('Set up a TURN server') }],
+      })
+
+      await caller.evaluate(() => globalThis.call.end())
+      await expect.poll(shown, { timeout: 5_000 }).toEqual([[], []])
+    }
   })
 })

@@ -5,6 +5,7 @@ import { refuseUnknown } from './options.ts'
 
 // biome-ignore lint/suspicious/noExplicitAny: one map holds the listeners of all events
 type Listener = (...args: any[]) => unknown
+type ArgumentsOf<T> = T extends (...args: infer Args) => unknown ? Args : never
 
 /** A sentinel that stands in for a listener's result if the listener threw or rejected. */
 export const FAILED = Symbol('failed')
@@ -39,16 +40,22 @@ export class Listeners<Events extends object> {
   }
 
   /** Calls the listeners and returns their results. Promises among the results never reject. */
-  emit<Name extends keyof Events>(
+  emit<Name extends keyof Events>(event: Name, ...args: ArgumentsOf<Events[Name]>): unknown[] {
+    return this.emitWith(report, event, ...args)
+  }
+
+  /** Like `emit`, but passes the listeners' errors to `onError`. */
+  emitWith<Name extends keyof Events>(
+    onError: (error: unknown) => typeof FAILED,
     event: Name,
-    ...args: Events[Name] extends (...args: infer Args) => unknown ? Args : never
+    ...args: ArgumentsOf<Events[Name]>
   ): unknown[] {
     return [...(this.#listeners.get(event) ?? [])].map((listener) => {
       try {
         const result = listener(...args)
-        return isThenable(result) ? Promise.resolve(result).catch(report) : result
+        return isThenable(result) ? Promise.resolve(result).catch(onError) : result
       } catch (error) {
-        return report(error)
+        return onError(error)
       }
     })
   }
@@ -65,14 +72,24 @@ export function isThenable(value: unknown): value is PromiseLike<unknown> {
  */
 export const cancellations = new WeakSet<object>()
 
-/** Reports an error from the application's code to the platform as an uncaught error. */
-export function report(error: unknown): typeof FAILED {
-  if (cancellations.has(error as Error) || cancellations.has((error as Error)?.cause as Error))
+/**
+ * Reports an error from the application's code to the platform as an uncaught error, or only to the
+ * console.
+ */
+export function report(error: unknown, onlyLogs = false): typeof FAILED {
+  if (cancellations.has(error as Error) || cancellations.has((error as Error)?.cause as Error)) {
     return FAILED
-  if (typeof reportError === 'function') reportError(error)
-  else
+  }
+
+  if (onlyLogs) {
+    // biome-ignore lint/suspicious/noConsole: the developer has no other way to see this error
+    console.error(error)
+  } else if (typeof reportError === 'function') {
+    reportError(error)
+  } else {
     queueMicrotask(() => {
       throw error
     })
+  }
   return FAILED
 }

@@ -41,9 +41,13 @@ import type { OpenHandle } from '../base/handles.ts'
 import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import { cancellations, FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
+import { isServer } from '../base/platform.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
+
+/** A listener may throw to decline a request, but an uncaught error would end a server's process. */
+const reportDeclined = (error: unknown) => report(error, isServer())
 
 interface SentRequest {
   /** The only endpoint whose reply is accepted. */
@@ -177,7 +181,7 @@ class Requests {
     } catch (error) {
       // The listener returned something that cannot be sent, so the request fails.
       this.#send(endpoint, { kind: 'reply', requestNumber, hasFailed: true })
-      report(error)
+      reportDeclined(error)
     }
   }
 
@@ -646,7 +650,9 @@ class NamedChannel<From> {
     let { signal } = message
     if (signal?.aborted) return handling.finish()
     handling.accept()
-    const results = this.listeners.emit('message', value, {
+
+    const isRequest = message.kind === 'request'
+    const results = this.listeners.emitWith(isRequest ? reportDeclined : report, 'message', value, {
       from,
       via,
       to,
@@ -658,7 +664,6 @@ class NamedChannel<From> {
         return signal
       },
     })
-    const isRequest = message.kind === 'request'
     if (!isRequest && !results.some(isThenable)) return handling.finish()
     this.#port.busy.add(handling)
     void Promise.all(results).then((results) => {

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout } from 'node:timers/promises'
-import { afterAll, beforeAll, describe, expect, it, vi } from 'vitest'
+import { afterAll, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
 import type { Channel, PeerId, Room, Waypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -266,22 +266,25 @@ describe('a request', () => {
     )
   })
 
-  it('rejects with `declined` if the receiving peer’s listener throws', async () => {
+  it('rejects with `declined` if the listener fails, which Node logs and survives', async () => {
     const { ada, bob } = await pair()
-    const errors: unknown[] = []
-    const report = (error: Error) => errors.push(error.message)
-    const listeners = process.listeners('uncaughtException')
-    process.removeAllListeners('uncaughtException').on('uncaughtException', report)
-    try {
-      bob.channel('sum').on('message', () => {
-        throw new Error('a mistake of the application')
-      })
-      expect(await codeOf(ada.channel('sum').request(1, { to: ada.peers[0]! }))).toBe('declined')
-      expect(errors).toEqual(['a mistake of the application'])
-    } finally {
-      process.removeAllListeners('uncaughtException')
-      for (const listener of listeners) process.on('uncaughtException', listener)
+    const log = vi.spyOn(console, 'error').mockImplementation(() => {})
+    onTestFinished(() => log.mockRestore())
+
+    const mistake = new Error('a mistake of the application')
+    const listeners = {
+      throws() {
+        throw mistake
+      },
+      rejects: () => Promise.reject(mistake),
+      returnsFunction: () => () => {},
     }
+    for (const [name, listener] of Object.entries(listeners)) {
+      bob.channel(name).on('message', listener)
+      expect(await codeOf(ada.channel(name).request(1, { to: ada.peers[0]! }))).toBe('declined')
+    }
+
+    expect(log.mock.calls).toEqual([[mistake], [mistake], [expect.any(Error)]])
   })
 
   it('rejects if it times out, is aborted, or the peer leaves', async () => {

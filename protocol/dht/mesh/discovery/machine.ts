@@ -12,6 +12,7 @@
 //    a room that it has joined temporarily.
 // 2. Every `connect` ends with `linked` or `failed`. The pool in the `connections` feature creates
 //    the links and limits their number.
+// 3. `failed` never causes a `connect` to the same peer, so a host may report it synchronously.
 
 import type { Machine, Random } from '../../../core/base/machine-interface.ts'
 import { pickOne } from '../../../core/base/random.ts'
@@ -292,6 +293,11 @@ export const DISCOVERY_NEAREST = 4
  */
 export const DISCOVERY_RETRY_MS = 30_000
 /**
+ * Minimum pause after a failure. The pool's longer backoff does not cover a peer that the host can
+ * no longer find, such as a member whose `gone` has yet to arrive.
+ */
+const FAILURE_PAUSE_MS = 1_000
+/**
  * Wake-up intervals. The shorter one applies during a bucket search or a split, and just after a
  * member has joined.
  */
@@ -308,6 +314,8 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   readonly #linked = new Map<string, Linked<string>>()
   /** Peers that we are connecting to, each with the room in which we found it. */
   readonly #connecting = new Map<string, Bits>()
+  /** When each peer that has just failed may be tried again. */
+  readonly #pausedUntilMs = new Map<string, number>()
   #neighbourhood: RoomView | undefined
   #markedRoom: RoomView | undefined
   #search: BucketSearch | undefined
@@ -351,6 +359,12 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   receive(input: DiscoveryInput, nowMs: number): readonly DiscoveryEffect[] {
     this.#nowMs = nowMs
     this.#effects = []
+    for (const [peer, untilMs] of this.#pausedUntilMs) {
+      if (nowMs >= untilMs) {
+        this.#pausedUntilMs.delete(peer)
+      }
+    }
+
     this.#receive(input)
     this.#settle()
     return this.#effects
@@ -377,7 +391,9 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       case 'unlinked':
         return void this.#linked.delete(input.peer)
       case 'failed':
-        return void this.#connecting.delete(input.peer)
+        this.#connecting.delete(input.peer)
+        this.#pausedUntilMs.set(input.peer, this.#nowMs + FAILURE_PAUSE_MS)
+        return
       case 'wanted':
         this.#wanted = input.buckets
         return
@@ -481,7 +497,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #connectToNearest(neighbourhood: RoomView): void {
     let near = 0
     for (const { peer } of neighbourhood.nearest) {
-      if (!this.#linked.has(peer) && this.#config.isBackingOff(peer)) continue
+      if (!this.#linked.has(peer) && this.#isBackingOff(peer)) continue
       if (neighbourhood.shouldConnect(peer, this.#nowMs)) this.#connect(neighbourhood, peer)
       if (++near === DISCOVERY_NEAREST) return
     }
@@ -534,7 +550,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #connectToBucket(room: RoomView, bucket: number): boolean {
     const { self, random } = this.#config
     const some = room.members.filter(
-      ({ peer, node }) => sharedBits(self, node) === bucket && !this.#config.isBackingOff(peer),
+      ({ peer, node }) => sharedBits(self, node) === bucket && !this.#isBackingOff(peer),
     )
     const one = pickOne(some, random)
     return one !== undefined && this.#connect(room, one.peer)
@@ -547,6 +563,10 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
     this.#connecting.set(peer, room.bits)
     this.#emit({ kind: 'connect', room: room.bits, peer })
     return true
+  }
+
+  #isBackingOff(peer: string): boolean {
+    return this.#pausedUntilMs.has(peer) || this.#config.isBackingOff(peer)
   }
 
   #isFilled(bucket: number): boolean {
