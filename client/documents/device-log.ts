@@ -82,7 +82,7 @@ export const FOLDERS = {
   /** The id and the key of a room's document. This prefix is followed by the room's name. */
   roomKey: 'roomKey/',
   /** At the application's server, how many of a room's documents have been deleted for good. */
-  successor: 'successor/',
+  successor: 'roomSuccessor/',
   /**
    * Notes waiting to be merged into the catalogue, one for each day on which the document was
    * opened.

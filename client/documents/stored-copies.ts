@@ -9,6 +9,7 @@ import {
   runBeforeClient,
   type Waypost,
 } from '../core/index.ts'
+import { openDiscardChannel } from './divergence.ts'
 import { readShortcut, type Shortcut } from './shortcuts.ts'
 import { readContent, type StoredContent, StoredCopy } from './stored-copy.ts'
 
@@ -54,7 +55,7 @@ export async function openStoredCopy(
     return undefined
   }
 
-  if (content === undefined || !(await early.isAllowed) || claimed.has(content.id)) {
+  if (content === undefined || !(await mayShow(early, content)) || claimed.has(content.id)) {
     void early.close()
     return undefined
   }
@@ -74,6 +75,19 @@ export async function openStoredCopy(
   })
   void endIfRefused(copy, connecting)
   return copy.retain()
+}
+
+/** While we wait for the login, another tab may discard edits that are part of this content. */
+async function mayShow(early: EarlyStorage, { id }: StoredContent): Promise<boolean> {
+  let isDiscarded = false
+  const discards = openDiscardChannel(early.network, early.identityId, id)
+  discards?.addEventListener('message', () => {
+    isDiscarded = true
+  })
+
+  const isAllowed = await early.isAllowed
+  discards?.close()
+  return isAllowed && !isDiscarded
 }
 
 async function findContent(

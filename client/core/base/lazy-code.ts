@@ -21,7 +21,7 @@ export interface LoadOptions {
 }
 
 /**
- * Runs a dynamic import, and repeats it if it fails. Every `import()` of the client's own code goes
+ * Runs a dynamic import, and repeats it if it fails. Every `import()` of a page's code goes
  * through this function.
  *
  * @throws {WaypostError} `edge-unreachable`, which is temporary: a later call starts afresh.

@@ -14,14 +14,22 @@ const OFFLINE_AFTER_MS = 5_000
 
 export interface SentRequest {
   readonly response: Promise<Response>
-  /** Aborts with `cancel`, and after the timeout. */
+  /** Aborts with `cancel`, and if the answer is overdue. */
   readonly signal: AbortSignal
   readonly cancel: AbortSignal | undefined
 }
 
-export function sendRequest(auth: Auth, request: LoginRequest, cancel?: AbortSignal): SentRequest {
-  const timeout = AbortSignal.timeout(ANSWER_TIMEOUT_MS)
-  const signal = cancel ? AbortSignal.any([cancel, timeout]) : timeout
+export function sendRequest(
+  auth: Auth,
+  request: LoginRequest,
+  cancel?: AbortSignal,
+  timeoutMs = ANSWER_TIMEOUT_MS,
+): SentRequest {
+  const timeout = AbortSignal.timeout(timeoutMs)
+  const overdue = new AbortController()
+  timeout.onabort = () => overdue.abort(timeout.reason)
+
+  const signal = cancel ? AbortSignal.any([cancel, overdue.signal]) : overdue.signal
   const init = {
     method: 'POST',
     headers: { 'Content-Type': 'application/json' },
@@ -32,7 +40,13 @@ export function sendRequest(auth: Auth, request: LoginRequest, cancel?: AbortSig
 
   const send = async () => (typeof auth === 'string' ? fetch(auth, init) : auth(init))
   const response = send()
-  response.catch(() => {}) // `answerTo` reports this, unless its own download fails.
+
+  // An answer that has arrived in time counts, however late it is read. `answerTo` reports failures.
+  const stopTimeout = () => {
+    timeout.onabort = null
+  }
+  response.then((arrived) => arrived.clone().arrayBuffer()).then(stopTimeout, stopTimeout)
+
   return { response, signal, cancel }
 }
 
@@ -48,10 +62,9 @@ export function sendFirstRequest(
 ): FirstRequest {
   // A device without a last user will probably need the secret, and saves a request by asking now.
   const wantsSecret = lastUserId === undefined && secret === undefined && replace?.identity !== true
-  const patience = lastUserId === undefined ? undefined : AbortSignal.timeout(OFFLINE_AFTER_MS)
-  const cancel = AbortSignal.any([signal, patience].filter((each) => each !== undefined))
+  const timeoutMs = lastUserId === undefined ? ANSWER_TIMEOUT_MS : OFFLINE_AFTER_MS
 
-  return { ...sendRequest(auth, { action: 'connect', wantsSecret }, cancel), lastUserId }
+  return { ...sendRequest(auth, { action: 'connect', wantsSecret }, signal, timeoutMs), lastUserId }
 }
 
 /** Returns undefined outside a page, where it takes more code to find the device's last user. */

@@ -207,8 +207,9 @@ export const PLATFORM = {
       return array
     },
   },
+  // A module that sets a timer while it loads only prefetches code, which no scenario needs.
   setTimeout: (ring: (...values: unknown[]) => void, ms = 0, ...values: unknown[]) =>
-    realm().setTimer(values.length === 0 ? ring : () => ring(...values), ms),
+    currentRealm()?.setTimer(values.length === 0 ? ring : () => ring(...values), ms),
   setInterval: (ring: () => void, ms: number) => realm().setTimer(ring, ms, true),
   clearTimeout: clearTimer,
   clearInterval: clearTimer,

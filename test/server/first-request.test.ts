@@ -1,0 +1,37 @@
+// The first request to the login handler leaves long before the code that reads its answer arrives.
+
+import { afterEach, expect, test, vi } from 'vitest'
+import { allowsOfflineStart, answerTo } from '../../client/core/edge/login-handler.ts'
+import { sendFirstRequest } from '../../client/core/edge/login-request.ts'
+
+afterEach(() => vi.restoreAllMocks())
+
+/** Sends the request for a device that Ada used last, and lets its timeouts pass afterwards. */
+async function readLate(handler: () => Promise<Response>) {
+  const timeouts = new AbortController()
+  vi.spyOn(AbortSignal, 'timeout').mockReturnValue(timeouts.signal)
+
+  const request = sendFirstRequest(handler, {}, 'ada')
+  await new Promise((resolve) => setImmediate(resolve))
+  timeouts.abort(new DOMException('timed out', 'TimeoutError'))
+
+  return answerTo(request).catch((error) => ({ startsOffline: allowsOfflineStart(error) }))
+}
+
+test('keeps an answer that names another user', async () => {
+  const answer = await readLate(async () => Response.json({ token: 'token', userId: 'eve' }))
+  expect(answer).toMatchObject({ userId: 'eve' })
+})
+
+test('keeps the answer that nobody is logged in', async () => {
+  expect(await readLate(async () => new Response('', { status: 401 }))).toBe('signed-out')
+})
+
+test('keeps a refusal', async () => {
+  const answer = await readLate(async () => new Response('', { status: 403 }))
+  expect(answer).toEqual({ startsOffline: false })
+})
+
+test('starts offline if the handler stays silent', async () => {
+  expect(await readLate(() => new Promise(() => {}))).toEqual({ startsOffline: true })
+})
