@@ -3,18 +3,23 @@
 //
 // workerd sees only loopback connections, so this server also tells it who has connected.
 // workers/self-hosted.ts decides whether that is the client or a trusted proxy.
+//
+// Strangers reach this code before any of the edge's limits. A client's connection therefore gets
+// one connection to workerd at a time, and an exception costs only the connection that caused it.
 
 import { once } from 'node:events'
 import {
   type ClientRequest,
   createServer,
   type IncomingMessage,
+  type OutgoingHttpHeaders,
   request,
   type ServerResponse,
 } from 'node:http'
 import { type AddressInfo, Socket } from 'node:net'
-import { type Duplex, pipeline } from 'node:stream'
+import { type Duplex, pipeline, type Writable } from 'node:stream'
 import { CommandError } from './command-error.ts'
+import { ThrottledLog } from './throttled-log.ts'
 import { MessagePool } from './unfinished-messages.ts'
 
 const SERVER_OPTIONS = {
@@ -29,10 +34,22 @@ const SERVER_OPTIONS = {
     headers.upgrade?.toLowerCase() === 'websocket',
 }
 
+const LIMITS = {
+  connectionsMax: 65_536,
+  /** Connections that are not WebSockets. The edge cannot limit these, as it does not see them. */
+  httpConnectionsMax: 4_096,
+  /** Unanswered requests on one connection. Browsers and proxies send only one at a time. */
+  pipelinedMax: 8,
+  /** How long a client may take to read its last bytes, or to finish a body that was refused. */
+  lingerMs: 5_000,
+}
+
+export type FrontServerLimits = Readonly<typeof LIMITS>
+
 /** These headers describe one connection, and do not apply to the next. */
-const HOP_BY_HOP = /^(connection|keep-alive|transfer-encoding)$/i
-/** How long a client may take to read the last bytes after workerd has closed its socket. */
-const LINGER_MS = 5_000
+const HOP_BY_HOP = /^(connection|expect|keep-alive|proxy-.*|te|trailer|transfer-encoding)$/i
+/** These errors only mean that the other side has left. */
+const DEPARTURES = ['ECONNRESET', 'EPIPE', 'ERR_STREAM_PREMATURE_CLOSE']
 
 /**
  * workerd closes the connection as soon as it has refused a large body. A failed write would
@@ -52,17 +69,26 @@ class WorkerdSocket extends Socket {
 export class FrontServer {
   readonly #workerdPort: number
   readonly #server = createServer(SERVER_OPTIONS)
-  readonly #pool = new MessagePool()
-  readonly #connections = new Set<Socket>()
+  readonly #limits: FrontServerLimits
+  readonly #log = new ThrottledLog()
+  readonly #pool = new MessagePool(() =>
+    this.#log.warn('dropped a WebSocket, because unfinished messages have filled their memory'),
+  )
+  readonly #connections = new Set<Duplex>()
+  /** How many unanswered requests each HTTP connection has, in the order of their last request. */
+  readonly #httpConnections = new Map<Duplex, number>()
 
-  constructor(workerdPort: number) {
+  constructor(workerdPort: number, limits: Partial<FrontServerLimits> = {}) {
     this.#workerdPort = workerdPort
-    this.#server.on('request', (incoming, response) => this.#forward(incoming, response))
-    this.#server.on('upgrade', (incoming, client, head) => this.#upgrade(incoming, client, head))
-    this.#server.on('connection', (socket) => {
-      this.#connections.add(socket)
-      socket.on('close', () => this.#connections.delete(socket))
-    })
+    this.#limits = { ...LIMITS, ...limits }
+
+    this.#server.maxConnections = this.#limits.connectionsMax
+    this.#server.on('drop', () => this.#log.warn('refused a connection, because too many are open'))
+    this.#server.on('connection', (client) => this.#accept(client))
+    this.#server.on('request', (incoming, response) => this.#enqueue(incoming, response))
+    this.#server.on('upgrade', (incoming, client, head) =>
+      this.#guard(client, () => this.#upgrade(incoming, client, head)),
+    )
   }
 
   /** Listens on an address such as `127.0.0.1:8787`, `[::1]:0` or `*:80`. Resolves to the port. */
@@ -76,6 +102,7 @@ export class FrontServer {
       throw new CommandError(`The edge did not start: ${(error as Error).message}.`)
     }
 
+    this.#server.on('error', (error) => this.#log.warn('could not accept a connection', error))
     return (this.#server.address() as AddressInfo).port
   }
 
@@ -91,7 +118,86 @@ export class FrontServer {
     }
   }
 
-  #requestFor(incoming: IncomingMessage): ClientRequest {
+  #accept(client: Socket): void {
+    client.on('error', (error) => this.#report("a client's connection failed", error))
+    client.on('close', () => {
+      this.#connections.delete(client)
+      this.#httpConnections.delete(client)
+    })
+    this.#connections.add(client)
+    this.#httpConnections.set(client, 0)
+
+    // If we refused the new connection instead, idle ones could lock everybody out.
+    if (this.#httpConnections.size > this.#limits.httpConnectionsMax) {
+      const [oldest = client] = this.#httpConnections.keys()
+      this.#drop(oldest, 'closed the oldest HTTP connection, because too many are open')
+    }
+  }
+
+  #drop(client: Duplex, message: string, error?: unknown): void {
+    this.#log.warn(message, error)
+    this.#httpConnections.delete(client)
+    client.destroy()
+  }
+
+  #report(message: string, error: NodeJS.ErrnoException | null | undefined): void {
+    if (error && !DEPARTURES.includes(error.code ?? '')) {
+      this.#log.warn(message, error)
+    }
+  }
+
+  /** Node refuses to write some of what it has agreed to read, and throws when it is asked to. */
+  #guard(client: Duplex, pass: () => void): void {
+    try {
+      pass()
+    } catch (error) {
+      this.#drop(client, 'could not pass on a request or its answer', error)
+    }
+  }
+
+  /** Node emits pipelined requests all at once, but gives their responses the socket in turn. */
+  #enqueue(incoming: IncomingMessage, response: ServerResponse): void {
+    const client = incoming.socket
+    const unanswered = this.#httpConnections.get(client)
+    if (unanswered === undefined) {
+      return // The client has been dropped.
+    }
+    if (unanswered >= this.#limits.pipelinedMax) {
+      this.#drop(client, 'dropped a client that pipelined too many requests')
+      return
+    }
+
+    this.#httpConnections.delete(client)
+    this.#httpConnections.set(client, unanswered + 1)
+    response.on('finish', () => this.#finish(incoming, client))
+
+    const forward = () => this.#guard(client, () => this.#forward(incoming, response))
+    if (response.socket === null) {
+      response.once('socket', forward)
+    } else {
+      forward()
+    }
+  }
+
+  #finish(incoming: IncomingMessage, client: Duplex): void {
+    const unanswered = this.#httpConnections.get(client)
+    if (unanswered !== undefined) {
+      this.#httpConnections.set(client, unanswered - 1)
+    }
+
+    const dropIfUnfinished = () => {
+      if (!incoming.complete && !client.destroyed) {
+        this.#drop(client, 'dropped a client that did not finish the body of an answered request')
+      }
+    }
+    if (!incoming.complete) {
+      setTimeout(dropIfUnfinished, this.#limits.lingerMs).unref()
+    }
+  }
+
+  /** `hopHeaders` are the headers that describe our own connection to workerd. */
+  #requestFor(incoming: IncomingMessage, hopHeaders: OutgoingHttpHeaders): ClientRequest {
+    const headers = Object.entries(incoming.headers).filter(([name]) => !HOP_BY_HOP.test(name))
     const forwarded = request({
       host: '127.0.0.1',
       port: this.#workerdPort,
@@ -100,7 +206,11 @@ export class FrontServer {
       maxHeaderSize: SERVER_OPTIONS.maxHeaderSize,
       method: incoming.method,
       path: incoming.url,
-      headers: { ...incoming.headers, 'cf-connecting-ip': incoming.socket.remoteAddress ?? '' },
+      headers: {
+        ...Object.fromEntries(headers),
+        ...hopHeaders,
+        'cf-connecting-ip': incoming.socket.remoteAddress ?? '',
+      },
     })
 
     forwarded.setNoDelay()
@@ -108,21 +218,22 @@ export class FrontServer {
   }
 
   #forward(incoming: IncomingMessage, response: ServerResponse): void {
-    let forwarded: ClientRequest
-    try {
-      forwarded = this.#requestFor(incoming)
-    } catch {
-      // Node's client is stricter about paths and headers than its server.
-      response.writeHead(400).end()
-      return
-    }
-
-    forwarded.on('response', (answer) => {
-      response.writeHead(answer.statusCode ?? 502, endToEndHeaders(answer)).flushHeaders()
-      pipeline(answer, response, () => forwarded.destroy())
+    const client = incoming.socket
+    const isChunked = 'transfer-encoding' in incoming.headers
+    const forwarded = this.#requestFor(incoming, {
+      connection: 'keep-alive',
+      ...(isChunked && { 'transfer-encoding': 'chunked' }),
     })
-    forwarded.on('error', () => {
-      if (!response.headersSent) {
+
+    forwarded.on('response', (answer) =>
+      this.#guard(client, () => {
+        response.writeHead(answer.statusCode ?? 502, endToEndHeaders(answer)).flushHeaders()
+        this.#sendBody(answer, response, () => forwarded.destroy())
+      }),
+    )
+    forwarded.on('error', (error) => {
+      if (!response.headersSent && !client.destroyed) {
+        this.#log.warn('workerd did not answer a request', error)
         response.writeHead(502).end()
       }
     })
@@ -130,62 +241,75 @@ export class FrontServer {
     forwarded.on('close', () => incoming.unpipe(forwarded).resume())
     forwarded.on('upgrade', (_, server) => {
       server.destroy()
-      response.destroy()
+      this.#drop(client, 'workerd upgraded a request that did not ask for it')
     })
     response.on('close', () => forwarded.destroy())
 
-    incoming.pipe(forwarded)
+    // Either call writes the headers now, while an exception is still caught. The edge's deadline
+    // for a body must also run if no byte of it arrives.
     if (hasBody(incoming)) {
-      // The edge's deadline for the body must run even if no byte of it arrives.
       forwarded.flushHeaders()
+      incoming.pipe(forwarded)
+    } else {
+      forwarded.end()
     }
   }
 
+  #sendBody(answer: IncomingMessage, destination: Writable, onEnd: () => void): void {
+    pipeline(answer, destination, (error) => {
+      this.#report('an answer was cut short', error)
+      onEnd()
+    })
+  }
+
   #upgrade(incoming: IncomingMessage, client: Duplex, head: Buffer): void {
-    client.on('error', () => client.destroy())
-
     // With a body, workerd and we would disagree about where the first frame begins.
-    if (hasBody(incoming)) {
-      client.destroy()
+    if (hasBody(incoming) || this.#httpConnections.get(client) !== 0) {
+      this.#drop(client, 'dropped a WebSocket upgrade that was pipelined or had a body')
       return
     }
 
-    let forwarded: ClientRequest
-    try {
-      forwarded = this.#requestFor(incoming)
-    } catch {
-      client.destroy()
-      return
-    }
-
+    const forwarded = this.#requestFor(incoming, { connection: 'Upgrade' })
     const abandon = () => forwarded.destroy()
     client.on('close', abandon)
-    forwarded.on('error', () => client.destroy())
+    client.on('end', () => client.end(() => client.destroy()))
+    forwarded.on('error', (error) => {
+      if (!client.destroyed) {
+        this.#drop(client, 'workerd did not answer a request', error)
+      }
+    })
 
     // Nothing more is read from a refused client, which could otherwise forge a second request.
-    forwarded.on('response', (answer) => {
-      client.write(responseHead(answer, [...endToEndHeaders(answer), 'Connection', 'close']))
-      pipeline(answer, client, () => client.destroy())
-    })
+    forwarded.on('response', (answer) =>
+      this.#guard(client, () => {
+        client.write(responseHead(answer, [...endToEndHeaders(answer), 'Connection', 'close']))
+        this.#sendBody(answer, client, () => client.destroy())
+      }),
+    )
 
-    forwarded.on('upgrade', (answer, server, serverHead) => {
-      client.off('close', abandon)
-      client.write(Buffer.concat([responseHead(answer, answer.rawHeaders), serverHead]))
-      client.unshift(head)
-      this.#connect(client, server)
-    })
+    forwarded.on('upgrade', (answer, server, serverHead) =>
+      this.#guard(client, () => {
+        client.off('close', abandon)
+        client.write(Buffer.concat([responseHead(answer, answer.rawHeaders), serverHead]))
+        client.unshift(head)
+        this.#connect(client, server)
+      }),
+    )
     forwarded.end()
   }
 
   #connect(client: Duplex, server: Duplex): void {
+    this.#httpConnections.delete(client)
     this.#pool.forward(client, server)
-    client.on('end', () => client.end(() => client.destroy()))
     // Without a reader, we would not notice when workerd closes its side.
     client.on('close', () => server.unpipe(client).resume())
 
     server.pipe(client)
-    server.on('error', () => client.destroy())
-    server.on('close', () => setTimeout(() => client.destroy(), LINGER_MS).unref())
+    server.on('error', (error) => {
+      this.#report("a WebSocket's connection to workerd failed", error)
+      client.destroy()
+    })
+    server.on('close', () => setTimeout(() => client.destroy(), this.#limits.lingerMs).unref())
   }
 }
 

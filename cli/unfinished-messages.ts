@@ -2,9 +2,9 @@
 //
 // workerd buffers up to 32 MiB of an unfinished message for every socket, and has no setting
 // against that. So `serve` lets it see only whole messages, and keeps the unfinished ones in one
-// pool of a fixed size. When the pool is full, the socket that has held its bytes the longest is
-// dropped. To displace an honest message, an attacker must therefore upload the size of the whole
-// pool while that message is under way.
+// pool of a fixed size. When the pool is full, the socket with the largest product of bytes and
+// waiting time is dropped. By time alone, large messages could displace a slow user's small one. By
+// size alone, small ones that never end could keep out every larger one.
 
 import type { Duplex } from 'node:stream'
 
@@ -75,9 +75,14 @@ export class MessageScanner {
 }
 
 export class MessagePool {
-  /** What each client holds, in the order in which their oldest bytes arrived. */
-  readonly #holders = new Map<Duplex, number>()
+  /** What each client holds, and when the oldest of those bytes arrived. */
+  readonly #holders = new Map<Duplex, { bytes: number; readonly sinceMs: number }>()
+  readonly #onDrop: () => void
   #bytes = 0
+
+  constructor(onDrop: () => void) {
+    this.#onDrop = onDrop
+  }
 
   /** Forwards the whole messages that a client sends to the server. */
   forward(client: Duplex, server: Duplex): void {
@@ -131,20 +136,37 @@ export class MessagePool {
       return
     }
 
-    this.#holders.set(client, (this.#holders.get(client) ?? 0) + bytes)
+    const holding = this.#holders.get(client) ?? { bytes: 0, sinceMs: performance.now() }
+    holding.bytes += bytes
+    this.#holders.set(client, holding)
     this.#bytes += bytes
 
-    for (const oldest of this.#holders.keys()) {
-      if (this.#bytes <= POOL_BYTES) {
-        break
-      }
-      this.#release(oldest)
-      oldest.destroy()
+    while (this.#bytes > POOL_BYTES) {
+      const costliest = this.#costliestHolder() ?? client
+      this.#release(costliest)
+      costliest.destroy()
+      this.#onDrop()
     }
   }
 
+  #costliestHolder(): Duplex | undefined {
+    const nowMs = performance.now()
+    let costliest: Duplex | undefined
+    let highestCost = 0
+
+    for (const [client, { bytes, sinceMs }] of this.#holders) {
+      const cost = bytes * (nowMs - sinceMs + 1)
+      if (cost > highestCost) {
+        costliest = client
+        highestCost = cost
+      }
+    }
+
+    return costliest
+  }
+
   #release(client: Duplex): void {
-    this.#bytes -= this.#holders.get(client) ?? 0
+    this.#bytes -= this.#holders.get(client)?.bytes ?? 0
     this.#holders.delete(client)
   }
 }

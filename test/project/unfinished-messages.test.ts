@@ -2,7 +2,7 @@
 
 import { PassThrough } from 'node:stream'
 import { setImmediate as settle } from 'node:timers/promises'
-import { expect, it } from 'vitest'
+import { expect, it, onTestFinished, vi } from 'vitest'
 import { MessagePool, MessageScanner, POOL_BYTES } from '../../cli/unfinished-messages.ts'
 
 const hex = (text: string, zeros = 0) =>
@@ -38,7 +38,7 @@ function connect(pool: MessagePool) {
 }
 
 it('forwards a message only when it is complete', async () => {
-  const { client, server } = connect(new MessagePool())
+  const { client, server } = connect(new MessagePool(() => {}))
 
   client.write(Buffer.concat([SHORT, SHORT.subarray(0, 4)]))
   await settle()
@@ -53,7 +53,7 @@ it.each([
   ['are unfinished', `82ff0000000002000000${MASK}`],
   ['the server does not read', `82ff0000000001800000${MASK}`],
 ])('drops the oldest sockets when the pool is full of messages that %s', async (_, header) => {
-  const pool = new MessagePool()
+  const pool = new MessagePool(() => {})
   const idle = connect(pool)
   idle.client.write(SHORT)
   const message = hex(header, (3 / 8) * POOL_BYTES)
@@ -67,4 +67,31 @@ it.each([
 
   expect(attackers.map(({ client }) => client.destroyed)).toEqual([true, true, false, false])
   expect(idle.client.destroyed).toBe(false)
+})
+
+it.each([
+  ['a slow, small message from fast, large ones', 16_000, 3_000, 25 * 2 ** 20, 200],
+  ['a large message from small ones that are parked', 900_000, 1_000, 2 ** 19 - 1_024, 60_000],
+])('protects %s', (_, honestBytes, honestAgeMs, attackBytes, attackAgeMs) => {
+  let nowMs = 0
+  const clock = vi.spyOn(performance, 'now').mockImplementation(() => nowMs)
+  onTestFinished(() => clock.mockRestore())
+  const onDrop = vi.fn()
+  const pool = new MessagePool(onDrop)
+
+  const begin = (bytes: number, atMs: number) => {
+    const { client } = connect(pool)
+    nowMs = atMs
+    client.emit('data', hex(`82ff0000000010000000${MASK}`, bytes))
+    return client
+  }
+
+  const honest = begin(honestBytes, -honestAgeMs)
+  for (let bytes = honestBytes + attackBytes; bytes < POOL_BYTES - 2 ** 17; bytes += attackBytes) {
+    begin(attackBytes, -attackAgeMs)
+  }
+  begin(2 * attackBytes, 0)
+
+  expect(honest.destroyed).toBe(false)
+  expect(onDrop).toHaveBeenCalled()
 })
