@@ -47,7 +47,7 @@ import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
 
 /** A listener may throw to decline a request, but an uncaught error would end a server's process. */
-const reportDeclined = (error: unknown) => report(error, isServer())
+const reportDeclined = (error: unknown): typeof FAILED => report(error, isServer())
 
 interface SentRequest {
   /** The only endpoint whose reply is accepted. */
