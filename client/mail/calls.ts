@@ -250,13 +250,13 @@ export class Calls {
         const user = await users.find(userId)
         return { to: user.id as PeerId, userId, formerIds: user.previousIds as PeerId[] }
       } catch (error) {
-        // During an outage the message can wait, so we do not take a room's word for a new key.
-        if (isTemporary(error) && users.pins.table.get(userId) === undefined) {
-          return undefined
+        const recipient = this.#findInRooms(userId)
+        if (isTemporary(error)) {
+          // The user's own devices would never see what we sent to a tab without their identity.
+          return recipient && (await this.#isEphemeral(recipient.to)) ? undefined : recipient
         }
 
-        const recipient = this.#findInRooms(userId)
-        if (recipient === undefined && !isTemporary(error)) {
+        if (recipient === undefined) {
           throw error
         }
         return recipient
@@ -266,6 +266,14 @@ export class Calls {
     return within(`looking up the user '${userId}'`, { signal, closed: host.signal }, () =>
       withDeadline(lookUp(), waitMs, () => undefined),
     )
+  }
+
+  async #isEphemeral(peer: PeerId): Promise<boolean> {
+    const { port, links } = this.#context
+    await links.greet(peer)
+
+    const endpoint = port.endpointOf(peer)
+    return endpoint === undefined || links.isEphemeral(endpoint)
   }
 
   /** If the directory fails, a room may still know the user, under the key that we remember. */
