@@ -136,6 +136,9 @@ async function publish(project: Project, target: Target, options: DeployOptions)
         env: process.env,
       })
     : undefined
+  if (turn?.notice !== undefined) {
+    say(turn.notice)
+  }
 
   const secrets = {
     // The edge could generate this one, but each new isolate would then have to fetch it.

@@ -99,7 +99,7 @@ export function fetchHealth(base: URL | string) {
   return fetch(new URL('health', base), { signal: AbortSignal.timeout(TIMEOUT_MS) })
     .then(
       (response) =>
-        response.json() as Promise<{ readonly status?: string; readonly reason?: string }>,
+        response.json() as Promise<Partial<Record<'status' | 'reason' | 'warning', string>>>,
     )
     .catch(() => undefined)
 }
@@ -112,6 +112,9 @@ async function checkQuota(base: URL): Promise<void> {
       "The edge's disk is full.",
       'Free some space on its server. It needs no restart.',
     )
+  if (health?.warning !== undefined) {
+    say('Budget', `is reduced: ${health.warning}`)
+  }
 }
 
 export async function fetchBootstrap(base: URL) {
@@ -208,7 +211,7 @@ export async function meet(
 export async function checkTurn({
   iceServers = [],
   error,
-}: TurnAnswer): Promise<{ works?: boolean; text: string }> {
+}: TurnAnswer): Promise<{ works?: boolean; isRefused?: boolean; text: string }> {
   if (error !== undefined) return { works: false, text: `has no credentials: ${error.message}` }
   const servers = iceServers.flatMap(({ urls, ...credentials }) =>
     [urls].flat().map((url) => ({ url, credentials })),
@@ -221,7 +224,7 @@ export async function checkTurn({
   if (server === undefined || address === undefined)
     return { text: 'issues credentials, but there is no server to test them with over UDP' }
   const result = await tryTurn(address, server.credentials)
-  return { works: result === 'works', text: TURN_STATES[result] }
+  return { works: result === 'works', isRefused: result === 'refused', text: TURN_STATES[result] }
 }
 
 const TURN_STATES = {

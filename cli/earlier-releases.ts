@@ -1,22 +1,22 @@
-// Keeps the scripts of recent releases in the site, because a tab that was opened before a deploy
-// still loads code on demand. Their names contain a hash, so they cannot clash with newer ones.
+// Keeps the hashed files of recent releases in the site, because a tab that was opened before a
+// deploy still loads code, fonts and images on demand. Their names cannot clash with newer ones.
 
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { DAY_MS } from '../protocol/core/base/units.ts'
 import { filesOf, hashedFolders } from './site.ts'
 
-/** How long a release's scripts stay published after the next release has replaced it. */
+/** How long a release's files stay published after the next release has replaced it. */
 export const RELEASE_KEPT_MS = 14 * DAY_MS
 /** Cloudflare limits the number of files in a Worker. */
 export const RELEASES_MAX = 20
 
 /**
- * Adds the scripts of earlier releases to the prepared `site`. `archive` has one folder for each
+ * Adds the files of earlier releases to the prepared `site`. `archive` has one folder for each
  * release, named after its time. Call `record` once the site has been published.
  */
 export function addEarlierReleases(site: string, archive: string, nowMs = Date.now()) {
-  const ownScripts = hashedScriptsOf(site)
+  const ownFiles = hashedFilesOf(site)
 
   const times = releaseTimes(archive)
   const kept = times
@@ -32,28 +32,26 @@ export function addEarlierReleases(site: string, archive: string, nowMs = Date.n
         rmSync(join(archive, String(time)), { recursive: true })
       }
 
-      // Publishing the same scripts again must not push older releases out.
+      // Publishing the same files again must not push older releases out.
       const last = kept.at(-1)
-      if (last !== undefined && filesOf(join(archive, String(last))).join() === ownScripts.join()) {
+      if (last !== undefined && filesOf(join(archive, String(last))).join() === ownFiles.join()) {
         return
       }
 
       const folder = join(archive, String(nowMs))
       mkdirSync(folder, { recursive: true })
-      for (const file of ownScripts) {
+      for (const file of ownFiles) {
         cpSync(join(site, file), join(folder, file))
       }
     },
   }
 }
 
-function hashedScriptsOf(site: string): string[] {
+function hashedFilesOf(site: string): string[] {
   const files = filesOf(site)
   const folders = hashedFolders(files)
 
-  return files
-    .filter((file) => /\.(m?js|css|wasm)$/.test(file))
-    .filter((file) => folders.some((folder) => file.startsWith(folder)))
+  return files.filter((file) => folders.some((folder) => file.startsWith(folder)))
 }
 
 function releaseTimes(archive: string): number[] {

@@ -44,6 +44,7 @@ import { FrontServer } from './front-server.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { type Project, readPackageJson } from './project.ts'
 import { onParentExit, testedVersion, toolFolder } from './tools.ts'
+import { OPEN_TURN_RISK } from './turn-setup.ts'
 import {
   builtSettings,
   importFrom,
@@ -193,6 +194,9 @@ function printWarnings(config: { readonly vars: Vars }): void {
     say(
       'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
     )
+    if (config.vars.TURN_KEY_ID) {
+      say(`While it is open, ${OPEN_TURN_RISK}.`)
+    }
   }
 }
 

@@ -16,6 +16,9 @@ const HOW_TO_GET_A_KEY =
   'environment variable TURN_KEY_ID and its token in TURN_KEY_API_TOKEN. Or set CLOUDFLARE_API_TOKEN to a\n' +
   'token that may edit both Workers and Realtime (formerly Calls).'
 
+const CHECK_THE_KEY =
+  "Check the key under Realtime in Cloudflare's dashboard, and delete it if you do not need it."
+
 export const OPEN_TURN_RISK = `anyone can get TURN credentials from it, and relay traffic at your expense (${CLOUDFLARE_TURN_CENTS} cents per GB)`
 
 export interface TurnSetup {
@@ -46,13 +49,19 @@ interface KeyCreation {
   readonly errors?: readonly { readonly message: string }[]
 }
 
+interface TurnResult {
+  /** The secrets that the deploy must add. */
+  readonly secrets: Record<string, string>
+  /** What to tell the user before the upload, which may fail. */
+  readonly notice?: string | undefined
+  readonly report: string
+}
+
 /**
- * Resolves to the secrets that the deploy must add, and to a report for the user. The key's id is
- * stored as a secret too, so that later deploys keep it without a change to wrangler.toml.
+ * The key's id is stored as a secret too, so that later deploys keep it without a change to
+ * wrangler.toml.
  */
-export async function setUpTurn(
-  setup: TurnSetup,
-): Promise<{ readonly secrets: Record<string, string>; readonly report: string }> {
+export async function setUpTurn(setup: TurnSetup): Promise<TurnResult> {
   const { vars, secrets, env } = setup
   const production = { ...vars, ...Object.fromEntries(secrets.map((name) => [name, true])) }
   refuseUnsuitableEdge(setup, production)
@@ -69,8 +78,19 @@ export async function setUpTurn(
   }
 
   const key = supplied ?? (await createKey(setup))
-  const { text } = await checkTurn(await requestCredentials(key, vars))
+  const { text, isRefused } = await checkTurn(await requestCredentials(key, vars))
+  // A server that does not answer is only reported, because this network may block UDP.
+  if (isRefused) {
+    throw new CommandError(
+      `Cloudflare's server refuses the credentials of the TURN key ${key.id}, so nothing was deployed.`,
+      CHECK_THE_KEY,
+    )
+  }
+
+  // We cannot delete the key after a failure, because the Worker may have stored it by then.
+  const created = `Created the TURN key ${key.id}. If this deploy fails and the next one creates another key,\ndelete this one under Realtime in Cloudflare's dashboard.\n`
   return {
+    notice: supplied === undefined ? created : undefined,
     secrets: { TURN_KEY_ID: key.id, TURN_KEY_API_TOKEN: key.token },
     report: `Cloudflare issues credentials for the TURN key ${key.id}.\nFrom this machine, TURN ${text}.`,
   }
@@ -151,7 +171,7 @@ async function requestCredentials(key: TurnKey, vars: TurnSetup['vars']): Promis
   if (!ok || !Array.isArray(body?.iceServers)) {
     throw new CommandError(
       `Cloudflare issued no credentials for the TURN key ${key.id} (status ${status}), so nothing was deployed.`,
-      "Check the key under Realtime in Cloudflare's dashboard, and delete it if you do not need it.",
+      CHECK_THE_KEY,
     )
   }
   return { iceServers: body.iceServers }

@@ -8,7 +8,7 @@ import { Store } from '../ui/store.ts'
  * budget or plan limit is exhausted.
  */
 export type Health =
-  | { readonly kind: 'up'; readonly roundTripMs: number }
+  | { readonly kind: 'up'; readonly roundTripMs: number; readonly warning?: string | undefined }
   | { readonly kind: 'quota'; readonly reason: string }
   | { readonly kind: 'checking' | 'degraded' | 'down' }
 
@@ -64,9 +64,9 @@ async function readHealth(): Promise<Health> {
     if (limit !== undefined) {
       return { kind: 'quota', reason: limit }
     }
-    const { status, reason } = JSON.parse(body) as { status?: unknown; reason?: unknown }
+    const { status, reason, warning } = JSON.parse(body) as Partial<Record<string, string>>
     if (status === 'ok') {
-      return { kind: 'up', roundTripMs: performance.now() - startedAtMs }
+      return { kind: 'up', roundTripMs: performance.now() - startedAtMs, warning }
     }
     if (status === 'quota') {
       return { kind: status, reason: String(reason) }

@@ -91,11 +91,12 @@ function presentPage(name: PageName): void {
 
 function QuotaNotice() {
   const health = useStore(edgeHealth)
+  const warning = health.kind === 'up' && health.warning && `Warning: ${health.warning}`
+  const notice = health.kind === 'quota' ? `The edge is out of quota: ${health.reason}` : warning
 
   return (
-    <p id="quota-notice" role="status" hidden={health.kind !== 'quota'}>
-      {health.kind === 'quota' &&
-        `The edge is out of quota: ${health.reason}. See "Budgets" in docs/operations.md.`}
+    <p id="quota-notice" role="status" hidden={!notice}>
+      {notice && `${notice}. See "Budgets" in docs/operations.md.`}
     </p>
   )
 }

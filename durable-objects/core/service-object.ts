@@ -78,7 +78,12 @@ class StoredBudget implements BudgetService {
   status(): BudgetStatus {
     const exhausted = this.#ledger.exhausted(Date.now())
     if (Date.now() - this.#savedAtMs >= this.#writeCheckMs) this.#save()
-    return { exhausted, today: this.#ledger.state.total, storedBytes: this.#ledger.storedBytes }
+    return {
+      exhausted,
+      payerShare: this.#ledger.payerShare(Date.now()),
+      today: this.#ledger.state.total,
+      storedBytes: this.#ledger.storedBytes,
+    }
   }
 
   #save(): void {

@@ -7,7 +7,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { addEarlierReleases, RELEASE_KEPT_MS, RELEASES_MAX } from '../../cli/earlier-releases.ts'
 
 /** Returns a function that deploys a numbered release, and lists the releases in its site. */
-function deployer() {
+function deployer(extension = 'js') {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-releases-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))
   const site = join(folder, 'site')
@@ -15,7 +15,7 @@ function deployer() {
   return (release: number, nowMs: number, { fails = false } = {}) => {
     rmSync(site, { recursive: true, force: true })
     mkdirSync(join(site, 'assets'), { recursive: true })
-    writeFileSync(join(site, 'assets', `${release}-B4x_9Qz1.js`), '')
+    writeFileSync(join(site, 'assets', `${release}-B4x_9Qz1.${extension}`), '')
 
     const { record } = addEarlierReleases(site, join(folder, 'releases'), nowMs)
     if (!fails) {
@@ -48,4 +48,11 @@ it('limits the number of releases, but does not count a repeated one', () => {
   for (let release = 3; release < 2 * RELEASES_MAX; release++) {
     expect(deploy(release, nowMs++)).toHaveLength(Math.min(release, RELEASES_MAX + 1))
   }
+})
+
+it('keeps the fonts and images that an earlier style sheet refers to', () => {
+  const deploy = deployer('woff2')
+  deploy(1, 1)
+
+  expect(deploy(2, 2)).toEqual([1, 2])
 })

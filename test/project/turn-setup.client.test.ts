@@ -29,10 +29,20 @@ it('creates a key, and allocates an address with its credentials', needs('coturn
   const credential = createHmac('sha1', TURN_SECRET).update(username).digest('base64')
   api.turnServer = { urls: [server.url], username, credential }
 
-  const { secrets, report } = await setUpTurn(await closedEdge(api))
+  const { secrets, report, notice } = await setUpTurn(await closedEdge(api))
 
   expect(secrets).toEqual(KEY_SECRETS)
   expect(report).toContain('TURN works')
+  expect(notice).toContain(TURN_KEY.uid)
+})
+
+it('stops the deploy if the server refuses the credentials', needs('coturn'), async () => {
+  using api = new CloudflareApi()
+  const server = await TurnServer.start()
+  onTestFinished(() => server.stop())
+  api.turnServer = { urls: [server.url], username: 'a', credential: 'wrong' }
+
+  await expect(setUpTurn(await closedEdge(api))).rejects.toThrow(TURN_KEY.uid)
 })
 
 it('also finds the token in the field that the API reference names', async () => {

@@ -99,13 +99,20 @@ export async function checkBody(c: EdgeContext, route: Route): Promise<Response 
   return problem === undefined ? undefined : refuse(c, 400, 'malformed', problem)
 }
 
-/** Returns the whole body, or a refusal if it is too large or too slow. */
+/** Returns the whole body, or a refusal if it is too large, too slow or incomplete. */
 export async function readBody(
   c: EdgeContext,
   bytesMax = REQUEST_BYTES_MAX,
 ): Promise<Uint8Array | Response> {
   const expectedBytes = Number(c.req.header('Content-Length') ?? bytesMax)
-  const body = await awaitBody(c, readStream(bodyOf(c.req.raw), bytesMax), expectedBytes)
+  const arriving = readStream(bodyOf(c.req.raw), bytesMax).catch(
+    (cause) => new Error(String(cause)),
+  )
+
+  const body = await awaitBody(c, arriving, expectedBytes)
+  if (body instanceof Error) {
+    return refuse(c, 400, 'malformed', `the body did not arrive completely (${body.message})`)
+  }
   return body ?? refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
 }
 

@@ -147,3 +147,19 @@ it("recognises our quota errors and Cloudflare's, even when they are wrapped in 
   expect(quotaProblemOf(quotaError('used up'))).toBe('used up')
   expect(quotaProblemOf(new Error('Network connection lost.'))).toBeUndefined()
 })
+
+it('reports how far the budgets of payers have shrunk', () => {
+  const ledger = new Ledger(1)
+  drain(ledger, 0, WRITE, 0)
+  expect(ledger.payerShare(0)).toBe(1)
+
+  for (let payer = 1; payer < 12; payer++) {
+    drain(ledger, payer, WRITE, 0)
+  }
+  expect(ledger.exhausted(0)).toBeUndefined()
+  expect(ledger.payerShare(0)).toBeLessThan(0.5)
+  expect(ledger.payerShare(DAY_MS)).toBe(1)
+
+  ledger.restored(STORED_BYTES_MAX, DAY_MS)
+  expect(ledger.payerShare(DAY_MS)).toBeLessThan(0.02)
+})

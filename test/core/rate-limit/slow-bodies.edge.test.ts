@@ -1,8 +1,11 @@
 // Tests requests whose bodies arrive slowly or never, and what /health says about shedding.
 
+import { createExecutionContext } from 'cloudflare:test'
+import { env } from 'cloudflare:workers'
 import { afterEach, expect, it, onTestFinished, vi } from 'vitest'
 import { IN_FLIGHT_MAX } from '../../../protocol/core/edge/rate-limit/load-shedder.ts'
 import { shedder } from '../../../workers/core/middleware/load-shedding.ts'
+import worker from '../../../workers/index.ts'
 import { ask, enters, newAddress } from '../admission/gate-requests.edge.ts'
 import { deployedWith } from '../signaling-room/rooms.edge.ts'
 
@@ -64,6 +67,15 @@ it('lets others join while one address leaves its requests unfinished', () =>
     // A prompt request from the attacker's own address still reaches its handler.
     expect((await beginRequest(attacker).finish()).status).toBe(400)
   }))
+
+it('does not take a body that breaks off for a failure of its own', async () => {
+  const body = new ReadableStream({ pull: (stream) => stream.error(new Error('connection lost')) })
+  const request = new Request('https://edge.example/v1/passes', { method: 'POST', body })
+
+  const response = await worker.fetch(request, env as never, createExecutionContext())
+
+  expect(response.status).toBe(400)
+})
 
 it('answers /health with 503 while it refuses requests for lack of capacity', async () => {
   const entered = limitSlots(0)

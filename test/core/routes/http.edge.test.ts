@@ -1,7 +1,8 @@
 // Tests the edge's HTTP routes and their common error format.
 
-import { describe, expect, it } from 'vitest'
+import { describe, expect, it, vi } from 'vitest'
 import { VERSION } from '../../../protocol/core/base/version.ts'
+import { Ledger } from '../../../protocol/core/edge/budget/machine.ts'
 import { WIRE_VERSION } from '../../../protocol/core/wire/frame-registry.ts'
 import { withCore } from '../../../workers/core/index.ts'
 import * as features from '../../../workers/features.ts'
@@ -28,6 +29,14 @@ describe('GET /health', () => {
       version: VERSION,
       uptimeMs: expect.any(Number),
     })
+  })
+
+  it("warns while the payers' budgets are reduced", async () => {
+    const share = vi.spyOn(Ledger.prototype, 'payerShare').mockReturnValue(0.25)
+    const { body } = await administered(() => ask('/health', { headers: ADMIN }))
+    share.mockRestore()
+
+    expect(body).toMatchObject({ status: 'ok', warning: expect.stringContaining('25%') })
   })
 
   it('probes one Durable Object of each class if the caller is an administrator', async () => {

@@ -49,6 +49,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
       shedding: s.optional(
         s.described('Why requests were refused in the last ten seconds', s.text()),
       ),
+      warning: s.optional(s.described("Present while the users' budgets are reduced", s.text())),
       version: s.text(),
       uptimeMs: s.described('The uptime of this isolate', s.ms),
       objects: s.optional(
@@ -106,7 +107,8 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
     // the promise settles.
     if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS)
       cached = { atMs: Date.now(), check: checkBudget(c) }
-    return answer(await cached.check)
+    const budget = await cached.check
+    return answer(budget, { warning: budgetWarning(budget.value) })
   }
   const refused = await refuseUnlessAdmin(c)
   if (refused !== undefined) return refused
@@ -118,6 +120,7 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
   const [budget, checks] = await Promise.all([checkBudget(c), Promise.all(probes)])
   const { today, storedBytes } = budget.value ?? {}
   return answer(checks.find(([, { status }]) => status !== 'ok')?.[1] ?? budget, {
+    warning: budgetWarning(budget.value),
     objects: Object.fromEntries(
       checks.map(([name, { status, reason, latencyMs }]) => [
         name,
@@ -126,6 +129,15 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
     ),
     budget: today && { rowsToday: today.rows, bytesToday: today.bytes, storedBytes },
   })
+}
+
+function budgetWarning(budget: BudgetStatus | undefined): string | undefined {
+  if (budget === undefined || budget.payerShare >= 1) {
+    return undefined
+  }
+
+  const percent = Math.floor(100 * budget.payerShare)
+  return `each address or user gets only ${percent}% of its daily storage budget, because the edge's own budget or storage is running out`
 }
 
 async function checkBudget(c: EdgeContext): Promise<Check<BudgetStatus>> {

@@ -34,6 +34,8 @@ export type Payer = number | undefined
 export interface BudgetStatus {
   /** Describes the budget that has run out, if any. */
   readonly exhausted: string | undefined
+  /** The fraction of its usual budget that a payer gets at the moment. */
+  readonly payerShare: number
   /** The total granted to the whole deployment today. */
   readonly today: Amount
   readonly storedBytes: number

@@ -245,12 +245,29 @@ export class Ledger {
     return [...this.state.expiring.values()].reduce((sum, bytes) => sum + bytes, 0)
   }
 
+  /** Returns the fraction of its usual rows or bytes that a payer gets, whichever is smaller. */
+  payerShare(nowMs: number): number {
+    this.#turnTo(nowMs)
+    const { rows, bytes } = this.state.total
+    const share = this.#storageShare()
+
+    return Math.min(
+      this.#payerFraction(rows / (DEPLOYMENT_BUDGET.rows * this.#scale)),
+      share * this.#payerFraction(bytes / (DEPLOYMENT_BUDGET.bytes * this.#scale * share)),
+    )
+  }
+
+  /** Returns the fraction of the daily byte budgets that the remaining storage allows. */
+  #storageShare(): number {
+    const earlierBytes = this.storedBytes - this.state.total.bytes
+    const roomBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - earlierBytes / this.#scale
+    const todayBytes = Math.max(0, roomBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
+    return Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
+  }
+
   #exhausted(payer: number | undefined, more: Amount): string | undefined {
     const { total } = this.state
-    const roomBytes =
-      STORED_BYTES_MAX - STORED_RESERVE_BYTES - (this.storedBytes - total.bytes) / this.#scale
-    const todayBytes = Math.max(0, roomBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
-    const share = Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
+    const share = this.#storageShare()
     const scaled = ({ rows, bytes }: Amount) => ({
       rows: rows * this.#scale,
       bytes: bytes * this.#scale * share,
@@ -284,7 +301,7 @@ export class Ledger {
 
   /** Returns how much of its budget a payer gets when this much of the deployment's is used. */
   #payerFraction(usedFraction: number): number {
-    const left = Math.min(1, (1 - usedFraction) / (1 - SHRINK_FROM))
+    const left = Math.min(1, Math.max(0, 1 - usedFraction) / (1 - SHRINK_FROM))
     return Math.max(left ** 2, LIGHT_USE / Math.max(1, this.#scale))
   }
 
