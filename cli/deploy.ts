@@ -15,7 +15,8 @@ import {
 } from './dev-vars.ts'
 import { addEarlierReleases } from './earlier-releases.ts'
 import type { Project } from './project.ts'
-import { OPEN_TURN_RISK, setUpTurn } from './turn-setup.ts'
+import { OPEN_TURN_RISK } from './turn-risk.ts'
+import { setUpTurn } from './turn-setup.ts'
 import { addDashboardToOwnWorker, readConfig, type Settings, writeWorker } from './worker-config.ts'
 
 /**

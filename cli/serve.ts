@@ -44,7 +44,7 @@ import { FrontServer } from './front-server.ts'
 import { BUILT_EDGE } from './local-edge.ts'
 import { type Project, readPackageJson } from './project.ts'
 import { onParentExit, testedVersion, toolFolder } from './tools.ts'
-import { OPEN_TURN_RISK } from './turn-setup.ts'
+import { OPEN_TURN_RISK } from './turn-risk.ts'
 import {
   builtSettings,
   importFrom,

@@ -2,10 +2,10 @@
 // Worker starts to use it.
 
 import { TURN_API_BASE, turnCredentialsUrl } from '../protocol/core/edge/turn/cloudflare.ts'
-import { CLOUDFLARE_TURN_CENTS } from '../protocol/core/webrtc/paths/limits.ts'
 import { CommandError } from './command-error.ts'
 import { closingSetting } from './dev-vars.ts'
 import { checkTurn, type TurnAnswer } from './doctor.ts'
+import { OPEN_TURN_RISK } from './turn-risk.ts'
 
 const ACCOUNT_API_BASE = 'https://api.cloudflare.com/client/v4'
 const TIMEOUT_MS = 15_000
@@ -18,8 +18,6 @@ const HOW_TO_GET_A_KEY =
 
 const CHECK_THE_KEY =
   "Check the key under Realtime in Cloudflare's dashboard, and delete it if you do not need it."
-
-export const OPEN_TURN_RISK = `anyone can get TURN credentials from it, and relay traffic at your expense (${CLOUDFLARE_TURN_CENTS} cents per GB)`
 
 export interface TurnSetup {
   readonly workerName: string
