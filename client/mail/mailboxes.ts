@@ -5,7 +5,11 @@
 // A socket reconnects by itself until the edge refuses it. The application has no handle with which
 // to open a mailbox again, so this class then keeps trying with new sockets, at a slower pace.
 
-import { type DeviceCredentials, deviceSubprotocol } from '../../protocol/core/access/device-key.ts'
+import {
+  type DeviceCredentials,
+  deviceHeaders,
+  deviceSubprotocol,
+} from '../../protocol/core/access/device-key.ts'
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import * as t from '../../protocol/core/base/codec.ts'
@@ -276,6 +280,7 @@ export class Mailboxes {
         ...mailSubprotocols(client.connecting(), pass),
         deviceSubprotocol(this.#device),
       ],
+      leaseHeaders: deviceHeaders(this.#device),
       received: (bytes) => client.receive(bytes),
       passWanted: () => client.requestPass(),
       lost: () => markLost(mailbox, socket.cause),

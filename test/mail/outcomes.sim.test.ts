@@ -230,6 +230,19 @@ it('delivers over a direct link while the edge is down, and to the other device 
   expect(phone.received).toEqual([1, 2])
 })
 
+it("keeps a user's mailbox connected while its lease is renewed", async () => {
+  const team = await startTeam()
+  const ada = await new Correspondent(team.device('ada')).open()
+  const states: boolean[] = []
+  await ada.tab.run((waypost) => {
+    waypost.on('status', ({ online }) => void states.push(online))
+  })
+
+  await team.advance(HOUR)
+
+  expect(states).not.toContain(false)
+})
+
 it("goes by the edge's clock when the sender's is wrong", async () => {
   const { team, ada, bob } = await start()
   const phone = await new Correspondent(team.device('bob', 'phone')).open()

@@ -50,6 +50,8 @@ export interface EdgeSocketOptions {
   readonly path: string
   /** The room or topic that the socket joins, if any. The token is requested for this name. */
   readonly room?: string | undefined
+  /** The route's own credentials, which each renewal of the socket's lease must present again. */
+  readonly leaseHeaders?: Record<string, string> | undefined
   /** True if the route has no join frame, and so cannot issue a first pass during the upgrade. */
   readonly needsPass?: boolean
   /** The first attempt, if the page's first script has begun it. */

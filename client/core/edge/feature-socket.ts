@@ -35,6 +35,8 @@ export interface FeatureSocketOptions {
    * a room.
    */
   subprotocols?(pass: string): string[]
+  /** If the subprotocols carry credentials of the feature, the same ones as headers. */
+  readonly leaseHeaders?: Record<string, string>
   /**
    * Receives each binary message. Call `accepted` here as soon as a frame shows that the edge has
    * accepted the socket.
@@ -90,6 +92,7 @@ export class FeatureSocket {
       edge,
       path,
       room: room ?? scope,
+      leaseHeaders: options.leaseHeaders,
       needsPass: !room,
       dispatch,
     })
