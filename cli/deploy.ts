@@ -15,7 +15,8 @@ import {
 } from './dev-vars.ts'
 import { addEarlierReleases } from './earlier-releases.ts'
 import type { Project } from './project.ts'
-import { OPEN_TURN_RISK, setUpTurn } from './turn-setup.ts'
+import { OPEN_TURN_RISK } from './turn-risk.ts'
+import { setUpTurn } from './turn-setup.ts'
 import { addDashboardToOwnWorker, readConfig, type Settings, writeWorker } from './worker-config.ts'
 
 /**
@@ -136,6 +137,9 @@ async function publish(project: Project, target: Target, options: DeployOptions)
         env: process.env,
       })
     : undefined
+  if (turn?.notice !== undefined) {
+    say(turn.notice)
+  }
 
   const secrets = {
     // The edge could generate this one, but each new isolate would then have to fetch it.
