@@ -46,7 +46,7 @@ import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
 
-/** A listener may throw to decline a request, but an uncaught error would end a server's process. */
+/** A listener may throw to decline a request, but an uncaught error would end Node. */
 const reportDeclined = (error: unknown): typeof FAILED => report(error, isServer())
 
 interface SentRequest {

@@ -18,7 +18,7 @@ beforeAll(async () => {
 afterAll(() => edge?.stop())
 
 /**
- * Counts the inputs of all machines. It withholds `gone`, which otherwise comes late only by chance,
+ * Counts the inputs of all machines. It withholds `gone`, which comes late only by chance,
  * and breaks a loop that no timeout could interrupt.
  */
 function watchDiscovery() {
