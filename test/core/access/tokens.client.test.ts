@@ -148,8 +148,8 @@ it('a token() that throws not-allowed is called only once, even if the client ha
 
 it('join() reports a cryptographic failure on this device instead of blaming the edge', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
-  const failure = new DOMException('Non-empty context is not supported', 'NotSupportedError')
-  vi.spyOn(clientOf(waypost).parts.identity.key, 'sign').mockRejectedValue(failure)
+  const failure = new DOMException('Ed25519 is not supported', 'NotSupportedError')
+  vi.spyOn(clientOf(waypost).parts.identity.key, 'signCompact').mockRejectedValue(failure)
   await expect(waypost.join(newRoom())).rejects.toMatchObject({
     code: 'unsupported',
     cause: failure,
