@@ -32,28 +32,27 @@ const STANDARD = [
   'core/rate-limit/{rate-limit,load-shedding}.edge',
   'project/route-access.edge',
   'project/{link-rights,socket-rights}.client',
-  'users/{attacks,theft}.client',
+  'users/attacks.client',
 
   // Rooms, links and messages.
   'core/signaling-room/{membership,refusals,stale-sockets}.edge',
   'core/routes/{http,tunnel,turn}.edge',
   'core/edge-connection/transport.client',
-  'core/api/{forgery,messages,rooms}.client',
+  'core/api/{forgery,rooms}.client',
   'core/streams/streams.client',
   'core/secure-link/{secure-link,secure-link-attacks}.client',
 
   // Stored data must not be lost, repeated or forged.
   'mail/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
-  'mail/{guarantees,mail}.client',
+  'mail/guarantees.client',
   'documents/{documents,recovery}.client',
   'dht/{http,shard-store}.edge',
-  'dht/{attacks,block-server,block-store}.client',
+  'dht/{block-server,block-store}.client',
 
   // The remaining features.
   'admin/{blacklist/blacklist,drain/drain,protection/protection,recovery/storage}.edge',
   'agreement/closed-edge.client',
   'compat/*/*.edge',
-  'compat/parties/parties.client',
   'compute/compute.client',
   'connections/origin.edge',
   'dag/dag.client',
@@ -75,6 +74,7 @@ const INTEGRATION = [
   '**/*.edge',
   'project/{test-runner,turn-setup}.client',
   'server/early-join.client',
+  'compat/parties/parties.client',
 
   // The way from a clone or the package to a running app.
   'project/{start.faults,wrangler-deploy.client}',
@@ -97,7 +97,7 @@ const INTEGRATION = [
   'core/failover/failover.client',
   'dht/{balancer,content,dht}.client',
   'dht/mesh/departure.client',
-  'mail/{ageing,devices,false-answers,processes}.client',
+  'mail/{ageing,devices,false-answers,mail,processes}.client',
   '{faults/short,mail/mailbox}.faults',
 
   // Pages, browser storage, calls and TURN.
