@@ -5,7 +5,7 @@
 // default features from the main entry point, and each optional feature from a separate entry
 // point. The build therefore splits those lists by the folder that each line exports from.
 
-import { readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { type BuildOptions, build, type Plugin } from 'esbuild'
 import { unstable_readConfig } from 'wrangler'
@@ -105,8 +105,13 @@ export async function buildEdge(): Promise<void> {
   const files = new Map<string, Uint8Array>()
   const add = (name: string, text: string) => files.set(name, new TextEncoder().encode(text))
   for (const { path, text } of outputFiles) add(relative(folder, path), withPrivateYjs(text))
-  const backend = await bundleBackend()
-  add(BACKEND_MODULE, backend.text)
+
+  // The feature `server` can be deleted like any other.
+  const backend = existsSync(join(root, BACKEND_CLIENT)) ? await bundleBackend() : undefined
+  if (backend !== undefined) {
+    add(BACKEND_MODULE, backend.text)
+  }
+
   add('test-edge.cjs', await singleFile('entry:worker', 'cjs'))
   add('test-platform.mjs', await singleFile('workers/testing/platform.ts', 'esm'))
   const addJson = (name: string, value: object) => add(name, `${JSON.stringify(value, null, 2)}\n`)
@@ -125,7 +130,7 @@ export async function buildEdge(): Promise<void> {
   add('index.d.ts', declarations(classesOf('default')))
   add('objects.d.ts', objectDeclarations(classesOf('default')))
   for (const name of OPTIONAL) add(`feature-${name}.d.ts`, objectDeclarations(classesOf(name)))
-  const sources = [...Object.keys(metafile.inputs), ...backend.sources]
+  const sources = [...Object.keys(metafile.inputs), ...(backend?.sources ?? [])]
   add('LICENSES.txt', licensesOf([...sources, ...(await dashboardSources())]))
   replaceFolder(folder, files)
 
