@@ -7,6 +7,7 @@ import type { NatType } from '../protocol/core/webrtc/paths/nat.ts'
 import { edgeUrl, isLocal, quotaFailure, readJson, tokenFor } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
 import { type Credentials, tryTurn } from './turn.ts'
+import { OPEN_TURN_RISK } from './turn-risk.ts'
 
 /**
  * A client's signatures include a timestamp, and the edge refuses them if that differs from its own
@@ -50,6 +51,9 @@ export async function doctor(url: string, venue: Venue = {}): Promise<void> {
   } else {
     say('Message', `arrived in ${meeting.messageMs} ms, from one client here to another`)
     say('TURN', turn.text)
+    if (bootstrap.access === 'open' && usesCloudflareTurn(meeting.turn)) {
+      say('Cost', `is a risk. While the edge is open, ${OPEN_TURN_RISK}`)
+    }
   }
   say('NAT', await natState(bootstrap.iceServers))
   const verdict = meeting
@@ -57,6 +61,11 @@ export async function doctor(url: string, venue: Venue = {}): Promise<void> {
     : `The edge is reachable from here, but messages and TURN were not tested.\n${NEEDS_TOKEN}, and run this again.`
   const next = isLocal(base) ? '' : `\nOn another device, open ${new URL('#doctor', base)}`
   process.stdout.write(`\n${verdict}${next}\n`)
+}
+
+function usesCloudflareTurn({ iceServers = [] }: TurnAnswer): boolean {
+  const urls = iceServers.flatMap(({ urls }) => urls)
+  return urls.some((url) => /^turns?:turn\.cloudflare\.com\b/.test(url))
 }
 
 /** An application's edge is at /edge, so we look there too if the URL names only an origin. */

@@ -19,6 +19,7 @@ import {
 import { type AddressInfo, Socket } from 'node:net'
 import { type Duplex, pipeline, type Writable } from 'node:stream'
 import { CommandError } from './command-error.ts'
+import { HttpConnections } from './http-connections.ts'
 import { ThrottledLog } from './throttled-log.ts'
 import { MessagePool } from './unfinished-messages.ts'
 
@@ -28,8 +29,8 @@ const SERVER_OPTIONS = {
   requestTimeout: 0,
   // This outlasts Caddy's two minutes, so that it never reuses a connection that we are closing.
   keepAliveTimeout: 125_000,
-  // A join carries its pass, its token and its first frame in a header.
-  maxHeaderSize: 128 * 1_024,
+  // A join needs up to 16 KiB for its pass, its token and its first frame. The rest is for cookies.
+  maxHeaderSize: 32 * 1_024,
   shouldUpgradeCallback: ({ headers }: IncomingMessage) =>
     headers.upgrade?.toLowerCase() === 'websocket',
 }
@@ -38,10 +39,14 @@ const LIMITS = {
   connectionsMax: 65_536,
   /** Connections that are not WebSockets. The edge cannot limit these, as it does not see them. */
   httpConnectionsMax: 4_096,
+  /** A request with this many headers is refused. */
+  headersTooMany: 200,
   /** Unanswered requests on one connection. Browsers and proxies send only one at a time. */
   pipelinedMax: 8,
   /** How long a client may take to read its last bytes, or to finish a body that was refused. */
   lingerMs: 5_000,
+  /** How long an answer may wait for the client to read more of it. */
+  unreadMs: 60_000,
 }
 
 export type FrontServerLimits = Readonly<typeof LIMITS>
@@ -71,21 +76,23 @@ export class FrontServer {
   readonly #server = createServer(SERVER_OPTIONS)
   readonly #limits: FrontServerLimits
   readonly #log = new ThrottledLog()
-  readonly #pool = new MessagePool(() =>
-    this.#log.warn('dropped a WebSocket, because unfinished messages have filled their memory'),
+  readonly #pool = new MessagePool((reason) =>
+    this.#log.warn(`dropped a WebSocket, because ${reason}`),
   )
   readonly #connections = new Set<Duplex>()
-  /** How many unanswered requests each HTTP connection has, in the order of their last request. */
-  readonly #httpConnections = new Map<Duplex, number>()
+  readonly #httpConnections: HttpConnections
 
-  constructor(workerdPort: number, limits: Partial<FrontServerLimits> = {}) {
+  constructor(workerdPort: number, proxies: string, limits: Partial<FrontServerLimits> = {}) {
     this.#workerdPort = workerdPort
     this.#limits = { ...LIMITS, ...limits }
+    this.#httpConnections = new HttpConnections(proxies)
 
+    this.#server.maxHeadersCount = this.#limits.headersTooMany
     this.#server.maxConnections = this.#limits.connectionsMax
     this.#server.on('drop', () => this.#log.warn('refused a connection, because too many are open'))
     this.#server.on('connection', (client) => this.#accept(client))
     this.#server.on('request', (incoming, response) => this.#enqueue(incoming, response))
+    this.#server.on('checkExpectation', (incoming, response) => this.#enqueue(incoming, response))
     this.#server.on('upgrade', (incoming, client, head) =>
       this.#guard(client, () => this.#upgrade(incoming, client, head)),
     )
@@ -125,12 +132,12 @@ export class FrontServer {
       this.#httpConnections.delete(client)
     })
     this.#connections.add(client)
-    this.#httpConnections.set(client, 0)
+    this.#httpConnections.add(client)
 
     // If we refused the new connection instead, idle ones could lock everybody out.
     if (this.#httpConnections.size > this.#limits.httpConnectionsMax) {
-      const [oldest = client] = this.#httpConnections.keys()
-      this.#drop(oldest, 'closed the oldest HTTP connection, because too many are open')
+      const oldest = this.#httpConnections.oldestOfLargestGroup() ?? client
+      this.#drop(oldest, 'closed an HTTP connection, because too many are open')
     }
   }
 
@@ -158,7 +165,7 @@ export class FrontServer {
   /** Node emits pipelined requests all at once, but gives their responses the socket in turn. */
   #enqueue(incoming: IncomingMessage, response: ServerResponse): void {
     const client = incoming.socket
-    const unanswered = this.#httpConnections.get(client)
+    const unanswered = this.#httpConnections.unanswered(client)
     if (unanswered === undefined) {
       return // The client has been dropped.
     }
@@ -167,8 +174,7 @@ export class FrontServer {
       return
     }
 
-    this.#httpConnections.delete(client)
-    this.#httpConnections.set(client, unanswered + 1)
+    this.#httpConnections.beginRequest(incoming)
     response.on('finish', () => this.#finish(incoming, client))
 
     const forward = () => this.#guard(client, () => this.#forward(incoming, response))
@@ -180,10 +186,7 @@ export class FrontServer {
   }
 
   #finish(incoming: IncomingMessage, client: Duplex): void {
-    const unanswered = this.#httpConnections.get(client)
-    if (unanswered !== undefined) {
-      this.#httpConnections.set(client, unanswered - 1)
-    }
+    this.#httpConnections.endRequest(client)
 
     const dropIfUnfinished = () => {
       if (!incoming.complete && !client.destroyed) {
@@ -197,6 +200,12 @@ export class FrontServer {
 
   /** `hopHeaders` are the headers that describe our own connection to workerd. */
   #requestFor(incoming: IncomingMessage, hopHeaders: OutgoingHttpHeaders): ClientRequest {
+    // Some versions of Node silently omit further headers, such as a proxy's X-Forwarded-For.
+    // Without a limit, tiny headers would take many times their size in memory.
+    if (incoming.rawHeaders.length / 2 >= this.#limits.headersTooMany) {
+      throw new RangeError('the request has too many headers')
+    }
+
     const headers = Object.entries(incoming.headers).filter(([name]) => !HOP_BY_HOP.test(name))
     const forwarded = request({
       host: '127.0.0.1',
@@ -256,7 +265,22 @@ export class FrontServer {
   }
 
   #sendBody(answer: IncomingMessage, destination: Writable, onEnd: () => void): void {
+    const dropUnread = () => {
+      this.#log.warn('dropped a client that did not read its answer')
+      destination.destroy()
+    }
+
+    let unreadTimer: NodeJS.Timeout | undefined
+    destination.on('drain', () => clearTimeout(unreadTimer))
+    answer.on('pause', () => {
+      clearTimeout(unreadTimer)
+      if (destination.writableNeedDrain) {
+        unreadTimer = setTimeout(dropUnread, this.#limits.unreadMs)
+      }
+    })
+
     pipeline(answer, destination, (error) => {
+      clearTimeout(unreadTimer)
       this.#report('an answer was cut short', error)
       onEnd()
     })
@@ -264,11 +288,12 @@ export class FrontServer {
 
   #upgrade(incoming: IncomingMessage, client: Duplex, head: Buffer): void {
     // With a body, workerd and we would disagree about where the first frame begins.
-    if (hasBody(incoming) || this.#httpConnections.get(client) !== 0) {
+    if (hasBody(incoming) || this.#httpConnections.unanswered(client) !== 0) {
       this.#drop(client, 'dropped a WebSocket upgrade that was pipelined or had a body')
       return
     }
 
+    this.#httpConnections.beginRequest(incoming)
     const forwarded = this.#requestFor(incoming, { connection: 'Upgrade' })
     const abandon = () => forwarded.destroy()
     client.on('close', abandon)

@@ -143,7 +143,7 @@ export async function serve(project: Project, folder: string | undefined, option
   })
   // The file contains the secrets, and workerd reads it only once.
   const inner = await workerd.listening.finally(() => rmSync(configFile))
-  const front = new FrontServer(inner.port)
+  const front = new FrontServer(inner.port, proxy)
   void workerd.ended.then(() => front.close())
   const port = await front.listen(listen).catch(async (error) => {
     await workerd.stop()

@@ -12,6 +12,8 @@ import type { Duplex } from 'node:stream'
 export const POOL_BYTES = 64 * 2 ** 20
 /** Each chunk is charged this much extra, so that sending single bytes gains nothing. */
 const CHUNK_OVERHEAD_BYTES = 512
+/** Enough for the largest message in fragments of 2 KiB. */
+const FRAMES_MAX = 16_384
 
 // The frame format is in RFC 6455, section 5.2.
 const FINAL = 0x80
@@ -24,17 +26,26 @@ const LENGTH_IN_8_BYTES = 127
 
 /** Finds the ends of messages in the bytes that a client sends. */
 export class MessageScanner {
-  #header: number[] = []
+  /** Our position in a frame's header, and where its length field and the header itself end. */
+  #headerAt = 0
+  #lengthEnd = 0
+  #headerEnd = 0
   #payloadLeft = 0
   /** True from the first fragment of a message until the header of its last one. */
   #expectsFragment = false
+  #frames = 0
+
+  /** How many frames the unfinished message has so far. */
+  get frames(): number {
+    return this.#frames
+  }
 
   /** Returns how many leading bytes of the chunk complete a message, which may be none. */
   scan(chunk: Buffer): number {
     let end = 0
 
     for (let at = 0; at < chunk.length; ) {
-      if (this.#payloadLeft > 0) {
+      if (this.#headerAt === 0 && this.#payloadLeft > 0) {
         const skipped = Math.min(this.#payloadLeft, chunk.length - at)
         this.#payloadLeft -= skipped
         at += skipped
@@ -42,45 +53,57 @@ export class MessageScanner {
         this.#readHeader(chunk.readUInt8(at++))
       }
 
-      if (this.#header.length === 0 && this.#payloadLeft === 0 && !this.#expectsFragment) {
+      if (this.#headerAt === 0 && this.#payloadLeft === 0 && !this.#expectsFragment) {
         end = at
+        this.#frames = 0
       }
     }
 
     return end
   }
 
+  /** A stranger can send nothing but headers, so this must not allocate. */
   #readHeader(byte: number): void {
-    this.#header.push(byte)
-    const [first = 0, second] = this.#header
-    if (second === undefined) {
+    const at = this.#headerAt++
+
+    if (at === 0) {
+      this.#frames++
+      // A control frame may come between two fragments, and does not end their message.
+      if ((byte & CONTROL) === 0) {
+        this.#expectsFragment = (byte & FINAL) === 0
+      }
       return
     }
 
-    const shortLength = second & LENGTH_BITS
-    const lengthBytes = { [LENGTH_IN_2_BYTES]: 2, [LENGTH_IN_8_BYTES]: 8 }[shortLength] ?? 0
-    if (this.#header.length < 2 + lengthBytes + (second & MASKED ? MASK_BYTES : 0)) {
-      return
+    if (at === 1) {
+      const lengthBytes = extraLengthBytes(byte & LENGTH_BITS)
+      this.#payloadLeft = lengthBytes === 0 ? byte & LENGTH_BITS : 0
+      this.#lengthEnd = 2 + lengthBytes
+      this.#headerEnd = this.#lengthEnd + (byte & MASKED ? MASK_BYTES : 0)
+    } else if (at < this.#lengthEnd) {
+      this.#payloadLeft = 256 * this.#payloadLeft + byte
     }
 
-    const longLength = this.#header.slice(2, 2 + lengthBytes).reduce((sum, b) => 256 * sum + b, 0)
-    this.#payloadLeft = lengthBytes === 0 ? shortLength : longLength
-    this.#header = []
-
-    // A control frame may come between two fragments, and does not end their message.
-    if ((first & CONTROL) === 0) {
-      this.#expectsFragment = (first & FINAL) === 0
+    if (this.#headerAt === this.#headerEnd) {
+      this.#headerAt = 0
     }
   }
+}
+
+function extraLengthBytes(shortLength: number): number {
+  if (shortLength === LENGTH_IN_8_BYTES) {
+    return 8
+  }
+  return shortLength === LENGTH_IN_2_BYTES ? 2 : 0
 }
 
 export class MessagePool {
   /** What each client holds, and when the oldest of those bytes arrived. */
   readonly #holders = new Map<Duplex, { bytes: number; readonly sinceMs: number }>()
-  readonly #onDrop: () => void
+  readonly #onDrop: (reason: string) => void
   #bytes = 0
 
-  constructor(onDrop: () => void) {
+  constructor(onDrop: (reason: string) => void) {
     this.#onDrop = onDrop
   }
 
@@ -96,6 +119,11 @@ export class MessagePool {
 
     client.on('data', (chunk: Buffer) => {
       const end = scanner.scan(chunk)
+      if (scanner.frames > FRAMES_MAX) {
+        client.destroy()
+        this.#onDrop('its message has too many frames')
+        return
+      }
       if (end === 0) {
         keep(chunk)
         return
@@ -145,7 +173,7 @@ export class MessagePool {
       const costliest = this.#costliestHolder() ?? client
       this.#release(costliest)
       costliest.destroy()
-      this.#onDrop()
+      this.#onDrop('unfinished messages have filled their memory')
     }
   }
 

@@ -26,7 +26,7 @@ beforeEach(() => {
   return () => warn.mockRestore()
 })
 
-async function start(limits: Partial<FrontServerLimits> = {}) {
+async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
   const upstream: Socket[] = []
   const workerd = createServer((socket) => {
     upstream.push(socket)
@@ -35,7 +35,7 @@ async function start(limits: Partial<FrontServerLimits> = {}) {
   })
   await once(workerd.listen(0, '127.0.0.1'), 'listening')
 
-  const front = new FrontServer((workerd.address() as AddressInfo).port, limits)
+  const front = new FrontServer((workerd.address() as AddressInfo).port, proxies, limits)
   const port = await front.listen('127.0.0.1:0')
   onTestFinished(() => {
     front.close()
@@ -59,7 +59,15 @@ async function start(limits: Partial<FrontServerLimits> = {}) {
     return client
   }
 
-  return { upstream, send, exchange }
+  /** Sends a request that stays unanswered, and waits until it has been forwarded. */
+  async function hold(...headers: string[]) {
+    const forwarded = upstream.length
+    const { socket } = send(head('GET /held', ...headers))
+    await until(() => upstream.length > forwarded)
+    return socket
+  }
+
+  return { upstream, send, exchange, hold }
 }
 
 const until = (isDone: () => boolean) =>
@@ -69,6 +77,7 @@ it.each([
   'Trailer: x',
   'TE: trailers',
   'Expect: 100-continue',
+  'Expect: x',
   'Keep-Alive: x',
   'Proxy-Connection: x',
   'Set-Cookie: a\r\nSet-Cookie: b',
@@ -80,6 +89,20 @@ it.each([
   await exchange(head('GET /', header), '200 OK')
   await exchange(`${head('POST /', header, 'Content-Length: 1')}x`, '200 OK')
   await exchange(head('GET /socket', header, ...UPGRADE), '101')
+})
+
+// Some versions of Node would silently leave out the last header, which names the client.
+it.each([
+  ['200 headers', Array(198).fill('A: x')],
+  ['200 headers in an upgrade', [...UPGRADE, ...Array(196).fill('A: x')]],
+  ['1,100 headers', Array(1_098).fill('A: x')],
+  ['33 kB of headers', [`A: ${'x'.repeat(33_000)}`]],
+])('does not forward a request with %s', async (_, padding) => {
+  const { upstream, send } = await start()
+  const { socket } = send(head('GET /', ...padding, 'X-Forwarded-For: 203.0.113.7'))
+
+  await until(() => socket.closed || upstream.length > 0)
+  expect(upstream.length).toBe(0)
 })
 
 it('survives odd answers, and logs each kind of failure only once', async () => {
@@ -139,6 +162,45 @@ it('makes room by closing the HTTP connection with the oldest request', async ()
 
   await until(() => idle.socket.closed)
   expect([webSocket.socket.closed, active.socket.closed]).toEqual([false, false])
+})
+
+it('closes empty connections rather than requests and upgrades in progress', async () => {
+  const { send, hold } = await start({ httpConnectionsMax: 5 })
+  const busy = [await hold(), await hold(...UPGRADE)]
+
+  const empty = Array.from({ length: 10 }, () => send('').socket)
+
+  await until(() => [...busy, ...empty].filter(({ closed }) => closed).length === 7)
+  expect(busy.map(({ closed }) => closed)).toEqual([false, false])
+})
+
+it.each([
+  ['the address with the most', '127.0.0.1', ['192.0.2.1, 192.0.2.2', '192.0.2.2'], 1],
+  ['the IPv6 range with the most', '127.0.0.1', ['2001:db8::1', '2001:db8:0:1::2'], 1],
+  ['a stranger who forges addresses', '', ['192.0.2.2', '192.0.2.2'], 0],
+])('closes the oldest request of %s', async (_, proxies, addresses, expected) => {
+  const { send, hold } = await start({ httpConnectionsMax: 3 }, proxies)
+  const busy: Socket[] = []
+  for (const address of ['192.0.2.1', ...addresses]) {
+    busy.push(await hold(`X-Forwarded-For: ${address}`))
+  }
+
+  send('')
+
+  await until(() => busy.some(({ closed }) => closed))
+  expect(busy.findIndex(({ closed }) => closed)).toBe(expected)
+})
+
+it('drops a client that does not read its answer', async () => {
+  const { upstream, hold } = await start({ unreadMs: 10 })
+  const socket = await hold()
+  socket.pause()
+
+  upstream[0]?.write(`HTTP/1.1 200 OK\r\n\r\n${'x'.repeat(2 ** 25)}`)
+
+  await until(() => upstream.every(({ closed }) => closed))
+  expect(log).toEqual([expect.stringContaining('did not read')])
+  socket.destroy()
 })
 
 it('releases both connections if a client leaves before its upgrade is answered', async () => {

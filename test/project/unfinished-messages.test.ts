@@ -49,6 +49,17 @@ it('forwards a message only when it is complete', async () => {
   expect(server.read()).toEqual(SHORT)
 })
 
+it('drops a client whose message has too many frames, but not one with many messages', async () => {
+  const pool = new MessagePool(() => {})
+  const [honest, attacker] = [connect(pool), connect(pool)]
+
+  honest.client.write(hex(`8280${MASK}`.repeat(20_000)))
+  attacker.client.write(hex(`0280${MASK}${`0080${MASK}`.repeat(20_000)}`))
+  await settle()
+
+  expect([honest.client.destroyed, attacker.client.destroyed]).toEqual([false, true])
+})
+
 it.each([
   ['are unfinished', `82ff0000000002000000${MASK}`],
   ['the server does not read', `82ff0000000001800000${MASK}`],

@@ -44,7 +44,7 @@ function parseRange(text: string): Range | undefined {
     : { freeBits, prefix: address >> freeBits }
 }
 
-function parseAddress(text: string): bigint | undefined {
+export function parseAddress(text: string): bigint | undefined {
   const dotted = /^(?:::ffff:)?((?:(?:0|[1-9]\d{0,2})\.){3}(?:0|[1-9]\d{0,2}))$/i.exec(text)?.[1]
   if (dotted === undefined) return parseIpv6(text)
   const bytes = dotted.split('.').map(BigInt)

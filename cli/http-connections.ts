@@ -1,0 +1,105 @@
+// Tracks the front server's HTTP connections, to choose one to close when there are too many.
+//
+// Idle connections form one group, and the busy ones of each address form another. The largest
+// group loses its oldest connection, so that a flood of either kind displaces only itself.
+
+import type { IncomingMessage } from 'node:http'
+import type { Duplex } from 'node:stream'
+import {
+  type AddressList,
+  isAddressAllowed,
+  parseAddress,
+  parseAddressList,
+} from '../protocol/core/edge/settings/address-list.ts'
+
+/** One subscriber may have a whole /48 of IPv6 addresses. */
+const IPV6_SUBSCRIBER_BITS = 80n
+
+type Group = bigint | 'idle' | 'unknown'
+
+export class HttpConnections {
+  readonly #proxies: AddressList
+  readonly #states = new Map<Duplex, { readonly group: Group; readonly unanswered: number }>()
+  readonly #groups = new Map<Group, Set<Duplex>>()
+
+  /** `proxies` lists the addresses and ranges of the trusted proxies, separated by commas. */
+  constructor(proxies: string) {
+    const parsed = parseAddressList(proxies)
+    this.#proxies = parsed?.kind === 'only' ? parsed : { kind: 'only', ranges: [] }
+  }
+
+  get size(): number {
+    return this.#states.size
+  }
+
+  /** Returns undefined if the connection has been deleted. */
+  unanswered(client: Duplex): number | undefined {
+    return this.#states.get(client)?.unanswered
+  }
+
+  add(client: Duplex): void {
+    this.#place(client, 'idle', 0)
+  }
+
+  beginRequest(incoming: IncomingMessage): void {
+    const client = incoming.socket
+    this.#place(client, this.#groupOf(incoming), (this.unanswered(client) ?? 0) + 1)
+  }
+
+  endRequest(client: Duplex): void {
+    const state = this.#states.get(client)
+    if (state !== undefined) {
+      this.#place(client, state.unanswered > 1 ? state.group : 'idle', state.unanswered - 1)
+    }
+  }
+
+  delete(client: Duplex): void {
+    const state = this.#states.get(client)
+    if (state === undefined) {
+      return
+    }
+
+    const members = this.#groups.get(state.group)
+    this.#states.delete(client)
+    members?.delete(client)
+    if (members?.size === 0) {
+      this.#groups.delete(state.group)
+    }
+  }
+
+  oldestOfLargestGroup(): Duplex | undefined {
+    let largest = new Set<Duplex>()
+    for (const members of this.#groups.values()) {
+      if (members.size > largest.size) {
+        largest = members
+      }
+    }
+
+    const [oldest] = largest
+    return oldest
+  }
+
+  #place(client: Duplex, group: Group, unanswered: number): void {
+    this.delete(client)
+    this.#states.set(client, { group, unanswered })
+    this.#groups.set(group, (this.#groups.get(group) ?? new Set<Duplex>()).add(client))
+  }
+
+  /** Reads X-Forwarded-For from the right, for the same reason as workers/self-hosted.ts. */
+  #groupOf({ headers, socket }: IncomingMessage): Group {
+    const forwarded = headers['x-forwarded-for']?.toString().split(',') ?? []
+    let text = socket.remoteAddress
+    while (forwarded.length > 0 && isAddressAllowed(this.#proxies, text)) {
+      text = forwarded.pop()?.trim()
+    }
+
+    const address = parseAddress(text ?? '')
+    if (address === undefined) {
+      return 'unknown'
+    }
+
+    const range = address >> IPV6_SUBSCRIBER_BITS
+    const isIpv4 = range === 0n
+    return isIpv4 ? address : range
+  }
+}
