@@ -277,6 +277,8 @@ describe('without TURN', () => {
       TURN_KEY_ID: 'key',
       TURN_KEY_API_TOKEN: 'token',
       TURN_API_BASE,
+      // By default, links do not use a TURN service that costs money.
+      PATH_CENTS_MAX: '5',
     })
     expect(await alice.sends('meanwhile', { to: bob })).toBe('relay')
     await expect
