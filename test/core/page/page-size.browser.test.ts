@@ -15,9 +15,9 @@ import { TOKEN_SECRET } from '../../support/tokens.ts'
  * further growth.
  */
 const ENTRY_BYTES_MAX = 12_200 // 600 bytes of this are the chat and its polyfill from Vite.
-const FIRST_BYTES_MAX = 84_600
+const FIRST_BYTES_MAX = 84_500
 const FALLBACK_BYTES_MAX = 20_000
-const TOTAL_BYTES_MAX = 106_700
+const TOTAL_BYTES_MAX = 106_300
 
 const LAZY_SCRIPTS = /\/assets\/(?!(index|connect|clock|core|handles|rolldown-runtime)-)/
 
@@ -146,7 +146,7 @@ it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` 
   const [page] = await chat.openPair(browser, edge.url, async (page) => {
     await page.addInitScript(hidePostQuantum)
     // The first message waits for none of the scripts that load during the join.
-    await page.route(/\/assets\/(direct|requests|reports)-/, () => {})
+    await page.route(/\/assets\/(direct|requests|reports|link-measurements|read-stream)-/, () => {})
     await page.route(/\/assets\/cryptography-/, (route) => route.abort(), { times: 3 })
   })
   const { files, gzippedBytes } = chat.scriptsOf(page)
