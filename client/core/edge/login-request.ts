@@ -41,7 +41,8 @@ export function sendRequest(
   const send = async () => (typeof auth === 'string' ? fetch(auth, init) : auth(init))
   const response = send()
 
-  // An answer that has arrived in time counts, however late it is read. `answerTo` reports failures.
+  // An answer that has arrived in time counts, however late it is read. `answerTo` reports
+  // failures.
   const stopTimeout = () => {
     timeout.onabort = null
   }
