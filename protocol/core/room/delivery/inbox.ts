@@ -108,6 +108,14 @@ interface Slot<Message> {
   readonly message: Message | undefined
   /** The number of bytes that count against `WAITING_BYTES_MAX`. */
   readonly cost: number
+  readonly arrivedAtMs: number
+}
+
+/** A message to us alone that waits for the room-wide message with the number `after`. */
+interface Addressed<Message> {
+  readonly after: number
+  readonly message: Message
+  readonly arrivedAtMs: number
 }
 
 /** The messages of one sender and priority. */
@@ -127,7 +135,7 @@ class Stream<Message> {
   linkThrough = 0
   /** How many gaps the log had had when it last gave us a frame of this stream. */
   logGaps = 0
-  readonly addressed = new Queue<{ readonly after: number; readonly message: Message }>()
+  readonly addressed = new Queue<Addressed<Message>>()
   readonly slots = new Map<number, Slot<Message>>()
   /** The total cost of the slots. */
   waitingBytes = 0
@@ -299,7 +307,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     } else {
       this.#sender(sender).alias = position.alias
       stream.linkThrough = Math.max(stream.linkThrough, previous)
-      stream.addressed.push({ after: previous, message })
+      stream.addressed.push({ after: previous, message, arrivedAtMs: this.#nowMs })
     }
 
     this.#drain(stream)
@@ -340,7 +348,8 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   /** If a message has arrived both ways, the copy from the link is the one that is kept. */
-  #add(stream: Stream<Message>, slot: Slot<Message>): void {
+  #add(stream: Stream<Message>, arrival: Omit<Slot<Message>, 'arrivedAtMs'>): void {
+    const slot = { ...arrival, arrivedAtMs: this.#nowMs }
     const known = stream.slots.get(slot.number)
     if (known === undefined) {
       this.#waitingBytes += slot.cost
@@ -457,9 +466,22 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   }
 
   #expire(): void {
-    for (const [stream, sinceMs] of [...this.#stuck]) {
-      if (sinceMs + this.#patienceMs(stream, sinceMs) <= this.#nowMs) {
-        this.#stopWaiting(stream)
+    // A stream that stops at another gap is added to the map anew, so the loop returns to it.
+    for (const [stream, sinceMs] of this.#stuck) {
+      if (sinceMs + this.#patienceMs(stream, sinceMs) > this.#nowMs) {
+        continue
+      }
+
+      this.#stopWaiting(stream)
+
+      // The messages behind the next gap have been waiting too. If the clock started again for
+      // each gap, a long outage would hold up the sender's new messages for minutes.
+      const arrivedAtMs = Math.min(
+        stream.head?.arrivedAtMs ?? NEVER,
+        stream.addressed.at(0)?.arrivedAtMs ?? NEVER,
+      )
+      if (arrivedAtMs < NEVER) {
+        this.#stuck.set(stream, Math.max(sinceMs, arrivedAtMs))
       }
     }
   }

@@ -289,6 +289,37 @@ describe('a small room', () => {
     expect(room.after(60_000).bob.received).toEqual(['two', 'three'])
   })
 
+  it('waits only once for many messages that were lost while their sender was away', () => {
+    const room = smallRoom().send('before').settle().ada({ kind: 'online', isOnline: false })
+    for (let sent = 0; sent < 24; sent++) {
+      room.send('lost')
+    }
+
+    // The newcomer keeps the content out of the log, so each frame only says that it is lost.
+    room.failLink('bob', 'absent').add('eve').ada({ kind: 'online', isOnline: true })
+    room.append().readLog().send('after', { to: 'bob' }).passLink()
+
+    expect(room.after(3_000).bob.received).toEqual(['before', 'missed', 'after'])
+    expectReleased(room.bob.inbox, ROOM_INBOX)
+  })
+
+  it('waits only once for the gaps between messages to one member', () => {
+    const room = smallRoom().send('before').settle().ada({ kind: 'online', isOnline: false })
+    for (const text of ['one', 'two', 'three']) {
+      room.send('lost').failLink('bob', 'failed').send(text, { to: 'bob' }).passLink()
+    }
+
+    expect(room.after(60_000).bob.received).toEqual(['before', 'missed', 'one', 'two', 'three'])
+  })
+
+  it('still waits for a copy if the news of its loss is more recent than an earlier gap', () => {
+    const room = smallRoom().send('before').settle()
+    room.send('lost').failLink('bob', 'failed').send('slow').add('eve').failLink('m1', 'failed')
+    room.reconnect().append().readLog('bob', 1).after(2_000).readLog().after(1_000)
+
+    expect(room.passLink().bob.received).toEqual(['before', 'missed', 'slow'])
+  })
+
   it('still owes a message to a member that timed out and returned while the sender was away', () => {
     const room = smallRoom().ada({ kind: 'online', isOnline: false }).send('one').after(5_000)
     room.ada({ kind: 'removed', member: 'bob', hasTimedOut: true })
