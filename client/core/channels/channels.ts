@@ -41,13 +41,15 @@ import type { OpenHandle } from '../base/handles.ts'
 import { type LoadOptions, loadCode } from '../base/lazy-code.ts'
 import { cancellations, FAILED, isThenable, Listeners, report } from '../base/listeners.ts'
 import { checkChoice, checkOptions } from '../base/options.ts'
-import { isServer } from '../base/platform.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
 
 /** A listener may throw to decline a request, but an uncaught error would end Node. */
-const reportDeclined = (error: unknown): typeof FAILED => report(error, isServer())
+function reportDeclined(error: unknown): typeof FAILED {
+  const isOutsidePage = typeof document === 'undefined'
+  return report(error, isOutsidePage)
+}
 
 interface SentRequest {
   /** The only endpoint whose reply is accepted. */
