@@ -70,6 +70,7 @@ export async function inTurns<Name extends string, Result>(
       results[name].push(await measure(name))
     }
   }
+
   return results
 }
 
@@ -87,6 +88,7 @@ export async function together<Name extends string, Result>(
     progress.show(`run ${round + 1} of ${rounds}`)
     await Promise.all(names.map(async (name) => results[name].push(await measure(name))))
   }
+
   return results
 }
 
@@ -146,6 +148,7 @@ export async function within<Result>(
     () => late.reject(new Error(`${what} took more than ${limitMs / 1_000} s`)),
     limitMs,
   )
+
   return Promise.race([work, late.promise]).finally(() => clearTimeout(timer))
 }
 
@@ -155,11 +158,15 @@ export function median(values: readonly number[]): number {
 
 /** Returns a quantile, interpolating between neighbouring values. */
 export function quantile(values: readonly number[], share: number): number {
-  if (values.length === 0) return Number.NaN
+  if (values.length === 0) {
+    return Number.NaN
+  }
+
   const sorted = values.toSorted((a, b) => a - b)
   const at = share * (sorted.length - 1)
   const low = sorted[Math.floor(at)] as number
   const high = sorted[Math.ceil(at)] as number
+
   return low + (high - low) * (at - Math.floor(at))
 }
 
@@ -180,8 +187,11 @@ export async function mapConcurrently<Item, Result>(
   const waiting = items.values()
   const results: Result[] = []
   const next = async () => {
-    for (const item of waiting) results.push(await work(item))
+    for (const item of waiting) {
+      results.push(await work(item))
+    }
   }
+
   await Promise.all(Array.from({ length: concurrency }, next))
   return results
 }

@@ -38,7 +38,10 @@ class Audience {
   constructor(server: Server, members: readonly Member[]) {
     this.#server = server
     this.#members = members
-    for (const member of members) member.onFrame = (frame) => this.#onFrameReceived(frame)
+
+    for (const member of members) {
+      member.onFrame = (frame) => this.#onFrameReceived(frame)
+    }
   }
 
   /** Sends single broadcasts, far enough apart that the room is idle in between. */
@@ -54,11 +57,16 @@ class Audience {
 
   async load({ roundMs }: Effort): Promise<number> {
     this.#again = true
-    for (let sender = 0; sender < SENDERS; sender++) this.#broadcast(sender)
+
+    for (let sender = 0; sender < SENDERS; sender++) {
+      this.#broadcast(sender)
+    }
+
     await sleep(WARM_UP_MS)
     const cost = await this.#measured(() => sleep(roundMs))
     this.#again = false
     await sleep(SETTLE_MS)
+
     return cost
   }
 
@@ -67,6 +75,7 @@ class Audience {
     this.#received = 0
     const before = cpuSeconds(this.#server.pid)
     await work()
+
     return ((cpuSeconds(this.#server.pid) - before) / this.#received) * 1e6
   }
 
@@ -80,7 +89,9 @@ class Audience {
   #onFrameReceived(frame: Uint8Array): void {
     this.#received++
     const sender = new DataView(frame.buffer, frame.byteOffset).getUint32(5)
-    if (--this.#missing[sender]! === 0 && this.#again) this.#broadcast(sender)
+    if (--this.#missing[sender]! === 0 && this.#again) {
+      this.#broadcast(sender)
+    }
   }
 }
 
@@ -92,7 +103,11 @@ function broadcast(name: string, order: typeof inTurns, round: 'idle' | 'load'):
         const gather = async (side: Side) =>
           new Audience(servers[side], (await crowd(servers[side], 1, ROOM_SIZE))[0]!)
         const audiences = { ours: await gather('ours'), bare: await gather('bare') }
-        for (const side of SIDES) await audiences[side].load(QUICK)
+
+        for (const side of SIDES) {
+          await audiences[side].load(QUICK)
+        }
+
         const samples = await order(SIDES, effort.rounds, (side) => audiences[side][round](effort))
         return [row(name, 'CPU-s/1M deliveries', samples)]
       }),

@@ -55,9 +55,11 @@ export function removeNativeAlgorithms(): void {
       if (isImport && String(args[0]).startsWith('raw-')) {
         return Promise.reject(new TypeError(`unknown format ${args[0]}`))
       }
+
       if (isMissing(isImport ? args[2] : args[0])) {
         return Promise.reject(new DOMException('unknown algorithm', 'NotSupportedError'))
       }
+
       return Reflect.apply(original, this, args)
     }
   }
@@ -66,5 +68,6 @@ export function removeNativeAlgorithms(): void {
   for (const name of [...methods, 'getPublicKey']) {
     Reflect.deleteProperty(prototype, name)
   }
+
   Reflect.deleteProperty(SubtleCrypto, 'supports')
 }

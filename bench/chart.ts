@@ -77,6 +77,7 @@ function drawBar(bar: Bar, top: number, xOf: Scale): string[] {
   if (high > low) {
     elements.push(`<path d="M${low} ${y + BAR_HEIGHT / 2 - 3}v6m0 -3H${high}m0 -3v6"/>`)
   }
+
   return elements
 }
 
@@ -84,6 +85,7 @@ function noteOn(bars: readonly Bar[]): string | undefined {
   if (bars.length === 0) {
     return 'No results have been published yet.'
   }
+
   return bars.some(({ isSimplified }) => isSimplified) ? '* In a simplified setup' : undefined
 }
 
@@ -98,6 +100,7 @@ export function drawChart(description: string, bars: readonly Bar[]): string {
     `<text x="${xOf(1) + 8}" y="28">more →</text>`,
     ...bars.flatMap((bar, index) => drawBar(bar, HEADER_HEIGHT + index * ROW_HEIGHT, xOf)),
   ]
+
   if (note !== undefined) {
     elements.push(`<text class="faint" x="${MARGIN}" y="${bottom + MARGIN}">${note}</text>`)
   }

@@ -73,6 +73,7 @@ async function confirmNoAnswerWithoutUdp(hosts: Hosts<Library>): Promise<string[
   const libraries = ['PeerJS', 'Trystero'] as const
   await using stack = new AsyncDisposableStack()
   const answers: Promise<Library>[] = []
+
   for (const library of libraries) {
     const visit = stack.use(await hosts.visit({ library, isUdpBlocked: true }))
     answers.push(visit.timeOf('answered').then(() => library))
@@ -84,6 +85,7 @@ async function confirmNoAnswerWithoutUdp(hosts: Hosts<Library>): Promise<string[
   if (answered !== undefined) {
     throw new Error(`${answered} got an answer although UDP should be blocked`)
   }
+
   return [...libraries]
 }
 
@@ -100,6 +102,7 @@ export const laptop: Benchmark = {
       fallback: FALLBACK,
       blocked: { library: WAYPOST, isUdpBlocked: true },
     } as const
+
     const names = Object.keys(guests) as (keyof typeof guests)[]
     const results = await inTurns(names, rounds, (name) => timeVisit(hosts, guests[name]))
     const unable = await confirmNoAnswerWithoutUdp(hosts)
@@ -110,6 +113,7 @@ export const laptop: Benchmark = {
       'Waypost with UDP': ordinary[WAYPOST],
       PartyKit: ordinary.PartyKit, // It never uses UDP.
     }
+
     const answerOf = ({ answerMs }: Times) => answerMs
     const shared = { unit: 'ms', caveats: caveatsOf(hosts.internet.caveat) }
 
@@ -188,6 +192,7 @@ export const sameMachine: Benchmark = {
       while (visits.length < visitsPerRun) {
         visits.push(await timeVisit(hosts, { library }))
       }
+
       return visits
     })
 
@@ -201,6 +206,7 @@ export const sameMachine: Benchmark = {
       }),
       goals: [],
     })
+
     return [
       row('answer', 'First answer on the same machine', 'answerMs'),
       row('direct', 'Direct link on the same machine', 'directMs'),
@@ -227,11 +233,13 @@ export const script: Benchmark = {
       await visit.timeOf('answered')
       return visit.page
     }
+
     const pages = await byName(LIBRARIES, (library) => openChat({ library }))
     const fallbackPage = await openChat(FALLBACK)
 
     progress.show('waiting for scripts that load later')
     await sleep(SCRIPT_COUNTED_MS)
+
     const entry = await byName(LIBRARIES, async (name) => [entryBytesOf(pageOf('chat', name))])
     const all = await byName(LIBRARIES, async (name) => [await loadedBytes(pages[name])])
     const withFallback = { ...all, [WAYPOST]: [await loadedBytes(fallbackPage)] }
@@ -240,6 +248,7 @@ export const script: Benchmark = {
       unit: 'kB',
       samples: samplesOf(bytes, (each) => each / 1_000),
     })
+
     return [
       {
         name: 'script/entry',

@@ -14,6 +14,7 @@ export function cleanUpAfter(command: string): AsyncDisposable {
     stdio: ['pipe', 'ignore', 'inherit'],
     detached: true, // Ctrl-C must not reach it.
   })
+
   const exited = once(shell, 'exit')
 
   return {

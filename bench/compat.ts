@@ -45,10 +45,17 @@ class Pairs {
         wire.path(own, group).replace(this.server.without ?? '', ''),
         {},
       )
+
       socket.onText = (bytes) => {
-        if (bytes.length > TEXT.length) this.#received++
+        if (bytes.length > TEXT.length) {
+          this.#received++
+        }
       }
-      if (wire.greeting !== undefined) socket.sendText(wire.greeting(own, group))
+
+      if (wire.greeting !== undefined) {
+        socket.sendText(wire.greeting(own, group))
+      }
+
       const message = socket.preparedText(wire.message(own, other, group, TEXT))
       this.#sends.push(() => socket.sendPrepared(message))
     }
@@ -64,9 +71,13 @@ class Pairs {
    */
   async settle(): Promise<void> {
     for (let tries = 0; this.#received < this.#sent; tries++) {
-      if (tries === 200) throw new Error(`only ${this.#received} of ${this.#sent} messages arrived`)
+      if (tries === 200) {
+        throw new Error(`only ${this.#received} of ${this.#sent} messages arrived`)
+      }
+
       await sleep(100)
     }
+
     await sleep(100)
   }
 }
@@ -76,13 +87,19 @@ async function round(all: readonly Pairs[], ms: number): Promise<readonly number
   const before = all.map(({ server }) => cpuMilliseconds(server.pid))
   const messages = (RATE_PER_SECOND * ms) / 1_000
   const startedMs = performance.now()
-  for (let sent = 0; sent < messages; await sleep(0))
+
+  for (let sent = 0; sent < messages; await sleep(0)) {
     for (
       const due = ((performance.now() - startedMs) * RATE_PER_SECOND) / 1_000;
       sent < Math.min(due, messages);
       sent++
-    )
-      for (const pairs of all) pairs.send()
+    ) {
+      for (const pairs of all) {
+        pairs.send()
+      }
+    }
+  }
+
   await Promise.all(all.map((pairs) => pairs.settle()))
   return all.map(
     ({ server }, at) => ((cpuMilliseconds(server.pid) - before[at]!) * 1_000) / messages,
@@ -103,19 +120,26 @@ function compat(
     async run({ rounds, roundMs }) {
       const all: Pairs[] = []
       try {
-        for (const start of [edge(wire.edge), ...Object.values(others)])
+        for (const start of [edge(wire.edge), ...Object.values(others)]) {
           all.push(new Pairs(await start()))
+        }
+
         await Promise.all(all.map((pairs) => pairs.connect(wire)))
         await sleep(300)
+
         const samples: (readonly number[])[] = []
-        for (let at = -Math.min(WARM_UP_ROUNDS, rounds); at < rounds; at++)
+        for (let at = -Math.min(WARM_UP_ROUNDS, rounds); at < rounds; at++) {
           samples.push(await round(all, roundMs))
+        }
+
         const of = (server: number) => samples.slice(-rounds).map((each) => each[server]!)
         return Object.keys(others).map((ending, at) =>
           row(name + ending, 'CPU-s/1M', { ours: of(0), bare: of(at + 1) }),
         )
       } finally {
-        for (const { server } of all) await server.stop()
+        for (const { server } of all) {
+          await server.stop()
+        }
       }
     },
   }

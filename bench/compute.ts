@@ -28,13 +28,16 @@ function prepare([index, count, length]: readonly [number, number, number]): voi
     const channel = pc.createDataChannel('ring', { negotiated: true, id: 0 })
     return { pc, channel: Object.assign(channel, { binaryType: 'arraybuffer' }) }
   }
+
   globalThis.bareRing = { next: end(), previous: end() }
   globalThis.channelBytes = 0
+
   const { send } = RTCDataChannel.prototype
   RTCDataChannel.prototype.send = function (data: unknown) {
     globalThis.channelBytes += (data as Uint8Array).byteLength
     send.call(this, data as never)
   }
+
   const size = length / count
   const inbox: Float32Array[] = []
   let arrival = Promise.withResolvers<void>()
@@ -43,20 +46,36 @@ function prepare([index, count, length]: readonly [number, number, number]): voi
     arrival.resolve()
     arrival = Promise.withResolvers()
   }
+
   globalThis.bareAverage = async () => {
     const mean = new Float32Array(length)
-    for (let i = 0; i < length; i++) mean[i] = vector[i]! / count
+    for (let i = 0; i < length; i++) {
+      mean[i] = vector[i]! / count
+    }
+
     const segment = (step: number) =>
       mean.subarray(((index - step + 2 * count) % count) * size).subarray(0, size)
+
     for (let step = 0; step < 2 * (count - 1); step++) {
-      for (let at = 0; at < size; at += 16_000)
+      for (let at = 0; at < size; at += 16_000) {
         bareRing.next.channel.send(segment(step).subarray(at, at + 16_000))
+      }
+
       const target = segment(step + 1)
       for (let at = 0; at < size; ) {
-        if (inbox.length === 0) await arrival.promise
+        if (inbox.length === 0) {
+          await arrival.promise
+        }
+
         const values = inbox.shift()!
-        if (step >= count - 1) target.set(values, at)
-        else for (let i = 0; i < values.length; i++) target[at + i]! += values[i]!
+        if (step >= count - 1) {
+          target.set(values, at)
+        } else {
+          for (let i = 0; i < values.length; i++) {
+            target[at + i]! += values[i]!
+          }
+        }
+
         at += values.length
       }
     }
@@ -65,15 +84,26 @@ function prepare([index, count, length]: readonly [number, number, number]): voi
 
 async function describe([side, remote]: readonly ['next' | 'previous', string?]): Promise<string> {
   const { pc } = bareRing[side]
-  if (remote !== undefined) await pc.setRemoteDescription(JSON.parse(remote))
-  if (pc.localDescription === null) await pc.setLocalDescription()
-  while (!pc.localDescription?.sdp.includes('a=candidate'))
+  if (remote !== undefined) {
+    await pc.setRemoteDescription(JSON.parse(remote))
+  }
+
+  if (pc.localDescription === null) {
+    await pc.setLocalDescription()
+  }
+
+  while (!pc.localDescription?.sdp.includes('a=candidate')) {
     await new Promise((resolve) => setTimeout(resolve, 20))
+  }
+
   return JSON.stringify(pc.localDescription)
 }
 
 async function connectRing(pages: readonly Page[]): Promise<void> {
-  for (const [i, page] of pages.entries()) await page.evaluate(prepare, [i, PAGES, LENGTH] as const)
+  for (const [i, page] of pages.entries()) {
+    await page.evaluate(prepare, [i, PAGES, LENGTH] as const)
+  }
+
   for (const [i, page] of pages.entries()) {
     const offer = await page.evaluate(describe, ['next'] as const)
     const answer = await pages[(i + 1) % PAGES]!.evaluate(describe, ['previous', offer] as const)
@@ -91,9 +121,14 @@ async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top'
     Promise.all(pages.map((page) => page.evaluate(work, compress)))
   await inAll(() => {
     globalThis.vector ??= new Float32Array(1_000_000)
-    for (let i = 0; i < vector.length; i++) vector[i] = Math.random() - 0.5
+
+    for (let i = 0; i < vector.length; i++) {
+      vector[i] = Math.random() - 0.5
+    }
+
     globalThis.channelBytes = 0
   })
+
   const startedMs = performance.now()
   await inAll(
     async (compress) =>
@@ -101,11 +136,15 @@ async function average(pages: readonly Page[], compress: 'bare' | 'int8' | 'top'
         ? bareAverage()
         : computing.compute.average(vector, { compress }))),
   )
+
   const ms = performance.now() - startedMs
   const sizes = await inAll(
     (compress) => compress === 'bare' || computing.rounds.at(-1)?.peers === 8,
   )
-  if (sizes.includes(false)) throw new Error('the pages did not form one group')
+  if (sizes.includes(false)) {
+    throw new Error('the pages did not form one group')
+  }
+
   const bytes = await inAll(() => channelBytes)
   return { ms, megabytes: bytes.reduce((sum, each) => sum + each) / PAGES / 1e6 }
 }
@@ -115,10 +154,15 @@ async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> 
   const results = new Map(
     variants.map((variant) => [variant, [] as Awaited<ReturnType<typeof average>>[]]),
   )
+
   // The first round opens the streams, and establishes the reference vector that `top` compression
   // needs.
-  for (let round = 0; round <= rounds; round++)
-    for (const variant of variants) results.get(variant)!.push(await average(pages, variant))
+  for (let round = 0; round <= rounds; round++) {
+    for (const variant of variants) {
+      results.get(variant)!.push(await average(pages, variant))
+    }
+  }
+
   const samples = (variant: (typeof variants)[number], metric: 'ms' | 'megabytes') => ({
     ours: results
       .get(variant)!
@@ -129,6 +173,7 @@ async function averages(pages: readonly Page[], rounds: number): Promise<Row[]> 
       .slice(1)
       .map((result) => result[metric]),
   })
+
   return COMPRESSIONS.flatMap((compress) => [
     row(`compute/average/${compress || 'exact'}`, 'ms', samples(compress, 'ms')),
     row(
@@ -146,6 +191,7 @@ async function tasks([page]: readonly Page[]): Promise<Row> {
       await computing.compute.map(Array(count).fill([1, 50]), 'square', { copies: 1 })
       return performance.now() - startedMs
     }, count)
+
   await map(4 * PAGES) // Starts the workers.
   return row('compute/map', 'ms', { ours: [await map(1_000)], bare: [(1_000 * 50) / PAGES] })
 }
@@ -156,11 +202,18 @@ const inPages: Benchmark = {
     const [edge, browser] = await Promise.all([LocalEdge.start(), TestBrowser.launch()])
     try {
       const pages: Page[] = []
-      for (let i = 0; i < PAGES; i++) pages.push(await browser.page())
-      for (const page of pages) await openComputeIn(page, { edge: edge.url, room: 'bench' })
+      for (let i = 0; i < PAGES; i++) {
+        pages.push(await browser.page())
+      }
+
+      for (const page of pages) {
+        await openComputeIn(page, { edge: edge.url, room: 'bench' })
+      }
+
       await allMet(pages)
       await allDirect(pages)
       await connectRing(pages)
+
       return [await tasks(pages), ...(await averages(pages, rounds))]
     } finally {
       await browser.close()
@@ -176,11 +229,13 @@ const simulated: Benchmark = {
     return (['int8', false] as const).flatMap((compress) => {
       const name = `compute/simulated/${compress || 'exact'}`
       const bare = seeds.map((seed) => roundMs(8, compress, LENGTH / 4, seed))
+
       // Each seed kills the peer at a different point in the round.
       const lost = seeds.map((seed) =>
         roundMs(8, compress, LENGTH / 4, seed, (bare[seed]! * (seed + 0.5)) / rounds),
       )
       const large = seeds.map((seed) => roundMs(64, compress, LENGTH / 4, seed))
+
       return [
         row(`${name}/lost-peer`, 'ms', { ours: lost, bare }),
         row(`${name}/64-peers`, 'ms', { ours: large, bare }),

@@ -24,6 +24,7 @@ interface WranglerConfig {
 export const deployedWorker = cached(async (): Promise<Worker> => {
   progress.show('building the edge')
   await buildEdge()
+
   const folder = join(dist, 'edge')
   const config: WranglerConfig = JSON.parse(readFileSync(join(folder, 'wrangler.json'), 'utf8'))
   return {

@@ -65,8 +65,10 @@ function call<Name extends keyof Actions>(
 function initialText(): number[] {
   const [doc, random] = [new Y.Doc(), seeded(1)]
   const text = doc.getText()
-  while (text.length < TEXT_LENGTH)
+  while (text.length < TEXT_LENGTH) {
     text.insert(Math.floor(random() * text.length), 'twenty keys in a row')
+  }
+
   return [...Y.encodeStateAsUpdate(doc)]
 }
 
@@ -104,6 +106,7 @@ async function openPairs(stack: AsyncDisposableStack) {
     await writer.goto(url)
     await reader.goto(url)
     await shareText(writer, reader)
+
     return pair
   })
 }
@@ -116,12 +119,14 @@ export const typing: Benchmark = {
     progress.show('warming up')
     await byName(LIBRARIES, (library) => call(pairs[library].writer, 'type', rounds * 50, 15))
     await call(pairs[WAYPOST].reader, 'saved')
+
     // The writers pause at random, so their keystrokes interleave and rarely compete for the CPU.
     const results = await together(LIBRARIES, rounds, async (library) => {
       const pair = pairs[library]
       const bytesBefore = pair.receivedBytes
       const typed = await call(pair.writer, 'type', KEYSTROKES_PER_RUN, KEYSTROKE_PAUSE_MS)
       await call(pair.reader, 'shownAt', typed.at(-1)![0])
+
       return {
         library,
         typed,
@@ -129,14 +134,18 @@ export const typing: Benchmark = {
         delayMs: 0,
       }
     })
+
     // The times are collected afterwards, so that collecting them cannot delay another library's
     // keystrokes.
     for (const result of Object.values(results).flat()) {
       const delays: number[] = []
-      for (const [length, atMs] of result.typed)
+      for (const [length, atMs] of result.typed) {
         delays.push((await call(pairs[result.library].reader, 'shownAt', length)) - atMs)
+      }
+
       result.delayMs = median(delays)
     }
+
     return [
       {
         name: 'typing/delay',
@@ -191,6 +200,7 @@ export const reopening: Benchmark = {
         while (times.length < reopeningsPerRun) {
           times.push(await reopen(library, isOffline))
         }
+
         return median(times)
       })
 

@@ -20,6 +20,7 @@ const credentials = cached(async () => {
   const key = '-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout -'
   const names = `-subj /CN=benchmark -addext subjectAltName=IP:${SERVER},IP:127.0.0.1`
   const args = `req -x509 ${key} ${names}`.split(' ')
+
   return execFileSync('openssl', args, { encoding: 'utf8', stdio: 'pipe' })
 })
 
@@ -28,6 +29,7 @@ export async function trustFlag(): Promise<string> {
   const { publicKey } = new X509Certificate(await credentials())
   const encoded = publicKey.export({ type: 'spki', format: 'der' })
   const hash = createHash('sha256').update(encoded).digest('base64')
+
   return `--ignore-certificate-errors-spki-list=${hash}`
 }
 
@@ -41,6 +43,7 @@ export async function createFront(stack: AsyncDisposableStack, port: number): Pr
       forwardRequest(request, response, port)
     }
   })
+
   front.on('upgrade', (request: IncomingMessage, socket: Socket) => {
     forwardWebSocket(request, socket, port)
   })
@@ -65,8 +68,10 @@ function forwardRequest(request: Http2ServerRequest, response: Http2ServerRespon
     for (const name of CONNECTION_HEADERS) {
       delete answer.headers[name]
     }
+
     answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers))
   })
+
   forwarded.on('error', (error) => response.destroy(error))
   request.pipe(forwarded)
 }

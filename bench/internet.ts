@@ -50,6 +50,7 @@ const obstacleToEmulation = cached(async () => {
   if (obstacle !== undefined) {
     process.stderr.write(`\nMeasuring without the emulated network, because ${obstacle}\n`)
   }
+
   return obstacle
 })
 
@@ -82,6 +83,7 @@ async function emulate(
   process.env.NATLAB = `waypostbench${process.pid}`
   stack.use(cleanUpAfter('test/nat/emulator/natlab down'))
   await natlab('up', 'guest=port-restricted', 'host=port-restricted')
+
   for (const [device, each] of Object.entries(conditions)) {
     if (each.roundTripMs > 0) {
       await natlab('netem', device, ...netemSettings(each))
@@ -149,6 +151,7 @@ async function listenInLab(server: Server): Promise<number> {
   child.disconnect()
   await exited
   await once(server.listen(socket), 'listening')
+
   return (server.address() as AddressInfo).port
 }
 

@@ -37,11 +37,16 @@ async function joinWaypost(
     async (visitor) => {
       const waypost = stack.use(await visitor.connect(port))
       const join = () => visitor.does(() => waypost.join(crypto.randomUUID()))
+
       // The first join also gets the client its pass.
-      if (!isNewVisitor) await join()
+      if (!isNewVisitor) {
+        await join()
+      }
+
       return join
     },
   )
+
   const all = Array.from({ length: roomsEach }, () => clients).flat()
   return await cpuCost(pid, () => mapConcurrently(all, CONCURRENCY, (join) => join()))
 }
@@ -65,8 +70,13 @@ function joining(name: string, title: string, isNewVisitor: boolean): Benchmark 
           ? joinWaypost(edge, joins, isNewVisitor)
           : joinBare(bare, joins))) / joins
       progress.show('warming up')
-      for (let run = 0; run < Math.min(WARM_UP_RUNS, effort.rounds); run++)
-        for (const contestant of [WAYPOST, BARE]) await measure(contestant)
+
+      for (let run = 0; run < Math.min(WARM_UP_RUNS, effort.rounds); run++) {
+        for (const contestant of [WAYPOST, BARE]) {
+          await measure(contestant)
+        }
+      }
+
       const samples = await inTurns([WAYPOST, BARE], effort.rounds, measure)
       return [
         {

@@ -69,39 +69,68 @@ class Textbook implements Baseline {
     let requests = 0
     let over = false
     const ends = (found: boolean, hops: number) => {
-      if (over) return
+      if (over) {
+        return
+      }
+
       over = true
       done({ found, ms: this.#world.nowMs - startedAtMs, hops, requests })
     }
+
     const learns = (peers: readonly number[], hops: number) => {
       for (const peer of peers) {
-        if (known.has(peer)) continue
+        if (known.has(peer)) {
+          continue
+        }
+
         known.add(peer)
         candidates.push({ peer, hops, state: 'new' })
       }
+
       candidates.sort((a, b) =>
         compareDistance(this.#lives.node(a.peer), this.#lives.node(b.peer), key),
       )
     }
+
     const goesOn = () => {
-      if (over) return
+      if (over) {
+        return
+      }
+
       const nearest = candidates.filter(({ state }) => state !== 'dead').slice(0, K)
       for (const candidate of nearest) {
-        if (inFlight >= ALPHA) break
-        if (candidate.state !== 'new') continue
+        if (inFlight >= ALPHA) {
+          break
+        }
+
+        if (candidate.state !== 'new') {
+          continue
+        }
+
         candidate.state = 'asked'
         inFlight++
         requests++
         this.#sendRequest(origin, candidate.peer, key, holders, (answer) => {
           inFlight--
           candidate.state = answer === undefined ? 'dead' : 'answered'
-          if (answer === 'value') return ends(true, candidate.hops)
-          if (answer !== undefined) learns(answer, candidate.hops + 1)
+
+          if (answer === 'value') {
+            return ends(true, candidate.hops)
+          }
+
+          if (answer !== undefined) {
+            learns(answer, candidate.hops + 1)
+          }
+
           goesOn()
         })
       }
-      if (inFlight === 0) ends(false, Math.max(0, ...nearest.map(({ hops }) => hops)))
+
+      if (inFlight === 0) {
+        ends(false, Math.max(0, ...nearest.map(({ hops }) => hops)))
+      }
     }
+
     learns([], 1)
     goesOn()
   }
@@ -120,11 +149,13 @@ class Textbook implements Baseline {
         this.#world.after(TIMEOUT_MS - roundTripMs / 2, () => answered(undefined))
         return
       }
+
       const answer = malicious
         ? this.#conspirators(key)
         : holders.has(peer)
           ? 'value'
           : this.#knownTo(peer, key)
+
       this.#world.after(roundTripMs / 2, () => answered(answer))
     })
   }
@@ -150,30 +181,43 @@ class Textbook implements Baseline {
     const atMs = Math.max(0, refreshed, (this.#lives.all[peer] as Life).fromMs)
     const bucket = sharedBits(node, key)
     const known = this.#bucket(peer, node, bucket, atMs)
+
     // The nodes in all nearer buckets are roughly equally far from the key, so they are added
     // first. The farther buckets follow in order.
-    for (let nearer = bucket + 1; known.length < K && nearer <= 40; nearer++)
+    for (let nearer = bucket + 1; known.length < K && nearer <= 40; nearer++) {
       known.push(...this.#bucket(peer, node, nearer, atMs))
-    for (let farther = bucket - 1; known.length < K && farther >= 0; farther--)
+    }
+
+    for (let farther = bucket - 1; known.length < K && farther >= 0; farther--) {
       known.push(...this.#bucket(peer, node, farther, atMs))
+    }
+
     return known.slice(0, Math.max(K, 0))
   }
 
   #bucket(peer: number, node: Uint8Array, bucket: number, atMs: number): number[] {
     const flipped = node.slice()
     flipped[bucket >>> 3] = (flipped[bucket >>> 3] as number) ^ (0x80 >>> (bucket & 7))
+
     const [from, to] = this.#lives.range(flipped, bucket + 1)
     const there: number[] = []
+
     if (to - from <= 2 * SAMPLED) {
-      for (let other = from; other < to; other++)
-        if (this.#lives.wasThere(other, atMs)) there.push(other)
+      for (let other = from; other < to; other++) {
+        if (this.#lives.wasThere(other, atMs)) {
+          there.push(other)
+        }
+      }
     } else {
       const random = new Random(`${peer} ${bucket} ${atMs}`)
       for (let i = 0; i < 4 * SAMPLED && there.length < SAMPLED; i++) {
         const other = from + random.below(to - from)
-        if (this.#lives.wasThere(other, atMs) && !there.includes(other)) there.push(other)
+        if (this.#lives.wasThere(other, atMs) && !there.includes(other)) {
+          there.push(other)
+        }
       }
     }
+
     const sinceMs = (other: number) => (this.#lives.all[other] as Life).fromMs
     return there
       .filter((other) => other !== peer)
@@ -183,9 +227,12 @@ class Textbook implements Baseline {
 }
 
 const [scenario = 'churn', peers = '10000', seed = '1'] = process.argv.slice(2)
-if (!(scenario in SCENARIOS))
+if (!(scenario in SCENARIOS)) {
   throw new RangeError(`the scenario must be one of ${Object.keys(SCENARIOS).join(', ')}`)
+}
 const results = runScenario(scenario, Number(peers), Number(seed), {
   baseline: (...parts) => new Textbook(...parts),
 })
-for (const [name, value] of Object.entries(results)) process.stdout.write(`${name}: ${value}\n`)
+for (const [name, value] of Object.entries(results)) {
+  process.stdout.write(`${name}: ${value}\n`)
+}

@@ -38,8 +38,9 @@ const LOADS = [
     title: 'Storing one message',
     messages: SINGLE_MESSAGES,
     async apply(send: Send) {
-      for (let sent = 0; sent < SINGLE_MESSAGES; sent++)
+      for (let sent = 0; sent < SINGLE_MESSAGES; sent++) {
         await Promise.all([send(), sleep(SINGLE_INTERVAL_MS)])
+      }
     },
   },
   {
@@ -75,11 +76,14 @@ async function waypostSender(
     )
     await within(SEND_MS_MAX, 'the first mail', Promise.all([sent, received]))
   }
+
   return async () => {
     const { via } = await sender.does(() =>
       ada.channel('mail').send(TEXT, { to: bob.id, timeoutMs: SEND_MS_MAX }),
     )
-    if (via !== 'mailbox') throw new Error(`a message went via ${via} instead of the mailbox`)
+    if (via !== 'mailbox') {
+      throw new Error(`a message went via ${via} instead of the mailbox`)
+    }
   }
 }
 
@@ -88,7 +92,9 @@ function bareSender(port: number, bytes: number): Send {
   return async () => {
     const url = `http://127.0.0.1:${port}/v1/mailboxes/bob`
     const { status } = await visitor.does(() => fetch(url, { method: 'POST', body }))
-    if (status !== 201) throw new Error(`the bare mailbox answered with status ${status}`)
+    if (status !== 201) {
+      throw new Error(`the bare mailbox answered with status ${status}`)
+    }
   }
 }
 
@@ -99,16 +105,28 @@ export const mail: Benchmark = {
     const edge = stack.use(await startWorkerd(await deployedWorker()))
     const bare = stack.use(await startWorkerd(await bareWorker()))
     progress.show('warming up')
+
     const sender = new Visitor()
     const send = await waypostSender(stack, edge.port, sender)
-    for (const { apply } of LOADS.toReversed()) await apply(send)
+
+    for (const { apply } of LOADS.toReversed()) {
+      await apply(send)
+    }
+
     const bytes = sender.requests.findLast(({ path }) => path.includes('/messages'))?.contentLength
-    if (!bytes) throw new Error('the client sent no request with a message')
+    if (!bytes) {
+      throw new Error('the client sent no request with a message')
+    }
+
     const contestants = {
       [WAYPOST]: { ...edge, send },
       [BARE]: { ...bare, send: bareSender(bare.port, bytes) },
     }
-    for (const { apply } of LOADS) await apply(contestants[BARE].send)
+
+    for (const { apply } of LOADS) {
+      await apply(contestants[BARE].send)
+    }
+
     const rows: Row[] = []
     for (const { name, title, messages, apply } of LOADS) {
       const samples = await inTurns([WAYPOST, BARE], rounds, async (contestant) => {
@@ -123,6 +141,7 @@ export const mail: Benchmark = {
         goals: [],
       })
     }
+
     return rows
   },
 }

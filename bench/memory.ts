@@ -18,6 +18,7 @@ async function grow(server: Server): Promise<() => number> {
   await crowd(server, 1, 1, { named: 'warm-up' })
   const before = residentKilobytes(server.pid)
   await crowd(server, ROOMS, ROOM_SIZE, { greeted: true })
+
   return () => (residentKilobytes(server.pid) - before) / (ROOMS * ROOM_SIZE)
 }
 
@@ -29,9 +30,13 @@ export const idleMemory: Benchmark = {
       await withServers(async (servers) => {
         const grown = { ours: await grow(servers.ours), bare: await grow(servers.bare) }
         await sleep(ASLEEP_MS)
-        for (const side of SIDES) samples[side].push(grown[side]())
+
+        for (const side of SIDES) {
+          samples[side].push(grown[side]())
+        }
       })
     }
+
     return [row('idle/memory', 'KB a socket', samples)]
   },
 }

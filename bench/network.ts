@@ -50,13 +50,17 @@ export class Network implements Disposable {
    * for the TCP handshake.
    */
   async route(port: number): Promise<number> {
-    if (this.#roundTripMs === 0) return port
+    if (this.#roundTripMs === 0) {
+      return port
+    }
+
     const server = createServer((near) => {
       const far = connect(port, '127.0.0.1')
       const handshakeMs = this.#roundTripMs
       this.#forward(near, far, this.#up, performance.now() + handshakeMs + this.#roundTripMs / 2)
       this.#forward(far, near, this.#down, 0)
     })
+
     this.#resources.defer(() => void server.close())
     await once(server.listen(0, '127.0.0.1'), 'listening')
     return (server.address() as AddressInfo).port
@@ -69,6 +73,7 @@ export class Network implements Disposable {
   #forward(from: Socket, to: Socket, direction: Direction, earliestAtMs: number): void {
     this.#resources.defer(() => void from.destroy())
     from.setNoDelay(true)
+
     // Timers with different delays can fire out of order, so each one runs the oldest pending
     // action.
     const pending: (() => void)[] = []
@@ -77,6 +82,7 @@ export class Network implements Disposable {
       const atMs = Math.max(direction.arrivalOf(bytes), earliestAtMs)
       setTimeout(() => pending.shift()?.(), Math.max(0, atMs - performance.now()))
     }
+
     from.on('data', (data) => later(data.length, () => to.write(data)))
     from.on('end', () => later(0, () => to.end()))
     from.on('error', () => to.destroy())

@@ -20,8 +20,10 @@ async function gatherAtPartyKit(stack: AsyncDisposableStack, port: number): Prom
     const query = { name: `Member ${index}` }
     const socket = new PartySocket({ host: `127.0.0.1:${port}`, party: 'lobby', room: ROOM, query })
     stack.defer(() => socket.close())
+
     return once(socket, 'message')
   })
+
   await within(VISIT_MS_MAX, "filling PartyKit's room", Promise.all(joins))
 }
 
@@ -36,6 +38,7 @@ export const newcomer: Benchmark = {
     progress.show('filling the rooms')
     const network = stack.use(new Network(FIBRE))
     await gatherAtPartyKit(stack, await network.route(ports.PartyKit))
+
     const crowd = await gather(stack, await network.route(ports[WAYPOST]), OTHER_MEMBERS)
 
     async function visit(library: (typeof LIBRARIES)[number]): Promise<number> {
@@ -43,10 +46,12 @@ export const newcomer: Benchmark = {
       await crowd.idle()
       await page.goto(urlOf(library, 'guest', { room: ROOM, members: `${OTHER_MEMBERS}` }))
       const time = page.evaluate(() => sawEveryone)
+
       return await within(VISIT_MS_MAX, `seeing everyone with ${library}`, time)
     }
 
     progress.show('warming up')
+
     for (const library of LIBRARIES) {
       await visit(library)
     }

@@ -20,6 +20,7 @@ export function cpuSeconds(pid: number): number {
       .split(' ')
     return (Number(fields[11]) + Number(fields[12])) / TICKS_PER_SECOND
   }
+
   const time = execFileSync('ps', ['-o', 'time=', '-p', String(pid)], { encoding: 'utf8' }).trim()
   return time.split(/[-:]/).reduce((sum, part) => sum * 60 + Number(part), 0)
 }
@@ -35,8 +36,12 @@ export function cpuMilliseconds(pid: number): number {
     const { user, system } = process.cpuUsage()
     return (user + system) / 1_000
   }
+
   const threads = `/proc/${pid}/task`
-  if (!existsSync(`/proc/${pid}/schedstat`)) return cpuSeconds(pid) * 1_000
+  if (!existsSync(`/proc/${pid}/schedstat`)) {
+    return cpuSeconds(pid) * 1_000
+  }
+
   let nanoseconds = 0
   for (const thread of readdirSync(threads)) {
     try {
@@ -45,6 +50,7 @@ export function cpuMilliseconds(pid: number): number {
       // The thread has ended since it was listed.
     }
   }
+
   return nanoseconds / 1e6
 }
 
@@ -68,11 +74,15 @@ export async function cpuCost(pid: number, work: () => Promise<unknown>): Promis
   const beforeMs = cpuMilliseconds(pid)
   await work()
   await setTimeout(SETTLE_MS)
+
   return cpuMilliseconds(pid) - beforeMs
 }
 
 export function residentKilobytes(pid: number): number {
   const path = `/proc/${pid}/status`
-  if (existsSync(path)) return Number(/^VmRSS:\s+(\d+)/m.exec(readFileSync(path, 'utf8'))?.[1])
+  if (existsSync(path)) {
+    return Number(/^VmRSS:\s+(\d+)/m.exec(readFileSync(path, 'utf8'))?.[1])
+  }
+
   return Number(execFileSync('ps', ['-o', 'rss=', '-p', String(pid)], { encoding: 'utf8' }).trim())
 }

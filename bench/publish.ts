@@ -20,6 +20,7 @@ export async function busyCores(): Promise<number> {
     cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys, 0)
   const beforeMs = busyMs()
   await sleep(2_000)
+
   return (busyMs() - beforeMs) / 2_000
 }
 
@@ -32,6 +33,7 @@ const circumstances = cached(async (): Promise<Omit<Result, keyof Row>> => {
       ? []
       : [`Chromium ${/\d[\d.]+/.exec(output(browser, '--version'))?.[0]}`]),
   ]
+
   const isChanged = output('git', 'status', '--porcelain', '--', '*.ts') !== ''
   return {
     date: new Date().toISOString().slice(0, 10),
@@ -58,9 +60,14 @@ export async function publish(rows: readonly Row[]): Promise<void> {
       ...(await circumstances()),
     })
   }
+
   const { files, shown } = renderPage(readFileSync(join(root, PAGE), 'utf8'), [...results.values()])
   mkdirSync(join(root, 'docs', 'images', 'benchmarks'), { recursive: true })
-  for (const [path, text] of files) writeFileSync(join(root, path), text)
+
+  for (const [path, text] of files) {
+    writeFileSync(join(root, path), text)
+  }
+
   // One line for each row keeps the diff of an update readable.
   writeFileSync(
     join(root, RESULTS),
@@ -68,4 +75,6 @@ export async function publish(rows: readonly Row[]): Promise<void> {
   )
 }
 
-if (import.meta.main) await publish([])
+if (import.meta.main) {
+  await publish([])
+}

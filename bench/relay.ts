@@ -82,7 +82,10 @@ class Traffic {
   constructor(server: Server, rooms: readonly (readonly Member[])[]) {
     this.server = server
     this.rooms = rooms
-    for (const member of rooms.flat()) member.onFrame = (frame) => this.#onFrameReceived(frame)
+
+    for (const member of rooms.flat()) {
+      member.onFrame = (frame) => this.#onFrameReceived(frame)
+    }
   }
 
   /**
@@ -92,6 +95,7 @@ class Traffic {
   async open(ratePerSecond: number, ms: number): Promise<void> {
     const end = performance.now() + ms
     let next = performance.now()
+
     while (performance.now() < end) {
       for (
         ;
@@ -100,6 +104,7 @@ class Traffic {
       ) {
         this.#send(Math.floor(Math.random() * ROOMS * ROOM_SIZE))
       }
+
       await sleep(0)
     }
   }
@@ -111,10 +116,15 @@ class Traffic {
   begin(): void {
     this.#running = true
     this.#arrived = (sender) => {
-      if (this.#running) this.#send(sender)
+      if (this.#running) {
+        this.#send(sender)
+      }
     }
+
     for (let sender = 0; sender < ROOMS * ROOM_SIZE; sender++) {
-      for (let sent = 0; sent < IN_FLIGHT; sent++) this.#send(sender)
+      for (let sent = 0; sent < IN_FLIGHT; sent++) {
+        this.#send(sender)
+      }
     }
   }
 
@@ -127,8 +137,10 @@ class Traffic {
   async measured(work: () => Promise<void>): Promise<Measurement> {
     this.received = 0
     this.latenciesMs = []
+
     const before = cpuSeconds(this.server.pid)
     await work()
+
     const spent = cpuSeconds(this.server.pid) - before
     return {
       cpuPerMillion: (spent / this.received) * 1e6,
@@ -147,6 +159,7 @@ class Traffic {
       message = new RelayMessage(room[from]!, room[to]!, sender)
       this.#messages.set(key, message)
     }
+
     message.send()
   }
 
@@ -164,6 +177,7 @@ async function lowLoad(traffic: Traffic, { roundMs }: Effort): Promise<Measureme
   await traffic.open(LOW_RATE_PER_SECOND, WARM_UP_MS)
   const measurement = await traffic.measured(() => traffic.open(LOW_RATE_PER_SECOND, roundMs))
   await sleep(SETTLE_MS)
+
   return measurement
 }
 
@@ -172,6 +186,7 @@ async function saturation(traffic: Traffic, { roundMs }: Effort): Promise<Measur
   await sleep(WARM_UP_MS)
   const measurement = await traffic.measured(() => sleep(roundMs))
   await traffic.end()
+
   return measurement
 }
 
@@ -184,8 +199,12 @@ function relay(name: string, order: typeof inTurns, round: Round): Benchmark {
           ours: new Traffic(servers.ours, await crowd(servers.ours, ROOMS, ROOM_SIZE)),
           bare: new Traffic(servers.bare, await crowd(servers.bare, ROOMS, ROOM_SIZE)),
         }
+
         // The first run warms up the JIT compiler, and is not counted.
-        for (const side of SIDES) await saturation(traffic[side], QUICK)
+        for (const side of SIDES) {
+          await saturation(traffic[side], QUICK)
+        }
+
         const samples = await order(SIDES, effort.rounds, (side) => round(traffic[side], effort))
         return rowsOf(name, samples)
       }),
@@ -197,6 +216,7 @@ function rowsOf(name: string, samples: Readonly<Record<Side, Measurement[]>>): R
     ours: samples.ours.map(pick),
     bare: samples.bare.map(pick),
   })
+
   return [
     row(
       name,

@@ -24,8 +24,10 @@ export function summarize(values: readonly number[], unit: string, format = form
  */
 export function ratiosTo({ name, samples }: Row, competitor: string): number[] {
   const [ours, theirs] = [samples[WAYPOST], samples[competitor]]
-  if (ours === undefined || ours.length !== theirs?.length)
+  if (ours === undefined || ours.length !== theirs?.length) {
     throw new Error(`${name} has no paired samples of ${WAYPOST} and ${competitor}`)
+  }
+
   return ours.map((value, run) => value / theirs[run]!)
 }
 
@@ -54,5 +56,6 @@ export function formatRow(row: Row): string {
   const unable = (row.unable ?? []).map((name) => `${name.padEnd(NAME_WIDTH)}cannot connect`)
   const caveats = (row.caveats ?? []).map((caveat) => `Measured ${caveat}.`)
   const heading = row.title === row.name ? row.name : `${row.name}: ${row.title}`
+
   return `${[heading, ...contestants, ...unable, ...goals, ...caveats].join('\n  ')}\n`
 }

@@ -40,8 +40,10 @@ function comparisons(rows: readonly Row[]): Table {
       [...others, ...unable],
       ...(hasGoals ? [goals] : []),
     ]
+
     return cells.map((cell) => cell.join('<br>'))
   })
+
   return [['', WAYPOST, 'Others', ...(hasGoals ? ['Goal'] : [])], ...lines]
 }
 
@@ -77,6 +79,7 @@ function growth(rows: readonly Row[]): Table {
     title,
     ...sizes.map(({ samples, unit }) => summarize(samples[WAYPOST]!, unit)),
   ])
+
   return [['', ...new Set(sorted.map(labelOf))], ...lines]
 }
 
@@ -92,6 +95,7 @@ function provenance(results: readonly Result[]): string {
     )
     return `Measured ${circumstances}${groups.size > 1 ? `: ${[...names].join(', ')}` : ''}.`
   })
+
   return sentences.join('\n')
 }
 
@@ -104,12 +108,14 @@ export function renderPage(page: string, results: readonly Result[]) {
     const rows = names
       .split(' ')
       .flatMap((wanted) => results.filter(({ name }) => `${name}/`.startsWith(`${wanted}/`)))
+
     if (id === 'headline') {
       files.set(
         CHART,
         drawChart("Waypost's time and size relative to other libraries", barsOf(rows)),
       )
     }
+
     if (rows.length === 0) {
       return `${opening}\n\nNo results have been published yet.\n\n`
     }
@@ -117,7 +123,9 @@ export function renderPage(page: string, results: readonly Result[]) {
     shown.push(...rows)
     const [head = [], ...body] = id === 'scaling' ? growth(rows) : comparisons(rows)
     const lines = [head, head.map(() => '---'), ...body].map((cells) => `| ${cells.join(' | ')} |`)
+
     return `${opening}\n\n${lines.join('\n')}\n\n${provenance(rows)}\n\n`
   })
+
   return { files: files.set(PAGE, formatMarkdown(rendered)), shown }
 }

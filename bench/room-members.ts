@@ -46,6 +46,7 @@ export class Member {
     const member = new Member(socket)
     member.address = slot << 16
     socket.onMessage = (message) => member.onFrame(message)
+
     return member
   }
 
@@ -58,34 +59,51 @@ export class Member {
       hello: new Uint8Array(),
       metadata: new Uint8Array(),
     } as const
+
     const protocols = (await offerOf(join)).join(', ')
     const socket = await openSocket(server.port, `/v1/rooms/${room}`, {
       'Sec-WebSocket-Protocol': protocols,
     })
     const member = new Member(socket)
+
     return new Promise((resolve, reject) => {
       socket.onClose = () => reject(new Error('the socket closed before the welcome arrived'))
       socket.onMessage = (message) => {
-        for (const frame of framesOf(message)) member.#onFrameReceived(frame, () => resolve(member))
+        for (const frame of framesOf(message)) {
+          member.#onFrameReceived(frame, () => resolve(member))
+        }
       }
+
       socket.start()
     })
   }
 
   #onFrameReceived(frame: Uint8Array, welcomed: () => void): void {
     this.#readBytes += frame.length
+
     if (this.#readBytes >= READ_REPORT_BYTES) {
       this.send(encode({ kind: 'drained', bytes: this.#readBytes }))
       this.#readBytes = 0
     }
+
     const type = frame[0]
-    if (type === FRAME.relay || type === FRAME.broadcast) return this.onFrame(frame)
+    if (type === FRAME.relay || type === FRAME.broadcast) {
+      return this.onFrame(frame)
+    }
+
     if (type === FRAME.refusal || type === FRAME.undeliverable) {
       throw new Error(`the room refused a frame: ${JSON.stringify(decode(frame))}`)
     }
-    if (type !== FRAME.welcome) return
+
+    if (type !== FRAME.welcome) {
+      return
+    }
+
     const welcome = decode(frame)
-    if (welcome.kind === 'welcome') this.address = welcome.address
+    if (welcome.kind === 'welcome') {
+      this.address = welcome.address
+    }
+
     welcomed()
   }
 }
@@ -122,7 +140,9 @@ export async function crowd(
     for (let slot = 0; slot < size; slot++) {
       members.push(await enter(server, `${named}-${number}`, slot, greeted))
     }
+
     return members
   })
+
   return Promise.all(filled)
 }

@@ -79,21 +79,28 @@ function fail(message: string): never {
 function select(list: string): readonly Benchmark[] {
   const groups = list.split(',').map((wanted) => {
     const found = ALL.filter(({ name }) => `${name}/`.startsWith(`${wanted}/`))
-    if (found.length > 0) return found
+    if (found.length > 0) {
+      return found
+    }
+
     return fail(
       `There is no benchmark "${wanted}". Choose from ${ALL.map(({ name }) => name).join(', ')}.`,
     )
   })
+
   return [...new Set(groups.flat())]
 }
 
 const benchmarks =
   options.only === undefined ? (options.all ? ALL : HEADLINE) : select(options.only)
-if (options.publish && options.quick) fail('The results of --quick are too imprecise to publish.')
-if (options.publish && (await busyCores()) > BUSY_CORES_MAX)
+if (options.publish && options.quick) {
+  fail('The results of --quick are too imprecise to publish.')
+}
+if (options.publish && (await busyCores()) > BUSY_CORES_MAX) {
   fail(
     'Other programs are using the CPU, which would distort the results. Stop them before you use --publish.',
   )
+}
 
 // Each server adds a listener that stops it when this process exits, and a comparison can exceed
 // Node's default limit of ten.
@@ -112,13 +119,20 @@ for (const [index, { name, run }] of benchmarks.entries()) {
       `${CLEAR_LINE}${elapsed()} [${index + 1}/${benchmarks.length}] ${name}: ${step}${isTTY ? '' : '\n'}`,
     )
   progress.show('starting')
+
   try {
     const measured = await run(options.quick ? QUICK : FULL)
     process.stderr.write(CLEAR_LINE)
-    for (const row of measured)
+
+    for (const row of measured) {
       process.stdout.write(`${options.json ? JSON.stringify(row) : formatRow(row)}\n`)
+    }
+
     rows.push(...measured)
-    if (options.publish) await publish(measured)
+
+    if (options.publish) {
+      await publish(measured)
+    }
   } catch (error) {
     failed.push(name)
     process.stderr.write(CLEAR_LINE)
@@ -130,7 +144,11 @@ const goals = rows.flatMap((row) => row.goals.map((goal) => isMet(row, goal)))
 process.stderr.write(
   `Finished in ${elapsed()}. Goals met: ${goals.filter(Boolean).length} of ${goals.length}.\n`,
 )
-if (options.quick) process.stderr.write('This was a quick check, so do not rely on its numbers.\n')
-if (failed.length > 0) process.stderr.write(`These benchmarks failed: ${failed.join(', ')}.\n`)
+if (options.quick) {
+  process.stderr.write('This was a quick check, so do not rely on its numbers.\n')
+}
+if (failed.length > 0) {
+  process.stderr.write(`These benchmarks failed: ${failed.join(', ')}.\n`)
+}
 // Exit explicitly, because leftover sockets to the stopped servers could keep this process alive.
 process.exit(failed.length > 0 ? 1 : 0)

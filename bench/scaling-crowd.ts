@@ -21,8 +21,10 @@ const members: Room[] = []
 const deliveries = new Map<string, { receivers: number } & PromiseWithResolvers<number>>()
 
 function deliveryOf(text: string) {
-  if (!deliveries.has(text))
+  if (!deliveries.has(text)) {
     deliveries.set(text, { receivers: 0, ...Promise.withResolvers<number>() })
+  }
+
   return deliveries.get(text)!
 }
 
@@ -34,8 +36,11 @@ async function addMember(): Promise<void> {
   members.push(joined)
   joined.channel<string>('chat').on('message', (text) => {
     const delivery = deliveryOf(text)
-    if (++delivery.receivers === members.length) delivery.resolve(systemMs())
+    if (++delivery.receivers === members.length) {
+      delivery.resolve(systemMs())
+    }
   })
+
   joined.on('state', (state) => {
     console.error(`A member's room became ${state}, so the results would be invalid.`)
     process.exit(1)
@@ -50,13 +55,22 @@ async function idle(): Promise<void> {
   for (let checks = 0; checks < IDLE_CHECKS_MAX; checks++) {
     const before = performance.eventLoopUtilization()
     await sleep(IDLE_CHECK_MS)
-    if (performance.eventLoopUtilization(before).utilization < IDLE_UTILIZATION) return
+
+    if (performance.eventLoopUtilization(before).utilization < IDLE_UTILIZATION) {
+      return
+    }
   }
 }
 
 function fulfil(request: CrowdRequest): Promise<number> {
-  if (request.kind === 'receive') return deliveryOf(request.text).promise
-  if (request.kind === 'greet') return members[0]!.channel('chat').send('Welcome!').then(systemMs)
+  if (request.kind === 'receive') {
+    return deliveryOf(request.text).promise
+  }
+
+  if (request.kind === 'greet') {
+    return members[0]!.channel('chat').send('Welcome!').then(systemMs)
+  }
+
   return (request.kind === 'join' ? addMember() : idle()).then(systemMs)
 }
 

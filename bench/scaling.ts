@@ -74,6 +74,7 @@ interface Crowd {
 function startGroup(stack: AsyncDisposableStack, port: number) {
   const child = fork(join(import.meta.dirname, 'scaling-crowd.ts'), [`${port}`, ROOM])
   stack.defer(() => void child.kill('SIGKILL'))
+
   // Real members have devices of their own, so they must not starve the edge and the sender.
   setPriority(child.pid!, constants.priority.PRIORITY_BELOW_NORMAL)
   const exited = once(child, 'exit').then(([code]) =>
@@ -81,6 +82,7 @@ function startGroup(stack: AsyncDisposableStack, port: number) {
   )
   const answer = () => Promise.race([once(child, 'message'), exited])
   const started = answer()
+
   return {
     pid: child.pid!,
     async request(request: CrowdRequest): Promise<number> {
@@ -97,23 +99,29 @@ export async function gather(
   members: number,
 ): Promise<Crowd> {
   const [neededBytes, usableBytes] = [members ** 2 * BYTES_PER_PAIR, 0.85 * totalmem()]
-  if (neededBytes > usableBytes)
+  if (neededBytes > usableBytes) {
     throw new Error(
       `${members} clients need about ${Math.round(neededBytes / 1e9)} GB of memory, which this machine cannot spare`,
     )
+  }
+
   const groups = Array.from({ length: Math.ceil(members / MEMBERS_PER_PROCESS) }, () =>
     startGroup(stack, port),
   )
+
   for (let joined = 0; joined < members; ) {
     const joining = groups.slice(0, members - joined)
     await Promise.all(joining.map((group) => group.request({ kind: 'join' })))
     joined += joining.length
+
     if (joined % GREET_EVERY === 0) {
       await groups[0]!.request({ kind: 'greet' })
       progress.show(`${joined} of ${members} members have joined`)
     }
+
     await Promise.all(groups.map((group) => group.request({ kind: 'settle' })))
   }
+
   const cpuMs = () => groups.reduce((sum, { pid }) => sum + cpuMilliseconds(pid), 0)
   return {
     async received(text) {
@@ -126,8 +134,12 @@ export async function gather(
       for (let waitedMs = 0; waitedMs < STEP_MS_MAX; waitedMs += IDLE_CHECK_MS) {
         const beforeMs = cpuMs()
         await sleep(IDLE_CHECK_MS)
-        if (cpuMs() - beforeMs < IDLE_CPU_SHARE * IDLE_CHECK_MS) return
+
+        if (cpuMs() - beforeMs < IDLE_CPU_SHARE * IDLE_CHECK_MS) {
+          return
+        }
       }
+
       throw new Error('the members never became idle')
     },
   }
@@ -159,29 +171,39 @@ async function visit(edge: Workerd, crowd: Crowd, size: number): Promise<Record<
       ms = (await visitor.does(work)) - startedAtMs
       await crowd.idle()
     })
+
     return { ms, cpuMs }
   }
+
   const visitor = new Visitor()
   await crowd.idle()
+
   await using waypost = await visitor.connect(edge.port)
   const joined = await measure(async () => {
     await within(STEP_MS_MAX, 'seeing all members', seesEveryone(await waypost.join(ROOM), size))
     return systemMs()
   })
   const room = await waypost.join(ROOM)
-  if (room.peers.length !== size - 1)
+  if (room.peers.length !== size - 1) {
     throw new Error(`the room has ${room.peers.length + 1} members instead of ${size}`)
+  }
+
   const send = async () => {
     const text = crypto.randomUUID()
     const [atMs] = await Promise.all([
       crowd.received(text),
       room.channel('chat').send(text, { timeoutMs: STEP_MS_MAX }),
     ])
+
     return atMs
   }
+
   const first = await measure(send)
   const later: (typeof first)[] = []
-  while (later.length < MESSAGES_PER_RUN) later.push(await measure(send))
+  while (later.length < MESSAGES_PER_RUN) {
+    later.push(await measure(send))
+  }
+
   return {
     join: joined.ms,
     'join-cpu': joined.cpuMs,
@@ -200,6 +222,7 @@ export const scaling: readonly Benchmark[] = ROOM_SIZES.map((size) => ({
     const crowd = await gather(stack, edge.port, size - 1)
     progress.show('warming up')
     await visit(edge, crowd, size)
+
     const results = await inTurns([WAYPOST], rounds, () => visit(edge, crowd, size))
     return Object.entries(SCALING_METRICS).map(([metric, { title, unit }]) => ({
       name: `scaling/${size}/${metric}`,

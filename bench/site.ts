@@ -42,6 +42,7 @@ function sourceOf(page: string): string {
 async function buildPage(page: string): Promise<void> {
   progress.show(`building the page ${page}`)
   await buildPackage()
+
   const { output } = (await build({
     root,
     configFile: false,
@@ -55,15 +56,23 @@ async function buildPage(page: string): Promise<void> {
     },
     build: { write: false, rolldownOptions: { input: sourceOf(page) } },
   })) as Rolldown.RolldownOutput
+
   const chunks = new Map(
     output.flatMap((each) => (each.type === 'chunk' ? [[each.fileName, each]] : [])),
   )
-  for (const [name, { code }] of chunks) add(`/${page}/${name}`, 'text/javascript', code)
+  for (const [name, { code }] of chunks) {
+    add(`/${page}/${name}`, 'text/javascript', code)
+  }
+
   // As in the HTML that Vite writes, the page preloads everything that its entry imports
   // statically.
   const needed = new Set([output[0].fileName])
-  for (const name of needed)
-    for (const imported of chunks.get(name)?.imports ?? []) needed.add(imported)
+  for (const name of needed) {
+    for (const imported of chunks.get(name)?.imports ?? []) {
+      needed.add(imported)
+    }
+  }
+
   const [entry, ...imports] = [...needed].map((name) => `/${page}/${name}`)
   const preloads = imports.map((path) => `<link rel="modulepreload" href="${path}">`).join('')
   const head = `<link rel="icon" href="data:,"><script type="module" src="${entry}"></script>${preloads}`
@@ -104,6 +113,7 @@ export function servePage(url: string, response: Response): boolean {
     'Content-Encoding': 'br',
     'Cache-Control': 'max-age=3600, immutable',
   }
+
   response.writeHead(200, headers).end(file.brotli)
   return true
 }

@@ -37,6 +37,7 @@ export async function slowDown(page: Page): Promise<AsyncDisposable> {
   const parent = join(CONTROLLER, `waypost-bench-${process.pid}`)
   stack.use(cleanUpAfter(removalOf(parent)))
   mkdirSync(parent)
+
   for (const pid of await processesOf(page)) {
     unlessEnded(() => writeFileSync(join(parent, 'cgroup.procs'), `${pid}`))
   }
@@ -49,6 +50,7 @@ export async function slowDown(page: Page): Promise<AsyncDisposable> {
       groups.set(thread, throttleThread(parent, thread))
     }
   }
+
   separateThreads()
   stack.adopt(setInterval(separateThreads, NEW_THREADS_CHECK_MS), clearInterval)
   return stack.move()
@@ -60,6 +62,7 @@ function throttleThread(parent: string, thread: string): string {
   writeFileSync(join(group, 'cpu.cfs_period_us'), `${QUOTA_MICROSECONDS * SLOWDOWN}`)
   writeFileSync(join(group, 'cpu.cfs_quota_us'), `${QUOTA_MICROSECONDS}`)
   unlessEnded(() => writeFileSync(join(group, 'tasks'), thread))
+
   return group
 }
 
@@ -86,6 +89,7 @@ async function processesOf(page: Page): Promise<number[]> {
   const parents = processInfo
     .filter(({ type }) => type === 'renderer')
     .map(({ id }) => parentOf(id))
+
   return [...new Set([...listed, ...parents.flat()])]
 }
 
@@ -103,6 +107,7 @@ function unlessEnded<Result>(use: () => Result): Result | undefined {
     if (code === 'ESRCH' || code === 'ENOENT') {
       return undefined
     }
+
     throw error
   }
 }

@@ -24,7 +24,8 @@ function snowflakeAcceptsTwo(random: Random, dropsAnswers: boolean): boolean {
     prefersFirst: at < TARGETS || !random.chance(0.15),
     successes: 0,
   }))
-  for (let poll = 0; poll < POLLS; poll++)
+
+  for (let poll = 0; poll < POLLS; poll++) {
     for (const member of honest.filter(({ successes }) => successes < TO_ACCEPT)) {
       const sampled = random.sample(member.partners, SAMPLE)
       const first = sampled.filter(
@@ -35,9 +36,12 @@ function snowflakeAcceptsTwo(random: Random, dropsAnswers: boolean): boolean {
         member.prefersFirst = !member.prefersFirst
         member.successes = 0
       }
+
       member.successes =
         (member.prefersFirst ? received : second) >= TO_SUCCEED ? member.successes + 1 : 0
     }
+  }
+
   const accepted = honest.filter(({ successes }) => successes === TO_ACCEPT)
   return new Set(accepted.map(({ prefersFirst }) => prefersFirst)).size === 2
 }

@@ -24,7 +24,11 @@ export class Prepared {
     this.bytes = Buffer.allocUnsafeSlow(from + length)
     this.bytes[0] = opcode
     this.bytes[1] = MASKED | (length < 126 ? length : 126)
-    if (from === 8) this.bytes.writeUInt16BE(length, 2)
+
+    if (from === 8) {
+      this.bytes.writeUInt16BE(length, 2)
+    }
+
     mask.copy(this.bytes, from - 4)
     this.patch(0, message)
   }
@@ -57,7 +61,10 @@ export class Socket {
     this.#tcp = tcp
     tcp.on('data', (chunk: Buffer) => this.#received(chunk))
     tcp.on('close', () => this.onClose())
-    if (early.length > 0) this.#rest = early
+
+    if (early.length > 0) {
+      this.#rest = early
+    }
   }
 
   /**
@@ -65,7 +72,10 @@ export class Socket {
    * `onMessage`.
    */
   start(): void {
-    if (this.#rest === undefined) return
+    if (this.#rest === undefined) {
+      return
+    }
+
     const early = this.#rest
     this.#rest = undefined
     this.#received(early)
@@ -86,9 +96,13 @@ export class Socket {
    */
   sendPrepared({ bytes }: Prepared): void {
     if (this.#outgoing.length === 0) {
-      if (Socket.#unwritten.length === 0) setImmediate(Socket.#writeAll)
+      if (Socket.#unwritten.length === 0) {
+        setImmediate(Socket.#writeAll)
+      }
+
       Socket.#unwritten.push(this)
     }
+
     this.#outgoing.push(Buffer.from(bytes))
   }
 
@@ -118,6 +132,7 @@ export class Socket {
   static #writeAll = () => {
     const sockets = Socket.#unwritten
     Socket.#unwritten = []
+
     for (const socket of sockets) {
       const [first, ...others] = socket.#outgoing as [Buffer, ...Buffer[]]
       socket.#outgoing = []
@@ -131,25 +146,44 @@ export class Socket {
     while (bytes.length - at >= 2) {
       let length = (bytes[at + 1] as number) & 0x7f
       let from = at + 2
+
       if (length === 126) {
-        if (bytes.length - at < 4) break
+        if (bytes.length - at < 4) {
+          break
+        }
+
         length = bytes.readUInt16BE(from)
         from += 2
       } else if (length === 127) {
-        if (bytes.length - at < 10) break
+        if (bytes.length - at < 10) {
+          break
+        }
+
         length = bytes.readUInt32BE(from + 4)
         from += 8
       }
-      if (bytes.length - from < length) break
-      if (bytes[at] === BINARY) this.onMessage(bytes.subarray(from, from + length))
-      if (bytes[at] === TEXT) this.onText(bytes.subarray(from, from + length))
+
+      if (bytes.length - from < length) {
+        break
+      }
+
+      if (bytes[at] === BINARY) {
+        this.onMessage(bytes.subarray(from, from + length))
+      }
+
+      if (bytes[at] === TEXT) {
+        this.onText(bytes.subarray(from, from + length))
+      }
+
       // The platform waits until the client closes the connection, too.
       if (bytes[at] === CLOSE) {
         this.closeReason = bytes.subarray(from + 2, from + length).toString()
         this.#tcp.end()
       }
+
       at = from + length
     }
+
     this.#rest = at < bytes.length ? bytes.subarray(at) : undefined
   }
 }
@@ -169,23 +203,31 @@ export function openSocket(
       `Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${randomBytes(16).toString('base64')}\r\n` +
       `${lines.join('')}\r\n`,
   )
+
   return new Promise((resolve, reject) => {
     let answer = Buffer.alloc(0)
     const read = (chunk: Buffer) => {
       answer = Buffer.concat([answer, chunk])
+
       const end = answer.indexOf('\r\n\r\n')
-      if (end < 0) return
+      if (end < 0) {
+        return
+      }
+
       tcp
         .off('data', read)
         .off('error', reject)
         .on('error', () => {})
+
       const status = answer.subarray(0, answer.indexOf('\r\n')).toString()
-      if (status.startsWith('HTTP/1.1 101')) resolve(new Socket(tcp, answer.subarray(end + 4)))
-      else {
+      if (status.startsWith('HTTP/1.1 101')) {
+        resolve(new Socket(tcp, answer.subarray(end + 4)))
+      } else {
         tcp.destroy()
         reject(new Error(status))
       }
     }
+
     tcp.on('data', read).on('error', reject)
   })
 }

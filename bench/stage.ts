@@ -41,6 +41,7 @@ export async function openStage<Name extends Library>(
 ): Promise<Stage<Name>> {
   installFolder('bench/competitors')
   await buildPages(libraries.map((library) => pageOf(app, library)))
+
   const internet = await openInternet(stack, guest)
 
   progress.show('starting the servers')
@@ -89,6 +90,7 @@ async function startEdge(stack: AsyncDisposableStack, { stunUrls }: Internet): P
     modules: { ...worker.modules, 'edge.js': worker.script },
     settings: { ...worker.settings, ...SETTINGS_FOR_PAGES, ICE_SERVERS },
   })
+
   return stack.use(edge).port
 }
 
@@ -109,6 +111,7 @@ export async function startCompetitor(
     stack.adopt(server.process, (child) => {
       child.kill()
     })
+
     return server.port
   }
 
@@ -119,9 +122,11 @@ export async function startCompetitor(
   stack.adopt(server, (child) => {
     child.kill()
   })
+
   const [port] = await Promise.race([once(server, 'message'), once(server, 'exit').then(() => [])])
   if (port === undefined) {
     throw new Error(`the ${library} server exited while starting`)
   }
+
   return port
 }

@@ -61,13 +61,15 @@ async function joinCost(
   await using stack = new AsyncDisposableStack()
   const visitor = new Visitor()
   await sleep(SETTLE_MS)
+
   const beforeMs = mainThreadMilliseconds(pid)
-  if (contestant === BARE)
+  if (contestant === BARE) {
     stack.adopt(await visitor.joinBare(port, room), (socket) => socket.close())
-  else {
+  } else {
     const waypost = stack.use(await visitor.connect(port))
     await visitor.does(() => waypost.join(room))
   }
+
   await sleep(SETTLE_MS)
   return mainThreadMilliseconds(pid) - beforeMs
 }
@@ -84,16 +86,20 @@ export const firstJoin: Benchmark = {
     await using bare = await startWorkerd(await bareWorker(), rounds)
     const servers = { [WAYPOST]: edge, [BARE]: bare }
     const unusedPorts = { [WAYPOST]: [...edge.sparePorts], [BARE]: [...bare.sparePorts] }
-    for (let join = 0; join < WARM_UP_JOINS; join++)
+
+    for (let join = 0; join < WARM_UP_JOINS; join++) {
       await Promise.all(
         Object.entries(servers).map(([name, server]) =>
           joinCost(name, server, server.port, 'lobby'),
         ),
       )
+    }
+
     const samples = await inTurns([WAYPOST, BARE], rounds, (contestant) =>
       joinCost(contestant, servers[contestant], unusedPorts[contestant].pop()!, 'lobby'),
     )
     const title = "An isolate's first join"
+
     return [{ name: 'startup/first-join', title, unit: 'CPU ms', samples, goals: [{ max: 10 }] }]
   },
 }

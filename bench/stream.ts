@@ -38,25 +38,37 @@ async function ours(from: Page, to: Page, port: number, path: Path, room: string
         for await (const chunk of readable as unknown as AsyncIterable<Uint8Array>) {
           startedMs ||= performance.now()
           left -= chunk.length
-          if (left <= 0) resolve(performance.now() - startedMs)
+
+          if (left <= 0) {
+            resolve(performance.now() - startedMs)
+          }
         }
       })
     })
   }, where)
+
   await from.evaluate(async ([url, name, relayOnly, bytes]) => {
     const waypost = await sdk.connect(url, { relayOnly })
     const settled = new Promise<void>((resolve) => {
       waypost.on('status', ({ links }) => {
-        if (links.some(({ via }) => via === (relayOnly ? 'relay' : 'direct'))) resolve()
+        if (links.some(({ via }) => via === (relayOnly ? 'relay' : 'direct'))) {
+          resolve()
+        }
       })
     })
+
     const room = await waypost.join(name)
     await settled
+
     const to = room.peers[0] ?? (await new Promise<Peer>((resolve) => room.on('join', resolve)))
     const writer = (await room.channel('bytes').open({ to })).writable.getWriter()
     const chunk = new Uint8Array(65_536)
-    for (let sent = 0; sent < bytes; sent += chunk.length) await writer.write(chunk)
+
+    for (let sent = 0; sent < bytes; sent += chunk.length) {
+      await writer.write(chunk)
+    }
   }, where)
+
   return to.evaluate(() => arrived)
 }
 
@@ -75,6 +87,7 @@ async function bareInPage([url, sends, path, bytes]: readonly [
   const chunk = new Uint8Array(65_500)
   const socket = new WebSocket(url)
   socket.binaryType = 'arraybuffer'
+
   const sendSignal = (value: unknown) => {
     const text = new TextEncoder().encode(JSON.stringify(value))
     const frame = new Uint8Array(1 + text.length)
@@ -82,32 +95,58 @@ async function bareInPage([url, sends, path, bytes]: readonly [
     frame.set(text, 1)
     socket.send(frame)
   }
+
   let [left, startedMs] = [bytes, 0]
   let done: (ms: number) => void = () => {}
-  if (!sends) globalThis.arrived = new Promise((resolve) => (done = resolve))
+
+  if (!sends) {
+    globalThis.arrived = new Promise((resolve) => (done = resolve))
+  }
+
   const count = (length: number) => {
     startedMs ||= performance.now()
     left -= length
-    if (left <= 0) done(performance.now() - startedMs)
+
+    if (left <= 0) {
+      done(performance.now() - startedMs)
+    }
   }
+
   const pc = new RTCPeerConnection()
   const channel = pc.createDataChannel('bare', { negotiated: true, id: 0 })
   channel.binaryType = 'arraybuffer'
   channel.onmessage = ({ data }: MessageEvent<ArrayBuffer>) => count(data.byteLength)
   pc.onicecandidate = ({ candidate }) => candidate && sendSignal({ candidate })
   socket.onmessage = async ({ data }: MessageEvent<ArrayBuffer>) => {
-    if (data.byteLength > 60_000) return count(data.byteLength)
+    if (data.byteLength > 60_000) {
+      return count(data.byteLength)
+    }
+
     const signal = JSON.parse(new TextDecoder().decode(new Uint8Array(data).subarray(1)))
-    if (signal.candidate) await pc.addIceCandidate(signal.candidate)
-    if (signal.sdp) await pc.setRemoteDescription(signal)
-    if (signal.type !== 'offer') return
+    if (signal.candidate) {
+      await pc.addIceCandidate(signal.candidate)
+    }
+
+    if (signal.sdp) {
+      await pc.setRemoteDescription(signal)
+    }
+
+    if (signal.type !== 'offer') {
+      return
+    }
+
     await pc.setLocalDescription(await pc.createAnswer())
     sendSignal(pc.localDescription)
   }
+
   await new Promise((resolve) => {
     socket.onopen = resolve
   })
-  if (!sends) return
+
+  if (!sends) {
+    return
+  }
+
   if (path === 'direct') {
     await pc.setLocalDescription(await pc.createOffer())
     sendSignal(pc.localDescription)
@@ -116,18 +155,25 @@ async function bareInPage([url, sends, path, bytes]: readonly [
     })
     channel.bufferedAmountLowThreshold = HIGH_BYTES / 4
   }
+
   chunk[0] = BROADCAST
+
   for (let sent = 0; sent < bytes; sent += chunk.length) {
     if (path === 'direct') {
       channel.send(chunk)
-      if (channel.bufferedAmount < HIGH_BYTES) continue
+
+      if (channel.bufferedAmount < HIGH_BYTES) {
+        continue
+      }
+
       await new Promise((resolve) => {
         channel.onbufferedamountlow = resolve
       })
     } else {
       socket.send(chunk)
-      while (socket.bufferedAmount > HIGH_BYTES)
+      while (socket.bufferedAmount > HIGH_BYTES) {
         await new Promise((resolve) => setTimeout(resolve, 1))
+      }
     }
   }
 }
@@ -136,6 +182,7 @@ async function bare(from: Page, to: Page, port: number, path: Path, room: string
   const url = `ws://127.0.0.1:${port}/${room}`
   await to.evaluate(bareInPage, [`${url}?slot=0`, false, path, bytes] as const)
   await from.evaluate(bareInPage, [`${url}?slot=1`, true, path, bytes] as const)
+
   return to.evaluate(() => arrived)
 }
 
@@ -152,6 +199,7 @@ async function encryptedInPage([url, sends, bytes]: readonly [
   const HIGH_BYTES = 1_048_576
   const TAG_BYTES = 16
   const { subtle } = crypto
+
   // Only the time matters here, so the key and the nonce are zeros.
   const cipher = { name: 'ChaCha20-Poly1305', iv: new Uint8Array(12) }
   const key = await subtle.importKey('raw-secret' as 'raw', new Uint8Array(32), cipher, false, [
@@ -163,6 +211,7 @@ async function encryptedInPage([url, sends, bytes]: readonly [
   await new Promise((resolve) => {
     socket.onopen = resolve
   })
+
   if (!sends) {
     let [left, startedMs] = [bytes, 0]
     globalThis.arrived = new Promise((resolve) => {
@@ -170,19 +219,26 @@ async function encryptedInPage([url, sends, bytes]: readonly [
         const { byteLength } = await subtle.decrypt(cipher, key, new Uint8Array(data, 1))
         startedMs ||= performance.now()
         left -= byteLength
-        if (left <= 0) resolve(performance.now() - startedMs)
+
+        if (left <= 0) {
+          resolve(performance.now() - startedMs)
+        }
       }
     })
     return
   }
+
   const chunk = new Uint8Array(65_500)
   const frame = new Uint8Array(1 + chunk.length + TAG_BYTES)
   frame[0] = BROADCAST
+
   for (let sent = 0; sent < bytes; sent += chunk.length) {
     frame.set(new Uint8Array(await subtle.encrypt(cipher, key, chunk)), 1)
     socket.send(frame)
-    while (socket.bufferedAmount > HIGH_BYTES)
+
+    while (socket.bufferedAmount > HIGH_BYTES) {
       await new Promise((resolve) => setTimeout(resolve, 1))
+    }
   }
 }
 
@@ -197,6 +253,7 @@ async function encrypted(
   const url = `ws://127.0.0.1:${port}/${room}`
   await to.evaluate(encryptedInPage, [`${url}?slot=0`, false, bytes] as const)
   await from.evaluate(encryptedInPage, [`${url}?slot=1`, true, bytes] as const)
+
   return to.evaluate(() => arrived)
 }
 
@@ -221,6 +278,7 @@ function stream(path: Path, title: string, baselines: Record<string, Transfer>):
         await Promise.all(
           [from, to].map((page) => page.goto(`http://127.0.0.1:${site.port}/stream/`)),
         )
+
         const { port } = contestant === WAYPOST ? edge : bareServer
         const transfer = transfers[contestant]!(from, to, port, path, crypto.randomUUID(), bytes)
         return (
@@ -229,6 +287,7 @@ function stream(path: Path, title: string, baselines: Record<string, Transfer>):
           bytes
         )
       })
+
       return [{ name, title, unit: 'ms', samples, goals: [] }]
     },
   }

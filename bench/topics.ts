@@ -35,7 +35,10 @@ const BODY_BYTES = 100
 const FRAME_BYTES = BODY_BYTES + 80
 
 async function subscribe({ side, port }: Server, slot: number): Promise<Socket> {
-  if (side === 'bare') return openSocket(port, '/v1/rooms/news', { slot: `${slot}` })
+  if (side === 'bare') {
+    return openSocket(port, '/v1/rooms/news', { slot: `${slot}` })
+  }
+
   const [hello, metadata] = [new Uint8Array(), new Uint8Array()]
   const join = {
     kind: 'join',
@@ -45,9 +48,11 @@ async function subscribe({ side, port }: Server, slot: number): Promise<Socket> 
     hello,
     metadata,
   } as const
+
   const socket = await openSocket(port, '/v1/topics/news', {
     'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
   })
+
   // Send keep-alive pings, because the relay would otherwise close this idle socket while the other
   // subscribers are still joining.
   setInterval(() => socket.sendText(KEEP_ALIVE_PING), TOPIC_PING_MS).unref()
@@ -63,6 +68,7 @@ async function makePublisherKey(): Promise<SigningSession> {
     name: 'news',
     tag: '',
   })
+
   // Use an older key, so that the relay does not broadcast it.
   return signatures.makePublisherKey(
     { bytes, key },
@@ -83,11 +89,15 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
   const { publisherKey, sign } = await makePublisherKey()
   let missing = 0
   let onAllReceived = () => {}
-  for (const socket of others)
+
+  for (const socket of others) {
     socket.onMessage = ({ length }) => length >= FRAME_BYTES && --missing === 0 && onAllReceived()
+  }
+
   return async () => {
     const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
     const costs: number[] = []
+
     for (let i = 0; i <= MESSAGES_PER_ROUND; i++) {
       const message = await sign(
         messageHeader(publisherKey.session, Date.now(), flags),
@@ -104,13 +114,18 @@ async function audience(server: Server, size: number): Promise<() => Promise<num
           ? encodeFrames(frames)
           : new Uint8Array(FRAME_BYTES).fill(FRAME.broadcast),
       )
+
       await new Promise<void>((resolve) => {
         onAllReceived = resolve
       })
       await sleep(SETTLE_MS)
+
       // The first message may have to wake the object.
-      if (i > 0) costs.push(((cpuMilliseconds(server.pid) - before) * 1_000) / size)
+      if (i > 0) {
+        costs.push(((cpuMilliseconds(server.pid) - before) * 1_000) / size)
+      }
     }
+
     return median(costs)
   }
 }
@@ -125,6 +140,7 @@ export const topicFanOut: Benchmark = {
         ours: await audience(servers.ours, size),
       }
       const samples = await inTurns(SIDES, effort.rounds, (side) => rounds[side]())
+
       return [row('topic/fan-out', 'CPU-s/1M deliveries', samples)]
     }),
 }

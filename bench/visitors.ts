@@ -23,7 +23,9 @@ export interface OutgoingRequest {
 
 // Node warns about each post-quantum algorithm on its first use, which would clutter the results.
 process.removeAllListeners('warning').on('warning', (warning) => {
-  if (warning.name !== 'ExperimentalWarning') console.error(warning.stack)
+  if (warning.name !== 'ExperimentalWarning') {
+    console.error(warning.stack)
+  }
 })
 
 const current = new AsyncLocalStorage<Visitor>()
@@ -31,7 +33,10 @@ const current = new AsyncLocalStorage<Visitor>()
 subscribe('undici:request:create', (event) => {
   const { request } = event as { request: OutgoingRequest }
   const visitor = current.getStore()
-  if (visitor === undefined) return
+  if (visitor === undefined) {
+    return
+  }
+
   request.addHeader('CF-Connecting-IP', visitor.address)
   visitor.requests.push(request)
 })

@@ -66,6 +66,7 @@ export async function openHosts<Name extends Library>(
     if (setup.lacksNativeAlgorithms) {
       await host.addInitScript(removeNativeAlgorithms)
     }
+
     await host.goto(urlOf(setup.library, 'host'))
     hosts.set(describeSetup(setup), host)
   }
@@ -92,12 +93,15 @@ export async function openHosts<Name extends Library>(
     if (guest.lacksNativeAlgorithms) {
       await page.addInitScript(removeNativeAlgorithms)
     }
+
     if (guest.isUdpBlocked) {
       resources.use(await internet.blockUdp(page))
     }
+
     if (guest.isSlow) {
       resources.use(await slowDown(page))
     }
+
     await page.goto(urlOf(library, 'guest', { room, ...guest.query }))
 
     const kept = resources.move()
@@ -112,12 +116,15 @@ export async function openHosts<Name extends Library>(
   }
 
   progress.show('warming up')
+
   for (const setup of setups) {
     await using first = await visit(setup)
     await first.timeOf('answered')
+
     if (setup.library !== 'PartyKit') {
       await first.timeOf('direct')
     }
   }
+
   return { internet, visit }
 }

@@ -24,8 +24,10 @@ export const isLocal = ({ hostname }: URL) => LOOPBACK.includes(hostname)
  * the error shows `example` as a hint.
  */
 export function edgeUrl(text: string | undefined, example: string): URL {
-  if (text !== undefined && /^https?:/.test(text) && URL.canParse(text))
+  if (text !== undefined && /^https?:/.test(text) && URL.canParse(text)) {
     return new URL(text.replace(/\/*$/, '/'))
+  }
+
   throw new CommandError(
     'This command needs the address of an edge, as in `connect()`.',
     `For example: ${example}`,
@@ -51,7 +53,10 @@ export const findAdminToken = (edge: URL) => findSecret(edge, 'ADMIN_TOKEN')
  */
 export function tokenFor(edge: URL, network: string): { token?(): Promise<string> } {
   const token = process.env.WAYPOST_TOKEN
-  if (token) return { token: async () => token }
+  if (token) {
+    return { token: async () => token }
+  }
+
   const secret = findSecret(edge, 'TOKEN_SECRET')
   return secret ? { token: () => createToken(secret, { networks: [network] }) } : {}
 }
@@ -64,17 +69,22 @@ export class AdminApi {
   constructor(edge: string | undefined, usage: string) {
     const example = `ADMIN_TOKEN=… npx waypost ${usage}`
     this.url = edgeUrl(edge, example)
-    if (this.url.protocol === 'http:' && !isLocal(this.url))
+
+    if (this.url.protocol === 'http:' && !isLocal(this.url)) {
       throw new CommandError(
         'The admin token must not be sent over an unencrypted connection.',
         'Use an address with https.',
       )
+    }
+
     const token = findAdminToken(this.url)
-    if (token === undefined)
+    if (token === undefined) {
       throw new CommandError(
         'This command needs the admin token that the first deploy printed, or that `serve` saved in settings.env.',
         `For example: ${example}`,
       )
+    }
+
     this.#token = token
   }
 
@@ -85,8 +95,12 @@ export class AdminApi {
     body?: string,
   ): Promise<Answer> {
     const url = new URL(path, this.url)
-    for (const [name, value] of Object.entries(query))
-      if (value !== undefined && value !== false) url.searchParams.set(name, `${value}`)
+    for (const [name, value] of Object.entries(query)) {
+      if (value !== undefined && value !== false) {
+        url.searchParams.set(name, `${value}`)
+      }
+    }
+
     const headers = { Authorization: `Bearer ${this.#token}` }
     const send = () =>
       fetch(url, {
@@ -95,6 +109,7 @@ export class AdminApi {
         body: body ?? null,
         signal: AbortSignal.timeout(RESPONSE_TIMEOUT_MS),
       })
+
     return withRetries(this.url, send)
   }
 }
@@ -110,26 +125,31 @@ export async function withRetries<Answer>(
   for (let failures = 0; ; ) {
     const response = await send().catch(() => undefined)
     const answer = response?.status === 204 ? {} : response && (await readJson(response))
-    if (response?.ok && answer !== undefined) return answer
+    if (response?.ok && answer !== undefined) {
+      return answer
+    }
+
     const { code, message, retryAfterMs = RETRY_MS * 2 ** failures } = answer?.error ?? {}
     const status = response?.status ?? 500
     const isTransient =
       status >= 500
         ? status !== 501
         : response?.ok && response.headers.get('Content-Type')?.includes('json')
-    if (status === 429 || (isTransient && ++failures < TRIES_MAX)) await sleep(retryAfterMs)
-    else if (message !== undefined)
+    if (status === 429 || (isTransient && ++failures < TRIES_MAX)) {
+      await sleep(retryAfterMs)
+    } else if (message !== undefined) {
       throw new CommandError(`The edge refused: ${message}.`, '', code)
-    else if (isTransient)
+    } else if (isTransient) {
       throw new CommandError(
         `${edge.origin} does not answer.`,
         'Check the address. Then run the command again.',
       )
-    else
+    } else {
       throw new CommandError(
         `${edge.origin} has no Waypost edge at this path.`,
         'With a site, the edge is at /edge.',
       )
+    }
   }
 }
 
@@ -150,6 +170,9 @@ export async function readJson(response: Response): Promise<ReturnType<typeof JS
     json?.error?.code === 'quota'
       ? json.error.message
       : quotaProblemOfResponse(response.status, body)
-  if (problem !== undefined) throw quotaFailure(problem)
+  if (problem !== undefined) {
+    throw quotaFailure(problem)
+  }
+
   return json
 }

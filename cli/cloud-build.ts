@@ -26,6 +26,7 @@ export async function buildForCloud(project: Project, site?: string): Promise<Ed
     conditions: ['workerd', 'worker', 'browser'],
     external: ['cloudflare:workers', 'node:*'],
   })
+
   const { outputFiles } = await bundling.catch(() => {
     throw new CommandError('The functions could not be bundled.', 'Fix the errors above.')
   })

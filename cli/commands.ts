@@ -38,21 +38,27 @@ function command<const Options extends Record<string, Option>>(
   const lines = entries.map(
     ([name, [help, value = '']]) => `${`  --${name} ${value}`.padEnd(22)} ${help}\n`,
   )
+
   return {
     summary,
     run(name, args) {
       if (args.includes('--help') || args.includes('-h')) {
         const page = `Usage: npx waypost ${name} ${usage} [options]\n\n${summary}.\n${details}\n\n${lines.join('')}`
-        return void process.stdout.write(page)
+        process.stdout.write(page)
+        return
       }
+
       const { positionals, values } = parseArgs({
         args,
         options: Object.fromEntries(types),
         allowPositionals: true,
       })
+
       const extra = positionals[usage.split(' ').length]
-      if (extra !== undefined)
+      if (extra !== undefined) {
         throw new CommandError(`Unexpected argument "${extra}".`, helpHint(name))
+      }
+
       return definition.run(positionals, values as Values<Options>)
     },
   }
@@ -217,6 +223,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       process.exitCode = await (await importFeature('../client/node/peer/index')).runPeerCommand(
         args,
       )
+
       // The process normally exits by itself. The timer ends it if a socket is still waiting for an
       // unresponsive edge.
       await new Promise((resolve) => setTimeout(resolve, PEER_EXIT_MS).unref())
@@ -232,8 +239,14 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
 }
 
 function portOf(text: string | undefined): number | undefined {
-  if (text === undefined) return undefined
+  if (text === undefined) {
+    return undefined
+  }
+
   const port = Number(text)
-  if (Number.isInteger(port) && port > 0 && port < 65_536) return port
+  if (Number.isInteger(port) && port > 0 && port < 65_536) {
+    return port
+  }
+
   throw new CommandError(`"${text}" is not a port.`, 'Ports are numbers from 1 to 65535.')
 }

@@ -78,10 +78,12 @@ export async function deploy(
 
   if (options.isDryRun) {
     rehearse(project, target, options)
+
     if (worker !== undefined) {
       const edge = (site ?? project.functions) === undefined ? '/' : '/edge/'
       say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}`)
     }
+
     return
   }
 
@@ -107,6 +109,7 @@ function rehearse(project: Project, target: Target, { withTurn }: DeployOptions)
 
   warnOfLocalSecrets(project, [], target.commandToSet('NAME'))
   warnOfPossibleOpening(project, target.vars)
+
   if (withTurn) {
     say('\nA dry run neither sets up nor checks TURN.')
   }
@@ -117,6 +120,7 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   if (options.isTemporary) {
     say("With --temporary, you accept Cloudflare's Terms of Service and Privacy Policy.")
   }
+
   const accounts = options.isTemporary ? [] : requireLogin(project)
 
   const known = knownSecrets(project, target.workerFlags)
@@ -137,6 +141,7 @@ async function publish(project: Project, target: Target, options: DeployOptions)
         env: process.env,
       })
     : undefined
+
   if (turn?.notice !== undefined) {
     say(turn.notice)
   }
@@ -149,14 +154,17 @@ async function publish(project: Project, target: Target, options: DeployOptions)
       : newAdminToken(commandToSet('ADMIN_TOKEN')),
     ...turn?.secrets,
   }
+
   upload(project, [...target.workerFlags, ...target.assetFlags], secrets)
 
   say(LIMITS)
+
   if (turn !== undefined) {
     say(
       `\n${turn.report}\nTo test it through the edge, run \`npx waypost doctor\` with its address.`,
     )
   }
+
   warnOfLocalSecrets(project, [...known, ...Object.keys(turn?.secrets ?? {})], commandToSet('NAME'))
   warnOfOpenEdge({ ...production, ...turn?.secrets }, commandToSet('TOKEN_SECRET'))
 }
@@ -171,6 +179,7 @@ function warnOfOpenEdge(production: Readonly<Record<string, unknown>>, command: 
       `store mail and documents on it, and use up its daily budgets. To close it: ${command}\n` +
       'Then deploy again, which disconnects everyone who is still inside.',
   )
+
   if (production.TURN_KEY_ID) {
     say(`While it is open, ${OPEN_TURN_RISK}.`)
   }
@@ -191,16 +200,18 @@ async function siteToDeploy(
   if (project.hasWorker) {
     await addDashboardToOwnWorker(project, folder)
   }
+
   return site
 }
 
 function warnOfInvocationLogs({ observability }: Settings): void {
   const { enabled, logs } = observability ?? {}
-  if ((logs?.enabled ?? enabled) && logs?.invocation_logs !== false)
+  if ((logs?.enabled ?? enabled) && logs?.invocation_logs !== false) {
     say(
       "Warning: Cloudflare's invocation logs are on, and will record your users' access tokens and passes.\n" +
         'Set observability.logs.invocation_logs to false in your wrangler configuration.\n',
     )
+  }
 }
 
 /**
@@ -209,11 +220,12 @@ function warnOfInvocationLogs({ observability }: Settings): void {
  */
 function warnOfLocalSecrets(project: Project, known: readonly string[], command: string): void {
   const names = ownDevVars(project.folder).filter((name) => !known.includes(name))
-  if (names.length > 0)
+  if (names.length > 0) {
     say(
       `\nA deploy does not upload ${DEV_VARS}, which sets ${names.join(', ')}.\n` +
         `If the deployed Worker needs one of these, run: ${command}`,
     )
+  }
 }
 
 /** A dry run does not contact Cloudflare, so it can only warn of what a deploy would refuse. */
@@ -247,14 +259,22 @@ function requireLogin(project: Project): readonly { readonly id: string }[] {
  */
 function knownSecrets(project: Project, config: readonly string[]): readonly string[] {
   const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...config], 'pipe')
-  if (status === 0) return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
-  if (/Worker .* not found/.test(stderr)) return []
+  if (status === 0) {
+    return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
+  }
+
+  if (/Worker .* not found/.test(stderr)) {
+    return []
+  }
+
   // wrangler cannot prompt the user to choose an account, because we capture its output.
-  if (stderr.includes('More than one account'))
+  if (stderr.includes('More than one account')) {
     throw new CommandError(
       `Your login has several Cloudflare accounts:\n${stderr.match(/^.*`[\da-f]{32}`/gm)?.join('\n')}`,
       'Choose one: put account_id = "…" at the top of wrangler.toml, or set CLOUDFLARE_ACCOUNT_ID.',
     )
+  }
+
   throw new CommandError(`Could not list the Worker's secrets, so nothing was deployed.\n${stderr}`)
 }
 
@@ -263,15 +283,19 @@ function knownSecrets(project: Project, config: readonly string[]): readonly str
  * it has stored the secrets.
  */
 function newAdminToken(commandToSet: string): string | undefined {
-  if (process.env.CI)
-    return void say(
+  if (process.env.CI) {
+    say(
       `Administration is off: a new admin token would end up in the log of this CI run. Deploy once from your own machine, or run: ${commandToSet}\n`,
     )
+    return
+  }
+
   const token = newSecret()
   say(
     `Your admin token is ${token}\nSave it now, because it is shown only once. It opens the dashboard's Administration page.\n` +
       `If this deploy fails before the upload, the next one prints another token. To replace a lost token: ${commandToSet}\n`,
   )
+
   return token
 }
 
@@ -281,9 +305,13 @@ function upload(
   options: readonly string[],
   secrets: Record<string, string | undefined>,
 ): void {
-  if (!Object.values(secrets).some(Boolean)) return run(project, ['deploy', ...options])
+  if (!Object.values(secrets).some(Boolean)) {
+    return run(project, ['deploy', ...options])
+  }
+
   const file = join(project.workFolder('deploy'), 'secrets.json')
   writeFileSync(file, JSON.stringify(secrets), { mode: 0o600 })
+
   try {
     run(project, ['deploy', ...options, '--secrets-file', file])
   } finally {
@@ -292,8 +320,9 @@ function upload(
 }
 
 function run(project: Project, args: readonly string[]): void {
-  if (wrangler(project, args, 'inherit').status !== 0)
+  if (wrangler(project, args, 'inherit').status !== 0) {
     throw new CommandError('The deploy failed.', 'See the output above for the cause.')
+  }
 }
 
 export function wrangler(project: Project, args: readonly string[], output: 'inherit' | 'pipe') {

@@ -30,7 +30,10 @@ export function ensureDevVars(folder: string, secrets: readonly string[] = []): 
     ...Object.entries(DEFAULTS),
     ...secrets.map((name) => [name, newSecret] as const),
   ].filter(([name]) => !new RegExp(`^\\s*(?:export\\s+)?${name}\\s*=`, 'm').test(text))
-  if (missing.length === 0) return false
+  if (missing.length === 0) {
+    return false
+  }
+
   const lead =
     text === '' ? '# Settings of the local edge. Delete this file for new secrets.\n' : ''
   const end = text === '' || text.endsWith('\n') ? '' : '\n'
@@ -38,6 +41,7 @@ export function ensureDevVars(folder: string, secrets: readonly string[] = []): 
   appendFileSync(path, `${end}${lead}${lines.join('')}`, { mode: 0o600 })
   chmodSync(path, 0o600) // An existing file keeps its mode when it is appended to.
   ignoreInGit(folder, [DEV_VARS])
+
   return true
 }
 
@@ -48,7 +52,9 @@ export function ignoreInGit(folder: string, names: readonly string[]): void {
   const missing = names.filter(
     (name) => !lines.some((line) => line.replace(/^\/|[/*]$/g, '') === name),
   )
-  if (missing.length > 0) appendFileSync(path, `${lines.at(-1) && '\n'}${missing.join('\n')}\n`)
+  if (missing.length > 0) {
+    appendFileSync(path, `${lines.at(-1) && '\n'}${missing.join('\n')}\n`)
+  }
 }
 
 export function readDevVars(folder: string): Record<string, string> {

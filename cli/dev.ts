@@ -29,26 +29,42 @@ function devRoutes(folder: string, worker: string | undefined) {
   const has = (path: string) => existsSync(join(folder, path))
   const route: Middleware = (incoming, response, next) => {
     const { pathname, search } = new URL(incoming.url ?? '/', 'http://localhost')
+
     // Vite serves HTML pages after this middleware, and has already appended the extension.
-    if (pathname.endsWith('.html') && has(pathname)) return next()
+    if (pathname.endsWith('.html') && has(pathname)) {
+      return next()
+    }
+
     const isPageLoad =
       incoming.method === 'GET' && incoming.headers.accept?.includes('text/html') === true
     const wantsPage = isPageLoad && !/^\/(api|auth)(\/|$)/.test(pathname)
     const servePage = () => {
       const page = ['/404.html', '/index.html'].find(has)
-      if (wantsPage && page !== undefined) incoming.url = page + search
+      if (wantsPage && page !== undefined) {
+        incoming.url = page + search
+      }
+
       next()
     }
-    if (worker === undefined) return servePage()
+
+    if (worker === undefined) {
+      return servePage()
+    }
+
     const { url: path, method, headers } = incoming
     const forwarded = request(worker, { path, method, headers }, (answer) => {
       const isHtml = answer.headers['content-type']?.startsWith('text/html')
-      if (answer.statusCode === 404 && wantsPage && !isHtml)
-        return void answer.resume().on('end', servePage)
+      if (answer.statusCode === 404 && wantsPage && !isHtml) {
+        answer.resume().on('end', servePage)
+        return
+      }
+
       answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers))
     })
+
     incoming.pipe(forwarded).on('error', () => response.destroy())
   }
+
   return {
     name: 'waypost-routes',
     // Returning a function makes Vite install our middleware after its own static file handler.
@@ -85,17 +101,22 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
   const { folder, port, isShared, isCloud } = chosen
   const site = folder && project.site(folder)
   const usesVite = site === undefined && project.hasPage
+
   // Bare workerd starts much faster than wrangler, but our launcher knows only the edge's bindings.
   const isBare = (site ?? project.functions ?? project.wranglerConfig) === undefined
-  if (isCloud && project.hasWorker)
+  if (isCloud && project.hasWorker) {
     throw new CommandError(
       '`--cloud` cannot serve a Worker of your own.',
       'Run it in an empty folder, and connect your application to the URL that it prints.',
     )
-  if (ensureDevVars(project.folder))
+  }
+
+  if (ensureDevVars(project.folder)) {
     process.stdout.write(
       `The secrets of the local edge are in ${DEV_VARS}, which .gitignore keeps out of git.\n`,
     )
+  }
+
   if (project.hasWorker) {
     await addDashboardToOwnWorker(project, site)
   }
@@ -103,11 +124,15 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
   const stopped = stopSignal()
   if (project.hasWorker && site === undefined && (project.hasWorkerPlugin || !project.hasPage)) {
     const options = port === undefined ? [] : ['--port', `${port}`]
-    if (project.hasWorkerPlugin && isShared) options.push('--host')
+    if (project.hasWorkerPlugin && isShared) {
+      options.push('--host')
+    }
+
     const tool = startTool(project, project.hasWorkerPlugin ? 'vite' : 'wrangler', options)
     await Promise.race([stopped, tool.ended])
     return tool.stop()
   }
+
   const pagePort = usesVite ? port && (await choosePort('--port', port)) : undefined
   const edgePort = await (usesVite
     ? choosePort('--edge-port', chosen.edgePort, pagePort)
@@ -120,8 +145,12 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
           edgePort,
           await wranglerOptions(project, site, isShared && !usesVite),
         )
+
   const edge = await Promise.race([stopped, started])
-  if (!edge) return
+  if (!edge) {
+    return
+  }
+
   const origin = `http://localhost:${edge.port}`
   const page = usesVite ? await servePage(project, origin, pagePort, isShared) : undefined
   const hasApp = project.hasWorker || (site ?? project.functions) !== undefined
@@ -152,6 +181,7 @@ function print(edge: string, page: Omit<Page, 'close'> | undefined): void {
           admin,
           `your code  connect('/edge') in the app, and connect('${edge}') elsewhere`,
         ]
+
   process.stdout.write(
     `\nWaypost is running.\n\n  ${lines.join('\n  ')}\n\nPress Ctrl-C to stop.\n`,
   )
@@ -178,10 +208,14 @@ async function servePage(
   const { root, server: defaults } = await resolveConfig({ root: project.folder }, 'serve')
   const logger = createLogger('warn', { allowClearScreen: false })
   const logError = logger.error.bind(logger)
+
   // Closing a tab resets its socket, for which Vite would print two stack traces.
   logger.error = (message, options) => {
-    if (!/ws proxy.*(?:ECONNRESET|EPIPE)/s.test(message)) logError(message, options)
+    if (!/ws proxy.*(?:ECONNRESET|EPIPE)/s.test(message)) {
+      logError(message, options)
+    }
   }
+
   const server = await createServer({
     root: project.folder,
     clearScreen: false,
@@ -202,6 +236,7 @@ async function servePage(
       },
     },
   })
+
   await server.listen()
   const { local = [], network = [] } = server.resolvedUrls ?? {}
   return { url: local[0] ?? '', elsewhere: network, close: () => server.close() }
@@ -209,6 +244,7 @@ async function servePage(
 
 function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
   const wrangler = dirname(project.resolve('wrangler/package.json'))
+
   // This is where `wrangler dev --persist-to` keeps objects, so the data survives when the
   // application gains functions.
   const stateFolder = join(project.workFolder('state'), 'v3', 'do')
@@ -229,17 +265,23 @@ async function startCloudEdge(project: Project, port: number, site?: string): Pr
     vars: { ...(vars as Record<string, string>), ...local },
     cloud: { evictionsPerSecond: 0.3 },
   })
+
   let printed = ''
   const timer = setInterval(async () => {
     const { workerRequests, objectRequests, rowsWritten } = await controls.meters()
     const line = `Billed so far: ${workerRequests} Worker requests, ${Math.ceil(objectRequests)} object requests, ${rowsWritten} rows written\n`
-    if (line !== printed) process.stdout.write(line)
+    if (line !== printed) {
+      process.stdout.write(line)
+    }
+
     printed = line
   }, METERS_EVERY_MS)
+
   const stop = () => {
     clearInterval(timer)
     return close()
   }
+
   // Miniflare restarts workerd if it crashes.
   return { port, ended: new Promise(() => {}), stop }
 }
@@ -255,7 +297,11 @@ async function wranglerOptions(
     const [secrets, state] = [join(project.folder, DEV_VARS), project.workFolder('state')]
     return [...shared, '--config', path, '--env-file', secrets, '--persist-to', state]
   }
-  if (site !== undefined) return [...shared, '--assets', site]
+
+  if (site !== undefined) {
+    return [...shared, '--assets', site]
+  }
+
   // wrangler fails to start if its assets folder does not exist.
   mkdirSync(await project.builtFolder('serve'), { recursive: true })
   return shared
@@ -271,7 +317,12 @@ async function startWrangler(
   const tool = startTool(project, 'wrangler', args, EDGE_NOISE)
   const failed = tool.ended.then(crashed)
   const request = () => fetch(`http://localhost:${port}/edge/`).catch(() => sleep(WORKER_CHECK_MS))
-  for (;;) if (await Promise.race([failed, request()])) return { port, ...tool }
+
+  for (;;) {
+    if (await Promise.race([failed, request()])) {
+      return { port, ...tool }
+    }
+  }
 }
 
 /**
@@ -295,29 +346,36 @@ function startTool(
     cwd: project.folder,
     stdio: ['inherit', hidden ? 'pipe' : 'inherit', 'pipe'],
   })
+
   // When wrangler 4.173 is told to stop, it exits without stopping its esbuild, which soon dies
   // with a dump of its goroutines. That process inherits stderr, so we give the tool a pipe that
   // closes when we exit, instead of our terminal.
   child.stderr?.pipe(process.stderr)
-  if (child.stdout !== null)
+
+  if (child.stdout !== null) {
     createInterface(child.stdout).on(
       'line',
       (line) => hidden?.test(stripVTControlCharacters(line)) || process.stdout.write(`${line}\n`),
     )
+  }
+
   const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()))
   const stop = () => {
     child.kill()
     return ended
   }
   process.once('exit', stop)
+
   return { ended, stop }
 }
 
 /** Resolves when the process is told to stop, or when its parent exits. */
 function stopSignal(): Promise<void> {
   return new Promise((resolve) => {
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
       process.once(signal, () => resolve())
+    }
+
     onParentExit(resolve)
   })
 }
@@ -333,8 +391,12 @@ async function choosePort(
 ): Promise<number> {
   const first = requested ?? EDGE_PORT
   const last = requested ?? EDGE_PORT + PORTS_TRIED_MAX
-  for (let port = first; port <= last; port++)
-    if (port !== reserved && (await isFree(port))) return port
+  for (let port = first; port <= last; port++) {
+    if (port !== reserved && (await isFree(port))) {
+      return port
+    }
+  }
+
   throw new CommandError(
     requested === undefined
       ? `No port from ${first} to ${last} is free.`
@@ -353,6 +415,7 @@ const isFree = async (port: number) =>
 function canListen(port: number, host: string): Promise<boolean> {
   return new Promise((resolve) => {
     const server = createServer()
+
     // After any other error the port counts as free, because listening on ::1 always fails on a
     // machine without IPv6.
     server.once('error', ({ code }: NodeJS.ErrnoException) =>

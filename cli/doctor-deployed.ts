@@ -43,8 +43,11 @@ async function siteRows(base: URL, isDeployed: boolean): Promise<Row[]> {
   )
   const files = paths.filter(({ origin }) => origin === start.origin)
   const responses: Headers[] = []
-  for (let at = 0; files.length > 0 && at < FILE_REQUESTS; at++)
+
+  for (let at = 0; files.length > 0 && at < FILE_REQUESTS; at++) {
     responses.push((await load(files[at % files.length] as URL)).headers)
+  }
+
   const hits = responses.filter((headers) => headers.get('CF-Cache-Status') === 'HIT').length
   const encoding = responses.map((headers) => headers.get('Content-Encoding')).find(Boolean)
   const resultOf = (isMet: boolean, measured: string) =>
@@ -55,6 +58,7 @@ async function siteRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     isDeployed && files.length === 0 ? NO_SITE : resultOf(isMet, measured)
   const hasHttp3 = page.headers.get('Alt-Svc')?.includes('h3') === true
   const hasHints = isDeployed && page.headers.has('Link') && (await hasEarlyHints(start))
+
   return [
     {
       name: 'cache hits',
@@ -117,8 +121,10 @@ export async function doctorDeployed(url: string | undefined, venue: Venue = {})
   const timings = await timeConnections(base)
   const { bootstrap } = await fetchBootstrap(base)
   const isDeployed = timings.some(({ isCloudflare }) => isCloudflare)
-  if (!isDeployed)
+  if (!isDeployed) {
     process.stdout.write('This edge does not run at Cloudflare, so some rows need a real deploy.\n')
+  }
+
   const others = bootstrap.relays.map((relay) => relay.url).filter((other) => other !== base.origin)
   const checks = [
     () => latencyRows(timings, isDeployed),
@@ -127,21 +133,30 @@ export async function doctorDeployed(url: string | undefined, venue: Venue = {})
     () => siteRows(base, isDeployed),
     () => metricRows(base, isDeployed),
   ]
+
   let missed = 0
-  for (const check of checks)
+  for (const check of checks) {
     for (const { name, state, goal, measured, advice } of await check()) {
       const lines = [
         `goal    ${goal}`,
         `result  ${measured || 'not measured'}`,
         `advice  ${state === 'met' ? 'Nothing to do.' : advice}`,
       ]
+
       process.stdout.write(
         `\n${name}: ${STATES[state]}\n${lines.map((line) => `  ${line}\n`).join('')}`,
       )
-      if (state === 'missed') missed++
+
+      if (state === 'missed') {
+        missed++
+      }
     }
-  if (missed > 0)
+  }
+
+  if (missed > 0) {
     throw new CommandError(`${missed} of the goals ${missed === 1 ? 'is' : 'are'} missed.`)
+  }
+
   process.stdout.write('\nNo goal is missed.\n')
 }
 
@@ -172,14 +187,20 @@ async function timeConnections(base: URL): Promise<Timing[]> {
           })
         },
       )
+
       request.on('socket', (socket) =>
         socket.once(isSecure ? 'secureConnect' : 'connect', () => (sentAtMs = performance.now())),
       )
       request.on('error', () => resolve(undefined))
     })
-    if (timing === undefined) break
+
+    if (timing === undefined) {
+      break
+    }
+
     timings.push(timing)
   }
+
   return timings
 }
 
@@ -190,6 +211,7 @@ function latencyRows(timings: readonly Timing[], isDeployed: boolean): Row[] {
   )
   const stateOf = (isMet: boolean) =>
     !isDeployed ? 'deploy' : isMet && sorted.length === CONNECTIONS ? 'met' : 'missed'
+
   return [
     {
       name: 'cold start',
@@ -226,11 +248,15 @@ async function healthRow(edge: string): Promise<Row> {
 async function peerRows(base: URL, access: string, venue: Venue): Promise<Row[]> {
   const meeting = { name: 'two clients meet', goal: `the first message within ${MESSAGE_MS} ms` }
   const turn = { name: 'TURN', goal: 'a server accepts the credentials' }
+
   try {
     const met = await meet(base, access, venue)
     const advice = `The edge is closed. ${NEEDS_TOKEN}.`
-    if (met === undefined)
+
+    if (met === undefined) {
       return [meeting, turn].map((row) => ({ ...row, measured: '', state: 'unknown', advice }))
+    }
+
     const { works, text } = await checkTurn(met.turn)
     return [
       {
@@ -247,7 +273,10 @@ async function peerRows(base: URL, access: string, venue: Venue): Promise<Row[]>
       },
     ]
   } catch (error) {
-    if (!(error instanceof CommandError)) throw error
+    if (!(error instanceof CommandError)) {
+      throw error
+    }
+
     return [{ ...meeting, measured: error.message, state: 'missed', advice: error.hint }]
   }
 }
@@ -257,10 +286,13 @@ async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
     name: 'metrics of the last day',
     goal: 'errors, latency by region, availability, loss and partitions',
   }
-  if (findAdminToken(base) === undefined)
+
+  if (findAdminToken(base) === undefined) {
     return [
       { ...row, measured: '', state: 'unknown', advice: 'Set ADMIN_TOKEN in the environment.' },
     ]
+  }
+
   const { goals, hasWebhook } = await new AdminApi(base.href, 'doctor').request<{
     goals: (Omit<Row, 'measured'> & { value: string; needsCloudflare: boolean })[]
     hasWebhook: boolean
@@ -268,15 +300,21 @@ async function metricRows(base: URL, isDeployed: boolean): Promise<Row[]> {
   const rows = goals.map(({ value: measured, needsCloudflare, ...rest }): Row => {
     const goal = { ...rest, measured }
     const name = `${goal.name}, last day`
-    if (goal.state !== 'unknown') return { ...goal, name }
+
+    if (goal.state !== 'unknown') {
+      return { ...goal, name }
+    }
+
     const state = needsCloudflare && !isDeployed ? 'deploy' : 'unknown'
     return { ...goal, name, state, advice: 'Run this again once the edge has had some traffic.' }
   })
+
   const alerts = {
     name: 'alerts',
     goal: 'a webhook gets them',
     advice: 'Set the secret ALERT_URL.',
   }
+
   return [
     ...rows,
     {

@@ -44,6 +44,7 @@ export async function doctor(url: string, venue: Venue = {}): Promise<void> {
   say('Edge', `answers in ${roundTripMs} ms, version ${bootstrap.version.software}`)
   say('Clock', clockState(clockOffMs))
   await checkQuota(base)
+
   const meeting = await meet(base, bootstrap.access, venue)
   const turn = meeting && (await checkTurn(meeting.turn))
   if (meeting === undefined || turn === undefined) {
@@ -51,10 +52,12 @@ export async function doctor(url: string, venue: Venue = {}): Promise<void> {
   } else {
     say('Message', `arrived in ${meeting.messageMs} ms, from one client here to another`)
     say('TURN', turn.text)
+
     if (bootstrap.access === 'open' && usesCloudflareTurn(meeting.turn)) {
       say('Cost', `is a risk. While the edge is open, ${OPEN_TURN_RISK}`)
     }
   }
+
   say('NAT', await natState(bootstrap.iceServers))
   const verdict = meeting
     ? `Peers can connect from here${turn?.works === false ? ', but without TURN, calls between strict networks will fail' : ''}.`
@@ -70,7 +73,10 @@ function usesCloudflareTurn({ iceServers = [] }: TurnAnswer): boolean {
 
 /** An application's edge is at /edge, so we look there too if the URL names only an origin. */
 async function findEdge(url: URL): Promise<URL> {
-  if (url.pathname !== '/') return url
+  if (url.pathname !== '/') {
+    return url
+  }
+
   const mounted = new URL('edge/', url)
   return (await fetchHealth(url))?.status === undefined && (await fetchHealth(mounted))?.status
     ? mounted
@@ -95,7 +101,10 @@ function clockState(offMs: number): string {
 
 async function natState(iceServers: Bootstrap['iceServers']): Promise<string> {
   const urls = iceServers.flatMap(({ urls }) => urls).filter((url) => url.startsWith('stun'))
-  if (urls.length === 0) return 'is unknown. The edge names no STUN server in ICE_SERVERS'
+  if (urls.length === 0) {
+    return 'is unknown. The edge names no STUN server in ICE_SERVERS'
+  }
+
   return NATS[(await observeNat(urls)).nat]
 }
 
@@ -115,12 +124,17 @@ export function fetchHealth(base: URL | string) {
 
 async function checkQuota(base: URL): Promise<void> {
   const health = await fetchHealth(base)
-  if (health?.status === 'quota') throw quotaFailure(health.reason)
-  if (health?.reason === 'the disk is full')
+  if (health?.status === 'quota') {
+    throw quotaFailure(health.reason)
+  }
+
+  if (health?.reason === 'the disk is full') {
     throw new CommandError(
       "The edge's disk is full.",
       'Free some space on its server. It needs no restart.',
     )
+  }
+
   if (health?.warning !== undefined) {
     say('Budget', `is reduced: ${health.warning}`)
   }
@@ -133,22 +147,27 @@ export async function fetchBootstrap(base: URL) {
   }).catch((error: Error) => {
     throw unreachable(base, error)
   })
+
   const roundTripMs = Date.now() - startedAtMs
   const body = (await readJson(response)) as
     | (Bootstrap & { readonly error?: { readonly message: string } })
     | undefined
-  if (body?.error !== undefined)
+  if (body?.error !== undefined) {
     throw new CommandError(
       `The edge refuses: ${body.error.message}.`,
       'Its operator can change its settings.',
     )
-  if (body?.version === undefined)
+  }
+
+  if (body?.version === undefined) {
     throw new CommandError(
       `${base.origin}${base.pathname} is not a Waypost edge.`,
       base.pathname === '/'
         ? `In an app of \`npx waypost init\` it is at ${base.origin}/edge.`
         : 'Check its address.',
     )
+  }
+
   const date = Date.parse(response.headers.get('Date') ?? '')
   return { bootstrap: body, roundTripMs, clockOffMs: Number.isNaN(date) ? 0 : startedAtMs - date }
 }
@@ -156,8 +175,10 @@ export async function fetchBootstrap(base: URL) {
 function unreachable(base: URL, error: Error): CommandError {
   const { origin, hostname } = base
   const { code } = (error.cause ?? {}) as { readonly code?: string }
-  if (code === 'ENOTFOUND')
+  if (code === 'ENOTFOUND') {
     return new CommandError(`There is no host ${hostname}.`, 'Check the address for typing errors.')
+  }
+
   return new CommandError(
     `No answer from ${origin}${code === undefined ? '' : ` (${code})`}.`,
     isLocal(base)
@@ -181,29 +202,41 @@ export async function meet(
     joinTimeoutMs: TIMEOUT_MS,
     ...tokenFor(base, network),
   }
+
   try {
     await using alice = await connect(base.href, options)
     await using bob = await connect(base.href, options)
+
     // Alice joins last, so that her list of peers contains Bob.
     await bob.join(name)
     const room = await alice.join(name)
     const startedAtMs = performance.now()
     await room.channel('hello').send('hello', { to: bob.id, timeoutMs: TIMEOUT_MS })
+
     const messageMs = Math.round(performance.now() - startedAtMs)
     const response = await hostOf(alice, 'doctor').edge.fetch('v1/turn', { withPass: true })
     return { messageMs, turn: (await response.json()) as TurnAnswer }
   } catch (error) {
     const { code, message, hint } = error as WaypostError
-    if (code === 'quota') throw quotaFailure(message)
+    if (code === 'quota') {
+      throw quotaFailure(message)
+    }
+
     if (code === 'not-allowed' && access !== 'open') {
-      if (options.token === undefined) return undefined
+      if (options.token === undefined) {
+        return undefined
+      }
+
       throw new CommandError(
         `The edge is reachable, but refuses the token: ${message}.`,
         'Check the token or the secret. If the token allows only some networks or rooms, pass --network and --room.',
       )
     }
-    if (code !== 'edge-unreachable' && code !== 'timeout')
+
+    if (code !== 'edge-unreachable' && code !== 'timeout') {
       throw new CommandError(`No message arrives: ${message}.`, hint)
+    }
+
     throw new CommandError(
       `The edge answers, but no message arrives: ${message}.`,
       /internal|keeps failing/.test(message)
@@ -221,17 +254,24 @@ export async function checkTurn({
   iceServers = [],
   error,
 }: TurnAnswer): Promise<{ works?: boolean; isRefused?: boolean; text: string }> {
-  if (error !== undefined) return { works: false, text: `has no credentials: ${error.message}` }
+  if (error !== undefined) {
+    return { works: false, text: `has no credentials: ${error.message}` }
+  }
+
   const servers = iceServers.flatMap(({ urls, ...credentials }) =>
     [urls].flat().map((url) => ({ url, credentials })),
   )
   const turn = servers.filter(({ url }) => url.startsWith('turn'))
-  if (turn.length === 0)
+  if (turn.length === 0) {
     return { text: 'is not set up. Peers that cannot connect directly use the relay' }
+  }
+
   const server = turn.find(({ url }) => /^turn:(?!.*transport=tcp)/.test(url))
   const [address] = server === undefined ? [] : await stunServers(server.url)
-  if (server === undefined || address === undefined)
+  if (server === undefined || address === undefined) {
     return { text: 'issues credentials, but there is no server to test them with over UDP' }
+  }
+
   const result = await tryTurn(address, server.credentials)
   return { works: result === 'works', isRefused: result === 'refused', text: TURN_STATES[result] }
 }

@@ -11,12 +11,16 @@ export async function drain(edge: string | undefined, isUndo: boolean): Promise<
     'v1/drain',
     {},
   )
-  if (isUndo)
-    return void process.stdout.write(
-      'The edge is not drained. Its clients return within a minute.\n',
-    )
-  if (leaveInMs > 0)
+
+  if (isUndo) {
+    process.stdout.write('The edge is not drained. Its clients return within a minute.\n')
+    return
+  }
+
+  if (leaveInMs > 0) {
     process.stdout.write(`Clients leave together in ${Math.ceil(leaveInMs / 1_000)} s …\n`)
+  }
+
   await sleep(leaveInMs)
   process.stdout.write(
     `The edge is drained. Clients that know no other working edge stay.\nTo let the others return: npx waypost drain ${edge} --undo\n`,

@@ -40,6 +40,7 @@ export function addEarlierReleases(site: string, archive: string, nowMs = Date.n
 
       const folder = join(archive, String(nowMs))
       mkdirSync(folder, { recursive: true })
+
       for (const file of ownFiles) {
         cpSync(join(site, file), join(folder, file))
       }

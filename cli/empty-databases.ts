@@ -30,18 +30,27 @@ const isEmpty = (path: string) =>
 export async function removeEmptyDatabases(state: string, workerd: ChildProcess): Promise<void> {
   const names = globSync(`*/${'?'.repeat(64)}.sqlite`, { cwd: state })
   let empty = names.map((name) => join(state, name)).filter(isEmpty)
-  for (; empty.length >= BATCH && workerd.kill('SIGSTOP'); await sleep(100))
+  for (; empty.length >= BATCH && workerd.kill('SIGSTOP'); await sleep(100)) {
     try {
       // The signal takes effect a little later, and not before a write to disk has finished.
-      for (let attempt = 0; !isPaused(workerd); attempt++, await sleep(1))
-        if (attempt === PAUSE_ATTEMPTS_MAX) throw new Error('workerd did not pause')
+      for (let attempt = 0; !isPaused(workerd); attempt++, await sleep(1)) {
+        if (attempt === PAUSE_ATTEMPTS_MAX) {
+          throw new Error('workerd did not pause')
+        }
+      }
+
       const open = new Set(inProc(workerd, 'fd').map((link) => basename(readlinkSync(link))))
       empty = empty.filter((path) => !open.has(basename(path)))
-      for (const path of empty.splice(0, BATCH).filter(isEmpty))
-        for (const suffix of ['-shm', '-wal', '']) rmSync(path + suffix, { force: true })
+
+      for (const path of empty.splice(0, BATCH).filter(isEmpty)) {
+        for (const suffix of ['-shm', '-wal', '']) {
+          rmSync(path + suffix, { force: true })
+        }
+      }
     } finally {
       workerd.kill('SIGCONT')
     }
+  }
 }
 
 /**

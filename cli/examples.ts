@@ -35,5 +35,6 @@ export function filesOf(example: string): ReadonlyMap<string, string> {
     // developer adds later.
     return hasServer ? plain : plain.replace(', "functions.ts", "worker.ts"]', ']')
   }
+
   return new Map(files.map(([name, text]) => [name, standalone(text)]))
 }

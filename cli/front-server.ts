@@ -169,6 +169,7 @@ export class FrontServer {
     if (unanswered === undefined) {
       return // The client has been dropped.
     }
+
     if (unanswered >= this.#limits.pipelinedMax) {
       this.#drop(client, 'dropped a client that pipelined too many requests')
       return
@@ -193,6 +194,7 @@ export class FrontServer {
         this.#drop(client, 'dropped a client that did not finish the body of an answered request')
       }
     }
+
     if (!incoming.complete) {
       setTimeout(dropIfUnfinished, this.#limits.lingerMs).unref()
     }
@@ -240,12 +242,14 @@ export class FrontServer {
         this.#sendBody(answer, response, () => forwarded.destroy())
       }),
     )
+
     forwarded.on('error', (error) => {
       if (!response.headersSent && !client.destroyed) {
         this.#log.warn('workerd did not answer a request', error)
         response.writeHead(502).end()
       }
     })
+
     // If workerd has answered early, the rest of the body is discarded.
     forwarded.on('close', () => incoming.unpipe(forwarded).resume())
     forwarded.on('upgrade', (_, server) => {
@@ -320,12 +324,14 @@ export class FrontServer {
         this.#connect(client, server)
       }),
     )
+
     forwarded.end()
   }
 
   #connect(client: Duplex, server: Duplex): void {
     this.#httpConnections.delete(client)
     this.#pool.forward(client, server)
+
     // Without a reader, we would not notice when workerd closes its side.
     client.on('close', () => server.unpipe(client).resume())
 

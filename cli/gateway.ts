@@ -67,17 +67,28 @@ export class Gateway {
   setOnline(url: string, isOnline: boolean): void {
     const { client } = this.#route(new URL(url).pathname)
     client.isOnline = isOnline
-    if (!isOnline) for (const socket of client.sockets) socket.destroy()
+
+    if (!isOnline) {
+      for (const socket of client.sockets) {
+        socket.destroy()
+      }
+    }
   }
 
   close(): void {
     this.#server.close()
     this.#server.closeAllConnections()
-    for (const { sockets } of this.#clients) for (const socket of sockets) socket.destroy()
+
+    for (const { sockets } of this.#clients) {
+      for (const socket of sockets) {
+        socket.destroy()
+      }
+    }
   }
 
   #addClient(chosen?: string, cf?: object): number {
     const number = this.#clients.length
+
     // 198.18.0.0/15 is reserved for tests. The first 512 clients are each in a /24 of their own.
     const own = `198.${18 + ((number >> 8) & 1)}.${number & 255}.${1 + (number >> 9)}`
     const address = chosen ?? (this.#hasPublicAddresses ? own : undefined)
@@ -86,6 +97,7 @@ export class Gateway {
       'mf-cf-blob': JSON.stringify({ ...LOCATION, ...cf }),
     }
     this.#clients.push({ headers: headers || {}, sockets: new Set(), isOnline: true })
+
     return number
   }
 
@@ -97,7 +109,11 @@ export class Gateway {
 
   #forward(incoming: IncomingMessage, response: ServerResponse): void {
     const { client, path } = this.#route(incoming.url ?? '/')
-    if (!client.isOnline) return void incoming.socket.destroy()
+    if (!client.isOnline) {
+      incoming.socket.destroy()
+      return
+    }
+
     const headers = { ...incoming.headers, ...client.headers }
     const options = {
       port: this.#edgePort,
@@ -106,6 +122,7 @@ export class Gateway {
       method: incoming.method,
       headers,
     }
+
     const forwarded = request(options, (answer) => {
       response.writeHead(answer.statusCode ?? 502, answer.headers).flushHeaders()
       answer.on('error', () => response.destroy()).pipe(response)
@@ -117,7 +134,11 @@ export class Gateway {
 
   #upgrade(incoming: IncomingMessage, near: Socket, head: Buffer): void {
     const { client, path } = this.#route(incoming.url ?? '/')
-    if (!client.isOnline) return void near.destroy()
+    if (!client.isOnline) {
+      near.destroy()
+      return
+    }
+
     const far = connect({ port: this.#edgePort, host: '127.0.0.1', noDelay: true })
     const headers = Object.entries({ ...incoming.headers, ...client.headers }).map(
       ([name, value]) => `${name}: ${value}\r\n`,
@@ -129,12 +150,14 @@ export class Gateway {
       const socketId = new RegExp(`${SOCKET_HEADER}: (\\w+)`, 'i').exec(
         response.toString('latin1'),
       )?.[1]
-      if (socketId !== undefined)
+      if (socketId !== undefined) {
         near.on(
           'data',
           shortTextReader((text) => this.#onPing(socketId, text)),
         )
+      }
     })
+
     for (const [socket, other] of [
       [near, far],
       [far, near],
@@ -161,17 +184,24 @@ function shortTextReader(onText: (text: string) => void): (chunk: Buffer) => voi
     while (bytes.length >= 2) {
       const shortLength = bytes.readUInt8(1) & 0x7f
       const maskAt = { 126: 4, 127: 10 }[shortLength] ?? 2
-      if (bytes.length < maskAt) return
+      if (bytes.length < maskAt) {
+        return
+      }
+
       const length =
         maskAt === 2 ? shortLength : maskAt === 4 ? bytes.readUInt16BE(2) : bytes.readUInt32BE(6)
       const end = maskAt + 4 + length
-      if (bytes.length < end) return
+      if (bytes.length < end) {
+        return
+      }
+
       if (bytes[0] === FINAL_TEXT_FRAME && length <= PING_BYTES_MAX) {
         const unmasked = bytes
           .subarray(maskAt + 4, end)
           .map((byte, at) => byte ^ bytes.readUInt8(maskAt + (at % 4)))
         onText(new TextDecoder().decode(unmasked))
       }
+
       bytes = bytes.subarray(end)
     }
   }

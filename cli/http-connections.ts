@@ -62,6 +62,7 @@ export class HttpConnections {
     const members = this.#groups.get(state.group)
     this.#states.delete(client)
     members?.delete(client)
+
     if (members?.size === 0) {
       this.#groups.delete(state.group)
     }

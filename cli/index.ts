@@ -17,13 +17,27 @@ const words = process.argv.slice(2)
 const [name = '--help', ...args] = words[0] === 'help' ? [...words.slice(1), '--help'] : words
 
 async function run(): Promise<void> {
-  if (name === '--version' || name === '-v') return void process.stdout.write(`${VERSION}\n`)
-  if (['help', '--help', '-h'].includes(name)) return void process.stdout.write(USAGE)
+  if (name === '--version' || name === '-v') {
+    process.stdout.write(`${VERSION}\n`)
+    return
+  }
+
+  if (['help', '--help', '-h'].includes(name)) {
+    process.stdout.write(USAGE)
+    return
+  }
+
   const command = Object.hasOwn(COMMANDS, name) ? COMMANDS[name] : undefined
-  if (command === undefined) throw new CommandError(`There is no command "${name}".`, USAGE)
+  if (command === undefined) {
+    throw new CommandError(`There is no command "${name}".`, USAGE)
+  }
+
   const runsOnAnyNode = name === 'init' || (args.includes('--help') && name !== 'wrangler')
-  if (runsOnAnyNode || isNodeRecent()) await command.run(name, args)
-  else process.exitCode = await runOnRecentNode()
+  if (runsOnAnyNode || isNodeRecent()) {
+    await command.run(name, args)
+  } else {
+    process.exitCode = await runOnRecentNode()
+  }
 }
 
 // Node prints a warning for every WebCrypto algorithm that it considers experimental.
@@ -35,7 +49,10 @@ run().then(
     const isExpected =
       error instanceof CommandError ||
       String((error as { code?: unknown })?.code).startsWith('ERR_PARSE_ARGS')
-    if (!isExpected) throw error
+    if (!isExpected) {
+      throw error
+    }
+
     const [message] = (error as Error).message.split('. To specify a positional argument')
     process.stderr.write(
       `\n${message}\n${(error as Partial<CommandError>).hint ?? helpHint(name)}\n`,

@@ -41,41 +41,57 @@ const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
  * files already exists in the folder.
  */
 export function init(project: Project, example: string): void {
-  if (!EXAMPLES.includes(example))
+  if (!EXAMPLES.includes(example)) {
     throw new CommandError(
       `There is no example "${example}".`,
       `Choose one of ${EXAMPLES.join(', ')}.`,
     )
+  }
+
   const { folder } = project
   mkdirSync(folder, { recursive: true })
+
   const files = filesOf(example)
   const taken = [...files.keys()].filter((name) => existsSync(join(folder, name)))
-  if (taken.length > 0)
+  if (taken.length > 0) {
     throw new CommandError(
       `${taken.join(', ')} would be replaced.`,
       'Choose a new folder: `npx waypost init my-app`.',
     )
-  for (const [name, text] of files) writeFileSync(join(folder, name), text)
+  }
+
+  for (const [name, text] of files) {
+    writeFileSync(join(folder, name), text)
+  }
+
   const packages = packagesImportedBy([...files.values()].join('\n'))
   writePackageJson(project, packages, [
     ...TOOLS,
     ...(packages.includes('react') ? ['@types/react', '@types/react-dom'] : []),
     ...(files.has('tsconfig.worker.json') ? ['@cloudflare/workers-types'] : []),
   ])
-  if (!project.hasWorker) writeWorkerConfig(project, files.get('worker.ts'))
+
+  if (!project.hasWorker) {
+    writeWorkerConfig(project, files.get('worker.ts'))
+  }
+
   const secrets = secretsOf(example)
   if (secrets.length > 0) {
     ensureDevVars(folder, secrets)
   }
+
   ignoreInGit(folder, IGNORED)
   process.stdout.write(
     'Installing Vite, wrangler and Node. This downloads several hundred megabytes …\n',
   )
   npmInstall(folder, `Fix the problem shown above, then run \`npm install\` in ${folder}.`)
-  if (!isNodeRecent())
+
+  if (!isNodeRecent()) {
     process.stdout.write(
       `\nnpm may warn (EBADENGINE) that Node ${process.versions.node} is too old for these tools. They run on the app's own copy of Node instead.\n`,
     )
+  }
+
   const enter = relative(process.cwd(), folder)
   process.stdout.write(
     `\nDone. Start the app with:\n\n${enter && `  cd ${enter}\n`}  npx waypost dev\n`,
@@ -91,17 +107,22 @@ export function writeWorkerConfig(
   { name, folder }: Pick<Project, 'name' | 'folder'>,
   worker?: string,
 ): void {
-  if (worker === undefined) return
+  if (worker === undefined) {
+    return
+  }
+
   const assets = {
     directory: 'dist',
     binding: 'ASSETS',
     run_worker_first: ['/edge', '/edge/*', '/api/*', '/parties/*'],
   }
+
   const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
   for (const [, own = ''] of worker.matchAll(/^export class (\w+)/gm)) {
     edge.durable_objects.bindings.push({ name: own, class_name: own })
     edge.exports[own] = { type: 'durable-object', storage: 'sqlite' }
   }
+
   const config = { name, main: 'worker.ts', ...edge, assets }
   writeFileSync(join(folder, 'wrangler.json'), `${JSON.stringify(config, null, 2)}\n`)
 }
@@ -118,6 +139,7 @@ function writePackageJson(
   tools: readonly string[],
 ): void {
   const own: PackageJson & { private?: true } = readPackageJson(folder) ?? { private: true }
+
   // Packages that the application already has keep their versions.
   const isMissing = (name: string) => !(name in { ...own.dependencies, ...own.devDependencies })
   const versionsOf = (names: readonly string[]) =>
@@ -135,6 +157,7 @@ function writePackageJson(
     devDependencies: { ...versionsOf(tools), ...own.devDependencies },
     allowScripts: { ...INSTALL_SCRIPTS, ...own.allowScripts },
   }
+
   writeFileSync(join(folder, 'package.json'), `${JSON.stringify(merged, null, 2)}\n`)
 }
 
@@ -146,5 +169,6 @@ function ownSource(folder: string): string | undefined {
   const installedIn = join(OWN_PACKAGE, '..', '..')
   const { dependencies, devDependencies } = readPackageJson(installedIn) ?? {}
   const [, file] = /^file:(.+)$/.exec(dependencies?.waypost ?? devDependencies?.waypost ?? '') ?? []
+
   return file && `file:${relative(folder, resolve(installedIn, file)).replaceAll(sep, '/')}`
 }

@@ -88,6 +88,7 @@ export interface MiniflareEdge {
 export async function startMiniflareEdge(options: LaunchOptions): Promise<MiniflareEdge> {
   const { Miniflare } = await importMiniflare()
   const miniflare = new Miniflare(miniflareOptions(options))
+
   try {
     const origin = await miniflare.unsafeGetDirectURL('edge')
     const pings = new Set<Promise<unknown>>()
@@ -98,12 +99,16 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
       pings.add(counted)
       void counted.then(() => pings.delete(counted))
     })
+
     await gateway.listen(options.port ?? 0)
     let isClosed = false
     const report = (error: unknown) => void (isClosed || process.emitWarning(error as Error))
     void (async () => {
-      while (await sleep(TICK_MS, !isClosed, { ref: false })) await send('tick').catch(report)
+      while (await sleep(TICK_MS, !isClosed, { ref: false })) {
+        await send('tick').catch(report)
+      }
     })()
+
     const methods = [
       'advance',
       'meters',
@@ -114,21 +119,27 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
       'deploy',
       'setLimits',
     ] as const
+
     const afterPings =
       (method: keyof Controls) =>
       async (...args: unknown[]) => {
         await Promise.all(pings)
         return send(method, ...args.filter((each) => each !== undefined))
       }
+
     const controls = Object.fromEntries(
       methods.map((name) => [name, afterPings(name)]),
     ) as unknown as Controls
     const close = async () => {
-      if (isClosed) return
+      if (isClosed) {
+        return
+      }
+
       isClosed = true
       gateway.close()
       await miniflare.dispose()
     }
+
     return { gateway, controls, close }
   } catch (error) {
     await miniflare.dispose()
@@ -145,8 +156,10 @@ export async function control(
     method: 'POST',
     body: JSON.stringify([method, ...args]),
   })
-  if (!response.ok)
+  if (!response.ok) {
     throw new Error(`The local edge failed in ${method}(): ${await response.text()}`)
+  }
+
   return ((await response.json()) as { readonly result: unknown }).result
 }
 
@@ -154,7 +167,10 @@ async function importMiniflare(): Promise<typeof import('miniflare')> {
   try {
     return await import('miniflare')
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') throw error
+    if ((error as NodeJS.ErrnoException).code !== 'ERR_MODULE_NOT_FOUND') {
+      throw error
+    }
+
     const { peerDependencies } = JSON.parse(
       readFileSync(join(BUILT_EDGE, '../../package.json'), 'utf8'),
     )
@@ -184,6 +200,7 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
     compatibility_flags,
     durable_objects,
   } = build.config
+
   const { bindings } = durable_objects
   const manifest = (main: string) => ({
     mainModule: 'main.js',
@@ -192,6 +209,7 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
       'platform.js': { type: 'esm', contents: build.platform },
     } as const,
   })
+
   const edge = {
     name: 'edge',
     compatibilityDate,
@@ -217,11 +235,17 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
     ),
     tailConsumers: onTail ? [{ worker: 'tail' }] : [],
   }
+
   const receiveTail = async (request: IncomingMessage, response: ServerResponse) => {
-    for (const event of (await json(request)) as Record<string, unknown>[])
-      if (!JSON.stringify(event).includes(CONTROL_PATH)) onTail?.(event)
+    for (const event of (await json(request)) as Record<string, unknown>[]) {
+      if (!JSON.stringify(event).includes(CONTROL_PATH)) {
+        onTail?.(event)
+      }
+    }
+
     response.end()
   }
+
   const tail = {
     name: 'tail',
     compatibilityDate,
@@ -230,6 +254,7 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
     ),
     env: { NODE: { type: 'node-handler', handler: receiveTail } as const },
   }
+
   return {
     cf: false,
     enableDevRegistry: false,
@@ -254,6 +279,7 @@ export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['clou
   const exports = bindings.map(
     ({ name, class_name }) => `export const ${class_name} = platform.objectClass('${name}')`,
   )
+
   return `import * as workers from 'cloudflare:workers'
 import { Platform } from './platform.js'
 const require = (name) => (name.startsWith('node:') ? process.getBuiltinModule(name) : workers)

@@ -78,6 +78,7 @@ export class Project {
     const path = join(this.folder, OWN_FOLDER, name)
     mkdirSync(path, { recursive: true })
     writeFileSync(join(this.folder, OWN_FOLDER, '.gitignore'), '*\n')
+
     return path
   }
 
@@ -122,7 +123,10 @@ export class Project {
       '',
     )
     const words = rawName.toLowerCase().match(/[a-z\d]+/g)
-    if (words !== null) return words.join('-')
+    if (words !== null) {
+      return words.join('-')
+    }
+
     throw new CommandError(
       `Cannot derive a Worker name from "${rawName}", because it has no ASCII letters or digits.`,
       'Put a `name` of letters and digits into package.json.',
@@ -167,17 +171,24 @@ export class Project {
   /** Returns the path of a folder that the developer has built. */
   site(name: string): string {
     const path = resolve(this.folder, name)
-    if (!statSync(path, { throwIfNoEntry: false })?.isDirectory() || readdirSync(path).length === 0)
+    if (
+      !statSync(path, { throwIfNoEntry: false })?.isDirectory() ||
+      readdirSync(path).length === 0
+    ) {
       throw new CommandError(
         `"${name}" is not a folder, or is empty.`,
         'Build your site first. Or omit the folder, and Vite will build it.',
       )
+    }
+
     // Publishing the project's root would expose its settings and the source of its functions.
-    if (join(this.folder, sep).startsWith(join(path, sep)))
+    if (join(this.folder, sep).startsWith(join(path, sep))) {
       throw new CommandError(
         `"${name}" holds the whole project.`,
         'Name the folder of the built site, such as dist.',
       )
+    }
+
     return path
   }
 

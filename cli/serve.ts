@@ -97,11 +97,13 @@ const say = (text: string) => void process.stdout.write(`${text}\n`)
 /** Runs until the process is told to stop. If no `folder` is given, Vite builds the site. */
 export async function serve(project: Project, folder: string | undefined, options: ServeOptions) {
   const { listen = '127.0.0.1:8787', proxy = '', cluster, node } = options
-  if ((cluster === undefined) !== (node === undefined))
+  if ((cluster === undefined) !== (node === undefined)) {
     throw new CommandError(
       '--cluster and --node must be used together.',
       'For example: --cluster s3://my-bucket/waypost --node 10.0.0.1:7000',
     )
+  }
+
   await checkAddresses(listen, proxy)
   const chosen = options.data ?? project.workFolder('serve')
   const { data, lock } = lockFolder(chosen)
@@ -110,18 +112,24 @@ export async function serve(project: Project, folder: string | undefined, option
     join(data, 'state'),
     join(data, 'settings.env'),
   ]
+
   refuseOrphan(state)
-  if (cluster === undefined) rmSync(join(state, 'cache'), { recursive: true, force: true })
+
+  if (cluster === undefined) {
+    rmSync(join(state, 'cache'), { recursive: true, force: true })
+  }
 
   const site = await siteToServe(project, folder)
   const overrides = await readOverrides(settingsFile, cluster !== undefined)
   const config = await workerdConfig(project, work, site, overrides, proxy)
   const problems: readonly string[] = (await builtSettings()).selfHostingProblems(config.vars)
-  if (problems.length > 0)
+  if (problems.length > 0) {
     throw new CommandError(
       problems.join('\n'),
       `Correct this in ${settingsFile} or in the environment.`,
     )
+  }
+
   refuseAccidentalOpening(
     project.folder,
     config.vars,
@@ -131,6 +139,7 @@ export async function serve(project: Project, folder: string | undefined, option
   const wrangler = pinnedWrangler(project)
   const configFile = join(work, 'workerd.json')
   writeFileSync(configFile, JSON.stringify(config), { mode: 0o600 })
+
   const stopped = stopSignal()
   const args = [configFile, '--socket-addr', 'http=127.0.0.1:0', '--data-dir', state]
   const env = {
@@ -141,10 +150,12 @@ export async function serve(project: Project, folder: string | undefined, option
     project: wrangler,
     env,
   })
+
   // The file contains the secrets, and workerd reads it only once.
   const inner = await workerd.listening.finally(() => rmSync(configFile))
   const front = new FrontServer(inner.port, proxy)
   void workerd.ended.then(() => front.close())
+
   const port = await front.listen(listen).catch(async (error) => {
     await workerd.stop()
     throw error
@@ -157,9 +168,14 @@ export async function serve(project: Project, folder: string | undefined, option
   )
   printWarnings(config)
 
-  if (cluster === undefined && process.platform === 'linux') void sweep(state, workerd.child)
-  if (!(await Promise.race([stopped, workerd.ended])))
+  if (cluster === undefined && process.platform === 'linux') {
+    void sweep(state, workerd.child)
+  }
+
+  if (!(await Promise.race([stopped, workerd.ended]))) {
     throw new CommandError('workerd has stopped.', 'See its output above for the cause.')
+  }
+
   front.stopListening()
   await workerd.stop(cluster === undefined ? DRAIN_MS : HANDOVER_MS)
   lock.close()
@@ -194,6 +210,7 @@ function printWarnings(config: { readonly vars: Vars }): void {
     say(
       'Without TOKEN_SECRET, TOKEN_JWKS_URL or an `authorize` hook, everyone who can reach this edge can use it.',
     )
+
     if (config.vars.TURN_KEY_ID) {
       say(`While it is open, ${OPEN_TURN_RISK}.`)
     }
@@ -219,12 +236,15 @@ async function siteToServe(
  */
 function lockFolder(folder: string) {
   try {
-    for (const name of ['worker', 'state'])
+    for (const name of ['worker', 'state']) {
       mkdirSync(join(folder, name), { recursive: true, mode: 0o700 })
+    }
+
     // SQLite would open a read-only folder without complaint.
     accessSync(folder, constants.W_OK)
     const lock = new DatabaseSync(join(folder, 'lock'))
     lock.exec('BEGIN EXCLUSIVE')
+
     // systemd's state folder is a symbolic link, and the bundler resolves relative imports from the
     // real path.
     return { data: realpathSync(folder), lock }
@@ -236,6 +256,7 @@ function lockFolder(folder: string) {
           `The data folder ${folder} cannot be written: ${message}.`,
           'Check its free space and permissions',
         ]
+
     throw new CommandError(problem, `${remedy}, or choose another folder with --data.`)
   }
 }
@@ -252,8 +273,12 @@ function refuseOrphan(state: string): void {
       return false // The process has just exited.
     }
   }
+
   const pid = globSync('[0-9]*', { cwd: '/proc' }).find(isOrphan)
-  if (pid === undefined) return
+  if (pid === undefined) {
+    return
+  }
+
   throw new CommandError(
     `The workerd of an earlier server is still using ${state}.`,
     `Run \`kill -9 ${pid}\`.`,
@@ -262,10 +287,11 @@ function refuseOrphan(state: string): void {
 
 /** Runs until workerd has ended. A failed sweep loses nothing, so the server keeps running. */
 async function sweep(state: string, child: ChildProcess): Promise<void> {
-  for (; child.exitCode === null; await sleep(SWEEP_MS, null, { ref: false }))
+  for (; child.exitCode === null; await sleep(SWEEP_MS, null, { ref: false })) {
     await removeEmptyDatabases(state, child).catch((error) =>
       say(`Could not remove empty databases: ${error}`),
     )
+  }
 }
 
 /**
@@ -274,6 +300,7 @@ async function sweep(state: string, child: ChildProcess): Promise<void> {
  */
 async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
   const { SETTINGS } = await builtSettings()
+
   // The rest of the environment is withheld from the Worker, because it includes the keys to the
   // cluster and its bucket.
   const names = [
@@ -281,6 +308,7 @@ async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
     'IDENTITY_SECRET',
     ...(process.env.WAYPOST_VARS?.match(/\w+/g) ?? []),
   ]
+
   const stored = existsSync(file) ? parseEnv(readFileSync(file, 'utf8')) : {}
   const vars = {
     ...stored,
@@ -288,21 +316,28 @@ async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
   }
   const missing = GENERATED_SECRETS.filter((name) => vars[name] === undefined)
   if (missing.length === 0) {
-    for (const name of Object.keys(stored))
-      if (stored[name] !== vars[name])
+    for (const name of Object.keys(stored)) {
+      if (stored[name] !== vars[name]) {
         say(`${name} in ${file} is ignored, because the environment sets it too.`)
+      }
+    }
+
     return vars
   }
-  if (isCluster)
+
+  if (isCluster) {
     throw new CommandError(
       `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
       "Create each once with `openssl rand -base64 32`, and put it in every node's environment.",
     )
+  }
+
   appendFileSync(file, `\n${missing.map((name) => `${name}=${newSecret()}\n`).join('')}`, {
     mode: 0o600,
     flush: true,
   })
   say(`Created ${missing.join(' and ')} in ${file}.`)
+
   return readOverrides(file, isCluster)
 }
 
@@ -330,6 +365,7 @@ async function workerdConfig(
           vars: { ...own.vars, FEATURES },
         })
       ).config
+
   if (!project.hasWorker) {
     addEarlierReleases(join(work, 'site'), join(work, 'releases')).record()
   }
@@ -398,10 +434,14 @@ function pinnedWrangler(project: Project): string {
  */
 function stopSignal(): Promise<true> {
   return new Promise((resolve) => {
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const)
+    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
       process.on(signal, () => resolve(true))
+    }
+
     // A server outlives the script that started it, unless that is npm, which exits on SIGTERM
     // without passing it on.
-    if (process.env.npm_command !== undefined) onParentExit(() => resolve(true))
+    if (process.env.npm_command !== undefined) {
+      onParentExit(() => resolve(true))
+    }
   })
 }

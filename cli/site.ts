@@ -86,8 +86,12 @@ const PRIVATE = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
 /** Copies the site from `source` to `target` and adds the generated files there. */
 export function prepareSite(source: string, target: string): void {
   rmSync(target, { recursive: true, force: true })
+
   const files = filesOf(source)
-  for (const file of files) cpSync(join(source, file), join(target, file), { dereference: true })
+  for (const file of files) {
+    cpSync(join(source, file), join(target, file), { dereference: true })
+  }
+
   const read = (file: string) =>
     existsSync(join(target, file)) ? readFileSync(join(target, file), 'utf8') : ''
   const folders = hashedFolders(files)
@@ -99,8 +103,13 @@ export function prepareSite(source: string, target: string): void {
       .slice(0, RULES_MAX)
       .map((file) => [pathOfPage(file), preloadsOf(read(file), file, files)]),
   )
+
   writeFileSync(join(target, '_headers'), headersOf(read('/_headers'), folders, preloads))
-  if (files.includes('/sw.js') || !files.includes('/index.html')) return
+
+  if (files.includes('/sw.js') || !files.includes('/index.html')) {
+    return
+  }
+
   const hashed = files.filter((file) => folders.some((folder) => file.startsWith(folder)))
   const isPrecached = (file: string) =>
     !/\.(map|html)$/.test(file) &&
@@ -140,8 +149,10 @@ export function hashedFolders(files: readonly string[], folder = '/'): string[] 
   const inside = files.filter((file) => file.startsWith(folder))
   const hashes = inside.map((file) => HASH.exec(posix.basename(file))?.[1])
   const random = hashes.filter((hash) => hash !== undefined && !WORDS.test(hash))
-  if (folder !== '/' && !hashes.includes(undefined) && random.length * 2 >= hashes.length)
+  if (folder !== '/' && !hashes.includes(undefined) && random.length * 2 >= hashes.length) {
     return [folder]
+  }
+
   const names = inside.flatMap((file) => /^[^/]+\//.exec(file.slice(folder.length))?.[0] ?? [])
   return [...new Set(names)].flatMap((name) => hashedFolders(inside, folder + name))
 }
@@ -161,8 +172,12 @@ function preloadsOf(html: string, page: string, files: readonly string[]): Prelo
     const isStyle = /\brel=["']?stylesheet/i.test(tag)
     const isModule = /\b(?:type=["']?module|rel=["']?modulepreload)/i.test(tag)
     const address = /\s(?:src|href)=["']?([^"'\s>]+)/i.exec(tag)?.[1]
-    if (address === undefined || !(isStyle || isModule || /^<script/i.test(tag))) return []
+    if (address === undefined || !(isStyle || isModule || /^<script/i.test(tag))) {
+      return []
+    }
+
     const file = posix.resolve(posix.dirname(page), address)
+
     // A browser uses a preloaded file only if the preload has the same CORS mode as the tag that
     // needs the file.
     const mode = isModule || /\scrossorigin/i.test(tag) ? '; crossorigin' : ''
@@ -191,7 +206,9 @@ function headersOf(
           .map(({ link }) => link)
           .join(', ')}\n`,
     )
+
   const rules = [...(sets('Cache-Control') ? [] : cacheRules), ...(sets('Link') ? [] : hints)]
+
   // If two rules have the same path, Cloudflare keeps only the last, so the application's rules go
   // last.
   return `${rules.slice(0, RULES_MAX).join('')}${own}`

@@ -65,6 +65,7 @@ export async function startEdge(options: LaunchOptions = {}): Promise<TestEdge> 
     ...(!options.cloud && { NETWORK_VIEW: 'open', FREE_PASSES_PER_HOUR: 1_000_000 }),
     ...options.vars,
   }
+
   const { gateway, controls, close } = await startMiniflareEdge({ ...options, vars })
   return {
     ...controls,

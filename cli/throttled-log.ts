@@ -26,10 +26,12 @@ export class ThrottledLog {
     const endQuietTime = () => {
       const repeats = this.#repeats.get(message)
       this.#repeats.delete(message)
+
       if (repeats) {
         this.#write(message, { repeats })
       }
     }
+
     setTimeout(endQuietTime, QUIET_MS).unref()
   }
 }

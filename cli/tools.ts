@@ -44,9 +44,13 @@ export function toolFolder(name: string): string {
   const version = testedVersion(name)
   const cache = join(process.env.XDG_CACHE_HOME || join(homedir(), '.cache'), 'waypost')
   const folder = join(cache, `${name}@${version}`)
-  if (existsSync(folder)) return folder
+  if (existsSync(folder)) {
+    return folder
+  }
+
   process.stderr.write(`Downloading ${name} ${version} into ${cache}. This happens only once.\n`)
   mkdirSync(cache, { recursive: true })
+
   // The folder gets its name last, so that an interrupted download is never mistaken for a complete
   // one.
   const partial = mkdtempSync(join(cache, 'partial-'))
@@ -56,15 +60,20 @@ export function toolFolder(name: string): string {
       dependencies: { [name]: version },
       allowScripts: INSTALL_SCRIPTS,
     }
+
     writeFileSync(join(partial, 'package.json'), JSON.stringify(manifest))
     npmInstall(
       partial,
       `Fix the problem shown above, or add ${name}@${version} to your application.`,
     )
-    if (!existsSync(folder)) renameSync(partial, folder) // Another command may have been faster.
+
+    if (!existsSync(folder)) {
+      renameSync(partial, folder) // Another command may have been faster.
+    }
   } finally {
     rmSync(partial, { recursive: true, force: true })
   }
+
   return folder
 }
 
@@ -81,7 +90,10 @@ export function npmInstall(folder: string, hint: string): void {
     env: { ...process.env, PATH: path.join(delimiter) },
     shell: process.platform === 'win32',
   })
-  if (status !== 0) throw new CommandError('`npm install` failed.', hint)
+
+  if (status !== 0) {
+    throw new CommandError('`npm install` failed.', hint)
+  }
 }
 
 /** wrangler needs Node 22.19 or newer. */
@@ -95,10 +107,15 @@ export function runOnRecentNode(): Promise<number> {
   const name = process.platform === 'win32' ? 'node.exe' : 'node'
   const node = join(toolFolder('node'), 'node_modules', 'node', 'bin', name)
   const child = spawn(node, process.argv.slice(1), { stdio: 'inherit' })
+
   // A terminal sends Ctrl-C to the child too. Forwarding it would look like a second Ctrl-C, which
   // skips the clean shutdown.
   process.on('SIGINT', () => process.stdin.isTTY || child.kill('SIGINT'))
-  for (const signal of ['SIGTERM', 'SIGHUP'] as const) process.on(signal, () => child.kill(signal))
+
+  for (const signal of ['SIGTERM', 'SIGHUP'] as const) {
+    process.on(signal, () => child.kill(signal))
+  }
+
   onParentExit(() => child.kill())
   return new Promise((resolve, reject) => {
     child.once('exit', (code) => resolve(code ?? 1))
@@ -118,9 +135,13 @@ const PARENT_CHECK_MS = 250
 export function onParentExit(listener: () => void): void {
   const parent = process.ppid
   const timer = setInterval(() => {
-    if (process.ppid === parent) return
+    if (process.ppid === parent) {
+      return
+    }
+
     clearInterval(timer)
     listener()
   }, PARENT_CHECK_MS)
+
   timer.unref()
 }

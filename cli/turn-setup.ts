@@ -68,6 +68,7 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnResult> {
   if (supplied === undefined && production.TURN_KEY_ID && production.TURN_KEY_API_TOKEN) {
     return { secrets: {}, report: 'The Worker keeps the TURN key that it already has.' }
   }
+
   if ('TURN_KEY_ID' in vars) {
     throw new CommandError(
       'Your wrangler configuration sets TURN_KEY_ID, so nothing was deployed.',
@@ -77,6 +78,7 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnResult> {
 
   const key = supplied ?? (await createKey(setup))
   const { text, isRefused } = await checkTurn(await requestCredentials(key, vars))
+
   // A server that does not answer is only reported, because this network may block UDP.
   if (isRefused) {
     throw new CommandError(
@@ -115,10 +117,12 @@ function suppliedKey(env: TurnSetup['env']): TurnKey | undefined {
   if (id && token) {
     return { id, token }
   }
+
   if (id || token) {
     const missing = id ? 'TURN_KEY_API_TOKEN' : 'TURN_KEY_ID'
     throw new CommandError(`${missing} is not set, so nothing was deployed.`, HOW_TO_GET_A_KEY)
   }
+
   return undefined
 }
 
@@ -130,6 +134,7 @@ async function createKey({ env, accountId, workerName }: TurnSetup): Promise<Tur
       HOW_TO_GET_A_KEY,
     )
   }
+
   if (accountId === undefined) {
     throw new CommandError(
       'It is unclear in which account to create the TURN key, so nothing was deployed.',
@@ -155,6 +160,7 @@ async function createKey({ env, accountId, workerName }: TurnSetup): Promise<Tur
       HOW_TO_GET_A_KEY,
     )
   }
+
   return { id, token }
 }
 
@@ -172,6 +178,7 @@ async function requestCredentials(key: TurnKey, vars: TurnSetup['vars']): Promis
       CHECK_THE_KEY,
     )
   }
+
   return { iceServers: body.iceServers }
 }
 

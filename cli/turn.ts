@@ -46,9 +46,15 @@ async function allocate(
 ) {
   // The server always rejects the first request, and tells us the realm and nonce to sign with.
   const challenge = await exchange(socket, server, allocateRequest([[REQUESTED_TRANSPORT, UDP]]))
-  if (challenge === undefined) return 'silent'
+  if (challenge === undefined) {
+    return 'silent'
+  }
+
   const { [REALM]: realm, [NONCE]: nonce } = Object.fromEntries(stunAttributes(challenge))
-  if (realm === undefined || nonce === undefined) return 'refused'
+  if (realm === undefined || nonce === undefined) {
+    return 'refused'
+  }
+
   const key = createHash('md5')
     .update(`${username}:${Buffer.from(realm)}:${credential}`)
     .digest()
@@ -58,8 +64,12 @@ async function allocate(
     [REALM, realm],
     [NONCE, nonce],
   ]
+
   const answer = await exchange(socket, server, allocateRequest(attributes, key))
-  if (answer === undefined) return 'silent'
+  if (answer === undefined) {
+    return 'silent'
+  }
+
   return Buffer.from(answer).readUInt16BE(0) === ALLOCATED &&
     !stunAttributes(answer).has(ERROR_CODE)
     ? 'works'
@@ -69,7 +79,11 @@ async function allocate(
 function allocateRequest(attributes: readonly [number, Uint8Array][], key?: Buffer): Buffer {
   const encoded = attributes.map(([type, value]) => encodeAttribute(type, value))
   const message = Buffer.concat([stunMessage(ALLOCATE), ...encoded])
-  if (key === undefined) return withLength(message, 0)
+
+  if (key === undefined) {
+    return withLength(message, 0)
+  }
+
   // The signature covers the length field, so that field must already count the 24 bytes of the
   // signature attribute.
   const signature = createHmac('sha1', key).update(withLength(message, 24)).digest()
@@ -86,5 +100,6 @@ function encodeAttribute(type: number, value: Uint8Array): Buffer {
   encoded.writeUInt16BE(type, 0)
   encoded.writeUInt16BE(value.length, 2)
   encoded.set(value, 4)
+
   return encoded
 }

@@ -68,10 +68,12 @@ export class MessageScanner {
 
     if (at === 0) {
       this.#frames++
+
       // A control frame may come between two fragments, and does not end their message.
       if ((byte & CONTROL) === 0) {
         this.#expectsFragment = (byte & FINAL) === 0
       }
+
       return
     }
 
@@ -94,6 +96,7 @@ function extraLengthBytes(shortLength: number): number {
   if (shortLength === LENGTH_IN_8_BYTES) {
     return 8
   }
+
   return shortLength === LENGTH_IN_2_BYTES ? 2 : 0
 }
 
@@ -124,6 +127,7 @@ export class MessagePool {
         this.#onDrop('its message has too many frames')
         return
       }
+
       if (end === 0) {
         keep(chunk)
         return
@@ -132,16 +136,20 @@ export class MessagePool {
       // The messages stay charged until the server has taken them, and the client waits for that.
       this.#charge(client, chunk.length)
       client.pause()
+
       for (const part of unfinished) {
         server.write(part)
       }
+
       unfinished = []
 
       server.write(chunk.subarray(0, end), () => {
         this.#release(client)
+
         if (end < chunk.length) {
           keep(chunk.subarray(end))
         }
+
         client.resume()
       })
     })

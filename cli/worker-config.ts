@@ -72,6 +72,7 @@ export async function writeWorker(
   } else {
     prepareSite(site, assetsFolder)
   }
+
   // This comes last, so that the site's service worker does not store the dashboard.
   copyDashboard(assetsFolder)
 
@@ -80,6 +81,7 @@ export async function writeWorker(
     workerSource(folder, features, project.functions, site !== undefined) +
       dormantSource(dormantClasses),
   )
+
   const first = own.assets?.run_worker_first || []
   const assets = {
     ...own.assets,
@@ -87,6 +89,7 @@ export async function writeWorker(
     binding: 'ASSETS',
     run_worker_first: first === true || [...new Set([...EDGE_PATHS, ...first])],
   }
+
   const config = {
     name: own.name ?? project.name,
     // Both options shorten the cold start.
@@ -107,6 +110,7 @@ export async function writeWorker(
     },
     assets: site ? assets : { directory: 'site', binding: 'ASSETS' },
   }
+
   const path = join(folder, 'wrangler.json')
   writeFileSync(path, `${JSON.stringify(withLazyBackend(config), null, 2)}\n`)
   return { path, name: config.name, config }
@@ -172,6 +176,7 @@ function workerSource(
   const from = (path: string) => importFrom(folder, path)
   const handler = functions ? 'site(edge(), functions)' : hasSite ? 'site(edge())' : 'edge()'
   const parts = ['objects', ...features.map((name) => `feature-${name}`)]
+
   return `// Made by \`npx waypost\`. Changes are lost.
 import { edge, site } ${from(join(BUILT_EDGE, 'index.js'))}
 ${functions ? `import functions ${from(functions)}\n` : ''}
@@ -186,9 +191,11 @@ export function mergeFlags(ours: readonly string[], theirs: readonly string[] = 
   if (theirs.includes('global_fetch_private_origin')) {
     flags.delete('global_fetch_strictly_public')
   }
+
   if (theirs.includes('legacy_module_registry')) {
     flags.delete('new_module_registry')
   }
+
   return [...flags]
 }
 
@@ -220,7 +227,10 @@ ${classes.map((name) => `export class ${name} extends Dormant {}`).join('\n')}
 
 /** Reads a wrangler configuration as it is written, without wrangler's defaults. */
 export async function readConfig(project: Project, config: string | undefined): Promise<Settings> {
-  if (config === undefined) return {}
+  if (config === undefined) {
+    return {}
+  }
+
   const wrangler = await import(pathToFileURL(project.resolve('wrangler')).href)
   try {
     return wrangler.experimental_readRawConfig({ config }).rawConfig
@@ -237,19 +247,24 @@ export async function readConfig(project: Project, config: string | undefined): 
 export async function readSettings(project: Project): Promise<Settings> {
   const { wranglerConfig: config } = project
   const settings = await readConfig(project, config)
+
   // To delete the data of a disabled feature, the application marks its class as deleted.
   const addsClass = Object.values(settings.exports ?? {}).some(({ state }) => state !== 'deleted')
   const key = addsClass
     ? 'exports'
     : ['durable_objects', 'migrations', 'env'].find((each) => each in settings)
-  if (key !== undefined)
+  if (key !== undefined) {
     throw new CommandError(
       `${config} has \`${key}\`, which needs a Worker of your own.`,
       '`npx waypost init my-app --example own-worker` shows one.',
     )
+  }
+
   const { invalidSettings } = await builtSettings()
   const problems: readonly string[] = invalidSettings(settings.vars ?? {})
-  if (problems.length > 0)
+  if (problems.length > 0) {
     throw new CommandError(problems.join('\n'), `Correct the vars in ${config}.`)
+  }
+
   return settings
 }

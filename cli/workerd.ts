@@ -132,6 +132,7 @@ export function spawnWorkerd(
 
   const kill = () => child.kill('SIGKILL')
   process.once('exit', kill)
+
   const ended = new Promise<void>((resolve) => {
     child.once('error', () => resolve())
     // Unlike 'exit', 'close' comes after the last output has been delivered.

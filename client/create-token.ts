@@ -31,12 +31,17 @@ const base64url = (bytes: Uint8Array) =>
  * const token = await createToken(env.TOKEN_SECRET, { userId: user.id, rooms: ['team-*'] })
  */
 export async function createToken(secret: string, access: Access): Promise<string> {
-  if (typeof secret !== 'string' || secret.length < TOKEN_SECRET_LENGTH_MIN)
+  if (typeof secret !== 'string' || secret.length < TOKEN_SECRET_LENGTH_MIN) {
     throw new TypeError(
       `createToken: the secret must be the edge's TOKEN_SECRET, with at least ${TOKEN_SECRET_LENGTH_MIN} characters`,
     )
+  }
+
   const problem = accessProblem(access)
-  if (problem !== undefined) throw new TypeError(`createToken: ${problem}`)
+  if (problem !== undefined) {
+    throw new TypeError(`createToken: ${problem}`)
+  }
+
   const { userId: sub, expiresAt, loggedInAt, issuedAt = new Date(), ...rest } = access
   const exp = Math.floor((expiresAt?.getTime() ?? Date.now() + LIFETIME_MS) / 1_000)
   const parts = [
@@ -51,9 +56,13 @@ export async function createToken(secret: string, access: Access): Promise<strin
       jti: crypto.randomUUID(),
     },
   ]
+
   const signed = parts.map((part) => base64url(bytesOf(JSON.stringify(part)))).join('.')
   const token = `${signed}.${await hmac(secret, signed)}`
-  if (token.length <= TOKEN_LENGTH_MAX) return token
+  if (token.length <= TOKEN_LENGTH_MAX) {
+    return token
+  }
+
   throw new RangeError(
     `createToken: the token exceeds ${TOKEN_LENGTH_MAX} characters; name rooms by a prefix, as in 'team-*'`,
   )
@@ -75,18 +84,25 @@ export async function createIdentitySecret(
   serverSecret: string,
   { userId, version = 1 }: { readonly userId: string; readonly version?: number | undefined },
 ): Promise<string> {
-  if (typeof serverSecret !== 'string' || serverSecret.length < TOKEN_SECRET_LENGTH_MIN)
+  if (typeof serverSecret !== 'string' || serverSecret.length < TOKEN_SECRET_LENGTH_MIN) {
     throw new TypeError(
       `createIdentitySecret: the server's secret must be set, and have at least ${TOKEN_SECRET_LENGTH_MIN} characters`,
     )
-  if (typeof userId !== 'string' || userId === '')
+  }
+
+  if (typeof userId !== 'string' || userId === '') {
     throw new TypeError('createIdentitySecret: userId must be a string that is not empty')
+  }
+
   // UTF-8 turns all lone surrogates into one character, so two users could get the same secret.
   if (!userId.isWellFormed()) {
     throw new TypeError('createIdentitySecret: userId must not contain a lone surrogate')
   }
-  if (!Number.isSafeInteger(version) || version < 1)
+
+  if (!Number.isSafeInteger(version) || version < 1) {
     throw new TypeError('createIdentitySecret: version must be a positive integer')
+  }
+
   return (
     IDENTITY_SECRET_PREFIX +
     (await hmac(serverSecret, `waypost/1 identity secret ${version} ${userId}`))

@@ -58,5 +58,6 @@ export async function connectHosted(options: HostedOptions): Promise<Waypost> {
   const edges = new Edges([edge], { ...parts, fetch, sockets })
   const client = createClient({ ...parts, edges }, await loadFeatures(options.features, true))
   await started(client)
+
   return client.api
 }

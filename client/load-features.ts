@@ -25,6 +25,7 @@ export async function loadFeatures(
   const downloads = [...byName.values()].map((feature) =>
     loadCode<FeatureCode>(() => feature.load()),
   )
+
   if (mayHaveUser) {
     downloads.unshift(loadUserChecks())
   }

@@ -40,15 +40,18 @@ export async function connectWithLogin(
   if (secret !== undefined && firstGrant !== undefined) {
     checkOwnSecret(firstGrant)
   }
+
   session.hasServerSecret = secret === undefined
   const { userId } = session
   const name = await identityNameOf(userId)
 
   let identitySecret: IdentitySecret = async () =>
     firstGrant?.secret ?? secretIn(await session.request({ action: 'connect', wantsSecret: true }))
+
   if (isReplacing) {
     identitySecret = (await session.beginReplacement({ wantsSecret: secret === undefined })).secret
   }
+
   if (secret !== undefined) {
     identitySecret = async () => {
       const grant = session.grant ?? (await session.request({ action: 'connect' }))
@@ -141,6 +144,7 @@ async function logIn(
     if (typeof answer === 'string') {
       throw signedOutError()
     }
+
     return { session: new LoginSession(auth, answer.userId, answer), firstGrant: answer }
   } catch (error) {
     if (signal?.aborted) {
@@ -150,6 +154,7 @@ async function logIn(
     if (!allowsOfflineStart(error) || lastUserId === undefined) {
       throw error
     }
+
     return { session: new LoginSession(auth, lastUserId) }
   }
 }

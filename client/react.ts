@@ -65,6 +65,7 @@ const CLIENTS: Kind<true, string | readonly string[], ConnectOptions, Waypost, u
       (waypost) => waypost.on('close', (error) => closed.set(waypost, error)),
       () => {}, // The hook reports the error.
     )
+
     return connecting
   },
   showsOpening: true,
@@ -116,14 +117,27 @@ export function useWaypost(
   const signOut: Waypost['signOut'] = async (how) => {
     // With `auth`, only the client knows whose identity it has opened.
     const client = options?.auth ? lastClient : waypost
-    if (client !== undefined) return client.signOut(how)
+    if (client !== undefined) {
+      return client.signOut(how)
+    }
+
     const name = typeof options?.identity === 'string' ? options.identity : options?.identity?.name
-    if (name === undefined)
+    if (name === undefined) {
       throw new WaypostError('closed', 'there is no open client or identity to sign out')
-    if (status.state === 'closed' && !(await identities.list()).some((each) => each.name === name))
+    }
+
+    if (
+      status.state === 'closed' &&
+      !(await identities.list()).some((each) => each.name === name)
+    ) {
       return
+    }
+
     // Even a removed device must ask, because the removal is only an edge's word.
-    if (how?.discardUnsent) return identities.forget(name)
+    if (how?.discardUnsent) {
+      return identities.forget(name)
+    }
+
     throw new WaypostError('unsent-work', 'some edits or messages may exist only on this device', {
       hint: 'Only an open client can check that. Ask the user, and then pass `discardUnsent: true`.',
     })
@@ -215,6 +229,7 @@ export function useDocument(
   const isForRoom = rest.length === 0 || hasOnlyOptions
   const name = isForRoom ? true : (second as DocumentName | null | undefined)
   const options = isForRoom ? (second as DocumentOptions | undefined) : third
+
   return useHandle(DOCUMENTS, parent, name, options)
 }
 
@@ -258,6 +273,7 @@ export function useAwareness<State extends object = Record<string, unknown>>(
         .filter(([clientId]) => clientId !== source.clientID)
         .map(([clientId, state]) => ({ clientId, state: state as Partial<State> })),
   )
+
   return [others ?? NOBODY, awareness ? updaterOf(awareness) : ignore]
 }
 
@@ -276,6 +292,7 @@ export function useContent<Value>(
     doc.on('update', changed)
     return [() => doc.off('update', changed)]
   }
+
   return useSelected(document?.doc, watch, select)
 }
 
@@ -343,8 +360,9 @@ const followDevices: Follow<Waypost, Device> = async (waypost, show, signal) => 
   const { listDevices } = await loadCode(() => import('./users/api.ts'))
   for (;;) {
     show(await listDevices(waypost))
-    do await sleep(DEVICES_REFRESH_MS, signal)
-    while (globalThis.document?.hidden)
+    do {
+      await sleep(DEVICES_REFRESH_MS, signal)
+    } while (globalThis.document?.hidden)
   }
 }
 

@@ -49,6 +49,7 @@ export async function startClient(
   if (parts.isPersistent) {
     await started(client, signal)
   }
+
   return client
 }
 
@@ -65,6 +66,7 @@ export function createClient(parts: ClientParts, features: LoadedFeatures): Wayp
   for (const code of features.code) {
     code.open?.(client.api)
   }
+
   return client
 }
 
@@ -87,8 +89,9 @@ function startBackgroundWork(client: WaypostClient): void {
 }
 
 async function restoreBlocked(client: WaypostClient): Promise<void> {
-  for (const [key] of (await client.parts.storage?.list(BLOCKED)) ?? [])
+  for (const [key] of (await client.parts.storage?.list(BLOCKED)) ?? []) {
     setBlocked(client, key.slice(BLOCKED.length), true)
+  }
 }
 
 /**

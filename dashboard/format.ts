@@ -12,10 +12,12 @@ export function duration(ms: number): string {
   if (seconds < 60) {
     return `${seconds} s`
   }
+
   const minutes = Math.floor(seconds / 60)
   if (minutes < 60) {
     return `${minutes} min ${seconds % 60} s`.replace(' 0 s', '')
   }
+
   const hours = Math.floor(minutes / 60)
   return hours < 48
     ? `${hours} h ${minutes % 60} min`.replace(' 0 min', '')
@@ -30,6 +32,7 @@ export function bytes(count: number): string {
     size /= 1024
     unit++
   }
+
   return `${number.format(Math.round(size * 10) / 10)} ${units[unit]}`
 }
 

@@ -27,6 +27,7 @@ export function parseRoute(hash: string): Route {
   if (page !== undefined) {
     return { page, rest: decoded(rest ?? '') }
   }
+
   return { page: 'try', rest: '' }
 }
 

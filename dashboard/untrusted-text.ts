@@ -13,6 +13,7 @@ export function sanitize(text: string, charsMax: number): string {
   if (!VISIBLE.test(clean)) {
     return ''
   }
+
   const chars = [...clean.trim()]
   return chars.length <= charsMax && some.length === text.length
     ? chars.join('')

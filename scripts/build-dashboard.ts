@@ -39,6 +39,7 @@ export async function dashboardFiles(
   const source = join(root, 'dashboard')
   const names = readdirSync(source, { recursive: true, encoding: 'utf8' })
   const pages = names.filter((name) => /^[^/\\]+\.(html|svg)$/.test(name))
+
   // Each page of the dashboard loads its stylesheet together with its code.
   const entries = names.filter((name) =>
     /^(main\.tsx|api\.tsx|style\.css)$|-worker\.ts$|[/\\].*\.css$/.test(name),
@@ -50,6 +51,7 @@ export async function dashboardFiles(
     outdir: source,
     write: false,
   })
+
   return new Map([
     ['playground-device.js', await bundlePlaygroundDevice(plugins)],
     ...pages.map((name) => [name, readFileSync(join(source, name))] as const),
@@ -82,14 +84,21 @@ export async function buildDashboard(): Promise<void> {
 /** Writes only the changed files, each atomically, because an edge may be serving the folder. */
 export function replaceFolder(folder: string, files: ReadonlyMap<string, Uint8Array>): void {
   mkdirSync(folder, { recursive: true })
+
   for (const [name, contents] of files) {
     const path = join(folder, name)
-    if (existsSync(path) && readFileSync(path).equals(contents)) continue
+    if (existsSync(path) && readFileSync(path).equals(contents)) {
+      continue
+    }
+
     const draft = `${path}.${process.pid}.draft`
     writeFileSync(draft, contents)
     renameSync(draft, path)
   }
-  for (const name of readdirSync(folder))
-    if (!files.has(name) && !name.endsWith('.draft'))
+
+  for (const name of readdirSync(folder)) {
+    if (!files.has(name) && !name.endsWith('.draft')) {
       rmSync(join(folder, name), { recursive: true, force: true })
+    }
+  }
 }

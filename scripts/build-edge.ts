@@ -102,9 +102,13 @@ export async function buildEdge(): Promise<void> {
     metafile: true,
     write: false,
   })
+
   const files = new Map<string, Uint8Array>()
   const add = (name: string, text: string) => files.set(name, new TextEncoder().encode(text))
-  for (const { path, text } of outputFiles) add(relative(folder, path), withPrivateYjs(text))
+
+  for (const { path, text } of outputFiles) {
+    add(relative(folder, path), withPrivateYjs(text))
+  }
 
   // The feature `server` can be deleted like any other.
   const backend = existsSync(join(root, BACKEND_CLIENT)) ? await bundleBackend() : undefined
@@ -114,11 +118,13 @@ export async function buildEdge(): Promise<void> {
 
   add('test-edge.cjs', await singleFile('entry:worker', 'cjs'))
   add('test-platform.mjs', await singleFile('workers/testing/platform.ts', 'esm'))
+
   const addJson = (name: string, value: object) => add(name, `${JSON.stringify(value, null, 2)}\n`)
   const platform = { compatibility_date, compatibility_flags, observability }
   const optional = Object.fromEntries(OPTIONAL.map((name) => [name, classesOf(name)]))
   const whole = { ...platform, durable_objects, exports, vars }
   addJson('all-features.json', { ...whole, optional })
+
   // An application's own Worker selects features through its exports, so it does not need the
   // FEATURES setting.
   const { FEATURES: _, ...ownVars } = vars
@@ -127,9 +133,14 @@ export async function buildEdge(): Promise<void> {
     assets: { directory: 'node_modules/waypost/dist/assets', binding: 'ASSETS' },
     vars: ownVars,
   })
+
   add('index.d.ts', declarations(classesOf('default')))
   add('objects.d.ts', objectDeclarations(classesOf('default')))
-  for (const name of OPTIONAL) add(`feature-${name}.d.ts`, objectDeclarations(classesOf(name)))
+
+  for (const name of OPTIONAL) {
+    add(`feature-${name}.d.ts`, objectDeclarations(classesOf(name)))
+  }
+
   const sources = [...Object.keys(metafile.inputs), ...(backend?.sources ?? [])]
   add('LICENSES.txt', licensesOf([...sources, ...(await dashboardSources())]))
   replaceFolder(folder, files)
@@ -173,6 +184,7 @@ async function singleFile(entry: string, format: 'cjs' | 'esm'): Promise<string>
     format,
     plugins: [entries],
   }
+
   const { outputFiles } = await build({ ...options, ...single, write: false })
   return outputFiles.map(({ text }) => text).join('')
 }
@@ -186,6 +198,7 @@ async function dashboardSources(): Promise<readonly string[]> {
     metafile: true,
     write: false,
   })
+
   return Object.keys(metafile.inputs)
 }
 
@@ -202,6 +215,7 @@ function licensesOf(sources: readonly string[]): string {
       const { name, license } = JSON.parse(readFileSync(join(root, folder, 'package.json'), 'utf8'))
       const file = readdirSync(join(root, folder)).find((each) => /^licen[sc]e/i.test(each))
       const text = file && readFileSync(join(root, folder, file), 'utf8').trim()
+
       return `${name} (${license})\n\n${text ?? 'Its package has no copy of the license.'}\n`
     })
     .join(`\n${'-'.repeat(80)}\n\n`)

@@ -6,7 +6,8 @@ import { bundlePageClient } from './client-bundle.ts'
 
 const kilobytes = (bytes: number) => `${(bytes / 1000).toFixed(1)} kB`
 
-for (const { fileName, code } of await bundlePageClient())
+for (const { fileName, code } of await bundlePageClient()) {
   console.log(
     `${fileName}: ${kilobytes(code.length)} minified, ${kilobytes(gzipSync(code).length)} gzipped`,
   )
+}

@@ -10,5 +10,9 @@ import { problemsInVars } from './wrangler-vars.ts'
 
 const { vars } = unstable_readConfig({ config: process.argv[2] ?? join(root, 'wrangler.toml') })
 const problems = problemsInVars(vars)
-for (const problem of problems) process.stderr.write(`settings: ${problem}\n`)
-if (problems.length > 0) process.exit(1)
+for (const problem of problems) {
+  process.stderr.write(`settings: ${problem}\n`)
+}
+if (problems.length > 0) {
+  process.exit(1)
+}

@@ -191,6 +191,7 @@ export async function bundleClient({
     chunkFileNames: chunkNames,
     codeSplitting: { groups },
   })
+
   return output.filter((file) => file.type === 'chunk')
 }
 

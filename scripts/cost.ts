@@ -25,10 +25,12 @@ const print = (text: string) => process.stdout.write(`${text}\n`)
 
 async function measure(name: string): Promise<Result> {
   const scenario = SCENARIOS[name]
-  if (scenario === undefined)
+  if (scenario === undefined) {
     throw new Error(
       `There is no scenario "${name}". Choose from ${Object.keys(SCENARIOS).join(', ')}.`,
     )
+  }
+
   const startMs = performance.now()
   const args = [
     name,
@@ -42,9 +44,17 @@ async function measure(name: string): Promise<Result> {
     measurement = message
   })
   await once(child, 'close')
-  if (measurement === undefined) throw new Error(`The scenario "${name}" failed.`)
+
+  if (measurement === undefined) {
+    throw new Error(`The scenario "${name}" failed.`)
+  }
+
   print(`${name}: measured in ${Math.round((performance.now() - startMs) / 1_000)} s`)
-  if (positionals.length > 0) print(breakdown(measurement.meters))
+
+  if (positionals.length > 0) {
+    print(breakdown(measurement.meters))
+  }
+
   return { ...scenario, ...measurement }
 }
 
@@ -52,7 +62,9 @@ await buildEdge()
 const results: Result[] = []
 const waiting = names.entries()
 const work = async () => {
-  for (const [at, name] of waiting) results[at] = await measure(name)
+  for (const [at, name] of waiting) {
+    results[at] = await measure(name)
+  }
 }
 // Run two scenarios per core, because each spends about half of its time waiting.
 await Promise.all(Array.from({ length: 2 * availableParallelism() }, work))

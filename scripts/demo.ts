@@ -40,6 +40,7 @@ async function findFreePort(ports: readonly number[]): Promise<number> {
       return port
     }
   }
+
   return fail(`no free port from ${ports[0]} to ${ports.at(-1)}`)
 }
 
@@ -49,13 +50,16 @@ async function choosePort(requested: string | undefined): Promise<number> {
   }
 
   const port = Number(requested)
-  if (!Number.isInteger(port) || port < 1 || port > 65_535)
+  if (!Number.isInteger(port) || port < 1 || port > 65_535) {
     fail(`"${requested}" is not a port\n${USAGE}`)
+  }
+
   return (await isFree(port)) ? port : fail(`port ${port} is taken`)
 }
 
 function openInBrowser(url: string): void {
   const openers: Partial<Record<NodeJS.Platform, string>> = { darwin: 'open', win32: 'explorer' }
+
   // The browser gets its own process group, so that Ctrl-C does not close it.
   spawn(openers[process.platform] ?? 'xdg-open', [url], { stdio: 'ignore', detached: true })
     .on('error', () =>
@@ -76,14 +80,19 @@ const narrator = new Narrator(TOUR, options.pauses)
 
 let isStopping = false
 async function stop(code: number): Promise<void> {
-  if (isStopping) return
+  if (isStopping) {
+    return
+  }
+
   isStopping = true
   narrator.close()
   console.log('\nStopping the peers and the edge …')
   await network.close()
   process.exit(code)
 }
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) process.on(signal, () => stop(0))
+for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
+  process.on(signal, () => stop(0))
+}
 
 // The shell in which npm runs us does not forward SIGTERM, so we also stop when it disappears.
 const parent = process.ppid
@@ -93,23 +102,35 @@ try {
   console.log('Building and starting the edge …')
   await buildEdge()
   await network.startEdge()
+
   const { url: dashboard } = await startTourServer({
     port,
     edgePort: network.port,
     state: () => ({ steps: narrator.steps, peers: network.names }),
   })
+
   console.log(`\n  dashboard    ${dashboard}\n  admin token  ${network.adminToken}\n`)
   console.log(
     'The edge runs in workerd. All peers run in this process, each with its own keys and sockets.',
   )
-  if (options.open) openInBrowser(dashboard)
-  for (const step of TOUR) await narrator.tell(() => step.run(network, narrator))
+
+  if (options.open) {
+    openInBrowser(dashboard)
+  }
+
+  for (const step of TOUR) {
+    await narrator.tell(() => step.run(network, narrator))
+  }
+
   console.log(`\nAll ${TOUR.length} steps passed in ${narrator.seconds} s.`)
   console.log('docs/original-designs.md shows where to find each system of the original designs.')
   console.log(`The peers keep running at ${dashboard}. Stop with Ctrl-C.`)
   network.keepTalking()
 } catch (error) {
   // Stopping closes the peers, which makes the current step fail.
-  if (!isStopping) console.error(`\nThe demo failed: ${inspect(error)}`)
+  if (!isStopping) {
+    console.error(`\nThe demo failed: ${inspect(error)}`)
+  }
+
   await stop(1)
 }

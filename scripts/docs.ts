@@ -33,20 +33,31 @@ function writePages(): boolean {
     GITHUB_REPOSITORY: name,
     GITHUB_SHA: commit = 'HEAD',
   } = process.env
+
   const repository = server && name ? { url: `${server}/${name}`, commit } : undefined
   const { files, deadLinks } = assembleSite({ repository, base: process.env.DOCS_BASE })
+
   for (const entry of globSync('**', { cwd: PAGES, withFileTypes: true })) {
     const path = join(entry.parentPath, entry.name)
-    if (entry.isFile() && !files.has(path.slice(PAGES.length + 1).replaceAll('\\', '/')))
+    if (entry.isFile() && !files.has(path.slice(PAGES.length + 1).replaceAll('\\', '/'))) {
       rmSync(path)
+    }
   }
+
   for (const [name, content] of files) {
     const path = join(PAGES, name)
-    if (existsSync(path) && readFileSync(path).equals(Buffer.from(content))) continue
+    if (existsSync(path) && readFileSync(path).equals(Buffer.from(content))) {
+      continue
+    }
+
     mkdirSync(dirname(path), { recursive: true })
     writeFileSync(path, content)
   }
-  for (const link of deadLinks) console.error(`dead link: ${link}`)
+
+  for (const link of deadLinks) {
+    console.error(`dead link: ${link}`)
+  }
+
   return deadLinks.length === 0
 }
 
@@ -57,19 +68,28 @@ function writePages(): boolean {
 function watchSources(): void {
   let timer: NodeJS.Timeout | undefined
   const changed = (_: unknown, name: string | null) => {
-    if (name?.startsWith('.')) return
+    if (name?.startsWith('.')) {
+      return
+    }
+
     clearTimeout(timer)
     timer = setTimeout(writePages, 200)
   }
-  for (const folder of ['.', ...globSync(['docs/**/', 'examples/*/'], { cwd: root })])
+
+  for (const folder of ['.', ...globSync(['docs/**/', 'examples/*/'], { cwd: root })]) {
     watch(join(root, folder), changed).unref()
+  }
 }
 
 const [command = 'dev', ...options] = process.argv.slice(2)
 mkdirSync(PAGES, { recursive: true })
-if (!writePages() && command === 'build') process.exit(1)
+if (!writePages() && command === 'build') {
+  process.exit(1)
+}
 installFolder(TOOLS)
-if (command === 'dev') watchSources()
+if (command === 'dev') {
+  watchSources()
+}
 const vitepress = join(TOOLS, 'node_modules', 'vitepress', 'bin', 'vitepress.js')
 const child = spawn(process.execPath, [vitepress, command, '..', ...options], {
   cwd: TOOLS,

@@ -34,7 +34,9 @@ const CANDIDATES = {
 
 /** @param {string | undefined} path */
 function isExecutable(path) {
-  if (path === undefined || path === '') return false
+  if (path === undefined || path === '') {
+    return false
+  }
   try {
     accessSync(path, constants.X_OK)
     return true
@@ -72,7 +74,9 @@ export async function findBrowser() {
 
   const named = process.env.WAYPOST_CHROMIUM
   if (named !== undefined && named !== '') {
-    if (isExecutable(named)) return named
+    if (isExecutable(named)) {
+      return named
+    }
     throw new Error(`WAYPOST_CHROMIUM names ${named}, which cannot be executed`)
   }
   const platform = process.platform
@@ -94,7 +98,9 @@ export async function installBrowser(say) {
   const attempts = debian ? [fromDebian, fromPlaywright] : [fromPlaywright]
   for (const attempt of attempts) {
     attempt(say)
-    if ((await findBrowser()) !== undefined) return undefined
+    if ((await findBrowser()) !== undefined) {
+      return undefined
+    }
   }
   return (
     'no Chromium could be installed. Install Chromium or Google Chrome (Debian and Ubuntu: `apt-get install chromium`), ' +

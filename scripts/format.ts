@@ -33,6 +33,7 @@ for (let passes = 1; result.changed.length > 0; passes++) {
   if (passes === PASSES_MAX) {
     throw new Error(`These files still change after ${passes} passes: ${result.changed.join(', ')}`)
   }
+
   result = formatOnce()
 }
 

@@ -39,6 +39,7 @@ export function installFolder(path: string): void {
 function withInstallLock(install: () => void): void {
   const path = join(root, 'node_modules', '.install-folder.lock')
   const lock = new DatabaseSync(path, { timeout: LOCK_WAIT_MS_MAX })
+
   try {
     lock.exec('BEGIN EXCLUSIVE')
     install()

@@ -33,10 +33,12 @@ function run(command: string, ...args: string[]): string | undefined {
   const env = { ...process.env, DEBIAN_FRONTEND: 'noninteractive' }
   const options = { cwd: SERVERS_FOLDER, env, encoding: 'utf8', maxBuffer: Infinity } as const
   mkdirSync(SERVERS_FOLDER, { recursive: true })
+
   const { status, stdout } = spawnSync(command, args, {
     ...options,
     stdio: ['ignore', 'pipe', 'inherit'],
   })
+
   return status === 0 ? stdout : undefined
 }
 
@@ -53,19 +55,29 @@ if (
   existsSync('/usr/bin/apt-get')
 ) {
   run('apt-get', 'update')
-  if (packages.length > 0) run('apt-get', 'install', '-y', '--no-install-recommends', ...packages)
-  for (const name of servers) run('apt-get', 'download', '-o', 'APT::Sandbox::User=root', name)
+
+  if (packages.length > 0) {
+    run('apt-get', 'install', '-y', '--no-install-recommends', ...packages)
+  }
+
+  for (const name of servers) {
+    run('apt-get', 'download', '-o', 'APT::Sandbox::User=root', name)
+  }
+
   for (const file of readdirSync(SERVERS_FOLDER).filter((name) => name.endsWith('.deb'))) {
     const libraries = run('dpkg-deb', '--field', file, 'Depends')?.trim() ?? ''
+
     // A program without its libraries would make the tests fail instead of being skipped.
-    if (run('apt-get', 'satisfy', '-y', '--no-install-recommends', libraries) !== undefined)
+    if (run('apt-get', 'satisfy', '-y', '--no-install-recommends', libraries) !== undefined) {
       run('dpkg-deb', '--extract', file, '.')
+    }
   }
 }
-if (missingServers().length > 0)
+if (missingServers().length > 0) {
   console.warn(
     `The tests of self-hosting behind a proxy will be skipped. They need: ${missingServers().join(', ')}.`,
   )
+}
 
 const missing = await missingPlatforms()
 for (const name of missing) {

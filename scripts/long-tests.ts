@@ -20,9 +20,13 @@ const runsOf = async (feature: string): Promise<LongRuns> =>
 const [feature = '', ...words] = process.argv.slice(2)
 if (!files.has(feature)) {
   console.log('npm run test:long -- FEATURE [--RUN [SIZE]]… [--seed N]\n')
-  for (const name of files.keys())
-    for (const [run, { size }] of Object.entries(await runsOf(name)))
+
+  for (const name of files.keys()) {
+    for (const [run, { size }] of Object.entries(await runsOf(name))) {
       console.log(`${name} --${run} ${size ?? ''}`)
+    }
+  }
+
   process.exit(feature === '' ? 0 : 1)
 }
 
@@ -30,9 +34,11 @@ if (!files.has(feature)) {
 const chosen = new Map<string, number | undefined>()
 for (const [at, word] of words.entries()) {
   const number = words[at + 1]
+
   // The dashes before a run's name are optional.
-  if (!/^\d+$/.test(word))
+  if (!/^\d+$/.test(word)) {
     chosen.set(word.replace(/^--/, ''), /^\d+$/.test(number ?? '') ? Number(number) : undefined)
+  }
 }
 const seed = chosen.get('seed') ?? Date.now() % 1_000_000_000
 chosen.delete('seed')
@@ -42,19 +48,32 @@ const print = (line: string) => console.log(line)
 const all = Object.keys(runs).filter((name) => !runs[name]?.isPartOfAnother)
 for (const name of chosen.size === 0 ? all : chosen.keys()) {
   const run = runs[name]
-  if (run === undefined)
+  if (run === undefined) {
     throw new RangeError(`${feature} has no run "${name}", only ${Object.keys(runs).join(', ')}`)
+  }
+
   const size = chosen.get(name) ?? run.size ?? 1
   print(`\n── ${feature} --${name} ${size} --seed ${seed}`)
+
   if (chosen.size === 0 && run.skipReason !== undefined) {
     print(`Skipped, because ${run.skipReason}.`)
     continue
   }
+
   const startedMs = performance.now()
   const { faults, counts } = await run.run(size, { seed, print })
-  for (const [what, count] of Object.entries(counts)) print(`${what.padEnd(24)} ${count}`)
+  for (const [what, count] of Object.entries(counts)) {
+    print(`${what.padEnd(24)} ${count}`)
+  }
+
   print(`${'seconds'.padEnd(24)} ${Math.round((performance.now() - startedMs) / 1_000)}`)
-  for (const fault of faults) print(`fault: ${fault}`)
-  if (faults.length > 0) process.exitCode = 1
+
+  for (const fault of faults) {
+    print(`fault: ${fault}`)
+  }
+
+  if (faults.length > 0) {
+    process.exitCode = 1
+  }
 }
 process.exit()

@@ -35,19 +35,24 @@ function generate(name: string): void {
     schema: `${ROOT}/${name}/schema.ts`,
     out,
   }
+
   const flags = Object.entries(options).map(([flag, value]) => `--${flag}=${value}`)
   execFileSync(process.execPath, [DRIZZLE_KIT, 'generate', ...flags, `--name=${basename(name)}`], {
     stdio: 'inherit',
   })
+
   const steps = files()
-  for (const file of steps.slice(before.length))
+  for (const file of steps.slice(before.length)) {
     writeFileSync(file, withoutRowIds(readFileSync(file, 'utf8')))
+  }
+
   const index = [
     '// Written by `npm run migrations`.\n',
     `/// <reference path="${posix.relative(out, ROOT)}/sql.d.ts" />`,
     ...steps.map((file, step) => `import step${step} from './${basename(file)}'`),
     `\nexport const migrations = { name: '${name}', steps: [${steps.map((_, step) => `step${step}`)}] }`,
   ]
+
   writeFileSync(`${out}/index.ts`, index.join('\n'))
   execFileSync(process.execPath, [BIOME, 'check', '--write', out], { stdio: 'inherit' })
 }
@@ -57,5 +62,6 @@ installFolder('scripts/drizzle')
 const chosen = process.argv.slice(2)
 for (const name of chosen.length > 0
   ? chosen
-  : globSync('**/schema.ts', { cwd: ROOT }).map(dirname))
+  : globSync('**/schema.ts', { cwd: ROOT }).map(dirname)) {
   generate(withForwardSlashes(name))
+}

@@ -40,6 +40,7 @@ export async function writePackageScripts(folder: string): Promise<void> {
     mkdirSync(dirname(path), { recursive: true })
     writeFileSync(path, code)
   }
+
   for (const [name, source] of ENTRIES.filter(([name]) => isWebWorker(name))) {
     const files = { entryPoints: [join(root, source)], outfile: join(folder, `${name}.js`) }
     await build({ ...files, bundle: true, format: 'esm', packages: 'external' })

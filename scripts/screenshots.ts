@@ -61,7 +61,11 @@ const tour = await startTourServer({
 
 try {
   await network.startEdge()
-  for (const step of TOUR) await narrator.tell(() => step.run(network, narrator))
+
+  for (const step of TOUR) {
+    await narrator.tell(() => step.run(network, narrator))
+  }
+
   network.keepTalking()
   console.log(`\nWaiting until ${network.url} has ${minutes} minutes of history …`)
   await sleep(Math.max(0, Number(minutes) * 60 - narrator.seconds) * 1_000)

@@ -55,8 +55,11 @@ async function npm(args, cwd = root) {
   /** @type {NodeJS.ProcessEnv} */
   const env = { ...process.env, PATH: hostPath }
   // A surrounding `npm start --some-flag` must not leak its flags into this installation.
-  for (const name of Object.keys(env))
-    if (/^npm_(config_global|command|lifecycle)/i.test(name)) delete env[name]
+  for (const name of Object.keys(env)) {
+    if (/^npm_(config_global|command|lifecycle)/i.test(name)) {
+      delete env[name]
+    }
+  }
 
   // On Windows, npm is a batch file, which only a shell can run.
   const command = `npm ${args.join(' ')} --no-audit --no-fund --no-progress --loglevel=error`
@@ -93,25 +96,40 @@ function packagesIn(path) {
  * @param {LockEntry} entry
  */
 function isForThisMachine(entry) {
-  if (entry.optional !== true) return true
-  if (entry.os === undefined || entry.cpu === undefined || entry.libc !== undefined) return false
+  if (entry.optional !== true) {
+    return true
+  }
+  if (entry.os === undefined || entry.cpu === undefined || entry.libc !== undefined) {
+    return false
+  }
   return entry.os.includes(process.platform) && entry.cpu.includes(process.arch)
 }
 
 /** @returns {string | undefined} why an installation is needed, if it is */
 function whyInstall() {
   const wanted = packagesIn(join(root, 'package-lock.json'))
-  if (wanted === undefined) return fail('package-lock.json cannot be read')
-  if (existsSync(nodeFolder)) return 'the last installation was interrupted'
+  if (wanted === undefined) {
+    return fail('package-lock.json cannot be read')
+  }
+  if (existsSync(nodeFolder)) {
+    return 'the last installation was interrupted'
+  }
   // npm writes this file last, so an interrupted installation has none.
   const installed = packagesIn(join(root, 'node_modules', '.package-lock.json'))
-  if (installed === undefined) return 'nothing is installed yet'
+  if (installed === undefined) {
+    return 'nothing is installed yet'
+  }
   for (const [folder, entry] of Object.entries(wanted)) {
-    if (folder === '' || !isForThisMachine(entry)) continue
+    if (folder === '' || !isForThisMachine(entry)) {
+      continue
+    }
     const name = folder.slice(folder.lastIndexOf('node_modules/') + 'node_modules/'.length)
-    if (installed[folder]?.version !== entry.version)
+    if (installed[folder]?.version !== entry.version) {
       return `${name} ${entry.version} is not installed`
-    if (!existsSync(join(root, folder))) return `${name} has gone from node_modules`
+    }
+    if (!existsSync(join(root, folder))) {
+      return `${name} has gone from node_modules`
+    }
   }
   return undefined
 }
@@ -121,7 +139,9 @@ function whyInstall() {
  * @returns {number[] | undefined} the version a node binary reports
  */
 function nodeVersion(command) {
-  if (command !== 'node' && !existsSync(command)) return undefined
+  if (command !== 'node' && !existsSync(command)) {
+    return undefined
+  }
   const answer = spawnSync(command, ['--version'], {
     encoding: 'utf8',
     env: { ...process.env, PATH: hostPath },
@@ -132,7 +152,9 @@ function nodeVersion(command) {
 
 /** @param {number[] | undefined} version */
 function isEnough(version) {
-  if (version === undefined) return false
+  if (version === undefined) {
+    return false
+  }
   const [major = 0, minor = 0] = version
   const [majorMin = 0, minorMin = 0] = NODE_MIN
   return major > majorMin || (major === majorMin && minor >= minorMin)
@@ -142,17 +164,23 @@ async function ensureNode() {
   const ours = join(root, 'node_modules', '.bin', windows ? 'node.cmd' : 'node')
   const binary = join(root, 'node_modules', 'node', 'bin', windows ? 'node.exe' : 'node')
   const works = () => existsSync(ours) && isEnough(nodeVersion(binary))
-  if (works()) return
+  if (works()) {
+    return
+  }
   if (isEnough(nodeVersion('node'))) {
     // Remove the broken symlink, which would otherwise take precedence in PATH.
-    if (existsSync(ours)) rmSync(ours, { force: true })
+    if (existsSync(ours)) {
+      rmSync(ours, { force: true })
+    }
     return
   }
   // The `node` package downloads its binary in an install script, so the binary is missing if
   // install scripts are disabled.
   say('fetching Node 24, which the tools need (its install script was skipped)')
   await npm(['rebuild', 'node', '--ignore-scripts=false'])
-  if (works()) return
+  if (works()) {
+    return
+  }
   fail(
     `the tools need Node ${NODE_MIN.join('.')} or newer, this is ${process.version}, and npm did not install the one ` +
       'of devDependencies. Install Node 24, or allow install scripts and run `npm rebuild node`.',
@@ -202,7 +230,9 @@ function takeNodeFrom(folder) {
  */
 async function ensurePackages() {
   const why = whyInstall()
-  if (why === undefined) return
+  if (why === undefined) {
+    return
+  }
   say(`${why}: running npm ci`)
 
   const results = await Promise.all([
@@ -225,16 +255,25 @@ async function ensurePackages() {
 
 async function ensureBrowser() {
   const found = await findBrowser().catch((error) => fail(error.message))
-  if (found !== undefined || isBrowserDisabled()) return
+  if (found !== undefined || isBrowserDisabled()) {
+    return
+  }
   say('no Chromium found: installing one for the browser tests')
   const problem = await installBrowser(say)
   // Most tests need no browser, and the summary of `npm test` names those that do.
-  if (problem !== undefined) say(problem)
+  if (problem !== undefined) {
+    say(problem)
+  }
 }
 
-if (Number(process.versions.node.split('.')[0]) < 20)
+if (Number(process.versions.node.split('.')[0]) < 20) {
   fail(`Node 20 or newer is needed, this is ${process.version}`)
-if (!existsSync(join(root, 'package-lock.json'))) fail(`no package-lock.json in ${root}${sep}`)
+}
+if (!existsSync(join(root, 'package-lock.json'))) {
+  fail(`no package-lock.json in ${root}${sep}`)
+}
 await ensurePackages()
 await ensureNode()
-if (process.argv.includes('--browser')) await ensureBrowser()
+if (process.argv.includes('--browser')) {
+  await ensureBrowser()
+}

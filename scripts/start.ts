@@ -53,6 +53,7 @@ function portArgument(): string | undefined {
       options: { port: { type: 'string', short: 'p' } },
       allowPositionals: true,
     })
+
     return values.port ?? positionals[0]
   } catch (error) {
     return fail(
@@ -67,21 +68,34 @@ function portArgument(): string | undefined {
  */
 function requestedPort(): number | undefined {
   const text = portArgument() ?? process.env.PORT
-  if (text === undefined || text === '') return undefined
+  if (text === undefined || text === '') {
+    return undefined
+  }
+
   const port = Number(text)
-  if (!Number.isInteger(port) || port < 1 || port > 65_535) fail(`"${text}" is not a port`)
+  if (!Number.isInteger(port) || port < 1 || port > 65_535) {
+    fail(`"${text}" is not a port`)
+  }
+
   return port
 }
 
 async function choosePort(): Promise<number> {
   const requested = requestedPort()
   if (requested !== undefined) {
-    if (!(await isFree(requested))) fail(`port ${requested} is taken`)
+    if (!(await isFree(requested))) {
+      fail(`port ${requested} is taken`)
+    }
+
     return requested
   }
+
   for (let port = PORT_DEFAULT; port < PORT_DEFAULT + PORTS_TRIED_MAX; port++) {
-    if (await isFree(port)) return port
+    if (await isFree(port)) {
+      return port
+    }
   }
+
   return fail(`no free port from ${PORT_DEFAULT} to ${PORT_DEFAULT + PORTS_TRIED_MAX - 1}`)
 }
 
@@ -126,15 +140,18 @@ async function startEdge(): Promise<void> {
     // `wrangler dev` keeps its objects in the same place.
     stateFolder: join(root, STATE_FOLDER, 'v3', 'do'),
   })
+
   running = workerd
   await workerd.listening
 
   void workerd.ended.then(() => {
     const { exitCode, signalCode } = workerd.child
+
     // A terminal sends Ctrl-C to workerd too, which may end before our own handler has run.
     if (signalCode === 'SIGINT') {
       exit()
     }
+
     if (running === workerd) {
       fail(`The local edge ended unexpectedly (${signalCode ?? `exit code ${exitCode}`})`)
     }
@@ -154,6 +171,7 @@ async function checkHealth(): Promise<void> {
     signal: AbortSignal.timeout(HEALTH_TIMEOUT_MS),
   })
   const text = await response.text()
+
   if (response.ok) {
     return
   }
@@ -163,6 +181,7 @@ async function checkHealth(): Promise<void> {
   if (error?.code === 'misconfigured') {
     throw new Error(`${error.message} (in ${SETTINGS_FILES.join(' or ')})`)
   }
+
   throw new Error(`/health answered with status ${response.status}: ${text}`)
 }
 
@@ -181,6 +200,7 @@ function restartOnChanges(): void {
       // The change may have added or replaced folders.
       const outdated = watchers
       watchers = watchSources(onChange)
+
       for (const watcher of outdated) {
         watcher.close()
       }

@@ -49,9 +49,11 @@ function selectFiles(): readonly string[] {
   if (paths.length > 0) {
     return [...new Set(paths.flatMap(findTestsAt))]
   }
+
   if (flags.all) {
     return SUITES.all
   }
+
   return flags.integration ? SUITES.integration : SUITES.standard
 }
 
@@ -89,6 +91,7 @@ function printFailures({ file = 'Vitest', failures, output }: FileResult): void 
   for (const { title, details } of failures) {
     console.log(`\nFAILED ${file}: ${title}\n${details}\n`)
   }
+
   if (output !== '') {
     console.log(`The last output of ${file}:\n${output}\n`)
   }
@@ -139,6 +142,7 @@ function printSummary(results: readonly FileResult[]): void {
     `The run took ${formatDuration(performance.now())}, and its log is ${LOG}.`,
     `${passed} passed, ${failed} failed`,
   ]
+
   console.log(`\n${lines.join('\n')}`)
 
   if (failed > 0) {
@@ -165,6 +169,7 @@ if (paths.length === 0) {
   if (!flags.integration) {
     runCheck('lint')
   }
+
   runCheck('typecheck', flags.all || flags.integration ? ['--all'] : [])
 }
 

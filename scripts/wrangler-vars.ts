@@ -25,6 +25,7 @@ export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonl
   const others = Object.entries(SETTINGS).filter(
     ([name, { isSecret }]) => name in vars && !isSecret,
   )
+
   return [
     ...names
       .filter((name) => !(name in SETTINGS))
@@ -55,13 +56,18 @@ export const enabledFeatures = (value: string | undefined) => FEATURES.read('FEA
 /** Checks all settings and secrets of `waypost serve`. */
 export function selfHostingProblems(vars: Readonly<Record<string, unknown>>): readonly string[] {
   const invalid = problemsIn(SETTINGS, vars)
-  if (invalid.length > 0) return invalid.map(withoutWranglerAdvice)
+  if (invalid.length > 0) {
+    return invalid.map(withoutWranglerAdvice)
+  }
+
   const turn = turnProblem(settings(vars as unknown as Env))
+
   // Without a country or provider, an allow-list would refuse everyone, and a deny-list nobody.
   const unenforceable = ['COUNTRIES', 'ASNS'].filter((name) => vars[name])
   const unreachable = ['TOKEN_JWKS_URL', 'ALERT_URL', 'TRACE_COLLECTOR'].filter((name) =>
     isPrivate(vars[name]),
   )
+
   return [
     ...(turn ? [withoutWranglerAdvice(turn)] : []),
     ...unenforceable.map((name) => `${name} works only on Cloudflare`),

@@ -134,6 +134,7 @@ function findFiles(patterns: readonly string[]): ReadonlySet<string> {
     if (matches.length === 0) {
       throw new Error(`test/suites.ts lists ${pattern}, but there is no such test`)
     }
+
     return matches
   })
 
@@ -145,6 +146,7 @@ function expandBraces(pattern: string): string[] {
   if (braces === undefined) {
     return [pattern]
   }
+
   return choices.split(',').flatMap((choice) => expandBraces(pattern.replace(braces, choice)))
 }
 

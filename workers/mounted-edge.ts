@@ -39,9 +39,13 @@ export function edgeWith(
     return {
       async fetch(request, env, context) {
         const url = new URL(request.url)
-        if (url.pathname === base && base !== '')
+        if (url.pathname === base && base !== '') {
           return Response.redirect(`${url.origin}${base}/${url.search}`, 308)
-        if (url.pathname.startsWith(`${base}/`)) url.pathname = url.pathname.slice(base.length)
+        }
+
+        if (url.pathname.startsWith(`${base}/`)) {
+          url.pathname = url.pathname.slice(base.length)
+        }
 
         const file = await serveDashboard(request, url.pathname, env)
         return file ?? worker.fetch(new Request(url, request), env, context)
@@ -61,10 +65,12 @@ function configured(
   const all: Record<string, EdgeFeature> = { ...features, ...exportedFeatures }
   for (const [name, option] of Object.entries(options)) {
     const configure = all[name]?.configure
-    if (name in OPTIONAL_FEATURES && !(name in all))
+    if (name in OPTIONAL_FEATURES && !(name in all)) {
       throw new TypeError(
         `edge: ${name} is disabled; add this line to your Worker: ${exportLine(name)}`,
       )
+    }
+
     // A misspelt `authorize` must not leave the edge open.
     if (configure === undefined) {
       const known = [
@@ -72,10 +78,13 @@ function configured(
         'authorize',
         ...Object.keys(all).filter((each) => all[each]?.configure),
       ]
+
       throw new TypeError(`edge: unknown option '${name}'; use ${known.join(' or ')}`)
     }
+
     objectFeatures.find((feature) => feature.name === name)?.configure?.(option)
     all[name] = configure(option)
   }
+
   return all
 }

@@ -31,6 +31,7 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
   const parsed = parseAddressList(proxies)
   const trusted: AddressList = parsed?.kind === 'only' ? parsed : { kind: 'only', ranges: [] }
   let warnedAtMs = 0
+
   return {
     ...worker,
     async fetch(request, env, context) {
@@ -39,32 +40,49 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
       const forwarded = headers.get('X-Forwarded-For')?.split(',') ?? []
       let address = bareAddress(headers.get('CF-Connecting-IP') ?? '')
       if (isAddressAllowed(trusted, address)) {
-        if (headers.get('X-Forwarded-Proto') === 'https') url.protocol = 'https:'
+        if (headers.get('X-Forwarded-Proto') === 'https') {
+          url.protocol = 'https:'
+        }
       } else if (forwarded.length > 0 && Date.now() - warnedAtMs > WARNING_INTERVAL_MS) {
         warnedAtMs = Date.now()
+
         // biome-ignore lint/suspicious/noConsole: only the operator can fix this, and the log is where they look
         console.warn(
           `Ignoring X-Forwarded-For from ${address}. If that is your proxy, add --proxy ${address}`,
         )
       }
+
       // Each proxy appends the address that called it, and the client may have made up the entries
       // before that. So we read from the right, and stop at the first address that is not a trusted
       // proxy.
-      while (forwarded.length > 0 && isAddressAllowed(trusted, address))
+      while (forwarded.length > 0 && isAddressAllowed(trusted, address)) {
         address = bareAddress(forwarded.pop() as string)
-      for (const name of request.headers.keys()) if (FORGEABLE.test(name)) headers.delete(name)
+      }
+
+      for (const name of request.headers.keys()) {
+        if (FORGEABLE.test(name)) {
+          headers.delete(name)
+        }
+      }
+
       headers.set('CF-Connecting-IP', address)
+
       // The application's functions may read these headers too, so they must not be forgeable
       // either.
       headers.set('X-Forwarded-For', address)
       headers.set('X-Forwarded-Proto', url.protocol.slice(0, -1))
+
       const response = await worker.fetch(
         new Request(url, new Request(request, { headers })),
         env,
         context,
       )
+
       const refused = refusedSocketOf(response)
-      if (refused !== undefined) context.waitUntil(dropUnlessClosed(refused, context))
+      if (refused !== undefined) {
+        context.waitUntil(dropUnlessClosed(refused, context))
+      }
+
       return response
     },
   }
@@ -76,7 +94,11 @@ export function selfHosted(worker: Handler, proxies: string): Handler {
  */
 async function dropUnlessClosed(socket: WebSocket, context: ExecutionContext): Promise<void> {
   await scheduler.wait(CLOSE_MS)
-  if (socket.readyState === WebSocket.CLOSED) return
+
+  if (socket.readyState === WebSocket.CLOSED) {
+    return
+  }
+
   context.abort(new Error('dropped a refused WebSocket whose client did not close it'))
 }
 

@@ -16,10 +16,12 @@ const API_PATH = /^\/(api|auth)(\/|$)/
 const NO_STORE = { 'Cache-Control': 'no-store' }
 
 export function site(edge: Handler, functions?: Handler) {
-  if (functions !== undefined && typeof functions?.fetch !== 'function')
+  if (functions !== undefined && typeof functions?.fetch !== 'function') {
     throw new TypeError(
       'the default export of the functions must be a hono app, or have a fetch method',
     )
+  }
+
   return {
     async fetch(request: Request, env: SiteEnv, context: ExecutionContext): Promise<Response> {
       const { pathname } = new URL(request.url)
@@ -28,8 +30,10 @@ export function site(edge: Handler, functions?: Handler) {
         // A response served from Cloudflare's cache would bypass the edge's access checks.
         return withDefaults(response, { ...NO_STORE, 'Cloudflare-CDN-Cache-Control': 'no-store' })
       }
+
       const response = (await functions?.fetch(request, env as never, context)) ?? notFound()
       const isUnanswered = response.status === 404 && !API_PATH.test(pathname) && !isHtml(response)
+
       // Cloudflare may cache a response that has no Cache-Control header.
       return (isUnanswered && (await fallbackOf(request, env))) || withDefaults(response, NO_STORE)
     },
@@ -46,31 +50,52 @@ const isHtml = ({ headers }: Response) =>
  */
 async function fallbackOf(request: Request, { ASSETS }: SiteEnv): Promise<Response | undefined> {
   const { method, url, headers } = request
-  if (method !== 'GET' && method !== 'HEAD') return undefined
+  if (method !== 'GET' && method !== 'HEAD') {
+    return undefined
+  }
+
   // With `run_worker_first`, requests for existing files reach the Worker too.
   const file = await ASSETS.fetch(request)
-  if (file.status !== 404) return file
-  if (!headers.get('Accept')?.includes('text/html')) return undefined
+  if (file.status !== 404) {
+    return file
+  }
+
+  if (!headers.get('Accept')?.includes('text/html')) {
+    return undefined
+  }
+
   // Cloudflare serves each page without its extension.
   for (const [path, status] of [
     ['/404', 404],
     ['/', 200],
   ] as const) {
     const page = await ASSETS.fetch(new Request(new URL(path, url), { method }))
-    if (!page.ok) continue
+    if (!page.ok) {
+      continue
+    }
+
     const response = new Response(page.body, { status, headers: page.headers })
+
     // The same path returns a 404 to requests that do not accept HTML, so this page must not be
     // cached.
     response.headers.set('Cache-Control', 'no-store')
     return response
   }
+
   return undefined
 }
 
 function withDefaults(response: Response, defaults: Readonly<Record<string, string>>): Response {
-  if (response.status === 101) return response
+  if (response.status === 101) {
+    return response
+  }
+
   const copy = new Response(response.body, response)
-  for (const [name, value] of Object.entries(defaults))
-    if (!copy.headers.has(name)) copy.headers.set(name, value)
+  for (const [name, value] of Object.entries(defaults)) {
+    if (!copy.headers.has(name)) {
+      copy.headers.set(name, value)
+    }
+  }
+
   return copy
 }

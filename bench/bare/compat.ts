@@ -22,6 +22,7 @@ class BareSockets extends DurableObject<Objects> {
     this.ctx.acceptWebSocket(server)
     this.sockets.set(id, server)
     this.ids.set(server, id)
+
     return new Response(null, { status: 101, webSocket: client })
   }
 
@@ -46,10 +47,15 @@ export class BarePeerjs extends BareSockets {
   override webSocketMessage(from: WebSocket, data: string): Promise<void> | void {
     const { type, dst, payload } = JSON.parse(data)
     const text = JSON.stringify({ type, src: this.ids.get(from), dst, payload })
-    if (this.sockets.has(dst)) return this.deliver(dst, text)
+
+    if (this.sockets.has(dst)) {
+      return this.deliver(dst, text)
+    }
+
     const shard = shardOf(dst)
     const stub = this.stubs.get(shard) ?? this.env.BarePeerjs!.getByName(shard)
     this.stubs.set(shard, stub)
+
     return stub.deliver(dst, text)
   }
 }
@@ -57,11 +63,18 @@ export class BarePeerjs extends BareSockets {
 export class BareYWebrtc extends BareSockets {
   override webSocketMessage(from: WebSocket, data: string): void {
     const message = JSON.parse(data)
-    if (message.type === 'subscribe') return void this.join(message.topics[0], from)
+    if (message.type === 'subscribe') {
+      this.join(message.topics[0], from)
+      return
+    }
+
     const subscribers = this.groups.get(message.topic) ?? new Set()
     message.clients = subscribers.size
+
     const text = JSON.stringify(message)
-    for (const socket of subscribers) socket.send(text)
+    for (const socket of subscribers) {
+      socket.send(text)
+    }
   }
 }
 
@@ -72,15 +85,22 @@ export class BareTracker extends BareSockets {
     from.send(
       JSON.stringify({ action, info_hash, interval: 30, complete: 0, incomplete: swarm.size }),
     )
-    for (const socket of swarm)
-      if (socket !== from && offers.length > 0)
+
+    for (const socket of swarm) {
+      if (socket !== from && offers.length > 0) {
         socket.send(JSON.stringify({ action, info_hash, peer_id, ...offers.pop() }))
+      }
+    }
   }
 }
 
 export class BareParty extends BareSockets {
   override webSocketMessage(from: WebSocket, data: string): void {
-    for (const socket of this.ids.keys()) if (socket !== from) socket.send(data)
+    for (const socket of this.ids.keys()) {
+      if (socket !== from) {
+        socket.send(data)
+      }
+    }
   }
 }
 
@@ -89,6 +109,7 @@ export default {
     const { pathname, searchParams } = new URL(request.url)
     const id = searchParams.get('id')
     const name = id === null || env.ONE_OBJECT !== undefined ? pathname : shardOf(id)
+
     return env[env.CLASS]!.getByName(name).fetch(request)
   },
 }

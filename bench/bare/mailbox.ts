@@ -16,6 +16,7 @@ export class BareMailbox extends DurableObject {
       'INSERT INTO messages (envelope) VALUES (?)',
       await request.arrayBuffer(),
     )
+
     return new Response(null, { status: 201 })
   }
 }

@@ -15,18 +15,25 @@ export class BareRoom extends DurableObject {
 
   constructor(ctx: DurableObjectState, env: object) {
     super(ctx, env)
-    for (const socket of ctx.getWebSockets()) this.sockets[socket.deserializeAttachment()] = socket
+    for (const socket of ctx.getWebSockets()) {
+      this.sockets[socket.deserializeAttachment()] = socket
+    }
   }
 
   override fetch(request: Request): Response {
     const { 0: client, 1: server } = new WebSocketPair()
+
     // Browsers cannot set WebSocket headers, so they pass the slot in the query string.
     const slot = Number(
       request.headers.get('slot') ?? new URL(request.url).searchParams.get('slot'),
     )
     this.ctx.acceptWebSocket(server)
     server.serializeAttachment(slot)
-    if (request.headers.has('greet')) this.greet(server)
+
+    if (request.headers.has('greet')) {
+      this.greet(server)
+    }
+
     this.sockets[slot] = server
     return new Response(null, { status: 101, webSocket: client })
   }
@@ -37,14 +44,19 @@ export class BareRoom extends DurableObject {
    */
   greet(joining: WebSocket): void {
     joining.send(new Uint8Array(WELCOME_BYTES + this.sockets.length * MEMBER_BYTES))
-    for (const socket of this.sockets) socket?.send(new Uint8Array(1 + MEMBER_BYTES))
+    for (const socket of this.sockets) {
+      socket?.send(new Uint8Array(1 + MEMBER_BYTES))
+    }
   }
 
   override webSocketMessage(from: WebSocket, message: ArrayBuffer): void {
     const frame = new DataView(message)
     if (frame.getUint8(0) === BROADCAST) {
-      for (const socket of this.sockets)
-        if (socket !== undefined && socket !== from) socket.send(message)
+      for (const socket of this.sockets) {
+        if (socket !== undefined && socket !== from) {
+          socket.send(message)
+        }
+      }
     } else {
       this.sockets[frame.getUint16(1)]?.send(message)
     }

@@ -35,6 +35,7 @@ class Graph {
   constructor(size: number, random: Random) {
     this.#positions = Array.from({ length: size }, () => randomPosition(random))
     this.neighbours = this.#positions.map(() => new Set())
+
     for (let cycle = 0; cycle < 3; cycle++) {
       const order = this.#positions
         .map((_, node) => [random.unit(), node] as const)
@@ -64,14 +65,22 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
     const machine = new Gossip({ settings: GOSSIP_DEFAULTS, random: () => random.unit() })
     return { machine, alarm: new WheelAlarm(wheel, () => dispatch(node, { kind: 'wake' })) }
   })
+
   function dispatch(node: number, input: GossipInput): void {
     const { machine, alarm } = nodes[node] as (typeof nodes)[0]
     for (const effect of machine.receive(input, wheel.nowMs)) {
-      if (effect.kind === 'check')
+      if (effect.kind === 'check') {
         dispatch(node, { kind: 'checked', check: effect, verdict: 'valid' })
-      if (effect.kind === 'deliver')
+      }
+
+      if (effect.kind === 'deliver') {
         outcome.latencies.push(wheel.nowMs - timeOf(effect.message.id, wheel.nowMs))
-      if (effect.kind !== 'send') continue
+      }
+
+      if (effect.kind !== 'send') {
+        continue
+      }
+
       const { to, frames } = effect
       outcome[frames[0]?.kind === 'publisherKey' ? 'keyBytes' : 'bytes'] +=
         encodeFrames(frames).length
@@ -79,8 +88,10 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
         dispatch(Number(to), { kind: 'frames', from: `${node}`, frames }),
       )
     }
+
     alarm.set(machine.wakeAtMs)
   }
+
   for (const [node, others] of graph.neighbours.entries()) {
     dispatch(node, {
       kind: 'frames',
@@ -89,15 +100,21 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
         { kind: 'welcome', nowMs: wheel.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' },
       ],
     })
+
     dispatch(node, { kind: 'relayLost' })
-    for (const other of others)
+
+    for (const other of others) {
       dispatch(node, { kind: 'linked', neighbour: `${other}`, peer: toyPeer(other) })
+    }
   }
+
   wheel.run(1_000)
   outcome.bytes = 0
+
   const publisherKeys = Array.from({ length: PUBLISHERS }, (_, node) =>
     toyPublisherKey(node, wheel.nowMs),
   )
+
   for (let i = 0; i < MESSAGES; i++) {
     const publisherKey = publisherKeys[i % PUBLISHERS] as (typeof publisherKeys)[0]
     dispatch(i % PUBLISHERS, {
@@ -105,8 +122,10 @@ function ours(graph: Graph, random: Random): Outcome & { readonly keyBytes: numb
       publisherKey,
       message: toyMessage(publisherKey, wheel.nowMs, { bodyBytes: BODY_BYTES }),
     })
+
     wheel.run(1_000)
   }
+
   return outcome
 }
 
@@ -138,16 +157,24 @@ async function startNodes(graph: Graph) {
       }),
     )
   }
+
   for (const [a, node] of nodes.entries()) {
     node.services.pubsub.subscribe(TOPIC)
-    for (const b of graph.neighbours[a] ?? [])
-      if (a < b) await node.dial(nodes[b]?.getMultiaddrs() ?? [])
+    for (const b of graph.neighbours[a] ?? []) {
+      if (a < b) {
+        await node.dial(nodes[b]?.getMultiaddrs() ?? [])
+      }
+    }
   }
+
   for (const [a, { services }] of nodes.entries()) {
-    while (services.pubsub.getSubscribers(TOPIC).length < (graph.neighbours[a]?.size ?? 0))
+    while (services.pubsub.getSubscribers(TOPIC).length < (graph.neighbours[a]?.size ?? 0)) {
       await sleep(50)
+    }
+
     await (services.pubsub as unknown as Internals).heartbeat()
   }
+
   await sleep(2_000)
   return nodes
 }
@@ -158,10 +185,12 @@ async function theirs(graph: Graph): Promise<Outcome> {
   const outcome: Outcome = { latencies: [], bytes: 0 }
   const numbers = new Map(nodes.map(({ peerId }, node) => [peerId.toString(), node]))
   let unhandled = 0
+
   for (const [a, { services }] of nodes.entries()) {
     const internals = services.pubsub as unknown as Internals
     const handle = internals.handleReceivedRpc.bind(internals)
     internals.handleReceivedRpc = (...args) => handle(...args).finally(() => unhandled--)
+
     for (const [id, stream] of internals.streamsOutbound) {
       const push = stream.pushPrefixed.bind(stream)
       stream.pushPrefixed = (data) => {
@@ -172,21 +201,32 @@ async function theirs(graph: Graph): Promise<Outcome> {
         })
       }
     }
+
     services.pubsub.addEventListener('message', ({ detail }) => {
       outcome.latencies.push(wheel.nowMs - Buffer.from(detail.data).readDoubleBE())
     })
   }
+
   for (let i = 0; i < MESSAGES; i++) {
     const body = Buffer.alloc(BODY_BYTES)
     body.writeDoubleBE(wheel.nowMs)
     await nodes[i % PUBLISHERS]?.services.pubsub.publish(TOPIC, body)
+
     for (let ms = 0; ms < 1_000; ms++) {
       wheel.runDue()
-      while (unhandled > 0) await flushPromises()
+
+      while (unhandled > 0) {
+        await flushPromises()
+      }
+
       wheel.run(1)
     }
-    for (const { services } of nodes) await (services.pubsub as unknown as Internals).heartbeat()
+
+    for (const { services } of nodes) {
+      await (services.pubsub as unknown as Internals).heartbeat()
+    }
   }
+
   await Promise.all(nodes.map((node) => node.stop()))
   return outcome
 }

@@ -79,10 +79,13 @@ export class Crowd {
   constructor(setup: CrowdSetup) {
     const { clients, relays, seed } = setup
     this.#setup = setup
+
     const random = new Random(`crowd ${seed}`)
     const [latency, region] = [seededLatency(random), seededRegion(random)]
     this.#regionOf = (client) => region(`client ${client}`)
+
     const regions = Array.from({ length: relays }, (_, i) => region(`relay ${i}`))
+
     // Operators know where their users are, so the relays of a region are sized to share that
     // region's users.
     this.#relays = regions.map((own) => ({
@@ -90,9 +93,12 @@ export class Crowd {
       weight: (relays * peopleIn(own)) / regions.filter((other) => other === own).length,
     }))
     this.#ms = new Float32Array(clients * relays)
-    for (let client = 0; client < clients; client++)
-      for (let relay = 0; relay < relays; relay++)
+
+    for (let client = 0; client < clients; client++) {
+      for (let relay = 0; relay < relays; relay++) {
         this.#ms[client * relays + relay] = 2 * latency(`client ${client}`, `relay ${relay}`)
+      }
+    }
   }
 
   play(method: Method): CrowdOutcome {
@@ -106,22 +112,29 @@ export class Crowd {
       inFlight: 0,
       load: 0,
     }))
+
     let known: readonly Relay[] = now.map((relay) => ({ ...relay }))
     const [chosen, ratios]: [number[], number[]] = [[], []]
     const shares = sharesOf(now, clients)
     const prices = method === 'oracle, bounded' ? this.#prices(BOUNDED_LOAD) : undefined
     const knows = method !== 'nearest-of-six, loads unknown'
+
     for (let client = 0; client < clients; client++) {
-      if (client % stale === 0 && knows) known = reported(now, client)
+      if (client % stale === 0 && knows) {
+        known = reported(now, client)
+      }
+
       const index =
         prices === undefined
           ? this.#choose(method, strategy, known, client)
           : this.#cheapest(client, prices)
+
       ;(now[index] as Relay).inFlight++
       const [ms, best] = [this.#msOf(client, index), Math.min(...this.#row(client))]
       chosen.push(ms)
       ratios.push(ms / best)
     }
+
     chosen.sort((one, other) => one - other)
     ratios.sort((one, other) => one - other)
     return {
@@ -139,7 +152,10 @@ export class Crowd {
     known: readonly Relay[],
     client: number,
   ): number {
-    if (method === 'oracle') return this.#cheapest(client, [])
+    if (method === 'oracle') {
+      return this.#cheapest(client, [])
+    }
+
     const request = { region: this.#regionOf(client), key: `network ${client % 500}` }
     const measures =
       method === 'power-of-two' ||
@@ -147,12 +163,17 @@ export class Crowd {
       method.startsWith('nearest')
     const order = measures || method === 'score' ? byScore(known, request) : known
     const indexOf = (target: Target) => Number(target.id.slice('relay '.length))
-    if (method === 'score') return indexOf(order[0] as Target)
+
+    if (method === 'score') {
+      return indexOf(order[0] as Target)
+    }
+
     const head = measures
       ? order
           .slice(0, PINGED)
           .map((target) => ({ ...target, latencyMs: this.#msOf(client, indexOf(target)) }))
       : order
+
     const at = strategy?.(head, request) ?? indexOfMin(head, ({ latencyMs = 0 }) => latencyMs)
     return indexOf(head[at] as Target)
   }
@@ -160,10 +181,14 @@ export class Crowd {
   #cheapest(client: number, prices: readonly number[]): number {
     const row = this.#row(client)
     let [best, bestCost] = [0, Number.POSITIVE_INFINITY]
+
     for (let relay = 0; relay < row.length; relay++) {
       const cost = (row[relay] as number) + (prices[relay] ?? 0)
-      if (cost < bestCost) [best, bestCost] = [relay, cost]
+      if (cost < bestCost) {
+        ;[best, bestCost] = [relay, cost]
+      }
     }
+
     return best
   }
 
@@ -176,18 +201,21 @@ export class Crowd {
     const each = Math.max(1, Math.floor(clients / 5_000))
     const shares = sharesOf(this.#relays, Math.ceil(clients / each))
     let prices: readonly number[] = shares.map(() => 0)
+
     for (let round = 0; round < 300; round++) {
       const loads = shares.map(() => 0)
       for (let client = 0; client < clients; client += each) {
         const index = this.#cheapest(client, prices)
         loads[index] = (loads[index] ?? 0) + 1
       }
+
       const step = 20 / (1 + round / 30)
       prices = prices.map((price, i) => {
         const over = (loads[i] ?? 0) / (shares[i] as number) - bound + 0.02
         return Math.max(0, price + step * over)
       })
     }
+
     return prices
   }
 
@@ -202,7 +230,10 @@ export class Crowd {
 }
 
 function strategyOf(method: Method, random: () => number): Strategy | undefined {
-  if (method === 'random') return (targets) => Math.floor(random() * targets.length)
+  if (method === 'random') {
+    return (targets) => Math.floor(random() * targets.length)
+  }
+
   return method in STRATEGIES ? STRATEGIES[method as keyof typeof STRATEGIES](random) : undefined
 }
 

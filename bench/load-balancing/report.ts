@@ -14,8 +14,10 @@ export function balanceReport(clients: number, seed: number): void {
     '| strategy | max / mean | p50 ms | p90 ms | p90 / p90 of the bounded oracle | p90 of round trip / round trip to the nearest relay |',
   )
   console.log('|---|---|---|---|---|---|')
+
   const outcomes = METHODS.map((method) => crowd.play(method))
   const oracleMs = outcomes.find(({ method }) => method === 'oracle, bounded')?.p90Ms ?? 1
+
   for (const { method, maxOverMean, p50Ms, p90Ms, p90OfRatios } of outcomes) {
     const columns = [
       maxOverMean.toFixed(2),
@@ -23,13 +25,16 @@ export function balanceReport(clients: number, seed: number): void {
       p90Ms.toFixed(0),
       (p90Ms / oracleMs).toFixed(2),
     ]
+
     console.log(`| ${method} | ${columns.join(' | ')} | ${p90OfRatios.toFixed(1)} |`)
   }
-  for (const outageMs of [20_000, 600_000])
+
+  for (const outageMs of [20_000, 600_000]) {
     for (const networks of [1, 1_000]) {
       const outcome = simulateFailover({ clients, seed, outageMs, networks })
       console.log(
         `first edge down for ${outageMs / 1_000} s, ${networks} networks: ${JSON.stringify(outcome)}`,
       )
     }
+  }
 }

@@ -29,6 +29,7 @@ function powerOfTwo(random: Random): Strategy {
     const isBetter = isMeasured
       ? cost(one) <= cost(other)
       : relayScore(one, caller.region) >= relayScore(other, caller.region)
+
     return isBetter ? first : second
   }
 }

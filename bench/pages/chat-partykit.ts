@@ -12,6 +12,7 @@ run({
     const socket = enter(room)
     socket.addEventListener('message', () => socket.send('Welcome'))
     await new Promise((resolve) => socket.addEventListener('open', resolve))
+
     return () => socket.close()
   },
 

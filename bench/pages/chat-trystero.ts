@@ -10,6 +10,7 @@ run({
       onMessage: (): Promise<void> => chat.send('Welcome'),
     })
     await announced()
+
     return () => room.leave()
   },
 

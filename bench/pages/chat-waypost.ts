@@ -19,6 +19,7 @@ run({
     const room = await connecting.join(name, { presence: { name: 'Guest' } })
     const chat = room.channel('chat')
     chat.on('message', answered)
+
     const sent = chat.send('Hello')
 
     const waypost = await connecting

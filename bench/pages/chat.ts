@@ -28,6 +28,7 @@ export function run(chat: Chat): void {
     hosted.get(room)?.()
     hosted.delete(room)
   }
+
   if (query.room === undefined) {
     return
   }
@@ -35,6 +36,7 @@ export function run(chat: Chat): void {
   const answered = Promise.withResolvers<number>()
   const direct = Promise.withResolvers<number>()
   globalThis.visit = { answered: answered.promise, direct: direct.promise }
+
   const events = {
     answered: () => answered.resolve(performance.now()),
     direct: () => direct.resolve(performance.now()),

@@ -20,15 +20,20 @@ const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
 function actionsFor(shared: SharedDocument) {
   const text = shared.doc.getText()
   const screen = document.body.appendChild(document.createElement('p'))
+
   /** When the page first showed a text of each length. */
   const shownAtMs = new Map<number, number>()
   let onShown = () => {}
   const show = () => {
-    if (!shownAtMs.has(text.length)) shownAtMs.set(text.length, now())
+    if (!shownAtMs.has(text.length)) {
+      shownAtMs.set(text.length, now())
+    }
+
     // Like an editor, the page draws only one screenful of text.
     screen.textContent = text.toString().slice(0, 200)
     onShown()
   }
+
   text.observe(show)
   show()
 
@@ -46,21 +51,26 @@ function actionsFor(shared: SharedDocument) {
         typed.push([text.length + 1, now()])
         text.insert(text.length, 'a')
       }
+
       return typed
     },
 
     /** Resolves to the time at which the text first had at least this length. */
     async shownAt(length: number): Promise<number> {
-      while (text.length < length)
+      while (text.length < length) {
         await new Promise<void>((resolve) => {
           onShown = resolve
         })
+      }
+
       return Math.min(...[...shownAtMs].flatMap(([each, atMs]) => (each >= length ? [atMs] : [])))
     },
 
     /** Resolves when the edge has stored all edits. */
     async saved(): Promise<void> {
-      while ((shared.saved ?? 'edge') !== 'edge') await sleep(100)
+      while ((shared.saved ?? 'edge') !== 'edge') {
+        await sleep(100)
+      }
     },
 
     loadedAt: () => performance.timeOrigin,

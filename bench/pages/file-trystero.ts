@@ -10,6 +10,7 @@ run({
     const files = room.makeAction<Blob>('file')
     room.makeAction<number>('request', { onMessage: (bytes) => files.send(fileOf(bytes)) })
     await announced()
+
     return () => room.leave()
   },
 
@@ -17,6 +18,7 @@ run({
     const room = enter(name)
     const received = Promise.withResolvers<Uint8Array>()
     room.makeAction<Uint8Array>('file', { onMessage: (file) => received.resolve(file) })
+
     const requests = room.makeAction<number>('request')
     await peerJoined(room)
     direct()

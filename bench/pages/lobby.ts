@@ -18,6 +18,7 @@ export function run(enter: (room: string, show: Show) => Promise<void>): void {
         resolve(performance.now())
       }
     }
+
     enter(room, show).catch(reject)
   })
 }

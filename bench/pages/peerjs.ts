@@ -23,5 +23,6 @@ export async function joinWithPeerJs(room: string): Promise<DataConnection> {
   await new Promise((resolve) => peer.on('open', resolve))
   const connection = peer.connect(room)
   await new Promise<void>((resolve) => connection.on('open', resolve))
+
   return connection
 }

@@ -59,6 +59,7 @@ function thompson(random: Random): Strategy {
       return meanMs + (40 * gaussian(random)) / Math.sqrt(1 + count)
     })
     means.add(route, measured(route.trueMs, random))
+
     return route
   }
 }
@@ -77,6 +78,7 @@ function linUcb(random: Random): Strategy {
     const features = [1, route.expectedMs / 200, meanMs / 200, 1 / (1 + count)]
     return { features, gains: inverse.map((row) => dot(row, features)) }
   }
+
   return (routes) => {
     const route = minBy(routes, (each) => {
       const { features, gains } = featuresOf(each)
@@ -90,6 +92,7 @@ function linUcb(random: Random): Strategy {
     )
     targets = targets.map((each, at) => each + ((features[at] ?? 0) * sampleMs) / 200)
     means.add(route, sampleMs)
+
     return route
   }
 }

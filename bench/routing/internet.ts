@@ -21,6 +21,7 @@ export class Internet {
   constructor(latency: Latency) {
     const all = Array.from({ length: HOSTS }, (_, index) => index)
     this.#roundTripMs = all.map((one) => all.map((other) => 2 + 2 * latency(`${one}`, `${other}`)))
+
     // Greedy k-median: each new centre is the one that most reduces the total distance from hosts
     // to their nearest centre.
     let nearestMs = all.map(() => Number.POSITIVE_INFINITY)
@@ -32,6 +33,7 @@ export class Internet {
       this.#centres.push(centre)
       nearestMs = withCentre(centre)
     }
+
     const nearest = (host: number, count: number) =>
       minBy(all.slice(0, count), (at) => this.#toCentre(host, at))
     this.hosts = all.map((index) => ({

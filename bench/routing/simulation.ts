@@ -72,7 +72,10 @@ function choosePath(routes: Record<PathName, Route>, webrtcCents: number, random
   const choice = new PathChoice(() => ({ webrtc: webrtcCents, relay: RELAY_CENTS }))
   for (let nowMs = 0; Number.isFinite(nowMs); nowMs = Math.max(nowMs, choice.wakeAtMs)) {
     const token = choice.check(routes.webrtc.trueMs, true, nowMs)
-    if (token === undefined) continue
+    if (token === undefined) {
+      continue
+    }
+
     const pongs = (['webrtc', 'relay'] as const)
       .map((path) => ({ path, atMs: nowMs + measured(routes[path].trueMs, random) }))
       .sort((one, other) => one.atMs - other.atMs)
@@ -81,6 +84,7 @@ function choosePath(routes: Record<PathName, Route>, webrtcCents: number, random
       choice.ponged(path, token, nowMs)
     }
   }
+
   return routes[choice.path]
 }
 
@@ -95,6 +99,7 @@ function simulatePaths(internet: Internet, links: number, random: Random): Resul
   const pairs = Array.from({ length: AREA_PAIRS }, () =>
     [0, 1].map(() => random.pick([...areas.values()])),
   )
+
   for (let link = 0; link < links; link++) {
     const [a, b] = random.pick(pairs).map((hosts) => random.pick(hosts)) as [Host, Host]
     const between = `${a.area} ${b.area}`
@@ -108,21 +113,30 @@ function simulatePaths(internet: Internet, links: number, random: Random): Resul
         internet.betweenRegions(a.region, region) + internet.betweenRegions(b.region, region) + 40,
       trueMs: internet.toServer(a, region) + internet.toServer(b, region) + slowMs(SLOW_RELAYED),
     })
+
     const direct = {
       key: between,
       expectedMs: internet.betweenRegions(a.region, b.region) + 20,
       trueMs: internet.between(a, b) + slowMs(SLOW_DIRECT),
     }
+
     const [relay, turn] = [through('relay', random.pick([a, b]).region), through('turn', a.region)]
     const needsTurn = random.chance(NEEDS_TURN)
     const webrtc = needsTurn ? turn : direct
     results.add(WEBRTC, webrtc)
-    for (const [name, choose] of strategies)
+
+    for (const [name, choose] of strategies) {
       results.add(name, choose(needsTurn ? [relay, turn] : [direct, relay, turn]))
+    }
+
     const ours = choosePath({ webrtc, relay }, needsTurn ? CLOUDFLARE_TURN_CENTS : 0, random)
     results.add(OURS, ours)
-    if (!needsTurn && ours.trueMs > 1.02 * direct.trueMs) results.slowerThanDirect++
+
+    if (!needsTurn && ours.trueMs > 1.02 * direct.trueMs) {
+      results.slowerThanDirect++
+    }
   }
+
   return results
 }
 
@@ -140,6 +154,7 @@ function simulateTurn(internet: Internet, links: number, random: Random): Result
     perServer(servers, (server) =>
       relayScore({ latencyMs: internet.betweenRegions(region, server) }, undefined),
     )
+
   for (let link = 0; link < links; link++) {
     const [a, b] = [random.pick(internet.hosts), random.pick(internet.hosts)]
     const slow = random.fork(Math.floor((link * PHASES) / links)).below(REGIONS)
@@ -151,12 +166,17 @@ function simulateTurn(internet: Internet, links: number, random: Random): Result
         internet.betweenRegions(a.region, server) + internet.betweenRegions(b.region, server) + 40,
       trueMs: legMs(a, server) + legMs(b, server),
     }))
-    for (const [name, choose] of strategies) results.add(name, choose(routes))
+
+    for (const [name, choose] of strategies) {
+      results.add(name, choose(routes))
+    }
+
     const timed = serversToTime(scoresOf(a), scoresOf(b)).map(Number)
     const timesOf = (host: Host) =>
       perServer(timed, (server) => measured(legMs(host, server), random))
     results.add(OURS, routes[Number(fastestServer(timesOf(a), timesOf(b)))] as Route)
   }
+
   return results
 }
 
@@ -175,6 +195,7 @@ export function simulateRouting(links: number, { seed, print }: LongRunOptions):
   )
   print(paths.table('path of a new link'))
   print(turn.table('one of nine TURN servers'))
+
   const shares = [0.05, 0.25, 0.5, 0.75, 0.95, 0.99]
   const goals = [
     ['path p95 / oracle', paths.ratio('oracle', 0.95), 1.05],
@@ -185,6 +206,7 @@ export function simulateRouting(links: number, { seed, print }: LongRunOptions):
       1.02,
     ],
   ] as const
+
   return {
     faults: goals
       .filter(([, ratio, max]) => !(ratio <= max))

@@ -15,7 +15,10 @@ export const accesses = new WeakMap<object, AgreementAccess>()
  */
 export function agreementAccessOf(agreement: object, caller: string): AgreementAccess {
   const access = accesses.get(agreement)
-  if (access !== undefined) return access
+  if (access !== undefined) {
+    return access
+  }
+
   throw new TypeError(
     `${caller}: the first argument must be an agreement, from await openAgreement()`,
   )

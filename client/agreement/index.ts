@@ -62,6 +62,7 @@ export async function openAgreement<Value = unknown>(
   const access = isClient ? undefined : accessOf(of as AnyRoom, 'openAgreement')
   const host = hostOf(access?.waypost ?? of, 'agreement')
   const name = room?.name ?? NETWORK_ROOM
+
   return openHandle<AgreementEvents, OpenAgreement, Omit<Agreement, keyof Handle>>(host, {
     title: `the agreement of '${name}'`,
     key: name,
@@ -71,6 +72,7 @@ export async function openAgreement<Value = unknown>(
     create: async (resource) => {
       const tag = access?.password === undefined ? '' : await tagOf(host, name, access.password)
       resource.closed.throwIfAborted()
+
       const scope = access === undefined ? networkScope(host) : roomScope(access)
       const agreement = new OpenAgreement(
         host,
@@ -78,6 +80,7 @@ export async function openAgreement<Value = unknown>(
         options as AgreementOptions,
         resource,
       )
+
       agreementsOf(host).add(agreement)
       resource.closed.addEventListener('abort', () => agreementsOf(host).delete(agreement))
       resource.timeoutError = (timeoutMs = DEFAULT_TIMEOUT_MS) => {
@@ -92,17 +95,22 @@ export async function openAgreement<Value = unknown>(
               hint: 'A long history needs a larger `timeoutMs`.',
             })
       }
+
       return agreement.start()
     },
     api: async (agreement, handle) => {
       // In a large room we have no link to most members, so link events alone would not tell us
       // when they join or leave.
-      if (room)
-        for (const event of ['join', 'leave'] as const)
+      if (room) {
+        for (const event of ['join', 'leave'] as const) {
           handle.own(room.on(event, () => agreement.updateState()))
+        }
+      }
+
       agreement.updateState()
       const api = await agreement.api(options as AgreementOptions, handle)
       accesses.set(api, agreement.access())
+
       return handle.guard(api, {
         propose: 2,
         updateMembers: 1,
@@ -124,12 +132,17 @@ export async function verifyDecision<Value = unknown>(
   proof: Uint8Array,
   id: string,
 ): Promise<VerifiedDecision<Value>> {
-  if (!(proof instanceof Uint8Array))
+  if (!(proof instanceof Uint8Array)) {
     throw new TypeError('verifyDecision: the proof must be a Uint8Array')
+  }
+
   checkId('verifyDecision', id)
+
   const certificate = await checkProof(await openSuite(), proof.slice(), id)
-  if (certificate === undefined)
+  if (certificate === undefined) {
     throw new WaypostError('unverified', 'the proof is not valid for this agreement')
+  }
+
   return {
     ...proposalOf(certificate.vertex),
     number: certificate.number,
@@ -158,8 +171,9 @@ function checkAgreementOptions(options: AgreementOptions): void {
 }
 
 function checkId(what: string, id: unknown): void {
-  if (typeof id !== 'string' || !/^[\w-]{43}$/.test(id))
+  if (typeof id !== 'string' || !/^[\w-]{43}$/.test(id)) {
     throw new TypeError(`${what}: id must be the \`id\` of an agreement, which has 43 characters`)
+  }
 }
 
 async function tagOf(
@@ -177,16 +191,18 @@ function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
     endpoints: () => access.members,
     requireSend: access.requireSend,
     enforce({ key }, ledger) {
-      if (key.startsWith('ban/'))
+      if (key.startsWith('ban/')) {
         access.exclude(
           ({ id, access }) => ledger.isBanned(id) || ledger.isBanned(access?.userId ?? id),
         )
+      }
     },
   }
 }
 
 function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
   host.edges.forgetRefusal()
+
   // Joining needs no timeout of its own, because `openAgreement` has one.
   const room = meet(host, NETWORK_ROOM)
   return {
@@ -195,10 +211,11 @@ function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
     enforce({ key, value }) {
       // The list is validated, because a modified client may have proposed an invalid one. With a
       // valid list, `configure` can fail only if its code cannot be loaded.
-      if (key === 'supernodes')
+      if (key === 'supernodes') {
         configure(host.waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
           host.reportFailure('applying the supernodes'),
         )
+      }
     },
     release: () => room.leave(),
   }
@@ -210,5 +227,6 @@ const agreementsOf = oncePer((host: FeatureHost) => {
   const forEach = (act: (agreement: OpenAgreement) => void) => [...open].forEach(act)
   host.onMessage((from, bytes) => forEach((agreement) => agreement.receive(from, bytes)))
   host.links.onChange(oncePerMicrotask(() => forEach((agreement) => agreement.updateState())))
+
   return open
 })

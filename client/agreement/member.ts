@@ -97,9 +97,13 @@ export class Member {
     this.#commitRecord = this.#storage.commit
     this.machine = new MemberMachine(host.self.id, new Ledger(founding), Math.random)
     this.#enqueue(() => this.#beginDecision().then(() => this.#loadDecisions()))
+
     // Tabs with the same identity share a key, so only the tab that holds this lock may vote.
     this.#storage.lock('voting', { onLost: owner.lostLock }).then((unlock) => {
-      if (this.#isClosed) return unlock()
+      if (this.#isClosed) {
+        return unlock()
+      }
+
       this.#unlock = unlock
       this.#enqueue(async () => {
         this.#commitRecord = await this.#storage.fence('voting', owner.lostLock)
@@ -119,19 +123,31 @@ export class Member {
   }
 
   receive(from: string, bytes: Uint8Array): void {
-    if (from !== EDGE && bytes.length > AGREEMENT_FRAME_BYTES_MAX)
+    if (from !== EDGE && bytes.length > AGREEMENT_FRAME_BYTES_MAX) {
       return this.#host.dropped('too-large')
+    }
+
     const waiting = this.#unchecked.get(from) ?? 0
-    if (from !== EDGE && waiting >= UNCHECKED_FRAMES_MAX) return this.#host.dropped('rate-limited')
+    if (from !== EDGE && waiting >= UNCHECKED_FRAMES_MAX) {
+      return this.#host.dropped('rate-limited')
+    }
+
     this.#unchecked.set(from, waiting + 1)
     this.#enqueue(async () => {
       const left = (this.#unchecked.get(from) ?? 1) - 1
-      if (left === 0) this.#unchecked.delete(from)
-      else this.#unchecked.set(from, left)
+      if (left === 0) {
+        this.#unchecked.delete(from)
+      } else {
+        this.#unchecked.set(from, left)
+      }
+
       const message = await checkMessage(this.#host.suite, this.machine.ledger, bytes)
-      if (typeof message === 'string')
+      if (typeof message === 'string') {
         return message === 'other-number' ? undefined : this.#host.dropped(message)
+      }
+
       await this.#dispatch({ kind: 'message', from, message })
+
       if (message.kind === 'head' && from === EDGE) {
         this.#isCaughtUp ||= message.number <= this.machine.ledger.number
         this.#owner.report(message)
@@ -165,16 +181,28 @@ export class Member {
   /** Starts voting if this device holds the member's vote, and this tab holds the lock. */
   async #restore(): Promise<void> {
     const device = this.#device
-    if (!this.canVote || this.#unlock === undefined || device === undefined) return
+    if (!this.canVote || this.#unlock === undefined || device === undefined) {
+      return
+    }
+
     await this.#dispatch({ kind: 'restore', record: await this.#loadRecord(), device })
   }
 
   async #dispatch(input: MemberInput): Promise<void> {
     const device = this.#device
-    for (const effect of this.machine.receive(input, nowMs())) await this.#perform(effect)
-    if (device !== this.#device) await this.#restore()
+    for (const effect of this.machine.receive(input, nowMs())) {
+      await this.#perform(effect)
+    }
+
+    if (device !== this.#device) {
+      await this.#restore()
+    }
+
     const atMs = this.machine.wakeAtMs
-    if (atMs === undefined || (this.#alarm !== undefined && this.#alarm.atMs <= atMs)) return
+    if (atMs === undefined || (this.#alarm !== undefined && this.#alarm.atMs <= atMs)) {
+      return
+    }
+
     this.#alarm?.cancel()
     this.#alarm = setAlarm(atMs, () => {
       this.#alarm = undefined
@@ -186,13 +214,17 @@ export class Member {
     switch (effect.kind) {
       case 'send':
         return this.#send(effect.to, effect.message)
+
       case 'vote':
         this.#votedOn = effect.ballot.number
         return this.#vote(effect.to, effect.ballot)
+
       case 'save':
         return this.#saveRecord(effect.record)
+
       case 'saveRefusal':
         return this.#storage.commit(new Map([[`refused/${effect.vertex.id}`, NO_BYTES]]))
+
       case 'requestApproval':
         return this.#storage
           .get(`refused/${effect.vertex.id}`)
@@ -201,35 +233,50 @@ export class Member {
               ? this.dispatch({ kind: 'refused', vertex: effect.vertex.id })
               : this.#owner.report(effect),
           )
+
       case 'decided':
         if (this.#isCaughtUp && this.isVoting) {
           consensusCountsOf(this.#host).countBallot(this.#votedOn === effect.certificate.number)
         }
+
         return Promise.all([this.#saveDecision(effect.certificate), this.#beginDecision()]).then(
           () => this.#owner.report(effect),
         )
+
       default:
         return this.#owner.report(effect)
     }
   }
 
   #send(to: string, message: Message): void {
-    if (to === EDGE) return this.#owner.send(EDGE, encodeMessage(message))
+    if (to === EDGE) {
+      return this.#owner.send(EDGE, encodeMessage(message))
+    }
+
     const { self, ledger } = this.machine
     const isFor = (peer: string) =>
       to === peer || to === EVERYONE || (to === VALIDATORS && ledger.epoch.isValidator(peer))
     const bytes = encodeMessage(message)
-    for (const endpoint of this.#owner.endpoints())
-      if (isFor(endpoint.id)) this.#owner.send(endpoint, bytes)
-    if (isFor(self)) this.dispatch({ kind: 'message', from: self, message })
+
+    for (const endpoint of this.#owner.endpoints()) {
+      if (isFor(endpoint.id)) {
+        this.#owner.send(endpoint, bytes)
+      }
+    }
+
+    if (isFor(self)) {
+      this.dispatch({ kind: 'message', from: self, message })
+    }
   }
 
   /** Works out whether this device votes on the current decision. */
   async #beginDecision(): Promise<void> {
     const { ledger, self } = this.machine
     const device = ledger.deviceOf(self)
-    if (device !== this.#device)
+    if (device !== this.#device) {
       this.canVote = device !== undefined && (await this.#owner.isThisDevice(device))
+    }
+
     this.#device = device
   }
 
@@ -241,10 +288,11 @@ export class Member {
   }
 
   async #saveDecision(certificate: Certificate): Promise<void> {
-    if (this.#host.isPersistent && certificate.number > this.#loaded)
+    if (this.#host.isPersistent && certificate.number > this.#loaded) {
       await this.#storage.commit(
         new Map([[`decisions/${certificate.number}`, encodeMessage(certificate)]]),
       )
+    }
   }
 
   /** Loads stored decisions, including any that another tab has stored in the meantime. */
@@ -252,9 +300,13 @@ export class Member {
     const after = `decisions/${this.machine.ledger.number - 1}`
     for (const [, bytes] of await this.#storage.list('decisions/', { after })) {
       const message = (await decodeMessage(this.#host.suite.hash, bytes)) as Certificate
+
       // Another tab may have stored a later checkpoint, whose certificates were not signed by our
       // current members.
-      if (message.votes.length !== this.machine.ledger.epoch.quorum) return
+      if (message.votes.length !== this.machine.ledger.epoch.quorum) {
+        return
+      }
+
       this.#loaded = message.number
       await this.#dispatch({ kind: 'message', from: EDGE, message })
     }
@@ -267,12 +319,16 @@ export class Member {
       voted,
       lock: lock === undefined ? NO_BYTES : encodeMessage(lock),
     }
+
     return this.#commitRecord(new Map([['record', t.encode(RECORD, record)]]))
   }
 
   async #loadRecord(): Promise<VotingRecord> {
     const bytes = await this.#storage.get('record')
-    if (bytes === undefined) return { number: 0, round: 0 }
+    if (bytes === undefined) {
+      return { number: 0, round: 0 }
+    }
+
     const { number, round, voted, lock } = t.decode(RECORD, bytes)
     const certificate =
       lock.length > 0 ? await decodeMessage(this.#host.suite.hash, lock) : undefined

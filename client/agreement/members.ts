@@ -37,15 +37,26 @@ export function checkVoterCount(voters: MemberList): void {
 }
 
 function checkList(what: string, name: string, members: MemberList): void {
-  if (!Array.isArray(members))
+  if (!Array.isArray(members)) {
     throw new TypeError(`${what}: ${name} must be an array of peer ids or { userId }`)
-  for (const member of members) if (typeof member?.userId !== 'string') checkPeerId(member)
+  }
+
+  for (const member of members) {
+    if (typeof member?.userId !== 'string') {
+      checkPeerId(member)
+    }
+  }
+
   const { size } = new Set(members)
-  if (size === 0) throw new RangeError(`${what}: ${name} must not be empty`)
-  if (size > MEMBERS_MAX)
+  if (size === 0) {
+    throw new RangeError(`${what}: ${name} must not be empty`)
+  }
+
+  if (size > MEMBERS_MAX) {
     throw new RangeError(
       `${what}: an agreement must have 1 to ${MEMBERS_MAX} members, not ${size}; other peers can read it without being members`,
     )
+  }
 }
 
 /**
@@ -53,10 +64,14 @@ function checkList(what: string, name: string, members: MemberList): void {
  */
 function idsOf(waypost: Waypost, members: MemberList): Promise<[string, ...string[]][]> {
   const resolve = async (member: MemberList[number]): Promise<[string, ...string[]]> => {
-    if (typeof member === 'string') return [member]
+    if (typeof member === 'string') {
+      return [member]
+    }
+
     const { id, previousIds } = await usersOf(waypost).find(member.userId)
     return [id, ...previousIds]
   }
+
   return Promise.all(members.map(resolve))
 }
 
@@ -100,6 +115,7 @@ export async function listOf(
 
   const voters = named ?? value
   checkVoterCount(voters)
+
   const devices = await Promise.all(
     voters.map((peer) => ledger?.deviceOf(peer) ?? present.get(peer) ?? ofAbsent(peer)),
   )

@@ -115,9 +115,13 @@ export class OpenAgreement {
   /** A message on a link begins with the id of its agreement. */
   receive(from: Endpoint, bytes: Uint8Array): void {
     const member = this.#parts?.member
-    if (toBase64url(bytes.subarray(0, SIZES.hash)) !== member?.machine.ledger.founding.id) return
-    if (this.#voters.some(({ id }) => id === from.id))
+    if (toBase64url(bytes.subarray(0, SIZES.hash)) !== member?.machine.ledger.founding.id) {
+      return
+    }
+
+    if (this.#voters.some(({ id }) => id === from.id)) {
       member.receive(from.id, bytes.subarray(SIZES.hash))
+    }
   }
 
   /** Users without the `send` right receive the decisions, but do not vote. */
@@ -127,7 +131,10 @@ export class OpenAgreement {
 
   updateState(): void {
     const member = this.#parts?.member
-    if (member === undefined || this.#isClosed) return
+    if (member === undefined || this.#isClosed) {
+      return
+    }
+
     const { epoch } = member.machine.ledger
     const reached = this.#voters.filter(
       (endpoint) => this.#isConnected || this.#host.links.of(endpoint)?.isReachable,
@@ -138,6 +145,7 @@ export class OpenAgreement {
     member.missing = epoch.validators.filter(
       (peer) => !present.has(peer) && peer !== member.machine.ledger.edge,
     )
+
     const hasQuorum = [...present].filter((peer) => epoch.isValidator(peer)).length >= epoch.quorum
     const error = hasQuorum ? undefined : haltedError(member)
     this.#resource.setState(
@@ -151,6 +159,7 @@ export class OpenAgreement {
     this.#scope.release?.()
     this.edge.close()
     this.#parts?.proposals.close(this.#resource.closed.reason)
+
     return closing
   }
 
@@ -184,23 +193,37 @@ export class OpenAgreement {
   #fromEdge(bytes: Uint8Array): void {
     // Reconnecting after this refusal is pointless, because we would just resend the refused
     // proposal.
-    if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota)
-      return void this.#resource.end(
+    if (bytes[0] === FRAME.refusal && bytes[1] === REFUSAL.quota) {
+      this.#resource.end(
         new WaypostError(
           'quota',
           'the edge cannot store the agreement, because a quota is used up',
         ),
       )
+      return
+    }
+
     const frame = tryDecode(EDGE_FRAME, bytes)
+
     // After any other refusal, the edge closes the socket with the same code.
-    if (frame === undefined) return
-    if (frame.kind === 'batch') return this.#enqueue(() => this.#receiveBatch(frame.messages))
+    if (frame === undefined) {
+      return
+    }
+
+    if (frame.kind === 'batch') {
+      return this.#enqueue(() => this.#receiveBatch(frame.messages))
+    }
+
     this.edge.accepted(AGREEMENT_PING_MS, frame.pass)
     this.#enqueue(() => this.#welcomed(frame))
   }
 
   #receiveBatch(messages: readonly Uint8Array[]): void {
-    if (this.#isConnected) for (const bytes of messages) this.#parts?.member.receive(EDGE, bytes)
+    if (this.#isConnected) {
+      for (const bytes of messages) {
+        this.#parts?.member.receive(EDGE, bytes)
+      }
+    }
   }
 
   async #welcomed(welcome: Welcome): Promise<void> {
@@ -221,9 +244,11 @@ export class OpenAgreement {
         key: 'founding',
         value: [welcome.edge, ...list.value],
       }
+
       const vertex = await signVertex(suite.hash, self.key, draft)
       return this.edge.send(encodeMessage({ kind: 'proposal', vertex }))
     }
+
     const founding = await decodeVertex(suite.hash, welcome.founding).catch(() => undefined)
     const isOfNetwork =
       founding?.key === 'founding' && founding.proposer === (founding.value as string[])[0]
@@ -236,11 +261,18 @@ export class OpenAgreement {
       isOfNetwork === (this.#scope.name === NETWORK_ROOM) &&
       (await isSignedFor(suite, room, founding))
     ) {
-      if (!this.#isClosed) this.#parts ??= this.#begin(founding)
+      if (!this.#isClosed) {
+        this.#parts ??= this.#begin(founding)
+      }
+
       return this.#setConnected(true)
     }
+
     const error = this.#unexpectedError(founding ? 'a different' : 'no')
-    if (this.#parts === undefined) throw error
+    if (this.#parts === undefined) {
+      throw error
+    }
+
     this.#setConnected(false)
     this.#resource.emit('problem', error, [])
   }
@@ -279,9 +311,11 @@ export class OpenAgreement {
     const member = new Member(this.#host, founding, {
       endpoints: () => this.#scope.endpoints(),
       send: (to, bytes) => {
-        if (to === EDGE) this.edge.send(bytes)
+        if (to === EDGE) {
+          this.edge.send(bytes)
+        }
         // A failed send is harmless, because the machine resends whatever gets lost.
-        else
+        else {
           this.#host
             .send(to, concat([prefix, bytes]), {
               priority: 'high',
@@ -289,6 +323,7 @@ export class OpenAgreement {
               mayHandshake: true,
             })
             .catch(() => {})
+        }
       },
       report: (report) => !this.#isClosed && this.#report(member, proposals, report),
       isThisDevice: (device) => isThisDevice(this.#host, device),
@@ -298,6 +333,7 @@ export class OpenAgreement {
           new WaypostError('storage-failed', 'a vote could not be stored', { cause }),
         ),
     })
+
     const proposals = new Proposals(this.#host, member)
     return { member, proposals }
   }
@@ -306,30 +342,46 @@ export class OpenAgreement {
     const { ledger, decisions } = member.machine
     switch (report.kind) {
       case 'requestApproval':
-        if (isFeatureKey(report.vertex.key))
+        if (isFeatureKey(report.vertex.key)) {
           return this.#claimants.get(report.vertex.key)?.asked(proposalOf(report.vertex))
-        return void proposals.requestApproval(report.vertex)
+        }
+
+        proposals.requestApproval(report.vertex)
+        return
+
       case 'withdraw':
-        return void proposals.withdraw(report.vertex).catch((error) => this.#resource.end(error))
+        proposals.withdraw(report.vertex).catch((error) => this.#resource.end(error))
+        return
+
       case 'closed':
         return proposals.refused(report.vertex, report.objection)
+
       case 'head':
-        if (report.isFull && !this.#isFull) this.#resource.emit('problem', fullError(), [])
+        if (report.isFull && !this.#isFull) {
+          this.#resource.emit('problem', fullError(), [])
+        }
+
         this.#isFull = report.isFull
         this.updateState()
         return report.number <= ledger.number ? this.#opening.resolve(this) : undefined
+
       case 'accuse': {
         const problem = `the edge signed two offers for decision ${report.offers[0].number}`
         const error = new WaypostError('unverified', problem, {
           hint: 'Decisions are still safe. Report this to the operator of the edge.',
         })
-        return void this.#resource.emit('problem', error, report.offers.map(encodeMessage))
+        this.#resource.emit('problem', error, report.offers.map(encodeMessage))
+        return
       }
+
       case 'decided': {
         const decision = decisionOf(ledger.founding, decisions, report.certificate)
         this.#claimants.get(decision.key)?.decided(decision)
-        if (decision.key.startsWith('withdrawn/') || isFeatureKey(decision.key))
+
+        if (decision.key.startsWith('withdrawn/') || isFeatureKey(decision.key)) {
           return proposals.decided(decision)
+        }
+
         this.#newest.set(decision.key, decision)
         this.#scope.enforce(decision, ledger)
         this.updateState()
@@ -344,6 +396,7 @@ export class OpenAgreement {
     const { member, proposals } = this.#parts as { member: Member; proposals: Proposals }
     const { ledger, decisions } = member.machine
     const isMember = (peer: string) => ledger.epoch.isMember(peer) && !ledger.isBanned(peer)
+
     return {
       ...this.#scope,
       waypost: this.#host.waypost,
@@ -365,11 +418,18 @@ export class OpenAgreement {
         signal.throwIfAborted()
         this.#claimants.set(key, claimant)
         signal.addEventListener('abort', () => this.#claimants.delete(key))
-        for (const each of decisions)
-          if (each.vertex.key === key)
+
+        for (const each of decisions) {
+          if (each.vertex.key === key) {
             claimant.decided(decisionOf(ledger.founding, decisions, each))
-        for (const each of ledger.open.values())
-          if (each.key === key && member.isVoting) claimant.asked(proposalOf(each))
+          }
+        }
+
+        for (const each of ledger.open.values()) {
+          if (each.key === key && member.isVoting) {
+            claimant.asked(proposalOf(each))
+          }
+        }
       },
     }
   }
@@ -386,14 +446,17 @@ export class OpenAgreement {
     if (
       (options.id ?? ledger.founding.id) !== ledger.founding.id ||
       !(await this.#hasFirstMembers(ledger.founding, options))
-    )
+    ) {
       throw this.#unexpectedError('a different')
+    }
+
     proposals.addHandle(handle, options.approve)
     const propose = (what: string, content: Content, callOptions: CallOptions = {}) => {
       checkOptions(what, callOptions, ['timeoutMs', 'signal'])
       this.#scope.requireSend?.()
       return proposals.propose(content, callOptions)
     }
+
     const withoutEdge = (peers: readonly string[]) =>
       peers.filter((peer) => !ledger.isOfNetwork || peer !== ledger.edge)
 
@@ -428,14 +491,16 @@ export class OpenAgreement {
           this.#scope.endpoints(),
           ledger,
         )
+
         return propose('updateMembers', { key: 'members', seen, ...list }, callOptions) as Promise<
           Decision<string[]>
         >
       },
       moveVoteHere: async (callOptions) => {
         const { id, connectionId } = this.#host.self
-        if (!member.canVote)
+        if (!member.canVote) {
           await propose('moveVoteHere', { key: `device/${id}`, value: connectionId }, callOptions)
+        }
       },
       get: (key) => this.#newest.get(key),
     }
@@ -448,6 +513,7 @@ function haltedError({ missing, machine }: Member): WaypostError {
   const hint = missing.includes(machine.self)
     ? "This member's vote is on another device. Open the agreement there, or call `moveVoteHere()` while enough others are online."
     : 'Voting resumes when more than two thirds of the validators are back.'
+
   return new WaypostError('too-few-peers', `the agreement has halted, because ${away}`, { hint })
 }
 

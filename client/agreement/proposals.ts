@@ -59,12 +59,15 @@ export function decisionOf(
   const proofSince = (id: string) => {
     const changes = all.filter((each) => each.number < number && each.vertex.key === 'members')
     const at = changes.findIndex((each) => each.vertex.id === id)
-    if (at < 0 && id !== founding.id)
+    if (at < 0 && id !== founding.id) {
       throw new RangeError(
         'proofSince: expected the id of the agreement, or of an earlier `members` decision',
       )
+    }
+
     return encodeProof(changes[at]?.vertex ?? founding, [...changes.slice(at + 1), certificate])
   }
+
   return {
     ...proposalOf(vertex),
     number,
@@ -82,21 +85,34 @@ export const isPeerList = (value: unknown): value is string[] =>
 export const isFeatureKey = (key: string): boolean => key.startsWith('waypost/')
 
 export function checkProposal(key: string, value: unknown): void {
-  if (typeof key !== 'string') throw new TypeError('propose: the key must be a string')
-  if (key === '' || !key.isWellFormed() || utf8(key).length > KEY_BYTES_MAX)
+  if (typeof key !== 'string') {
+    throw new TypeError('propose: the key must be a string')
+  }
+
+  if (key === '' || !key.isWellFormed() || utf8(key).length > KEY_BYTES_MAX) {
     throw new RangeError(`propose: the key must be text of 1 to ${KEY_BYTES_MAX} bytes`)
-  if (key === 'members' || key === 'founding')
+  }
+
+  if (key === 'members' || key === 'founding') {
     throw new RangeError(`propose: the key '${key}' is reserved; use updateMembers()`)
-  if (isHousekeeping(key) || isFeatureKey(key))
+  }
+
+  if (isHousekeeping(key) || isFeatureKey(key)) {
     throw new RangeError(
       "propose: keys that begin with 'device/', 'withdrawn/' or 'waypost/' are reserved",
     )
+  }
+
   const { length } = encodeValue(key, value)
-  if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) throw errorOf('invalid', key)
-  if (length > VALUE_BYTES_MAX)
+  if (isRuleKey(key) && length > RULE_VALUE_BYTES_MAX) {
+    throw errorOf('invalid', key)
+  }
+
+  if (length > VALUE_BYTES_MAX) {
     throw new WaypostError('too-large', `the value is larger than ${VALUE_BYTES_MAX} bytes`, {
       hint: 'Store it with `dht.put`, and propose its CID.',
     })
+  }
 }
 
 /** Lists the first few peers for an error message. */
@@ -106,20 +122,27 @@ export const namesOf = (peers: readonly string[]): string =>
 function errorOf(objection: Objection | undefined, key: string): Error {
   const refused = (problem: string, hint: string) =>
     new WaypostError('not-allowed', problem, { hint })
-  if (objection === 'invalid')
+
+  if (objection === 'invalid') {
     return new TypeError(
       `propose: invalid value for '${key}'; \`owner\` takes a peer id or null, \`ban/…\` takes true or false, and \`role/<peer id>\` takes a short string or null`,
     )
-  if (objection === 'not-a-validator')
+  }
+
+  if (objection === 'not-a-validator') {
     return refused(
       'only members that vote may propose',
       'Ask a validator to call `updateMembers`. Members that are not validators can append to a DAG.',
     )
-  if (objection === 'restricted')
+  }
+
+  if (objection === 'restricted') {
     return refused(
       `this peer may not propose '${key}'`,
       'In a room, only the owner and moderators may propose this key. In a network, only the edge proposes the members.',
     )
+  }
+
   return new WaypostError('declined', `another proposal for '${key}' won`, {
     hint: 'Read the winning value with `get`, and propose again if necessary.',
   })
@@ -157,9 +180,16 @@ export class Proposals {
    * everything.
    */
   addHandle(handle: Pick<OpenHandle, 'own'>, approve: AgreementOptions['approve']): void {
-    if (approve !== undefined || this.#approvesByDefault === undefined) this.#askAgain()
+    if (approve !== undefined || this.#approvesByDefault === undefined) {
+      this.#askAgain()
+    }
+
     this.#approvesByDefault = approve === undefined && this.#approvesByDefault !== false
-    if (approve === undefined) return
+
+    if (approve === undefined) {
+      return
+    }
+
     handle.own(this.#approver.add('approve', (proposal) => approve(proposal)))
     handle.own(this.#askAgain)
   }
@@ -175,23 +205,34 @@ export class Proposals {
   async propose(content: Content, callOptions: CallOptions): Promise<Decision> {
     const { key, value } = content
     const { ledger } = this.#member.machine
-    if (this.#namesSupernodes(key) && !isPeerList(value))
+
+    if (this.#namesSupernodes(key) && !isPeerList(value)) {
       throw new TypeError("propose: the key 'supernodes' takes an array of peer ids")
-    if (this.#count >= OPEN_PROPOSALS_MAX)
+    }
+
+    if (this.#count >= OPEN_PROPOSALS_MAX) {
       throw new WaypostError('queue-full', `this peer already has ${this.#count} open proposals`, {
         hint: 'Wait for them to be decided before proposing more.',
       })
+    }
+
     let id = ''
     this.#count++
+
     try {
       const vertex = await this.#sign(content)
       const objection = ledger.objection(vertex)
       const closed = this.#closing.signal
       closed.throwIfAborted()
-      if (objection !== undefined) throw errorOf(objection, key)
+
+      if (objection !== undefined) {
+        throw errorOf(objection, key)
+      }
+
       const decision = Promise.withResolvers<Decision>()
       id = vertex.id
       this.#waiting.set(id, decision)
+
       const what = `deciding '${key}'`
       const proposedAtMs = nowMs()
       const decided = await within(
@@ -202,6 +243,7 @@ export class Proposals {
           return decision.promise
         },
       )
+
       consensusCountsOf(this.#host).countDecision(nowMs() - proposedAtMs)
       return decided
     } finally {
@@ -213,32 +255,47 @@ export class Proposals {
   async requestApproval(vertex: Vertex): Promise<void> {
     const { self, ledger } = this.#member.machine
     this.#abortApprovalRequests()
+
     // Besides our own proposals, only a network's member list is approved automatically. We do not
     // trust the edge's proposals in a room, where the edge could be posing as a member.
     const isNetworkList = ledger.isOfNetwork && vertex.key === 'members'
     let isApproved = true
+
     if (vertex.proposer !== self && !isNetworkList && !isHousekeeping(vertex.key)) {
-      if (this.#approvalRequests.has(vertex.id)) return
+      if (this.#approvalRequests.has(vertex.id)) {
+        return
+      }
+
       const request = new AbortController()
       this.#approvalRequests.set(vertex.id, request)
       this.#unanswered.add(vertex)
       request.signal.addEventListener('abort', () => this.#unanswered.delete(vertex))
+
       // Supernodes need explicit approval, or a single member could change the topology of the
       // whole network.
       const answers = this.#approvesByDefault
         ? [!this.#namesSupernodes(vertex.key)]
         : this.#approver.emit('approve', { ...proposalOf(vertex), signal: request.signal } as never)
       isApproved = (await Promise.all(answers)).every((answer) => answer === true)
-      if (request.signal.aborted || answers.length === 0) return
+
+      if (request.signal.aborted || answers.length === 0) {
+        return
+      }
+
       this.#unanswered.delete(vertex)
     }
+
     this.#member.dispatch({ kind: isApproved ? 'approved' : 'refused', vertex: vertex.id })
   }
 
   async withdraw(vertex: Vertex): Promise<void> {
     const key = withdrawalKey(vertex)
+
     // More refusals may arrive while we are signing.
-    if (this.#withdrawn.has(vertex)) return
+    if (this.#withdrawn.has(vertex)) {
+      return
+    }
+
     this.#withdrawn.add(vertex)
     this.#member.dispatch({ kind: 'propose', vertex: await this.#sign({ key, value: null }) })
   }
@@ -281,6 +338,7 @@ export class Proposals {
         : new WaypostError(code, `the vote on '${vertex.key}' did not finish in time${silent}`, {
             hint: TIMEOUT_HINT,
           })
+
     return Object.assign(error, { tally })
   }
 
@@ -291,7 +349,10 @@ export class Proposals {
   #abortApprovalRequests(): void {
     for (const [id, request] of this.#approvalRequests) {
       const { canVote, machine } = this.#member
-      if (!this.#closing.signal.aborted && canVote && machine.ledger.open.has(id)) continue
+      if (!this.#closing.signal.aborted && canVote && machine.ledger.open.has(id)) {
+        continue
+      }
+
       this.#approvalRequests.delete(id)
       request.abort()
     }

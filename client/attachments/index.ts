@@ -73,6 +73,7 @@ export async function upload(
     ...(document && { document: document.id }),
     ...(document?.room !== undefined && { room: document.room }),
   }
+
   const query = {
     size: `${size}`,
     ...(options.ttlMs !== undefined && { ttlMs: `${Math.ceil(options.ttlMs)}` }),
@@ -92,6 +93,7 @@ export async function upload(
       nextHash = hash
       options.onProgress?.(index === 0 ? 1 : (size - start) / size)
     }
+
     return nextHash
   })
 
@@ -111,6 +113,7 @@ export async function download(
   options: AttachmentDownloadOptions = {},
 ): Promise<File> {
   checkOptions('download', options, [...TRANSFER_OPTIONS, 'maxBytes', 'cache'])
+
   const { maxBytes = DOWNLOAD_BYTES_DEFAULT, onProgress } = options
   if (typeof maxBytes !== 'number' || !(maxBytes >= 0)) {
     throw new TypeError('download: maxBytes must be a number of bytes')
@@ -134,6 +137,7 @@ export async function download(
       // A browser can move a Blob to its disk, which it cannot do with an array.
       parts.push(new Blob([(await reader.next(signal)) as Uint8Array<ArrayBuffer>]))
     }
+
     return new File(parts, reference.name, { type: reference.type })
   })
 }
@@ -186,6 +190,7 @@ export async function restore(
   document: OwningDocument,
 ): Promise<Attachment> {
   checkOptions('attach', options, TRANSFER_OPTIONS)
+
   if (parseReference(attachment) === undefined) {
     throw new TypeError('attach: expected a File, a Blob, or the reference of an attachment')
   }
@@ -195,6 +200,7 @@ export async function restore(
   await withinLimits(host, 'attach', options, (signal) =>
     change(host, { method: 'PUT', address, signal }, document),
   )
+
   return attachment
 }
 
@@ -206,6 +212,7 @@ function addressWithin(what: string, attachment: Attachment, document?: OwningDo
       hint: 'Use the methods of its own document, or `attachments.delete()` if it has none.',
     })
   }
+
   return address
 }
 
@@ -272,6 +279,7 @@ class ChunkReader {
     this.#index += 1
     this.#hash = opened.nextHash
     this.#onProgress?.(this.isDone ? 1 : (this.#index * CHUNK_BYTES) / size)
+
     return opened.bytes
   }
 }
@@ -297,6 +305,7 @@ function withinLimits<Result>(
       timeoutMs === undefined
         ? `made no progress for ${DEFAULT_TIMEOUT_MS} ms`
         : `did not finish in ${timeoutMs} ms`
+
     return new WaypostError('timeout', `${what} ${problem}${reason}`, { cause })
   }
 
@@ -308,6 +317,7 @@ function checkFile(what: string, file: Blob): void {
   if (!(file instanceof Blob)) {
     throw new TypeError(`${what}: expected a File or a Blob`)
   }
+
   if (file.size > ATTACHMENT_BYTES_MAX) {
     throw new WaypostError('too-large', `the file is larger than ${ATTACHMENT_BYTES_MAX} bytes`, {
       hint: 'Split it with `file.slice()`, or send it to a peer who is online with `sendFile`.',
@@ -323,5 +333,6 @@ function checkedReference(attachment: unknown): ParsedReference {
       hint: 'Pass the whole object that `attach()` or `attachments.upload()` has returned.',
     })
   }
+
   return reference
 }

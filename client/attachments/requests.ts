@@ -75,9 +75,11 @@ export async function request(host: FeatureHost, details: AttachmentRequest): Pr
     if (answer !== undefined) {
       const { error, retryAfterMs } = refusalIn(host, answer)
       errorAnswers += 1
+
       if (error.code !== 'edge-unreachable' || errorAnswers >= ERROR_ANSWERS_MAX) {
         throw error
       }
+
       delayMs = Math.max(delayMs, Math.min(retryAfterMs, RETRY_MAX_MS))
     }
 
@@ -109,13 +111,16 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
       room: address.room ?? (address.document && DOCUMENT_SCOPE + address.document),
       signal,
     })
+
     const bytes = await readStream(response.body, CHUNK_BYTES + CHUNK_OVERHEAD_BYTES)
     return { status: response.status, body: bytes ?? NO_BYTES }
   } catch (error) {
     signal.throwIfAborted()
+
     if (error instanceof WaypostError && error.code !== 'edge-unreachable') {
       throw error
     }
+
     return undefined
   }
 }
@@ -129,6 +134,7 @@ function pathOf({ address, chunk, query }: AttachmentRequest): string {
   const { id, document, room } = address
   const folder = document === undefined ? 'v1' : `v1/documents/${document}`
   const search = new URLSearchParams({ ...query, ...(room !== undefined && { room }) })
+
   return `${folder}/attachments/${id}${chunk === undefined ? '' : `/${chunk.index}`}?${search}`
 }
 
@@ -140,5 +146,6 @@ function refusalIn(host: FeatureHost, { status, body }: Answer) {
   const error = hasOwnAdvice
     ? refusalError(code, message)
     : responseError(edgeOf(host).url, status, text)
+
   return { error, retryAfterMs }
 }

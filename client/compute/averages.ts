@@ -38,6 +38,7 @@ export class Averages {
     this.#host = host
     this.#peers = peers
     this.#listeners = listeners
+
     const machine = new Averaging({
       self: peers.self,
       random: Math.random,
@@ -45,65 +46,103 @@ export class Averages {
       linkTo: (peer) => peers.linkTo(peer),
       progressAtMs: () => peers.progressAtMs,
     })
+
     this.#runner = new MachineRunner(machine, (effect) => this.#perform(effect))
     peers.onChange((peer, isPresent) => this.#runner.dispatch({ kind: 'peer', peer, isPresent }))
     peers.onFrame((from, frame) => {
-      if ('tag' in frame) this.#runner.dispatch({ kind: 'frame', from, frame })
+      if ('tag' in frame) {
+        this.#runner.dispatch({ kind: 'frame', from, frame })
+      }
     })
+
     peers.closed.addEventListener('abort', () => this.#runner.stop())
   }
 
   async average(values: unknown, options: AverageOptions = {}): Promise<Vector> {
     checkOptions('average', options, ['name', 'compress', 'timeoutMs', 'signal'])
+
     const { name = '', compress = 'int8' } = options
-    if (typeof name !== 'string') throw new TypeError('average: name must be a string')
-    if (!['int8', 'top', false].includes(compress))
+    if (typeof name !== 'string') {
+      throw new TypeError('average: name must be a string')
+    }
+
+    if (!['int8', 'top', false].includes(compress)) {
       throw new TypeError("average: compress must be 'int8', 'top' or false")
+    }
+
     const vector = vectorOf('average', values, DATA_BYTES_MAX)
+
     // There is no default timeout, because the machine ends the call after a few stalled rounds.
     const limits = {
       ...options,
       timeoutMs: options.timeoutMs ?? Infinity,
       closed: this.#peers.closed,
     }
+
     return within('average', limits, async (signal) => {
       const tag = (
         await hashOf(this.#host, utf8(JSON.stringify([name, vector.length, compress])))
       ).slice(0, 16)
       signal.throwIfAborted()
-      if (this.#calls.has(tag))
+
+      if (this.#calls.has(tag)) {
         throw new TypeError(
           'average: another call is running; await it first, or give each vector its own name',
         )
+      }
+
       const call = { ...Promise.withResolvers<Vector>(), name }
       this.#calls.set(tag, call)
       signal.addEventListener('abort', () => {
-        if (this.#calls.get(tag) !== call) return
+        if (this.#calls.get(tag) !== call) {
+          return
+        }
+
         this.#calls.delete(tag)
         this.#runner.dispatch({ kind: 'abort', tag })
       })
+
       this.#runner.dispatch({ kind: 'average', tag, vector, compress })
       return call.promise
     })
   }
 
   #perform(effect: AveragingEffect): void {
-    if (effect.kind === 'send') return this.#peers.send(effect.to, effect.frame)
-    if (effect.kind === 'drop') return this.#host.dropped(effect.reason)
-    if (effect.kind === 'hash')
-      return void hashOf(this.#host, encodeValues(effect.vector, false)).then((hash) =>
+    if (effect.kind === 'send') {
+      return this.#peers.send(effect.to, effect.frame)
+    }
+
+    if (effect.kind === 'drop') {
+      return this.#host.dropped(effect.reason)
+    }
+
+    if (effect.kind === 'hash') {
+      hashOf(this.#host, encodeValues(effect.vector, false)).then((hash) =>
         this.#runner.dispatch({ ...effect, kind: 'hashed', hash }),
       )
+      return
+    }
+
     const call = this.#calls.get(effect.tag)
-    if (call === undefined) return
+    if (call === undefined) {
+      return
+    }
+
     this.#calls.delete(effect.tag)
+
     if (effect.kind === 'resolve') {
       this.#listeners.emit('round', { name: call.name, ...effect.report })
+
       // A round without peers completes without any I/O. Yield to the event loop, or a training
       // loop would freeze the page and never notice new peers.
-      if (effect.report.peers === 1) return void setTimeout(call.resolve, 0, effect.vector)
+      if (effect.report.peers === 1) {
+        setTimeout(call.resolve, 0, effect.vector)
+        return
+      }
+
       return call.resolve(effect.vector)
     }
+
     const problem = `average: ${ATTEMPTS_MAX} rounds in a row failed, because peers left or did not answer`
     call.reject(new WaypostError('peer-unreachable', problem, { hint: 'Call it again.' }))
   }

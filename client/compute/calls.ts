@@ -12,11 +12,16 @@ import type { FeatureHost } from '../core/index.ts'
  */
 export function vectorOf(call: string, values: unknown, bytesMax: number): Vector {
   const isNumbers = Array.isArray(values) && values.every((value) => typeof value === 'number')
-  if (!(values instanceof Float32Array) && !isNumbers)
+  if (!(values instanceof Float32Array) && !isNumbers) {
     throw new TypeError(`${call}: the vector must be a Float32Array, or an array of numbers`)
+  }
+
   const vector = new Float32Array(values)
-  if (vector.length === 0) throw new RangeError(`${call}: the vector is empty`)
-  if (vector.byteLength > bytesMax)
+  if (vector.length === 0) {
+    throw new RangeError(`${call}: the vector is empty`)
+  }
+
+  if (vector.byteLength > bytesMax) {
     throw new WaypostError(
       'too-large',
       `${call}: the vector has more than ${bytesMax / 4} values`,
@@ -24,17 +29,23 @@ export function vectorOf(call: string, values: unknown, bytesMax: number): Vecto
         hint: 'Split it into several vectors.',
       },
     )
-  for (let i = 0; i < vector.length; i++)
-    if (!(Math.abs(vector[i] as number) <= VALUE_MAX))
+  }
+
+  for (let i = 0; i < vector.length; i++) {
+    if (!(Math.abs(vector[i] as number) <= VALUE_MAX)) {
       throw new RangeError(
         `${call}: vector[${i}] is ${vector[i]}; values must be finite, with a magnitude of at most ${VALUE_MAX}`,
       )
+    }
+  }
+
   return vector
 }
 
 export function checkCount(what: string, count: number, max: number): void {
-  if (!Number.isInteger(count) || count < 1 || count > max)
+  if (!Number.isInteger(count) || count < 1 || count > max) {
     throw new RangeError(`${what} must be a whole number from 1 to ${max}`)
+  }
 }
 
 export async function hashOf(

@@ -63,14 +63,29 @@ export class Checkpoints {
     this.#peers = peers
     this.#dht = dhtOf(host.waypost)
     peers.onFrame((from, frame) => {
-      if (frame.kind === 'replicate') this.#replicateFor(from, frame.cid)
-      if (frame.kind !== 'replicated') return
-      for (const { peer, cid, answer } of this.#requests)
-        if (peer === from && cid === frame.cid) answer(frame.isStored)
+      if (frame.kind === 'replicate') {
+        this.#replicateFor(from, frame.cid)
+      }
+
+      if (frame.kind !== 'replicated') {
+        return
+      }
+
+      for (const { peer, cid, answer } of this.#requests) {
+        if (peer === from && cid === frame.cid) {
+          answer(frame.isStored)
+        }
+      }
     })
+
     peers.onChange((name, isPresent) => {
-      for (const { peer, answer } of this.#requests) if (peer === name && !isPresent) answer(false)
+      for (const { peer, answer } of this.#requests) {
+        if (peer === name && !isPresent) {
+          answer(false)
+        }
+      }
     })
+
     // After a reload, the DHT starts serving its stored content only on first use, so trigger that
     // now.
     this.#list()
@@ -82,32 +97,46 @@ export class Checkpoints {
     checkOptions('save', options, ['timeoutMs', 'signal'])
     const data = encodeValues(vectorOf('save', values, CHECKPOINT_BYTES_MAX), false)
     const bytes = new Writer(MAGIC.length + data.length).bytes(MAGIC).bytes(data).done()
+
     return this.#within('save', options, async (limits) => {
       // Small content is stored at the edge, so it needs no replicas on peers.
-      if (bytes.length <= DHT_VALUE_BYTES_MAX) return this.#dht.put(bytes, limits)
+      if (bytes.length <= DHT_VALUE_BYTES_MAX) {
+        return this.#dht.put(bytes, limits)
+      }
+
       const cid = await this.#store(bytes, this.#host.self.id, limits)
       const others = this.#peers.list.map(({ connectionId }) => connectionId)
       const failed: string[] = []
       const copy = async () => {
         for (let peer = others.shift(); peer !== undefined; peer = others.shift()) {
-          if (await this.#requestReplica(peer, cid, limits.signal)) return true
+          if (await this.#requestReplica(peer, cid, limits.signal)) {
+            return true
+          }
+
           failed.push(peer)
         }
+
         return false
       }
+
       const copies = await Promise.all(Array.from({ length: CHECKPOINT_COPIES }, copy))
-      if (copies.includes(false) && failed.some((peer) => this.#peers.infoOf(peer)))
+      if (copies.includes(false) && failed.some((peer) => this.#peers.infoOf(peer))) {
         throw new WaypostError('declined', `save: too few peers stored the checkpoint ${cid}`, {
           hint: 'The checkpoint is stored on this device. Save it again to make more copies.',
         })
+      }
+
       return cid
     })
   }
 
   async load(cid: string, options: Transfer = {}): Promise<Vector> {
     checkOptions('load', options, ['onProgress', 'timeoutMs', 'signal'])
-    if (typeof cid !== 'string' || !/^b[a-z2-7]{58}$/.test(cid))
+
+    if (typeof cid !== 'string' || !/^b[a-z2-7]{58}$/.test(cid)) {
       throw new TypeError('load: the first argument must be a CID that save() returned')
+    }
+
     return this.#within('load', options, async (limits) => {
       const data = (await this.#fetch(cid, limits, options.onProgress)).subarray(MAGIC.length)
       return decodeValues(data, data.length / 4, false) as Vector
@@ -137,21 +166,34 @@ export class Checkpoints {
     const refuse = () =>
       new RangeError(`load: ${cid} is not a checkpoint; use a CID that save() returned`)
     const tooLarge = new AbortController()
+
     try {
       const bytes = await this.#dht.get(cid, {
         ...limits,
         signal: AbortSignal.any([limits.signal ?? tooLarge.signal, tooLarge.signal]),
         onProgress: (fraction, { total = 0 }) => {
-          if (total > MAGIC.length + CHECKPOINT_BYTES_MAX) tooLarge.abort()
-          else if (total > 0) onProgress?.(fraction)
+          if (total > MAGIC.length + CHECKPOINT_BYTES_MAX) {
+            tooLarge.abort()
+          } else if (total > 0) {
+            onProgress?.(fraction)
+          }
         },
       })
-      if (bytes.length % 4 !== 0 || !equalBytes(bytes.subarray(0, MAGIC.length), MAGIC))
+
+      if (bytes.length % 4 !== 0 || !equalBytes(bytes.subarray(0, MAGIC.length), MAGIC)) {
         throw refuse()
+      }
+
       return bytes
     } catch (cause) {
-      if (tooLarge.signal.aborted) throw refuse()
-      if ((cause as WaypostError).code !== 'peer-unreachable') throw cause
+      if (tooLarge.signal.aborted) {
+        throw refuse()
+      }
+
+      if ((cause as WaypostError).code !== 'peer-unreachable') {
+        throw cause
+      }
+
       const hint = 'Try again when one of them is online.'
       throw new WaypostError('not-found', `load: all peers that hold ${cid} are offline`, {
         cause,
@@ -163,12 +205,17 @@ export class Checkpoints {
   /** Resolves to false if the peer refuses, leaves, or takes too long. */
   async #requestReplica(peer: string, cid: string, signal: AbortSignal): Promise<boolean> {
     signal.throwIfAborted()
-    if (this.#peers.infoOf(peer) === undefined) return false
+
+    if (this.#peers.infoOf(peer) === undefined) {
+      return false
+    }
+
     const { promise, resolve: answer } = Promise.withResolvers<boolean>()
     const request = { peer, cid, answer }
     signal.addEventListener('abort', () => answer(false))
     this.#requests.add(request)
     this.#peers.send(peer, { kind: 'replicate', cid })
+
     const isStored = await withDeadline(promise, REPLICATION_TIMEOUT_MS, () => false)
     this.#requests.delete(request)
     return isStored
@@ -179,7 +226,10 @@ export class Checkpoints {
     const answer = (isStored: boolean) =>
       this.#peers.send(peer, { kind: 'replicated', cid, isStored })
     const downloads = this.#downloads.get(peer) ?? new SerialQueue()
-    if (owner === undefined || downloads.size >= 8) return answer(false)
+    if (owner === undefined || downloads.size >= 8) {
+      return answer(false)
+    }
+
     const store = async (limits: CallOptions) =>
       this.#store(await this.#fetch(cid, limits), owner, limits)
     this.#downloads.set(peer, downloads)
@@ -205,23 +255,30 @@ export class Checkpoints {
    */
   async #store(bytes: Uint8Array, owner: string, limits: CallOptions): Promise<string> {
     const { storage } = this.#host
-    if (bytes.length <= DHT_VALUE_BYTES_MAX)
+    if (bytes.length <= DHT_VALUE_BYTES_MAX) {
       throw new RangeError(
         'this checkpoint is small enough for the edge to store, so peers do not replicate it',
       )
+    }
+
     return withLock(storage, 'checkpoints', async () => {
       const stored = await this.#list()
       const sizeOf = (list: readonly StoredCheckpoint[]) =>
         list.reduce((sum, [, , size]) => sum + size, 0)
       const used = ([, one]: StoredCheckpoint) =>
         sizeOf(stored.filter(([, other]) => other === one)) + (one === owner ? bytes.length : 0)
+
       while (sizeOf(stored) + bytes.length > CHECKPOINTS_BYTES_MAX) {
         const evicted = stored.reduce((a, b) => (used(b) > used(a) ? b : a))
         stored.splice(stored.indexOf(evicted), 1)
         await this.#dht.forget(evicted[0])
       }
+
       const cid = await this.#dht.put(bytes, limits)
-      if (!stored.some(([other]) => other === cid)) stored.push([cid, owner, bytes.length])
+      if (!stored.some(([other]) => other === cid)) {
+        stored.push([cid, owner, bytes.length])
+      }
+
       await storage.commit(new Map([['checkpoints', encodeCbor(stored, 'checkpoints')]]))
       return cid
     })

@@ -47,32 +47,45 @@ export async function openCompute<Presence extends object>(
 ): Promise<Compute> {
   const access = accessOf(room, 'openCompute')
   checkOptions('openCompute', options, ['worker', 'workers', 'clusters', 'timeoutMs', 'signal'])
+
   const cores = globalThis.navigator?.hardwareConcurrency ?? 2
   const {
     worker,
     workers = Math.min(WORKERS_MAX, Math.ceil(cores / 2)),
     clusters = false,
   } = options
-  if (worker !== undefined && typeof worker !== 'function')
+
+  if (worker !== undefined && typeof worker !== 'function') {
     throw new TypeError(
       'openCompute: worker must be a function, as in { worker: () => new Worker(…) }',
     )
+  }
+
   checkCount('openCompute: workers', workers, WORKERS_MAX)
-  if (typeof clusters !== 'boolean')
+
+  if (typeof clusters !== 'boolean') {
     throw new TypeError('openCompute: clusters must be true or false')
+  }
+
   const host = hostOf(access.waypost, 'compute')
   const create = async (resource: Resource<ComputeEvents>) => {
     const peers = new Peers(host, access, worker === undefined ? 0 : workers)
     resource.onEnd = () => peers.close()
     yieldToChat(access.waypost, peers.closed)
+
     const averages = new Averages(host, peers, resource, clusters)
     const jobs = new Jobs(host, peers, resource)
     const checkpoints = new Checkpoints(host, peers)
-    if (worker !== undefined) new WorkerPool(peers, worker, workers)
+
+    if (worker !== undefined) {
+      new WorkerPool(peers, worker, workers)
+    }
+
     peers.onChange(() => resource.emit('peers', peers.list))
     await peers.greet()
     return { resource, peers, averages, jobs, checkpoints }
   }
+
   return openHandle(host, {
     title: `compute in '${room.name}'`,
     key: room.name,
@@ -83,10 +96,19 @@ export async function openCompute<Presence extends object>(
     create,
     api: ({ resource, peers, averages, jobs, checkpoints }, handle) => {
       const follow = () => {
-        if (room.state !== 'closed') resource.setState(room.state)
-        if (!peers.closed.aborted) peers.update()
+        if (room.state !== 'closed') {
+          resource.setState(room.state)
+        }
+
+        if (!peers.closed.aborted) {
+          peers.update()
+        }
       }
-      for (const event of ['join', 'leave', 'state'] as const) handle.own(room.on(event, follow))
+
+      for (const event of ['join', 'leave', 'state'] as const) {
+        handle.own(room.on(event, follow))
+      }
+
       follow()
       const api: Omit<Compute, keyof Handle> = {
         get peers() {
@@ -97,6 +119,7 @@ export async function openCompute<Presence extends object>(
         save: (vector, options) => checkpoints.save(vector, options),
         load: (cid, options) => checkpoints.load(cid, options),
       }
+
       return handle.guard(api, { average: 1, map: 2, save: 1, load: 1 })
     },
   })

@@ -52,9 +52,13 @@ class SavedResults {
   ): Promise<SavedResults> {
     const { storage } = host
     const id = `job-${await hashOf(host, utf8(JSON.stringify(call)), encodeCbor(inputs, 'inputs'))}`
-    for (const [key, value] of await storage.list('jobs/'))
-      if (Date.now() - Number(decodeCbor(value)[0]) > JOB_RETENTION_MS)
+
+    for (const [key, value] of await storage.list('jobs/')) {
+      if (Date.now() - Number(decodeCbor(value)[0]) > JOB_RETENTION_MS) {
         await new SavedResults(storage, key.slice('jobs/'.length)).delete()
+      }
+    }
+
     await storage.commit(new Map([[`jobs/${id}`, encodeCbor([Date.now()], 'time')]]))
     return new SavedResults(storage, id)
   }
@@ -69,12 +73,14 @@ class SavedResults {
    * one.
    */
   set(index: number, data: Uint8Array | undefined): Promise<void> {
-    if (this.#changes.size === 0)
+    if (this.#changes.size === 0) {
       this.#writing = this.#commits.run(() => {
         const changes = this.#changes
         this.#changes = new Map()
         return this.#storage.commit(changes)
       })
+    }
+
     this.#changes.set(`results/${this.#id}/${index}`, data)
     return this.#writing
   }
@@ -108,13 +114,21 @@ export class Jobs {
     this.#peers = peers
     this.#listeners = listeners
     peers.onChange(() => {
-      for (const runner of this.#running.values()) runner.dispatch(this.#workers())
+      for (const runner of this.#running.values()) {
+        runner.dispatch(this.#workers())
+      }
     })
+
     peers.onFrame((from, frame) => {
-      if (frame.kind === 'result')
+      if (frame.kind === 'result') {
         this.#running.get(frame.job)?.dispatch({ kind: 'frame', from, frame: checked(frame) })
-      if (frame.kind === 'heartbeat')
-        for (const runner of this.#running.values()) runner.dispatch({ kind: 'frame', from, frame })
+      }
+
+      if (frame.kind === 'heartbeat') {
+        for (const runner of this.#running.values()) {
+          runner.dispatch({ kind: 'frame', from, frame })
+        }
+      }
     })
   }
 
@@ -124,23 +138,33 @@ export class Jobs {
     options: MapOptions<Result> = {},
   ): Promise<Result[]> {
     checkOptions('map', options, ['copies', 'job', 'onProgress', 'onResult', 'timeoutMs', 'signal'])
+
     const { copies = 2, job } = options
-    if (!Array.isArray(values))
+    if (!Array.isArray(values)) {
       throw new TypeError('map: the first argument must be an array, with one input for each task')
-    if (typeof task !== 'string' || task.length > NAME_LENGTH_MAX)
+    }
+
+    if (typeof task !== 'string' || task.length > NAME_LENGTH_MAX) {
       throw new TypeError(
         "map: the second argument must be the name of a task in your worker's serve({ … }); code is never sent",
       )
+    }
+
     checkCount('map: copies', copies, PEERS_MAX)
-    if (job !== undefined && typeof job !== 'string')
+
+    if (job !== undefined && typeof job !== 'string') {
       throw new TypeError('map: job must be a string')
-    if (job !== undefined && !this.#host.isPersistent)
+    }
+
+    if (job !== undefined && !this.#host.isPersistent) {
       throw new TypeError(
         "map: `job` needs a persistent identity to save its results; use connect(edge, { identity: 'me' })",
       )
+    }
+
     const inputs = Array.from(values, (value, i) => encodeCbor([value], `map: inputs[${i}]`))
     const large = inputs.findIndex(({ length }) => length > DATA_BYTES_MAX)
-    if (large >= 0)
+    if (large >= 0) {
       throw new WaypostError(
         'too-large',
         `map: inputs[${large}] is larger than ${DATA_BYTES_MAX} bytes`,
@@ -148,11 +172,14 @@ export class Jobs {
           hint: 'Split it into several tasks.',
         },
       )
+    }
+
     let resultAtMs = 0
     const onResult: MapOptions<Result>['onResult'] = (result, info) => {
       resultAtMs = nowMs()
       options.onResult?.(result, info)
     }
+
     return within(
       'map',
       { ...options, closed: this.#peers.closed, progressAtMs: () => resultAtMs },
@@ -166,6 +193,7 @@ export class Jobs {
           saved,
         )
         await saved?.delete()
+
         return results
       },
     )
@@ -179,47 +207,63 @@ export class Jobs {
       results.set(index, decodeCbor(data)[0] as Result)
       onResult?.(results.get(index) as Result, { index, from })
     }
-    for (const [index, data] of (await saved?.list()) ?? []) take(index, data, undefined)
+
+    for (const [index, data] of (await saved?.list()) ?? []) {
+      take(index, data, undefined)
+    }
+
     signal.throwIfAborted()
     onProgress?.(inputs.length === 0 ? 1 : results.size / inputs.length)
 
     const job = randomU32(Math.random)
     const { promise, resolve, reject } = Promise.withResolvers<void>()
+
     /**
      * The peers that were assigned tasks. We remember them because they may have left by the time
      * their results are verified.
      */
     const assignees = new Map<string, ComputePeer | undefined>()
+
     // Report progress only after saving, so that it never counts results that a reload would lose.
     const record = (index: number, data?: Uint8Array) => {
       const fraction = results.size / inputs.length
       const written = saved?.set(index, data) ?? Promise.resolve()
       written.then(() => signal.aborted || onProgress?.(fraction)).catch(reject)
     }
+
     const perform = (effect: JobEffect) => {
-      if (effect.kind === 'resolve') return resolve()
+      if (effect.kind === 'resolve') {
+        return resolve()
+      }
+
       const { index } = effect
       switch (effect.kind) {
         case 'assign':
           assignees.set(effect.peer, peers.infoOf(effect.peer))
           return peers.send(effect.peer, taskFrame(call, job, index))
+
         case 'accept':
           take(index, effect.data, assignees.get(effect.peer))
           return record(index, effect.data)
+
         case 'revoke':
           results.delete(index)
           return record(index)
+
         case 'distrust':
           peers.send(effect.peer, { kind: 'drop', job })
-          return void this.#listeners.emit('mismatch', {
+          this.#listeners.emit('mismatch', {
             from: assignees.get(effect.peer) as ComputePeer,
             task,
             index,
           })
+          return
+
         case 'reject':
           return reject(errorOf(effect, task, copies))
       }
     }
+
     const tasks = [...inputs.keys()].filter((index) => !results.has(index))
     const runner = new MachineRunner(new Job({ self: peers.self, tasks, copies }), (effect) => {
       try {
@@ -228,16 +272,21 @@ export class Jobs {
         reject(error) // One of the application's callbacks threw.
       }
     })
+
     signal.addEventListener('abort', () => reject(signal.reason))
     this.#running.set(job, runner)
     runner.dispatch(this.#workers())
+
     try {
       await promise
       return inputs.map((_, index) => results.get(index) as Result)
     } finally {
       runner.stop()
       this.#running.delete(job)
-      for (const peer of assignees.keys()) peers.send(peer, { kind: 'drop', job })
+
+      for (const peer of assignees.keys()) {
+        peers.send(peer, { kind: 'drop', job })
+      }
     }
   }
 
@@ -259,7 +308,10 @@ function taskFrame(
 
 /** Treats a result that is not valid CBOR as an error thrown by the task. */
 function checked(frame: Frame<'result'>): Frame<'result'> {
-  if (unlessMalformed(() => decodeCbor(frame.data)) !== undefined) return frame
+  if (unlessMalformed(() => decodeCbor(frame.data)) !== undefined) {
+    return frame
+  }
+
   return {
     ...frame,
     status: 'threw',
@@ -274,13 +326,16 @@ function errorOf(
 ): Error {
   const [text] = message === undefined ? [] : decodeCbor(message)
   const reason = typeof text === 'string' ? text.slice(0, 1_000) : 'no reason'
+
   switch (why) {
     case 'threw':
       return new Error(`map: the task '${task}' failed for inputs[${index}]: ${reason}`)
+
     case 'declined':
       return new WaypostError('declined', `map: cannot run the task '${task}': ${reason}`, {
         hint: "Check the name, and that the worker has { type: 'module' } and calls serve({ … }).",
       })
+
     case 'disputed':
       return new WaypostError(
         'unverified',
@@ -289,6 +344,7 @@ function errorOf(
           hint: 'Pass a `worker`, so that this page can decide. A task with random results needs `copies: 1`.',
         },
       )
+
     case 'too-few-peers':
       return new WaypostError(
         'peer-unreachable',

@@ -53,8 +53,12 @@ export async function writeFrame(
   const data = 'data' in frame ? frame.data : NO_BYTES
   const head = encodeFrame({ ...frame, data: NO_BYTES } as Frame)
   const first = new Writer().u32(head.length + data.length).bytes(head)
-  if (data.length < 1_024) await writer.write(first.bytes(data).done())
-  else await Promise.all([writer.write(first.done()), writer.write(data)])
+
+  if (data.length < 1_024) {
+    await writer.write(first.bytes(data).done())
+  } else {
+    await Promise.all([writer.write(first.done()), writer.write(data)])
+  }
 }
 
 /**
@@ -67,16 +71,27 @@ export async function* readFrames(
 ): AsyncGenerator<Frame, void> {
   const reader = readable.getReader()
   const splitter = new FrameSplitter(4, (header) => {
-    if (header.length < 4) return undefined
+    if (header.length < 4) {
+      return undefined
+    }
+
     const length = new Reader(header).u32()
     return length <= FRAME_BYTES_MAX ? 4 + length : badValue()
   })
+
   for (let next = await reader.read(); !next.done; next = await reader.read()) {
-    if (splitter.hasPartialFrame) onProgress()
-    for (const bytes of splitter.push(next.value))
+    if (splitter.hasPartialFrame) {
+      onProgress()
+    }
+
+    for (const bytes of splitter.push(next.value)) {
       yield tryDecodeFrame(bytes.subarray(4)) ?? badValue()
+    }
   }
-  if (splitter.hasPartialFrame) throw new WireError('truncated')
+
+  if (splitter.hasPartialFrame) {
+    throw new WireError('truncated')
+  }
 }
 
 /** The streams that we open to each peer, and the bandwidth class of each. */
@@ -143,7 +158,9 @@ export class Peers {
     this.#access = access
     this.#tracer = new TaskTracer(host)
     Peers.#roomsOf(host).set(access.name, this)
+
     const timer = setInterval(() => this.update(), HEARTBEAT_MS)
+
     // A frozen page runs no code, so it sends a goodbye first to keep other peers from waiting for
     // it. It greets them again when it resumes.
     globalThis.document?.addEventListener('freeze', () => this.#sayGoodbye(), {
@@ -157,21 +174,35 @@ export class Peers {
     const rooms = new Map<string, Peers>()
     host.onMessage((from, bytes) => {
       const frame = tryDecodeFrame(bytes)
-      if (frame?.kind !== 'hello') return host.dropped('malformed')
+      if (frame?.kind !== 'hello') {
+        return host.dropped('malformed')
+      }
+
       const peers = rooms.get(frame.room)
-      if (peers !== undefined) peers.#receiveHello(from, frame)
+      if (peers !== undefined) {
+        peers.#receiveHello(from, frame)
+      }
     })
+
     host.onStream(async (stream, from) => {
       let peers: Peers | undefined
       const frames = readFrames(stream.readable, () => {
-        if (peers !== undefined) peers.progressAtMs = nowMs()
+        if (peers !== undefined) {
+          peers.progressAtMs = nowMs()
+        }
       })
+
       const first = (await frames.next().catch(() => undefined))?.value
       peers = first?.kind === 'hello' ? rooms.get(first.room) : undefined
-      if (peers === undefined || first?.kind !== 'hello') return stream.reset()
+
+      if (peers === undefined || first?.kind !== 'hello') {
+        return stream.reset()
+      }
+
       peers.#receiveHello(from, first)
       await peers.#receiveStream(from, stream, frames)
     })
+
     return rooms
   })
 
@@ -198,6 +229,7 @@ export class Peers {
     this.onChange(check)
     this.update()
     check()
+
     return withDeadline(promise, HELLO_MS, () => {})
   }
 
@@ -209,6 +241,7 @@ export class Peers {
     const peer = this.#peers.get(name)
     const link = peer && this.#host.links.of(peer.endpoint)
     const kbps = Math.round(peer?.link?.rateKbps ?? 0)
+
     return {
       isRelayed: link?.receivedAtMs === undefined,
       roundTripMs: link?.roundTripMs ?? 0,
@@ -222,9 +255,15 @@ export class Peers {
    */
   send(to: string, frame: Frame): void {
     this.#tracer.sent(to, frame)
-    if (to === this.self) return queueMicrotask(() => this.#deliver(to, frame))
+
+    if (to === this.self) {
+      return queueMicrotask(() => this.#deliver(to, frame))
+    }
+
     const peer = this.#peers.get(to)
-    if (peer !== undefined) this.#write(peer, frame).catch(() => this.#remove(peer))
+    if (peer !== undefined) {
+      this.#write(peer, frame).catch(() => this.#remove(peer))
+    }
   }
 
   /**
@@ -232,18 +271,26 @@ export class Peers {
    * values for their average.
    */
   async close(): Promise<void> {
-    if (this.closed.aborted) return
+    if (this.closed.aborted) {
+      return
+    }
+
     const hint = 'Open it again.'
     this.#closing.abort(new WaypostError('closed', `compute in '${this.room}' is closed`, { hint }))
+
     const writers = [...this.#peers.values()].flatMap((peer) => [...peer.writers.values()])
     await withDeadline(
       Promise.allSettled(writers.map((writer) => writer.close())),
       FLUSH_MS,
       () => {},
     )
+
     this.#sayGoodbye()
+
     const rooms = Peers.#roomsOf(this.#host)
-    if (rooms.get(this.room) === this) rooms.delete(this.room)
+    if (rooms.get(this.room) === this) {
+      rooms.delete(this.room)
+    }
   }
 
   get #members(): readonly Endpoint[] {
@@ -253,10 +300,23 @@ export class Peers {
   /** Removes peers that have left the room, and greets new members. */
   update(): void {
     const members = new Map(this.#members.map((endpoint) => [endpoint.connectionId, endpoint]))
-    for (const [name, peer] of this.#peers) if (!members.has(name)) this.#remove(peer)
-    for (const name of this.#greeted) if (!members.has(name)) this.#greeted.delete(name)
+    for (const [name, peer] of this.#peers) {
+      if (!members.has(name)) {
+        this.#remove(peer)
+      }
+    }
+
+    for (const name of this.#greeted) {
+      if (!members.has(name)) {
+        this.#greeted.delete(name)
+      }
+    }
+
     for (const [name, endpoint] of members) {
-      if (this.#greeted.has(name)) continue
+      if (this.#greeted.has(name)) {
+        continue
+      }
+
       this.#greeted.add(name)
       this.#sendHello(endpoint, 'request')
     }
@@ -284,13 +344,31 @@ export class Peers {
       (member) => member.connectionId === connectionId && member.id === id,
     )
     const known = this.#peers.get(connectionId)
-    if (this.closed.aborted) return
-    if (endpoint === undefined) return this.#host.dropped('not-a-member')
-    if (type === 'goodbye') return known && this.#remove(known)
-    if (known === undefined && this.#peers.size + 1 >= PEERS_MAX)
+
+    if (this.closed.aborted) {
+      return
+    }
+
+    if (endpoint === undefined) {
+      return this.#host.dropped('not-a-member')
+    }
+
+    if (type === 'goodbye') {
+      return known && this.#remove(known)
+    }
+
+    if (known === undefined && this.#peers.size + 1 >= PEERS_MAX) {
       return this.#host.dropped('too-large')
-    if (type === 'request') this.#sendHello(endpoint, 'response')
-    if (known !== undefined) return
+    }
+
+    if (type === 'request') {
+      this.#sendHello(endpoint, 'response')
+    }
+
+    if (known !== undefined) {
+      return
+    }
+
     const info = { ...contactOf(endpoint), connectionId, workers: Math.min(workers, WORKERS_MAX) }
     this.#peers.set(connectionId, {
       endpoint,
@@ -299,6 +377,7 @@ export class Peers {
       writers: new Map(),
       unsentBytes: 0,
     })
+
     this.#changed(connectionId, true)
   }
 
@@ -308,29 +387,46 @@ export class Peers {
     frames: AsyncIterable<Frame>,
   ): Promise<void> {
     const peer = this.#peers.get(from.connectionId)
-    if (peer === undefined || peer.streams.size >= 2 * Object.keys(SHARES).length)
+    if (peer === undefined || peer.streams.size >= 2 * Object.keys(SHARES).length) {
       return stream.reset()
+    }
+
     peer.streams.add(stream)
+
     try {
-      for await (const frame of frames)
-        if (peer.streams.has(stream)) this.#deliver(from.connectionId, frame)
+      for await (const frame of frames) {
+        if (peer.streams.has(stream)) {
+          this.#deliver(from.connectionId, frame)
+        }
+      }
     } catch (error) {
       this.#remove(peer)
-      if (error instanceof WireError) this.#host.dropped('malformed')
-      else if (!(error instanceof WaypostError)) throw error
+      if (error instanceof WireError) {
+        this.#host.dropped('malformed')
+      } else if (!(error instanceof WaypostError)) {
+        throw error
+      }
     }
   }
 
   #deliver(from: string, frame: Frame): void {
     this.#tracer.received(from, frame)
-    if (!this.closed.aborted) for (const handler of this.#frameHandlers) handler(from, frame)
+    if (!this.closed.aborted) {
+      for (const handler of this.#frameHandlers) {
+        handler(from, frame)
+      }
+    }
   }
 
   async #write(peer: Peer, frame: Frame): Promise<void> {
     const name = STREAM_OF[frame.kind] ?? 'control'
     const bytes = 256 + ('data' in frame ? frame.data.length : 0)
     peer.unsentBytes += bytes
-    if (peer.unsentBytes > UNSENT_BYTES_MAX) return this.#remove(peer)
+
+    if (peer.unsentBytes > UNSENT_BYTES_MAX) {
+      return this.#remove(peer)
+    }
+
     await writeFrame(peer.writers.get(name) ?? this.#openStream(peer, name), frame)
     peer.unsentBytes -= bytes
   }
@@ -340,17 +436,21 @@ export class Peers {
     const writer = stream.writable.getWriter()
     peer.streams.add(stream)
     peer.writers.set(name, writer)
+
     // Start with a hello, because the stream may overtake our answer to the peer's greeting.
     Promise.all([writeFrame(writer, this.#hello('response')), writer.closed]).catch(() =>
       this.#remove(peer),
     )
+
     // Holding the link keeps a direct connection to the peer open, and lets us read its measured
     // rate.
-    if (name === 'averages')
+    if (name === 'averages') {
       peer.held = hold(this.#access.waypost, peer.endpoint).then(
         (link) => (peer.link = link),
         this.#host.reportFailure('holding a link'),
       )
+    }
+
     return writer
   }
 
@@ -360,10 +460,17 @@ export class Peers {
    */
   #remove(peer: Peer): void {
     const name = peer.endpoint.connectionId
-    if (this.#peers.get(name) !== peer) return
+    if (this.#peers.get(name) !== peer) {
+      return
+    }
+
     this.#peers.delete(name)
     this.#greeted.delete(name)
-    for (const stream of peer.streams) stream.reset()
+
+    for (const stream of peer.streams) {
+      stream.reset()
+    }
+
     peer.streams.clear()
     void peer.held?.then((link) => link?.release())
     this.#tracer.peerLeft(name)
@@ -372,6 +479,10 @@ export class Peers {
 
   #changed(name: string, isPresent: boolean): void {
     this.list = [...this.#peers.values()].map(({ info }) => info)
-    if (!this.closed.aborted) for (const handler of this.#changeHandlers) handler(name, isPresent)
+    if (!this.closed.aborted) {
+      for (const handler of this.#changeHandlers) {
+        handler(name, isPresent)
+      }
+    }
   }
 }

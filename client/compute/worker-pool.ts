@@ -55,13 +55,21 @@ export class WorkerPool {
     this.#startWorker = startWorker
     this.#size = size
     peers.onFrame((from, frame) => {
-      if (frame.kind === 'task') this.#enqueue({ ...frame, from })
-      if (frame.kind === 'drop') this.#drop((task) => task.from === from && task.job === frame.job)
+      if (frame.kind === 'task') {
+        this.#enqueue({ ...frame, from })
+      }
+
+      if (frame.kind === 'drop') {
+        this.#drop((task) => task.from === from && task.job === frame.job)
+      }
     })
+
     peers.onChange((peer, isPresent) => isPresent || this.#drop(({ from }) => from === peer))
     peers.closed.addEventListener('abort', () => {
       this.#heartbeat?.cancel()
-      for (const thread of this.#threads) this.#terminate(thread)
+      for (const thread of this.#threads) {
+        this.#terminate(thread)
+      }
     })
   }
 
@@ -71,8 +79,10 @@ export class WorkerPool {
     if (
       task.from !== this.#peers.self &&
       (queue.length > QUEUED_TASKS_MAX || bytes > QUEUED_BYTES_MAX)
-    )
+    ) {
       return this.#answer(task, 'declined', 'too many of our tasks are already queued at a peer')
+    }
+
     this.#queues.set(task.from, queue)
     this.#heartbeat ??= setAlarm(nowMs() + HEARTBEAT_MS, () => this.#beat())
     this.#next()
@@ -82,18 +92,29 @@ export class WorkerPool {
   #drop(isDropped: (task: Task) => boolean): void {
     for (const [peer, queue] of this.#queues) {
       const remaining = queue.filter((task) => !isDropped(task))
-      if (remaining.length === 0) this.#queues.delete(peer)
-      else this.#queues.set(peer, remaining)
+      if (remaining.length === 0) {
+        this.#queues.delete(peer)
+      } else {
+        this.#queues.set(peer, remaining)
+      }
     }
-    for (const thread of this.#threads)
-      if (thread.task && isDropped(thread.task)) this.#terminate(thread)
+
+    for (const thread of this.#threads) {
+      if (thread.task && isDropped(thread.task)) {
+        this.#terminate(thread)
+      }
+    }
+
     this.#next()
   }
 
   #beat(): void {
     const running = [...this.#threads].flatMap(({ task }) => task?.from ?? [])
     const owners = new Set([...this.#queues.keys(), ...running])
-    for (const owner of owners) this.#peers.send(owner, { kind: 'heartbeat' })
+    for (const owner of owners) {
+      this.#peers.send(owner, { kind: 'heartbeat' })
+    }
+
     this.#heartbeat =
       owners.size === 0 ? undefined : setAlarm(nowMs() + HEARTBEAT_MS, () => this.#beat())
   }
@@ -102,10 +123,17 @@ export class WorkerPool {
   #next(): void {
     for (const [peer, queue] of this.#queues) {
       const idle = [...this.#threads].find(({ task }) => task === undefined)
-      if (idle === undefined && this.#threads.size >= this.#size) return
+      if (idle === undefined && this.#threads.size >= this.#size) {
+        return
+      }
+
       const task = queue.shift() as Task
       this.#queues.delete(peer)
-      if (queue.length > 0) this.#queues.set(peer, queue)
+
+      if (queue.length > 0) {
+        this.#queues.set(peer, queue)
+      }
+
       try {
         const thread = idle ?? this.#start()
         thread.task = task
@@ -121,13 +149,19 @@ export class WorkerPool {
     const thread: Thread = { worker }
     const onFailure = (cause: string) => {
       // A worker thread also reports its exit after we have terminated it.
-      if (this.#threads.has(thread))
+      if (this.#threads.has(thread)) {
         this.#fail(thread, thread.names ? 'threw' : 'declined', `the worker failed: ${cause}`)
+      }
     }
+
     listen(worker, onFailure, (message) => {
-      if (message?.waypost === undefined || !this.#threads.has(thread)) return
-      if (message.waypost === 'done') this.#finish(thread, 'done', message.data)
-      else if (message.waypost === 'threw') {
+      if (message?.waypost === undefined || !this.#threads.has(thread)) {
+        return
+      }
+
+      if (message.waypost === 'done') {
+        this.#finish(thread, 'done', message.data)
+      } else if (message.waypost === 'threw') {
         // Stack traces are not sent to peers, because they reveal this page's file paths.
         const stack = thread.task?.from === this.#peers.self ? (message.stack ?? '') : ''
         const text = stack.startsWith(message.message) ? stack : `${message.message}\n${stack}`
@@ -136,28 +170,41 @@ export class WorkerPool {
         thread.names = message.names
         this.#run(thread)
       }
+
       this.#next()
     })
+
     thread.timer = setTimeout(
       () => this.#fail(thread, 'declined', 'the worker did not call serve()'),
       WORKER_START_MS,
     )
     this.#threads.add(thread)
+
     return thread
   }
 
   #run(thread: Thread): void {
     const { worker, names, task } = thread
-    if (names === undefined || task === undefined) return
+    if (names === undefined || task === undefined) {
+      return
+    }
+
     clearTimeout(thread.timer)
-    if (!names.includes(task.name))
+
+    if (!names.includes(task.name)) {
       return this.#finish(
         thread,
         'declined',
         `the worker serves only ${names.map((name) => `'${name}'`).join(', ')}`,
       )
+    }
+
     worker.postMessage({ waypost: 'task', name: task.name, data: task.data })
-    if (task.from === this.#peers.self) return
+
+    if (task.from === this.#peers.self) {
+      return
+    }
+
     const problem = `a peer stopped the task after ${PEER_TASK_MS_MAX / 1_000} s`
     thread.timer = setTimeout(() => this.#fail(thread, 'declined', problem), PEER_TASK_MS_MAX)
   }
@@ -170,7 +217,11 @@ export class WorkerPool {
 
   #finish(thread: Thread, status: Frame<'result'>['status'], result: Uint8Array | string): void {
     clearTimeout(thread.timer)
-    if (thread.task !== undefined) this.#answer(thread.task, status, result)
+
+    if (thread.task !== undefined) {
+      this.#answer(thread.task, status, result)
+    }
+
     thread.task = undefined
   }
 

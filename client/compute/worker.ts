@@ -29,6 +29,7 @@ function parentPort(): Port | undefined {
     | { parentPort: Port | null }
     | undefined
   const isWebWorker = typeof document === 'undefined' && typeof postMessage === 'function'
+
   return isWebWorker ? (globalThis as unknown as Port) : (threads?.parentPort ?? undefined)
 }
 
@@ -41,24 +42,33 @@ function parentPort(): Port | undefined {
  */
 export function serve(tasks: Tasks): void {
   const port = parentPort()
-  if (port === undefined)
+  if (port === undefined) {
     throw new TypeError(
       'serve: call it in a Web Worker or a worker thread, and pass that worker to openCompute',
     )
+  }
+
   if (
     typeof tasks !== 'object' ||
     Object.values(tasks ?? [0]).some((task) => typeof task !== 'function')
-  )
+  ) {
     throw new TypeError(
       'serve: expected an object of functions, as in serve({ square: (x) => x * x })',
     )
+  }
+
   port.addEventListener('message', async ({ data: request }) => {
-    if (request?.waypost !== 'task') return
+    if (request?.waypost !== 'task') {
+      return
+    }
+
     try {
       const result = await tasks[request.name]?.(decodeCbor(request.data)[0])
       const data = encodeCbor([result], 'the result')
-      if (data.length > DATA_BYTES_MAX)
+      if (data.length > DATA_BYTES_MAX) {
         throw new RangeError(`the result is larger than ${DATA_BYTES_MAX} bytes`)
+      }
+
       port.postMessage({ waypost: 'done', data }, [data.buffer])
     } catch (error) {
       port.postMessage({
@@ -68,5 +78,6 @@ export function serve(tasks: Tasks): void {
       })
     }
   })
+
   port.postMessage({ waypost: 'serving', names: Object.keys(tasks) })
 }

@@ -41,8 +41,10 @@ export async function verifyRequest(
   bytes: Uint8Array,
 ) {
   const [request, { hash, signatures }] = [t.tryDecode(REQUEST, bytes), host.suite]
-  if (!request || !(await isKeyOf(hash, parsePeerId(endpointOf(from).id), request.publicKey)))
+  if (!request || !(await isKeyOf(hash, parsePeerId(endpointOf(from).id), request.publicKey))) {
     return undefined
+  }
+
   const signed = utf8(`${kind} ${from} ${relay} ${keyOf(host.self)} ${request.number}`)
   return (await signatures.verify(request.publicKey, CONTEXT, signed, request.signature))
     ? request.number

@@ -103,6 +103,7 @@ export class Circuits {
     if (kind === 'overlayRequest') {
       this.#introducers.set(link.endpoint, route.relay)
     }
+
     const circuit = { kind, route, end }
     this.#open.set(peer, circuit)
     return circuit
@@ -162,6 +163,7 @@ export class Circuits {
       if (!this.#mayRequest(as, relay, peer)) {
         return this.#host.dropped('unexpected')
       }
+
       if (!this.#table.chargeRequest(as, relay, peer, nowMs())) {
         return this.#host.dropped('rate-limited')
       }
@@ -179,6 +181,7 @@ export class Circuits {
       if (as === 'record' && this.#isNeighbour(relay)) {
         this.#sendThrough(relay, peer, 'closed', NO_BYTES)
       }
+
       this.#host.dropped('stale')
     } else if (as === 'record') {
       circuit.end.receive('relay', bytes)
@@ -203,6 +206,7 @@ export class Circuits {
     if (number === undefined) {
       return this.#host.dropped('malformed')
     }
+
     if (this.#host.signal.aborted || !this.#mayRequest(kind, relay, peer)) {
       return
     }
@@ -310,6 +314,7 @@ export class Circuits {
       if (keyOf(this.#host.self) < peer && (known === undefined || isProbing)) {
         this.#request(peer, circuit)
       }
+
       if (!isProbing) {
         void this.#probe(peer, circuit)
       }
@@ -320,6 +325,7 @@ export class Circuits {
   async #probe(peer: string, circuit: OpenCircuit): Promise<void> {
     const { route, end } = circuit
     route.probedAtMs = nowMs()
+
     const isAnswered = await this.#sendOverLink(peer, { kind: 'probe' })
 
     // The probe may have taken a later circuit.
@@ -349,6 +355,7 @@ export class Circuits {
         })
       }
     }
+
     return members
   }
 }

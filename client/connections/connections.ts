@@ -48,41 +48,65 @@ export function changedSettings(
   changes: Partial<ConnectionSettings>,
 ): ConnectionSettings {
   checkOptions('configure', changes, Object.keys(DEFAULTS))
+
   const changed = { ...settings, ...changes }
   for (const [name, value] of Object.entries(changed)) {
-    if (name in CHOICES)
+    if (name in CHOICES) {
       checkChoice(`configure: ${name}`, value, CHOICES[name as keyof typeof CHOICES])
-    else if (name in RATES || name in NUMBERS) checkNumber(name, value)
+    } else if (name in RATES || name in NUMBERS) {
+      checkNumber(name, value)
+    }
   }
-  if (!Array.isArray(changed.supernodes) || !changed.supernodes.every(isPeerId))
+
+  if (!Array.isArray(changed.supernodes) || !changed.supernodes.every(isPeerId)) {
     throw new TypeError('configure: supernodes must be an array of peer ids')
-  for (const [low, high] of ORDERED)
-    if (changed[low] > changed[high])
+  }
+
+  for (const [low, high] of ORDERED) {
+    if (changed[low] > changed[high]) {
       throw new RangeError(
         `configure: ${low} (${changed[low]}) must not exceed ${high} (${changed[high]})`,
       )
+    }
+  }
+
   for (const [name, [min, max]] of Object.entries(RANGES)) {
     const value = changed[name as keyof typeof RANGES]
-    if (value < min || value > max)
+    if (value < min || value > max) {
       throw new RangeError(`configure: ${name} must be from ${min} to ${max}, not ${value}`)
+    }
   }
+
   // Otherwise a healthy but idle link would be suspected, or even closed, between two pings.
-  if (changed.suspectMs < changed.pingIntervalMs + PATH_SILENCE_MS)
+  if (changed.suspectMs < changed.pingIntervalMs + PATH_SILENCE_MS) {
     throw new RangeError(
       `configure: suspectMs must exceed pingIntervalMs by at least ${PATH_SILENCE_MS}`,
     )
-  if (changed.degreeHigh > DEGREE_MAX)
+  }
+
+  if (changed.degreeHigh > DEGREE_MAX) {
     throw new RangeError(`configure: degreeHigh must be at most ${DEGREE_MAX}`)
+  }
+
   return changed
 }
 
 function checkNumber(name: string, value: unknown): void {
-  if (typeof value !== 'number' || Number.isNaN(value))
+  if (typeof value !== 'number' || Number.isNaN(value)) {
     throw new TypeError(`configure: ${name} must be a number`)
-  if (value === 0 && (name === 'superLinks' || name === 'hubLinks')) return
-  if (value <= 0) throw new RangeError(`configure: ${name} must be positive, not ${value}`)
-  if (name in NUMBERS && !Number.isFinite(value))
+  }
+
+  if (value === 0 && (name === 'superLinks' || name === 'hubLinks')) {
+    return
+  }
+
+  if (value <= 0) {
+    throw new RangeError(`configure: ${name} must be positive, not ${value}`)
+  }
+
+  if (name in NUMBERS && !Number.isFinite(value)) {
     throw new RangeError(`configure: ${name} must be finite`)
+  }
 }
 
 /**
@@ -103,7 +127,11 @@ function holdLink(
   const holder = pool.holder({
     changed: (_, next) => {
       state = next === 'failed' ? 'connecting' : next
-      if (next !== 'failed') return
+
+      if (next !== 'failed') {
+        return
+      }
+
       // The pool applies a backoff before the next attempt. If the client has forgotten the
       // endpoint, we release the link instead of retrying.
       if (host.links.of(peer) === undefined) {
@@ -115,6 +143,7 @@ function holdLink(
     },
     leastUseful: () => undefined,
   })
+
   holder.hold(peer)
   return {
     peer,
@@ -177,13 +206,17 @@ export class Connections {
   configure(changes: Partial<ConnectionSettings>): void {
     Object.assign(this.settings, changedSettings(this.settings, changes))
     this.#configureLinks()
+
     for (const { endpoint } of this.host.links.all) {
       this.traffic.announceLimit(endpoint)
     }
 
     this.pool.configured()
     void this.circuits.configured()
-    for (const overlay of this.overlays.values()) overlay.configured()
+
+    for (const overlay of this.overlays.values()) {
+      overlay.configured()
+    }
   }
 
   #configureLinks(): void {
@@ -201,37 +234,52 @@ export class Connections {
 
   hold(peer: Contact | string): HeldLink {
     this.host.signal.throwIfAborted()
+
     const id = typeof peer === 'string' ? peer : peer?.id
-    if (typeof id !== 'string')
+    if (typeof id !== 'string') {
       throw new TypeError('hold: the second argument must be a peer or its id')
+    }
+
     const link = this.host.links.of(
       typeof peer !== 'string' && 'connectionId' in peer ? (peer as Endpoint) : (id as PeerId),
     )
-    if (link === undefined)
+    if (link === undefined) {
       throw new WaypostError('peer-unreachable', `the peer ${id} shares no room with this client`)
+    }
+
     return holdLink(link.endpoint, this.host, this.pool, this.traffic)
   }
 
   receive(from: Endpoint, bytes: Uint8Array): void {
-    if (this.host.signal.aborted) return
+    if (this.host.signal.aborted) {
+      return
+    }
+
     const frame = tryDecodeFrame(bytes)
-    if (frame === undefined) return this.host.dropped('malformed')
+    if (frame === undefined) {
+      return this.host.dropped('malformed')
+    }
+
     switch (frame.kind) {
       case 'probe':
         return // A probe needs no reply, because the link acknowledges it.
+
       case 'limit':
         // Messages pass through the shaper only once the links know of it.
         if (!this.#areLinksConfigured && Number.isFinite(frame.kbps)) {
           this.#configureLinks()
         }
         return this.traffic.limited(from, frame)
+
       case 'held':
         return this.pool.heldByPeer(from, frame.isHeld)
+
       case 'forward':
       case 'forwarded':
       case 'relayOffer':
       case 'signal':
         return this.circuits.receive(from, frame)
+
       default:
         return this.#toOverlay(from, frame)
     }
@@ -239,9 +287,14 @@ export class Connections {
 
   #toOverlay(from: Endpoint, frame: OverlayFrame): void {
     const overlay = this.overlays.get(frame.overlay)
-    if (overlay !== undefined) return overlay.receive(from, frame)
-    if (frame.kind === 'topology' && frame.message.kind === 'graft')
+    if (overlay !== undefined) {
+      return overlay.receive(from, frame)
+    }
+
+    if (frame.kind === 'topology' && frame.message.kind === 'graft') {
       void this.traffic.sendNow(from, { ...frame, message: { kind: 'prune' } })
-    else this.host.dropped('stale')
+    } else {
+      this.host.dropped('stale')
+    }
   }
 }

@@ -15,8 +15,14 @@ interface Device {
  * tell whether the user is present.
  */
 export function isRelayPeer({ mode }: ConnectionSettings): boolean {
-  if (mode !== 'auto' || isServer()) return mode !== 'light'
-  if (typeof document === 'undefined' || document.hidden) return false
+  if (mode !== 'auto' || isServer()) {
+    return mode !== 'light'
+  }
+
+  if (typeof document === 'undefined' || document.hidden) {
+    return false
+  }
+
   const { userAgent, connection } = navigator as Device
   return connection?.saveData !== true && !/Mobi|Android/.test(userAgent)
 }

@@ -79,12 +79,14 @@ export class Forwarder {
         const refusal = { kind: 'forwarded', as: 'closed', peer: to, bytes: NO_BYTES } as const
         void this.#traffic.sendNow(endpointOf(from), refusal)
       }
+
       return this.#host.dropped('unknown-peer')
     }
 
     if (!this.#queue.push({ from, to, as, bytes })) {
       this.#host.dropped('over-window')
     }
+
     if (this.#drainTimer === undefined) {
       this.#drain()
     }

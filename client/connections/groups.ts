@@ -76,7 +76,9 @@ class GroupRoom {
       joined: () => this.#become('joined'),
       interrupted: (isInterrupted) => this.#become(isInterrupted ? 'interrupted' : 'joined'),
       memberLeft: (member) => {
-        if (this.#members.delete(keyOf(member))) this.#changed()
+        if (this.#members.delete(keyOf(member))) {
+          this.#changed()
+        }
       },
       closed: () => this.#become('closed'),
     })
@@ -100,7 +102,11 @@ class GroupRoom {
   describe(traits: Traits): void {
     const before = this.#metadata().join()
     this.#traits = traits
-    if (this.#metadata().join() === before) return
+
+    if (this.#metadata().join() === before) {
+      return
+    }
+
     this.#room.describe(this.#metadata())
     this.#changed()
   }
@@ -120,12 +126,18 @@ class GroupRoom {
 
   #seen(known: KnownMember): boolean {
     const origin = readOrigin(known.metadata)
-    if (origin === undefined) return false
+    if (origin === undefined) {
+      return false
+    }
+
     const { self } = this.#host
     const isOwn = isOwnEntry(known) && known.id === self.id
     const joinedAtMs = origin.joinedAtSeconds * 1_000
-    if (isOwn)
+
+    if (isOwn) {
       this.#aheadMs = Math.min(this.#aheadMs ?? Number.POSITIVE_INFINITY, nowMs() - joinedAtMs)
+    }
+
     const has = (flag: number) => ((known.metadata[ORIGIN_BYTES] ?? 0) & flag) !== 0
     const peer = keyOf(isOwn ? self : known)
     this.#members.set(peer, {
@@ -139,6 +151,7 @@ class GroupRoom {
       isTemporary: has(FLAG.temporary),
       placement: tryDecode(placementCodec, known.metadata.subarray(ORIGIN_BYTES + 1)),
     })
+
     this.#changed()
     return !isOwn
   }
@@ -151,6 +164,7 @@ class GroupRoom {
       isServer && FLAG.server,
       this.#isTemporary && FLAG.temporary,
     ]
+
     const byte = flags.reduce<number>((all, flag) => all | Number(flag), 0)
     return Uint8Array.of(
       byte,
@@ -194,32 +208,54 @@ export class Groups {
   }
 
   set(home: string, temporary: string | undefined): void {
-    for (const name of [home, temporary ?? home])
-      if (!name.startsWith(GROUP_PREFIX))
+    for (const name of [home, temporary ?? home]) {
+      if (!name.startsWith(GROUP_PREFIX)) {
         throw new RangeError(`setGroups: '${name}' must begin with '${GROUP_PREFIX}'`)
-    if (!this.#host.links.canConnect) return
+      }
+    }
+
+    if (!this.#host.links.canConnect) {
+      return
+    }
+
     this.#temporaryName = temporary === home ? undefined : temporary
-    if (this.#home?.name === home) return
-    if (this.#temporary?.name === home) this.setTemporaryJoin(false)
+
+    if (this.#home?.name === home) {
+      return
+    }
+
+    if (this.#temporary?.name === home) {
+      this.setTemporaryJoin(false)
+    }
+
     this.#joinHome(home)
   }
 
   setTemporaryJoin(isWanted: boolean): void {
     this.#temporary?.leave()
     this.#temporary = undefined
-    if (!isWanted) return
-    if (this.#temporaryName === undefined)
-      return this.#dispatch({ kind: 'group', group: 'temporary', members: [] })
-    const changed = () => {
-      if (this.#temporary === room && room.state !== 'joining')
-        this.#dispatch({ kind: 'group', group: 'temporary', members: room.residents })
+
+    if (!isWanted) {
+      return
     }
+
+    if (this.#temporaryName === undefined) {
+      return this.#dispatch({ kind: 'group', group: 'temporary', members: [] })
+    }
+
+    const changed = () => {
+      if (this.#temporary === room && room.state !== 'joining') {
+        this.#dispatch({ kind: 'group', group: 'temporary', members: room.residents })
+      }
+    }
+
     const room = new GroupRoom(this.#host, {
       name: this.#temporaryName,
       isTemporary: true,
       traits: this.traits,
       changed,
     })
+
     this.#temporary = room
   }
 
@@ -255,6 +291,7 @@ export class Groups {
   #joinHome(name: string): void {
     this.#rejoin?.cancel()
     this.#home?.leave()
+
     const changed = () => this.#home === room && this.#homeChanged(room)
     const room: GroupRoom = new GroupRoom(this.#host, {
       name,
@@ -262,6 +299,7 @@ export class Groups {
       traits: this.traits,
       changed,
     })
+
     this.#home = room
   }
 
@@ -270,16 +308,26 @@ export class Groups {
    * peers stay known.
    */
   #homeChanged(room: GroupRoom): void {
-    if (room.state === 'joining') return
+    if (room.state === 'joining') {
+      return
+    }
+
     if (room.state === 'joined') {
       const member = room.member(keyOf(this.#host.self))
-      if (member !== undefined) this.#dispatch({ kind: 'self', member })
+      if (member !== undefined) {
+        this.#dispatch({ kind: 'self', member })
+      }
+
       this.#dispatch({ kind: 'group', group: 'home', members: room.residents })
     } else if (room.state === 'closed') {
       this.#rejoin?.cancel()
       this.#rejoin = setAlarm(nowMs() + RETRY_MS, () => this.#joinHome(room.name))
     }
-    if (this.#isOffline === (room.state !== 'joined')) return
+
+    if (this.#isOffline === (room.state !== 'joined')) {
+      return
+    }
+
     this.#isOffline = !this.#isOffline
     this.#dispatch({ kind: 'edge', isOffline: this.#isOffline })
   }

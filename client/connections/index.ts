@@ -101,6 +101,7 @@ export async function joinOverlay(
     loaderOf(waypost).load(),
     loadCode(() => import('./overlay.ts')),
   ])
+
   return new ManagedOverlay(name, listener, manager)
 }
 
@@ -169,19 +170,25 @@ class Loader {
     host.onMessage(
       (from, bytes) => void this.load().then((loaded) => loaded.receive(from, bytes), ignore),
     )
+
     const streamShaper: StreamShaper = {
       turn: (to, share, bytes) => {
-        if (!this.#isNeeded()) return undefined
+        if (!this.#isNeeded()) {
+          return undefined
+        }
+
         return this.load().then(
           ({ traffic }) => traffic.turn(to, share, bytes) ?? bytes,
           () => bytes,
         )
       },
       moved: (endpoint, isOurs, bytes) => {
-        if (this.#isNeeded())
+        if (this.#isNeeded()) {
           this.load().then(({ traffic }) => traffic.moved(endpoint, isOurs, bytes), ignore)
+        }
       },
     }
+
     host.extend({ streamShaper })
   }
 

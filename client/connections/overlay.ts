@@ -61,15 +61,22 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     host.signal.throwIfAborted()
     this.#name = name
     this.#number = hash(name)
-    if (overlays.has(this.#number))
+
+    if (overlays.has(this.#number)) {
       throw new RangeError(`joinOverlay: '${name}' has already been joined`)
+    }
+
     overlays.set(this.#number, this)
     this.#listener = listener
     this.#connections = connections
     this.#groups = new Groups(host, settings, (input) => {
-      if (input.kind === 'edge' && !input.isOffline) circuits.closeAllIntroduced()
+      if (input.kind === 'edge' && !input.isOffline) {
+        circuits.closeAllIntroduced()
+      }
+
       this.#runner.dispatch(input)
     })
+
     this.#machine = new Topology({
       self: {
         peer: keyOf(host.self),
@@ -82,6 +89,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       settings,
       roundTripOf: (peer) => host.links.of(endpointOf(peer))?.roundTripMs,
     })
+
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#holder = pool.holder({
       changed: (endpoint, state) => this.#linkChanged(endpoint, state),
@@ -90,16 +98,22 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
         return peer === undefined ? undefined : endpointOf(peer)
       },
     })
+
     const { signal } = this.#left
     host.signal.addEventListener('abort', () => this.leave(), { signal })
     globalThis.document?.addEventListener('visibilitychange', () => this.#groups.describe(), {
       signal,
     })
-    if (host.signal.aborted) this.leave() // The client closed while this code was loading.
+
+    if (host.signal.aborted) {
+      this.leave() // The client closed while this code was loading.
+    }
   }
 
   setGroups(home: string, temporary?: string): void {
-    if (!this.#left.signal.aborted) this.#groups.set(home, temporary)
+    if (!this.#left.signal.aborted) {
+      this.#groups.set(home, temporary)
+    }
   }
 
   setSize(size: number): void {
@@ -123,6 +137,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     const isSlow =
       settings.uploadKbps < SLOW_KBPS ||
       this.neighbours.some((endpoint) => traffic.policy(endpoint).isSlow)
+
     return isSlow ? SLOW_COMPRESS_MIN_BYTES : COMPRESS_MIN_BYTES
   }
 
@@ -134,6 +149,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       hubs: own.hubs.map(idOf),
       loadPercent: own.loadPercent,
     }
+
     const { isRelayPeer } = this
     return {
       name: this.#name,
@@ -146,7 +162,10 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   send(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions = {}): Promise<boolean> {
-    if (!this.#neighbours.has(keyOf(to))) return Promise.resolve(false)
+    if (!this.#neighbours.has(keyOf(to))) {
+      return Promise.resolve(false)
+    }
+
     const reliable = options.reliable !== false || bytes.length > DATAGRAM_BYTES_MAX
     const frame = { kind: 'data', overlay: this.#number, bytes } as const
     return this.#connections.traffic.send(to, frame, { ...options, reliable })
@@ -157,12 +176,18 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   leave(): void {
-    if (this.#left.signal.aborted) return
+    if (this.#left.signal.aborted) {
+      return
+    }
+
     this.#left.abort()
     this.#runner.stop()
     this.#connections.overlays.delete(this.#number)
-    for (const peer of this.#neighbours.keys())
+
+    for (const peer of this.#neighbours.keys()) {
       this.#perform({ kind: 'send', peer, message: { kind: 'prune' } })
+    }
+
     this.#neighbours.clear()
     this.#holder.close()
     this.#groups.leave()
@@ -176,12 +201,19 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     const { host, circuits } = this.#connections
     const peer = keyOf(from)
     const neighbour = this.#neighbours.get(peer)
-    if (neighbour !== undefined && !this.#admits(neighbour)) return host.dropped('rate-limited')
+    if (neighbour !== undefined && !this.#admits(neighbour)) {
+      return host.dropped('rate-limited')
+    }
+
     if (frame.kind === 'topology') {
       const sender = { member: this.#groups.member(peer), through: circuits.introducerOf(from) }
       return this.#runner.dispatch({ kind: 'message', peer, message: frame.message, ...sender })
     }
-    if (neighbour === undefined) return host.dropped('unknown-peer')
+
+    if (neighbour === undefined) {
+      return host.dropped('unknown-peer')
+    }
+
     this.#suspect(neighbour, false)
     this.#listener.message(neighbour.endpoint, frame.bytes)
   }
@@ -189,23 +221,38 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   #admits(neighbour: Neighbour): boolean {
     const { messagesPerSecond: perSecond, messagesBurst: burst } = this.#connections.settings
     const taken = take(neighbour.paidUntilMs, { perSecond, burst }, 1, nowMs())
-    if (taken.ok) neighbour.paidUntilMs = taken.paidUntilMs
+    if (taken.ok) {
+      neighbour.paidUntilMs = taken.paidUntilMs
+    }
+
     return taken.ok
   }
 
   #suspect(neighbour: Neighbour, isSuspected: boolean): void {
-    if (isSuspected === (neighbour.isSuspected ?? false)) return
+    if (isSuspected === (neighbour.isSuspected ?? false)) {
+      return
+    }
+
     neighbour.isSuspected = isSuspected
-    if (isSuspected) this.#listener.suspected?.(neighbour.endpoint)
-    else this.#listener.recovered?.(neighbour.endpoint)
+
+    if (isSuspected) {
+      this.#listener.suspected?.(neighbour.endpoint)
+    } else {
+      this.#listener.recovered?.(neighbour.endpoint)
+    }
   }
 
   #linkChanged(endpoint: Endpoint, state: LinkState): void {
     const peer = keyOf(endpoint)
     const neighbour = this.#neighbours.get(peer)
-    if (neighbour !== undefined && state !== 'failed')
+    if (neighbour !== undefined && state !== 'failed') {
       this.#suspect(neighbour, state === 'suspected')
-    if (state === 'suspected') return
+    }
+
+    if (state === 'suspected') {
+      return
+    }
+
     // A connection attempt may have revealed our NAT type, which the group needs to know.
     this.#groups.describe()
     this.#runner.dispatch({
@@ -217,11 +264,18 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
   }
 
   #perform(effect: TopologyEffect): void {
-    if (effect.kind === 'temporaryJoin') return this.#groups.setTemporaryJoin(effect.isWanted)
-    if (effect.kind === 'place') return this.#groups.place(effect.placement)
+    if (effect.kind === 'temporaryJoin') {
+      return this.#groups.setTemporaryJoin(effect.isWanted)
+    }
+
+    if (effect.kind === 'place') {
+      return this.#groups.place(effect.placement)
+    }
+
     const { traffic, circuits } = this.#connections
     const { peer } = effect
     const endpoint = endpointOf(peer)
+
     switch (effect.kind) {
       case 'hold': {
         const { through } = effect
@@ -231,18 +285,29 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
             : circuits.openIntroduced(peer, through),
         )
       }
+
       case 'release':
         return this.#holder.release(endpoint)
+
       case 'send':
-        return void traffic.sendNow(endpoint, {
+        traffic.sendNow(endpoint, {
           kind: 'topology',
           overlay: this.#number,
           message: effect.message,
         })
+        return
+
       case 'neighbour':
-        if (this.#left.signal.aborted) return
-        if (effect.isNeighbour) this.#neighbours.set(peer, { endpoint, paidUntilMs: FULL })
-        else this.#neighbours.delete(peer)
+        if (this.#left.signal.aborted) {
+          return
+        }
+
+        if (effect.isNeighbour) {
+          this.#neighbours.set(peer, { endpoint, paidUntilMs: FULL })
+        } else {
+          this.#neighbours.delete(peer)
+        }
+
         return this.#listener.neighbour(endpoint, effect.isNeighbour)
     }
   }

@@ -56,11 +56,16 @@ export class Pool {
         return endpoint && keyOf(endpoint)
       },
     })
+
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     host.links.holdWhile((endpoint) => this.#machine.keeps(keyOf(endpoint)))
     host.links.onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
     host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
-    if (host.signal.aborted) this.#runner.stop()
+
+    if (host.signal.aborted) {
+      this.#runner.stop()
+    }
+
     this.configured()
   }
 
@@ -82,10 +87,14 @@ export class Pool {
       this.#runner.dispatch({ kind: 'release', holder, peer, avoid })
     }
     this.#holdings.set(holder, { listener, peers })
+
     return {
       hold: (endpoint, connect) => {
         const peer = keyOf(endpoint)
-        if (peers.has(peer) || !this.#holdings.has(holder)) return
+        if (peers.has(peer) || !this.#holdings.has(holder)) {
+          return
+        }
+
         peers.set(peer, connect)
         this.#runner.dispatch({ kind: 'hold', holder, peer })
       },
@@ -96,7 +105,9 @@ export class Pool {
       isBackingOff: (endpoint) => machine.isBackingOff(keyOf(endpoint), nowMs()),
       close: () => {
         this.#holdings.delete(holder)
-        for (const peer of [...peers.keys()]) release(peer)
+        for (const peer of [...peers.keys()]) {
+          release(peer)
+        }
       },
     }
   }
@@ -118,7 +129,10 @@ export class Pool {
       .all) {
       const peer = keyOf(endpoint)
       const isCircuit = this.#circuits.has(peer)
-      if (!isConnecting && !isCircuit) continue
+      if (!isConnecting && !isCircuit) {
+        continue
+      }
+
       const isUp = receivedAtMs !== undefined || (isCircuit && isReachable)
       yield { peer, isUp, isUsed, receivedAtMs: receivedAtMs ?? nowMs() }
     }
@@ -127,20 +141,33 @@ export class Pool {
   #perform(effect: ManagerEffect): void {
     const { peer } = effect
     const endpoint = endpointOf(peer)
+
     switch (effect.kind) {
       case 'connect':
-        for (const { peers } of this.#holdings.values()) peers.get(peer)?.()
+        for (const { peers } of this.#holdings.values()) {
+          peers.get(peer)?.()
+        }
         return this.#host.links.connect(endpoint)
+
       case 'close':
         this.#circuits.closeIntroduced(peer)
         this.#host.links.close(endpoint)
         return
+
       case 'announce':
-        return void this.#traffic.sendNow(endpoint, { kind: 'held', isHeld: effect.isHeld })
+        this.#traffic.sendNow(endpoint, { kind: 'held', isHeld: effect.isHeld })
+        return
+
       case 'state': {
         const holding = this.#holdings.get(effect.holder)
-        if (holding?.peers.has(peer) !== true) return
-        if (effect.state === 'failed') holding.peers.delete(peer)
+        if (holding?.peers.has(peer) !== true) {
+          return
+        }
+
+        if (effect.state === 'failed') {
+          holding.peers.delete(peer)
+        }
+
         return holding.listener.changed(endpoint, effect.state)
       }
     }

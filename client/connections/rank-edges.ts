@@ -39,10 +39,16 @@ async function timed(edge: string, path: string) {
     let next = await reader?.read();
     next?.value && text.length < READ_BYTES_MAX;
     next = await reader?.read()
-  )
+  ) {
     text += next.value
+  }
+
   await reader?.cancel()
-  if (!response.ok) throw new Error(`${response.url} answered with status ${response.status}`)
+
+  if (!response.ok) {
+    throw new Error(`${response.url} answered with status ${response.status}`)
+  }
+
   return { text: text.slice(0, READ_BYTES_MAX), ms: nowMs() - startMs }
 }
 
@@ -51,6 +57,7 @@ async function measure(url: string, network: string) {
     const { text, ms } = await timed(url, `/v1/bootstrap?network=${network}`)
     return { ms, difficulty: Number(JSON.parse(text).difficulty) || 0 }
   })
+
   // A request that fails counts against the edge's reliability.
   const errors: unknown[] = []
   const failed = (error: unknown) => void errors.push(error)
@@ -58,14 +65,17 @@ async function measure(url: string, network: string) {
     (each) => !!each,
   )
   const latencyMs = Math.min(...answers.map(({ ms }) => ms))
+
   // The OpenAPI document is the largest response that an edge gives to anyone. It may be
   // compressed, so this is a rough estimate.
   const large = answers[0] && (await timed(url, '/openapi.json').catch(failed))
   const bandwidthMbps = large ? (8 * large.text.length) / Math.max(1, large.ms) / 1_000 : 0
+
   // An edge publishes no load, but it demands more proof of work as it gets busier.
   const load = Math.min(1, Math.max(0, answers[0]?.difficulty ?? 0) / PROOF_OF_WORK_BITS_MAX)
   const facts = { latencyMs, bandwidthMbps, load, reliability: answers.length / SAMPLES }
   const score = answers.length === 0 ? 0 : relayScore(facts, undefined)
+
   return { url, ...facts, score, error: errors.pop() }
 }
 

@@ -55,14 +55,19 @@ export class Traffic implements StreamShaper {
       isLive: () => this.isLive,
       roundTripOf: (peer) => host.links.of(endpointOf(peer))?.roundTripMs,
     })
+
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     host.links.onChange((endpoint) => {
       const hasEnded = host.links.of(endpoint) === undefined
       this.#runner.dispatch({ kind: 'linkChanged', peer: keyOf(endpoint), hasEnded })
       this.announceLimit(endpoint)
     })
+
     host.signal.addEventListener('abort', () => this.#close(), { once: true })
-    if (host.signal.aborted) this.#close()
+
+    if (host.signal.aborted) {
+      this.#close()
+    }
   }
 
   get isLive(): boolean {
@@ -76,8 +81,11 @@ export class Traffic implements StreamShaper {
   send(to: Endpoint, frame: Frame, options: OverlaySendOptions): Promise<boolean> {
     const { priority = 'normal', share = 'live', forOthers = false, reliable = true } = options
     const bytes = encodeFrame(frame)
-    if (this.#host.signal.aborted || this.#host.links.of(to) === undefined)
+
+    if (this.#host.signal.aborted || this.#host.links.of(to) === undefined) {
       return Promise.resolve(false)
+    }
+
     return new Promise((resolve) => {
       // Messages that are granted bandwidth at the same time are sent in the same task, so the link
       // can pack them into one record.
@@ -103,7 +111,10 @@ export class Traffic implements StreamShaper {
   mayForward(peer: string): boolean {
     // The machine must not recreate its state for a link that has ended. A record to such a peer is
     // refused by `send`.
-    if (this.#host.links.of(endpointOf(peer)) === undefined) return true
+    if (this.#host.links.of(endpointOf(peer)) === undefined) {
+      return true
+    }
+
     return this.#machine.mayForward(peer, FORWARDED_BYTES_MAX, nowMs())
   }
 
@@ -121,11 +132,15 @@ export class Traffic implements StreamShaper {
     const isOfChannel = lane === 'control' || lane === 'replies'
     const { priority = 'normal', share = isOfChannel ? 'live' : 'exempt' } = options
     let isCounted = lane === 'control'
-    if (share === 'exempt' || !this.#machine.limitsMessage(keyOf(link), isCounted)) return undefined
+    if (share === 'exempt' || !this.#machine.limitsMessage(keyOf(link), isCounted)) {
+      return undefined
+    }
+
     const request = { kind: 'fragment', peer: keyOf(link), share, priority } as const
     const credits = this.#credits.get(link) ?? {}
     this.#credits.set(link, credits)
     credits[lane] ??= { bytes: 0, isRequested: false }
+
     const credit = credits[lane]
     return (bytes: number) => {
       if (credit.bytes < bytes && !credit.isRequested && !this.#host.signal.aborted) {
@@ -135,19 +150,27 @@ export class Traffic implements StreamShaper {
           credit.isRequested = false
           link.wake()
         })
+
         this.#runner.dispatch({ ...request, ticket, bytes, isCounted })
         isCounted = false
       }
+
       // A closing client has only a second to send its last messages, so the limits no longer
       // apply.
-      if (credit.bytes < bytes) return this.#host.signal.aborted
+      if (credit.bytes < bytes) {
+        return this.#host.signal.aborted
+      }
+
       credit.bytes -= bytes
       return true
     }
   }
 
   broadcastTurn(bytes: number): Promise<unknown> | undefined {
-    if (this.#host.signal.aborted || !this.#machine.limitsMessage(EDGE, false)) return undefined
+    if (this.#host.signal.aborted || !this.#machine.limitsMessage(EDGE, false)) {
+      return undefined
+    }
+
     // All frames use one priority, so that they stay in order. If the queue is full, the frame is
     // sent anyway.
     const request = {
@@ -157,16 +180,22 @@ export class Traffic implements StreamShaper {
       priority: 'normal',
       forOthers: false,
     } as const
+
     return new Promise((resolve) =>
       this.#runner.dispatch({ kind: 'message', ticket: this.#ticket(resolve), ...request }),
     )
   }
 
   turn(to: Endpoint, share: Share, bytes: number): Promise<number> | undefined {
-    if (share === 'live') this.#liveStreamAtMs = nowMs()
+    if (share === 'live') {
+      this.#liveStreamAtMs = nowMs()
+    }
+
     const peer = keyOf(to)
-    if (this.#host.signal.aborted || !this.#machine.limitsStream(peer, share, nowMs()))
+    if (this.#host.signal.aborted || !this.#machine.limitsStream(peer, share, nowMs())) {
       return undefined
+    }
+
     return new Promise((resolve) => {
       this.#runner.dispatch({
         kind: 'stream',
@@ -228,20 +257,28 @@ export class Traffic implements StreamShaper {
         this.#waiting.delete(effect.ticket)
         return granted?.(effect.bytes)
       }
+
       case 'probe': {
         const { peer } = effect
-        return void this.sendNow(endpointOf(peer), effect).then(() =>
+        this.sendNow(endpointOf(peer), effect).then(() =>
           this.#runner.dispatch({ kind: 'probed', peer }),
         )
+        return
       }
+
       case 'limit':
-        return void this.sendNow(endpointOf(effect.peer), effect)
+        this.sendNow(endpointOf(effect.peer), effect)
+        return
     }
   }
 
   #close(): void {
     this.#runner.stop()
-    for (const granted of this.#waiting.values()) granted(0)
+
+    for (const granted of this.#waiting.values()) {
+      granted(0)
+    }
+
     this.#waiting.clear()
   }
 }

@@ -66,6 +66,7 @@ export async function openParts(
   signal?: AbortSignal,
 ): Promise<FirstParts> {
   const isPersistent = choice !== undefined
+
   // Most browsers have to download cryptography in JavaScript. Loading both at once saves them a
   // round trip.
   const [suite, manager] = await Promise.all([openSuite(), isPersistent && loadIdentities()])
@@ -75,5 +76,6 @@ export async function openParts(
   const opened = manager
     ? await manager.openPersistentIdentity(choice as IdentityChoice, signal)
     : await newIdentity(suite)
+
   return { ...options, ...opened, suite, sockets, isPersistent, failures: new Failures() }
 }

@@ -76,7 +76,10 @@ const clients = new WeakMap<object, WaypostClient>()
 /** Returns the client behind an object that `connect()` or `join()` returned. */
 export function clientOf(waypost: object): WaypostClient {
   const client = clients.get(waypost)
-  if (client === undefined) throw new TypeError('expected a client returned by `await connect()`')
+  if (client === undefined) {
+    throw new TypeError('expected a client returned by `await connect()`')
+  }
+
   return client
 }
 
@@ -134,13 +137,20 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     this.#stopWatching = [
       watchNetwork(() => this.#networkChanged('networkChanged')),
       watchPageHide(() => {
-        for (const { connection } of this.allRooms) connection.dispatch({ kind: 'pageHidden' })
+        for (const { connection } of this.allRooms) {
+          connection.dispatch({ kind: 'pageHidden' })
+        }
       }),
     ]
+
     parts.edges.events.add('moved', () => this.#networkChanged('moved'))
     parts.edges.events.add('online', this.#statusChanged)
     parts.edges.events.add('wrongUser', () => this.close(foreignIdentityError()))
-    if (parts.tokens) parts.tokens.onChange = this.#statusChanged
+
+    if (parts.tokens) {
+      parts.tokens.onChange = this.#statusChanged
+    }
+
     const close = () => this.close()
     this.api = {
       id: parts.identity.id,
@@ -164,6 +174,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       close,
       [Symbol.asyncDispose]: close,
     } as Waypost
+
     clients.set(this.api, this)
   }
 
@@ -174,7 +185,9 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   dropped = (reason: DropReason): void => this.drops.count(reason)
 
   readonly #statusChanged = oncePerMicrotask(() => {
-    if (this.listeners.has('status')) this.listeners.emit('status', statusOf(this))
+    if (this.listeners.has('status')) {
+      this.listeners.emit('status', statusOf(this))
+    }
   })
 
   hasFeature(feature: FeatureName): boolean {
@@ -212,9 +225,15 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     checkJoin(name, options)
     const { presence = {}, password, timeoutMs, signal } = options
     mergePresence({}, presence) // Rejects an invalid presence before we join.
-    if (this.#isClosed) throw new WaypostError('closed', 'this Waypost is closed')
-    if (signal?.aborted)
+
+    if (this.#isClosed) {
+      throw new WaypostError('closed', 'this Waypost is closed')
+    }
+
+    if (signal?.aborted) {
       throw new WaypostError('aborted', `joining '${name}' was aborted`, { cause: signal.reason })
+    }
+
     const known = this.views.get(name)
     if (known === undefined) {
       // A feature may be in the room as a guest, who has neither credentials nor the password.
@@ -223,6 +242,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
 
     const { suite, identity, earlyJoins } = this.parts
     const earlyJoin = earlyJoins?.take(name)
+
     if (password !== undefined) {
       earlyJoin?.abandon()
     }
@@ -230,10 +250,14 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     const begun = earlyJoin?.isOver ? undefined : earlyJoin
     const credentials = begun?.credentials ?? newCredentials(suite, identity.key.preimage)
     const room = this.rooms.get(name) ?? this.makeRoom(name, { credentials, password, earlyJoin })
-    if (room.password !== password) throw wrongPasswordError(name)
+    if (room.password !== password) {
+      throw wrongPasswordError(name)
+    }
+
     known?.updatePresence(presence)
     const view = known ?? new RoomView(room, this, presence)
     this.views.set(name, view)
+
     const handle = view.open()
     clients.set(handle, this)
     room.view = view
@@ -244,15 +268,24 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
         void handle.close()
         throw error
       })
+
     return handle
   }
 
   makeRoom(name: string, options?: StayOptions): ActiveRoom {
-    for (const earlier of this.#leaving.keys()) if (earlier.name === name) earlier.markReplaced()
+    for (const earlier of this.#leaving.keys()) {
+      if (earlier.name === name) {
+        earlier.markReplaced()
+      }
+    }
+
     const room = new ActiveRoom(name, this, options)
     this.rooms.set(name, room)
-    if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS)
+
+    if (nowMs() < this.#forgotRoomAtMs + LATE_ATTEMPT_MS) {
       room.connection.dispatch({ kind: 'preceded' })
+    }
+
     return room
   }
 
@@ -272,6 +305,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       // The room is not shared, or has been joined again in the meantime.
       return
     }
+
     this.#forgotRoomAtMs = nowMs()
     this.rooms.delete(room.name)
     this.views.delete(room.name)
@@ -282,28 +316,42 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
 
   receive(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
     // Unreliable messages from features also arrive here.
-    if (bytes[0] === SERVICE_FEATURE)
+    if (bytes[0] === SERVICE_FEATURE) {
       return this.receiveService(from, 'service', bytes, handling.finish)
+    }
+
     const message = this.decode(from, bytes, via, handling)
-    if (message === undefined) return
+    if (message === undefined) {
+      return
+    }
+
     if (message.room !== '') {
       const view = this.views.get(message.room)
-      if (view !== undefined) return view.receive(message)
+      if (view !== undefined) {
+        return view.receive(message)
+      }
+
       this.dropped('wrong-room')
       return handling.refuse('not-in-room')
     }
+
     // So far only features use this link, but its endpoint may be about to join one of the
     // application's rooms.
-    if (!from.isVisible)
+    if (!from.isVisible) {
       return this.features
         ? this.features.hold(from, bytes, via, handling)
         : reject(this, message, 'unwanted')
+    }
+
     const sender = { id: from.id, userId: from.access?.userId }
     const deliver = (handling: Handling) =>
       this.channels.receive({ ...message, handling, from: sender })
     const router = this.features?.extensions.messageRouter
-    if (router === undefined || !hasContent(message)) deliver(handling)
-    else router.receive({ ...message, from: sender, data: bytes }, deliver)
+    if (router === undefined || !hasContent(message)) {
+      deliver(handling)
+    } else {
+      router.receive({ ...message, from: sender, data: bytes }, deliver)
+    }
   }
 
   /** Returns undefined if the message is rejected. */
@@ -313,9 +361,17 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     via: Via,
     handling: Handling,
   ): ReceivedMessage | undefined {
-    if (this.links.blocked.has(from.id)) return void reject(this, { handling }, 'unwanted')
+    if (this.links.blocked.has(from.id)) {
+      reject(this, { handling }, 'unwanted')
+      return
+    }
+
     const message = readMessage(from, bytes, via, handling)
-    if (message === undefined) return void reject(this, { handling }, 'invalid')
+    if (message === undefined) {
+      reject(this, { handling }, 'invalid')
+      return
+    }
+
     const isDenied = isForClientChannel(message) && lacks(from, DENIED.mail)
     return isDenied ? void reject(this, message, 'not-allowed') : message
   }
@@ -326,12 +382,12 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     bytes: Uint8Array,
     consumed: () => void,
   ): void {
-    if (lane === 'streams')
+    if (lane === 'streams') {
       void this.#openStreams().then((streams) => {
         consumed() // From here on, the streams' own flow control applies.
         streams.receive(from, bytes)
       }, consumed)
-    else if (bytes[0] === SERVICE_FEATURE) {
+    } else if (bytes[0] === SERVICE_FEATURE) {
       if (this.features?.extensions.messageRouter === undefined) {
         declineMail(from, bytes).catch(this.parts.failures.reporter('declining mail'))
       }
@@ -371,7 +427,9 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     id?: Uint8Array,
     channel = '',
   ): Promise<Via> {
-    if (to === undefined) throw new TypeError('send: `to` is missing; name a peer')
+    if (to === undefined) {
+      throw new TypeError('send: `to` is missing; name a peer')
+    }
 
     const mailOption = ROUTER_OPTIONS.find((name) => (options as MailOptions)[name] !== undefined)
     if (mailOption !== undefined) {
@@ -379,14 +437,17 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     }
 
     const router = this.features?.extensions.messageRouter
-    if (router && id && options.reliable !== false)
+    if (router && id && options.reliable !== false) {
       return router.send({ to, channel, id, data: bytes, options })
+    }
+
     const link = this.linkTo(to, 'send')
     if (options.reliable === false) {
       link?.connect()
       link?.sendDatagram(bytes)
       return link?.via ?? 'relay'
     }
+
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
     return (
       link?.send(options.isUnordered ? 'replies' : 'control', bytes, limits) ??
@@ -397,15 +458,20 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   /** Number of the application's reliable messages that have not been delivered yet. */
   get unsent(): number {
     let count = this.channels.unsent + (this.features?.extensions.messageRouter?.unsent ?? 0)
-    for (const view of this.views.values()) count += view.unsent
+    for (const view of this.views.values()) {
+      count += view.unsent
+    }
+
     return count
   }
 
   checkRight(to?: To): void {
     this.features?.extensions.checkKey?.(to)
-    for (const room of this.rooms.values())
-      if (to && room.members.some((member) => belongsTo(member, to)))
+    for (const room of this.rooms.values()) {
+      if (to && room.members.some((member) => belongsTo(member, to))) {
         room.connection.machine.roster.requireRight(this.parts.identity, 'mail')
+      }
+    }
   }
 
   endpointOf(to: To): Endpoint {
@@ -421,10 +487,14 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     const { links } = this
     const isOfUser = (link: PeerLink) => link.isVisible && belongsTo(link, to)
     const { id = [...links.all.values()].findLast(isOfUser)?.id, connectionId = '' } = addressOf(to)
-    if (id === undefined) return undefined
+    if (id === undefined) {
+      return undefined
+    }
+
     const toEndpoint = links.all.get(connectionId)
     const toPeer = () => (what === undefined ? links.of(id) : links.find(id, what))
     const link = toEndpoint?.isKnown && toEndpoint.id === id ? toEndpoint : toPeer()
+
     return link?.isVisible ? link : undefined
   }
 
@@ -464,13 +534,22 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
     this.streams?.linkChanged(link)
     this.features?.linkChanged(link)
     this.monitor?.linkChanged(link)
-    for (const view of this.views.values()) view.pathChanged(link.connectionId)
+
+    for (const view of this.views.values()) {
+      view.pathChanged(link.connectionId)
+    }
+
     this.#statusChanged()
-    if (!link.isReachable && !link.isKnown) this.endpointLeft(link)
+
+    if (!link.isReachable && !link.isKnown) {
+      this.endpointLeft(link)
+    }
   }
 
   directChanged({ connectionId }: PeerLink): void {
-    for (const view of this.views.values()) view.linkChanged(connectionId)
+    for (const view of this.views.values()) {
+      view.linkChanged(connectionId)
+    }
   }
 
   endpointLeft({ id }: PeerLink): void {
@@ -487,8 +566,13 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
    * edge, but keeps its direct connections.
    */
   #networkChanged(kind: 'networkChanged' | 'moved'): void {
-    for (const { connection } of this.allRooms) connection.dispatch({ kind })
-    if (kind === 'networkChanged') this.links.networkChanged()
+    for (const { connection } of this.allRooms) {
+      connection.dispatch({ kind })
+    }
+
+    if (kind === 'networkChanged') {
+      this.links.networkChanged()
+    }
   }
 
   // ---- closing ----------------------------------------------------------------------------------
@@ -498,24 +582,40 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
    * leaves each room.
    */
   async close(reason?: WaypostError): Promise<void> {
-    if (this.#isClosed) return
+    if (this.#isClosed) {
+      return
+    }
+
     const error = this.parts.login?.explain(reason) ?? reason
     this.#isClosed = true
     this.parts.failures.isClosed = true
-    for (const stop of this.#stopWatching) stop()
+
+    for (const stop of this.#stopWatching) {
+      stop()
+    }
+
     this.features?.abort(error)
+
     // Rooms stop receiving now, but keep their sockets open until the peers have been notified that
     // our streams have ended.
     const streams = this.streams?.close()
-    for (const view of this.views.values()) void view.close(streams, error)
-    for (const room of this.allRooms) void room.leave(streams)
+    for (const view of this.views.values()) {
+      void view.close(streams, error)
+    }
+
+    for (const room of this.allRooms) {
+      void room.leave(streams)
+    }
+
     await Promise.all([streams, ...this.#leaving.values()])
+
     // If a feature cannot save its work, we release everything before we report that.
     const saved = this.features?.close()
     await Promise.allSettled([saved])
     this.parts.edges.close()
     this.channels.close(new WaypostError('closed', 'this Waypost is closed', { cause: error }))
     this.links.close()
+
     // If an enrolled identity conflicts, another user has signed in, who must not inherit its data
     // by replacing it.
     await this.parts.release(

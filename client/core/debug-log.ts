@@ -17,10 +17,21 @@ export function startDebugLog(client: WaypostClient, debug: true | ((line: strin
   let known = new Map<string, string>()
   const update = () => {
     const facts = new Map(factsOf(client))
-    for (const [subject, fact] of facts) if (known.get(subject) !== fact) log(`${subject}: ${fact}`)
-    for (const subject of known.keys()) if (!facts.has(subject)) log(`${subject}: ended`)
+    for (const [subject, fact] of facts) {
+      if (known.get(subject) !== fact) {
+        log(`${subject}: ${fact}`)
+      }
+    }
+
+    for (const subject of known.keys()) {
+      if (!facts.has(subject)) {
+        log(`${subject}: ended`)
+      }
+    }
+
     known = facts
   }
+
   const timer = setInterval(update, POLL_MS)
   ;(timer as { unref?: () => void }).unref?.()
   client.api.on('status', update)
@@ -42,20 +53,30 @@ function* factsOf({ api, rooms, parts }: WaypostClient): Iterable<[subject: stri
     `edge ${report.edge}`,
     `${online ? `online over ${transport}` : 'no socket open'}${because(problem)}`,
   ]
-  for (const { name, state, peers } of report.rooms)
+
+  for (const { name, state, peers } of report.rooms) {
     yield [
       `room '${name}'`,
       `${state}, peers: ${peers}${because(rooms.get(name)?.connection.problem)}`,
     ]
+  }
+
   for (const { peer, connectionId, via = 'unreachable', direct } of report.links) {
     const reason = 'reason' in direct ? ` (${direct.reason})` : ''
     yield [`link to ${peer} ${connectionId.slice(0, 6)}`, `${via}, WebRTC ${direct.state}${reason}`]
   }
-  if (report.turn !== undefined) yield ['TURN credentials', report.turn.state]
-  for (const [activity, { count, last }] of Object.entries(report.failures ?? {}))
+
+  if (report.turn !== undefined) {
+    yield ['TURN credentials', report.turn.state]
+  }
+
+  for (const [activity, { count, last }] of Object.entries(report.failures ?? {})) {
     yield [`failures while ${activity}`, `${count}, most recently ${last}`]
-  for (const [reason, count] of Object.entries(report.drops))
+  }
+
+  for (const [reason, count] of Object.entries(report.drops)) {
     yield [`dropped as ${reason}`, `${count}`]
+  }
 }
 
 function because(problem: unknown): string {

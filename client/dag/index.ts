@@ -67,13 +67,18 @@ export async function openDag<Value = unknown, Entry = unknown>(
   options: DagOptions<Value, Entry> = {},
 ): Promise<Dag<Value, Entry>> {
   const access = agreementAccessOf(agreement, 'openDag')
-  if (typeof name !== 'string' || !/^[\w ./:-]{1,100}$/.test(name))
+  if (typeof name !== 'string' || !/^[\w ./:-]{1,100}$/.test(name)) {
     throw new TypeError('openDag: the name must have 1 to 100 letters, digits, spaces or _./:-')
+  }
+
   checkOptions('openDag', options, ['validate', 'apply', 'batchMs', 'timeoutMs', 'signal'])
   const { validate, apply, batchMs } = options
   checkDuration('openDag: batchMs', batchMs, 3_600_000)
-  if ([validate, apply].some((each) => each !== undefined && typeof each !== 'function'))
+
+  if ([validate, apply].some((each) => each !== undefined && typeof each !== 'function')) {
     throw new TypeError('openDag: validate and apply must be functions')
+  }
+
   const host = hostOf(access.waypost, 'dag')
   return openHandle<DagEvents, OpenDag, Omit<Dag, keyof Handle>>(host, {
     title: `the DAG '${name}'`,
@@ -94,6 +99,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
             hint: 'Only members can read a DAG, and the edge does not store it. A validator must have it open.',
           },
         )
+
       return dag.start()
     },
     api: (dag, handle) => {
@@ -105,8 +111,10 @@ export async function openDag<Value = unknown, Entry = unknown>(
           ({ key }) => changesMembers(key) && dag.runner.dispatch({ kind: 'membersChanged' }),
         ),
       )
+
       handle.own(on('state', () => dag.showState(agreement)))
       dag.showState(agreement)
+
       const api: Omit<Dag, keyof Handle> = {
         get data() {
           return dag.data
@@ -123,6 +131,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
           return dag.append(value, callOptions)
         },
       }
+
       return handle.guard(api, { append: 1 })
     },
   }) as Promise<Dag<Value, Entry>>
@@ -141,23 +150,28 @@ export async function verifyVertex<Value = unknown>(
   id: string,
   name: string,
 ): Promise<VerifiedVertex<Value>> {
-  if (!(proof instanceof Uint8Array))
+  if (!(proof instanceof Uint8Array)) {
     throw new TypeError('verifyVertex: the proof must be a Uint8Array')
+  }
+
   const parts = t.tryDecode(wire.PROOF, proof.slice())
   const decision = parts && (await verifyDecision(parts.decision, id))
   const summary =
     decision?.key === keyOf(name) ? wire.decodeValue(wire.SUMMARY, decision.value) : undefined
   if (parts && summary?.order === wire.digestOf(parts.order)) {
     const vertex = await wire.checkVertex(await openSuite(), wire.scopeOf(id, name), parts.vertex)
-    for (const [index, entry] of (t.tryDecode(wire.ORDER, parts.order) ?? []).entries())
-      if (entry.id === vertex?.id)
+    for (const [index, entry] of (t.tryDecode(wire.ORDER, parts.order) ?? []).entries()) {
+      if (entry.id === vertex?.id) {
         return {
           ...vertexOf(vertex),
           ...entry,
           checkpoint: summary.number,
           index,
         } as VerifiedVertex<Value>
+      }
+    }
   }
+
   throw new WaypostError('unverified', 'the proof is not valid for this DAG')
 }
 
@@ -175,33 +189,43 @@ export async function openNetworkState(
 ): Promise<NetworkState> {
   const access = agreementAccessOf(agreement, 'openNetworkState')
   checkOptions('openNetworkState', options, ['capabilities', 'timeoutMs', 'signal'])
+
   const { capabilities = [], ...limits } = options
   const { self, links, isBlocked, reportFailure } = hostOf(access.waypost, 'dag')
   const joined = { type: 'node-joined', peer: self.id, capabilities } as const
-  if (!isValidChange({ author: self.id, value: joined }))
+  if (!isValidChange({ author: self.id, value: joined })) {
     throw new TypeError(
       'openNetworkState: capabilities must be strings, of up to 900 bytes in total',
     )
+  }
+
   const rules = { validate: isValidChange, apply: applyChange }
   const dag = await openDag(agreement, 'waypost/network', { ...limits, ...rules })
   const observe = (peer: string) => {
     const endpoints = access.peers().filter(({ id }) => id === peer)
+
     // A peer that we have blocked, or cannot see without the edge, may well still be there for the
     // others.
-    if (endpoints.length === 0)
+    if (endpoints.length === 0) {
       return dag.state === 'connected' && !isBlocked(peer as PeerId) ? 'absent' : 'unreachable'
+    }
+
     const link = endpoints.map((endpoint) => links.of(endpoint)).find((each) => each?.isReachable)
     return link === undefined ? 'unreachable' : link.roundTripMs
   }
+
   let isAnnounced = false
   let isReporting = false
+
   // Only a voting device reports links, because two devices of one member would contradict each
   // other. A member without a vote still confirms departures.
   const isOurs = ({ type }: TopologyChange) =>
     access.validators().includes(self.id) ? access.isVoting() : type === 'node-left'
   const report = async () => {
-    if (isReporting || dag.error?.code === 'too-few-peers' || !access.members().includes(self.id))
+    if (isReporting || dag.error?.code === 'too-few-peers' || !access.members().includes(self.id)) {
       return
+    }
+
     const isListed = isAnnounced && dag.data.has(self.id)
     const changes = isListed ? changesFor(self.id, dag.data, observe).filter(isOurs) : [joined]
     const failed = (error: WaypostError) =>
@@ -212,14 +236,17 @@ export async function openNetworkState(
     await Promise.all(changes.map((change) => dag.append(change).catch(failed)))
     isReporting = false
   }
+
   const timer = setInterval(report, REPORT_INTERVAL_MS)
   dag.signal.addEventListener('abort', () => clearInterval(timer))
   void report()
+
   const leave = (callOptions?: CallOptions) => {
     clearInterval(timer)
     const left = dag.append({ type: 'node-left', peer: self.id, isGraceful: true }, callOptions)
     return left.then(() => {}).finally(() => dag.close())
   }
+
   return Object.assign(dag, { leave })
 }
 

@@ -97,6 +97,7 @@ export class OpenDag {
     this.#resource = resource
     this.#key = keyOf(name)
     this.#scope = wire.scopeOf(agreement.id, name)
+
     // A hostile value can make the application's functions throw. All members then treat the vertex
     // alike, and the error is only counted.
     const attempt = (check: () => boolean) => {
@@ -106,6 +107,7 @@ export class OpenDag {
         return host.reportFailure('checking a vertex')(error) ?? false
       }
     }
+
     this.#validate = (vertex) => attempt(() => validate(vertexOf(vertex)) === true)
     this.machine = new DagMachine({
       ...agreement,
@@ -118,6 +120,7 @@ export class OpenDag {
       isOpening: () => resource.state === 'connecting',
       mayPropose: () => agreement.isVoting() && resource.error?.code !== 'too-few-peers',
     })
+
     this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
     resource.onEnd = () => {
       this.runner.stop()
@@ -129,8 +132,11 @@ export class OpenDag {
   async start(): Promise<OpenDag> {
     for (const [, bytes] of await storageBelow(this.#host.storage, `${this.#scope}/`).list('')) {
       const stored = await this.#check(bytes)
-      if (stored !== undefined) this.runner.dispatch({ kind: 'restore', stored })
+      if (stored !== undefined) {
+        this.runner.dispatch({ kind: 'restore', stored })
+      }
     }
+
     this.data = dataOf(this.machine.checkpoint)
     this.#agreement.claim(this.#key, this.#resource.closed, {
       asked: (proposal) => this.runner.dispatch({ kind: 'asked', proposal }),
@@ -139,12 +145,15 @@ export class OpenDag {
         this.runner.dispatch({ kind: 'decided', proposal: decision })
       },
     })
+
     return this.machine.isBehind ? this.#caughtUp.promise : this
   }
 
   /** Adopts the agreement's state. */
   showState({ state, error }: Pick<Handle, 'state' | 'error'>): void {
-    if (state !== 'closed') this.#resource.setState(state, error)
+    if (state !== 'closed') {
+      this.#resource.setState(state, error)
+    }
   }
 
   /**
@@ -152,31 +161,50 @@ export class OpenDag {
    * so that a flood delays only its sender.
    */
   receive(from: Endpoint, bytes: Uint8Array): void {
-    if (!equalBytes(bytes.subarray(0, this.#scope.length), utf8(this.#scope))) return
-    if (!this.#agreement.peers().some(({ id }) => id === from.id))
+    if (!equalBytes(bytes.subarray(0, this.#scope.length), utf8(this.#scope))) {
+      return
+    }
+
+    if (!this.#agreement.peers().some(({ id }) => id === from.id)) {
       return this.#host.dropped('not-a-member')
+    }
+
     const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
     const cost = bytes.length + KIB
-    if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement))
+    if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement)) {
       return this.#host.dropped('rate-limited')
+    }
+
     this.#inboxes.set(from.id, inbox)
     inbox.bytes += cost
+
     const handle = async () => {
       const check = () => this.#check(bytes.subarray(this.#scope.length))
       const isValidator = this.#agreement.validators().includes(from.id)
       const message = await (isValidator ? check() : this.#othersChecks.run(check))
 
       inbox.bytes -= cost
-      if (inbox.bytes === 0) this.#inboxes.delete(from.id)
-      if (message === undefined) this.#host.dropped('malformed')
-      else this.runner.dispatch({ ...message, from })
+
+      if (inbox.bytes === 0) {
+        this.#inboxes.delete(from.id)
+      }
+
+      if (message === undefined) {
+        this.#host.dropped('malformed')
+      } else {
+        this.runner.dispatch({ ...message, from })
+      }
     }
+
     inbox.queue.run(handle).catch((error) => this.#resource.end(error))
   }
 
   async append(value: unknown, options: CallOptions): Promise<FinalVertex> {
     const cbor = encodeCbor([value], 'value')
-    if (cbor.length > VALUE_BYTES_MAX) throw errorOf('too-large')
+    if (cbor.length > VALUE_BYTES_MAX) {
+      throw errorOf('too-large')
+    }
+
     const limits = { ...options, closed: this.#resource.closed, late: () => errorOf('timeout') }
     return within('appending', limits, (ended) => {
       const final = Promise.withResolvers<FinalVertex>()
@@ -217,14 +245,25 @@ export class OpenDag {
       seen: checkpoint.number,
       key: 'dag',
     }
+
     const signed = await signVertex(suite.hash, self.key, { ...draft, value: content })
     const vertex = wire.fromSigned(signed) as wire.Vertex
     const members = this.#agreement.members()
     ended.throwIfAborted()
     this.#agreement.requireSend?.()
-    if (!members.includes(self.id)) throw errorOf('not-allowed')
-    if (!this.#validate(vertex)) throw errorOf('rejected')
-    if (!pool.hasRoomFor(vertex, this.#agreement)) throw errorOf('queue-full')
+
+    if (!members.includes(self.id)) {
+      throw errorOf('not-allowed')
+    }
+
+    if (!this.#validate(vertex)) {
+      throw errorOf('rejected')
+    }
+
+    if (!pool.hasRoomFor(vertex, this.#agreement)) {
+      throw errorOf('queue-full')
+    }
+
     this.#previous = vertex.id
     this.#appends.set(vertex.id, final)
     this.runner.dispatch({ kind: 'append', vertex })
@@ -232,7 +271,10 @@ export class OpenDag {
 
   async #check(bytes: Uint8Array): Promise<wire.Message | undefined> {
     const message = t.tryDecode(wire.MESSAGE, bytes)
-    if (message?.kind !== 'vertices') return message
+    if (message?.kind !== 'vertices') {
+      return message
+    }
+
     const vertices: wire.Vertex[] = []
     for (const each of message.vertices) {
       const vertex = await wire.checkVertex(
@@ -241,9 +283,14 @@ export class OpenDag {
         each,
         this.machine.pool.pending,
       )
-      if (vertex === undefined || this.#resource.closed.aborted) return undefined
+
+      if (vertex === undefined || this.#resource.closed.aborted) {
+        return undefined
+      }
+
       vertices.push(vertex)
     }
+
     return { kind: 'vertices', vertices }
   }
 
@@ -251,29 +298,39 @@ export class OpenDag {
     switch (effect.kind) {
       case 'send':
         return this.#send(effect.to as Endpoint, effect.message)
+
       case 'ready':
-        return void this.#resource.emit('vertex', vertexOf(effect.vertex))
+        this.#resource.emit('vertex', vertexOf(effect.vertex))
+        return
+
       case 'dropped':
         return this.#host.dropped(effect.reason)
+
       case 'checkpoint':
         return this.#advanced(effect.checkpoint, effect.batch)
+
       case 'mismatch':
-        return void this.#resource.end(errorOf('checkpoint-mismatch'))
+        this.#resource.end(errorOf('checkpoint-mismatch'))
+        return
+
       case 'propose':
-        return void this.#agreement
-          .propose(this.#key, effect.summary, this.#resource.closed)
-          .catch((error) => {
-            if (error.code === 'declined' || this.#resource.closed.aborted) {
-              // Another proposal has won, or we have closed.
-              return
-            }
-            this.#host.reportFailure('proposing tips')(error)
-            this.runner.dispatch({ kind: 'proposalFailed' })
-          })
+        this.#agreement.propose(this.#key, effect.summary, this.#resource.closed).catch((error) => {
+          if (error.code === 'declined' || this.#resource.closed.aborted) {
+            // Another proposal has won, or we have closed.
+            return
+          }
+
+          this.#host.reportFailure('proposing tips')(error)
+          this.runner.dispatch({ kind: 'proposalFailed' })
+        })
+        return
+
       case 'approve': {
         const { number, digest, vertices } = effect.batch
-        if (!this.#stored.has(effect.batch))
+        if (!this.#stored.has(effect.batch)) {
           void this.#save(`${number - 1}/1/${digest}`, { kind: 'vertices', vertices })
+        }
+
         this.#stored.add(effect.batch)
         void this.#saving
           .settled()
@@ -285,8 +342,14 @@ export class OpenDag {
   #send(to: Endpoint, message: wire.Message): void {
     const bytes = concat([utf8(this.#scope), wire.encodeMessage(message)])
     const isLarge = message.kind !== 'sync' && bytes.length > 64 * KIB
-    if (isLarge && this.#downloading.has(to.id)) return
-    if (isLarge) this.#downloading.add(to.id)
+    if (isLarge && this.#downloading.has(to.id)) {
+      return
+    }
+
+    if (isLarge) {
+      this.#downloading.add(to.id)
+    }
+
     // A failed send is harmless, because members request whatever they lack.
     const done = () => isLarge && this.#downloading.delete(to.id)
     this.#host.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(done, done)
@@ -296,25 +359,40 @@ export class OpenDag {
     const { number } = checkpoint
     void this.#save(`${number}/0`, { kind: 'checkpoint', checkpoint })
     this.data = dataOf(checkpoint)
+
     for (const vertex of batch === undefined ? [] : this.finalOf(batch)) {
       const append = this.#appends.get(vertex.id)
-      if (vertex.isAccepted) append?.resolve(vertex)
-      else append?.reject(errorOf('declined'))
+      if (vertex.isAccepted) {
+        append?.resolve(vertex)
+      } else {
+        append?.reject(errorOf('declined'))
+      }
+
       this.#appends.delete(vertex.id)
       this.#resource.emit('final', vertex)
     }
+
     this.#resource.emit('checkpoint', {
       number,
       size: batch?.vertices.length ?? 0,
       isSkipped: !batch,
     })
+
     // The machine may be several checkpoints ahead of its effects, so the remaining calls are
     // judged only at the last one.
-    if (checkpoint !== this.machine.checkpoint) return
-    for (const [id, append] of this.#appends)
-      if (this.machine.pool.isSettled(id) && this.#appends.delete(id))
+    if (checkpoint !== this.machine.checkpoint) {
+      return
+    }
+
+    for (const [id, append] of this.#appends) {
+      if (this.machine.pool.isSettled(id) && this.#appends.delete(id)) {
         append.reject(errorOf('not-found'))
-    if (!this.machine.isBehind) this.#caughtUp.resolve(this)
+      }
+    }
+
+    if (!this.machine.isBehind) {
+      this.#caughtUp.resolve(this)
+    }
   }
 
   /**
@@ -328,10 +406,12 @@ export class OpenDag {
       const deletions = old.map(([each]) => [each, undefined] as const)
       await storage.commit(new Map([...deletions, [key, wire.encodeMessage(message)]]))
     }
+
     const failed = (cause: unknown) =>
       void this.#resource.end(
         new WaypostError('storage-failed', 'the DAG could not be stored', { cause }),
       )
+
     // A failure must close the DAG before the queue moves on to an approval.
     return this.#saving.run(() => save().catch(failed))
   }

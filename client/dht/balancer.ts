@@ -58,6 +58,7 @@ export class RoomBalancer {
   constructor(setup: BalancerSetup) {
     const { capability, strategy } = setup
     checkChoice('openBalancer: strategy', strategy, Object.keys(STRATEGIES))
+
     if (!isCapability(capability)) {
       throw new RangeError(
         `openBalancer: capability must be a short lowercase name such as 'gpu', not '${capability}'`,
@@ -81,6 +82,7 @@ export class RoomBalancer {
       this.#refreshing = undefined
       this.#refreshedAtMs = nowMs()
     })
+
     return this.#refreshing
   }
 
@@ -95,9 +97,11 @@ export class RoomBalancer {
 
     const { key, idempotent = false, timeoutMs, signal } = options
     const { capability, strategy, closed } = this.#setup
+
     if (typeof idempotent !== 'boolean') {
       throw new TypeError('request: idempotent must be true or false')
     }
+
     if (strategy === 'consistent-hash' && typeof key !== 'string') {
       throw new TypeError("request: the strategy 'consistent-hash' needs a string as `key`")
     }
@@ -124,6 +128,7 @@ export class RoomBalancer {
 
     while (true) {
       signal.throwIfAborted()
+
       const attempt = this.#machine.begin(request, this.#candidates(), nowMs())
       if (attempt === undefined) {
         throw lastError ?? nobodyError(this.#setup.capability)
@@ -138,6 +143,7 @@ export class RoomBalancer {
         if (!mayRepeat) {
           throw error
         }
+
         lastError = error
       }
     }
@@ -170,6 +176,7 @@ export class RoomBalancer {
 
     this.#ownRegion = regionOf((await host.edge.info())?.region)
     this.#capable = new Map()
+
     for (const about of announced) {
       if (about?.capabilities.includes(capability)) {
         this.#capable.set(about.peer, about.region)
@@ -186,6 +193,7 @@ export class RoomBalancer {
       if (code === 'not-found' || code === 'unverified') {
         return undefined
       }
+
       throw error
     }
   }
@@ -202,6 +210,7 @@ export class RoomBalancer {
         candidates.set(id, { id, region: regionOf(region), isConnected: !access.isCutOff(member) })
       }
     }
+
     return [...candidates.values()]
   }
 }

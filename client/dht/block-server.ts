@@ -45,6 +45,7 @@ export class BlockServer {
       this.#dropped('rate-limited')
       return stream.reset()
     }
+
     const client = { peer: stream.peer, isIdle: true }
     this.#streams.set(stream, client)
     void this.#serve(stream, client)
@@ -57,13 +58,20 @@ export class BlockServer {
    * false if all streams are busy.
    */
   #makeRoom(): boolean {
-    if (this.#streams.size < STREAMS_MAX) return true
+    if (this.#streams.size < STREAMS_MAX) {
+      return true
+    }
+
     for (const [stream, { isIdle }] of this.#streams) {
-      if (!isIdle) continue
+      if (!isIdle) {
+        continue
+      }
+
       this.#streams.delete(stream)
       stream.reset()
       return true
     }
+
     return false
   }
 
@@ -71,19 +79,31 @@ export class BlockServer {
     const { readable, writable } = stream
     const [reader, writer] = [readable.getReader(), writable.getWriter()]
     writer.closed.catch(() => {}) // The next write fails too.
+
     const readWants = wantReader()
     for (;;) {
       const { done, value } = await reader.read()
-      if (done) return writer.close()
+      if (done) {
+        return writer.close()
+      }
+
       const frames = readWants(value)
       if (typeof frames === 'string') {
         this.#dropped(frames)
         throw new TypeError(`malformed frame: ${frames}`)
       }
+
       client.isIdle = false
-      for (const name of frames) await this.#answer(writer, await this.#find(name))
+
+      for (const name of frames) {
+        await this.#answer(writer, await this.#find(name))
+      }
+
       client.isIdle = true
-      if (this.#streams.delete(stream)) this.#streams.set(stream, client)
+
+      if (this.#streams.delete(stream)) {
+        this.#streams.set(stream, client)
+      }
     }
   }
 
@@ -91,7 +111,10 @@ export class BlockServer {
     writer: WritableStreamDefaultWriter<Uint8Array>,
     bytes: Uint8Array | undefined,
   ): Promise<void> {
-    if (bytes === undefined) return writer.write(encodeMissing())
+    if (bytes === undefined) {
+      return writer.write(encodeMissing())
+    }
+
     writer.write(encodeBlockHead(bytes.length)).catch(() => {}) // The next write fails too.
     await writer.write(bytes)
   }

@@ -106,11 +106,16 @@ export class BlockStore {
   keep(tree: FileTree, untilMs: number, signal: AbortSignal): Promise<void> {
     return this.#withLock(async () => {
       signal.throwIfAborted()
+
       const known = this.#contents.get(tree.root.cid.toString())
-      if (known !== undefined) return this.#prolong(known, Math.max(known.untilMs, untilMs))
+      if (known !== undefined) {
+        return this.#prolong(known, Math.max(known.untilMs, untilMs))
+      }
+
       const distinct = new Map(tree.blocks.map((block) => [blockText(block.address.block), block]))
       const fresh = new Map([...distinct].filter(([text]) => !this.#uses.has(text)))
       this.#checkRoom([...fresh.values()])
+
       const blocks = [...distinct.values()].map(({ address, bytes }) => ({
         name: address.block,
         length: bytes.length,
@@ -118,6 +123,7 @@ export class BlockStore {
       const content = { root: tree.root, untilMs, blocks }
       await this.#storage.commit(new Map([this.#entry(content, false)]))
       this.#list(content)
+
       try {
         await this.#write(fresh, signal)
         await this.#storage.commit(new Map([this.#entry(content, true)]))
@@ -132,22 +138,30 @@ export class BlockStore {
   forget(root: ContentAddress): Promise<void> {
     return this.#withLock(async () => {
       const content = this.#contents.get(root.cid.toString())
-      if (content !== undefined) await this.#forget(content)
+      if (content !== undefined) {
+        await this.#forget(content)
+      }
     })
   }
 
   async #write(fresh: ReadonlyMap<string, Block>, signal: AbortSignal): Promise<void> {
     let changes: Changes = new Map()
     let bytes = 0
+
     for (const [text, block] of fresh) {
       signal.throwIfAborted()
       changes.set(blockName(text), block.bytes)
       bytes += block.bytes.length
-      if (bytes < COMMIT_BYTES) continue
+
+      if (bytes < COMMIT_BYTES) {
+        continue
+      }
+
       await this.#storage.commit(changes)
       changes = new Map()
       bytes = 0
     }
+
     await this.#storage.commit(changes)
   }
 
@@ -161,15 +175,22 @@ export class BlockStore {
     const changes: Changes = new Map([[contentName(content.root.cid.toString()), undefined]])
     for (const { name } of content.blocks) {
       const text = blockText(name)
-      if (this.#uses.get(text) === 1) changes.set(blockName(text), undefined)
+      if (this.#uses.get(text) === 1) {
+        changes.set(blockName(text), undefined)
+      }
     }
+
     await this.#storage.commit(changes)
     this.#contents.delete(content.root.cid.toString())
+
     for (const { name, length } of content.blocks) {
       const text = blockText(name)
       const left = (this.#uses.get(text) ?? 1) - 1
-      if (left > 0) this.#uses.set(text, left)
-      else if (this.#uses.delete(text)) this.#bytes -= length
+      if (left > 0) {
+        this.#uses.set(text, left)
+      } else if (this.#uses.delete(text)) {
+        this.#bytes -= length
+      }
     }
   }
 
@@ -178,21 +199,27 @@ export class BlockStore {
     for (const { name, length } of content.blocks) {
       const text = blockText(name)
       const uses = this.#uses.get(text) ?? 0
-      if (uses === 0) this.#bytes += length
+      if (uses === 0) {
+        this.#bytes += length
+      }
+
       this.#uses.set(text, uses + 1)
     }
   }
 
   #checkRoom(fresh: readonly Block[]): void {
-    if (!this.hasRoom(fresh.reduce((sum, block) => sum + block.bytes.length, 0)))
+    if (!this.hasRoom(fresh.reduce((sum, block) => sum + block.bytes.length, 0))) {
       throw storeFullError(this)
+    }
+
     if (
       this.#uses.size + fresh.length > STORED_BLOCKS_MAX ||
       this.#contents.size >= STORED_CONTENTS_MAX
-    )
+    ) {
       throw tooLarge(
         `at most ${STORED_CONTENTS_MAX} content items with ${STORED_BLOCKS_MAX} blocks in total can be stored; delete some with forget()`,
       )
+    }
   }
 
   /**
@@ -208,14 +235,24 @@ export class BlockStore {
     this.#contents.clear()
     this.#uses.clear()
     this.#bytes = 0
+
     const over: StoredContent[] = []
     for (const [, bytes] of await this.#storage.list(CONTENT)) {
       const read = unpack(bytes)
-      if (read === undefined) continue
+      if (read === undefined) {
+        continue
+      }
+
       this.#list(read.content)
-      if (!read.isComplete || read.content.untilMs <= this.#nowMs()) over.push(read.content)
+
+      if (!read.isComplete || read.content.untilMs <= this.#nowMs()) {
+        over.push(read.content)
+      }
     }
-    for (const content of over) await this.#forget(content)
+
+    for (const content of over) {
+      await this.#forget(content)
+    }
   }
 
   #entry(content: StoredContent, isComplete: boolean): [string, Uint8Array] {
@@ -242,7 +279,10 @@ function unpack(
   bytes: Uint8Array,
 ): { readonly content: StoredContent; readonly isComplete: boolean } | undefined {
   const manifest = t.tryDecode(MANIFEST, bytes)
-  if (manifest === undefined) return undefined
+  if (manifest === undefined) {
+    return undefined
+  }
+
   const { isComplete, untilMs, codec, blocks } = manifest
   const root = tryAddress(CID.createV1(codec, create(manifest.root.code, manifest.root.digest)))
   return root && { content: { root, untilMs, blocks }, isComplete }

@@ -25,15 +25,20 @@ export interface ContentAddress {
 export function contentAddressOf(what: string, value: unknown): ContentAddress {
   const cid = parsed(what, value)
   const address = tryAddress(cid)
-  if (address === undefined)
+  if (address === undefined) {
     throw new RangeError(`${what}: the CID's hash must be SHA-256 or BLAKE3, of 32 bytes`)
+  }
+
   return address
 }
 
 /** Returns undefined if the CID uses an unsupported hash function. */
 export function tryAddress(cid: CID): ContentAddress | undefined {
   const { code, digest } = cid.multihash
-  if (digest.length !== KEY_BYTES || !isHashCode(code)) return undefined
+  if (digest.length !== KEY_BYTES || !isHashCode(code)) {
+    return undefined
+  }
+
   return { cid, codec: cid.code, block: { code, digest } }
 }
 
@@ -42,14 +47,19 @@ export function cidOf(codec: number, digest: Uint8Array, code: HashCode = SHA2_2
 }
 
 function parsed(what: string, value: unknown): CID {
-  if (typeof value !== 'string' && (typeof value !== 'object' || value === null))
+  if (typeof value !== 'string' && (typeof value !== 'object' || value === null)) {
     throw new TypeError(`${what}: a CID must be a string or a CID object`)
+  }
+
   try {
     const cid = typeof value === 'string' ? CID.parse(value) : CID.asCID(value)
-    if (cid !== null) return cid.toV1()
+    if (cid !== null) {
+      return cid.toV1()
+    }
   } catch {
     // Fall through to the error below.
   }
+
   throw new RangeError(
     `${what}: not a CID: ${typeof value === 'string' ? JSON.stringify(value) : 'an object'}`,
   )

@@ -65,6 +65,7 @@ export async function readDag(
   const reader = new DagReader(source)
   await reader.part({ address: root, at: 0, bytes: undefined, depth: 0 })
   await reader.rest(signal)
+
   return reader.content
 }
 
@@ -95,38 +96,63 @@ class DagReader {
         reject(problem)
       }
       const go = () => {
-        if (signal.aborted) return fail(signal.reason)
+        if (signal.aborted) {
+          return fail(signal.reason)
+        }
+
         while (!failed && reading < EXCHANGE_WANTS_MAX) {
           const part = this.#parts.pop()
-          if (part === undefined) break
+          if (part === undefined) {
+            break
+          }
+
           reading++
           this.part(part).then(() => {
             reading--
             go()
           }, fail)
         }
-        if (reading === 0) resolve()
+
+        if (reading === 0) {
+          resolve()
+        }
       }
+
       go()
     })
   }
 
   async part(part: Part): Promise<void> {
     const { address, at, bytes, depth } = part
-    if (++this.#blocks > CONTENT_BLOCKS_MAX)
+    if (++this.#blocks > CONTENT_BLOCKS_MAX) {
       throw tooLarge(`of more than ${CONTENT_BLOCKS_MAX} blocks`)
-    if (depth > TREE_DEPTH_MAX) throw unreadableBlock('nested too deeply')
+    }
+
+    if (depth > TREE_DEPTH_MAX) {
+      throw unreadableBlock('nested too deeply')
+    }
+
     const placed = this.#leaves.get(blockText(address.block))
     if (address.codec === RAW && placed !== undefined && placed.bytes === bytes) {
       this.content.copyWithin(at, placed.at, placed.at + placed.bytes)
       return this.#progress(placed.bytes)
     }
+
     const block = await this.#source.block(address)
     const node = address.codec === RAW ? leaf(block) : this.#source.readNode(block)
-    if (bytes === undefined) this.#make(node.bytes)
-    else if (node.bytes !== bytes) throw unreadableBlock('not the size that its parent declares')
+
+    if (bytes === undefined) {
+      this.#make(node.bytes)
+    } else if (node.bytes !== bytes) {
+      throw unreadableBlock('not the size that its parent declares')
+    }
+
     this.content.set(node.data, at)
-    if (address.codec === RAW) this.#leaves.set(blockText(address.block), { at, bytes: node.bytes })
+
+    if (address.codec === RAW) {
+      this.#leaves.set(blockText(address.block), { at, bytes: node.bytes })
+    }
+
     this.#source.received({
       address,
       bytes: address.codec === RAW ? this.content.subarray(at, at + node.bytes) : block,
@@ -136,24 +162,30 @@ class DagReader {
   }
 
   #make(bytes: number): void {
-    if (bytes > CONTENT_BYTES_MAX)
+    if (bytes > CONTENT_BYTES_MAX) {
       throw tooLarge(`of ${bytes} bytes, which exceeds the limit of ${CONTENT_BYTES_MAX}`)
+    }
+
     this.content = new Uint8Array(bytes)
   }
 
   #add({ children }: ReadNode, from: number, depth: number): void {
     const parts: Part[] = []
     let at = from
+
     for (const { address, bytes } of children) {
       parts.push({ address, at, bytes, depth })
       at += bytes
     }
+
     this.#parts.push(...parts.reverse())
   }
 
   #progress(bytes: number): void {
     this.#done += bytes
-    if (bytes > 0) this.#source.progressed(this.#done, this.content.length)
+    if (bytes > 0) {
+      this.#source.progressed(this.#done, this.content.length)
+    }
   }
 }
 

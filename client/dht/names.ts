@@ -73,11 +73,14 @@ export class Names {
 
   async #publish(name: NewName, key: Key, signal: AbortSignal): Promise<PublishedRecord> {
     signal.throwIfAborted()
+
     // If this device has never published the name, another device with the same identity may have.
     const own = await this.#seen.sequence('own', key)
     let last: bigint = own ?? (await this.#found(key, name.kind, signal))?.record.sequence ?? 0n
+
     for (let attempt = 1; ; attempt++) {
       const sequence: bigint = last + 1n
+
       // Persist the sequence number before using it, so that it is never reused even after a crash.
       await this.#seen.note('own', key, sequence)
       const { ttlMs, ...fields } = name
@@ -87,14 +90,16 @@ export class Names {
         createdMs: this.#host.clock.dateMs(),
         ttlSeconds: Math.ceil(ttlMs / 1_000),
       }
+
       const record = await signRecord(this.#host.suite, this.#identity, terms)
       const stored = await this.#queries.put(key, record.bytes, signal)
       if (stored !== 'stale') {
         this.#seen.newest(record, this.#host.clock.dateMs())
         return { sequence, expiresAt: Math.min(stored, expiryOf(record)), record }
       }
+
       const there = (await this.#found(key, name.kind, signal))?.record.sequence ?? sequence
-      if (attempt >= PUBLISH_TRIES_MAX)
+      if (attempt >= PUBLISH_TRIES_MAX) {
         throw new WaypostError(
           'not-allowed',
           'another device of this identity keeps publishing this name',
@@ -102,6 +107,8 @@ export class Names {
             cause: 'stale',
           },
         )
+      }
+
       last = there > sequence ? there : sequence
     }
   }
@@ -117,11 +124,16 @@ export class Names {
     const key = await this.keyOf(kind, peer, salt)
     const found = await this.#found(key, kind, signal, isThorough)
     const hint = 'It may not have been published yet, or may have expired.'
-    if (!found)
+
+    if (!found) {
       throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`, { hint })
+    }
+
     const record = this.#seen.newest(found.record, this.#host.clock.dateMs())
-    if (record !== found.record && !equalBytes(record.bytes, found.record.bytes))
+    if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) {
       this.#host.dropped('stale')
+    }
+
     const seen = await this.#seen.sequence('seen', key)
     if (seen !== undefined && seen > record.sequence) {
       this.#host.dropped('stale')
@@ -129,9 +141,11 @@ export class Names {
         cause: 'stale',
       })
     }
+
     await this.#seen.note('seen', key, record.sequence)
     const value = readSigned(record.bytes)?.value as Uint8Array
     const isFound = record === found.record
+
     return {
       value,
       sequence: record.sequence,
@@ -148,9 +162,15 @@ export class Names {
     const last = kind === 'name' ? this.#seen.last(key, this.#host.clock.dateMs()) : undefined
     const known = last && { record: last, expiresAtMs: expiryOf(last) }
     const found = await this.#queries.record(key, 'signed', signal, isThorough, known)
-    if (found === undefined) return undefined
+    if (found === undefined) {
+      return undefined
+    }
+
     const { record, expiresAtMs } = found
-    if (record.kind === kind) return { record: record as Verified<SignedRecord>, expiresAtMs }
+    if (record.kind === kind) {
+      return { record: record as Verified<SignedRecord>, expiresAtMs }
+    }
+
     this.#host.dropped('wrong-key')
     throw new WaypostError(
       'unverified',

@@ -109,19 +109,27 @@ export class DhtQueries {
     known?: FoundRecord,
   ): Promise<FoundRecord | undefined> {
     const check: Check<FoundRecord> = async (answer) => {
-      if (answer.kind !== 'record') return this.#unexpected()
+      if (answer.kind !== 'record') {
+        return this.#unexpected()
+      }
+
       const record = await verifyRecord(
         this.#host.suite,
         answer.bytes,
         key,
         this.#host.clock.dateMs(),
       )
-      if (typeof record === 'string') return this.#invalid(record)
+
+      if (typeof record === 'string') {
+        return this.#invalid(record)
+      }
+
       return {
         kind: 'found',
         value: { record, expiresAtMs: Math.min(answer.expiresAtMs, endOf(record)) },
       }
     }
+
     const { edge, mesh } = this.#queryBoth({ kind: 'get', key, of }, check, signal, isThorough)
     void this.#compare(edge, mesh)
     return (
@@ -158,6 +166,7 @@ export class DhtQueries {
       signal,
       isThorough,
     )
+
     return resultOf(await best(edge, mesh)) ?? []
   }
 
@@ -166,26 +175,33 @@ export class DhtQueries {
     key: Key,
     limit: number,
   ): Promise<Verdict<readonly Provider[]>> {
-    if (answer.kind !== 'providers') return this.#unexpected()
+    if (answer.kind !== 'providers') {
+      return this.#unexpected()
+    }
+
     const nowMs = this.#host.clock.dateMs()
     const heads = await Promise.all(
       answer.heads
         .slice(0, limit)
         .map((bytes) => verifyProvidedHead(this.#host.suite, bytes, nowMs)),
     )
+
     const found = new Map<string, Provider>()
     let failure: Verdict<never> = NOTHING
+
     for (const { peer, head: at, index, path, expiresAtMs } of answer.providers.slice(0, limit)) {
       const head = heads[at] ?? 'malformed'
-      if (typeof head === 'string') failure = this.#invalid(head)
-      else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path }))
+      if (typeof head === 'string') {
+        failure = this.#invalid(head)
+      } else if (!equalBytes(head.peer, peer) || !isProvided(head, { key, index, path })) {
         failure = this.#invalid('wrong-key')
-      else {
+      } else {
         const id = peerIdText(peer)
         const expiresAt = Math.min(expiresAtMs, expiryOf(head))
         found.set(id, { peer: id, region: head.region, expiresAt })
       }
     }
+
     return found.size > 0 ? { kind: 'found', value: [...found.values()] } : failure
   }
 
@@ -214,7 +230,10 @@ export class DhtQueries {
     const verdict = await edge
     const isFinal =
       verdict.kind === 'refused' && !isTemporary((verdict.error as WaypostError).cause)
-    if (verdict.kind === 'found' || isFinal) return verdict
+    if (verdict.kind === 'found' || isFinal) {
+      return verdict
+    }
+
     signal.throwIfAborted()
     return better(verdict, await (early ?? writeToMesh()))
   }
@@ -223,8 +242,14 @@ export class DhtQueries {
   async #queryEdge(request: SourceRequest, signal: AbortSignal): Promise<DhtAnswer | undefined> {
     for (let attempt = 1; ; attempt++) {
       const answer = await this.#edge.query(request, signal)
-      if (answer?.kind !== 'refused' || !isTemporary(answer.reason)) return answer
-      if (attempt >= DHT_TRIES_MAX || answer.retryAfterMs > DHT_WAIT_MS_MAX) return answer
+      if (answer?.kind !== 'refused' || !isTemporary(answer.reason)) {
+        return answer
+      }
+
+      if (attempt >= DHT_TRIES_MAX || answer.retryAfterMs > DHT_WAIT_MS_MAX) {
+        return answer
+      }
+
       await sleep(answer.retryAfterMs, signal)
     }
   }
@@ -240,7 +265,10 @@ export class DhtQueries {
     isThorough: boolean,
   ): Promise<DhtAnswer | undefined> {
     const answer = await this.#mesh.query(request, signal, isThorough)
-    if (isThorough || answer === undefined || !isEmpty(answer)) return answer
+    if (isThorough || answer === undefined || !isEmpty(answer)) {
+      return answer
+    }
+
     const { kind } = await edge
     return kind === 'unreachable' || kind === 'refused'
       ? this.#mesh.query(request, signal, true)
@@ -253,8 +281,14 @@ export class DhtQueries {
   ): Promise<Verdict<Value>> {
     try {
       const answer = await pending
-      if (answer === undefined) return UNREACHABLE
-      if (isEmpty(answer)) return NOTHING
+      if (answer === undefined) {
+        return UNREACHABLE
+      }
+
+      if (isEmpty(answer)) {
+        return NOTHING
+      }
+
       return answer.kind === 'refused' ? refused(answer) : await check(answer)
     } catch (error) {
       return { kind: 'unreachable', error }
@@ -270,9 +304,13 @@ export class DhtQueries {
     mesh: Promise<Verdict<FoundRecord>>,
   ): Promise<void> {
     const [ours, theirs] = [await edge, await mesh]
-    if (ours.kind !== 'found' || theirs.kind !== 'found') return
-    if (compareRecords(theirs.value.record, ours.value.record) > 0)
+    if (ours.kind !== 'found' || theirs.kind !== 'found') {
+      return
+    }
+
+    if (compareRecords(theirs.value.record, ours.value.record) > 0) {
       this.#host.dropped('disagreement')
+    }
   }
 
   #unexpected(): Verdict<never> {
@@ -304,23 +342,36 @@ async function best<Value>(
   mesh: Promise<Verdict<Value>>,
 ): Promise<Verdict<Value>> {
   const slowEdge = mesh.then(async (verdict) => {
-    if (verdict.kind !== 'found') return edge
+    if (verdict.kind !== 'found') {
+      return edge
+    }
+
     await withDeadline(edge, EDGE_GRACE_MS, () => {})
     return verdict
   })
+
   const first = await Promise.race([edge, slowEdge])
   return first.kind === 'found' ? first : better(first, await mesh)
 }
 
 /** Uses the mesh's answer only if the mesh found something or the edge was unreachable. */
 function better<Value>(edge: Verdict<Value>, mesh: Verdict<Value>): Verdict<Value> {
-  if (mesh.kind === 'found') return mesh
+  if (mesh.kind === 'found') {
+    return mesh
+  }
+
   return edge.kind === 'unreachable' && mesh.kind !== 'unreachable' ? mesh : edge
 }
 
 function resultOf<Value>(verdict: Verdict<Value>): Value | undefined {
-  if (verdict.kind === 'found') return verdict.value
-  if (verdict.kind === 'nothing') return undefined
+  if (verdict.kind === 'found') {
+    return verdict.value
+  }
+
+  if (verdict.kind === 'nothing') {
+    return undefined
+  }
+
   throw (
     verdict.error ??
     new WaypostError('edge-unreachable', 'neither the edge nor any peer in the mesh answered')
@@ -344,12 +395,14 @@ function refused({
     ...(retryAfterMs > 0 && { retryAfterMs }),
     ...(reason === 'expired' && { hint: EXPIRED_HINT }),
   }
+
   const code =
     reason === 'quota' || reason === 'rate-limited'
       ? reason
       : isTemporary(reason)
         ? 'edge-unreachable'
         : 'not-allowed'
+
   return {
     kind: 'refused',
     error: new WaypostError(code, `the DHT refused the request: ${reason}`, options),
@@ -362,7 +415,13 @@ function dropOf(why: DhtRefusal): DhtDrop {
 }
 
 function endOf(record: StoredRecord): number {
-  if (record.kind === 'ipns') return record.expiresAtMs
-  if (record.kind === 'value') return Number.POSITIVE_INFINITY
+  if (record.kind === 'ipns') {
+    return record.expiresAtMs
+  }
+
+  if (record.kind === 'value') {
+    return Number.POSITIVE_INFINITY
+  }
+
   return expiryOf(record)
 }

@@ -52,17 +52,31 @@ export class Republisher {
 
   async #ring(): Promise<void> {
     for (const [name, renewal] of this.#all) {
-      if (renewal.atMs > this.#clock.dateMs()) continue
+      if (renewal.atMs > this.#clock.dateMs()) {
+        continue
+      }
+
       renewal.atMs = this.#clock.dateMs() + RETRY_MS
+
       const nextMs = await renewal.publish().catch((error) => {
         this.#onFailure(error)
         return renewal.atMs
       })
-      if (this.#all.get(name) !== renewal) continue
-      if (nextMs === undefined) this.#all.delete(name)
-      else renewal.atMs = nextMs
+
+      if (this.#all.get(name) !== renewal) {
+        continue
+      }
+
+      if (nextMs === undefined) {
+        this.#all.delete(name)
+      } else {
+        renewal.atMs = nextMs
+      }
     }
-    if (!this.#closed) this.#rearm()
+
+    if (!this.#closed) {
+      this.#rearm()
+    }
   }
 }
 

@@ -61,7 +61,10 @@ export class SequenceStore {
       sequence: known && known.sequence > sequence ? known.sequence : sequence,
     })
 
-    if (known !== undefined && known.sequence >= sequence) return
+    if (known !== undefined && known.sequence >= sequence) {
+      return
+    }
+
     await this.#saving.run(() => this.#save(storageKey(origin, key), page))
   }
 
@@ -85,16 +88,20 @@ export class SequenceStore {
     const page = this.#pages.get(pageKey) ?? this.#read(pageKey)
     this.#pages.set(pageKey, page)
     page.catch(() => this.#pages.delete(pageKey))
+
     return page
   }
 
   async #read(pageKey: string): Promise<Page> {
     const bytes = await this.#storage.get(pageKey)
     const page: Page = new BoundedMap(SEQUENCES_PER_PAGE_MAX)
+
     // A page that cannot be decoded is treated as empty. Storage is authenticated, so only a newer
     // release can have written such a page.
-    for (const entry of (bytes && t.tryDecode(PAGE, bytes)) ?? [])
+    for (const entry of (bytes && t.tryDecode(PAGE, bytes)) ?? []) {
       page.set(toBase64url(entry.key), entry)
+    }
+
     return page
   }
 
@@ -110,9 +117,11 @@ export class SequenceStore {
           known === undefined
             ? page.size < SEQUENCES_PER_PAGE_MAX
             : known.sequence < stored.sequence
-        )
+        ) {
           page.set(name, stored)
+        }
       }
+
       await this.#storage.commit(new Map([[pageKey, t.encode(PAGE, [...page.values()])]]))
     })
   }

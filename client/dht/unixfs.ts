@@ -58,14 +58,17 @@ export async function buildTree(
       cidOf(codec, await digestOf(hash, code, content), code),
     ) as ContentAddress
     blocks.push({ address, bytes: content })
+
     return { address, contentBytes: content.length, treeBytes: content.length }
   }
+
   let level: Branch[] = []
   for (let at = 0; at === 0 || at < bytes.length; at += BLOCK_CHUNK_BYTES) {
     signal.throwIfAborted()
     level.push(await block(RAW, bytes.subarray(at, at + BLOCK_CHUNK_BYTES)))
     progressed(Math.min(bytes.length, at + BLOCK_CHUNK_BYTES))
   }
+
   while (level.length > 1) {
     const above: Branch[] = []
     for (let at = 0; at < level.length; at += NODE_LINKS) {
@@ -77,8 +80,10 @@ export async function buildTree(
         treeBytes: treeBytes + sum(children.map((child) => child.treeBytes)),
       })
     }
+
     level = above
   }
+
   return { root: (level[0] as Branch).address, blocks }
 }
 
@@ -114,32 +119,48 @@ export interface ReadNode {
 /** Parses a verified block. Throws `unsupported` if the block is not part of a UnixFS file. */
 export function readNode(block: Uint8Array): ReadNode {
   const { fs, links } = decoded(block)
-  if (fs.type !== 'file' && fs.type !== 'raw') throw unreadableBlock(`a ${fs.type}, not a file`)
-  if (links.length > NODE_LINKS_MAX)
+  if (fs.type !== 'file' && fs.type !== 'raw') {
+    throw unreadableBlock(`a ${fs.type}, not a file`)
+  }
+
+  if (links.length > NODE_LINKS_MAX) {
     throw unreadableBlock(`a node with too many links (${links.length})`)
-  if (links.length !== fs.blockSizes.length)
+  }
+
+  if (links.length !== fs.blockSizes.length) {
     throw unreadableBlock('a node whose block sizes do not match its links')
+  }
+
   const data = fs.data ?? new Uint8Array()
   const children = links.map(({ Hash }, i) => {
     const address = tryAddress(Hash)
-    if (address === undefined)
+    if (address === undefined) {
       throw unreadableBlock('a node whose links use an unsupported hash function')
+    }
+
     const bytes = Number(fs.blockSizes[i])
+
     // Empty parts are never needed, and they would let a hostile tree have many blocks without
     // exceeding the size limit.
-    if (!Number.isSafeInteger(bytes) || bytes <= 0)
+    if (!Number.isSafeInteger(bytes) || bytes <= 0) {
       throw unreadableBlock('a node with a link to an empty part')
+    }
+
     return { address, bytes }
   })
+
   return { data, children, bytes: data.length + sum(children.map(({ bytes }) => bytes)) }
 }
 
 function decoded(block: Uint8Array) {
   try {
     const { Data, Links } = decode(block)
-    if (Data !== undefined) return { fs: UnixFS.unmarshal(Data), links: Links }
+    if (Data !== undefined) {
+      return { fs: UnixFS.unmarshal(Data), links: Links }
+    }
   } catch (cause) {
     throw unreadableBlock('not a UnixFS node', cause)
   }
+
   throw unreadableBlock('not a UnixFS node')
 }

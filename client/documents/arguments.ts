@@ -25,6 +25,7 @@ export function targetOf(document: unknown): Target {
       "openDocument: expected a name or a URL, as a non-empty string, or { room } with a room's name",
     )
   }
+
   return { room }
 }
 
@@ -33,6 +34,7 @@ export type Settings = ReturnType<typeof checkSettings>
 export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
   const known = ['password', 'doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']
   checkOptions('openDocument', options, known)
+
   const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options
 
   // Reject `password: undefined`, which would silently open a private document instead of the
@@ -43,15 +45,19 @@ export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
       'openDocument: password must be a non-empty string, and cannot be combined with a URL',
     )
   }
+
   if (!(doc instanceof Y.Doc)) {
     throw new TypeError('openDocument: doc must be a Y.Doc. Is yjs installed twice?')
   }
+
   if (initial !== undefined && typeof initial !== 'function') {
     throw new TypeError('openDocument: initial must be a function')
   }
+
   if (!Number.isInteger(schema) || schema < 0 || schema > 0xffff) {
     throw new RangeError('openDocument: version must be a whole number from 0 to 65535')
   }
+
   if (typeof listed !== 'boolean') {
     throw new TypeError('openDocument: listed must be a boolean')
   }

@@ -40,6 +40,7 @@ class BackgroundSync {
         this.dispatch({ kind: 'online' })
       }
     })
+
     host.signal.addEventListener('abort', () => clearTimeout(this.#timer))
     host.extend({
       flush: () => Promise.all([documents.sendNow(), this.#runRound({ isRefresh: false })]),
@@ -57,6 +58,7 @@ class BackgroundSync {
     }
 
     clearTimeout(this.#timer)
+
     const { wakeAtMs } = this.#schedule
     if (wakeAtMs !== undefined) {
       const delayMs = Math.min(Math.max(0, wakeAtMs - nowMs), TIMER_MAX_MS)

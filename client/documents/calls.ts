@@ -58,8 +58,10 @@ export async function openDocument(
         host.reportFailure("storing a document's shortcut"),
       )
     }
+
     return found
   })
+
   return openFound(host, finding, settings)
 }
 
@@ -101,9 +103,11 @@ async function findAccess(
     const access = await roomAccess(documents, { name: room, password }, { id: url?.id, seed })
     return { access, origin: { room, ...(seed && { seed }) } }
   }
+
   if (seed !== undefined) {
     return { access: await sharedAccess(host, seed), origin: { ...origin, seed } }
   }
+
   if (url !== undefined) {
     return { access: await urlAccess(host, url), origin }
   }
@@ -114,6 +118,7 @@ async function findAccess(
   if ((await host.storage.get(FOLDERS.deleted + id)) && !(await documents.hasCopy(id))) {
     return { access, origin, wasDeleted: true }
   }
+
   return { access: { ...access, ...(creation && { creation }) }, origin }
 }
 
@@ -141,6 +146,7 @@ export async function listDocuments(
   const documents = OpenDocuments.of(host)
   host.edges.forgetRefusal()
   syncInBackground(documents)
+
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
   return within('listDocuments', { ...options, closed: host.signal }, async () =>
     (await loadCatalogue()).listCatalogue(documents, edgeWaitMs, options),
@@ -167,9 +173,12 @@ export async function dismissDocument(
   options: CallOptions,
 ): Promise<void> {
   checkOptions('dismissDocument', options, ['timeoutMs', 'signal'])
+
   const id = parseUrl(String(url))?.id
-  if (id === undefined)
+  if (id === undefined) {
     throw new TypeError('dismissDocument: expected the `url` of a listed document')
+  }
+
   const host = hostOf(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () =>
     (await loadCatalogue()).dismissShare(OpenDocuments.of(host), toBase64url(id)),
@@ -182,6 +191,7 @@ export async function undeleteDocument(
   options: CallOptions,
 ): Promise<void> {
   checkOptions('undeleteDocument', options, ['timeoutMs', 'signal'])
+
   if (typeof nameOrUrl !== 'string' || nameOrUrl === '') {
     throw new TypeError('undeleteDocument: expected a name or a URL, as a non-empty string')
   }
@@ -209,6 +219,7 @@ export async function openMailHistory<Content = unknown>(
   const { DocumentHistory } = await loadCode(() => import('./mail-history.ts'))
   const settings = { ...limits, listed: false }
   const document = await openDocument(waypost, `waypost/mail-history/${name}`, settings)
+
   return new DocumentHistory(document, channel)
 }
 

@@ -98,10 +98,12 @@ export async function listedName(
  */
 export async function dismissShare(documents: OpenDocuments, id: string): Promise<void> {
   const item = (await readCatalogue(documents, 0)).items.get(id)
-  if (item !== undefined && !item.isUnlisted)
+  if (item !== undefined && !item.isUnlisted) {
     throw new WaypostError('not-found', 'this document is not a pending share', {
       hint: 'To take it off the list, open it with `listed: false`.',
     })
+  }
+
   await deleteShare(documents, id)
 }
 
@@ -122,7 +124,11 @@ export async function watchCatalogue(
   let list: ListedDocument[] = []
   const update = async () => {
     isQueued = false
-    if (signal.aborted) return
+
+    if (signal.aborted) {
+      return
+    }
+
     let { error } = document
     try {
       await catalogue.mergeNotes()
@@ -132,20 +138,33 @@ export async function watchCatalogue(
         cause,
       })
     }
+
     const before = reported
     reported = JSON.stringify([list, error?.code])
-    if (reported !== before && !signal.aborted) listener(list, error)
+
+    if (reported !== before && !signal.aborted) {
+      listener(list, error)
+    }
   }
+
   const changed = () => {
-    if (!isQueued) updates.run(update).catch(reportUncaught)
+    if (!isQueued) {
+      updates.run(update).catch(reportUncaught)
+    }
+
     isQueued = true
   }
+
   catalogue.inbox.onChange = changed
   document.doc.on('update', changed)
   document.on('status', changed)
   documents.noteListeners.add(changed)
   changed()
-  if (!signal.aborted) await new Promise((resolve) => signal.addEventListener('abort', resolve))
+
+  if (!signal.aborted) {
+    await new Promise((resolve) => signal.addEventListener('abort', resolve))
+  }
+
   documents.noteListeners.delete(changed)
   await document.close()
 }
@@ -157,6 +176,7 @@ function listOf({ items, unopened }: Pick<Contents, 'items' | 'unopened'>): List
   const listed = [...items].filter(([, item]) => !item.isUnlisted)
   const opened = listed.sort(([, a], [, b]) => b.openedAtMs - a.openedAtMs)
   const shared = unopened.toReversed().map((share) => [share.document, share] as const)
+
   return [...shared, ...opened].map(([id, item]: readonly [string, Partial<CatalogueItem>]) => ({
     id,
     url: formatUrl({ id: idOf(id), room: item.room }),
@@ -182,6 +202,7 @@ export function syncClosedDocuments(
     if (sync?.error?.code === 'not-allowed') {
       throw sync.error
     }
+
     if (!sync?.synced && sync?.problem === undefined) {
       return 'failed'
     }
@@ -197,6 +218,7 @@ export function syncClosedDocuments(
     let outcome: RoundOutcome = hasBacklog ? 'backlog' : 'done'
     for (const id of ids) {
       documents.host.signal.throwIfAborted()
+
       if (documents.isOpen(id) && !unsent.has(id)) {
         continue
       }
@@ -213,6 +235,7 @@ export function syncClosedDocuments(
         break
       }
     }
+
     return outcome
   })
 }
@@ -230,6 +253,7 @@ async function withRoundLock(
       if (!waiting.signal.aborted) {
         throw error
       }
+
       return storage.lock('sync', { steal: true })
     })
     .finally(() => clearTimeout(timer))
@@ -281,8 +305,11 @@ export async function readCatalogue(
   const catalogue = await Catalogue.load(documents)
   const { access, replica } = catalogue
   await catalogue.mergeNotes()
-  if (!documents.host.isPersistent || timeoutMs === 0)
+
+  if (!documents.host.isPersistent || timeoutMs === 0) {
     return catalogue.read().finally(() => replica.close())
+  }
+
   return runSync(documents, access, replica, { timeoutMs }, (document) => catalogue.read(document))
 }
 
@@ -298,6 +325,7 @@ class Catalogue {
     const access = await privateAccess(documents.host, 'catalogue')
     const inbox = new ShareInbox(documents)
     const replica = await documents.load(access, { doc: new Y.Doc(), schema: 0 }, inbox.intercept)
+
     return new Catalogue(documents, access, replica, inbox)
   }
 
@@ -331,25 +359,38 @@ class Catalogue {
       const deletedAtMs = before?.isDeleted ? before.deletedAtMs : undefined
       items.set(name, deletedAtMs === undefined ? item : { ...item, deletedAtMs })
     }
+
     await device.commit()
-    if (device.isStored && notes.length > 0)
+
+    if (device.isStored && notes.length > 0) {
       await storage.commit(new Map(notes.map(([key]) => [key, undefined])))
+    }
   }
 
   async read(document?: SyncedDocument): Promise<Contents> {
     const { host } = this.#documents
     const { doc } = this.replica
-    if (document?.synced) await inherit(this.#documents, this.replica)
+
+    if (document?.synced) {
+      await inherit(this.#documents, this.replica)
+    }
+
     const shares = await this.inbox.read(document?.synced ?? false)
+
     // Origins have their own map, so that another device's concurrent note about the same document
     // cannot overwrite them.
     const origins = doc.getMap<Omit<ReceivedShare, 'document' | 'atMs'>>('origins')
     const all = [...doc.getMap<CatalogueItem>('documents')]
+
     // A copy stays listed and synced, whatever another device reports, until this device has
     // verified the deletion and erased it.
     const deleted = new Set<string>()
-    for (const [id, { isDeleted }] of all)
-      if (isDeleted && !(await this.#documents.hasCopy(id))) deleted.add(id)
+    for (const [id, { isDeleted }] of all) {
+      if (isDeleted && !(await this.#documents.hasCopy(id))) {
+        deleted.add(id)
+      }
+    }
+
     const items = new Map(
       all.filter(([id, item]) => (item.isDeleted ? !deleted.has(id) : !item.isRemoved)),
     )
@@ -360,13 +401,18 @@ class Catalogue {
       all.filter(([, item]) => isOwn(item)).map(([id, { name }]) => [id, name]),
     )
     const unopened = new Map<string, ReceivedShare>()
+
     for (const share of shares) {
       const { document: id, atMs, ...origin } = share
       const item = items.get(id)
+
       // A share from after a deletion means that the document has been undeleted.
       const isNew = item === undefined && atMs > (deletedAtMs.get(id) ?? 0)
-      if (isNew) unopened.set(id, unopened.get(id) ?? share)
-      else if (item && item.name === undefined && !origins.has(id)) origins.set(id, origin)
+      if (isNew) {
+        unopened.set(id, unopened.get(id) ?? share)
+      } else if (item && item.name === undefined && !origins.has(id)) {
+        origins.set(id, origin)
+      }
       // We delete a share only when the edge has the catalogue entry that replaces it. If that
       // fails, the next sync tries again.
       else if (document?.synced && document.saved === 'edge' && !this.#deleted.has(id + atMs)) {
@@ -374,9 +420,11 @@ class Catalogue {
         deleteShare(this.#documents, id).catch(host.reportFailure('deleting a share'))
       }
     }
+
     for (const [id, item] of items) {
       items.set(id, { ...origins.get(id), ...item })
     }
+
     await this.#storeSeeds(items)
 
     const sync = document && {
@@ -385,6 +433,7 @@ class Catalogue {
       problem: document.problem,
       error: document.error,
     }
+
     return {
       items,
       deleted,
@@ -428,6 +477,7 @@ async function listedAccess(
 ): Promise<DocumentAccess | undefined> {
   const { host } = documents
   const id = idOf(name)
+
   if (room === undefined) {
     return seed ? sharedAccess(host, seed) : urlAccess(host, { id })
   }
@@ -436,6 +486,7 @@ async function listedAccess(
     if (error.code !== 'not-allowed') {
       throw error
     }
+
     return undefined
   })
 }
@@ -461,12 +512,15 @@ async function syncDocument(
 
   const limits = { timeoutMs: SYNC_TIMEOUT_MS, finishesDownload: true }
   const { isSaved, problem } = await runSync(documents, access, replica, limits, inspect)
+
   if (replica.device.hasFailed) {
     return 'storage-failed'
   }
+
   if (isSaved) {
     return 'done'
   }
+
   if (problem === undefined || problem === 'quota' || replica.log.refusal?.isPermanent === false) {
     return 'failed'
   }
@@ -498,6 +552,7 @@ async function runSync<Result>(
   try {
     const opened = await documents.connect(access, replica, { timeoutMs })
     document = opened
+
     const isDone = () =>
       opened.syncError !== undefined || (opened.synced && opened.saved === 'edge')
 
@@ -514,5 +569,6 @@ async function runSync<Result>(
     // The next background sync tries again.
     documents.host.reportFailure('syncing in the background')(error)
   }
+
   return finish(document).finally(() => document?.close())
 }

@@ -165,6 +165,7 @@ export class DeviceLog {
       (all, { update }) => all.add(Coverage.of(update)),
       new Coverage(),
     )
+
     return this.#coverage
   }
 
@@ -173,6 +174,7 @@ export class DeviceLog {
     const { storage, name } = this.#options
     const list = async (folder: string) =>
       this.#ignores(folder) ? [] : storage.list(`${folder}${name}/`)
+
     // Read the pending rows first, because another tab may move their content to the log between
     // our two reads.
     const pending = await list(FOLDERS.pending)
@@ -181,16 +183,24 @@ export class DeviceLog {
       list(FOLDERS.log),
       this.isOpaque ? undefined : storage.get(FOLDERS.role + name),
     ])
+
     this.#role = role && (new TextDecoder().decode(role) as Role)
 
     const rows = stored.map(([, bytes]) => decodeCbor(bytes)[0] as LogRow)
     const next = new Map(rows.map((row) => [String(row.previous), row]))
     let row = rows.findLast(({ previous }) => !previous) ?? next.get(String(LOG_START.digest))
-    for (; row !== undefined; row = next.get(String(row.digest))) this.rows.push(row)
+    for (; row !== undefined; row = next.get(String(row.digest))) {
+      this.rows.push(row)
+    }
+
     // Rows outside the chain either follow a damaged row or belong to a log that the edge has lost.
     const chain = new Set(this.rows)
     const strays = rows.filter((each) => !chain.has(each))
-    for (const entry of pending) this.#restore(entry)
+
+    for (const entry of pending) {
+      this.#restore(entry)
+    }
+
     this.#release(strays)
     const updates = [...rows.map(({ update }) => update), ...pending.map(([, update]) => update)]
     return { roster: roster.map(([, bytes]) => bytes), updates }
@@ -237,9 +247,15 @@ export class DeviceLog {
     }
 
     const coverage = Coverage.of(update)
-    if (coverage === undefined || this.coverage.contains(coverage)) return
+    if (coverage === undefined || this.coverage.contains(coverage)) {
+      return
+    }
+
     this.#addPending({ update, coverage, dueAtMs, sharedAtMs, isOwn: dueAtMs === 0 })
-    if (this.#added % MERGE_AT_ROWS === 0) this.#mergePending()
+
+    if (this.#added % MERGE_AT_ROWS === 0) {
+      this.#mergePending()
+    }
   }
 
   /**
@@ -249,14 +265,19 @@ export class DeviceLog {
   nextEdit(dueByMs: number, difference?: Uint8Array): Uint8Array | undefined {
     let bytes = 0
     const batch = [...this.pending.values()].filter(({ update, dueAtMs }) => {
-      if (dueAtMs > dueByMs) return false
+      if (dueAtMs > dueByMs) {
+        return false
+      }
+
       bytes += update.length
       return bytes < BLOB_BYTES_MAX / 2 || bytes === update.length
     })
+
     const edits = [
       merged(batch),
       difference && containsAll(difference, batch) ? difference : undefined,
     ]
+
     return (
       edits.filter((edit) => edit !== undefined).sort((a, b) => a.length - b.length)[0] ??
       batch[0]?.update
@@ -269,8 +290,12 @@ export class DeviceLog {
       this.#coverage?.add(Coverage.of(row.update))
       this.#save(row)
     }
-    for (const [key, { coverage }] of this.pending)
-      if (this.coverage.contains(coverage)) this.#dropPending(key)
+
+    for (const [key, { coverage }] of this.pending) {
+      if (this.coverage.contains(coverage)) {
+        this.#dropPending(key)
+      }
+    }
   }
 
   /**
@@ -285,10 +310,17 @@ export class DeviceLog {
 
     const bytesBefore = this.#pendingBytes
     this.#release(old.filter((row) => !isRetained(row)))
+
     const omittedBytes = this.#pendingBytes - bytesBefore
 
-    if (checkpoint) this.#save(checkpoint)
-    if (checkpoint && omittedBytes > 0) this.onOmission(omittedBytes)
+    if (checkpoint) {
+      this.#save(checkpoint)
+    }
+
+    if (checkpoint && omittedBytes > 0) {
+      this.onOmission(omittedBytes)
+    }
+
     this.extend([])
   }
 
@@ -304,8 +336,13 @@ export class DeviceLog {
     const harmful = harmfulUpdates(
       [...this.rows, ...this.pending.values()].map(({ update }) => update),
     )
-    for (const [key, { update }] of this.pending)
-      if (harmful.includes(update)) this.#dropPending(key)
+
+    for (const [key, { update }] of this.pending) {
+      if (harmful.includes(update)) {
+        this.#dropPending(key)
+      }
+    }
+
     this.rows = this.rows.map((row) =>
       harmful.includes(row.update) ? this.#save({ ...row, update: NO_BYTES }) : row,
     )
@@ -319,8 +356,13 @@ export class DeviceLog {
   freeze(): Promise<void> {
     this.#isFrozen = true
     this.pending.clear()
-    for (const key of this.#changes.keys())
-      if (key.startsWith(FOLDERS.pending)) this.#changes.delete(key)
+
+    for (const key of this.#changes.keys()) {
+      if (key.startsWith(FOLDERS.pending)) {
+        this.#changes.delete(key)
+      }
+    }
+
     return this.commit().then(() => this.#changes.clear())
   }
 
@@ -330,22 +372,33 @@ export class DeviceLog {
    */
   commit(): Promise<void> {
     return this.#commits.run(async () => {
-      if (this.isStored) return
+      if (this.isStored) {
+        return
+      }
+
       const changes = new Map(this.#changes)
       const { storage, freeStorage } = this.#options
+
       try {
         await storage.commit(changes).catch(async (error) => {
           if (!mayBeFull(error) || !(await freeStorage())) {
             throw error
           }
+
           await storage.commit(changes)
         })
-        for (const [key, value] of changes)
-          if (this.#changes.get(key) === value) this.#changes.delete(key)
+
+        for (const [key, value] of changes) {
+          if (this.#changes.get(key) === value) {
+            this.#changes.delete(key)
+          }
+        }
+
         this.hasFailed = false
       } catch {
         this.hasFailed = true // The application sees the problem `storage-failed`.
       }
+
       this.onCommit()
     })
   }
@@ -359,7 +412,10 @@ export class DeviceLog {
   }
 
   #change(key: string, value: Uint8Array | undefined): void {
-    if (this.#isFrozen || this.#ignores(key)) return
+    if (this.#isFrozen || this.#ignores(key)) {
+      return
+    }
+
     this.#changes.set(key, value)
     this.#commitSoon()
   }
@@ -383,8 +439,11 @@ export class DeviceLog {
 
   #restore([key, update]: Entry): void {
     const coverage = Coverage.of(update)
-    if (coverage === undefined || this.coverage.contains(coverage)) this.#change(key, undefined)
-    else this.pending.set(key, { update, coverage, dueAtMs: 0, sharedAtMs: 0, isOwn: true })
+    if (coverage === undefined || this.coverage.contains(coverage)) {
+      this.#change(key, undefined)
+    } else {
+      this.pending.set(key, { update, coverage, dueAtMs: 0, sharedAtMs: 0, isOwn: true })
+    }
   }
 
   #addPending(pending: PendingUpdate): void {
@@ -404,10 +463,16 @@ export class DeviceLog {
         ([, { update, dueAtMs }]) => dueAtMs === 0 && update.length < LIVE_BYTES_MAX,
       ),
     )
+
     const update = small.size >= MERGE_AT_ROWS / 2 ? merged([...small.values()]) : undefined
     const coverage = update && Coverage.of(update)
-    if (update === undefined || coverage === undefined) return
-    for (const key of small.keys()) this.#dropPending(key)
+    if (update === undefined || coverage === undefined) {
+      return
+    }
+
+    for (const key of small.keys()) {
+      this.#dropPending(key)
+    }
 
     const parts = [...small.values()]
     const sharedAtMs = parts.reduce((oldest, part) => Math.min(oldest, part.sharedAtMs), Infinity)

@@ -57,6 +57,7 @@ export async function sharedAccess(
     memberKeys(suite, seed),
     deriveDocumentKey(suite, seed, 'salt'),
   ])
+
   return {
     id: await documentId(suite.hash, self.id, salt),
     self,
@@ -76,7 +77,10 @@ export async function seedOfPassword(
   const { storage, suite, network } = host
   const key = `passwords/${toBase64url(await suite.hash.sha256(utf8(JSON.stringify([name, password]))))}`
   const stored = await storage.get(key)
-  if (stored !== undefined) return stored
+  if (stored !== undefined) {
+    return stored
+  }
+
   const seed = await passwordSeed(subtleFor('document passwords'), network, name, password)
   storage.commit(new Map([[key, seed]])).catch(host.reportFailure('caching the key of a password'))
   return seed

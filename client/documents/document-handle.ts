@@ -35,31 +35,46 @@ export function reportTo(
   const { doc } = document
   document.hasHandles = true
   users.set(doc, document)
+
   const report = () => {
     // Such a copy can save no more edits, so there is no reason to wait for `close()`.
-    if (document.isErased || document.problem === 'discarded')
-      return void resource.end(document.error)
+    if (document.isErased || document.problem === 'discarded') {
+      resource.end(document.error)
+      return
+    }
+
     const waiting = resource.state === 'connecting' ? 'connecting' : 'reconnecting'
     resource.setState(
       document.hasEnded ? 'closed' : document.synced ? 'connected' : waiting,
       document.error,
     )
   }
+
   const reportLateEdit = (
     _update: unknown,
     _origin: unknown,
     _doc: unknown,
     { local }: Transaction,
   ) => {
-    if (!local) return
+    if (!local) {
+      return
+    }
+
     doc.off('update', reportLateEdit)
-    if (users.get(doc) === document) reportUncaught(resource.closedError())
+
+    if (users.get(doc) === document) {
+      reportUncaught(resource.closedError())
+    }
   }
+
   document.on('status', report)
   report()
   doc.once('destroy', () => void resource.end())
   resource.onEnd = () => document.close(() => ownsDoc && doc.on('update', reportLateEdit))
-  if (resource.closed.aborted) void resource.onEnd()
+
+  if (resource.closed.aborted) {
+    void resource.onEnd()
+  }
 }
 
 /**
@@ -80,6 +95,7 @@ export function reportLossOnClose(
       throw loss
     }
   }
+
   return Object.assign(handle, { close, [Symbol.asyncDispose]: close })
 }
 
@@ -121,6 +137,7 @@ export function apiOf(
     },
     discardUnsent: () => documents.discardUnsent(document),
   }
+
   handle.own(document.on('status', () => handle.listeners.emit('status', api as SharedDocument)))
   handle.own(document.on('members', (members) => handle.listeners.emit('members', members)))
   return api

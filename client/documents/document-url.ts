@@ -36,18 +36,25 @@ export function formatUrl({ id, seed, name = '', room }: DocumentUrl): string {
 export function parseUrl(text: string): DocumentUrl | undefined {
   // Email clients may percent-encode the equals sign.
   const token = text.replace('#waypost%3D', MARK).split(MARK)[1]
+
   // Reject other URLs and fragments below, instead of opening an empty document with that name.
-  if (token === undefined && !/^(#|https?:\/\/)/.test(text)) return undefined
+  if (token === undefined && !/^(#|https?:\/\/)/.test(text)) {
+    return undefined
+  }
+
   const [first = '', second = ''] = token?.trim().split('.') ?? []
   const bytes = fromBase64url(first)
   if (bytes?.length === SIZES.hash) {
     const room = new TextDecoder().decode(fromBase64url(second))
     return room === '' ? { id: bytes } : { id: bytes, room }
   }
-  if (bytes === undefined || bytes.length < 2 * SIZES.hash)
+
+  if (bytes === undefined || bytes.length < 2 * SIZES.hash) {
     throw new WaypostError('invalid-url', 'the document URL is incomplete', {
       hint: `Ask for the whole URL, which ends in ${MARK} followed by a long code.`,
     })
+  }
+
   const name = new TextDecoder().decode(bytes.subarray(2 * SIZES.hash)).slice(0, NAME_LENGTH_MAX)
   return { id: bytes.slice(0, SIZES.hash), seed: bytes.slice(SIZES.hash, 2 * SIZES.hash), name }
 }

@@ -30,9 +30,11 @@ export async function openWhileConnecting(
     const found = options.doc
       ? undefined
       : await openStoredCopy(connecting, { ...target, password })
+
     if (ended.aborted) {
       await found?.release()
     }
+
     return found
   })
 
@@ -43,6 +45,7 @@ export async function openWhileConnecting(
       await sleep(0) // The application shows the copy first.
       const [waypost, calls] = await start()
       closed.throwIfAborted()
+
       return calls.openDocument(waypost, document, { ...settings, signal: closed })
     }).api
   }
@@ -152,9 +155,11 @@ class EarlyHandle {
 
     this.#shared.setState(document.state, document.error)
     this.#reportStatus()
+
     if (document.members.list().length > 0) {
       this.#shared.emit('members', document.members.list())
     }
+
     return document
   }
 
@@ -178,6 +183,7 @@ class EarlyHandle {
     if (this.#copy.isAbandoned && !this.#handle.signal.aborted) {
       this.#copy.doc.on('update', this.#reportLateEdit)
     }
+
     this.#shared.setState('closed', error)
   }
 

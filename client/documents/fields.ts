@@ -48,8 +48,12 @@ export function fields<T>(
   options: FieldsOptions<T> = {},
 ): SharedFields<T> {
   checkOptions('fields', options, ['conflict'])
+
   const { conflict = 'newest' } = options
-  if (typeof conflict !== 'function') checkChoice('fields: conflict', conflict, ['newest', 'ask'])
+  if (typeof conflict !== 'function') {
+    checkChoice('fields: conflict', conflict, ['newest', 'ask'])
+  }
+
   const map = doc.getMap<Version>(name)
   const listeners = new Listeners<{
     change(key: string): void
@@ -62,20 +66,28 @@ export function fields<T>(
         ([slot, one], [otherSlot, other]) => newestFirst(one, other) || (slot < otherSlot ? -1 : 1),
       )
       .map(([, { value }]) => decodeCbor(value)[0] as T)
+
   const keys = () => [...new Set([...map.keys()].map(keyOf))].sort()
   const remove = (key: string) => {
-    for (const [slot] of slotsOf(key)) map.delete(slot)
+    for (const [slot] of slotsOf(key)) {
+      map.delete(slot)
+    }
   }
+
   const reportConflict = (key: string) => {
     const versions = conflict === 'ask' ? versionsOf(key) : []
-    if (versions.length > 1) listeners.emit('conflict', key, versions)
+    if (versions.length > 1) {
+      listeners.emit('conflict', key, versions)
+    }
   }
+
   map.observe(({ keysChanged }) => {
     for (const key of new Set([...keysChanged].map(keyOf))) {
       listeners.emit('change', key)
       reportConflict(key)
     }
   })
+
   return {
     get(key) {
       const versions = versionsOf(key)
@@ -102,8 +114,10 @@ export function fields<T>(
     keys,
     on(event, listener) {
       // Report existing conflicts to the first listener.
-      if (event === 'conflict' && !listeners.has(event))
+      if (event === 'conflict' && !listeners.has(event)) {
         queueMicrotask(() => keys().forEach(reportConflict))
+      }
+
       return listeners.add(event, listener)
     },
   }

@@ -142,6 +142,7 @@ export function watchDocuments(waypost: Waypost, listener: ListListener): () => 
   loadCalls()
     .then((calls) => calls.watchDocuments(waypost, listener, stopped.signal))
     .catch((error) => stopped.signal.aborted || listener([], error))
+
   return () => stopped.abort()
 }
 

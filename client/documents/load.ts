@@ -28,5 +28,6 @@ export async function waitWithin<Result, Options extends CallOptions>(
   const spentMs = Math.floor(nowMs() - startedAtMs)
   const hasTimeout = typeof timeoutMs === 'number' && timeoutMs > 0
   const rest = hasTimeout ? { ...options, timeoutMs: Math.max(1, timeoutMs - spentMs) } : options
+
   return { result, rest }
 }

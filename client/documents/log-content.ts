@@ -87,11 +87,15 @@ export class LogConnection {
    * changes.
    */
   check(): void {
-    if (!this.isOpen) throw new SyncFailure()
+    if (!this.isOpen) {
+      throw new SyncFailure()
+    }
   }
 
   send(frame: Uint8Array): void {
-    if (this.isOpen) this.#send(frame)
+    if (this.isOpen) {
+      this.#send(frame)
+    }
   }
 
   requestPage(readFrame: Uint8Array): void {
@@ -101,7 +105,10 @@ export class LogConnection {
   }
 
   receiveResult(frame: DocumentFrame): void {
-    if (RESULTS[frame.number] === 'stale') this.pages.beforeStale = this.pages.received
+    if (RESULTS[frame.number] === 'stale') {
+      this.pages.beforeStale = this.pages.received
+    }
+
     this.pages.beforeResult = this.pages.received
     this.#response?.resolve(frame)
   }
@@ -130,12 +137,18 @@ export class LogConnection {
     const append = () => request('append', unreadSeq, encodeLogEntry(entry))
 
     const result = await append()
-    if (result !== 'needs-blob' || blob === undefined) return result
+    if (result !== 'needs-blob' || blob === undefined) {
+      return result
+    }
+
     for (let index = 0; index * CHUNK_BYTES < blob.length; index++) {
       const part = blob.subarray(index * CHUNK_BYTES, (index + 1) * CHUNK_BYTES)
       const uploaded = await request('upload', index, part)
-      if (uploaded !== 'ok') return uploaded
+      if (uploaded !== 'ok') {
+        return uploaded
+      }
     }
+
     return append()
   }
 
@@ -150,6 +163,7 @@ export class LogConnection {
     if (RESULTS[number] !== 'ok') {
       throw new WaypostError('not-allowed', 'only an admin can read earlier versions')
     }
+
     if (payload.length === 0) {
       throw new WaypostError(
         'not-found',
@@ -159,6 +173,7 @@ export class LogConnection {
         },
       )
     }
+
     return decode(VERSION_PAGE, payload)
   }
 
@@ -172,11 +187,16 @@ export class LogConnection {
         seq,
         new Writer().u32(parts.length).done(),
       )
+
       // A new checkpoint has replaced the blob.
-      if (RESULTS[number] !== 'ok') throw new SyncFailure()
+      if (RESULTS[number] !== 'ok') {
+        throw new SyncFailure()
+      }
+
       parts.push(payload)
       this.downloadedParts += 1
     }
+
     return concat(parts)
   }
 
@@ -188,6 +208,7 @@ export class LogConnection {
     this.check()
     this.#response = Promise.withResolvers()
     this.#send(documentFrame(kind, number, payload), DOWNLOADS.includes(kind) ? CHUNK_BYTES : 0)
+
     return this.#response.promise
   }
 }
@@ -234,11 +255,13 @@ export class LogContent {
   get schema(): number {
     const { slots, version } = this.#membership.roster
     let highest = 0
+
     for (const { source } of this.#device.rows) {
       if ((slots[source.signer]?.until ?? 0) > version) {
         highest = Math.max(highest, source.schema)
       }
     }
+
     return highest
   }
 
@@ -249,12 +272,15 @@ export class LogContent {
     const checkpoint =
       page.checkpoint.length > 0 ? await this.#readCheckpoint(connection, page) : undefined
     let position: LogPosition = page.isRestart ? (checkpoint ?? LOG_START) : device.position
-    if (page.after !== position.seq) throw new SyncFailure()
+    if (page.after !== position.seq) {
+      throw new SyncFailure()
+    }
 
     const rows: LogRow[] = []
     for (const entry of await this.#verifyEdits(page.entries)) {
       const previous = position.digest
       position = await signatures.advance(position, entry)
+
       const update = roster.isVoid(entry)
         ? NO_BYTES
         : await this.#open(connection, position.seq, entry)
@@ -262,7 +288,11 @@ export class LogContent {
     }
 
     connection.check()
-    if (page.isRestart || checkpoint) device.restart(checkpoint, !page.isRestart)
+
+    if (page.isRestart || checkpoint) {
+      device.restart(checkpoint, !page.isRestart)
+    }
+
     device.extend(rows)
     return [...(checkpoint ? [checkpoint] : []), ...rows].map(({ update }) => update)
   }
@@ -274,13 +304,18 @@ export class LogContent {
   ): Promise<RequestResult | undefined> {
     const membership = this.#membership
     const sealed = await membership.keys?.seal('edit', update)
-    if (sealed === undefined || sealed.length > BLOB_BYTES_MAX) return 'over-quota'
-    if (sealed.length <= CHUNK_BYTES)
+    if (sealed === undefined || sealed.length > BLOB_BYTES_MAX) {
+      return 'over-quota'
+    }
+
+    if (sealed.length <= CHUNK_BYTES) {
       return connection.append(await membership.sign('edit', sealed, { schema }))
+    }
 
     const body = blobBody({ hash: await this.#hash.sha256(sealed), length: sealed.length })
     const entry = await membership.sign('largeEdit', body, { schema })
     this.#uploaded = { entryHash: entry.hash, update }
+
     return connection.append(entry, sealed)
   }
 
@@ -300,6 +335,7 @@ export class LogContent {
     if (result === 'ok') {
       this.#uploaded = { entryHash: entry.hash, update }
     }
+
     return result
   }
 
@@ -315,6 +351,7 @@ export class LogContent {
       device.dropHarmful()
       update = merge()
     }
+
     return update && { update, position: device.position }
   }
 
@@ -329,6 +366,7 @@ export class LogContent {
       { hash: await this.#hash.sha256(sealed), length: sealed.length },
       position,
     )
+
     // The server's slot never ends, so a writer's version would become permanent if it signed that.
     const schema = this.#membership.isServer ? 0 : this.schema
     const entry = await this.#membership.sign('checkpoint', body, { schema })
@@ -356,6 +394,7 @@ export class LogContent {
       }
 
       page = await connection.readVersion(dateMs, seq)
+
       const wasCompacted = !equalBytes(page.checkpoint, checkpoint)
       if (wasCompacted) {
         throw new SyncFailure()
@@ -387,6 +426,7 @@ export class LogContent {
     const update = await this.#open(connection, seq, entry)
     const needsTrial = !isOpaque && update !== ownUpdate && rows.length + pending.size > 0
     const isHarmful = needsTrial && mergeLog([update]) === undefined
+
     return { ...row, update: isHarmful ? NO_BYTES : update }
   }
 
@@ -396,6 +436,7 @@ export class LogContent {
     if (entry.kind !== 'checkpoint' || !(await signatures.verify([entry]))) {
       throw new SyncFailure('unverified')
     }
+
     return entry
   }
 
@@ -405,6 +446,7 @@ export class LogContent {
     if (!entries.every(isEdit) || !(await signatures.verify(entries))) {
       throw new SyncFailure('unverified')
     }
+
     return entries
   }
 
@@ -439,6 +481,7 @@ export class LogContent {
     if (!equalBytes(await this.#hash.sha256(blob), blobOf(entry).hash)) {
       throw new SyncFailure()
     }
+
     return blob
   }
 }

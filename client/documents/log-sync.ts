@@ -190,11 +190,18 @@ export class LogSync {
   }
 
   get problem(): DocumentProblem | undefined {
-    if (this.#readProblem !== undefined) return this.#readProblem
-    if (this.#hasNewerSchema) return 'version-mismatch'
+    if (this.#readProblem !== undefined) {
+      return this.#readProblem
+    }
+
+    if (this.#hasNewerSchema) {
+      return 'version-mismatch'
+    }
+
     const { device, membership, appends, time } = this.#options
     const writeProblem = appends.isRepairPaused(time.nowMs()) ? 'quota' : this.#writeProblem
     const problem = membership.isWriter ? writeProblem : 'read-only'
+
     return device.pending.size > 0 ? problem : undefined
   }
 
@@ -232,6 +239,7 @@ export class LogSync {
     const { accessKey } =
       (this.#isGuest && membership.invitation) ||
       (membership.former[this.#denials.length - 1] ?? membership.self)
+
     return readFrame({
       ...device.position,
       accessKey,
@@ -247,6 +255,7 @@ export class LogSync {
         this.#connection = new LogConnection((frame, responseBytes) =>
           this.#socket?.send(frame, responseBytes),
         )
+
         return this.readFrame
       },
       received: (frame) => this.#receive(frame),
@@ -262,10 +271,13 @@ export class LogSync {
   enqueue(task: () => Promise<unknown>, connection?: LogConnection): Promise<void> {
     return this.#tasks.run(async () => {
       try {
-        if (connection?.isOpen !== false) await task()
+        if (connection?.isOpen !== false) {
+          await task()
+        }
       } catch (error) {
         this.#taskFailed(error, connection)
       }
+
       this.#options.changed()
     })
   }
@@ -275,6 +287,7 @@ export class LogSync {
     if (problem === 'internal') {
       this.#options.failed(error)
     }
+
     if (connection?.isOpen) {
       this.#pause(problem)
     }
@@ -307,9 +320,11 @@ export class LogSync {
         if (problem !== undefined) {
           throw problem === 'unverified' ? problemError(problem) : error
         }
+
         if (connection?.isOpen) {
           this.#pause(undefined)
         }
+
         return undefined
       }
     })
@@ -333,6 +348,7 @@ export class LogSync {
     if (problem !== undefined) {
       throw problemError(problem)
     }
+
     return result === 'ok'
   }
 
@@ -341,6 +357,7 @@ export class LogSync {
     const { device, time } = this.#options
     const isRequested = this.#requestedBase === device.base && this.checkpointWritten === undefined
     this.#requestedBase = undefined
+
     return isRequested && time.nowMs() >= this.#checkpointRetryAtMs
   }
 
@@ -349,6 +366,7 @@ export class LogSync {
     if (this.#connection !== undefined) {
       this.#startCheckpoint(this.#connection, base, merged)
     }
+
     await this.checkpointWritten
   }
 
@@ -387,11 +405,18 @@ export class LogSync {
   ): Promise<void> {
     const { membership } = this.#options
     return this.enqueue(async () => {
-      if (this.#hasConflict) return
+      if (this.#hasConflict) {
+        return
+      }
+
       const { version } = membership.roster
       await membership.add(entries, isAllowed)
+
       const connection = this.#connection
-      if (!connection || !this.#isCurrent || membership.roster.version === version) return
+      if (!connection || !this.#isCurrent || membership.roster.version === version) {
+        return
+      }
+
       void this.enqueue(() => this.#uploadRoster(connection, version), connection)
     })
   }
@@ -399,17 +424,23 @@ export class LogSync {
   /** Sets the alarm for the next append. */
   schedule(): void {
     const { device, time } = this.#options
-    if (!this.#isCurrent || !this.mayAppend) return
+    if (!this.#isCurrent || !this.mayAppend) {
+      return
+    }
+
     const atMs = Math.max(this.#dueAtMs, time.nowMs() + APPEND_DELAY_MS)
-    if (device.pending.size > 0 && atMs < (this.#alarm?.atMs ?? Number.POSITIVE_INFINITY))
+    if (device.pending.size > 0 && atMs < (this.#alarm?.atMs ?? Number.POSITIVE_INFINITY)) {
       this.#setAlarm(atMs, () => void this.sendDue())
+    }
   }
 
   close(): void {
     this.isClosed = true
     this.#disconnect()
-    for (const { reject } of this.rosterTasks)
+
+    for (const { reject } of this.rosterTasks) {
       reject(new WaypostError('closed', 'this document is closed'))
+    }
   }
 
   get #dueAtMs(): number {
@@ -450,30 +481,56 @@ export class LogSync {
   #receive(frame: DocumentFrame): void {
     const connection = this.#connection
     const { kind, number, payload } = frame
-    if (!connection?.isOpen) return
-    if (kind === 'page') connection.pages.received++
+
+    if (!connection?.isOpen) {
+      return
+    }
+
+    if (kind === 'page') {
+      connection.pages.received++
+    }
+
     if (kind === 'page' && this.#isCurrent) {
       this.#options.appends.logGrew(this.#options.time.nowMs())
     }
-    if (kind === 'result') connection.receiveResult(frame)
-    else if (kind === 'page')
+
+    if (kind === 'result') {
+      connection.receiveResult(frame)
+    } else if (kind === 'page') {
       void this.enqueue(() => this.#read(connection, parsePage(payload)), connection)
-    else if (kind === 'denied') void this.enqueue(() => this.#denied(connection, frame), connection)
-    else if (kind === 'checkpointWanted') this.#startCheckpoint(connection, number)
-    else this.#options.live(frame)
+    } else if (kind === 'denied') {
+      void this.enqueue(() => this.#denied(connection, frame), connection)
+    } else if (kind === 'checkpointWanted') {
+      this.#startCheckpoint(connection, number)
+    } else {
+      this.#options.live(frame)
+    }
   }
 
   async #read(connection: LogConnection, page: LogPage): Promise<void> {
     const { membership, device } = this.#options
     const { roster } = membership
     connection.pages.read++
-    if (!page.isLast) this.#isCurrent = false
-    if (!(await membership.add(page.roster))) throw this.#rosterFailure('unverified')
-    if (page.version > roster.version) return connection.requestPage(this.readFrame)
-    if (!equalBytes(roster.hashAt(page.version), page.rosterHash))
+
+    if (!page.isLast) {
+      this.#isCurrent = false
+    }
+
+    if (!(await membership.add(page.roster))) {
       throw this.#rosterFailure('unverified')
+    }
+
+    if (page.version > roster.version) {
+      return connection.requestPage(this.readFrame)
+    }
+
+    if (!equalBytes(roster.hashAt(page.version), page.rosterHash)) {
+      throw this.#rosterFailure('unverified')
+    }
+
     membership.confirm(page.version)
     this.#options.appends.setEpoch(roster.epoch)
+
     if (roster.isDeleted) {
       this.isDeletedForGood = page.isFinal === true
       return this.#readDeleted(connection, page)
@@ -482,33 +539,54 @@ export class LogSync {
     if (page.version === roster.version && page.completeVersion > roster.completeVersion) {
       return connection.send(this.#readFrom(roster.completeVersion))
     }
+
     if (membership.lacksEnvelope) {
       return this.#pause('refused', missingKeysRefusal())
     }
 
-    if (this.#isGuest) return this.#join(connection, page)
+    if (this.#isGuest) {
+      return this.#join(connection, page)
+    }
+
     const takeOver = await membership.takeOver()
-    if (takeOver !== undefined) return this.#takeOver(connection, page, takeOver)
+    if (takeOver !== undefined) {
+      return this.#takeOver(connection, page, takeOver)
+    }
+
     if (membership.keys === undefined && membership.group !== undefined) {
       return this.#renewGroup(connection, membership.group, page.version)
     }
-    if (membership.keys === undefined) throw new SyncFailure('removed')
+
+    if (membership.keys === undefined) {
+      throw new SyncFailure('removed')
+    }
+
     this.#renewals = 0
+
     if (this.#content.hasVoidRows) {
       device.dropHarmful()
       device.restart()
       this.#addPendingEdits(this.#syncRequests)
       throw new SyncFailure()
     }
+
     const updates = await this.#content.read(connection, page)
     this.#readProblem = this.refusal = undefined
     this.#reviewPendingEdits(page)
     this.#options.apply(updates)
-    if (!page.isLast) return connection.requestPage(this.readFrame)
+
+    if (!page.isLast) {
+      return connection.requestPage(this.readFrame)
+    }
+
     if (membership.group !== undefined) {
       this.#noteSchemaOfRoom()
     }
-    if (page.version < roster.version) return this.#uploadRoster(connection, page.version)
+
+    if (page.version < roster.version) {
+      return this.#uploadRoster(connection, page.version)
+    }
+
     if (page.completeVersion < roster.completeVersion) {
       await connection.append(roster.entries[page.completeVersion] as LogEntry)
     }
@@ -534,6 +612,7 @@ export class LogSync {
     if (result === 'ok' || result === 'stale') {
       return connection.send(this.readFrame)
     }
+
     if (result === 'quota') {
       throw new SyncFailure(result)
     }
@@ -561,11 +640,21 @@ export class LogSync {
   async #join(connection: LogConnection, page: LogPage): Promise<void> {
     const { membership } = this.#options
     await this.#uploadRoster(connection, page.version)
+
     const entry = await membership.join()
     const result = entry && (await connection.append(entry))
-    if (result === 'quota') throw new SyncFailure(result)
-    if (result !== 'stale') this.#isGuest = false
-    if (result !== 'stale' && result !== 'ok') membership.invitation = undefined
+    if (result === 'quota') {
+      throw new SyncFailure(result)
+    }
+
+    if (result !== 'stale') {
+      this.#isGuest = false
+    }
+
+    if (result !== 'stale' && result !== 'ok') {
+      membership.invitation = undefined
+    }
+
     connection.send(this.readFrame)
   }
 
@@ -582,27 +671,39 @@ export class LogSync {
   ): Promise<void> {
     const { membership } = this.#options
     this.#isCurrent = false
+
     if (membership.group !== undefined) {
       const hasWrongRole = DENIALS[payload[0] ?? 0] === 'wrong-role'
       return this.#renewGroup(connection, membership.group, hasWrongRole ? undefined : version)
     }
 
-    if (version < membership.roster.version) await this.#uploadRoster(connection, version)
-    else if (membership.invitation === undefined) {
+    if (version < membership.roster.version) {
+      await this.#uploadRoster(connection, version)
+    } else if (membership.invitation === undefined) {
       const { length } = membership.former
       const denial = DENIALS[payload[0] ?? 0]
       const isLast = this.#denials.push(denial) > length + 1 || length === 0
+
       // If our own key has been replaced, the user is still a member, so the document must stay in
       // the user's list.
-      if (isLast && denial === 'replaced') return this.#pause('refused', replacedRefusal())
+      if (isLast && denial === 'replaced') {
+        return this.#pause('refused', replacedRefusal())
+      }
+
       const isRemoved = this.#denials.some((each) => each !== 'unknown')
-      if (isLast) throw new SyncFailure(isRemoved ? 'removed' : 'refused')
+      if (isLast) {
+        throw new SyncFailure(isRemoved ? 'removed' : 'refused')
+      }
     } else {
       // Another tab may have used the invitation already, so we alternate between the invitation's
       // key and this client's own key.
-      if (this.#isGuest) membership.invitation = undefined
+      if (this.#isGuest) {
+        membership.invitation = undefined
+      }
+
       this.#isGuest = !this.#isGuest
     }
+
     connection.send(this.readFrame)
   }
 
@@ -629,6 +730,7 @@ export class LogSync {
 
     const deniedId = membership.self.id
     this.#renewals += 1
+
     try {
       await membership.renewGroup(group)
     } catch (error) {
@@ -637,10 +739,12 @@ export class LogSync {
       }
 
       connection.check()
+
       // Right after a revocation, even a new token of a user who is still admitted can be too old.
       const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
       const isPermanent = isRefused || ['identity-replaced', 'deleted'].includes(error.code)
       const waitMs = backoffMs(this.#renewals - 1, RESTART_MS, DOCUMENT_RETRY_MS)
+
       return this.#pause('refused', { error, isPermanent }, waitMs)
     }
 
@@ -652,6 +756,7 @@ export class LogSync {
     } else if (this.#renewals % RENEWALS_MAX === 0) {
       return this.#pause('refused', deniedKeyRefusal())
     }
+
     connection.send(this.readFrame)
   }
 
@@ -662,11 +767,15 @@ export class LogSync {
   async #uploadRoster(connection: LogConnection, version: number): Promise<void> {
     for (const run of splitIntoRuns(this.#options.membership.roster.entries.slice(version))) {
       const result = await connection.appendRun(run)
-      if (result === 'stale') return
-      if (result !== 'ok')
+      if (result === 'stale') {
+        return
+      }
+
+      if (result !== 'ok') {
         throw this.#rosterFailure(
           result === 'over-quota' ? 'too-large' : result === 'quota' ? result : 'refused',
         )
+      }
     }
   }
 
@@ -675,21 +784,30 @@ export class LogSync {
    * after dropping the entries that came from peers.
    */
   #rosterFailure(problem: DocumentProblem): SyncFailure {
-    if (!this.#options.membership.dropProvisional()) return new SyncFailure(problem)
+    if (!this.#options.membership.dropProvisional()) {
+      return new SyncFailure(problem)
+    }
+
     this.#setConflict(true)
     return new SyncFailure()
   }
 
   #setConflict(hasConflict: boolean): void {
-    if (this.#hasConflict === hasConflict) return
+    if (this.#hasConflict === hasConflict) {
+      return
+    }
+
     this.#hasConflict = hasConflict
     this.#options.conflictChanged(hasConflict)
   }
 
   async #sendDue(connection: LogConnection, isUrgent = false): Promise<void> {
-    if (!this.#isCurrent || connection.isBehind || (await this.#changeRoster(connection))) return
+    if (!this.#isCurrent || connection.isBehind || (await this.#changeRoster(connection))) {
+      return
+    }
 
     const { device, time } = this.#options
+
     // Until we have read our last entry, its edits still look unsent.
     const isAwaited =
       connection.hasReadToResult &&
@@ -711,6 +829,7 @@ export class LogSync {
     }
 
     appends.fillEntry(time.nowMs(), { isUrgent })
+
     const edit = device.nextEdit(0, this.#options.difference())
     if (edit === undefined) {
       return
@@ -770,21 +889,34 @@ export class LogSync {
     const due = (await membership.join()) ?? (await membership.remove(undefined, dateMs()))
     const dueResult = due && (await append(due))
     this.rotationResult = due?.kind === 'remove' ? dueResult : undefined
-    if (isChange(dueResult)) return true
-    if (due?.kind === 'join' && dueResult !== 'quota') membership.invitation = undefined
+
+    if (isChange(dueResult)) {
+      return true
+    }
+
+    if (due?.kind === 'join' && dueResult !== 'quota') {
+      membership.invitation = undefined
+    }
+
     // A member could show us a `leave` that the edge never gets, and its removal would then seem to
     // be done.
     for (const task of membership.isConfirmed ? this.rosterTasks : []) {
       const entry = await task.build().catch(task.reject)
       const result = entry ? await append(entry) : undefined
+
       // A member that has left loses read access, so it must apply its own entry locally.
-      if (entry && result === 'ok' && entry.kind === 'leave')
+      if (entry && result === 'ok' && entry.kind === 'leave') {
         await membership.add([encodeLogEntry(entry)])
-      else if (isChange(result)) return true
-      else if (result !== undefined) task.reject(refusalOf(result))
+      } else if (isChange(result)) {
+        return true
+      } else if (result !== undefined) {
+        task.reject(refusalOf(result))
+      }
+
       task.resolve()
       this.rosterTasks.delete(task)
     }
+
     return false
   }
 
@@ -818,6 +950,7 @@ export class LogSync {
         if (!isWanted || !this.maySend) {
           throw new UnwantedCheckpoint()
         }
+
         return step()
       })
 
@@ -857,13 +990,25 @@ export class LogSync {
     this.#readProblem = refusal?.error.code === 'quota' ? 'quota' : problem
     this.refusal = refusal
     this.#disconnect()
-    if (refusal?.isPermanent) for (const { reject } of this.rosterTasks) reject(refusal.error)
-    if (refusal?.isPermanent || problem === 'removed') return
+
+    if (refusal?.isPermanent) {
+      for (const { reject } of this.rosterTasks) {
+        reject(refusal.error)
+      }
+    }
+
+    if (refusal?.isPermanent || problem === 'removed') {
+      return
+    }
+
     this.#setAlarm(this.#options.time.nowMs() + waitMs, () => this.connect())
   }
 
   #setAlarm(atMs: number, run: () => void): void {
-    if (this.isClosed) return
+    if (this.isClosed) {
+      return
+    }
+
     this.#alarm?.cancel()
     this.#alarm = this.#options.time.setAlarm(atMs, () => {
       this.#alarm = undefined
@@ -873,8 +1018,14 @@ export class LogSync {
 }
 
 function problemOf(error: unknown): DocumentProblem | undefined {
-  if (error instanceof SyncFailure) return error.problem
-  if (!(error instanceof WireError)) return 'internal'
+  if (error instanceof SyncFailure) {
+    return error.problem
+  }
+
+  if (!(error instanceof WireError)) {
+    return 'internal'
+  }
+
   return error.problem === 'unknown-type' ? 'version-mismatch' : 'unverified'
 }
 
@@ -886,6 +1037,7 @@ function missingKeysRefusal(): Refusal {
       hint: 'They come back when a member who has them opens the document.',
     },
   )
+
   return { error, isPermanent: false }
 }
 
@@ -903,12 +1055,15 @@ function replacedRefusal(): Refusal {
       hint: 'Call `replaceIdentity` with the new secret on this device. If the user has not replaced the identity, ask an admin for help.',
     },
   )
+
   return { error, isPermanent: false }
 }
 
 function refusalOf(result: RequestResult): WaypostError {
-  if (result === 'quota')
+  if (result === 'quota') {
     return new WaypostError(result, 'the edge cannot store the change, because a quota is used up')
+  }
+
   return result === 'over-quota'
     ? new WaypostError('too-large', 'the document is full', {
         hint: 'Raise DOCUMENT_BYTES_MAX at the edge.',

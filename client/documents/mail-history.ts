@@ -158,6 +158,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
         const state = this.#states.get(id) ?? (isOwn ? 'pending' : 'unread')
         return { id, userId, isOwn, content, sentAt: new Date(sentAtMs), state }
       })
+
     return this.#messages
   }
 
@@ -166,6 +167,7 @@ export class DocumentHistory<Content> implements MailHistory<Content> {
     if (typeof userId !== 'string') {
       throw new TypeError('history.send: name the recipient with { to: { userId } }')
     }
+
     this.#document.signal.throwIfAborted()
 
     const sending = this.#channel.send(content, { to: { userId } })

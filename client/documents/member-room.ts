@@ -38,39 +38,55 @@ export async function joinMemberRoom(
   let isInterrupted = false
   const forgetDeparted = () => {
     for (const endpoint of departed.values()) {
-      if (links.of(endpoint)?.isReachable && (isInterrupted || endpoint.access === undefined))
+      if (links.of(endpoint)?.isReachable && (isInterrupted || endpoint.access === undefined)) {
         continue
+      }
+
       departed.delete(endpoint.connectionId)
       changed(endpoint, false)
     }
   }
+
   const hold = (endpoint: Endpoint): unknown => holder.hold(endpoint, () => room.connect(endpoint))
   const holder = await openHolder(waypost, {
     changed: (endpoint, state) => {
       // Use a timer rather than a microtask, so that frames already on their way can revive the
       // link first.
-      if (state === 'failed')
+      if (state === 'failed') {
         setAlarm(nowMs(), () => members.has(endpoint.connectionId) && hold(endpoint))
+      }
     },
     leastUseful: ([oldest]) => oldest,
   })
+
   const room: Meeting = meet(host, `${DOCUMENT_SCOPE}${documentId}/${name}`, {
     joinTimeoutMs: Number.POSITIVE_INFINITY,
     accept: async (member) => {
       await log.idle
-      if (!room.has(member)) return false
+
+      if (!room.has(member)) {
+        return false
+      }
+
       const { id, connectionId } = member
+
       // Report a peer even if it is not in the roster, because a new member can arrive before its
       // roster entry does. The roster is checked for each message anyway.
       departed.delete(connectionId)
       changed(member, true)
+
       const isMember =
         membership.hasPassword || membership.roster.find(parsePeerId(id)) !== undefined
-      if (isMember) members.set(connectionId, { id, connectionId })
+      if (isMember) {
+        members.set(connectionId, { id, connectionId })
+      }
+
       return isMember
     },
     joined: () => {
-      for (const endpoint of [...members.values()].slice(-LINKS_MAX)) hold(endpoint)
+      for (const endpoint of [...members.values()].slice(-LINKS_MAX)) {
+        hold(endpoint)
+      }
     },
     memberLeft: (endpoint) => {
       members.delete(endpoint.connectionId)
@@ -84,9 +100,12 @@ export async function joinMemberRoom(
     // Without the room we would not learn about revoked members, so stop trusting every member.
     // Updates still go through the log.
     closed: () => {
-      for (const endpoint of [...members.values(), ...departed.values()]) changed(endpoint, false)
+      for (const endpoint of [...members.values(), ...departed.values()]) {
+        changed(endpoint, false)
+      }
     },
   })
+
   return () => {
     room.leave()
     holder.close()

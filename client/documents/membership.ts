@@ -160,7 +160,10 @@ export class Membership {
    */
   get mustRotate(): boolean {
     const { roster, slot, former } = this
-    if (slot?.role !== 'admin') return false
+    if (slot?.role !== 'admin') {
+      return false
+    }
+
     const isFormer = ({ number, id }: RosterSlot) =>
       number === slot.replaces?.slot || former.some((keys) => equalBytes(keys.id, id))
     return roster.slots.some(
@@ -174,6 +177,7 @@ export class Membership {
     const [slot] = [self, invitation, ...former].flatMap(
       (keys) => (keys && roster.find(keys.id)) ?? [],
     )
+
     return slot?.envelope !== undefined && roster.envelopeAt(slot.envelope) === undefined
   }
 
@@ -193,10 +197,17 @@ export class Membership {
   ): Promise<void> {
     for (const entry of await Promise.all(stored.map((bytes) => this.signatures.parse(bytes)))) {
       const change = this.roster.check(entry)
-      if (change !== undefined) this.roster.apply(entry, change)
+      if (change !== undefined) {
+        this.roster.apply(entry, change)
+      }
     }
+
     this.#confirmed = this.roster.entries.findIndex(({ hash }) => equalBytes(hash, confirmed)) + 1
-    if (this.roster.version > 0 || creation === undefined) return
+
+    if (this.roster.version > 0 || creation === undefined) {
+      return
+    }
+
     // The entry's content is deterministic, so every device creates the same one.
     const record = encodeMemberRecord(await memberRecord(this.#suite, this.self))
     const body = concat([Uint8Array.of(ROLES.indexOf(creation.role)), record, creation.salt])
@@ -213,6 +224,7 @@ export class Membership {
   ): Promise<boolean> {
     const { roster, signatures } = this
     const before = roster.version
+
     try {
       const parsed = await Promise.all(entries.map((bytes) => signatures.parse(bytes)))
       const isKnown = ({ hash, version }: LogEntry) => equalBytes(hash, roster.hashAt(version + 1))
@@ -229,13 +241,17 @@ export class Membership {
           if (change === undefined || isAllowed?.(entry) === false) {
             return false
           }
+
           this.#save(roster.apply(entry, change))
         }
       }
+
       return true
     } finally {
       await this.openKeys()
-      if (roster.version > before) this.onChange()
+      if (roster.version > before) {
+        this.onChange()
+      }
     }
   }
 
@@ -247,7 +263,10 @@ export class Membership {
 
   /** Records that the edge's roster matches this client's roster up to the given version. */
   confirm(version: number): void {
-    if (version <= this.#confirmed) return
+    if (version <= this.#confirmed) {
+      return
+    }
+
     this.#confirmed = version
     this.#device.saveConfirmedHash(this.roster.hashAt(version))
   }
@@ -263,7 +282,10 @@ export class Membership {
   async openKeys(): Promise<void> {
     const slot = this.roster.slots.findLast(({ id }) => equalBytes(id, this.self.id))
     const name = `${slot?.number} ${slot?.envelope?.epoch}`
-    if (slot === undefined || name === this.#opened || this.lacksEnvelope) return
+    if (slot === undefined || name === this.#opened || this.lacksEnvelope) {
+      return
+    }
+
     this.epochs = await openEpochs(this.#suite, this.roster, slot, this.self)
     this.#opened = name
   }
@@ -299,8 +321,12 @@ export class Membership {
       previous: isEdit ? this.#lastEdit : this.#lastHash,
       body,
     }
+
     const entry = await this.signatures.sign(signer.key, fields, envelopes)
-    if (isEdit) this.#lastEdit = entry.hash
+    if (isEdit) {
+      this.#lastEdit = entry.hash
+    }
+
     return entry
   }
 
@@ -312,13 +338,18 @@ export class Membership {
     role: DocumentRole,
     nowMs: number,
   ): Promise<LogEntry | undefined> {
-    if (this.roster.slots.some(({ id }) => equalBytes(id, guest.id))) return undefined
+    if (this.roster.slots.some(({ id }) => equalBytes(id, guest.id))) {
+      return undefined
+    }
+
     const keys = this.#adminKeys()
     this.#checkCapacity()
+
     const record = await memberRecord(this.#suite, guest)
     const to = new Writer().u8(ROLES.indexOf(role)).bytes(encodeMemberRecord(record))
     const envelope = await keys.envelopeFor({ ...record, role }, this.#lastHash)
     to.u32(Math.floor(nowMs / 1_000)).bytes(await this.#suite.hash.sha256(envelope))
+
     return this.sign('invite', to.done(), { envelopes: [envelope] })
   }
 
@@ -339,15 +370,23 @@ export class Membership {
     const before =
       own.find((slot) => slot.role !== role) ??
       previous.find((slot) => ROLES.indexOf(slot.role) > ROLES.indexOf(role))
+
     // A demotion is complete only after the rotation, because until then the member still has the
     // write key.
-    if (before === undefined && own.length > 0)
+    if (before === undefined && own.length > 0) {
       return [...own, ...previous].some(({ isDemoted }) => isDemoted)
         ? this.remove(undefined, nowMs)
         : undefined
-    if (before === this.slot)
+    }
+
+    if (before === this.slot) {
       throw new WaypostError('not-allowed', 'an admin cannot change their own role')
-    if (before === undefined) this.#checkCapacity()
+    }
+
+    if (before === undefined) {
+      this.#checkCapacity()
+    }
+
     // A new member has no access key. The hash is random, because the roster refuses one that
     // another member already has.
     const record = before ?? { ...identity, accessHash: this.#suite.random(SIZES.hash) }
@@ -384,8 +423,10 @@ export class Membership {
       !invitation ||
       !offered ||
       (slot && ROLES.indexOf(slot.role) >= ROLES.indexOf(offered.role))
-    )
+    ) {
       return
+    }
+
     return this.#takePlace('join', offered, invitation)
   }
 
@@ -397,11 +438,16 @@ export class Membership {
     const { roster, slot, self } = this
     const signer = this.former.find(({ id }) => roster.find(id))
     const old = signer && roster.find(signer.id)
-    if (signer === undefined || old === undefined) return undefined
-    if (slot !== undefined)
+    if (signer === undefined || old === undefined) {
+      return undefined
+    }
+
+    if (slot !== undefined) {
       return this.sign('leave', NO_BYTES, {
         signer: ROLES.indexOf(slot.role) < ROLES.indexOf(old.role) ? self : signer,
       })
+    }
+
     return this.#takePlace('replace', old, signer)
   }
 
@@ -412,21 +458,30 @@ export class Membership {
   async #takePlace(kind: 'join' | 'replace', slot: RosterSlot, signer: MemberKeys) {
     const { roster, self, signatures } = this
     const keys = (await openEpochs(this.#suite, roster, slot, signer))[roster.epoch]
-    if (keys === undefined) return undefined
+    if (keys === undefined) {
+      return undefined
+    }
+
     const record = await memberRecord(this.#suite, self)
     const envelope = await keys.envelopeFor({ ...record, role: slot.role }, this.#lastHash)
     const body = await signatures.joinBody(self.key, kind, slot.number, record, envelope)
+
     return this.sign(kind, body, { signer, envelopes: [envelope] })
   }
 
   async leave(): Promise<LogEntry | undefined> {
     const { slot, roster } = this
-    if (slot === undefined) return undefined
+    if (slot === undefined) {
+      return undefined
+    }
+
     const others = roster.active.filter((other) => other !== slot)
-    if (!others.some(({ role, invitation }) => role === 'admin' && !invitation))
+    if (!others.some(({ role, invitation }) => role === 'admin' && !invitation)) {
       throw new WaypostError('not-allowed', 'the last admin cannot leave', {
         hint: 'Invite another admin first, or delete the document with `delete()`.',
       })
+    }
+
     return this.sign('leave', NO_BYTES)
   }
 
@@ -448,8 +503,10 @@ export class Membership {
   async remove(id: Uint8Array | undefined, nowMs: number): Promise<LogEntry | undefined> {
     const { roster } = this
     const target = id && roster.follow(id)[0]
-    if (id ? target === undefined : !roster.needsNewKeys || this.slot?.role !== 'admin')
+    if (id ? target === undefined : !roster.needsNewKeys || this.slot?.role !== 'admin') {
       return undefined
+    }
+
     return this.#rotate(target ? [target] : [], nowMs)
   }
 
@@ -460,6 +517,7 @@ export class Membership {
     const members = roster.members
       .filter((slot) => !removed.includes(slot))
       .map(({ number }) => number)
+
     // An admin knows the keys of the invitations that it created, so removing the admin also
     // cancels those invitations.
     const isValid = ({ invitation }: RosterSlot) =>
@@ -468,17 +526,23 @@ export class Membership {
         nowMs < invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS)
     const staying = active.filter((slot) => !removed.includes(slot) && isValid(slot))
     const ended = active.filter((slot) => !staying.includes(slot))
+
     // Entries that would damage a Y.Doc are left off the list of retained entries, so that devices
     // that join later ignore them too. Without the content, we leave it to them to find those.
     const device = this.#device
     device.dropHarmful()
+
     const retained = device.rows
       .flatMap(({ source, update }) => (update.length > 0 || device.isRosterOnly ? [source] : []))
       .filter(({ signer }) => !members.includes(signer) && !roster.isRotatedOut(signer))
       .slice(0, RETAINED_ENTRIES_MAX)
     const keys = await EpochKeys.from(this.#suite, this.#suite.random(2 * SIZES.aeadKey), true)
     const to = new Writer().u16(ended.length)
-    for (const { number } of ended) to.u16(number)
+
+    for (const { number } of ended) {
+      to.u16(number)
+    }
+
     to.u16(retained.length).bytes(concat(retained.map(({ hash }) => hash)))
     to.bytes(await keys.seal('previous key', old.readKey))
 
@@ -486,11 +550,15 @@ export class Membership {
       staying.map((slot) => keys.envelopeFor(slot, this.#lastHash)),
     )
     to.bytes(await this.#suite.hash.sha256(concat(envelopes)))
+
     return this.sign('remove', to.done(), { envelopes })
   }
 
   #checkCapacity(): void {
-    if (this.roster.active.length < DOCUMENT_MEMBERS_MAX) return
+    if (this.roster.active.length < DOCUMENT_MEMBERS_MAX) {
+      return
+    }
+
     const problem = `a document can have at most ${DOCUMENT_MEMBERS_MAX} members and open invitations`
     throw new WaypostError('too-large', problem, {
       hint: 'Remove a member or cancel an invitation first.',
@@ -498,7 +566,10 @@ export class Membership {
   }
 
   #adminKeys(action = 'change the members'): EpochKeys {
-    if (this.slot?.role === 'admin' && this.keys !== undefined) return this.keys
+    if (this.slot?.role === 'admin' && this.keys !== undefined) {
+      return this.keys
+    }
+
     throw new WaypostError('not-allowed', `only an admin can ${action}`, {
       hint: 'Ask an admin to make this change.',
     })

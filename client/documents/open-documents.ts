@@ -51,7 +51,10 @@ function openLogSocket(
     ],
     received: (bytes) => {
       const frame = parseDocumentFrame(bytes)
-      if (frame === undefined) return
+      if (frame === undefined) {
+        return
+      }
+
       socket.accepted(DOCUMENT_PING_MS)
       listener.received(frame)
     },
@@ -63,6 +66,7 @@ function openLogSocket(
         isBan: reason === 'blacklisted',
       }),
   })
+
   socket.start()
   return socket
 }
@@ -123,17 +127,25 @@ export class OpenDocuments {
     this.host = host
     host.onPeer((endpoint, isConnected) => {
       this.#connected[isConnected ? 'add' : 'delete'](endpoint)
-      for (const { links } of this.#open.values()) links?.peerChanged(endpoint, isConnected)
+      for (const { links } of this.#open.values()) {
+        links?.peerChanged(endpoint, isConnected)
+      }
     })
+
     host.onMessage((from, bytes) => {
-      for (const { links } of this.#open.values()) links?.receive(from, bytes)
+      for (const { links } of this.#open.values()) {
+        links?.receive(from, bytes)
+      }
     })
+
     host.rooms.onMembersChange(() => {
       for (const { links } of this.#open.values()) {
         links?.roomMembersChanged()
       }
     })
+
     host.onClose(() => this.#closeAll())
+
     // Flush when the page is hidden, because it may never run again.
     const flush = () => document.hidden && this.sendNow()
     globalThis.document?.addEventListener('visibilitychange', flush, { signal: host.signal })
@@ -149,8 +161,11 @@ export class OpenDocuments {
 
   /** Frees a Y.Doc that the application passes in again after its document has closed by itself. */
   async releaseDoc(doc: unknown): Promise<void> {
-    for (const document of this.#open.keys())
-      if (document.doc === doc && document.hasEnded) await document.close()
+    for (const document of this.#open.keys()) {
+      if (document.doc === doc && document.hasEnded) {
+        await document.close()
+      }
+    }
   }
 
   /** Appends the pending edits of all open documents without the usual delay. */
@@ -179,10 +194,19 @@ export class OpenDocuments {
     const rows = this.#unstoredNotes
     const key = `${FOLDERS.opened}${idText}/${Math.floor(Date.now() / DAY_MS)}`
     rows.set(key, encodeCbor([note], 'note'))
+
     // A name has its own row, or opening the document again by its plain URL would overwrite it.
-    if (name) rows.set(`${key}/name`, encodeCbor([{ name }], 'note'))
-    if (invitedTo) rows.set(`${key}/invitedTo`, encodeCbor([{ invitedTo }], 'note'))
-    if (note.seed) rows.set(FOLDERS.seed + idText, note.seed)
+    if (name) {
+      rows.set(`${key}/name`, encodeCbor([{ name }], 'note'))
+    }
+
+    if (invitedTo) {
+      rows.set(`${key}/invitedTo`, encodeCbor([{ invitedTo }], 'note'))
+    }
+
+    if (note.seed) {
+      rows.set(FOLDERS.seed + idText, note.seed)
+    }
 
     this.#commitWithNotes(new Map()).catch(this.host.reportFailure('listing a document'))
   }
@@ -199,6 +223,7 @@ export class OpenDocuments {
     for (const [key] of stored) {
       this.#unstoredNotes.delete(key)
     }
+
     if (stored.length > 0) {
       for (const listener of this.noteListeners) {
         listener()
@@ -213,6 +238,7 @@ export class OpenDocuments {
     const [loss] = this.unreportedLosses.values()
     const { cause } = this.host.signal.reason
     this.unreportedLosses.clear()
+
     if (loss === undefined || cause?.code === 'signed-out') {
       return
     }
@@ -221,6 +247,7 @@ export class OpenDocuments {
     if (cause === undefined) {
       throw loss
     }
+
     reportUncaught(loss)
   }
 
@@ -238,7 +265,10 @@ export class OpenDocuments {
   /** Drops a document's unsent edits, in all tabs. */
   async discardUnsent(document: SyncedDocument): Promise<void> {
     const opened = this.#open.get(document)
-    if (opened === undefined) throw new WaypostError('closed', 'the document is closed')
+    if (opened === undefined) {
+      throw new WaypostError('closed', 'the document is closed')
+    }
+
     await opened.replica.discard(async () => {
       await this.host.storage.commit(await this.#deletionsOf(opened.name, [FOLDERS.pending]))
       const discards = this.#discardsOf(opened.name)
@@ -254,7 +284,10 @@ export class OpenDocuments {
 
   async hasCopy(name: string): Promise<boolean> {
     const { storage } = this.host
-    if (await storage.get(`${FOLDERS.roster}${name}/0`)) return true
+    if (await storage.get(`${FOLDERS.roster}${name}/0`)) {
+      return true
+    }
+
     return (await storage.list(`${FOLDERS.pending}${name}/`)).length > 0
   }
 
@@ -268,21 +301,28 @@ export class OpenDocuments {
    */
   #erase(access: DocumentAccess, { id: name, device }: Replica, isRequested: boolean): boolean {
     const keepsUnsent = device.rows.length === 0 && !isRequested
-    if (keepsUnsent && device.pending.size > 0) return false
+    if (keepsUnsent && device.pending.size > 0) {
+      return false
+    }
+
     // Another tab may have stored such edits, even if this replica has none.
     const folders = [FOLDERS.log, FOLDERS.roster, ...(keepsUnsent ? [] : [FOLDERS.pending])]
     this.erased = Promise.all([this.erased, device.freeze()])
       .then(async () => {
         const changes = await this.#deletionsOf(name, folders)
-        for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.role])
+        for (const folder of [FOLDERS.confirmed, FOLDERS.checked, FOLDERS.role]) {
           changes.set(folder + name, undefined)
+        }
+
         for (const key of await shortcutsTo(this.host.storage, name)) {
           changes.set(key, undefined)
         }
+
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
         this.note(access, { isDeleted: true, deletedAtMs: wallClockMs() })
       })
       .catch(this.host.reportFailure('erasing a deleted document'))
+
     return true
   }
 
@@ -323,6 +363,7 @@ export class OpenDocuments {
         openLogSocket(this.edge, `v1/documents/${name}${query}`, scope, intercept(listener)),
       failed: reportUncaught,
     }
+
     return Replica.open(ports, access, options)
   }
 
@@ -339,13 +380,16 @@ export class OpenDocuments {
     const opened: OpenDocument = { name: toBase64url(access.id), replica }
     const discards = this.#discardsOf(opened.name)
     discards?.addEventListener('message', () => void replica.discard())
+
     const document = new SyncedDocument(this.host, access.id, replica, () => {
       opened.links?.close()
       discards?.close()
       this.#closed(document)
       closed?.()
     })
+
     this.#open.set(document, opened)
+
     if (!this.host.isPersistent && replica.hasUnsentEdits) {
       // The client's memory has kept the edits, so they get another chance.
       this.unreportedLosses.delete(document.id)
@@ -357,26 +401,33 @@ export class OpenDocuments {
       if (document.synced && !wasSynced) {
         replica.device.saveCheckedDate(wallClockMs())
       }
+
       wasSynced = document.synced
       replica.device.saveRole(document.role)
 
       const { problem } = replica.log
+
       // A device log that is already frozen means that the application has called
       // `discardUnsent()`.
-      if (problem === 'deleted')
+      if (problem === 'deleted') {
         isGone ||= this.#erase(access, replica, document.isDeleting || replica.device.isFrozen)
+      }
+
       if (problem === 'removed' && !isGone) {
         isGone = true
         this.note(access, { isRemoved: true, isDeleted: false })
       }
+
       opened.links?.joinRoomIfShared()
       document.report()
     }
+
     try {
       this.host.signal.throwIfAborted()
       limits?.signal?.throwIfAborted()
       replica.device.saveRole(document.role)
       replica.log.connect()
+
       // A device that has a copy of a room's document can open it with an outdated key too.
       const { group, roster, slot } = replica.membership
       const isNew = group === undefined ? slot === undefined : roster.version === 0
@@ -387,16 +438,27 @@ export class OpenDocuments {
       await document.close()
       throw error
     }
+
     return document
   }
 
   /** Starts syncing an open document with other tabs and with peers. */
   async syncWithPeers(document: SyncedDocument): Promise<void> {
     const opened = this.#open.get(document)
-    if (opened === undefined) return
+    if (opened === undefined) {
+      return
+    }
+
     opened.links = await PeerLinks.open(this.host, opened.replica)
-    if (!this.#open.has(document)) return opened.links?.close()
-    for (const endpoint of this.#connected) opened.links?.peerChanged(endpoint, true)
+
+    if (!this.#open.has(document)) {
+      return opened.links?.close()
+    }
+
+    for (const endpoint of this.#connected) {
+      opened.links?.peerChanged(endpoint, true)
+    }
+
     opened.links?.joinRoomIfShared()
   }
 
@@ -407,12 +469,17 @@ export class OpenDocuments {
     const unsent = new Set((await storage.list(FOLDERS.pending)).map(nameIn))
     const names = new Set((await storage.list(FOLDERS.roster)).map(nameIn))
     let hasDeleted = false
+
     for (const name of names) {
-      if (name === except || unsent.has(name) || this.isOpen(name)) continue
+      if (name === except || unsent.has(name) || this.isOpen(name)) {
+        continue
+      }
+
       const rows = await this.#deletionsOf(name, [FOLDERS.log])
       await storage.commit(rows)
       hasDeleted ||= rows.size > 0
     }
+
     return hasDeleted
   }
 }
@@ -425,9 +492,12 @@ async function join(
   const isRefused = () =>
     ['removed', 'deleted', 'refused', 'unverified'].includes(document.problem ?? '')
   await document.until('openDocument', () => document.synced || isRefused(), limits)
-  if (document.error && ['deleted', 'refused', 'quota'].includes(document.problem ?? ''))
+
+  if (document.error && ['deleted', 'refused', 'quota'].includes(document.problem ?? '')) {
     throw document.error
-  if (document.role === undefined)
+  }
+
+  if (document.role === undefined) {
     throw new WaypostError(
       'not-allowed',
       invitation
@@ -437,4 +507,5 @@ async function join(
         hint: 'Ask an admin to add or invite the user. Open a password-protected document by its name and password.',
       },
     )
+  }
 }

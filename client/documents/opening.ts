@@ -39,16 +39,19 @@ export async function openFound(
     create: async (resource) => {
       const documents = OpenDocuments.of(host)
       await documents.releaseDoc(settings.doc)
+
       const { access } = await found
       resource.closed.throwIfAborted()
 
       const copy = claimStoredCopy(host.waypost, toBase64url(access.id))
       copy?.hold(resource)
+
       const { replica, note } = await load(host, settings, await found, copy).finally(() => {
         copy?.release().catch(reportUncaught)
       })
       resource.timeoutError = (timeoutMs) =>
         limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
+
       // If every caller has given up, this closes the replica again.
       const document = await documents.connect(
         access,
@@ -56,6 +59,7 @@ export async function openFound(
         { signal: resource.closed, timeoutMs: Infinity },
         note,
       )
+
       reportTo(resource, document, options.doc === undefined)
 
       const { name } = (await found).origin
@@ -67,27 +71,36 @@ export async function openFound(
         name ?? (await loadCatalogue()).listedName(documents, document.id, 0)
       void documents.syncWithPeers(document)
       note()
+
       if (host.isPersistent) {
         syncInBackground(documents)
         persistAfterFirstEdit(document.doc)
       }
+
       return document
     },
     api: async (document, handle) => {
       const { invitation } = (await found).access
+
       // The caller that opened the document first may have had no invitation to a higher role, or
       // no initial content.
-      if (invitation && document.doc !== settings.doc) document.acceptInvitation(invitation)
+      if (invitation && document.doc !== settings.doc) {
+        document.acceptInvitation(invitation)
+      }
+
       if (
         settings.initial &&
         document.role !== 'read' &&
         document.doc !== settings.doc &&
         document.doc.store.clients.size === 0
-      )
+      ) {
         Y.applyUpdate(document.doc, await initialUpdate(host.suite.hash, settings.initial))
+      }
+
       return apiOf(OpenDocuments.of(host), document, handle)
     },
   })
+
   return reportLossOnClose(OpenDocuments.of(host), opened)
 }
 
@@ -116,12 +129,13 @@ async function load(
     openedAtMs: Date.now(),
     ...origin,
   }
+
   const note = () => {
     const bytes = replica.device.rows.reduce((sum, { update }) => sum + update.length, 0)
     if (
       replica.membership.role !== undefined &&
       !['removed', 'deleted', 'refused'].includes(replica.log.problem ?? '')
-    )
+    ) {
       documents.note(access, {
         ...item,
         bytes,
@@ -130,7 +144,9 @@ async function load(
         isDeleted: false,
         isUnopened: false,
       })
+    }
   }
+
   return { replica, note }
 }
 
@@ -140,8 +156,12 @@ async function load(
  */
 function persistAfterFirstEdit(doc: Y.Doc): void {
   doc.on('update', function onUpdate(_update, _origin, _doc, { local }) {
-    if (!local) return
+    if (!local) {
+      return
+    }
+
     doc.off('update', onUpdate)
+
     // The browser is free to decline anyway.
     globalThis.navigator?.storage?.persist?.().catch(() => {})
   })
@@ -157,6 +177,7 @@ async function initialUpdate(hash: Hash, initial: (doc: Y.Doc) => void): Promise
     initial(doc)
     return Y.encodeStateAsUpdate(doc)
   }
+
   const digest = await hash.sha256(updateOf(0))
   return updateOf(new DataView(digest.buffer, digest.byteOffset).getUint32(0))
 }

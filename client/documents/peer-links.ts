@@ -31,6 +31,7 @@ export class PeerLinks {
   /** Resolves to undefined if this client does not have the document's key. */
   static async open(host: FeatureHost, replica: Replica): Promise<PeerLinks | undefined> {
     await replica.log.idle
+
     if (replica.membership.room !== undefined) {
       return new PeerLinks(host, replica, await host.suite.hash.sha256(utf8(replica.id)))
     }
@@ -46,15 +47,23 @@ export class PeerLinks {
     this.#host = host
     this.#replica = replica
     this.#tag = tag
-    if (!host.isPersistent) return
+
+    if (!host.isPersistent) {
+      return
+    }
+
     const tabs = openTabChannel(`waypost documents ${host.self.id} ${toBase64url(tag)}`)
-    if (tabs === undefined) return
+    if (tabs === undefined) {
+      return
+    }
+
     const peer = {
       name: '',
       id: host.self.bytes,
       denied: () => 0,
       send: (message: Uint8Array) => this.#tabs?.postMessage(message),
     }
+
     tabs.onmessage = ({ data }) => replica.receiveFromPeer(peer, data)
     this.#tabs = tabs
     replica.peers.add(peer)
@@ -62,9 +71,16 @@ export class PeerLinks {
 
   peerChanged(endpoint: Endpoint, isConnected: boolean): void {
     const known = this.#peers.get(endpoint.connectionId)
-    if (known !== undefined) this.#replica.peers.remove(known)
+    if (known !== undefined) {
+      this.#replica.peers.remove(known)
+    }
+
     this.#peers.delete(endpoint.connectionId)
-    if (!isConnected) return
+
+    if (!isConnected) {
+      return
+    }
+
     // A failed send is harmless: the log gets every edit too, and peers compare their states when
     // they reconnect.
     const send = (message: Uint8Array) =>
@@ -75,6 +91,7 @@ export class PeerLinks {
       denied: () => this.#deniedTo(endpoint),
       send,
     }
+
     this.#peers.set(endpoint.connectionId, peer)
     this.#replica.peers.add(peer)
     this.roomMembersChanged()
@@ -92,6 +109,7 @@ export class PeerLinks {
         this.#memberChanged(member, false)
       }
     }
+
     for (const member of linked) {
       if (!this.#members.has(member.connectionId)) {
         this.#memberChanged(member, true)
@@ -113,7 +131,10 @@ export class PeerLinks {
     }
 
     const member = this.#members.get(connectionId)
-    if (member?.id === id) return member.access?.denied ?? 0
+    if (member?.id === id) {
+      return member.access?.denied ?? 0
+    }
+
     // Send nothing to peers outside the members' room, because any message would let them test
     // password guesses. On an open edge, a document without a password is protected by its roster
     // alone.
@@ -126,17 +147,26 @@ export class PeerLinks {
    */
   #memberChanged(endpoint: Endpoint, isMember: boolean): void {
     const peer = this.#peers.get(endpoint.connectionId)
-    if (isMember) this.#members.set(endpoint.connectionId, endpoint)
-    else this.#members.delete(endpoint.connectionId)
-    if (!isMember) this.#replica.presence.remove((sender) => sender === endpoint.connectionId)
+    if (isMember) {
+      this.#members.set(endpoint.connectionId, endpoint)
+    } else {
+      this.#members.delete(endpoint.connectionId)
+    }
+
+    if (!isMember) {
+      this.#replica.presence.remove((sender) => sender === endpoint.connectionId)
+    }
     // Restart the exchange, because we have ignored the peer's messages so far.
-    else if (peer !== undefined) this.#replica.peers.greet(peer)
+    else if (peer !== undefined) {
+      this.#replica.peers.greet(peer)
+    }
   }
 
   receive(from: Endpoint, bytes: Uint8Array): void {
     const peer = this.#peers.get(from.connectionId)
-    if (peer !== undefined && equalBytes(bytes.subarray(0, this.#tag.length), this.#tag))
+    if (peer !== undefined && equalBytes(bytes.subarray(0, this.#tag.length), this.#tag)) {
       this.#replica.receiveFromPeer(peer, bytes.subarray(this.#tag.length))
+    }
   }
 
   /** Joins the members' room once another client has the document open. */

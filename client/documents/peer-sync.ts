@@ -94,7 +94,9 @@ export class PeerSync {
 
   add(peer: SyncPeer): void {
     this.#peers.set(peer, {})
-    if (this.#isOffline || peer.name === '') this.greet(peer)
+    if (this.#isOffline || peer.name === '') {
+      this.greet(peer)
+    }
   }
 
   remove(peer: SyncPeer): void {
@@ -108,13 +110,23 @@ export class PeerSync {
    */
   setSuspended(isSuspended: boolean): void {
     this.#isSuspended = isSuspended
-    for (const peer of this.#peers.keys()) this.greet(peer)
+    for (const peer of this.#peers.keys()) {
+      this.greet(peer)
+    }
   }
 
   setOffline(isOffline: boolean): void {
-    if (this.#isOffline === isOffline) return
+    if (this.#isOffline === isOffline) {
+      return
+    }
+
     this.#isOffline = isOffline
-    for (const peer of this.#peers.keys()) if (peer.name !== '') this.greet(peer)
+
+    for (const peer of this.#peers.keys()) {
+      if (peer.name !== '') {
+        this.greet(peer)
+      }
+    }
   }
 
   /**
@@ -128,37 +140,67 @@ export class PeerSync {
     origin?: SyncPeer | 'edge',
   ): Promise<void> {
     const isForTabs = kind === 'update' && origin !== 'edge'
-    for (const peer of this.#receivers)
-      if (peer !== origin && (peer.name !== '' || isForTabs)) await this.#send(peer, kind, content)
+    for (const peer of this.#receivers) {
+      if (peer !== origin && (peer.name !== '' || isForTabs)) {
+        await this.#send(peer, kind, content)
+      }
+    }
   }
 
   /** Rejects with a WireError if the message is malformed. */
   async receive(peer: SyncPeer, bytes: Uint8Array): Promise<void> {
     const { doc, presence } = this.#options
     const state = this.#peers.get(peer)
-    if (state === undefined || this.#roleOf(peer) === undefined) return
+    if (state === undefined || this.#roleOf(peer) === undefined) {
+      return
+    }
+
     const message = decodeCbor(bytes)[0] as Message
-    if (!unlessThrown(() => isWellFormed(message))) throw new WireError('bad-value')
+    if (!unlessThrown(() => isWellFormed(message))) {
+      throw new WireError('bad-value')
+    }
+
     if ('stateVector' in message) {
       Object.assign(state, { version: message.version, isOffline: message.isOffline })
-      if (message.kind === 'hello') this.greet(peer, 'answer')
+
+      if (message.kind === 'hello') {
+        this.greet(peer, 'answer')
+      }
+
       // Send even an empty update, because it carries the roster entries that the peer lacks.
       const update = this.#options.mayShare()
         ? Y.encodeStateAsUpdate(doc, message.stateVector)
         : EMPTY_UPDATE
       await this.#send(peer, 'update', update)
-      if (!this.#receivers.includes(peer)) presence.remove((sender) => sender === peer.name)
+
+      if (!this.#receivers.includes(peer)) {
+        presence.remove((sender) => sender === peer.name)
+      }
+
       return presence.announce()
     }
-    if (message.roster.length > 0)
+
+    if (message.roster.length > 0) {
       await this.#options.addRoster(message.roster, (entry) => this.#mayBring(peer, entry))
+    }
+
     const use = message.kind === 'update' ? 'peer' : 'awareness'
     const content = await this.#open(use, message.epoch, message.sealed)
-    if (content === undefined) return
-    if ((peer.denied() ?? ~0) & (use === 'peer' ? DENIED.send : DENIED.presence)) return
-    if (use === 'peer' && (this.#roleOf(peer) ?? 'read') !== 'read')
+    if (content === undefined) {
+      return
+    }
+
+    if ((peer.denied() ?? ~0) & (use === 'peer' ? DENIED.send : DENIED.presence)) {
+      return
+    }
+
+    if (use === 'peer' && (this.#roleOf(peer) ?? 'read') !== 'read') {
       this.#options.apply(content, peer)
-    if (use === 'awareness' && this.#receivers.includes(peer)) presence.receive(peer.name, content)
+    }
+
+    if (use === 'awareness' && this.#receivers.includes(peer)) {
+      presence.receive(peer.name, content)
+    }
   }
 
   async #open(use: Use, epoch: number, sealed: Uint8Array): Promise<Uint8Array | undefined> {
@@ -176,12 +218,15 @@ export class PeerSync {
     if (group === undefined || use === 'awareness') {
       return keys.seal(use, content)
     }
+
     return group.role === 'write' ? keys.sealLive(content, hasReaders) : NO_BYTES
   }
 
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
     // A deletion erases this device's copy, so it must never be provisional.
-    if (entry.kind === 'delete') return false
+    if (entry.kind === 'delete') {
+      return false
+    }
 
     // While we are connected, an admin's entry comes from the edge, which refuses those of a
     // removed device. A removal that we took from such a device could not be discarded again.
@@ -191,7 +236,10 @@ export class PeerSync {
     }
 
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
-    if (invitation === undefined || this.#roleOf(peer) === 'admin') return true
+    if (invitation === undefined || this.#roleOf(peer) === 'admin') {
+      return true
+    }
+
     return this.#options.dateMs() <= invitation.atSeconds * 1_000 + INVITATION_LIFETIME_MS
   }
 
@@ -210,7 +258,10 @@ export class PeerSync {
    * with the invitation's key, and so take part unlisted and after the expiry.
    */
   #roleOf({ name, id, denied }: SyncPeer) {
-    if (denied() === undefined || (this.#isSuspended && name !== '')) return undefined
+    if (denied() === undefined || (this.#isSuspended && name !== '')) {
+      return undefined
+    }
+
     const { hasPassword, group, roster } = this.#options.membership
     const slot = roster.find(id)
     return hasPassword || group ? 'write' : slot?.invitation ? undefined : slot?.role
@@ -222,7 +273,10 @@ export class PeerSync {
    */
   greet(peer: SyncPeer, kind: 'hello' | 'answer' = 'hello'): void {
     const { doc, membership } = this.#options
-    if (this.#roleOf(peer) === undefined) return
+    if (this.#roleOf(peer) === undefined) {
+      return
+    }
+
     const { version } = membership.roster
     this.#post(peer, {
       kind,
@@ -240,7 +294,10 @@ export class PeerSync {
     const { keys, roster } = this.#options.membership
     const { epoch } = roster
     const state = this.#peers.get(peer)
-    if (keys === undefined || state === undefined || this.#roleOf(peer) === undefined) return
+    if (keys === undefined || state === undefined || this.#roleOf(peer) === undefined) {
+      return
+    }
+
     const sealed = await this.#seal(kind === 'update' ? 'peer' : kind, keys, content)
     this.#post(peer, {
       kind,
@@ -248,6 +305,7 @@ export class PeerSync {
       sealed,
       roster: roster.entries.slice(state.version).map(encodeLogEntry),
     })
+
     state.version = Math.max(state.version ?? 0, roster.version)
   }
 

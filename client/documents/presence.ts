@@ -35,11 +35,17 @@ export class DocumentPresence {
     this.awareness.on(
       'update',
       ({ added, updated, removed }: AwarenessChanges, origin: unknown) => {
-        if (origin === 'local') sendState()
-        else
-          for (const client of [...added, ...updated])
+        if (origin === 'local') {
+          sendState()
+        } else {
+          for (const client of [...added, ...updated]) {
             this.#senders.set(client, (origin as Sender[])[0] ?? 0)
-        for (const client of removed) this.#senders.delete(client)
+          }
+        }
+
+        for (const client of removed) {
+          this.#senders.delete(client)
+        }
       },
     )
   }
@@ -50,8 +56,10 @@ export class DocumentPresence {
 
   /** Throws a WireError if the update is malformed. Any other error is from a listener. */
   receive(sender: Sender, update: Uint8Array): void {
-    if (!unlessThrown(() => modifyAwarenessUpdate(update, () => null)))
+    if (!unlessThrown(() => modifyAwarenessUpdate(update, () => null))) {
       throw new WireError('bad-value')
+    }
+
     applyAwarenessUpdate(this.awareness, update, [sender])
   }
 
@@ -83,10 +91,18 @@ export function throttle(time: Time, periodMs: number, run: () => void): () => v
     nextAtMs = time.nowMs() + periodMs
     run()
   }
+
   return () => {
-    if (isWaiting) return
+    if (isWaiting) {
+      return
+    }
+
     isWaiting = true
-    if (time.nowMs() >= nextAtMs) runNow()
-    else time.setAlarm(nextAtMs, runNow)
+
+    if (time.nowMs() >= nextAtMs) {
+      runNow()
+    } else {
+      time.setAlarm(nextAtMs, runNow)
+    }
   }
 }

@@ -33,8 +33,12 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
     documents,
     STEP_TIMEOUT_MS,
   )
+
   // A thief may have taken the catalogue itself. We then go on with this device's copy.
-  if (!sync?.synced && sync?.problem === undefined) throw notSynced()
+  if (!sync?.synced && sync?.problem === undefined) {
+    throw notSynced()
+  }
+
   // Anyone can send the user a share, so shares are moved last, when they can no longer use up the
   // quota that the other documents need.
   const queue = [...items, ...recentlyDeleted]
@@ -42,15 +46,22 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
     .map(([name, { schema, isUnopened = false }]) => ({ name, schema, isUnopened }))
     .concat(unopened.map(({ document }) => ({ name: document, schema: 0, isUnopened: true })))
     .sort((a, b) => Number(b.isUnopened) - Number(a.isUnopened))
+
   const lost = new Set<string>()
   const unrotated = new Set<string>()
   const work = async () => {
     for (let item = queue.pop(); item !== undefined; item = queue.pop()) {
       const outcome = await move(documents, idOf(item.name), item, next)
-      if (outcome === 'lost') lost.add(item.name)
-      if (outcome === 'unrotated') unrotated.add(item.name)
+      if (outcome === 'lost') {
+        lost.add(item.name)
+      }
+
+      if (outcome === 'unrotated') {
+        unrotated.add(item.name)
+      }
     }
   }
+
   // After a failure, the other workers finish their current document, so that nothing moves once
   // the call has rejected.
   const workers = Array.from({ length: PARALLEL_DOCUMENTS }, () =>
@@ -58,13 +69,17 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   )
   await Promise.allSettled(workers)
   await Promise.all(workers)
+
   // The new identity is not a member of the erased documents, so it must not inherit their names.
-  for (const name of deleted)
-    if (!recentlyDeleted.has(name) && !unopened.some(({ document }) => document === name))
+  for (const name of deleted) {
+    if (!recentlyDeleted.has(name) && !unopened.some(({ document }) => document === name)) {
       documents.note({ id: idOf(name) }, { isRemoved: true, isDeleted: true })
+    }
+  }
+
   // Shares are addressed to the old identity, so they become items of the catalogue.
-  for (const { document, atMs, ...origin } of unopened)
-    if (!lost.has(document))
+  for (const { document, atMs, ...origin } of unopened) {
+    if (!lost.has(document)) {
       documents.note(
         { id: idOf(document) },
         {
@@ -76,12 +91,19 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
           ...(deleted.has(document) && { isDeleted: false }),
         },
       )
+    }
+  }
+
   const finish = async (successor: Waypost) => {
     const inheriting = OpenDocuments.of(hostOf(successor, 'documents'))
     await readCatalogue(inheriting, STEP_TIMEOUT_MS)
+
     const { sync, isInherited } = await readCatalogue(inheriting, STEP_TIMEOUT_MS)
-    if (!isInherited || sync?.saved !== 'edge') throw notSynced(sync?.error)
+    if (!isInherited || sync?.saved !== 'edge') {
+      throw notSynced(sync?.error)
+    }
   }
+
   const urlsOf = (names: Set<string>) => [...names].map((name) => formatUrl({ id: idOf(name) }))
   return { lost: urlsOf(lost), unrotated: urlsOf(unrotated), finish }
 }
@@ -115,20 +137,27 @@ async function move(
   replica.onChange = () => {
     const rotates =
       membership.slot?.role === 'admin' && !isUnopened && log.rotationResult !== 'not-allowed'
+
     // A deleted document gets new keys when it is undeleted.
-    if (hasMoved() && (!roster.needsNewKeys || roster.isDeleted)) resolve('moved')
-    else if (hasMoved() && !rotates) resolve('unrotated')
+    if (hasMoved() && (!roster.needsNewKeys || roster.isDeleted)) {
+      resolve('moved')
+    } else if (hasMoved() && !rotates) {
+      resolve('unrotated')
+    }
     // A thief can get the identity banned, which must not make us give its documents up.
-    else if (log.refusal?.isBan) reject(log.refusal.error)
-    else if (log.problem === 'quota')
+    else if (log.refusal?.isBan) {
+      reject(log.refusal.error)
+    } else if (log.problem === 'quota') {
       reject(new WaypostError('quota', 'a quota of the edge is used up'))
-    else if (
+    } else if (
       ['removed', 'deleted', 'refused', 'unverified', 'too-large', 'internal'].includes(
         log.problem ?? '',
       )
-    )
+    ) {
       resolve('lost')
+    }
   }
+
   try {
     log.connect()
     return await within(
@@ -137,7 +166,10 @@ async function move(
       () => promise,
     )
   } catch (error) {
-    if (isUnopened && !host.signal.aborted) return 'lost'
+    if (isUnopened && !host.signal.aborted) {
+      return 'lost'
+    }
+
     throw error
   } finally {
     if (roster.isDeleted) {
@@ -148,6 +180,7 @@ async function move(
     } else if (log.problem === 'removed') {
       documents.note({ id }, { isRemoved: true, isDeleted: false })
     }
+
     await replica.close()
   }
 }
@@ -165,13 +198,18 @@ export async function inheritedAccess(
     documents,
     isKnown ? 0 : NAMES_WAIT_MS,
   )
+
   if (!isKnown) {
     // Deriving the id without the inherited names would show the user an empty document in place of
     // the real one.
     const isExpected = (await usersOf(host.waypost).enrolment())?.note !== undefined
-    if (!sync?.synced || (isExpected && !isInherited)) throw notSynced(sync?.error)
+    if (!sync?.synced || (isExpected && !isInherited)) {
+      throw notSynced(sync?.error)
+    }
+
     await host.storage.commit(new Map([[knownKey, Uint8Array.of(1)]]))
   }
+
   const [id] = [...ownNames.keys()]
     .filter((id) => ownNames.get(id) === name && id !== toBase64url(own.id))
     .sort()

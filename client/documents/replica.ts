@@ -99,7 +99,9 @@ export class Replica {
     options: ReplicaOptions,
   ): Promise<Replica> {
     const { doc, copy } = options
-    if (copy === undefined && diverged.has(doc)) throw problemError('discarded')
+    if (copy === undefined && diverged.has(doc)) {
+      throw problemError('discarded')
+    }
 
     if (copy !== undefined) {
       await copy.moveTo(ports)
@@ -118,8 +120,10 @@ export class Replica {
     }
 
     const isEmpty = copy === undefined && updates.length === 0
-    if (isEmpty && options.initial && !membership.isReader)
+    if (isEmpty && options.initial && !membership.isReader) {
       Y.applyUpdate(doc, await options.initial())
+    }
+
     return new Replica(toBase64url(access.id), ports, membership, device, options, updates)
   }
 
@@ -141,6 +145,7 @@ export class Replica {
     this.#sendEdits = throttle(time, LIVE_PERIOD_MS.edit, () =>
       this.#sendLive('edit', this.#unsent.splice(0)),
     )
+
     const awareness = copy?.awareness ?? newAwareness(doc)
     this.presence = new DocumentPresence(awareness, time, (state) => this.#sendAwareness(state))
     this.log = new LogSync({
@@ -159,6 +164,7 @@ export class Replica {
       conflictChanged: (hasConflict) => this.peers.setSuspended(hasConflict),
       changed: () => this.onChange(),
     })
+
     this.peers = new PeerSync({
       doc,
       membership,
@@ -168,16 +174,20 @@ export class Replica {
       addRoster: (entries, isAllowed) => this.log.addRoster(entries, isAllowed),
       apply: (update, from) => this.#applyUnlogged(update, from),
     })
+
     device.onCommit = () => this.#committed()
     device.onOmission = (bytes) => this.#appends.contentOmitted(bytes, time.nowMs())
+
     // Resend our awareness state, because the others drop states encrypted with an old key.
     membership.onChange = () => this.presence.announce()
+
     if (copy !== undefined) {
       copy.handOver()
       void device.commit() // If the copy's last commit has failed, this starts the retries.
     } else if (doc.store.clients.size > 0) {
       this.#addOwnContent(Y.encodeStateAsUpdate(doc))
     }
+
     doc.on('afterTransaction', this.#detectReaderEdit)
     doc.on('beforeTransaction', this.#detectDamageSoon)
     this.#restore(updates)
@@ -223,6 +233,7 @@ export class Replica {
   async discard(deleteStored?: () => Promise<void>): Promise<void> {
     diverged.add(this.doc)
     this.log.close()
+
     try {
       await this.device.freeze()
       await deleteStored?.()
@@ -234,8 +245,13 @@ export class Replica {
 
   receiveFromPeer(peer: SyncPeer, message: Uint8Array): void {
     this.#enqueue('peers', async () => {
-      if (this.membership.keys === undefined) await this.log.idle
-      if (!this.isDamaged) await this.peers.receive(peer, message)
+      if (this.membership.keys === undefined) {
+        await this.log.idle
+      }
+
+      if (!this.isDamaged) {
+        await this.peers.receive(peer, message)
+      }
     })
   }
 
@@ -263,6 +279,7 @@ export class Replica {
   #committed(): void {
     const { time } = this.#ports
     this.#commitAlarm?.cancel()
+
     if (this.device.hasFailed && !this.#isClosed) {
       const retryAtMs = time.nowMs() + DOCUMENT_RETRY_MS
       this.#commitAlarm = time.setAlarm(retryAtMs, () => void this.device.commit())
@@ -279,8 +296,11 @@ export class Replica {
   #restore(updates: readonly Uint8Array[]): void {
     const { doc } = this
     const listenIfLocal = ({ origin }: Y.Transaction) => {
-      if (origin !== this) doc.on('update', this.#updated)
+      if (origin !== this) {
+        doc.on('update', this.#updated)
+      }
     }
+
     doc.on('beforeObserverCalls', listenIfLocal)
     this.#apply(updates, 'edge')
     doc.off('beforeObserverCalls', listenIfLocal)
@@ -299,43 +319,65 @@ export class Replica {
   }
 
   #addOwnContent(update: Uint8Array): void {
-    if (!this.membership.isReader) this.device.addPending(update, 0)
-    else if (!this.device.coverage.contains(new Coverage().add(Coverage.of(update))))
+    if (!this.membership.isReader) {
+      this.device.addPending(update, 0)
+    } else if (!this.device.coverage.contains(new Coverage().add(Coverage.of(update)))) {
       diverged.add(this.doc)
+    }
   }
 
   /** Yjs calls this before it reports the transaction's update. */
   readonly #detectReaderEdit = (transaction: Y.Transaction): void => {
-    if (transaction.origin === this || !this.membership.isReader) return
+    if (transaction.origin === this || !this.membership.isReader) {
+      return
+    }
+
     if (
       isFormatCleanup(transaction) &&
       (this.#origin !== undefined || transaction.deleteSet.clients.size === 0)
-    )
+    ) {
       return
+    }
+
     diverged.add(this.doc)
     this.onChange()
   }
 
   readonly #updated = (update: Uint8Array, origin: unknown): void => {
-    if (this.hasDiverged) return
+    if (this.hasDiverged) {
+      return
+    }
+
     const isLocal = origin !== this
+
     // Yjs cleans up formatting after remote edits. Such a cleanup is not a user's edit, so we
     // ignore it if this client is not allowed to write.
-    if (isLocal && this.#origin !== undefined && !this.membership.isWriter) return
+    if (isLocal && this.#origin !== undefined && !this.membership.isWriter) {
+      return
+    }
+
     const from = isLocal ? undefined : this.#origin
     if (isLocal && this.others > 0) {
       this.#unsent.push(update)
       this.#sendEdits()
     }
-    if (this.peers.isActive && (!isLocal || this.log.maySend))
+
+    if (this.peers.isActive && (!isLocal || this.log.maySend)) {
       this.#enqueue('out', () => this.peers.forward('update', update, from))
-    if (isLocal) this.#addPending(update, 0)
+    }
+
+    if (isLocal) {
+      this.#addPending(update, 0)
+    }
   }
 
   readonly #detectDamageSoon = oncePerMicrotask(() => this.#detectDamage())
 
   #detectDamage(): void {
-    if (this.isDamaged || this.doc._transactionCleanups.length === 0) return
+    if (this.isDamaged || this.doc._transactionCleanups.length === 0) {
+      return
+    }
+
     this.isDamaged = true
     this.onChange()
   }
@@ -348,16 +390,24 @@ export class Replica {
   }
 
   #apply(updates: readonly Uint8Array[], origin: SyncPeer | 'edge'): void {
-    if (this.#isClosed || this.device.isOpaque || updates.length === 0) return
+    if (this.#isClosed || this.device.isOpaque || updates.length === 0) {
+      return
+    }
+
     this.#origin = origin
+
     try {
       applyUpdates(this.doc, updates, this)
     } catch (error) {
       this.#ports.failed(error)
     }
+
     this.#origin = undefined
     this.#detectDamage()
-    if (this.isDamaged) this.device.dropHarmful()
+
+    if (this.isDamaged) {
+      this.device.dropHarmful()
+    }
   }
 
   /**
@@ -367,15 +417,27 @@ export class Replica {
    */
   #applyUnlogged(update: Uint8Array, origin: SyncPeer | 'edge'): void {
     const { doc } = this
-    if (this.isDamaged) return
-    if (Coverage.of(update) === undefined) return this.#ports.dropped('malformed')
+    if (this.isDamaged) {
+      return
+    }
+
+    if (Coverage.of(update) === undefined) {
+      return this.#ports.dropped('malformed')
+    }
+
     const nowMs = this.#ports.time.nowMs()
+
     // The daily allowance does not apply to peers' edits while we are cut off from the edge,
     // because those edits have no other way to reach us.
     const isLimited = origin === 'edge' || (origin.name !== '' && this.log.isSynced)
-    if (!isLimited && !this.log.isSynced) this.#appends.adopt(nowMs)
-    if (isLimited && !this.#appends.canAfford(update, nowMs))
+    if (!isLimited && !this.log.isSynced) {
+      this.#appends.adopt(nowMs)
+    }
+
+    if (isLimited && !this.#appends.canAfford(update, nowMs)) {
       return this.#ports.dropped('over-window')
+    }
+
     let isNew = false
     const note = () => {
       isNew = true
@@ -383,21 +445,28 @@ export class Replica {
     doc.on('update', note)
     this.#apply([update], origin)
     doc.off('update', note)
+
     if (
       this.membership.isWriter &&
       !this.isDamaged &&
       (isNew || doc.store.pendingStructs || doc.store.pendingDs)
-    )
+    ) {
       this.#addPending(update, this.#appends.adoptAtMs(nowMs))
+    }
   }
 
   #sendAwareness(state: Uint8Array): void {
     this.#sendLive('awareness', [state])
-    if (this.peers.isActive) this.#enqueue('out', () => this.peers.forward('awareness', state))
+    if (this.peers.isActive) {
+      this.#enqueue('out', () => this.peers.forward('awareness', state))
+    }
   }
 
   #sendLive(kind: 'edit' | 'awareness', contents: Uint8Array[]): void {
-    if (this.others === 0) return
+    if (this.others === 0) {
+      return
+    }
+
     this.#enqueue('out', async () => {
       const { keys, hasReaders } = this.membership
       const content = mergeInHalves(contents)
@@ -405,8 +474,10 @@ export class Replica {
         keys === undefined ||
         content.length > LIVE_BYTES_MAX ||
         (kind === 'edit' && !this.log.maySend)
-      )
+      ) {
         return
+      }
+
       const sealed = await (kind === 'edit'
         ? keys.sealLive(content, hasReaders)
         : keys.seal(kind, content))
@@ -415,34 +486,53 @@ export class Replica {
   }
 
   async #receiveLive({ kind, number, payload }: DocumentFrame): Promise<void> {
-    if (this.device.isOpaque) return
-    if (kind === 'joined') return this.#joined(number)
+    if (this.device.isOpaque) {
+      return
+    }
+
+    if (kind === 'joined') {
+      return this.#joined(number)
+    }
+
     if (kind === 'left') {
       this.#appends.others = Math.max(0, this.others - 1)
       return this.presence.remove((sender) => sender === number)
     }
+
     const open = () => {
       const { keys } = this.membership
       return kind === 'edit' ? keys?.openLive(payload) : keys?.open('awareness', payload)
     }
+
     // If decryption fails, retry once the log is idle: the sender may be using a new key that we
     // have not yet read from the log.
     const content = (await open()) ?? (await this.log.idle.then(open))
-    if (content === undefined) this.#ports.dropped('malformed')
-    else if (kind === 'edit') this.#applyUnlogged(content, 'edge')
-    else this.presence.receive(number, content)
+    if (content === undefined) {
+      this.#ports.dropped('malformed')
+    } else if (kind === 'edit') {
+      this.#applyUnlogged(content, 'edge')
+    } else {
+      this.presence.receive(number, content)
+    }
   }
 
   async #joined(others: number): Promise<void> {
-    if (this.membership.keys === undefined) await this.log.idle
+    if (this.membership.keys === undefined) {
+      await this.log.idle
+    }
+
     this.#appends.others = others
     this.peers.setOffline(false)
     this.presence.announce()
+
     // Send the joining client the edits that are not in the log yet, because later live edits
     // depend on them.
     const pending =
       this.device.pending.size > 0 ? this.device.nextEdit(Number.POSITIVE_INFINITY) : undefined
-    if (pending !== undefined) this.#sendLive('edit', [pending])
+    if (pending !== undefined) {
+      this.#sendLive('edit', [pending])
+    }
+
     this.#sweepLater()
     this.onChange()
   }
@@ -460,7 +550,11 @@ export class Replica {
   #sweepLater(): void {
     const { time, random } = this.#ports
     this.#sweepAlarm?.cancel()
-    if (this.others === 0 || this.#isClosed) return
+
+    if (this.others === 0 || this.#isClosed) {
+      return
+    }
+
     this.#sweepAlarm = time.setAlarm(
       time.nowMs() + DOCUMENT_SWEEP_MS * this.others * (0.5 + random()),
       () => {
@@ -471,12 +565,13 @@ export class Replica {
   }
 
   #enqueue(queue: 'in' | 'out' | 'peers', task: () => Promise<void>): void {
-    if (!this.#isClosed)
+    if (!this.#isClosed) {
       this.#queues[queue]
         .run(task)
         .catch((error) =>
           error instanceof WireError ? this.#ports.dropped('malformed') : this.#ports.failed(error),
         )
+    }
   }
 }
 

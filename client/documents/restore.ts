@@ -25,10 +25,12 @@ export function restoringUpdate(current: Y.Doc, earlier: Y.Doc): Uint8Array | un
       for (const item of [...draft.share.values()].flatMap(visibleItems)) {
         item.delete(transaction)
       }
+
       for (const [name, type] of earlier.share) {
         copyItems(transaction, type, draft.get(name))
       }
     })
+
     return Y.encodeStateAsUpdate(draft, Y.encodeStateVector(current))
   })
 
@@ -42,6 +44,7 @@ function visibleItems(type: SharedType): Y.Item[] {
   for (let item = type._start; item !== null; item = item.right) {
     items.push(item)
   }
+
   return items.filter(({ deleted }) => !deleted)
 }
 
@@ -59,6 +62,7 @@ function copyItems(transaction: Y.Transaction, source: SharedType, target: Share
     if (key === null) {
       lastInSequence = copy
     }
+
     if (content instanceof Y.ContentType && copy.content instanceof Y.ContentType) {
       copyItems(transaction, content.type, copy.content.type)
     }

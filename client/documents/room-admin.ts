@@ -54,6 +54,7 @@ export async function openRoomLog(waypost: Waypost, room: string): Promise<RoomL
   const { replica, document, isSuccessor } = await connectCurrent(host, room, {
     isRosterOnly: false,
   })
+
   return new RoomLog(host, replica, document, { isSuccessor })
 }
 
@@ -87,6 +88,7 @@ export async function withRoomRoster<Result>(
     if (!log.isSynced) {
       throw document.syncError
     }
+
     return await work(roster)
   } finally {
     await document.close()

@@ -50,6 +50,7 @@ export async function roomAccess(
       hint: "Open it with the room's password.",
     })
   }
+
   return { id: bytesOf(key.id), room, ...(await groupOf(documents, room.name, key)) }
 }
 
@@ -67,6 +68,7 @@ async function groupOf(
         { hint: 'Open it again, and pass this `doc` to keep the content.' },
       )
     }
+
     return groupOf(documents, room, next)
   }
 
@@ -96,6 +98,7 @@ async function fetchKey(
   if (code === 'deleted') {
     throw problemError(code)
   }
+
   if (code === 'open-edge') {
     throw new WaypostError(
       'not-allowed',
@@ -103,6 +106,7 @@ async function fetchKey(
       { hint: 'Join it with a `password`, or add logins to your app.' },
     )
   }
+
   if (!response.ok) {
     throw responseError(edge.url, response.status, text)
   }
@@ -127,5 +131,6 @@ function parseKey(text: string): RoomKey | undefined {
     [key?.id, key?.seed, key?.generation].every(
       (value) => typeof value === 'string' && bytesOf(value).length === SIZES.hash,
     ) && GROUP_ROLES.some((role) => role === key?.role)
+
   return isValid ? key : undefined
 }

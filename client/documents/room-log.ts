@@ -68,6 +68,7 @@ export class RoomLog {
       await log.enqueue(async () => {
         result = log.isSynced ? this.#snapshot() : undefined
       })
+
       return result
     })
   }
@@ -95,6 +96,7 @@ export class RoomLog {
       this.#appends.run(() => this.#tryAppend(updates, signal)),
     ).then(() => {})
     this.#batch = { updates, stored, bytes: update.length }
+
     return stored
   }
 
@@ -121,6 +123,7 @@ export class RoomLog {
   #snapshot(): DocumentLog {
     const { device, log, membership } = this.#replica
     const updates = device.rows.map(({ update }) => update)
+
     if (!log.takeCheckpointRequest()) {
       return { updates }
     }
@@ -139,6 +142,7 @@ export class RoomLog {
     }
 
     signal.throwIfAborted()
+
     if (await this.#replica.log.tryAppend(mergeInHalves(updates))) {
       return true
     }
@@ -159,6 +163,7 @@ export class RoomLog {
         if (result !== undefined) {
           return result
         }
+
         await sleep(RETRY_MS, signal)
       }
     })

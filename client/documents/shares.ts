@@ -39,8 +39,11 @@ export async function putShare(
     utf8(name.slice(0, SHARE_NAME_LENGTH_MAX)),
     shareContext(document),
   )
-  if (body === undefined)
+
+  if (body === undefined) {
     throw new WaypostError('unverified', `'${to.userId}' has published an invalid key`)
+  }
+
   const init = { method: 'PUT', body: body.slice(), room: DOCUMENT_SCOPE + document }
   await request(edge, `v1/documents/${document}/shares/${to.id}`, init)
 }
@@ -78,9 +81,16 @@ export class ShareInbox {
     },
     received: (frame) => {
       const share = frame.kind === 'share' ? tryDecode(SHARE, frame.payload) : undefined
-      if (share === undefined) return listener.received(frame)
-      if (share.sealed.length > 0) this.#received.set(shareKey(share), share)
-      else this.#received.delete(shareKey(share))
+      if (share === undefined) {
+        return listener.received(frame)
+      }
+
+      if (share.sealed.length > 0) {
+        this.#received.set(shareKey(share), share)
+      } else {
+        this.#received.delete(shareKey(share))
+      }
+
       this.onChange()
     },
   })
@@ -94,13 +104,19 @@ export class ShareInbox {
     const received = [...this.#received.values()].sort((a, b) => a.atMs - b.atMs)
     const bytes = await storage.get('shares')
     const stored = bytes ? (decodeCbor(bytes) as ReceivedShare[]) : []
-    if (!isSynced) return stored
+
+    if (!isSynced) {
+      return stored
+    }
+
     const keys = lazy(() => sealingKeysOf(this.#host))
     const shares: ReceivedShare[] = []
+
     for (const { document, sender: sharedBy, atMs, sealed } of received) {
       const known = stored.find(
         (each) => each.document === document && each.atMs === atMs && each.sharedBy === sharedBy,
       )
+
       // A share that does not decrypt is listed without a name, so that the user can dismiss it.
       const name = known
         ? undefined
@@ -114,8 +130,11 @@ export class ShareInbox {
         },
       )
     }
-    if (shares.length !== stored.length || shares.some((share) => !stored.includes(share)))
+
+    if (shares.length !== stored.length || shares.some((share) => !stored.includes(share))) {
       await storage.commit(new Map([['shares', encodeCbor(shares, 'shares')]]))
+    }
+
     return shares
   }
 }

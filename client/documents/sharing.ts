@@ -30,7 +30,9 @@ export function sharingOf(documents: OpenDocuments, document: string, ownName?: 
       const keys = await fetchKeys(host, edge, user)
       const name = ownName ?? (await listedName(documents, document, NAME_WAIT_MS))
       const isMember = await addMember({ ...keys, id: parsePeerId(user.id) })
-      if (isMember && user.id !== host.self.id) await putShare(documents, document, name, keys)
+      if (isMember && user.id !== host.self.id) {
+        await putShare(documents, document, name, keys)
+      }
     },
   }
 }

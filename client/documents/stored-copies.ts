@@ -33,6 +33,7 @@ export function claimStoredCopy(waypost: Waypost, id: string): StoredCopy | unde
   const copies = copiesOfClient.get(waypost)
   const copy = copies?.byId.get(id)
   copies?.claimed.add(id)
+
   return copy?.state === 'open' && copy.identityId === waypost.id ? copy.retain() : undefined
 }
 
@@ -73,6 +74,7 @@ export async function openStoredCopy(
       byId.delete(copy.id)
     }
   })
+
   void endIfRefused(copy, connecting)
   return copy.retain()
 }

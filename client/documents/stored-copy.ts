@@ -36,6 +36,7 @@ export async function readContent(
     isRosterOnly: false,
     freeStorage: async () => false,
   })
+
   const { roster, updates } = await device.load()
   const { role } = device
   if (role === undefined || updates.length === 0) {
@@ -88,9 +89,11 @@ export class StoredCopy {
     if (diverged.has(this.doc) || this.#error?.code === 'storage-evicted') {
       return 'memory'
     }
+
     if (this.device.pending.size === 0) {
       return 'edge'
     }
+
     return this.device.isStored ? 'device' : 'memory'
   }
 
@@ -117,6 +120,7 @@ export class StoredCopy {
   /** Rejects if the last handle leaves an edit behind that exists only in memory. */
   async release(): Promise<void> {
     this.#handles--
+
     if (this.#handles > 0) {
       return this.device.commit()
     }
@@ -127,6 +131,7 @@ export class StoredCopy {
 
     await Promise.all([this.end(), this.#placeholder?.close()])
     await this.device.commit()
+
     if (this.saved === 'memory' && !this.device.isFrozen && this.#error?.code !== 'signed-out') {
       throw unsavedEditsError(this.#error)
     }
@@ -180,6 +185,7 @@ export class StoredCopy {
     } else {
       this.device.addPending(update, 0)
     }
+
     this.#changed()
   }
 
@@ -194,6 +200,7 @@ export class StoredCopy {
     if (this.state === 'open' && problem !== this.#error?.code) {
       this.#error = problem && problemError(problem)
     }
+
     this.events.emit('change')
   }
 
@@ -201,6 +208,7 @@ export class StoredCopy {
     if (this.device.hasFailed) {
       return 'storage-failed'
     }
+
     return diverged.has(this.doc) ? 'read-only' : undefined
   }
 }

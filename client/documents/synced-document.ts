@@ -146,9 +146,18 @@ export class SyncedDocument {
 
   get saved(): SharedDocument['saved'] {
     const { device, isDamaged, hasDiverged } = this.#replica
-    if (this.#hasLateEdit || isDamaged || hasDiverged || this.isErased) return 'memory'
-    if (this.#eviction !== undefined) return 'memory'
-    if (device.pending.size === 0) return 'edge'
+    if (this.#hasLateEdit || isDamaged || hasDiverged || this.isErased) {
+      return 'memory'
+    }
+
+    if (this.#eviction !== undefined) {
+      return 'memory'
+    }
+
+    if (device.pending.size === 0) {
+      return 'edge'
+    }
+
     return this.#host.isPersistent && device.isStored ? 'device' : 'memory'
   }
 
@@ -163,9 +172,11 @@ export class SyncedDocument {
     if (log.problem === 'deleted') {
       return 'deleted'
     }
+
     if (isDiscarded) {
       return 'discarded'
     }
+
     return isDamaged ? 'damaged' : undefined
   }
 
@@ -177,8 +188,14 @@ export class SyncedDocument {
   get error(): WaypostError | undefined {
     const { problem } = this
     const refusal = this.#replica.log.refusal?.error
-    if (problem === undefined || problem === 'refused' || problem === refusal?.code) return refusal
-    if (this.#error?.code !== problem) this.#error = problemError(problem)
+    if (problem === undefined || problem === 'refused' || problem === refusal?.code) {
+      return refusal
+    }
+
+    if (this.#error?.code !== problem) {
+      this.#error = problemError(problem)
+    }
+
     return this.#error
   }
 
@@ -202,9 +219,18 @@ export class SyncedDocument {
   report(): void {
     const before = this.#reported
     this.#reported = this.#state
-    if (before.members !== this.#reported.members) this.#listeners.emit('members', this.#list())
-    if (before.roster !== this.#reported.roster) this.#identifyMembers()
-    if (before.status !== this.#reported.status) this.#listeners.emit('status')
+
+    if (before.members !== this.#reported.members) {
+      this.#listeners.emit('members', this.#list())
+    }
+
+    if (before.roster !== this.#reported.roster) {
+      this.#identifyMembers()
+    }
+
+    if (before.status !== this.#reported.status) {
+      this.#listeners.emit('status')
+    }
   }
 
   /**
@@ -220,7 +246,11 @@ export class SyncedDocument {
   async until(what: string, condition: () => boolean, limits?: CallOptions): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>()
     const stop = this.on('status', () => condition() && resolve())
-    if (condition()) resolve()
+
+    if (condition()) {
+      resolve()
+    }
+
     await within(what, limitsOf(what, limits, this.#host, this.#replica), () => promise).finally(
       stop,
     )
@@ -272,6 +302,7 @@ export class SyncedDocument {
     if (problem === 'refused' || problem === log.refusal?.error.code) {
       return log.refusal?.error ?? new WaypostError('not-allowed', 'the edge refused this client')
     }
+
     return problemError(problem)
   }
 
@@ -305,6 +336,7 @@ export class SyncedDocument {
         }
       }
     }
+
     const { updates, savedAtMs } = await this.#within('versionAt', download, options)
 
     const doc = new Doc()
@@ -320,6 +352,7 @@ export class SyncedDocument {
     const replaceContent = async (limits: CallOptions) => {
       // The edit can delete only the content that this client has read.
       await this.sync(limits)
+
       if (this.role !== 'admin') {
         throw new WaypostError('not-allowed', 'only an admin can restore an earlier version')
       }
@@ -338,6 +371,7 @@ export class SyncedDocument {
       applyUpdate(this.doc, update)
       await this.sync(limits)
     }
+
     await this.#within('restore', replaceContent, options)
   }
 
@@ -349,15 +383,22 @@ export class SyncedDocument {
 
     const { membership } = this.#replica
     this.isDeleting = true
+
     // The edge confirms a deletion as it does for every member, which ends all changes with this
     // error.
     await this.changeRoster('delete', () => membership.delete(), options).catch((error) => {
       this.isDeleting = false
-      if (error.code !== 'deleted') throw error
+      if (error.code !== 'deleted') {
+        throw error
+      }
     })
+
     const withdrawAll = async () => {
-      for (const slot of membership.roster.members) await this.#withdrawShare(slot)
+      for (const slot of membership.roster.members) {
+        await this.#withdrawShare(slot)
+      }
     }
+
     await withDeadline(withdrawAll(), WITHDRAW_WAIT_MS, () => {})
   }
 
@@ -375,6 +416,7 @@ export class SyncedDocument {
     const status = `${this.role} ${this.synced} ${this.saved} ${problems} ${this.hasEnded}`
     const { version } = this.#replica.membership.roster
     const members = `${version} ${this.#hasLostAccess} ${this.#memberUsers}`
+
     return { status, members, roster: `${version} ${this.synced}` }
   }
 
@@ -396,6 +438,7 @@ export class SyncedDocument {
       this.#hasLateEdit = true
     })
     detached?.()
+
     // If the device's storage hangs, `saved` stays `memory`.
     await withDeadline(this.#replica.close(), CLOSE_STORAGE_MS, () => {})
     this.#lifetime.abort(new WaypostError('closed', 'this document is closed'))
@@ -406,6 +449,7 @@ export class SyncedDocument {
   async #finishUploads(): Promise<void> {
     const { checkpointWritten } = this.#replica.log
     const deadlineMs = REAL_TIME.nowMs() + CLOSE_RESCUE_MS
+
     if (checkpointWritten !== undefined) {
       await withDeadline(checkpointWritten, CLOSE_RESCUE_MS, () => {})
     }
@@ -427,12 +471,14 @@ export class SyncedDocument {
         await replica.log.sync(signal)
       } while (replica.hasUnsentEdits)
     }
+
     // After a failure, the edits either wait on the device or are reported by `lossError`.
     await this.#whileSyncable({ timeoutMs }, sendAll).catch(() => {})
   }
 
   #list(): Member[] {
     const { roster, hasPassword, room } = this.#replica.membership
+
     // A removed member cannot read the entry that removed it, so its list is out of date.
     return (hasPassword || room || this.#hasLostAccess ? [] : roster.members).map(
       ({ id, role }) => ({
@@ -462,12 +508,14 @@ export class SyncedDocument {
 
         const found = await directory.userIdOf(id as PeerId)
         this.#lookedUp.add(id)
+
         if (found !== userId) {
           this.#memberUsers = JSON.stringify(this.#list().map((member) => member.userId))
           this.report()
         }
       }
     }
+
     this.#lookups.run(identify).catch(this.#host.reportFailure('looking up members'))
   }
 
@@ -479,12 +527,14 @@ export class SyncedDocument {
     const directory = await this.#directory
     const userId = await directory?.userIdOf(who as PeerId)
     directory?.checkKey(who as PeerId)
+
     return userId === undefined ? undefined : directory?.find(userId)
   }
 
   async #add(who: Person, role: Role, limits: CallOptions): Promise<void> {
     this.#requireMemberList('add')
     checkChoice('add: role', role, ROLES)
+
     if (typeof who === 'string' ? !isPeerId(who) : typeof who?.userId !== 'string') {
       throw new TypeError('add: expected { userId } or a peer id')
     }
@@ -496,15 +546,22 @@ export class SyncedDocument {
         () => membership.addMember(identity, role, wallClockMs(), previousIds.map(parsePeerId)),
         limits,
       )
+
       // A member that has moved to another key needs no share.
       return membership.roster.find(identity.id) !== undefined
     }
+
     const user = await this.#find(who)
     if (user !== undefined && (typeof who !== 'string' || user.id === who)) {
       return (await this.#sharing?.())?.share(user, (identity) => add(identity, user.previousIds))
     }
+
     const [member] = membership.roster.follow(parsePeerId(who as string))
-    if (member !== undefined) return void (await add(member, [who as string]))
+    if (member !== undefined) {
+      await add(member, [who as string])
+      return
+    }
+
     throw new WaypostError(
       'user-unknown',
       'add: this peer is neither a member nor a logged-in user',
@@ -517,6 +574,7 @@ export class SyncedDocument {
   async #invite(role: Role, options?: CallOptions): Promise<string> {
     this.#requireMemberList('invite')
     checkChoice('invite: role', role, ROLES)
+
     const { suite } = this.#host
     const seed = suite.random(32)
     const guest = await memberKeys(suite, seed)
@@ -526,6 +584,7 @@ export class SyncedDocument {
       () => this.#replica.membership.invite(guest, role, wallClockMs()),
       options,
     )
+
     return formatUrl({ id: this.#id, seed, name })
   }
 
@@ -544,22 +603,34 @@ export class SyncedDocument {
     // stolen.
     const userKeys = userId === undefined ? [] : await (await this.#sharing?.())?.keysOf(userId)
     const peers = peer === undefined ? (userKeys ?? []) : [peer]
-    if (peers.includes(self.id)) return this.#change('remove', () => membership.leave(), limits)
+    if (peers.includes(self.id)) {
+      return this.#change('remove', () => membership.leave(), limits)
+    }
+
     const ids = seed ? [(await memberKeys(suite, seed)).id] : peers.map(parsePeerId)
     let removed: RosterSlot | undefined
+
     // This runs again after every change of the roster, until none of the member's slots is left.
     const build = async () => {
       const [slot] = ids.flatMap((id) => membership.roster.follow(id))
       removed = slot ?? removed
+
       const isUsedInvitation =
         removed?.invitation && membership.roster.entries[removed.until - 1]?.kind === 'join'
-      if (removed && !isUsedInvitation) return slot && membership.remove(slot.id, wallClockMs())
+      if (removed && !isUsedInvitation) {
+        return slot && membership.remove(slot.id, wallClockMs())
+      }
+
       throw new WaypostError('not-found', 'remove: there is no such member or unused invitation', {
         hint: 'See `members.list()`.',
       })
     }
+
     await this.#change('remove', build, limits)
-    if (removed) await this.#withdrawShare(removed)
+
+    if (removed) {
+      await this.#withdrawShare(removed)
+    }
   }
 
   /**
@@ -567,7 +638,10 @@ export class SyncedDocument {
    * it.
    */
   async #withdrawShare({ id, isAdded }: RosterSlot): Promise<void> {
-    if (!isAdded) return
+    if (!isAdded) {
+      return
+    }
+
     await this.#directory
       ?.then((sharing) => sharing.withdraw(peerIdText(id)))
       .catch(this.#host.reportFailure('withdrawing a share'))
@@ -581,6 +655,7 @@ export class SyncedDocument {
         hint: 'It belongs to everyone who may enter the room.',
       })
     }
+
     if (hasPassword) {
       const problem = `${what}: a password-protected document has no members`
       throw new WaypostError('not-allowed', problem, { hint: 'Open it without a password.' })
@@ -595,11 +670,16 @@ export class SyncedDocument {
   /** Appends the entries that `build` returns, until it has none left and the edge has them all. */
   async changeRoster(what: string, build: RosterTask['build'], options?: CallOptions) {
     const { log } = this.#replica
-    if (this.role === undefined)
+    if (this.role === undefined) {
       throw new WaypostError('not-allowed', `${what}: this client is not a member`, {
         hint: 'Ask an admin for a new invitation.',
       })
-    if (log.refusal?.isPermanent) throw log.refusal.error
+    }
+
+    if (log.refusal?.isPermanent) {
+      throw log.refusal.error
+    }
+
     const task = { ...Promise.withResolvers<void>(), build }
     log.rosterTasks.add(task)
     void log.sendDue()
@@ -637,7 +717,9 @@ export function limitsOf(
     const { cause } = log
     const why = cause instanceof Error ? `: ${cause.message}` : ''
     const options = cause instanceof WaypostError ? { cause, hint: cause.hint } : { cause }
+
     return new WaypostError('timeout', `${what} did not finish in ${timeoutMs} ms${why}`, options)
   }
+
   return { timeoutMs, signal, closed: host.signal, late }
 }

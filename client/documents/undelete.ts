@@ -25,6 +25,7 @@ export async function undelete(
     openedAtMs: wallClockMs(),
     ...(name && { name }),
   })
+
   if (membership.role === 'admin' && membership.roster.deletions > 0) {
     await tellMembers(documents, replica.id, membership, name)
   }
@@ -57,6 +58,7 @@ async function waitForEdge(
   try {
     const hasAnswer = () => document.synced || document.syncError !== undefined
     await document.until('undeleteDocument', hasAnswer, limits)
+
     if (!document.synced) {
       throw document.syncError
     }
@@ -69,6 +71,7 @@ function refusalOf({ role }: Membership): WaypostError {
   if (role !== 'admin') {
     return new WaypostError('not-allowed', 'only an admin can undelete the document')
   }
+
   return new WaypostError('deleted', 'the edge refused to undelete the document', {
     hint: 'A deletion can be undone for a week, with a token that allows writing.',
   })
@@ -96,6 +99,7 @@ async function tellMembers(
         await sharing.share(user, async () => true)
       }
     }
+
     await tell().catch((error) => failures.push(error))
   }
 

@@ -16,8 +16,11 @@ const DELETED_DEPTH_MAX = 1_000
  */
 export function applyUpdates(doc: Y.Doc, updates: readonly Uint8Array[], origin?: unknown): void {
   const apply = () => {
-    for (const update of updates) unlessThrown(() => Y.applyUpdate(doc, update))
+    for (const update of updates) {
+      unlessThrown(() => Y.applyUpdate(doc, update))
+    }
   }
+
   Y.transact(doc, apply, origin, false)
 }
 
@@ -43,14 +46,18 @@ export function tryUpdates(doc: Y.Doc, updates: readonly Uint8Array[]): boolean 
     return !isTooDeep
   })
   doc.off('afterTransaction', checkDepth)
+
   return isHarmless ?? false
 }
 
 function isDeepDeletion(struct: Y.Item | Y.GC): boolean {
   let depth = 0
-  if (struct.deleted)
-    for (let item = struct as Y.Item | null; item; item = (item.parent as Y.Map<unknown>)?._item)
+  if (struct.deleted) {
+    for (let item = struct as Y.Item | null; item; item = (item.parent as Y.Map<unknown>)?._item) {
       depth++
+    }
+  }
+
   return depth > DELETED_DEPTH_MAX
 }
 
@@ -64,6 +71,7 @@ export function isFormatCleanup(transaction: Y.Transaction): boolean {
   Y.iterateDeletedStructs(transaction, deleteSet, (struct) => {
     isCleanup &&= struct instanceof Y.Item && !struct.countable
   })
+
   return isCleanup
 }
 
@@ -72,8 +80,11 @@ export function harmfulUpdates(updates: readonly Uint8Array[]): Uint8Array[] {
   const rest = [...updates]
   const harmful: Uint8Array[] = []
   const isHarmedAt = (last: number) => !mergeLog(rest.slice(0, last + 1))
-  while (rest.length > 0 && !mergeLog(rest))
+
+  while (rest.length > 0 && !mergeLog(rest)) {
     harmful.push(...rest.splice(firstIndex(rest.length - 1, isHarmedAt), 1))
+  }
+
   return harmful
 }
 
@@ -86,7 +97,10 @@ export function withoutHarmful(updates: readonly Uint8Array[]): Uint8Array[] {
  * Merges recursively, because a single `Y.mergeUpdates` call is quadratic in the number of updates.
  */
 export function mergeInHalves(updates: Uint8Array[]): Uint8Array {
-  if (updates.length <= 32) return Y.mergeUpdates(updates)
+  if (updates.length <= 32) {
+    return Y.mergeUpdates(updates)
+  }
+
   const half = updates.length >> 1
   return Y.mergeUpdates([mergeInHalves(updates.slice(0, half)), mergeInHalves(updates.slice(half))])
 }
@@ -119,25 +133,40 @@ export class Coverage {
     }
 
     const coverage = new Coverage()
-    for (const struct of decoded.structs)
-      if (!(struct instanceof Y.Skip))
+    for (const struct of decoded.structs) {
+      if (!(struct instanceof Y.Skip)) {
         coverage.#add(struct.id.client, struct.id.clock, struct.length)
-    for (const [client, ranges] of decoded.ds.clients)
-      for (const { clock, len } of ranges) coverage.#add(-client - 1, clock, len)
+      }
+    }
+
+    for (const [client, ranges] of decoded.ds.clients) {
+      for (const { clock, len } of ranges) {
+        coverage.#add(-client - 1, clock, len)
+      }
+    }
+
     return coverage
   }
 
   /** A Yjs state vector that covers each client's insertions up to the first gap. */
   get stateVector(): Uint8Array {
     const clocks = new Map<number, number>()
-    for (const [client, [first]] of this.#ranges)
-      if (client >= 0 && first?.[0] === 0) clocks.set(client, first[1])
+    for (const [client, [first]] of this.#ranges) {
+      if (client >= 0 && first?.[0] === 0) {
+        clocks.set(client, first[1])
+      }
+    }
+
     return Y.encodeStateVector(clocks)
   }
 
   add(other: Coverage | undefined): this {
-    for (const [client, ranges] of other ? other.#ranges : [])
-      for (const [from, to] of ranges) this.#add(client, from, to - from)
+    for (const [client, ranges] of other ? other.#ranges : []) {
+      for (const [from, to] of ranges) {
+        this.#add(client, from, to - from)
+      }
+    }
+
     return this
   }
 
@@ -151,7 +180,9 @@ export class Coverage {
   }
 
   #add(client: number, from: number, length: number): void {
-    if (length <= 0) return
+    if (length <= 0) {
+      return
+    }
 
     // Most clients keep a single range, and an array that starts empty would reserve room for 17.
     const ranges = this.#ranges.get(client)
@@ -167,6 +198,7 @@ export class Coverage {
       merged[0] = Math.min(merged[0], next[0])
       merged[1] = Math.max(merged[1], next[1])
     }
+
     ranges.splice(first, end - first, merged)
   }
 }

@@ -112,6 +112,7 @@ export class Calls {
 
     const { copyToSelf, ...fields } = call.message
     call.message = { ...fields, to, formerIds: [] }
+
     if (copyToSelf) {
       this.#showInOtherTabs(ownCopyOf(this.#context.host, call.message))
     }
@@ -131,6 +132,7 @@ export class Calls {
       if (receipt.state === 'delivered') {
         this.sent(receipt.id, 'mailbox')
       }
+
       this.#deliveries.report(receipt)
       return
     }
@@ -139,6 +141,7 @@ export class Calls {
     if (failure.code === 'peer-unreachable' && receipt.to && this.#lacksMailbox(receipt.to)) {
       this.divert(receipt.to)
     }
+
     if (call.path === 'direct' || call.isAwaited) {
       this.#deliveries.dismiss(receipt)
       this.rejected(receipt.id, failure)
@@ -196,6 +199,7 @@ export class Calls {
       if (call.path === 'undecided') {
         this.#mail(call)
       }
+
       this.#take(id)?.result.reject(new WaypostError('closed', problem))
     }
   }
@@ -206,6 +210,7 @@ export class Calls {
     const { host, port } = this.#context
     const { channel, data, options } = routed
     const { priority = 'normal', ttlMs = MAIL_TTL_MS, signal } = options
+
     // An edge that holds the users' secrets gains nothing by claiming that a user has no device.
     const keepForNextLogin = options.keepForNextLogin ?? host.client.login?.hasServerSecret ?? false
     const { id: peer, userId } = addressOf(routed.to)
@@ -217,7 +222,9 @@ export class Calls {
     if (recipient !== undefined) {
       port.endpointOf(recipient.to, 'send') // This throws if the recipient is invalid.
     }
+
     host.signal.throwIfAborted()
+
     if (signal?.aborted) {
       throw new WaypostError('aborted', 'send was aborted', { cause: signal.reason })
     }
@@ -233,6 +240,7 @@ export class Calls {
     )
     const alarm = setAlarm(deadlineMs, () => this.#timeOut(call))
     call.ended.signal.addEventListener('abort', alarm.cancel)
+
     return call
   }
 
@@ -259,6 +267,7 @@ export class Calls {
         if (recipient === undefined) {
           throw error
         }
+
         return recipient
       }
     }
@@ -282,6 +291,7 @@ export class Calls {
     const endpoint = port.endpointOf({ userId })
     const pin = users.pins.table.get(userId)
     const isTrusted = pin === undefined || (pin.id === endpoint?.id && !pin.change)
+
     return endpoint && isTrusted ? { to: endpoint.id, userId, formerIds: [] } : undefined
   }
 
@@ -303,6 +313,7 @@ export class Calls {
     if (!isForTab && message.to !== undefined) {
       await links.greet(message.to)
     }
+
     if (call.ended.signal.aborted) {
       return
     }
@@ -349,6 +360,7 @@ export class Calls {
       userId: endpoint.access?.userId,
       state: 'delivered',
     } as const
+
     call.path = 'direct'
 
     const sending = this.#context.port
@@ -363,6 +375,7 @@ export class Calls {
           this.#fail(call, error)
         },
       )
+
     this.#unreadDirect.set(id, { receipt, sending })
   }
 
@@ -387,6 +400,7 @@ export class Calls {
         host.reportFailure('copying mail')(error)
       }
     })
+
     this.#mail(copy)
   }
 
@@ -401,6 +415,7 @@ export class Calls {
       path: 'undecided',
       isAwaited: true,
     }
+
     this.#calls.set(message.id, call)
 
     const abort = () => {
@@ -408,6 +423,7 @@ export class Calls {
       const problem = 'send was aborted; the message may still arrive'
       this.#fail(call, new WaypostError('aborted', problem, { cause: options.signal?.reason }))
     }
+
     options.signal?.addEventListener('abort', abort, { signal: call.ended.signal })
     return call
   }
@@ -446,6 +462,7 @@ export class Calls {
     const call = this.#calls.get(id)
     this.#calls.delete(id)
     call?.ended.abort('ended')
+
     return call
   }
 }

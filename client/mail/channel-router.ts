@@ -59,6 +59,7 @@ class ChannelRouter implements MessageRouter {
     const { to, data, options } = message
     const { timeoutMs = DEFAULT_TIMEOUT_MS, ttlMs, signal } = options
     checkDuration('send: ttlMs', ttlMs, MAIL_TTL_MAX_MS)
+
     const deadlineMs = nowMs() + timeoutMs
 
     // The user may have signed in since `token()` refused, and looking up the recipient needs it.
@@ -73,6 +74,7 @@ class ChannelRouter implements MessageRouter {
       signal,
       closed: this.#host.signal,
     }
+
     if (this.mail === undefined || this.#waiting > 0) {
       this.#waiting += 1
       try {
@@ -85,6 +87,7 @@ class ChannelRouter implements MessageRouter {
     if (this.mail !== undefined) {
       return this.mail.calls.send(message, deadlineMs)
     }
+
     if (this.port.endpointOf(to, 'send') !== undefined) {
       return this.port.sendByLink(to, data, options)
     }

@@ -79,6 +79,7 @@ export class Deliveries {
         this.#context.toLeader({ kind: 'handled', from, id, fate })
       })
     }
+
     if (this.#unheard.has(key)) {
       this.reportUnheard([message])
     }
@@ -121,6 +122,7 @@ export class Deliveries {
     if (from.userId !== undefined) {
       void users.recipientOf(peer)
     }
+
     if (flags.isForAllEndpoints) {
       // Another tab may have received the sender's previous message.
       await tabs.drain()
@@ -150,10 +152,12 @@ export class Deliveries {
     const key = `${id} ${state}`
     const isListening = () =>
       !host.signal.aborted && port.channelsWithListener('receipt').includes(channel)
+
     if (to === host.self.id || this.#recentReceipts.has(key)) {
       this.dismiss(receipt)
       return
     }
+
     if (this.#queuedReceipts.has(key) || !isListening()) {
       return
     }
@@ -165,6 +169,7 @@ export class Deliveries {
     void this.#receipts.run(to ?? id, async () => {
       const [userId] = await ready
       this.#queuedReceipts.delete(key)
+
       if (this.#recentReceipts.has(`${id} read`)) {
         this.dismiss(receipt) // A stored `delivered` was replayed too late.
       } else if (isListening()) {
@@ -190,6 +195,7 @@ export class Deliveries {
       this.#unheard.set(key, { from, id, withdraw })
       this.reportUnheard([{ from, id }])
     }
+
     return { isStored: true, unheard, accept: forget, refuse: forget, finish: forget }
   }
 
@@ -202,6 +208,7 @@ export class Deliveries {
       isStored ? this.#storedHandling(message) : UNACKNOWLEDGED,
       handled.resolve,
     )
+
     if (id !== host.self.id) {
       port.deliver({ from }, data, via, handling)
       return handled.promise
@@ -211,10 +218,12 @@ export class Deliveries {
     if (copy === undefined) {
       return 'refused'
     }
+
     await this.#ownCopies.run(async () => {
       const to = { id: copy.to, userId: copy.userId ?? (await users.recipientOf(copy.to)) }
       port.deliver({ from, to }, copy.original, via, handling)
     })
+
     return handled.promise
   }
 }
@@ -237,6 +246,7 @@ function observe(inner: Handling, settled: (fate: Fate) => void): Handling {
       if (isWithListener) {
         settled('read')
       }
+
       inner.finish()
     },
   }

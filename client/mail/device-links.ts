@@ -63,6 +63,7 @@ export class DeviceLinks {
       if (isTrusted) {
         this.#context.announce({ kind: 'linkSend', link, frames })
       }
+
       return isTrusted
     })
   }
@@ -81,6 +82,7 @@ export class DeviceLinks {
     if (!list?.hasRemovals) {
       return true
     }
+
     if (list.isMailOnly || !list.devices.includes(device as PeerId)) {
       return false
     }

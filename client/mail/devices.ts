@@ -36,12 +36,14 @@ export class DeviceDirectory {
         lookup.isAnswered = true
         this.#lists.set(peer, list)
       }
+
       return list
     })
 
     const waited = withDeadline(answer, MAIL_DEVICES_WAIT_MS, () => {})
     const lookup: Lookup = { beganAtMs: leaseClockMs(), waited, isAnswered: false }
     this.#lookups.set(peer, lookup)
+
     return answer
   }
 
@@ -76,10 +78,12 @@ export class DeviceDirectory {
       if (list?.devices.length !== 0) {
         return list
       }
+
       if (list.hasRemovals) {
         empty = list
       }
     }
+
     return areAll ? empty : undefined
   }
 }

@@ -95,6 +95,7 @@ export class EnvelopeReader {
 
     const envelopes = this.#envelopes.splice(0, BATCH_MAX)
     const unreadable: Uint8Array[] = []
+
     for (const envelope of envelopes) {
       const opened = await this.#open(envelope, changes)
       if (opened === 'unreadable') {
@@ -108,6 +109,7 @@ export class EnvelopeReader {
     if (unreadable.length > 0) {
       await state.storage.commit(new Map())
     }
+
     const arrivals = await this.#markBlocked(incoming)
     if (this.#isClosed) {
       return
@@ -129,6 +131,7 @@ export class EnvelopeReader {
         blocked.add(peer)
       }
     }
+
     return incoming.map((each) => ({ ...each, isBlocked: blocked.has(each.from) }))
   }
 
@@ -153,6 +156,7 @@ export class EnvelopeReader {
       if (opened.reason !== 'replayed') {
         host.dropped(opened.reason)
       }
+
       return 'unreadable'
     }
 
@@ -163,6 +167,7 @@ export class EnvelopeReader {
     if (content === undefined) {
       host.dropped('malformed')
     }
+
     if (!state.has(address) && !this.#admitDevice(from, device, changes)) {
       host.dropped('too-much-held')
       return undefined
@@ -172,6 +177,7 @@ export class EnvelopeReader {
     // sessions or known keys.
     const known = state.peer(address)
     const accessKey = content?.accessKey?.slice() ?? known.accessKey
+
     if (isForDevice) {
       const sessionRecord = await withProof(state.suite, opened.sessionRecord, content?.proof)
       state.setPrekeys(opened.prekeys, changes)
@@ -191,9 +197,11 @@ export class EnvelopeReader {
     const { outbox } = this.#port
 
     outbox.dispatch({ kind: 'seen', to: from, device })
+
     if (state.knownDevices(from).length > 0) {
       start(() => outbox.listDevices(from))
     }
+
     return state.makeRoom(changes)
   }
 }

@@ -71,6 +71,7 @@ export class EnvelopeWriter {
         failure: { code: bundle.code, message: bundle.message, hint: bundle.hint },
       }
     }
+
     if (typeof bundle === 'string') {
       return bundle === 'no-mailbox' ? { kind: 'refused', failure: noMailbox(to) } : TRY_LATER
     }
@@ -82,12 +83,14 @@ export class EnvelopeWriter {
 
     let stored = 0
     let repeatAtMs: number | undefined
+
     for (;;) {
       const answer = await this.#access.put(address, envelopes.slice(stored), {
         accessKey,
         listVersion,
         mayWork: true,
       })
+
       if (answer.kind === 'refused') {
         return explainRefusal(answer, to)
       }
@@ -99,11 +102,13 @@ export class EnvelopeWriter {
       }
 
       stored += answer.count
+
       const last = parts[stored - 1] as Part
       if (last.index + 1 === last.count) {
         for (const part of parts.slice(0, stored)) {
           this.#unstored.delete(envelopeKey(address, part))
         }
+
         return { kind: 'stored', through: last.heading.number, repeatAtMs }
       }
     }
@@ -124,6 +129,7 @@ export class EnvelopeWriter {
       t.encode(ackKeyCodec, ackKey),
       t.encode(ACKNOWLEDGEMENT, acknowledgement),
     )
+
     const envelopes = [await this.#describe(sealed), ...(await this.#turnRatchet(address))]
 
     const answer = await this.#access.put(address, envelopes, {
@@ -131,6 +137,7 @@ export class EnvelopeWriter {
       listVersion: '',
       mayWork: false,
     })
+
     return answer.kind === 'stored' || FINAL_REFUSALS.includes(answer.reason)
   }
 
@@ -159,6 +166,7 @@ export class EnvelopeWriter {
     return state.update(async (changes) => {
       const nowMs = state.dateMs()
       const peer = state.peer(address)
+
       // A peer to whom we never write does not get our access key, and remains a stranger.
       const isContact = peer.isContact || parts[0] !== undefined
       const accessKey = isContact ? state.accessKey : undefined
@@ -176,9 +184,11 @@ export class EnvelopeWriter {
           sessionRecord = sealed.sessionRecord
           envelope = await this.#describe(sealed.envelope, part)
         }
+
         if (part !== undefined) {
           this.#unstored.set(envelopeKey(address, part), envelope)
         }
+
         envelopes.push(envelope)
       }
 
@@ -189,6 +199,7 @@ export class EnvelopeWriter {
         )
         state.setPeer(address, { sessionRecord, isContact, envelopeIds }, changes)
       }
+
       return envelopes
     })
   }
@@ -211,6 +222,7 @@ export class EnvelopeWriter {
       if (error instanceof WaypostError && finalCodes.includes(error.code)) {
         return error.code === 'user-unknown' ? 'no-mailbox' : error
       }
+
       throw error
     }
   }

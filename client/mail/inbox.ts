@@ -97,12 +97,16 @@ export class Inbox {
     switch (effect.kind) {
       case 'saveStream':
         return IN_STREAMS.write(state.journal, effect.key, effect.value)
+
       case 'savePart':
         return IN_PARTS.write(state.journal, effect.key, effect.value)
+
       case 'saveMessage':
         return IN_MESSAGES.write(state.journal, effect.key, effect.value)
+
       case 'deliver':
         return state.journal.afterCommit(() => this.#senders.check(effect.message))
+
       case 'withdraw': {
         const { from, id } = effect.message
         return state.journal.afterCommit(() => {
@@ -110,10 +114,13 @@ export class Inbox {
           announce({ kind: 'withdrawn', from, id })
         })
       }
+
       case 'linkAck':
         return start(() => this.#linkAck(effect))
+
       case 'mailAck':
         return start(() => this.#mailAck(effect))
+
       case 'dropped':
         return host.dropped(effect.reason)
     }

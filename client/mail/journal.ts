@@ -64,11 +64,13 @@ export class Journal {
     } catch (problem) {
       this.#changes = new Map([...changes, ...this.#changes])
       this.#actions = [...actions, ...this.#actions]
+
       if (!signal.aborted) {
         this.onFailure(problem)
         // Closing cuts the pause short, and makes its own attempt.
         await sleep(RETRY_MS, signal).then(this.#commitSoon, () => {})
       }
+
       return
     }
 

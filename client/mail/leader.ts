@@ -111,6 +111,7 @@ export class Leader {
       this.outbox,
       this.#receipts,
     )
+
     this.inbox = new Inbox(this.#context, stored.inbox, () => this.#reader.resume())
     this.#reader = new EnvelopeReader(this.#context, {
       inbox: this.inbox,
@@ -139,27 +140,37 @@ export class Leader {
     switch (message.kind) {
       case 'send':
         this.mailboxes.retryRefused()
+
         if (message.message.to === undefined) {
           return this.unaddressed.add(message.message)
         }
+
         if (this.unaddressed.queueBehindEarlier(message.message)) {
           return
         }
+
         return this.outbox.add(message.message)
+
       case 'cancel':
         this.unaddressed.delete(message.id)
         return this.outbox.dispatch(message)
+
       case 'handled':
         this.inbox.handled(message)
         return this.#reader.resume()
+
       case 'unheard':
         return this.inbox.unheard(message)
+
       case 'joined':
         return this.inbox.replay()
+
       case 'listening':
         return this.#receipts.replay(message.channel)
+
       case 'receiptHeard':
         return this.#receipts.delete(message.order)
+
       case 'peerConnected':
         if (
           this.outbox.machine.hasMailFor(message.peer) ||
@@ -167,13 +178,18 @@ export class Leader {
         ) {
           announce({ kind: 'greet', peer: message.peer })
         }
+
         return
+
       case 'linkOpened':
         return this.#linkOpened(message.link)
+
       case 'linkClosed':
         return this.#linkClosed(message.link)
+
       case 'linkReceived':
         return this.#linkReceived(message)
+
       case 'flush':
         void this.flush().then(() => announce({ kind: 'flushed' }))
     }
@@ -202,6 +218,7 @@ export class Leader {
     this.unaddressed.close()
     this.outbox.close()
     this.inbox.close()
+
     return this.#context.state.journal.close()
   }
 
@@ -228,6 +245,7 @@ export class Leader {
     if (link.userId !== undefined) {
       void users.recipientOf(peer)
     }
+
     links.add(link)
     this.outbox.dispatch({ kind: 'linked', to: peer, device })
     this.inbox.dispatch({ kind: 'linked', from: peer })

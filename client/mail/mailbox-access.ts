@@ -87,6 +87,7 @@ export class MailboxAccess {
         return answer
       }
     }
+
     return { kind: 'refused', reason: areAll ? 'no-such-mailbox' : 'unreachable', retryAfterMs: 0 }
   }
 
@@ -129,6 +130,7 @@ export class MailboxAccess {
     for (const { expiresAtMs, ...sealed } of envelopes.slice(0, countMax)) {
       // This leaves at least 4 KiB for the other fields.
       bytes += sealed.envelope.length
+
       if (puts.length > 0 && bytes >= MAIL_ENVELOPE_BYTES_MAX) {
         break
       }
@@ -137,12 +139,15 @@ export class MailboxAccess {
       if (typeof proof === 'number') {
         return { kind: 'refused', reason: 'unreachable', retryAfterMs: proof }
       }
+
       if (typeof proof === 'string') {
         return { kind: 'refused', reason: proof, retryAfterMs: 0 }
       }
+
       const ttlS = Math.max(1, Math.ceil((expiresAtMs - this.#state.dateMs()) / 1_000))
       puts.push({ ...sealed, ttlS, proof })
     }
+
     return puts
   }
 
@@ -154,34 +159,47 @@ export class MailboxAccess {
     to: DeviceAddress,
   ): Promise<Bundle | undefined | 'no-mailbox' | 'later' | 'unreachable' | WaypostError> {
     const { sessionRecord } = this.#state.peer(to)
-    if (!needsBundle(sessionRecord, this.#state.dateMs())) return undefined
+    if (!needsBundle(sessionRecord, this.#state.dateMs())) {
+      return undefined
+    }
+
     const { apis, areAll } = this.#servers()
     for (const api of apis) {
       const answer = await this.#draw(api, to)
       if (answer.kind === 'refused') {
-        if (answer.reason === 'no-such-mailbox') continue
-        if (answer.reason === 'quota')
+        if (answer.reason === 'no-such-mailbox') {
+          continue
+        }
+
+        if (answer.reason === 'quota') {
           return new WaypostError(
             'quota',
             'the edge cannot hand out prekeys, because a quota is used up',
           )
+        }
+
         return 'unreachable'
       }
+
       this.#challenges.set(keyOf(api, to), { challenge: answer.challenge, receivedAtMs: nowMs() })
+
       if (answer.bundle === undefined) {
         // The mailbox is new, and its owner has not published prekeys yet.
         return 'later'
       }
+
       const bundle = await readBundle(
         this.#state.suite,
         answer.bundle,
         sessionRecord.peer,
         this.#state.dateMs(),
       )
+
       return bundle.kind === 'bundle'
         ? bundle
         : invalidPrekeys(splitAddress(to).peer, bundle.reason, this.#state.dateMs())
     }
+
     return areAll ? 'no-mailbox' : 'later' // The mailbox may be at an unreachable edge.
   }
 
@@ -190,15 +208,21 @@ export class MailboxAccess {
    */
   async #draw(api: MailboxApi, to: DeviceAddress): Promise<PrekeysAnswer> {
     const answer = await api.getPrekeys(to, 'bundle')
-    if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) return answer
+    if (answer.kind === 'refused' || !answer.proofOfWorkNeeded) {
+      return answer
+    }
+
     const digest = await envelopeHash(this.#state.suite.hash, PREKEY_PROOF_CONTENT)
+
     // Computing the proof of work fails if the client closes or the difficulty is too high. The
     // outbox then retries later.
     const proofOfWork = await this.#proofOfWork(api, to, answer.challenge, digest).catch(
       () => undefined,
     )
-    if (proofOfWork === undefined)
+    if (proofOfWork === undefined) {
       return { kind: 'refused', reason: 'unreachable', retryAfterMs: 0 }
+    }
+
     return api.getPrekeys(
       to,
       'bundle',
@@ -219,6 +243,7 @@ export class MailboxAccess {
       await audienceOf(hash, api.origin, this.#network),
       owner,
     )
+
     return solveChallenge(challenge, await proofOfWorkBinding(hash, resource, digest), {
       signal: this.#closing.signal,
     })
@@ -236,12 +261,17 @@ export class MailboxAccess {
   ): Promise<Proof | number | 'no-such-mailbox'> {
     const { hash } = this.#state.suite
     const owner = parsePeerId(splitAddress(mailbox).peer)
+
     if (accessKey !== undefined) {
       const day = dayOf(this.#state.dateMs())
       return { kind: 'access', day, mac: await accessMac(hash, accessKey, owner, day, digest) }
     }
+
     const challenge = await this.#challengeOf(api, mailbox)
-    if (typeof challenge === 'number' || typeof challenge === 'string') return challenge
+    if (typeof challenge === 'number' || typeof challenge === 'string') {
+      return challenge
+    }
+
     const proofOfWork = await this.#proofOfWork(api, mailbox, challenge, digest)
     return { kind: 'proofOfWork', challenge: challenge.bytes, proofOfWork }
   }
@@ -251,15 +281,20 @@ export class MailboxAccess {
     mailbox: DeviceAddress,
   ): Promise<Challenge | number | 'no-such-mailbox'> {
     const known = this.#challenges.get(keyOf(api, mailbox))
-    if (known !== undefined && nowMs() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2)
+    if (known !== undefined && nowMs() - known.receivedAtMs < CHALLENGE_LIFETIME_MS / 2) {
       return known.challenge
+    }
+
     const answer = await api.getPrekeys(mailbox, 'challenge only')
-    if (answer.kind === 'refused')
+    if (answer.kind === 'refused') {
       return answer.reason === 'no-such-mailbox' ? answer.reason : answer.retryAfterMs
+    }
+
     this.#challenges.set(keyOf(api, mailbox), {
       challenge: answer.challenge,
       receivedAtMs: nowMs(),
     })
+
     return answer.challenge
   }
 }
@@ -267,14 +302,19 @@ export class MailboxAccess {
 function invalidPrekeys(peer: string, reason: PrekeyDrop, dateMs: number): WaypostError {
   const problem = `the prekeys of ${peer}`
   const clock = `this device's clock, which says ${new Date(dateMs).toISOString()}`
-  if (reason === 'too-early')
+
+  if (reason === 'too-early') {
     return new WaypostError('not-allowed', `${problem} are more than a day ahead of ${clock}`, {
       hint: "Correct the clock on this device or on the peer's.",
     })
-  if (reason === 'expired')
+  }
+
+  if (reason === 'expired') {
     return new WaypostError('not-allowed', `${problem} have expired according to ${clock}`, {
       hint: 'If the clock is right, the peer has been offline for about a year, and must connect once to receive mail again.',
     })
+  }
+
   return new WaypostError('not-allowed', `${problem} are invalid (${reason})`, {
     hint: 'The edge returned damaged or forged keys.',
   })

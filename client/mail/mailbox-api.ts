@@ -135,6 +135,7 @@ export class MailboxApi {
       body,
       withPass: false,
     })
+
     const isDone = answer !== undefined && answer.status < 300
     const stored = isDone && Array.isArray(answer.body.stored) ? answer.body.stored : []
     const missing = puts.findIndex(
@@ -151,6 +152,7 @@ export class MailboxApi {
       // The first mailbox may have passed to another device, so the next attempt names its own.
       this.#firstDevices.delete(splitAddress(mailbox).peer)
     }
+
     return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
   }
 
@@ -171,13 +173,15 @@ export class MailboxApi {
     const { bundle, challenge: text } = answer?.body ?? {}
     const bytes = typeof text === 'string' ? fromBase64url(text) : undefined
     const challenge = bytes && readChallenge(bytes)
-    if (answer !== undefined && answer.status < 300 && challenge !== undefined)
+    if (answer !== undefined && answer.status < 300 && challenge !== undefined) {
       return {
         kind: 'prekeys',
         bundle: typeof bundle === 'string' ? fromBase64url(bundle) : undefined,
         challenge,
         proofOfWorkNeeded: answer.body.proofOfWorkNeeded === true,
       }
+    }
+
     const { code } = edgeErrorOf(answer?.body)
     const reason = code === 'no-such-mailbox' || code === 'quota' ? code : 'unreachable'
     return { kind: 'refused', reason, retryAfterMs: edgeErrorOf(answer?.body).retryAfterMs }
@@ -187,7 +191,10 @@ export class MailboxApi {
   async getDevices(peer: PeerId): Promise<DeviceList | undefined> {
     const { devices, first, unreadable, version, mailboxTags, ...rest } =
       (await this.#request(peer, 'devices'))?.body ?? {}
-    if (!Array.isArray(devices)) return undefined
+    if (!Array.isArray(devices)) {
+      return undefined
+    }
+
     const valid = [...new Set<unknown>(devices)].filter(
       (id): id is PeerId => typeof id === 'string' && isPeerId(id),
     )
@@ -195,6 +202,7 @@ export class MailboxApi {
       peer,
       valid.find((id) => id === first),
     )
+
     const ids = Array.isArray(unreadable) ? unreadable.slice(-MAIL_UNREADABLE_MAX) : []
     return {
       ...rest,
@@ -226,11 +234,14 @@ export class MailboxApi {
       for (const message of messages.filter((each) => each?.priority === priority)) {
         await visit(fromBase64url(String(message.envelope)) ?? new Uint8Array())
       }
+
       if (more !== true) {
         return true
       }
+
       path = `messages?cursor=${readTag(cursor)}`
     }
+
     return false
   }
 
@@ -265,10 +276,15 @@ export class MailboxApi {
   ): Promise<void> {
     const answer = await this.#request(owner, path, { ...init, method: 'PUT', isOwn: true })
     const failure = `could not publish the ${path === 'access' ? 'access keys' : path}: ${this.origin}`
-    if (answer === undefined) throw new Error(`${failure} did not answer`)
+
+    if (answer === undefined) {
+      throw new Error(`${failure} did not answer`)
+    }
+
     const reason = edgeErrorOf(answer.body).message ?? 'no reason given'
-    if (answer.status >= 300)
+    if (answer.status >= 300) {
       throw new Error(`${failure} answered with status ${answer.status}: ${reason}`)
+    }
   }
 
   /** Returns undefined if the edge does not send a valid response. */
@@ -291,17 +307,27 @@ export class MailboxApi {
         headers,
         signal,
       })
+
       const bytes = await readStream(response.body, bytesMax)
-      if (bytes === undefined) return undefined
+      if (bytes === undefined) {
+        return undefined
+      }
+
       const text = new TextDecoder().decode(bytes)
+
       // This throws if a captive portal responds with HTML.
       const body = text === '' ? {} : ((JSON.parse(text) ?? {}) as Answer['body'])
       const { code, message } = edgeErrorOf(body)
-      if (isDenial(code) || code?.endsWith('-denied'))
+      if (isDenial(code) || code?.endsWith('-denied')) {
         this.#denied(refusalError('not-allowed', String(message)))
+      }
+
       return { status: response.status, body }
     } catch (error) {
-      if (error instanceof WaypostError && error.code === 'not-allowed') this.#denied(error)
+      if (error instanceof WaypostError && error.code === 'not-allowed') {
+        this.#denied(error)
+      }
+
       return undefined // Callers retry, and `status().online` shows the outage.
     }
   }
@@ -313,9 +339,18 @@ function readTag(value: unknown): string {
 }
 
 function refusalOf(answer: Answer | undefined): PutRefusal['reason'] {
-  if (answer === undefined) return 'unreachable'
+  if (answer === undefined) {
+    return 'unreachable'
+  }
+
   const { code } = edgeErrorOf(answer?.body)
-  if (code === 'devices-changed') return code
-  if (MAIL_REFUSALS.includes(code as MailRefusal)) return code as MailRefusal
+  if (code === 'devices-changed') {
+    return code
+  }
+
+  if (MAIL_REFUSALS.includes(code as MailRefusal)) {
+    return code as MailRefusal
+  }
+
   return answer.status >= 500 || answer.status === 429 ? 'internal' : 'malformed'
 }

@@ -141,6 +141,7 @@ export class Mailboxes {
     if (refusal !== undefined) {
       return 'failed'
     }
+
     return isOpen ? 'open' : 'connecting'
   }
 
@@ -156,7 +157,10 @@ export class Mailboxes {
     this.#addMissing()
     this.#isStarted = true
     this.#refresh()
-    for (const mailbox of this.#mailboxes.values()) this.#connect(mailbox)
+
+    for (const mailbox of this.#mailboxes.values()) {
+      this.#connect(mailbox)
+    }
 
     this.#stopWatching.push(
       // The user may have signed in elsewhere before returning to this tab.
@@ -180,11 +184,21 @@ export class Mailboxes {
 
   /** Aborts requests to the other edges, so that they are retried at the current one. */
   edgeMoved(): void {
-    if (this.#isClosed) return
-    for (const mailbox of this.#mailboxes.values())
-      if (mailbox !== this.#current) mailbox.api.abort()
+    if (this.#isClosed) {
+      return
+    }
+
+    for (const mailbox of this.#mailboxes.values()) {
+      if (mailbox !== this.#current) {
+        mailbox.api.abort()
+      }
+    }
+
     this.#addMissing()
-    for (const { connection } of this.#mailboxes.values()) connection?.socket.networkChanged()
+
+    for (const { connection } of this.#mailboxes.values()) {
+      connection?.socket.networkChanged()
+    }
   }
 
   /**
@@ -193,7 +207,10 @@ export class Mailboxes {
    */
   delete(ids: readonly Uint8Array[], unreadable: readonly Uint8Array[]): void {
     for (const { connection, api } of this.#mailboxes.values()) {
-      if (unreadable.length > 0) api.reportUnreadable(this.#mailState.address, unreadable)
+      if (unreadable.length > 0) {
+        api.reportUnreadable(this.#mailState.address, unreadable)
+      }
+
       connection?.client.ack(ids.filter((id) => connection.client.held.has(toBase64url(id))))
       connection?.client.flush()
     }
@@ -202,6 +219,7 @@ export class Mailboxes {
   close(): void {
     this.#isClosed = true
     this.#nextRefresh?.cancel()
+
     for (const stop of this.#stopWatching) {
       stop()
     }
@@ -242,12 +260,17 @@ export class Mailboxes {
    */
   #addMissing(): void {
     const { working, configured } = this.#host.edges
-    for (const edge of [...configured, ...working]) this.#at(edge)
+    for (const edge of [...configured, ...working]) {
+      this.#at(edge)
+    }
   }
 
   #at(edge: EdgeAccess): Mailbox {
     const known = this.#mailboxes.get(edge)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     const denied = (error: WaypostError) =>
       edge === this.#host.edges.working[0] && this.#listener.denied(error)
     const api = new MailboxApi(edge, denied, this.#device)
@@ -267,9 +290,15 @@ export class Mailboxes {
       refusals: 0,
       refusedAtMs: 0,
     }
+
     this.#mailboxes.set(edge, mailbox)
-    if (this.#isClosed) api.close()
-    else if (this.#isStarted) this.#connect(mailbox)
+
+    if (this.#isClosed) {
+      api.close()
+    } else if (this.#isStarted) {
+      this.#connect(mailbox)
+    }
+
     return mailbox
   }
 
@@ -290,13 +319,17 @@ export class Mailboxes {
             ? identityError(reason, 'this device has been removed')
             : error,
         )
+
         markLost(mailbox, socket.cause ?? `the connection to the mailbox ended: ${reason}`)
         this.#refused(mailbox, reason)
       },
     })
+
     const client = new MailboxClient(socket, {
       ready: (_stored, prekeysLeft) => {
-        if (mailbox === this.#current) this.#listener.opened()
+        if (mailbox === this.#current) {
+          this.#listener.opened()
+        }
 
         mailbox.refusal = undefined
         mailbox.isConnected = true
@@ -318,6 +351,7 @@ export class Mailboxes {
       },
       dropped: (reason) => this.#host.dropped(reason),
     })
+
     mailbox.connection = { socket, client }
     socket.start()
   }
@@ -326,7 +360,9 @@ export class Mailboxes {
     if (mailbox.refusal === undefined) {
       this.#refusalStandsUntilMs = nowMs() + REFUSAL_STANDS_MS
     }
+
     mailbox.refusal = reason
+
     if (this.#isClosed || FINAL_ENDS.includes(reason)) {
       return
     }
@@ -355,6 +391,7 @@ export class Mailboxes {
     if (this.#isClosed || mailbox.reopening === undefined) {
       return
     }
+
     mailbox.reopening.cancel()
     mailbox.reopening = undefined
 
@@ -362,6 +399,7 @@ export class Mailboxes {
       this.#refusalStandsUntilMs = nowMs() + REFUSAL_STANDS_MS
       this.#host.edges.forgetRefusal()
     }
+
     this.#connect(mailbox)
   }
 
@@ -384,12 +422,20 @@ export class Mailboxes {
    */
   async #publish(mailbox: Mailbox, retries = 0): Promise<void> {
     mailbox.nextPublication?.cancel()
+
     const problem = await mailbox.prekeys.publish().catch((problem: unknown) => problem)
-    if (!mailbox.isConnected || this.#isClosed) return // The next connection publishes again.
+    if (!mailbox.isConnected || this.#isClosed) {
+      return // The next connection publishes again.
+    }
+
     mailbox.problem = problem
     mailbox.isOpen = problem === undefined
     mailbox.nextPublication?.cancel()
-    if (mailbox.isOpen) return
+
+    if (mailbox.isOpen) {
+      return
+    }
+
     const retry = () => void this.#publish(mailbox, retries + 1)
     mailbox.nextPublication = setAlarm(
       nowMs() + backoffMs(retries, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS),

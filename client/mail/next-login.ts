@@ -21,6 +21,7 @@ export async function sealingBundle(host: FeatureHost, id: PeerId): Promise<Bund
     userId: id,
     previousIds: [],
   })
+
   return {
     kind: 'bundle',
     owner: parsePeerId(id),
@@ -39,5 +40,6 @@ export async function openWithSealingKey(host: FeatureHost, envelope: Uint8Array
     { seed: await sealingSeedOf(host), madeHour: 0, endHour: Infinity, eraseHour: Infinity },
   ]
   const me = { id: host.self.bytes, prekeys: { ...NO_PREKEYS, signed }, sessionRecords: [] }
+
   return openEnvelope(host.suite, me, envelope, host.clock.dateMs())
 }

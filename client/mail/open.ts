@@ -22,9 +22,11 @@ export function open(waypost: Waypost): void {
 
   const start = lazy(async () => {
     const users = usersOf(waypost)
+
     // A device that the edge refuses to enrol must not open a mailbox.
     const [{ Mail }] = await Promise.all([loadMail(), users.ready])
     const device = (await users.deviceId()) as PeerId
+
     if (host.signal.aborted) {
       return
     }

@@ -44,6 +44,7 @@ export class Outbox {
       newSecret: (bytes) => toBase64url(host.suite.random(bytes)),
       dateMs: host.clock.dateMs,
     })
+
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
     state.journal.onFailure = (problem) => this.#rejectUnsaved(problem)
   }
@@ -76,6 +77,7 @@ export class Outbox {
       if (known.state !== 'queued') {
         announce({ kind: 'sent', id, via: 'mailbox' })
       }
+
       return
     }
 
@@ -90,8 +92,10 @@ export class Outbox {
     if (!wasStored) {
       this.#unsaved.add(id)
     }
+
     state.journal.set(PLAINTEXT + id, data)
     state.journal.afterCommit(() => this.#unsaved.delete(id))
+
     const expiresAtMs = Math.ceil(host.clock.latestDateMs() + ttlMs)
     this.dispatch({ kind: 'add', message: { ...fields, expiresAtMs, bytes: data.length } })
     this.#failIfKeyChanged(to)
@@ -117,6 +121,7 @@ export class Outbox {
         return true
       }
     }
+
     return false
   }
 
@@ -133,6 +138,7 @@ export class Outbox {
       if (changes.size > 0) {
         writer.discardEnvelopes(to)
       }
+
       for (const device of lost) {
         this.dispatch({ kind: 'lost', to, device })
       }
@@ -194,6 +200,7 @@ export class Outbox {
         this.dispatch({ kind: 'replaced', userId, former: to, to: user.id as PeerId })
       }
     }
+
     this.dispatch({ kind: 'listed', stream, listing })
   }
 
@@ -235,6 +242,7 @@ export class Outbox {
       if (!message?.bytes) {
         break
       }
+
       if (data === undefined) {
         const failure = {
           code: 'storage-failed',
@@ -256,6 +264,7 @@ export class Outbox {
         })
       }
     }
+
     return parts
   }
 
@@ -266,6 +275,7 @@ export class Outbox {
   async #catchUp(): Promise<void> {
     const { state, servers } = this.#context
     let isComplete = false
+
     try {
       const scans = servers().apis.map((api) =>
         api.scan(state.address, 'low', (envelope) => this.readAcknowledgement(envelope)),
@@ -284,6 +294,7 @@ export class Outbox {
       this.dispatch({ kind: 'cancel', id })
       this.#context.announce({ kind: 'rejected', id, failure: { code: 'storage-failed', message } })
     }
+
     this.#unsaved.clear()
   }
 }

@@ -84,6 +84,7 @@ export class PrekeyPublisher {
       this.#nextAttempt = undefined
       return this.#publish(this.stock)
     })
+
     return this.#nextAttempt
   }
 
@@ -95,10 +96,12 @@ export class PrekeyPublisher {
       await this.#api.setAccessKey(address, accessKey)
       this.isAccessKeyDue = false
     }
+
     if (stock.signedPrekey === undefined && !this.#isEmptyReported) {
       this.#isEmptyReported = true
       this.#listener.emptied()
     }
+
     if (isOutdated) {
       await this.#listener.restoreSettings()
     }
@@ -146,6 +149,7 @@ export class PrekeyPublisher {
     if (mayReplenish && stock.oneTimeLeft <= MAILBOX_PREKEYS_LOW) {
       return this.#generate(replenish, MAIL_ONE_TIME_MAX)
     }
+
     return undefined
   }
 
@@ -157,12 +161,14 @@ export class PrekeyPublisher {
 
     const changes: Changes = new Map()
     this.#state.setPrekeys(prekeys, changes)
+
     try {
       await storage.commit(changes)
     } catch (problem) {
       this.#state.setPrekeys(known, new Map())
       throw problem
     }
+
     this.#madeAtMs = nowMs()
 
     const { publicKey } = await keyPairOf(suite, prekeys.signed[0] as SignedPrekey)

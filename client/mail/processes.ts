@@ -121,6 +121,7 @@ export class ProcessChannel<Message> {
     const members = await this.#storage.list(MEMBERS)
 
     this.#others.clear()
+
     for (const [key, processId] of members) {
       if (new TextDecoder().decode(processId) !== this.#options.processId) {
         this.#others.add(key.slice(MEMBERS.length))
@@ -132,6 +133,7 @@ export class ProcessChannel<Message> {
   async #resetMember(member: string, processId?: string): Promise<void> {
     const owner = processId === undefined ? undefined : utf8(processId)
     const changes = new Map([[MEMBERS + member, owner]])
+
     for (const [key] of await this.#storage.list(queueFolder(member))) {
       changes.set(key, undefined)
     }
@@ -145,11 +147,13 @@ export class ProcessChannel<Message> {
     // The members are read after the queue, so that we can answer every sender.
     const batches = await this.#storage.list(queueFolder(member))
     await this.#findOthers()
+
     if (batches.length === 0) {
       return
     }
 
     await this.#storage.commit(new Map(batches.map(([key]) => [key, undefined])))
+
     if (this.#isClosed) {
       return
     }
@@ -165,6 +169,7 @@ export class ProcessChannel<Message> {
     const messages = this.#unsent.splice(0)
     await this.#join()
     await this.#forgetEndedMembers()
+
     if (this.#others.size === 0) {
       return
     }
@@ -172,9 +177,11 @@ export class ProcessChannel<Message> {
     const batch = this.#nextBatch++
     const bytes = this.#serializer.serialize(messages)
     const changes = new Map<string, Uint8Array | undefined>()
+
     for (const member of this.#others) {
       const folder = `${queueFolder(member)}${this.#senderId}/`
       changes.set(folder + batch, bytes)
+
       if (batch >= QUEUED_BATCHES_MAX) {
         changes.set(folder + (batch - QUEUED_BATCHES_MAX), undefined)
       }

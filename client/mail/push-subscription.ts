@@ -28,6 +28,7 @@ export async function restoreSubscription(
     method: 'PUT',
     body: JSON.stringify({ endpoint: new TextDecoder().decode(stored) }),
   })
+
   if (!response.ok) {
     throw responseError(edge.url, response.status, await response.text())
   }

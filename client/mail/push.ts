@@ -41,7 +41,7 @@ export async function enablePush(
 ): Promise<void> {
   const { edges, path, headers } = await mailboxOf(waypost, 'enablePush')
   const manager = registration?.pushManager
-  if (manager === undefined)
+  if (manager === undefined) {
     throw new WaypostError(
       'unsupported',
       'enablePush: the service worker registration has no `pushManager`',
@@ -49,22 +49,30 @@ export async function enablePush(
         hint: 'Pass the registration of a service worker. On iOS, the app must be on the home screen.',
       },
     )
+  }
+
   const keys = await Promise.all(
     edges.map(async (edge) => String((await (await request(edge, 'v1/push')).json()).key)),
   )
   const [key = '', other] = new Set(keys)
-  if (other !== undefined)
+  if (other !== undefined) {
     throw new WaypostError('not-allowed', 'enablePush: the edges have different push keys', {
       hint: 'Set the same PUSH_SECRET on all of them.',
     })
+  }
+
   await activated(registration)
+
   const old = await manager.getSubscription()
+
   // Browsers refuse to subscribe with a new key while a subscription with another key exists.
   if (
     old &&
     toBase64url(new Uint8Array(old.options.applicationServerKey ?? new ArrayBuffer(0))) !== key
-  )
+  ) {
     await old.unsubscribe()
+  }
+
   const { endpoint } = await manager
     .subscribe({ userVisibleOnly: true, applicationServerKey: key })
     .catch((cause: Error) => {
@@ -78,11 +86,13 @@ export async function enablePush(
         { cause, hint },
       )
     })
+
   await Promise.all(
     edges.map((edge) =>
       request(edge, path, { method: 'PUT', headers, body: JSON.stringify({ endpoint }) }),
     ),
   )
+
   await rememberSubscription(hostOf(waypost, 'mail'), endpoint)
 }
 
@@ -108,14 +118,17 @@ async function activated({
   waiting,
 }: ServiceWorkerRegistration): Promise<void> {
   const worker = active ? undefined : (installing ?? waiting)
-  while (worker && !['activating', 'activated', 'redundant'].includes(worker.state))
+  while (worker && !['activating', 'activated', 'redundant'].includes(worker.state)) {
     await new Promise((resolve) => worker.addEventListener('statechange', resolve, { once: true }))
+  }
 }
 
 async function mailboxOf(waypost: Waypost, caller: string) {
   const host = hostOf(waypost, 'push')
-  if (!host.isPersistent)
+  if (!host.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)
+  }
+
   host.client.requireFeature('mail', caller)
 
   const device = await usersOf(waypost).deviceCredentials()
@@ -129,11 +142,19 @@ async function mailboxOf(waypost: Waypost, caller: string) {
 async function request(edge: EdgeAccess, path: string, init?: EdgeRequest): Promise<Response> {
   for (let tries = 1; ; tries++) {
     const response = await edge.fetch(path, init)
-    if (response.ok) return response
+    if (response.ok) {
+      return response
+    }
+
     const { code, message = '' } = await readEdgeError(response)
-    if (code === 'push-off') throw refusalError('not-allowed', message)
-    if (code !== 'no-such-mailbox' || tries === OPENING_TRIES)
+    if (code === 'push-off') {
+      throw refusalError('not-allowed', message)
+    }
+
+    if (code !== 'no-such-mailbox' || tries === OPENING_TRIES) {
       throw responseError(edge.url, response.status, await response.text())
+    }
+
     await sleep(OPENING_WAIT_MS)
   }
 }

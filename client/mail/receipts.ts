@@ -30,6 +30,7 @@ export class Receipts {
   constructor(context: LeaderContext, stored: readonly StoredReceipt[]) {
     this.#context = context
     this.#lastOrder = Math.max(stored.at(-1)?.order ?? 0, context.state.dateMs())
+
     for (const receipt of stored) {
       this.#waiting.set(receipt.order, receipt)
     }
@@ -77,6 +78,7 @@ export class Receipts {
       if (!isOld && this.#waiting.size < RECEIPTS_MAX) {
         return
       }
+
       this.delete(order)
     }
   }

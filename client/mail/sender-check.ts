@@ -60,6 +60,7 @@ export class SenderCheck {
 
       this.#held.set(from, (held ?? new Set<InboxMessage>()).add(message))
       this.#verdicts.hold(message)
+
       if (held === undefined) {
         void this.#settle(from)
       }
@@ -104,6 +105,7 @@ export class SenderCheck {
     const sender = await this.#awaitVerdict(from)
     const messages = this.#held.get(from) ?? []
     this.#held.delete(from)
+
     if (this.#closing.signal.aborted) {
       return
     }
@@ -127,6 +129,7 @@ export class SenderCheck {
       if (sender?.kind === 'unknown') {
         unknownAnswers += 1
       }
+
       if (isKnown(sender) || unknownAnswers >= UNKNOWN_ANSWERS_MAX) {
         return sender
       }
@@ -138,6 +141,7 @@ export class SenderCheck {
         await sleep(backoffMs(attempts, RETRY_MS, RETRY_MAX_MS), signal).catch(() => {})
       }
     }
+
     return undefined
   }
 

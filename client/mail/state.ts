@@ -69,6 +69,7 @@ export class MailState {
   ): Promise<MailState> {
     const storedKey = await storage.get(ACCESS_KEY)
     const accessKey = storedKey ?? suite.random(ACCESS_KEY_BYTES)
+
     if (storedKey === undefined) {
       await storage.commit(new Map([[ACCESS_KEY, accessKey]]))
     }
@@ -76,9 +77,11 @@ export class MailState {
     const state = new MailState({ suite, me, storage, device, accessKey, dateMs })
     const prekeys = await storage.get(OWN_PREKEYS)
     state.#prekeys = (prekeys && t.tryDecode(PREKEYS, prekeys)) ?? NO_PREKEYS
+
     for (const peer of await PEERS.read(storage)) {
       state.#peers.set(peer.address, peer)
     }
+
     return state
   }
 
@@ -94,6 +97,7 @@ export class MailState {
       const result = await change(changes)
       this.journal.write(changes)
       await this.journal.committed()
+
       return result
     })
   }
@@ -174,6 +178,7 @@ export class MailState {
     if (evicted !== undefined) {
       this.#deletePeer(evicted.address, changes)
     }
+
     return evicted !== undefined
   }
 
@@ -237,6 +242,7 @@ export class MailState {
         lost.push(device)
       }
     }
+
     return lost
   }
 

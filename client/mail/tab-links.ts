@@ -66,6 +66,7 @@ export class TabLinks {
     if (!this.#greeted.has(endpoint.connectionId)) {
       this.#sayHello(endpoint, true)
     }
+
     const greeted = this.#remember(endpoint)
     greeted.waited ??= withDeadline(greeted.answered.promise, GREETING_WAIT_MS, () => {})
     await greeted.waited
@@ -79,6 +80,7 @@ export class TabLinks {
         this.#sayHello(endpoint, false)
       }
     }
+
     for (const { endpoint } of this.#host.links.all) {
       this.#listener.toLeader({ kind: 'peerConnected', peer: endpoint.id })
     }
@@ -108,6 +110,7 @@ export class TabLinks {
     }
 
     this.#host.links.connect(endpoint)
+
     for (const frame of frames) {
       this.send(endpoint, frame)
     }
@@ -169,6 +172,7 @@ export class TabLinks {
     if (wantsReply) {
       this.#sayHello(from, false)
     }
+
     greeted.link = {
       tab: this.#host.waypost.connectionId,
       endpoint: from.connectionId,
@@ -176,7 +180,9 @@ export class TabLinks {
       userId: from.access?.userId,
       device,
     }
+
     this.#listener.toLeader({ kind: 'linkOpened', link: greeted.link })
+
     if (device !== undefined) {
       greeted.answered.resolve()
     }
@@ -199,6 +205,7 @@ export class TabLinks {
       answered: Promise.withResolvers<void>(),
     }
     this.#greeted.set(endpoint.connectionId, greeted)
+
     return greeted
   }
 
@@ -206,6 +213,7 @@ export class TabLinks {
     const greeted = this.#greeted.get(connectionId)
     this.#greeted.delete(connectionId)
     greeted?.answered.resolve()
+
     if (greeted?.link !== undefined) {
       this.#listener.toLeader({ kind: 'linkClosed', link: greeted.link })
     }

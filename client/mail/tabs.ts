@@ -97,27 +97,44 @@ function connectByBroadcast(
   channel.onmessage = async ({
     data: [from, message],
   }: MessageEvent<[string | number, TabMessage]>) => {
-    if (from === (await device) && !isClosed) receive(message)
-    else if (from === echoId) draining.shift()?.()
+    if (from === (await device) && !isClosed) {
+      receive(message)
+    } else if (from === echoId) {
+      draining.shift()?.()
+    }
   }
+
   echo.onmessage = () => {} // Node would otherwise keep every message for a later listener.
+
   // In Node, these channels must not keep the process alive.
-  for (const each of [channel, echo]) (each as { unref?: () => void }).unref?.()
+  for (const each of [channel, echo]) {
+    ;(each as { unref?: () => void }).unref?.()
+  }
+
   let isClosed = false
   return {
     post: (message) => {
-      if (!isClosed) void device.then((from) => channel.postMessage([from, message]))
+      if (!isClosed) {
+        void device.then((from) => channel.postMessage([from, message]))
+      }
     },
     drain: () =>
       new Promise((resolve) => {
-        if (isClosed) return resolve()
+        if (isClosed) {
+          return resolve()
+        }
+
         draining.push(resolve)
         echo.postMessage([echoId])
       }),
     close: async () => {
       isClosed = true
       echo.close()
-      for (const resolve of draining.splice(0)) resolve()
+
+      for (const resolve of draining.splice(0)) {
+        resolve()
+      }
+
       void device.then(() => channel.close())
     },
   }
@@ -168,8 +185,9 @@ export class Election {
   /** Steps down, so that the next leader (possibly this tab) starts afresh from storage. */
   restartLater(): void {
     this.#resign()
-    if (!this.#watching.signal.aborted)
+    if (!this.#watching.signal.aborted) {
       this.#alarm = setAlarm(nowMs() + RETRY_MS, () => void this.#campaign())
+    }
   }
 
   close(): void {
@@ -185,38 +203,59 @@ export class Election {
   async #campaign(steal = false): Promise<void> {
     this.#resign()
     this.#term = new AbortController()
+
     const { signal } = this.#term
     const onLost = () => void (signal.aborted || this.#campaign())
     this.#unansweredPings = 0
     this.#ping()
+
     try {
       const release = await this.#storage.lock(LOCK, { signal, steal, onLost })
-      if (signal.aborted) return release()
+      if (signal.aborted) {
+        return release()
+      }
+
       signal.addEventListener('abort', release)
       this.#alarm?.cancel()
+
       const commit = await this.#storage.fence(LOCK, onLost)
-      if (!signal.aborted) this.#listener.elected({ ...this.#storage, commit }, signal)
+      if (!signal.aborted) {
+        this.#listener.elected({ ...this.#storage, commit }, signal)
+      }
     } catch (problem) {
-      if (signal.aborted) return // We withdrew the request ourselves.
+      if (signal.aborted) {
+        return // We withdrew the request ourselves.
+      }
+
       this.restartLater()
       this.#listener.failed(problem)
     }
   }
 
   #ping(): void {
-    if (this.#unansweredPings++ === UNANSWERED_PINGS_MAX) return void this.#campaign(true)
+    if (this.#unansweredPings++ === UNANSWERED_PINGS_MAX) {
+      this.#campaign(true)
+      return
+    }
+
     this.#listener.ping()
+
     // In Node, a lock cannot be stolen, so further pings would be of no use.
-    if (typeof indexedDB !== 'undefined')
+    if (typeof indexedDB !== 'undefined') {
       this.#alarm = setAlarm(nowMs() + PING_INTERVAL_MS, () => this.#ping())
+    }
   }
 
   #watchLifecycle(): void {
-    if (typeof document === 'undefined') return
+    if (typeof document === 'undefined') {
+      return
+    }
+
     const until = { signal: this.#watching.signal }
     const resume = () => void (this.#term.signal.aborted && this.#campaign())
     document.addEventListener('freeze', () => this.#resign(), until)
     document.addEventListener('resume', resume, until)
+
     // A page that is being unloaded rather than cached keeps the lock, so that its final commits
     // succeed.
     globalThis.addEventListener?.('pagehide', ({ persisted }) => persisted && this.#resign(), until)

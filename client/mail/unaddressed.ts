@@ -70,6 +70,7 @@ export class Unaddressed {
     UNADDRESSED.write(state.journal, message.id, message)
 
     this.#startLookup(message.userId)
+
     if (this.#retry === undefined) {
       this.#retryAfter(RETRY_MIN_MS)
     }
@@ -103,6 +104,7 @@ export class Unaddressed {
 
     const ofUser = this.#byUser.get(message.userId)
     ofUser?.delete(message)
+
     if (ofUser?.size === 0) {
       this.#byUser.delete(message.userId)
     }
@@ -115,14 +117,17 @@ export class Unaddressed {
   /** Looks up the users now, and again after a growing delay for as long as messages wait. */
   retry(delayMs = RETRY_MIN_MS): void {
     this.#cancelRetry()
+
     if (this.#isClosed) {
       return
     }
 
     this.#dropExpired(this.#messages.values())
+
     for (const userId of this.#byUser.keys()) {
       this.#startLookup(userId)
     }
+
     this.#retryAfter(delayMs)
   }
 
@@ -189,6 +194,7 @@ export class Unaddressed {
 
       announce({ kind: 'addressed', id: message.id, to })
       this.#outbox.add(message, { wasStored: true })
+
       if (copyToSelf && !isRepeated) {
         this.#outbox.add(ownCopyOf(host, message), { wasStored: true })
       }
@@ -219,6 +225,7 @@ export class Unaddressed {
     for (const { id } of messages) {
       this.delete(id)
     }
+
     return messages
   }
 }

@@ -112,7 +112,9 @@ export class Call {
 
   async #open(): Promise<void> {
     const configuration = await this.#host.links.rtcConfiguration()
-    if (!this.#isOver) this.#create(configuration)
+    if (!this.#isOver) {
+      this.#create(configuration)
+    }
   }
 
   #create(configuration: RTCConfiguration): RTCPeerConnection {
@@ -126,13 +128,20 @@ export class Call {
       if (this.#blockage.current?.reason === 'no-answer') {
         this.#blockage.clear()
       }
+
       this.#watchBlockage()
 
-      if (pc.connectionState === 'disconnected' || pc.connectionState === 'failed') this.reconnect()
+      if (pc.connectionState === 'disconnected' || pc.connectionState === 'failed') {
+        this.reconnect()
+      }
     }
+
     pc.ontrack = ({ streams }) => {
-      for (const stream of streams) this.#received(stream)
+      for (const stream of streams) {
+        this.#received(stream)
+      }
     }
+
     return pc
   }
 
@@ -144,16 +153,21 @@ export class Call {
     const pc = this.#create(old.getConfiguration())
     old.close()
     this.#isOffering = false
+
     for (const [stream, senders] of this.#senders) {
       senders.clear()
       addTracks(pc, stream, senders)
     }
+
     return pc
   }
 
   async #scaleVideos(): Promise<void> {
-    for (const senders of this.#senders.values())
-      for (const sender of senders) await scaleVideo(sender, this.#receivers)
+    for (const senders of this.#senders.values()) {
+      for (const sender of senders) {
+        await scaleVideo(sender, this.#receivers)
+      }
+    }
   }
 
   get status(): CallStatus {
@@ -225,20 +239,32 @@ export class Call {
       room: room.name,
       metadata: toBase64url(metadata),
     }))
-    for (const { room } of this.#ourStreams) this.#allRooms.add(room)
+
+    for (const { room } of this.#ourStreams) {
+      this.#allRooms.add(room)
+    }
+
     this.#watchBlockage()
 
     this.#do(async (pc) => {
       for (const [stream, senders] of this.#senders) {
         await replaceOrRemoveTracks(pc, streams.has(stream) ? stream.getTracks() : [], senders)
-        if (!streams.has(stream)) this.#senders.delete(stream)
-        if (this.#isOver) return
+
+        if (!streams.has(stream)) {
+          this.#senders.delete(stream)
+        }
+
+        if (this.#isOver) {
+          return
+        }
       }
+
       for (const stream of streams.keys()) {
         const senders = this.#senders.get(stream) ?? new Set()
         this.#senders.set(stream, senders)
         addTracks(pc, stream, senders)
       }
+
       this.#receivers = receivers
       await this.#scaleVideos()
     })
@@ -250,7 +276,9 @@ export class Call {
       await pc.setLocalDescription()
       this.#describe(pc)
     } catch (error) {
-      if (pc.signalingState !== 'closed') this.#host.reportFailure('making an offer')(error)
+      if (pc.signalingState !== 'closed') {
+        this.#host.reportFailure('making an offer')(error)
+      }
     } finally {
       this.#isOffering = false
     }
@@ -259,8 +287,9 @@ export class Call {
   #describe({ localDescription }: RTCPeerConnection): void {
     this.#watchBlockage()
 
-    if (localDescription !== null)
+    if (localDescription !== null) {
       this.#signal({ description: localDescription.toJSON(), streams: this.#ourStreams })
+    }
   }
 
   #signal(content: Omit<Signal, 'from' | 'to'>): void {
@@ -288,6 +317,7 @@ export class Call {
     } else {
       this.#signal({}) // The endpoint is still talking to a call that we have ended.
     }
+
     return 'handled'
   }
 
@@ -297,43 +327,68 @@ export class Call {
         if (needsIceRestart && !this.#isPolite) {
           return this.#restartIce(pc)
         }
+
         if (candidate !== undefined) {
           // The candidate may belong to an offer that we ignored.
           return pc.addIceCandidate(candidate).catch(() => {})
         }
-        if (description === undefined) return
+
+        if (description === undefined) {
+          return
+        }
+
         const isOffer = description.type === 'offer'
         const isCrossing = isOffer && (this.#isOffering || pc.signalingState !== 'stable')
-        if (isCrossing && !this.#isPolite) return
+        if (isCrossing && !this.#isPolite) {
+          return
+        }
+
         this.#theirStreams = streams.map(({ id, room, metadata }) => ({
           id,
           room,
           metadata: decodeCbor(fromBase64url(metadata) ?? new Uint8Array())[0],
         }))
-        for (const { room } of streams) this.#allRooms.add(room)
+
+        for (const { room } of streams) {
+          this.#allRooms.add(room)
+        }
+
         this.#watchBlockage()
 
-        if (!isOffer) return pc.setRemoteDescription(description)
+        if (!isOffer) {
+          return pc.setRemoteDescription(description)
+        }
+
         const answering = isCrossing && pc.remoteDescription === null ? this.#replace(pc) : pc
         const sdp = withCurrentRole(description.sdp ?? '', answering)
         await answering.setRemoteDescription({ type: 'offer', sdp })
         await answering.setLocalDescription()
         this.#describe(answering)
-        if (answering !== pc) await this.#scaleVideos()
+
+        if (answering !== pc) {
+          await this.#scaleVideos()
+        }
       },
       () => this.#host.dropped('malformed'),
     )
   }
 
   #received(stream: MediaStream): void {
-    if (this.#remote.has(stream.id)) return
+    if (this.#remote.has(stream.id)) {
+      return
+    }
+
     const remote = { stream, ended: Promise.withResolvers<void>(), isAnnounced: false }
     this.#remote.set(stream.id, remote)
     stream.addEventListener('removetrack', () => {
-      if (stream.getTracks().length > 0) return
+      if (stream.getTracks().length > 0) {
+        return
+      }
+
       this.#remote.delete(stream.id)
       remote.ended.resolve()
     })
+
     this.announce()
   }
 
@@ -342,7 +397,10 @@ export class Call {
     for (const remote of this.#remote.values()) {
       const details = this.#theirStreams.find(({ id }) => id === remote.stream.id)
       const room = this.#host.rooms.get(details?.room ?? '')
-      if (remote.isAnnounced || room === undefined || !this.#isMember(room)) continue
+      if (remote.isAnnounced || room === undefined || !this.#isMember(room)) {
+        continue
+      }
+
       remote.isAnnounced = true
       const { stream, ended } = remote
       room.emitFrom(this.#endpoint, (listeners, from) =>
@@ -403,7 +461,11 @@ export class Call {
     this.#isOver = true
     this.#blockage.clear()
     this.#pc?.close()
-    for (const { ended } of this.#remote.values()) ended.resolve()
+
+    for (const { ended } of this.#remote.values()) {
+      ended.resolve()
+    }
+
     this.#remote.clear()
   }
 
@@ -414,7 +476,9 @@ export class Call {
   ): void {
     this.#work = this.#work
       .then(async () => {
-        if (this.#pc !== undefined && !this.#isOver) await step(this.#pc)
+        if (this.#pc !== undefined && !this.#isOver) {
+          await step(this.#pc)
+        }
       })
       .catch(failed)
   }
@@ -435,11 +499,16 @@ const isSent = (track: MediaStreamTrack, senders: Iterable<RTCRtpSender>) =>
 /** Starts sending the tracks that none of the stream's senders has yet. */
 function addTracks(pc: RTCPeerConnection, stream: MediaStream, senders: Set<RTCRtpSender>): void {
   for (const track of stream.getTracks()) {
-    if (isSent(track, senders)) continue
+    if (isSent(track, senders)) {
+      continue
+    }
+
     // `addTrack` throws if we already send the track as part of another stream.
-    if (isSent(track, pc.getSenders()))
+    if (isSent(track, pc.getSenders())) {
       senders.add(pc.addTransceiver(track, { streams: [stream] }).sender)
-    else senders.add(pc.addTrack(track, stream))
+    } else {
+      senders.add(pc.addTrack(track, stream))
+    }
   }
 }
 
@@ -453,13 +522,23 @@ async function replaceOrRemoveTracks(
   senders: Set<RTCRtpSender>,
 ): Promise<void> {
   for (const sender of senders) {
-    if (tracks.some((track) => track === sender.track)) continue
+    if (tracks.some((track) => track === sender.track)) {
+      continue
+    }
+
     const next = tracks.find(
       (track) => track.kind === sender.track?.kind && !isSent(track, senders),
     )
+
     // If the browser refuses, the track gets a new sender.
-    if (next !== undefined) await sender.replaceTrack(next).catch(() => {})
-    if (sender.track === next) continue
+    if (next !== undefined) {
+      await sender.replaceTrack(next).catch(() => {})
+    }
+
+    if (sender.track === next) {
+      continue
+    }
+
     pc.removeTrack(sender)
     senders.delete(sender)
   }
@@ -470,12 +549,19 @@ async function replaceOrRemoveTracks(
  * each receiver. The browser adapts both settings further to each connection.
  */
 async function scaleVideo(sender: RTCRtpSender, receivers: number): Promise<void> {
-  if (sender.track?.kind !== 'video') return
+  if (sender.track?.kind !== 'video') {
+    return
+  }
+
   const parameters = sender.getParameters()
   const [encoding] = parameters.encodings
-  if (encoding === undefined) return // Firefox has no encodings before the first offer.
+  if (encoding === undefined) {
+    return // Firefox has no encodings before the first offer.
+  }
+
   encoding.maxBitrate = Math.max(VIDEO_BITS_MIN, VIDEO_BITS_PER_SECOND / receivers)
   encoding.scaleResolutionDownBy = Math.sqrt(Math.max(1, receivers))
+
   // This fails during a negotiation. The parameters are set again when the streams or receivers
   // next change.
   await sender.setParameters(parameters).catch(() => {})

@@ -48,12 +48,18 @@ export class Calls {
   constructor(host: FeatureHost) {
     this.#host = host
     this.#stopWatching = watchNetwork(() => {
-      for (const call of this.#calls.values()) call.reconnect()
+      for (const call of this.#calls.values()) {
+        call.reconnect()
+      }
     })
+
     host.showStatus(() => [...this.#calls.values()].map(({ status }) => status))
+
     // Signals that we sent while the link was interrupted are lost.
     host.onPeer(({ connectionId }, isConnected) => {
-      if (isConnected) this.#calls.get(connectionId)?.linkReturned()
+      if (isConnected) {
+        this.#calls.get(connectionId)?.linkReturned()
+      }
     })
   }
 
@@ -63,9 +69,12 @@ export class Calls {
     const timer = setInterval(() => {
       const before = tracks
       tracks = shared.stream.getTracks()
-      if (tracks.length !== before.length || tracks.some((track) => !before.includes(track)))
+
+      if (tracks.length !== before.length || tracks.some((track) => !before.includes(track))) {
         this.membersChanged()
+      }
     }, TRACK_CHECK_MS)
+
     this.#shared.add(shared)
     this.membersChanged()
     return () => {
@@ -80,16 +89,25 @@ export class Calls {
   }
 
   receive(from: Endpoint, bytes: Uint8Array): void {
-    if (this.#mayCall(from)) return this.#deliver(from, bytes)
-    while (this.#early[0] !== undefined && !isRecent(this.#early[0])) this.#early.shift()
+    if (this.#mayCall(from)) {
+      return this.#deliver(from, bytes)
+    }
+
+    while (this.#early[0] !== undefined && !isRecent(this.#early[0])) {
+      this.#early.shift()
+    }
+
     // Small signals count as 1 kB, which bounds their number too.
     const own = this.#early.filter((signal) => signal.from.id === from.id)
     const size = own.reduce(
       (sum, signal) => sum + Math.max(1_000, signal.bytes.length),
       bytes.length,
     )
-    if (size > EARLY_BYTES_MAX) this.#host.dropped('not-allowed')
-    else this.#early.push({ from, bytes, atMs: performance.now() })
+    if (size > EARLY_BYTES_MAX) {
+      this.#host.dropped('not-allowed')
+    } else {
+      this.#early.push({ from, bytes, atMs: performance.now() })
+    }
   }
 
   #deliver(from: Endpoint, bytes: Uint8Array): void {
@@ -102,6 +120,7 @@ export class Calls {
     if (!allowance.ok) {
       return this.#host.dropped('rate-limited')
     }
+
     this.#restartsPaidUntilMs.set(from.id, allowance.paidUntilMs)
 
     this.#end(from.connectionId, call)
@@ -137,31 +156,50 @@ export class Calls {
       string,
       { readonly endpoint: Endpoint; readonly shares: Map<MediaStream, SharedStream> }
     >()
+
     for (const shared of this.#shared) {
       const { room, stream, to } = shared
       for (const endpoint of room.members) {
-        if (to !== undefined && !isTo(endpoint, to)) continue
+        if (to !== undefined && !isTo(endpoint, to)) {
+          continue
+        }
+
         const known = streams.get(endpoint.connectionId) ?? { endpoint, shares: new Map() }
         streams.set(endpoint.connectionId, known)
         known.shares.set(stream, shared)
       }
     }
-    for (const { endpoint, shares } of streams.values())
+
+    for (const { endpoint, shares } of streams.values()) {
       this.#call(endpoint).send(shares, streams.size)
-    for (const [connectionId, call] of this.#calls) {
-      if (!streams.has(connectionId)) call.send(new Map(), streams.size)
-      if (call.hasLeft || this.#memberships(connectionId).length === 0)
-        this.#end(connectionId, call)
-      else call.announce()
     }
-    for (const signal of this.#early.splice(0).filter(isRecent))
-      if (this.#mayCall(signal.from)) this.#deliver(signal.from, signal.bytes)
-      else this.#early.push(signal)
+
+    for (const [connectionId, call] of this.#calls) {
+      if (!streams.has(connectionId)) {
+        call.send(new Map(), streams.size)
+      }
+
+      if (call.hasLeft || this.#memberships(connectionId).length === 0) {
+        this.#end(connectionId, call)
+      } else {
+        call.announce()
+      }
+    }
+
+    for (const signal of this.#early.splice(0).filter(isRecent)) {
+      if (this.#mayCall(signal.from)) {
+        this.#deliver(signal.from, signal.bytes)
+      } else {
+        this.#early.push(signal)
+      }
+    }
   }
 
   close(): void {
     this.#stopWatching()
-    for (const [connectionId, call] of this.#calls) this.#end(connectionId, call)
+    for (const [connectionId, call] of this.#calls) {
+      this.#end(connectionId, call)
+    }
   }
 
   #call(endpoint: Endpoint): Call {

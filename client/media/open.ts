@@ -24,6 +24,7 @@ export function open(waypost: Waypost): void {
       start().share({ room: accessOf(room, 'addMedia'), stream, to, metadata }),
     hasRealtimeTraffic: () => calls?.isActive === true,
   })
+
   host.rooms.onMembersChange(() => calls?.membersChanged())
   host.onMessage((from, bytes) => start().receive(from, bytes))
   host.signal.addEventListener('abort', () => calls?.close(), { once: true })

@@ -69,14 +69,22 @@ class ClientCounters {
   /** Returns the counts and resets them. */
   take(): ClientCounts {
     this.#add('watchedMs', performance.now() - this.#sinceMs)
-    for (const code of COUNTED_ERRORS) this.#add(code, errors[code] ?? 0)
+
+    for (const code of COUNTED_ERRORS) {
+      this.#add(code, errors[code] ?? 0)
+    }
+
     const traffic = this.#source.counts
-    for (const name of TRAFFIC_COUNTS) this.#add(name, traffic[name] - (this.#traffic[name] ?? 0))
+    for (const name of TRAFFIC_COUNTS) {
+      this.#add(name, traffic[name] - (this.#traffic[name] ?? 0))
+    }
+
     this.#traffic = traffic
     const counts = { ...this.#counts, ...this.#source.extensions?.takeConsensusCounts?.() }
     errors = {}
     this.#counts = {}
     this.#sinceMs = performance.now()
+
     return counts
   }
 
@@ -85,26 +93,46 @@ class ClientCounters {
    * it had a network.
    */
   #onlineChanged(isOnline: boolean, hadFailed: boolean): void {
-    if (!isOnline && globalThis.navigator?.onLine !== false)
+    if (!isOnline && globalThis.navigator?.onLine !== false) {
       this.#offlineSinceMs = performance.now()
-    if (!isOnline || this.#offlineSinceMs === undefined) return
-    if (hadFailed) this.#add('offlineMs', performance.now() - this.#offlineSinceMs)
+    }
+
+    if (!isOnline || this.#offlineSinceMs === undefined) {
+      return
+    }
+
+    if (hadFailed) {
+      this.#add('offlineMs', performance.now() - this.#offlineSinceMs)
+    }
+
     this.#offlineSinceMs = undefined
   }
 
   pathChanged(connectionId: string, path: 'direct' | 'relay' | undefined): void {
     const before = this.#paths.get(connectionId)
-    if (before?.path === path) return
-    if (path === undefined) this.#paths.delete(connectionId)
-    else this.#paths.set(connectionId, { path, sinceMs: performance.now() })
+    if (before?.path === path) {
+      return
+    }
+
+    if (path === undefined) {
+      this.#paths.delete(connectionId)
+    } else {
+      this.#paths.set(connectionId, { path, sinceMs: performance.now() })
+    }
+
     const seconds = before === undefined ? 0 : (performance.now() - before.sinceMs) / 1_000
-    if (before === undefined || seconds < PATH_SECONDS_MIN) return
+    if (before === undefined || seconds < PATH_SECONDS_MIN) {
+      return
+    }
+
     this.#add(`${before.path}Ended`, 1)
     this.#add(`${before.path}Seconds`, seconds)
   }
 
   #add(name: ClientCountName, amount: number): void {
-    if (amount > 0) this.#counts[name] = (this.#counts[name] ?? 0) + Math.round(amount)
+    if (amount > 0) {
+      this.#counts[name] = (this.#counts[name] ?? 0) + Math.round(amount)
+    }
   }
 }
 
@@ -130,10 +158,13 @@ export function startReports(waypost: Waypost): void {
     // Reports must not keep a Node process alive.
     ;(timer as { unref?: () => void }).unref?.()
   }
+
   const schedule = async (periods: number, periodMsMax = Number.POSITIVE_INFINITY) => {
     const settings: ReportSettings = (await source.edgeInfo()) ?? {}
     const { reportEveryMs = 0 } = settings
-    if (reportEveryMs === 0 || source.signal.aborted) return
+    if (reportEveryMs === 0 || source.signal.aborted) {
+      return
+    }
 
     reports.configure(settings)
     wait(Math.min(reportEveryMs, periodMsMax) * periods, () => {
@@ -141,13 +172,17 @@ export function startReports(waypost: Waypost): void {
       void schedule(1 + REPORT_SPREAD * (2 * Math.random() - 1))
     })
   }
+
   // The first period is random, so that clients that started together do not report together.
   let isStarted = false
   const start = () => {
-    if (!isStarted)
+    if (!isStarted) {
       void schedule(REPORT_SPREAD + (1 - REPORT_SPREAD) * Math.random(), FIRST_REPORT_MS_MAX)
+    }
+
     isStarted = true
   }
+
   wait(ALONE_MS, start)
   source.watch({
     linkUsed: reports.observe,
@@ -158,6 +193,7 @@ export function startReports(waypost: Waypost): void {
       }
     },
   })
+
   source.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
 }
 
@@ -184,6 +220,7 @@ class Reports {
   configure(settings: ReportSettings): void {
     this.#settings = settings
     this.#telemetry?.configure(settings)
+
     if (this.#hadTrouble || settings.traceSample || this.#source.extensions?.topicLinks) {
       this.#loadTelemetry()
     }
@@ -194,9 +231,11 @@ class Reports {
     const { roundTripMs = 0, loss = 0, waitingMessages = 0 } = link
     const isPoor = roundTripMs > ROUND_TRIP_HEALTHY_MS || loss > LOSS_HEALTHY
     this.#hadTrouble ||= hasFailed || isPoor || waitingMessages >= BACKLOG_MIN
+
     if (this.#hadTrouble && this.#settings) {
       this.#loadTelemetry()
     }
+
     this.#telemetry?.conditions.checkSoon()
   }
 
@@ -217,22 +256,29 @@ class Reports {
    */
   send(): void {
     const { counts, suite } = this.#source
+
     // The groups of topic meshes come last, so that the application's rooms report all their links.
     const keyOf = (name: string) => `${Number(name.startsWith(GROUP_PREFIX))}${name}`
     const rooms = [...this.#source.rooms].sort((a, b) => (keyOf(a.name) < keyOf(b.name) ? -1 : 1))
-    if (rooms.length === 0) return
+    if (rooms.length === 0) {
+      return
+    }
+
     const { delivered, failed } = counts
     let messages = {
       delivered: delivered - this.#reported.delivered,
       failed: failed - this.#reported.failed,
     }
     this.#reported = { delivered, failed }
+
     const isSilentPeriod = this.#period++ % REPORT_SILENT_PERIODS !== 0
     const native = Object.values(suite.status).every((backend) => backend === 'native')
+
     // Both ends of a link report it in the same room, which is their first shared room in this
     // order.
     const known = new Set<PeerId>()
     let isFirst = true
+
     for (const room of rooms) {
       const reported = this.#choose(room.links.filter(({ peer }) => !known.has(peer)))
       for (const link of room.links) {
@@ -242,12 +288,16 @@ class Reports {
 
       const telemetry = this.#telemetry?.take(room.name)
       const isEmpty = reported.length === 0 && messages.delivered + messages.failed === 0
-      if (isEmpty && telemetry === undefined && isSilentPeriod) continue
+      if (isEmpty && telemetry === undefined && isSilentPeriod) {
+        continue
+      }
+
       const own = isFirst && { counts: this.counters.take() }
       room.sendToEdge(encodeReport({ native, ...messages, ...own, telemetry, links: reported }))
       isFirst = false
       messages = { delivered: 0, failed: 0 }
     }
+
     this.#telemetry?.conditions.periodEnded()
   }
 

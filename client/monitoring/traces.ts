@@ -28,6 +28,7 @@ export class Traces implements Tracer {
     const id = span.id.slice()
     return (outcome) => {
       this.#spans.push({ ...span, id, outcome, atMs, durationMs: nowMs() - atMs })
+
       // Both ends keep the spans with the lowest ranks, so they tend to keep the same traces when
       // there are too many.
       this.#spans = this.#spans

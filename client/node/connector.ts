@@ -46,15 +46,29 @@ export class NodeConnector implements Connector {
   static async open(host: FeatureHost, options: NodeOptions): Promise<NodeConnector> {
     const { relayOnly, tcp = true, webrtc = true, port = 0, portMapping } = options
     const connector = new NodeConnector(host, options)
-    if (relayOnly) return connector
-    if (webrtc) connector.rtcLibrary = await loadRtcLibrary()
+
+    if (relayOnly) {
+      return connector
+    }
+
+    if (webrtc) {
+      connector.rtcLibrary = await loadRtcLibrary()
+    }
+
     if (tcp) {
       connector.listener = new TcpListener(host.dropped)
       await connector.listener.listen(port)
+
       const gateway = typeof portMapping === 'object' ? portMapping.gateway : undefined
-      if (portMapping) connector.#mapping = new PortMapping(connector.listener.port, gateway)
+      if (portMapping) {
+        connector.#mapping = new PortMapping(connector.listener.port, gateway)
+      }
     }
-    if (tcp || connector.rtcLibrary) host.extend({ connector })
+
+    if (tcp || connector.rtcLibrary) {
+      host.extend({ connector })
+    }
+
     return connector
   }
 
@@ -72,13 +86,18 @@ export class NodeConnector implements Connector {
       this.publicHost.known,
       this.#mapping?.status,
     ]
-    if (port === undefined) return []
+
+    if (port === undefined) {
+      return []
+    }
+
     const publicPort = mapping?.state === 'mapped' ? mapping.publicPort : port
     const own = interfaceHosts().filter((each) => each !== host)
     const all = [
       ...(host ? [{ host, port: publicPort }] : []),
       ...own.map((each) => ({ host: each, port })),
     ]
+
     return all.slice(0, ADDRESSES_MAX)
   }
 

@@ -48,18 +48,21 @@ function dnsSource(domain: string): PeerSource {
       dns.resolveTxt(`_waypost.${domain}`),
       dns.resolveSrv(`_waypost._tcp.${domain}`),
     ])
-    if (texts.status === 'rejected' && services.status === 'rejected')
+    if (texts.status === 'rejected' && services.status === 'rejected') {
       throw new Error(
         `no TXT record at _waypost.${domain}, and no SRV record at _waypost._tcp.${domain}`,
         {
           cause: texts.reason,
         },
       )
+    }
+
     return [
       ...itemsOf(texts).flatMap((parts) => /^waypost=(.*)/.exec(parts.join(''))?.[1] ?? []),
       ...itemsOf(services).map(({ name, port }) => `${name}:${port}`),
     ]
   }
+
   return { name: 'dns', find }
 }
 
@@ -73,12 +76,17 @@ function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): Pee
   let published = { text: '', renewAtMs: 0 }
   const publish = async (signal: AbortSignal) => {
     await connector.publicHost.refresh()
+
     const text = connector.addresses.slice(0, DHT_ADDRESSES_MAX).map(addressText).join(' ')
-    if (text === published.text && leaseClockMs() < published.renewAtMs) return
+    if (text === published.text && leaseClockMs() < published.renewAtMs) {
+      return
+    }
+
     await dht.publish(name, text, { ttlMs: DHT_TTL_MS, signal })
     await dht.register(name, { ttlMs: DHT_TTL_MS, signal })
     published = { text, renewAtMs: leaseClockMs() + DHT_TTL_MS / 2 }
   }
+
   const addressesOf = async (peer: string, signal: AbortSignal) => {
     const { value } = await dht.resolve(peer, name, { signal })
     const addresses = String(value).split(' ', DHT_ADDRESSES_MAX).map(parseAddress)
@@ -86,12 +94,15 @@ function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): Pee
       each && !each.id && mayDial(each) ? `${peer}@${addressText(each)}` : [],
     )
   }
+
   const find = async ({ signal }: { readonly signal: AbortSignal }) => {
     await publish(signal)
     const others = (await dht.discover(name, { signal })).filter(({ peer }) => peer !== waypost.id)
     const answers = await Promise.allSettled(others.map(({ peer }) => addressesOf(peer, signal)))
+
     return answers.flatMap(itemsOf)
   }
+
   return { name: 'dht', find }
 }
 
@@ -176,39 +187,53 @@ class Dialler {
         )
         continue
       }
+
       const target = this.#targets.get(text) ?? {
         address,
         sources: new Set(),
         tries: 0,
         dueAtMs: 0,
       }
+
       this.#targets.set(text, target)
       named.add(target)
     }
+
     for (const [text, target] of this.#targets) {
       target.sources[named.has(target) ? 'add' : 'delete'](source)
-      if (target.sources.size === 0) this.#targets.delete(text)
+      if (target.sources.size === 0) {
+        this.#targets.delete(text)
+      }
     }
+
     this.dialDue()
   }
 
   dialDue(): void {
     for (const target of this.#targets.values()) {
-      if (target.endpoint !== undefined && !this.#owner.wants(target.endpoint)) target.tries = 0
-      else if (nowMs() >= target.dueAtMs) void this.#dial(target)
+      if (target.endpoint !== undefined && !this.#owner.wants(target.endpoint)) {
+        target.tries = 0
+      } else if (nowMs() >= target.dueAtMs) {
+        void this.#dial(target)
+      }
     }
   }
 
   async #dial(target: Target): Promise<void> {
     const [source = ''] = target.sources
     target.dueAtMs = Number.POSITIVE_INFINITY
+
     try {
       target.endpoint = await this.#owner.dial(target.address, source)
     } catch (cause) {
       const { message, code } = cause as NodeJS.ErrnoException
       const error = new Error(`${addressText(target.address)}: ${message || code}`, { cause })
-      if (target.tries === 0) this.#owner.problem(error, source)
+
+      if (target.tries === 0) {
+        this.#owner.problem(error, source)
+      }
     }
+
     // The jitter keeps two peers from dialling each other at the same moment again.
     const waitMs = REDIAL_MS * 2 ** target.tries++ * (0.5 + Math.random())
     target.dueAtMs = nowMs() + Math.min(SOURCE_PERIOD_MS, waitMs)
@@ -263,21 +288,26 @@ export class Finder {
     this.#host = host
     this.#options = options
     this.#key = new GroupKey(host.network, name)
+
     const { tag, tagText } = this.#key
     const open = Finder.#allOf(host)
-    if (open.has(tagText))
+    if (open.has(tagText)) {
       throw new TypeError(`findPeers: '${name}' is already open; close that finder first`)
+    }
+
     open.set(tagText, this)
     this.#introductions = new Introductions(connector, tag, {
       accepts: (id) => this.#accepts(id),
       isFound: (endpoint) => this.#isFound(endpoint),
       introduced: (endpoint, source) => this.#consider(endpoint, source, nowMs() + VERIFY_MS),
     })
+
     this.#dialler = new Dialler({
       dial: (address, source) => this.#introductions.dial(address, source),
       wants: (endpoint) => endpoint.id !== host.self.id && !this.#isFound(endpoint),
       problem: (error, source) => this.#problem(error, source),
     })
+
     const { mdns = true, dht, dns, list, sources = [] } = options
     const onAddresses = (addresses: readonly string[]) => this.#dialler.answered('mdns', addresses)
     this.#mdns = mdns && listener ? new Mdns(tagText, listener.port, onAddresses) : undefined
@@ -288,11 +318,13 @@ export class Finder {
       dht && dhtSource(waypost, connector, tagText),
       ...sources,
     ].filter((source) => typeof source === 'object')
+
     this.#timers = [
       setInterval(() => this.#poll(), SOURCE_PERIOD_MS),
       setInterval(() => this.#retry(), REDIAL_MS),
     ]
     this.#poll()
+
     const found = this.#found
     const close = async () => this.#close()
     this.api = {
@@ -309,25 +341,39 @@ export class Finder {
   static readonly #allOf = oncePer((host: FeatureHost): Map<string, Finder> => {
     const open = new Map<string, Finder>()
     host.onMessage((from, bytes) => {
-      for (const finder of open.values()) finder.#receive(from, bytes)
+      for (const finder of open.values()) {
+        finder.#receive(from, bytes)
+      }
     })
+
     host.links.holdWhile((endpoint) =>
       [...open.values()].some((finder) => finder.#isFound(endpoint)),
     )
     host.links.onChange((endpoint) => {
-      for (const finder of open.values()) queueMicrotask(() => finder.#linkChanged(endpoint))
+      for (const finder of open.values()) {
+        queueMicrotask(() => finder.#linkChanged(endpoint))
+      }
     })
+
     host.signal.addEventListener('abort', () => {
-      for (const finder of open.values()) finder.#close()
+      for (const finder of open.values()) {
+        finder.#close()
+      }
     })
+
     return open
   })
 
   // ---- sources ----------------------------------------------------------------------------------
 
   #poll(): void {
-    if (this.#options.edge !== false) this.#room ??= this.#joinRoom()
-    for (const source of this.#sources) void this.#pollSource(source)
+    if (this.#options.edge !== false) {
+      this.#room ??= this.#joinRoom()
+    }
+
+    for (const source of this.#sources) {
+      void this.#pollSource(source)
+    }
   }
 
   /** Queries one source. If the query fails, the source's previous addresses remain in use. */
@@ -335,9 +381,13 @@ export class Finder {
     const signal = AbortSignal.any([this.#closing.signal, AbortSignal.timeout(SOURCE_TIMEOUT_MS)])
     try {
       const addresses = await Promise.resolve().then(() => source.find({ signal }))
-      if (!Array.isArray(addresses))
+      if (!Array.isArray(addresses)) {
         throw new TypeError('find() must resolve to a list of addresses')
-      if (!this.#closing.signal.aborted) this.#dialler.answered(source.name, addresses)
+      }
+
+      if (!this.#closing.signal.aborted) {
+        this.#dialler.answered(source.name, addresses)
+      }
     } catch (error) {
       this.#problem(error, source.name)
     }
@@ -347,7 +397,10 @@ export class Finder {
     const room = meet(this.#host, `waypost/node/${this.#key.tagText}`, {
       joinTimeoutMs: SOURCE_TIMEOUT_MS,
       accept: async (member) => {
-        if (!this.#accepts(member.id) || !room.has(member)) return false
+        if (!this.#accepts(member.id) || !room.has(member)) {
+          return false
+        }
+
         room.connect(member)
         this.#consider(member, 'edge', Number.POSITIVE_INFINITY)
         return true
@@ -355,22 +408,35 @@ export class Finder {
       memberLeft: ({ connectionId }) => void this.#candidates.delete(connectionId),
       closed: (reason) => {
         this.#room = undefined
-        for (const [key, { source }] of this.#candidates)
-          if (source === 'edge') this.#candidates.delete(key)
+
+        for (const [key, { source }] of this.#candidates) {
+          if (source === 'edge') {
+            this.#candidates.delete(key)
+          }
+        }
+
         this.#problem(new Error(`the room at the edge has closed: ${reason}`), 'edge')
       },
     })
+
     return room
   }
 
   #retry(): void {
-    for (const [key, { untilMs }] of this.#candidates)
-      if (untilMs <= nowMs()) this.#candidates.delete(key)
+    for (const [key, { untilMs }] of this.#candidates) {
+      if (untilMs <= nowMs()) {
+        this.#candidates.delete(key)
+      }
+    }
+
     this.#dialler.dialDue()
   }
 
   #problem(error: unknown, source: string): void {
-    if (this.#closing.signal.aborted) return
+    if (this.#closing.signal.aborted) {
+      return
+    }
+
     this.#listeners.emit('problem', error instanceof Error ? error : new Error(String(error)), {
       source,
     })
@@ -380,8 +446,10 @@ export class Finder {
 
   #accepts(id: string): boolean {
     const { self, isBlocked } = this.#host
-    if (id === self.id || isBlocked(id as Endpoint['id']) || this.#found.size >= FOUND_PEERS_MAX)
+    if (id === self.id || isBlocked(id as Endpoint['id']) || this.#found.size >= FOUND_PEERS_MAX) {
       return false
+    }
+
     try {
       return this.#options.accept === undefined || this.#options.accept(id) === true
     } catch (error) {
@@ -397,14 +465,17 @@ export class Finder {
   #consider({ id, connectionId }: Endpoint, source: string, untilMs: number): void {
     const endpoint = { id, connectionId }
     const known = this.#candidates.get(connectionId)
-    if (known === undefined || known.untilMs <= untilMs)
+    if (known === undefined || known.untilMs <= untilMs) {
       this.#candidates.set(connectionId, {
         endpoint,
         source: known?.source ?? source,
         untilMs,
         isProofSent: false,
       })
-    else known.isProofSent = false
+    } else {
+      known.isProofSent = false
+    }
+
     this.#host.links.connect(endpoint)
     this.#linkChanged(endpoint)
   }
@@ -412,11 +483,23 @@ export class Finder {
   #linkChanged({ connectionId }: Endpoint): void {
     const [candidate, found] = [this.#candidates.get(connectionId), this.#found.get(connectionId)]
     const endpoint = found ?? candidate?.endpoint
-    if (endpoint === undefined || this.#closing.signal.aborted) return
+    if (endpoint === undefined || this.#closing.signal.aborted) {
+      return
+    }
+
     const isReachable = this.#host.links.of(endpoint)?.isReachable === true
-    if (isReachable && candidate?.isProofSent === false) this.#sendProof(endpoint, REQUEST)
-    if (candidate !== undefined) candidate.isProofSent = isReachable
-    if (isReachable || found === undefined) return
+    if (isReachable && candidate?.isProofSent === false) {
+      this.#sendProof(endpoint, REQUEST)
+    }
+
+    if (candidate !== undefined) {
+      candidate.isProofSent = isReachable
+    }
+
+    if (isReachable || found === undefined) {
+      return
+    }
+
     this.#found.delete(connectionId)
     this.#listeners.emit('leave', found)
   }
@@ -427,22 +510,35 @@ export class Finder {
       Uint8Array.of(kind),
       this.#key.proof(this.#host.self, to),
     ])
+
     this.#host.send(to, message).catch(() => {}) // The link has ended.
   }
 
   #receive(from: Endpoint, message: Uint8Array): void {
-    if (!equalBytes(message.subarray(0, KEY_BYTES), this.#key.tag)) return
+    if (!equalBytes(message.subarray(0, KEY_BYTES), this.#key.tag)) {
+      return
+    }
+
     const isProof = this.#key.isProof(message.subarray(KEY_BYTES + 1), from, this.#host.self)
-    if (!isProof || !(this.#isFound(from) || this.#accepts(from.id)))
+    if (!isProof || !(this.#isFound(from) || this.#accepts(from.id))) {
       return this.#host.dropped('not-a-member')
-    if (message[KEY_BYTES] === REQUEST) this.#sendProof(from, REPLY)
-    if (this.#isFound(from) || !this.#host.links.of(from)?.isReachable) return
+    }
+
+    if (message[KEY_BYTES] === REQUEST) {
+      this.#sendProof(from, REPLY)
+    }
+
+    if (this.#isFound(from) || !this.#host.links.of(from)?.isReachable) {
+      return
+    }
+
     const { id, connectionId } = from
     const peer = {
       id,
       connectionId,
       source: this.#candidates.get(connectionId)?.source ?? 'incoming',
     }
+
     this.#found.set(connectionId, peer)
     this.#introductions.verified(peer)
     this.#host.links.reveal(peer)
@@ -451,10 +547,17 @@ export class Finder {
   }
 
   #close(): void {
-    if (this.#closing.signal.aborted) return
+    if (this.#closing.signal.aborted) {
+      return
+    }
+
     this.#closing.abort()
     Finder.#allOf(this.#host).delete(this.#key.tagText)
-    for (const timer of this.#timers) clearInterval(timer)
+
+    for (const timer of this.#timers) {
+      clearInterval(timer)
+    }
+
     this.#mdns?.close()
     this.#room?.leave()
     this.#introductions.close()
@@ -467,33 +570,50 @@ function checkFindPeers(
   name: string,
   options: FindPeersOptions,
 ): void {
-  if (typeof name !== 'string' || name === '')
+  if (typeof name !== 'string' || name === '') {
     throw new TypeError(
       "findPeers: the second argument must be the name of the group, such as 'printers'",
     )
+  }
+
   checkOptions('findPeers', options, ['mdns', 'edge', 'dht', 'dns', 'list', 'sources', 'accept'])
+
   const { mdns, dht, dns, list, sources, accept } = options
-  for (const flag of ['mdns', 'edge', 'dht'] as const)
-    if (typeof (options[flag] ?? true) !== 'boolean')
+  for (const flag of ['mdns', 'edge', 'dht'] as const) {
+    if (typeof (options[flag] ?? true) !== 'boolean') {
       throw new TypeError(`findPeers: ${flag} must be a boolean`)
-  if (dns !== undefined && (typeof dns !== 'string' || !/^[\w.-]+$/.test(dns)))
+    }
+  }
+
+  if (dns !== undefined && (typeof dns !== 'string' || !/^[\w.-]+$/.test(dns))) {
     throw new TypeError("findPeers: dns must be a domain, such as 'example.com'")
-  if (list !== undefined && !(Array.isArray(list) && list.every(parseAddress)))
+  }
+
+  if (list !== undefined && !(Array.isArray(list) && list.every(parseAddress))) {
     throw new TypeError(
       "findPeers: list must be an array of addresses, such as ['10.0.0.7:4000'] or ['ID@example.com:4000']",
     )
+  }
+
   const isSource = (source: PeerSource) =>
     typeof source?.name === 'string' && typeof source.find === 'function'
-  if (sources !== undefined && !(Array.isArray(sources) && sources.every(isSource)))
+  if (sources !== undefined && !(Array.isArray(sources) && sources.every(isSource))) {
     throw new TypeError('findPeers: sources must be a list of { name, find }')
-  if (accept !== undefined && typeof accept !== 'function')
+  }
+
+  if (accept !== undefined && typeof accept !== 'function') {
     throw new TypeError('findPeers: accept must be a function')
-  if (own.token !== undefined && accept === undefined)
+  }
+
+  if (own.token !== undefined && accept === undefined) {
     throw new TypeError(
       'findPeers: discovered peers present no token, so a client with a token must set `accept`',
     )
-  if (listener === undefined && (mdns || dht || dns || list || sources))
+  }
+
+  if (listener === undefined && (mdns || dht || dns || list || sources)) {
     throw new TypeError(
       'findPeers: every source except the edge needs TCP; leave out `tcp: false` and `relayOnly`',
     )
+  }
 }

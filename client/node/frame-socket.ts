@@ -42,9 +42,18 @@ export class FrameSocket {
 
   send(kind: TcpFrameKind, payload: Uint8Array): void {
     const { writable, writableLength } = this.socket
-    if (!writable || (kind === 'gossip' && writableLength > DATAGRAM_QUEUE_BYTES_MAX)) return
-    if (writableLength + this.#bulkBytes > UNSENT_BYTES_MAX) return this.close()
-    if (kind !== 'bulk') return this.#write(kind, payload)
+    if (!writable || (kind === 'gossip' && writableLength > DATAGRAM_QUEUE_BYTES_MAX)) {
+      return
+    }
+
+    if (writableLength + this.#bulkBytes > UNSENT_BYTES_MAX) {
+      return this.close()
+    }
+
+    if (kind !== 'bulk') {
+      return this.#write(kind, payload)
+    }
+
     this.#bulk.push(payload)
     this.#bulkBytes += payload.length
     this.#sendBulk()
@@ -72,11 +81,17 @@ export class FrameSocket {
   #read(chunk: Uint8Array): void {
     try {
       for (const [kind, payload] of this.#reader.read(chunk)) {
-        if (this.socket.destroyed) return
+        if (this.socket.destroyed) {
+          return
+        }
+
         this.onFrame(kind, payload)
       }
     } catch (error) {
-      if (!(error instanceof WireError)) throw error
+      if (!(error instanceof WireError)) {
+        throw error
+      }
+
       this.socket.destroy(new Error('the other end is not a Waypost peer'))
     }
   }

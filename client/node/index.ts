@@ -64,12 +64,14 @@ export async function connect(
     ...persistent,
     ...login,
   } as ConnectOptions)
+
   try {
     connectors.set(waypost, await NodeConnector.open(hostOf(waypost, 'node'), options))
   } catch (error) {
     await waypost.close()
     throw error
   }
+
   return waypost
 }
 
@@ -102,34 +104,48 @@ export function nodeStatus(waypost: Waypost): NodeStatus {
 
 function connectorOf(waypost: Waypost, caller: string): NodeConnector {
   const connector = connectors.get(waypost)
-  if (connector !== undefined) return connector
+  if (connector !== undefined) {
+    return connector
+  }
+
   throw new TypeError(
     `${caller}: the first argument must be a client created by connect() from 'waypost/node'`,
   )
 }
 
 function checkConnect(edge: string | readonly string[], options: NodeOptions): void {
-  if ([edge].flat().some((each) => String(each).startsWith('/')))
+  if ([edge].flat().some((each) => String(each).startsWith('/'))) {
     throw new TypeError(
       'connect: in Node, the edge must be an absolute URL, such as http://localhost:8787',
     )
+  }
+
   checkOptions('connect', options, [...CONNECT_OPTIONS, 'secret', ...OWN_OPTIONS])
+
   const { port = 0, portMapping = false, tcp = true, relayOnly } = options
-  for (const name of ['portPrediction', 'tcp', 'webrtc'] as const)
-    if (typeof (options[name] ?? true) !== 'boolean')
+  for (const name of ['portPrediction', 'tcp', 'webrtc'] as const) {
+    if (typeof (options[name] ?? true) !== 'boolean') {
       throw new TypeError(`connect: ${name} must be a boolean`)
-  if (!Number.isInteger(port) || port < 0 || port > 65_535)
+    }
+  }
+
+  if (!Number.isInteger(port) || port < 0 || port > 65_535) {
     throw new RangeError(
       `connect: port must be a whole number from 0 to 65535, not ${JSON.stringify(port)}`,
     )
-  if (typeof portMapping !== 'boolean' && !isGateway(portMapping?.gateway))
+  }
+
+  if (typeof portMapping !== 'boolean' && !isGateway(portMapping?.gateway)) {
     throw new TypeError(
       "connect: portMapping must be a boolean or an object such as { gateway: '192.168.1.1' }",
     )
-  if ((port !== 0 || portMapping !== false) && (!tcp || relayOnly))
+  }
+
+  if ((port !== 0 || portMapping !== false) && (!tcp || relayOnly)) {
     throw new TypeError(
       'connect: port and portMapping need TCP; leave out `tcp: false` and `relayOnly`',
     )
+  }
 }
 
 const isGateway = (text: string) => isIPv4(parseAddress(text)?.host ?? String(text))

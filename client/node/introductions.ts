@@ -75,30 +75,46 @@ export class Introductions {
             'no answer; check that the peer is running, uses the same name and network, and accepts this id',
           ),
       )
+
     socket.onFrame = (kind, payload) => {
       endpoint = kind === 'introduction' ? this.#endpointIn(payload) : undefined
-      if (endpoint === undefined) return socket.close()
-      if ((address.id ?? endpoint.id) === endpoint.id) resolve(endpoint)
-      else reject(new Error(`a different peer answered at this address: ${endpoint.id}`))
-      if ((address.id ?? endpoint.id) !== endpoint.id || !this.#owner.accepts(endpoint.id))
+
+      if (endpoint === undefined) {
         return socket.close()
+      }
+
+      if ((address.id ?? endpoint.id) === endpoint.id) {
+        resolve(endpoint)
+      } else {
+        reject(new Error(`a different peer answered at this address: ${endpoint.id}`))
+      }
+
+      if ((address.id ?? endpoint.id) !== endpoint.id || !this.#owner.accepts(endpoint.id)) {
+        return socket.close()
+      }
+
       this.#attach(socket, endpoint, source, {
         host: socket.socket.remoteAddress ?? address.host,
         port: address.port,
       })
     }
+
     socket.send('introduction', this.#ownIntroduction)
     return promise
   }
 
   verified({ connectionId }: Endpoint): void {
     const linkSocket = this.#linkSockets.get(connectionId)
-    if (linkSocket !== undefined) this.#unverified.delete(linkSocket.socket)
+    if (linkSocket !== undefined) {
+      this.#unverified.delete(linkSocket.socket)
+    }
   }
 
   close(): void {
     this.#stopExpecting?.()
-    for (const socket of this.#sockets) socket.close()
+    for (const socket of this.#sockets) {
+      socket.close()
+    }
   }
 
   #accepted(socket: FrameSocket, payload: Uint8Array): void {
@@ -112,22 +128,33 @@ export class Introductions {
       this.#connector.host.dropped('stranger')
       return socket.close()
     }
+
     this.#watch(socket, () => endpoint)
     socket.send('introduction', this.#ownIntroduction)
-    if (isSelf) socket.close()
-    else this.#attach(socket, endpoint, 'incoming')
+
+    if (isSelf) {
+      socket.close()
+    } else {
+      this.#attach(socket, endpoint, 'incoming')
+    }
   }
 
   /** Closes the socket unless its peer is verified in time. */
   #watch(socket: FrameSocket, endpointOf: () => Endpoint | undefined): void {
     const timer = setTimeout(() => {
       const endpoint = endpointOf()
-      if (endpoint === undefined || !this.#owner.isFound(endpoint)) socket.close()
+      if (endpoint === undefined || !this.#owner.isFound(endpoint)) {
+        socket.close()
+      }
     }, VERIFY_MS)
+
     this.#sockets.add(socket)
+
     const [oldest] = this.#unverified.add(socket)
-    if (oldest && this.#unverified.size > UNVERIFIED_MAX && this.#unverified.delete(oldest))
+    if (oldest && this.#unverified.size > UNVERIFIED_MAX && this.#unverified.delete(oldest)) {
       oldest.close()
+    }
+
     socket.socket.once('close', () => {
       clearTimeout(timer)
       this.#sockets.delete(socket)
@@ -139,13 +166,16 @@ export class Introductions {
   #attach(socket: FrameSocket, endpoint: Endpoint, source: string, address?: Address): void {
     const { host, dialled } = this.#connector
     const { connectionId } = endpoint
+
     // If both peers dial at the same time, both keep the socket that was dialled by the peer with
     // the lower connection id.
     const other = this.#linkSockets.get(connectionId)
     const isOurs = address !== undefined
     const isLower = host.self.connectionId < connectionId
-    if (isOurs === isLower && other?.isOurs === !isOurs && !this.#owner.isFound(endpoint))
+    if (isOurs === isLower && other?.isOurs === !isOurs && !this.#owner.isFound(endpoint)) {
       other.end()
+    }
+
     // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked
     // until the handshake is complete.
     const passes = (kind: string) =>
@@ -154,33 +184,51 @@ export class Introductions {
       endpoint,
       (kind, bytes) => passes(kind) && socket.send(kind, bytes),
     )
-    if (circuit === undefined)
+    if (circuit === undefined) {
       socket.close() // The link already has another path.
-    else {
+    } else {
       const end = () => {
-        if (this.#linkSockets.get(connectionId)?.socket !== socket) return
+        if (this.#linkSockets.get(connectionId)?.socket !== socket) {
+          return
+        }
+
         this.#linkSockets.delete(connectionId)
         dialled.delete(connectionId)
         socket.close()
         circuit.close()
         host.links.close(endpoint)
       }
+
       this.#linkSockets.set(connectionId, { socket, isOurs, end })
-      if (address !== undefined) dialled.set(connectionId, address)
+
+      if (address !== undefined) {
+        dialled.set(connectionId, address)
+      }
+
       socket.trust()
       socket.onClose = end
       socket.onFrame = (kind, bytes) => {
-        if (kind !== 'relay' && kind !== 'signal') end()
-        else if (passes(kind)) circuit.receive(kind, bytes)
+        if (kind !== 'relay' && kind !== 'signal') {
+          end()
+        } else if (passes(kind)) {
+          circuit.receive(kind, bytes)
+        }
       }
     }
+
     this.#owner.introduced(endpoint, source)
   }
 
   #endpointIn(introduction: Uint8Array): Endpoint | undefined {
     const sessionAt = KEY_BYTES + PEER_ID_BYTES
-    if (introduction.length !== sessionAt + SESSION_BYTES) return undefined
-    if (!equalBytes(introduction.subarray(0, KEY_BYTES), this.#tag)) return undefined
+    if (introduction.length !== sessionAt + SESSION_BYTES) {
+      return undefined
+    }
+
+    if (!equalBytes(introduction.subarray(0, KEY_BYTES), this.#tag)) {
+      return undefined
+    }
+
     const id = peerIdText(introduction.subarray(KEY_BYTES, sessionAt))
     return { id, connectionId: toBase64url(introduction.subarray(sessionAt)) }
   }

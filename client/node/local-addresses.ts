@@ -42,6 +42,7 @@ export function interfaceHosts(): readonly string[] {
   const hosts = all
     .filter(({ internal, scopeid }) => !internal && !scopeid)
     .map(({ address }) => address)
+
   return hosts.length === 0 ? [LOOPBACK] : hosts.sort((one, other) => isIP(one) - isIP(other))
 }
 
@@ -50,8 +51,12 @@ export function isOnLink(host: string): boolean {
   const subnets = new BlockList()
   for (const { address, cidr, family } of Object.values(networkInterfaces()).flatMap(
     (all) => all ?? [],
-  ))
-    if (family === 'IPv4' && cidr) subnets.addSubnet(address, Number(cidr.split('/')[1]))
+  )) {
+    if (family === 'IPv4' && cidr) {
+      subnets.addSubnet(address, Number(cidr.split('/')[1]))
+    }
+  }
+
   return subnets.check(host)
 }
 
@@ -66,7 +71,10 @@ export const isSystemPort = (port: number) =>
  * cannot trigger DNS requests.
  */
 export function mayDial({ host, port }: Address): boolean {
-  if (isIP(host) === 0 || isSystemPort(port)) return false
+  if (isIP(host) === 0 || isSystemPort(port)) {
+    return false
+  }
+
   return (
     !FORBIDDEN.check(host, familyOf(host)) ||
     (host === LOOPBACK && interfaceHosts().includes(LOOPBACK))
@@ -95,6 +103,7 @@ export class PublicHost {
         waited,
       ])
     }
+
     await this.#request
   }
 
@@ -104,6 +113,8 @@ export class PublicHost {
       signal: this.#host.signal,
     })
     const { address } = await response.json()
-    if (typeof address === 'string' && mayDial({ host: address, port: 443 })) this.known = address
+    if (typeof address === 'string' && mayDial({ host: address, port: 443 })) {
+      this.known = address
+    }
   }
 }

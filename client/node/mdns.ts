@@ -52,26 +52,50 @@ export class Mdns implements PeerSource {
         cause,
       })
     })
+
     signal.throwIfAborted()
+
     const hosts = interfaceHosts().filter((host) => isIPv4(host))
-    for (const host of this.#sockets.keys()) if (!hosts.includes(host)) this.#remove(host)
-    for (const host of hosts)
-      if (!this.#sockets.has(host))
+    for (const host of this.#sockets.keys()) {
+      if (!hosts.includes(host)) {
+        this.#remove(host)
+      }
+    }
+
+    for (const host of hosts) {
+      if (!this.#sockets.has(host)) {
         this.#add(host, library.default({ interface: host, bind: '0.0.0.0' }))
-    for (const socket of this.#sockets.values()) socket.query(SERVICE, 'PTR')
+      }
+    }
+
+    for (const socket of this.#sockets.values()) {
+      socket.query(SERVICE, 'PTR')
+    }
+
     this.#answerSoon()
     const error = this.#error
     this.#error = undefined
-    if (error !== undefined) throw error
-    for (const [address, untilMs] of this.#expiries)
-      if (untilMs <= nowMs()) this.#expiries.delete(address)
+
+    if (error !== undefined) {
+      throw error
+    }
+
+    for (const [address, untilMs] of this.#expiries) {
+      if (untilMs <= nowMs()) {
+        this.#expiries.delete(address)
+      }
+    }
+
     return [...this.#expiries.keys()]
   }
 
   close(): void {
     clearTimeout(this.#answering)
     clearTimeout(this.#reporting)
-    for (const host of this.#sockets.keys()) this.#remove(host)
+
+    for (const host of this.#sockets.keys()) {
+      this.#remove(host)
+    }
   }
 
   #add(host: string, socket: MulticastDNS): void {
@@ -96,19 +120,23 @@ export class Mdns implements PeerSource {
     const answer = () => {
       this.#answering = undefined
       this.#answeredAtMs = nowMs()
+
       const [name, target, ttl] = [
         `${this.#label}.${SERVICE}`,
         `${this.#label}.local`,
         TTL_MS / 1_000,
       ]
-      for (const [host, socket] of this.#sockets)
+
+      for (const [host, socket] of this.#sockets) {
         socket.respond([
           { type: 'PTR', name: SERVICE, ttl, data: name },
           { type: 'SRV', name, ttl, data: { target, port: this.#port } },
           { type: 'TXT', name, ttl, data: `tag=${this.#tag}` },
           { type: 'A', name: target, ttl, data: host },
         ])
+      }
     }
+
     this.#answering ??= setTimeout(
       answer,
       Math.max(0, this.#answeredAtMs + ANSWER_SPACING_MS - nowMs()),
@@ -125,8 +153,14 @@ export class Mdns implements PeerSource {
       (each) => each.type === 'TXT' && String(each.data) === `tag=${this.#tag}`,
     )
     const service = records.find((each) => each.type === 'SRV' && each.name === text?.name)
-    if (service?.type !== 'SRV' || service.name.startsWith(this.#label)) return
-    if (!isOnLink(host) || isSystemPort(service.data.port)) return
+    if (service?.type !== 'SRV' || service.name.startsWith(this.#label)) {
+      return
+    }
+
+    if (!isOnLink(host) || isSystemPort(service.data.port)) {
+      return
+    }
+
     const address = `${host}:${service.data.port}`
     const isNew = !this.#expiries.has(address)
     if (isNew) {
@@ -134,10 +168,17 @@ export class Mdns implements PeerSource {
       const [oldest] = ofHost.length >= PORTS_PER_HOST_MAX ? ofHost : this.#expiries.keys()
       const isFull =
         ofHost.length >= PORTS_PER_HOST_MAX || this.#expiries.size >= SOURCE_ADDRESSES_MAX
-      if (isFull && oldest !== undefined) this.#expiries.delete(oldest)
+      if (isFull && oldest !== undefined) {
+        this.#expiries.delete(oldest)
+      }
     }
+
     this.#expiries.set(address, nowMs() + TTL_MS)
-    if (!isNew) return
+
+    if (!isNew) {
+      return
+    }
+
     this.#reporting ??= setTimeout(() => {
       this.#reporting = undefined
       this.#changed([...this.#expiries.keys()])

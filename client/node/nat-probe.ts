@@ -32,12 +32,16 @@ export class NatProbe {
   async predict(stunUrls: readonly string[], isOfferer: boolean): Promise<string[]> {
     const mayBeRegular =
       !this.#detected || this.#detected.nat === 'symmetric' || this.portStep !== undefined
-    if (stunUrls.length === 0 || !mayBeRegular) return []
+    if (stunUrls.length === 0 || !mayBeRegular) {
+      return []
+    }
+
     const observed = await withDeadline(
       observeNat(stunUrls),
       PREDICTION_AWAITED_MS,
       () => undefined,
     )
+
     return predictedCandidates(observed?.mapped ?? [], isOfferer)
   }
 }

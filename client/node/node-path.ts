@@ -77,7 +77,10 @@ export class NodePath implements DirectPath {
    * stays silent, the negotiation machine replaces it with a new one.
    */
   makeOffer(round: number, restart: boolean): void {
-    if (restart) return
+    if (restart) {
+      return
+    }
+
     this.#start(true, this.#owner.abilities, () => this.#describe('offer', round))
   }
 
@@ -86,10 +89,16 @@ export class NodePath implements DirectPath {
    * connection.
    */
   acceptOffer(round: number, sdp: string): void {
-    if (this.#isStarted) return this.giveUp()
+    if (this.#isStarted) {
+      return this.giveUp()
+    }
+
     this.#peerSdp = sdp
     this.#start(false, abilitiesIn(sdp), () => {
-      if (this.listener.skipIfUnlikely()) return
+      if (this.listener.skipIfUnlikely()) {
+        return
+      }
+
       this.#rtc?.accept('offer', sdp)
       this.#describe('answer', round)
       this.#startTcp()
@@ -98,17 +107,33 @@ export class NodePath implements DirectPath {
 
   acceptAnswer(sdp: string): void {
     this.#do(() => {
-      if (this.#peerSdp !== '') return
+      if (this.#peerSdp !== '') {
+        return
+      }
+
       this.#peerSdp = sdp
       const order = transportsBetween(this.#owner.abilities, abilitiesIn(sdp))
       const hasWebRtc = order.includes('webrtc')
       const fallBack = async () => {
-        if (hasWebRtc) await this.#predictPorts()
-        if (this.transport !== undefined || this.#isClosed) return
-        if (hasWebRtc) this.#rtc?.accept('answer', sdp)
-        else this.giveUp()
+        if (hasWebRtc) {
+          await this.#predictPorts()
+        }
+
+        if (this.transport !== undefined || this.#isClosed) {
+          return
+        }
+
+        if (hasWebRtc) {
+          this.#rtc?.accept('answer', sdp)
+        } else {
+          this.giveUp()
+        }
       }
-      if (!order.includes('tcp')) return fallBack()
+
+      if (!order.includes('tcp')) {
+        return fallBack()
+      }
+
       this.#fallback = setTimeout(
         () => this.#do(fallBack),
         hasWebRtc ? TCP_BEFORE_WEBRTC_MS : TCP_ALONE_MS,
@@ -119,7 +144,10 @@ export class NodePath implements DirectPath {
 
   addCandidates(candidates: readonly string[]): void {
     this.#do(async () => {
-      if (!this.#isOfferer) await this.#predictPorts()
+      if (!this.#isOfferer) {
+        await this.#predictPorts()
+      }
+
       this.#rtc?.addCandidates(candidates)
     })
   }
@@ -142,7 +170,10 @@ export class NodePath implements DirectPath {
     this.#isClosed = true
     this.#owner.paths.delete(this)
     clearTimeout(this.#fallback)
-    for (const part of [this.#tcp, this.#socket, this.#rtc]) part?.close()
+
+    for (const part of [this.#tcp, this.#socket, this.#rtc]) {
+      part?.close()
+    }
   }
 
   /** Prepares the transports that a peer with these abilities can use. */
@@ -156,8 +187,11 @@ export class NodePath implements DirectPath {
       Promise.all([hasTcp && publicHost.refresh(), hasWebRtc && this.#servers.ready('link')]),
     )
     this.#do(() => {
-      if (hasWebRtc && rtcLibrary) this.#rtc = this.#makeRtc(rtcLibrary)
-      if (hasTcp && listener)
+      if (hasWebRtc && rtcLibrary) {
+        this.#rtc = this.#makeRtc(rtcLibrary)
+      }
+
+      if (hasTcp && listener) {
         this.#tcp = new TcpAttempt({
           listener,
           isOfferer,
@@ -165,6 +199,8 @@ export class NodePath implements DirectPath {
           publicHost: publicHost.known,
           connected: (socket, transport) => this.#useSocket(socket, transport),
         })
+      }
+
       describe()
     })
   }
@@ -181,30 +217,38 @@ export class NodePath implements DirectPath {
    */
   async #predictPorts(): Promise<void> {
     const { natProbe, options } = this.#owner
-    if (this.#hasPredicted || !this.#rtc || this.transport || options.portPrediction === false)
+    if (this.#hasPredicted || !this.#rtc || this.transport || options.portPrediction === false) {
       return
+    }
+
     this.#hasPredicted = true
+
     for (const candidate of await natProbe.predict(
       stunUrls(this.#servers.forLinks()),
       this.#isOfferer,
-    ))
+    )) {
       this.#input({ kind: 'candidate', connection: this.#id, candidate })
+    }
   }
 
   #startTcp(): void {
     const peer = tcpDescriptionIn(this.#peerSdp)
-    if (peer && !this.#isClosed)
+    if (peer && !this.#isClosed) {
       this.#tcp?.start(peer, this.#owner.dialled.get(this.listener.endpoint.connectionId))
+    }
   }
 
   #useSocket(socket: FrameSocket, transport: Transport): void {
     this.#socket = socket
     socket.onClose = () => this.giveUp()
     socket.onFrame = (kind, bytes) => {
-      if (kind === 'control' || kind === 'bulk' || kind === 'gossip')
+      if (kind === 'control' || kind === 'bulk' || kind === 'gossip') {
         this.listener.received(kind, bytes)
-      else socket.close()
+      } else {
+        socket.close()
+      }
     }
+
     this.#rtc?.close()
     this.#opened(transport)
   }
@@ -220,6 +264,7 @@ export class NodePath implements DirectPath {
       received: (channel, bytes) => this.listener.received(channel, bytes),
       closed: () => this.giveUp(),
     })
+
     return rtc
   }
 
@@ -234,14 +279,19 @@ export class NodePath implements DirectPath {
    * WebRTC, or the tokens for TCP.
    */
   #ends(): (Uint8Array | undefined)[] {
-    if (this.transport === 'webrtc') return [this.#ownSdp, this.#peerSdp].map(fingerprintOf)
+    if (this.transport === 'webrtc') {
+      return [this.#ownSdp, this.#peerSdp].map(fingerprintOf)
+    }
+
     return [this.#tcp?.own, this.#tcp?.peer].map((end) => end && Buffer.from(end.token, 'hex'))
   }
 
   #do(step: () => unknown): void {
     void this.#steps.run(async () => {
       try {
-        if (!this.#isClosed) await step()
+        if (!this.#isClosed) {
+          await step()
+        }
       } catch {
         this.#input({ kind: 'broken', connection: this.#id })
       }
@@ -249,6 +299,8 @@ export class NodePath implements DirectPath {
   }
 
   #input(input: NegotiationInput): void {
-    if (!this.#isClosed) this.listener.input(input)
+    if (!this.#isClosed) {
+      this.listener.input(input)
+    }
   }
 }

@@ -41,13 +41,19 @@ async function defaultGateway(): Promise<string> {
       ? await readFile('/proc/net/route', 'utf8')
       : (await promisify(execFile)('netstat', ['-rn'])).stdout
   const gateway = gatewayIn(table)
-  if (gateway === undefined) throw new Error('this machine has no default route')
+  if (gateway === undefined) {
+    throw new Error('this machine has no default route')
+  }
+
   return gateway
 }
 
 export function gatewayIn(table: string): string | undefined {
   const hex = /^\S+\t00000000\t(?!0{8})([\dA-F]{8})\t/m.exec(table)?.[1]
-  if (hex !== undefined) return Buffer.from(hex, 'hex').reverse().join('.')
+  if (hex !== undefined) {
+    return Buffer.from(hex, 'hex').reverse().join('.')
+  }
+
   return /^\s*(?:default|0\.0\.0\.0\s+0\.0\.0\.0)\s+(\d+\.\d+\.\d+\.\d+)/m.exec(table)?.[1]
 }
 
@@ -60,21 +66,31 @@ async function requestFromGateway(
   const socket = createSocket('udp4')
   const { promise, resolve, reject } = Promise.withResolvers<Lease>()
   let timer: ReturnType<typeof setTimeout> | undefined
+
   try {
     socket.connect(gateway.port, gateway.host)
     await once(socket, 'connect')
+
     const request = { ...fields, host: socket.address().address }
     socket.on('error', () => reject(new Error(`${gateway.host} does not support this protocol`)))
     socket.on('message', (datagram) => {
       const answer = protocol.decode(datagram, request)
-      if (answer === 'refused') reject(new Error(`${gateway.host} refused the request`))
-      else if (answer !== undefined) resolve(answer)
+      if (answer === 'refused') {
+        reject(new Error(`${gateway.host} refused the request`))
+      } else if (answer !== undefined) {
+        resolve(answer)
+      }
     })
+
     const send = ([waitMs, ...laterMs]: readonly number[]) => {
-      if (waitMs === undefined) return reject(new Error(`no answer from ${gateway.host}`))
+      if (waitMs === undefined) {
+        return reject(new Error(`no answer from ${gateway.host}`))
+      }
+
       socket.send(protocol.encode(request))
       timer = setTimeout(send, waitMs, laterMs)
     }
+
     send(GATEWAY_WAITS_MS)
     return await promise
   } finally {
@@ -91,6 +107,7 @@ async function requestByUpnp(port: number, seconds: number): Promise<Lease> {
   const library = await import('@silentbot1/nat-api/lib/upnp/index.js').catch(() => {
     throw new Error('run `npm install @silentbot1/nat-api` to use it')
   })
+
   // Use the low-level client, because the library's main class hides failure reasons and removes
   // all its mappings when it is destroyed.
   const client = new library.default()
@@ -107,6 +124,7 @@ async function requestByUpnp(port: number, seconds: number): Promise<Lease> {
       seconds > 0 ? client.portMapping(mapping) : client.portUnmapping(mapping),
       UPNP_TIMEOUT_MS,
     )
+
     return { publicPort: port, seconds }
   } finally {
     await client.destroy()
@@ -149,26 +167,36 @@ export class PortMapping {
     this.#isClosed = true
     this.#alarm?.cancel()
     await this.#pending
+
     // If the router does not answer, it removes the mapping when the lease ends.
-    if (this.#status.state === 'mapped')
+    if (this.#status.state === 'mapped') {
       await this.#request(this.#status.protocol, 0).catch(() => {})
+    }
+
     this.#status = { state: 'failed', reason: 'the client is closed' }
   }
 
   async #map(): Promise<void> {
     const last = this.#status.state === 'mapped' ? this.#status : undefined
     const problems: string[] = []
+
     for (const protocol of new Set([last?.protocol ?? 'pcp', ...PROTOCOLS] as const)) {
-      if (this.#isClosed) return
+      if (this.#isClosed) {
+        return
+      }
+
       try {
         return this.#granted(protocol, await this.#request(protocol, LEASE_SECONDS), last)
       } catch (error) {
         problems.push(`${protocol}: ${(error as Error).message}`)
       }
     }
+
     // An existing mapping stays valid until it expires, even if a renewal fails.
-    if (last === undefined || last.expiresAt <= Date.now())
+    if (last === undefined || last.expiresAt <= Date.now()) {
       this.#status = { state: 'failed', reason: problems.join('; ') }
+    }
+
     this.#renewIn(MAPPING_RETRY_MS)
   }
 
@@ -177,7 +205,10 @@ export class PortMapping {
     { publicPort, seconds }: Lease,
     last: Mapped | undefined,
   ): void {
-    if (publicPort === 0 || seconds === 0) throw new Error('the router granted an empty mapping')
+    if (publicPort === 0 || seconds === 0) {
+      throw new Error('the router granted an empty mapping')
+    }
+
     const leaseMs = Math.min(seconds, LEASE_SECONDS) * 1_000
     const renewals = last === undefined ? 0 : last.renewals + 1
     this.#status = {
@@ -187,11 +218,15 @@ export class PortMapping {
       expiresAt: Date.now() + leaseMs,
       renewals,
     }
+
     this.#renewIn(Math.max(MAPPING_RETRY_MS, leaseMs / 2))
   }
 
   #renewIn(ms: number): void {
-    if (this.#isClosed) return
+    if (this.#isClosed) {
+      return
+    }
+
     this.#alarm = setLeaseAlarm(leaseClockMs() + ms, () => {
       this.#pending = this.#map()
     })
@@ -200,10 +235,14 @@ export class PortMapping {
   /** The gateway is looked up for every request, because a laptop may have changed networks. */
   async #request(protocol: Mapped['protocol'], seconds: number): Promise<Lease> {
     const port = this.#port
-    if (protocol === 'upnp') return requestByUpnp(port, seconds)
+    if (protocol === 'upnp') {
+      return requestByUpnp(port, seconds)
+    }
+
     const host = this.#gateway ?? (await defaultGateway())
     const publicPort = this.#status.state === 'mapped' ? this.#status.publicPort : port
     const request = { port, publicPort, seconds, nonce: this.#nonce }
+
     return requestFromGateway(
       parseAddress(host) ?? { host, port: GATEWAY_PORT },
       protocol === 'pcp' ? PCP : NAT_PMP,

@@ -61,15 +61,21 @@ export class RtcConnection {
       this.#sendCandidates()
     })
     this.#pc.onStateChange((state) => {
-      if (state !== 'new' && state !== 'connecting' && state !== 'connected') this.#fail()
+      if (state !== 'new' && state !== 'connecting' && state !== 'connected') {
+        this.#fail()
+      }
     })
+
     // Reject unexpected channels, because the library would buffer their unread messages without
     // limit.
     this.#pc.onDataChannel((channel) => {
       channel.close()
       this.#fail()
     })
-    for (const name of Object.keys(DATA_CHANNELS) as ChannelName[]) this.#addChannel(name)
+
+    for (const name of Object.keys(DATA_CHANNELS) as ChannelName[]) {
+      this.#addChannel(name)
+    }
   }
 
   get usesTurn(): boolean {
@@ -85,16 +91,22 @@ export class RtcConnection {
 
   /** Starts ICE. Throws if the description is invalid. */
   accept(as: 'offer' | 'answer', sdp: string): void {
-    if (sdp.match(/^m=\w*/gm)?.join() !== 'm=application')
+    if (sdp.match(/^m=\w*/gm)?.join() !== 'm=application') {
       throw new TypeError(
         'the SDP must contain exactly one data channel section, and no audio or video',
       )
+    }
+
     this.addCandidates(
       [...sdp.matchAll(/^a=(candidate:.*)/gm)].map(([, candidate = '']) => candidate),
     )
     this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), as)
     this.#mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
-    for (const candidate of this.#peerCandidates.keys()) this.#addCandidate(candidate)
+
+    for (const candidate of this.#peerCandidates.keys()) {
+      this.#addCandidate(candidate)
+    }
+
     this.#sendCandidates()
   }
 
@@ -108,10 +120,16 @@ export class RtcConnection {
         /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i.exec(candidate) ?? []
       const isUseless =
         !mayDial({ host, port: Number(port) }) || this.#peerCandidates.has(candidate)
-      if (isUseless || this.#peerCandidates.size === CANDIDATES_MAX) continue
+      if (isUseless || this.#peerCandidates.size === CANDIDATES_MAX) {
+        continue
+      }
+
       const address = canonicalHost(host)
       const atAddress = [...this.#peerCandidates.values()].filter((each) => each === address)
-      if (atAddress.length === CANDIDATES_PER_HOST_MAX) continue
+      if (atAddress.length === CANDIDATES_PER_HOST_MAX) {
+        continue
+      }
+
       this.#peerCandidates.set(candidate, address)
       this.#addCandidate(candidate)
     }
@@ -119,21 +137,33 @@ export class RtcConnection {
 
   send(name: ChannelName, bytes: Uint8Array): void {
     const channel = this.#channels.get(name)
-    if (this.#state !== 'open' || channel === undefined) return
+    if (this.#state !== 'open' || channel === undefined) {
+      return
+    }
+
     try {
       const unsentBytes = channel.bufferedAmount()
-      if (unsentBytes > UNSENT_BYTES_MAX) this.#fail()
-      else if (name !== 'gossip' || unsentBytes <= DATAGRAM_QUEUE_BYTES_MAX)
+      if (unsentBytes > UNSENT_BYTES_MAX) {
+        this.#fail()
+      } else if (name !== 'gossip' || unsentBytes <= DATAGRAM_QUEUE_BYTES_MAX) {
         channel.sendMessageBinary(bytes)
+      }
     } catch {
       // The channel has closed. The link will retransmit anything that was not acknowledged.
     }
   }
 
   close(): void {
-    if (this.#state === 'closed') return
+    if (this.#state === 'closed') {
+      return
+    }
+
     this.#state = 'closed'
-    for (const channel of this.#channels.values()) channel.close()
+
+    for (const channel of this.#channels.values()) {
+      channel.close()
+    }
+
     this.#pc.close()
   }
 
@@ -145,11 +175,12 @@ export class RtcConnection {
     channel.onClosed(() => this.#fail())
     channel.onMessage((message) => {
       this.#checkOpen() // A message can arrive before another channel's `open` event.
-      if (this.#state === 'open' && Buffer.isBuffer(message))
+      if (this.#state === 'open' && Buffer.isBuffer(message)) {
         this.#listener.received(
           name,
           new Uint8Array(message.buffer, message.byteOffset, message.length),
         )
+      }
     })
   }
 
@@ -157,30 +188,41 @@ export class RtcConnection {
     if (
       this.#state !== 'connecting' ||
       ![...this.#channels.values()].every((each) => each.isOpen())
-    )
+    ) {
       return
+    }
+
     this.#state = 'open'
     this.#listener.opened()
   }
 
   #fail(): void {
-    if (this.#state === 'closed') return
+    if (this.#state === 'closed') {
+      return
+    }
+
     this.close()
     this.#listener.closed()
   }
 
   #addCandidate(candidate: string): void {
     try {
-      if (this.#mid !== undefined && this.#state !== 'closed')
+      if (this.#mid !== undefined && this.#state !== 'closed') {
         this.#pc.addRemoteCandidate(candidate, this.#mid)
+      }
     } catch {
       // Ignore an invalid candidate, because the others may still work.
     }
   }
 
   #sendCandidates(): void {
-    if (this.#mid === undefined) return
-    for (const candidate of this.#ownCandidates.splice(0)) this.#listener.candidate(candidate)
+    if (this.#mid === undefined) {
+      return
+    }
+
+    for (const candidate of this.#ownCandidates.splice(0)) {
+      this.#listener.candidate(candidate)
+    }
   }
 }
 
@@ -190,6 +232,7 @@ function canonicalHost(host: string): string {
     address: host,
     family: host.includes(':') ? 'ipv6' : 'ipv4',
   })
+
   return address.replace(/^::ffff:(?=\d+\.)/, '')
 }
 
@@ -198,8 +241,14 @@ function nativeServers({ urls, username, credential: password }: IceServer): Nat
   return [urls].flat().flatMap((url): NativeServer[] => {
     const [, scheme, hostname, port = 3_478] =
       /^(stun|turn):([^:?]+)(?::(\d+))?(?:\?transport=udp)?$/.exec(url) ?? []
-    if (hostname === undefined) return []
-    if (scheme === 'stun') return [{ hostname, port: Number(port) }]
+    if (hostname === undefined) {
+      return []
+    }
+
+    if (scheme === 'stun') {
+      return [{ hostname, port: Number(port) }]
+    }
+
     return username && password
       ? [{ hostname, port: Number(port), username, password, relayType: 'TurnUdp' }]
       : []

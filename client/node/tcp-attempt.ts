@@ -50,26 +50,43 @@ export class TcpAttempt {
     this.#options = options
     this.own = { token: randomBytes(32).toString('hex'), punch, addresses }
     this.#stopExpecting = listener.expect('hello', keyOf(this.own), (socket, key) => {
-      if (this.#sockets.size >= SOCKETS_MAX) return socket.close()
+      if (this.#sockets.size >= SOCKETS_MAX) {
+        return socket.close()
+      }
+
       this.#watch(socket, 'tcp')
-      if (options.isOfferer) this.#received(socket, 'hello', key)
-      else if (this.peer !== undefined) socket.send('hello', keyOf(this.peer))
+
+      if (options.isOfferer) {
+        this.#received(socket, 'hello', key)
+      } else if (this.peer !== undefined) {
+        socket.send('hello', keyOf(this.peer))
+      }
     })
   }
 
   /** Starts dialling. `known` is an address at which we have already reached this peer. */
   start(peer: TcpDescription, known: Address | undefined): void {
     this.peer = peer
-    if (this.#choose()) return
-    for (const { host, port } of [...(known ? [known] : []), ...peer.addresses.filter(mayDial)])
+
+    if (this.#choose()) {
+      return
+    }
+
+    for (const { host, port } of [...(known ? [known] : []), ...peer.addresses.filter(mayDial)]) {
       this.#watch(new FrameSocket(connect({ host, port })), 'tcp').send('hello', keyOf(peer))
+    }
+
     this.#punch(peer, PUNCH_TRIES)
   }
 
   close(): void {
     this.#stopExpecting()
     clearTimeout(this.#punchTimer)
-    for (const socket of this.#sockets.keys()) socket.close()
+
+    for (const socket of this.#sockets.keys()) {
+      socket.close()
+    }
+
     this.#sockets.clear()
     this.#greeted.clear()
   }
@@ -80,13 +97,23 @@ export class TcpAttempt {
    */
   #punch(peer: TcpDescription, tries: number): void {
     const [from, to] = [this.own.punch, peer.punch]
-    if (!from || !to || from.host === to.host || isIP(from.host) !== isIP(to.host) || !mayDial(to))
+    if (
+      !from ||
+      !to ||
+      from.host === to.host ||
+      isIP(from.host) !== isIP(to.host) ||
+      !mayDial(to)
+    ) {
       return
+    }
+
     const socket = new FrameSocket(connect({ host: to.host, port: to.port, localPort: from.port }))
     this.#watch(socket, 'tcp-punched', () => {
-      if (tries > 1)
+      if (tries > 1) {
         this.#punchTimer = setTimeout(() => this.#punch(peer, tries - 1), PUNCH_SPACING_MS)
+      }
     })
+
     socket.send('hello', keyOf(peer))
   }
 
@@ -95,14 +122,23 @@ export class TcpAttempt {
     socket.onFrame = (kind, key) => this.#received(socket, kind, key)
     socket.onClose = () => {
       this.#greeted.delete(socket)
-      if (this.#sockets.delete(socket)) failed?.()
+      if (this.#sockets.delete(socket)) {
+        failed?.()
+      }
     }
+
     return socket
   }
 
   #received(socket: FrameSocket, kind: TcpFrameKind, key: Uint8Array): void {
-    if (!equalBytes(key, keyOf(this.own))) return socket.close()
-    if (!this.#options.isOfferer) return kind === 'chosen' ? this.#finish(socket) : undefined
+    if (!equalBytes(key, keyOf(this.own))) {
+      return socket.close()
+    }
+
+    if (!this.#options.isOfferer) {
+      return kind === 'chosen' ? this.#finish(socket) : undefined
+    }
+
     this.#greeted.add(socket)
     this.#choose()
   }
@@ -113,7 +149,10 @@ export class TcpAttempt {
    */
   #choose(): boolean {
     const [socket] = this.#greeted
-    if (socket === undefined || this.peer === undefined) return false
+    if (socket === undefined || this.peer === undefined) {
+      return false
+    }
+
     socket.send('chosen', keyOf(this.peer))
     this.#finish(socket)
     return true

@@ -39,6 +39,7 @@ export class TcpListener {
         hint: 'Choose another port, or leave it out.',
       })
     }
+
     this.#server.on('error', () => this.#dropped('overloaded')) // No file descriptor is free.
     this.port = (this.#server.address() as AddressInfo).port
   }
@@ -55,7 +56,9 @@ export class TcpListener {
 
   close(): void {
     this.#server.close()
-    for (const socket of this.#silent.keys()) socket.close()
+    for (const socket of this.#silent.keys()) {
+      socket.close()
+    }
   }
 
   #accepted(raw: Socket): void {
@@ -68,13 +71,21 @@ export class TcpListener {
     socket.onClose = forget
     socket.onFrame = (kind, payload) => {
       forget()
+
       const handler = this.#handlers.get(nameOf(kind, payload))
-      if (handler !== undefined) return handler(socket, payload)
+      if (handler !== undefined) {
+        return handler(socket, payload)
+      }
+
       this.#dropped('stranger')
       socket.close()
     }
+
     this.#silent.set(socket, raw.remoteAddress ?? '')
-    if (this.#silent.size > SILENT_SOCKETS_MAX) this.#evict()
+
+    if (this.#silent.size > SILENT_SOCKETS_MAX) {
+      this.#evict()
+    }
   }
 
   /**
@@ -86,7 +97,10 @@ export class TcpListener {
     const [[oldest] = []] = groups.reduce((largest, group) =>
       group.length > largest.length ? group : largest,
     )
-    if (oldest !== undefined && this.#silent.delete(oldest)) oldest.close()
+    if (oldest !== undefined && this.#silent.delete(oldest)) {
+      oldest.close()
+    }
+
     this.#dropped('overloaded')
   }
 }

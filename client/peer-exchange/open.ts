@@ -16,12 +16,15 @@ const START_AFTER_MS = 5_000
 export function open(waypost: Waypost): void {
   const host = hostOf(waypost, 'peer-exchange')
   host.requireRight('dht')
+
   // If the configured edge is down from the start, the edges from earlier sessions are the only
   // ones that the client can fail over to.
-  if (host.isPersistent)
+  if (host.isPersistent) {
     void readReferredEdges(host).then((edges) =>
       host.edges.recommend(rankReferredEdges(edges, host.network)),
     )
+  }
+
   const start = lazy(async () => {
     try {
       return await PeerExchange.open(host, () => ownAnnouncement(waypost))
@@ -30,10 +33,14 @@ export function open(waypost: Waypost): void {
       throw error
     }
   })
+
   let timer: ReturnType<typeof setTimeout> | undefined
   host.onPeer(() => {
-    if (!host.signal.aborted) timer ??= setTimeout(() => void start().catch(ignore), START_AFTER_MS)
+    if (!host.signal.aborted) {
+      timer ??= setTimeout(() => void start().catch(ignore), START_AFTER_MS)
+    }
   })
+
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
   host.onMessage(
     (from, bytes) => void start().then((exchange) => exchange.onMessage(from.id, bytes), ignore),

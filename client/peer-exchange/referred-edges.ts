@@ -30,6 +30,7 @@ export async function readReferredEdges(
     .get(STORAGE_KEY)
     .then((bytes) => bytes && JSON.parse(new TextDecoder().decode(bytes)))
     .catch(host.reportFailure('reading recommended edges'))
+
   return (Array.isArray(stored) ? stored : [])
     .slice(0, REFERRED_EDGES_STORED_MAX)
     .flatMap((entry) => {
@@ -37,8 +38,14 @@ export async function readReferredEdges(
       const url = referredUrl(host, text)
       const hasReferrers =
         Array.isArray(referrers) && referrers.every((each) => typeof each === 'string')
-      if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') return []
-      if (dateMs - referredAtMs >= REFERRED_EDGE_RETENTION_MS) return []
+      if (url === undefined || !hasReferrers || typeof referredAtMs !== 'number') {
+        return []
+      }
+
+      if (dateMs - referredAtMs >= REFERRED_EDGE_RETENTION_MS) {
+        return []
+      }
+
       return [{ url, referrers: referrers.slice(0, EDGE_REFERRERS_MAX), referredAtMs }]
     })
 }
@@ -48,7 +55,10 @@ export async function readReferredEdges(
  * parties.
  */
 export function saveReferredEdges(host: FeatureHost, edges: readonly ReferredEdge[]): void {
-  if (!host.edges.recommend(rankReferredEdges(edges, host.network))) return
+  if (!host.edges.recommend(rankReferredEdges(edges, host.network))) {
+    return
+  }
+
   host.storage
     .commit(new Map([[STORAGE_KEY, utf8(JSON.stringify(edges))]]))
     .catch(host.reportFailure('storing recommended edges'))
@@ -67,5 +77,6 @@ export function rankReferredEdges(
       edges.filter(({ referrers }) => referrers.length > 1 === hasSeveral).map(({ url }) => url),
       network,
     )
+
   return [...ranked(true), ...ranked(false)]
 }

@@ -61,14 +61,19 @@ export class AddressBook {
       ranking: [],
       endSeconds: 0,
     }
+
     const book = new AddressBook(
       host,
       stored === undefined ? fresh : (decodeCbor(stored)[0] as OwnState),
     )
+
     for (const [, bytes] of await storage.list(CONTACT)) {
       const contact = tryDecodeAddress(bytes)
-      if (contact !== undefined) book.contacts.set(contact.id, contact)
+      if (contact !== undefined) {
+        book.contacts.set(contact.id, contact)
+      }
     }
+
     await book.update(Date.now())
     return book
   }
@@ -88,15 +93,21 @@ export class AddressBook {
         ranking = this.own.ranking,
         renew = false,
       } = changes
+
       const endSeconds = Math.floor((nowMs + ADDRESS_DAYS * DAY_MS) / 1_000)
       const isOld = this.prekeys.length === 0 || endSeconds - this.own.endSeconds > DAY_MS / 1_000
       const isNew = isOld || renew || delivery !== this.address?.delivery
-      if (!isNew && ranking === this.own.ranking) return
+      if (!isNew && ranking === this.own.ranking) {
+        return
+      }
+
       const prekeys = this.own.prekeys.filter(
         ({ madeAtMs }) => nowMs - madeAtMs < PREKEY_RETENTION_MS,
       )
-      if (isOld && nowMs - (prekeys[0]?.madeAtMs ?? 0) > MAIL_PREKEY_ROTATION_MS)
+      if (isOld && nowMs - (prekeys[0]?.madeAtMs ?? 0) > MAIL_PREKEY_ROTATION_MS) {
         prekeys.unshift({ seed: suite.random(SIZES.kemSeed), madeAtMs: nowMs })
+      }
+
       const own = {
         salt: this.own.salt,
         accessKey: renew ? suite.random(SIZES.hash) : this.own.accessKey,
@@ -104,11 +115,18 @@ export class AddressBook {
         ranking,
         endSeconds: isNew ? Math.max(endSeconds, this.own.endSeconds + 1) : this.own.endSeconds,
       }
+
       await storage.commit(new Map([[OWN, encodeCbor([own], 'state')]]))
       this.own = own
-      if (isOld)
+
+      if (isOld) {
         this.prekeys = await Promise.all(prekeys.map(({ seed }) => suite.kem.keyPair(seed)))
-      if (!isNew || delivery === undefined) return
+      }
+
+      if (!isNew || delivery === undefined) {
+        return
+      }
+
       const mailbox = await privateMailboxId(suite.hash, self.bytes, own.salt)
       const prekey = (this.prekeys[0] as KemKeyPair).publicKey
       this.address = {
@@ -129,11 +147,15 @@ export class AddressBook {
   remember(address: PrivateAddress): void {
     const known = this.contacts.get(address.id)
     const newest = this.newest(address)
+
     // Store a copy, because the address refers to the bytes of the whole envelope in which it
     // arrived.
     const bytes = encodeAddress(newest)
     this.contacts.set(address.id, tryDecodeAddress(bytes) as PrivateAddress)
-    if (newest !== known) this.#store(address.id, bytes)
+
+    if (newest !== known) {
+      this.#store(address.id, bytes)
+    }
   }
 
   forget(id: PeerId): void {

@@ -56,6 +56,7 @@ export class PrivateChannels {
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
       dropped: context.host.dropped,
     })
+
     context.closed.addEventListener('abort', () => this.#channels.close(context.closed.reason))
   }
 
@@ -68,13 +69,17 @@ export class PrivateChannels {
     const { send, request, on } = ordinary
     const checked = (what: string, sendOptions: PrivateSendOptions) => {
       checkOptions(what, sendOptions, ['to', 'timeoutMs', 'signal'])
-      if (sendOptions?.to === undefined)
+
+      if (sendOptions?.to === undefined) {
         throw new TypeError(`${what}: \`to\` is missing; pass the address of the recipient`)
+      }
+
       return {
         ...sendOptions,
         timeoutMs: sendOptions.timeoutMs ?? SEND_TICKS * this.#context.directory.tickMs,
       }
     }
+
     const channel = this.#opened.get(ordinary) ?? {
       send: async (message, sendOptions) => send(message, checked('send', sendOptions)),
       request: async (message, sendOptions) =>
@@ -88,6 +93,7 @@ export class PrivateChannels {
           ? on('message', listener)
           : refuseUnknown('channel.on: unknown event', event, ['message']),
     }
+
     this.#opened.set(ordinary, channel)
     return channel
   }
@@ -95,9 +101,14 @@ export class PrivateChannels {
   /** Returns a promise if the application handles the message asynchronously. */
   receive({ from, data }: EnvelopeBody, via: Via): Promise<unknown> | undefined {
     const decoded = decodeMessage(data)
-    if (decoded === undefined) return void this.#context.host.dropped('malformed')
+    if (decoded === undefined) {
+      this.#context.host.dropped('malformed')
+      return
+    }
+
     const sender = { endpoint: recipientOf(from, true), from: { id: from.id }, room: '' }
     const message = { ...decoded, ...sender, via, size: data.length, position: undefined }
+
     // A private route cannot report the outcome to the sender, so it only needs to know when the
     // message is done with.
     return new Promise<void>((finish) => {
@@ -115,7 +126,7 @@ export class PrivateChannels {
     { to, ...limits }: SendOptions & { readonly to?: To },
     id?: Uint8Array,
   ): Promise<Via> {
-    if (data.length > PRIVATE_MESSAGE_BYTES_MAX)
+    if (data.length > PRIVATE_MESSAGE_BYTES_MAX) {
       throw new WaypostError(
         'too-large',
         `a private message may be at most ${PRIVATE_MESSAGE_BYTES_MAX} bytes including its channel name, but this one is ${data.length} bytes`,
@@ -123,6 +134,8 @@ export class PrivateChannels {
           hint: 'Send large data over a normal link.',
         },
       )
+    }
+
     const { address, isReply } =
       id === undefined ? (to as Recipient) : recipientOf(this.#addressOf(to as To), false)
     const kind = isReply ? 'reply' : 'message'
@@ -134,23 +147,32 @@ export class PrivateChannels {
 
   #addressOf(to: To): PrivateAddress {
     const text = typeof to === 'string' ? to.trim() : (to as Partial<Contact>).id
-    if (typeof text !== 'string') throw new TypeError('`to` must be an address, a peer or its id')
+    if (typeof text !== 'string') {
+      throw new TypeError('`to` must be an address, a peer or its id')
+    }
+
     const parsed = isPeerId(text)
       ? this.#context.book.contacts.get(text)
       : tryDecodeAddress(fromBase64url(text) ?? new Uint8Array())
-    if (parsed === undefined && isPeerId(text))
+    if (parsed === undefined && isPeerId(text)) {
       throw new WaypostError('not-found', `no private address of ${text} is known`, {
         hint: 'Ask the peer for its address.',
       })
-    if (parsed === undefined)
+    }
+
+    if (parsed === undefined) {
       throw new RangeError(
         '`to` is not an address from `routes.address()`; check that it is complete',
       )
+    }
+
     const address = this.#context.book.newest(parsed)
-    if (address.endSeconds * 1_000 < this.#context.directory.time.nowMs())
+    if (address.endSeconds * 1_000 < this.#context.directory.time.nowMs()) {
       throw new WaypostError('not-found', `the address of ${address.id} has expired`, {
         hint: 'Ask for a new address.',
       })
+    }
+
     return address
   }
 }

@@ -66,23 +66,33 @@ export class Directory {
    */
   static async open(host: FeatureHost, closed: AbortSignal): Promise<Directory> {
     const directory = new Directory(host, closed)
-    while (directory.tickMs === 0)
+    while (directory.tickMs === 0) {
       await directory.#read().catch((error: unknown) => {
         if (
           closed.aborted ||
           (error instanceof WaypostError && !['edge-unreachable', 'quota'].includes(error.code))
-        )
+        ) {
           throw error
+        }
+
         return sleep(OPEN_RETRY_MS)
       })
+    }
+
     directory.every(POLL_TICKS, () => directory.#read(), POLL_TICKS)
+
     // Read the edge's time again, because the monotonic clock may have stopped while the device
     // slept. If this read fails, the next poll corrects the clock.
     const stopWatching = watchClock(
       () => void directory.#read().catch(host.reportFailure('reading the directory')),
     )
-    if (closed.aborted) stopWatching()
-    else closed.addEventListener('abort', stopWatching)
+
+    if (closed.aborted) {
+      stopWatching()
+    } else {
+      closed.addEventListener('abort', stopWatching)
+    }
+
     return directory
   }
 
@@ -106,12 +116,20 @@ export class Directory {
       // version of the list.
       const nextMs = alarm.atMs + ticks * this.tickMs
       alarm = setAlarm(nextMs > nowMs() ? nextMs : nowMs() + ticks * this.tickMs, run)
-      if (isBusy) return
+
+      if (isBusy) {
+        return
+      }
+
       isBusy = true
       await work()?.catch(this.#host.reportFailure('periodic work'))
       isBusy = false
     }
-    if (this.#closed.aborted) return
+
+    if (this.#closed.aborted) {
+      return
+    }
+
     let alarm = setAlarm(nowMs() + afterTicks * this.tickMs, run)
     this.#closed.addEventListener('abort', () => alarm.cancel())
   }
@@ -138,13 +156,16 @@ export class Directory {
   async #read(): Promise<void> {
     const requestedAtMs = nowMs()
     const list = await requestEdge<HopList>(this.#host, `hops?since=${this.#sinceMs}`, this.#closed)
+
     // Neither the tick length nor the key lifetime may change after the first response.
     const isUnchanged =
       this.tickMs === 0 || (list.tickMs === this.tickMs && list.keyTicks === this.keyTicks)
     if (
       !(isUnchanged && list.tickMs >= 100 && list.keyTicks >= 1 && Number.isSafeInteger(list.atMs))
-    )
+    ) {
       throw new RangeError('the edge returned an invalid list of hops')
+    }
+
     // The edge read its clock at some point between our request and its response, so those two
     // times give bounds for the clock offset.
     this.#aheadMs = Math.min(
@@ -153,17 +174,20 @@ export class Directory {
     )
     this.#answeredAtMs = nowMs()
     this.#sinceMs = list.frozenAtMs
+
     const listed = LAYERS.flatMap((layer) => hopsIn(list.hops, layer).slice(0, LAYER_HOPS_MAX))
     const once = listed.filter(
       ({ id }, at) => isPeerId(id) && listed.findIndex((hop) => hop.id === id) === at,
     )
     this.hops = await Promise.all(once.map((hop) => this.#withKeys(hop)))
+
     const parts = this.hops.flatMap(({ id, layer, asn, country, keys }) => [
       utf8(
         JSON.stringify([id, layer, asn, country, list.keyTicks, keys.map(({ period }) => period)]),
       ),
       ...keys.map(({ key }) => key),
     ])
+
     const fromTick =
       Math.floor(list.frozenAtMs / list.tickMs / POLL_TICKS) * POLL_TICKS + WARM_UP_TICKS
     const view = { fromTick, hops: this.hops, digest: await this.#host.suite.hash.sha256(...parts) }
@@ -177,12 +201,17 @@ export class Directory {
     const known = this.hops.find(
       ({ id, recordsAtMs }) => id === hop.id && recordsAtMs === hop.recordsAtMs,
     )
+
     if (records.length === 0) {
       // The edge omitted records that we do not have, probably because we have switched edges. We
       // request all records next time.
-      if (known === undefined) this.#sinceMs = 0
+      if (known === undefined) {
+        this.#sinceMs = 0
+      }
+
       return { ...hop, records, recordsAtMs: known?.recordsAtMs ?? -1, keys: known?.keys ?? [] }
     }
+
     const read = (record: string) =>
       readHopRecord(this.#host.suite, hop.id, fromBase64url(record) ?? new Uint8Array())
     const keys = await Promise.all(records.slice(0, 2).map(read))
@@ -207,8 +236,12 @@ export async function requestEdge<Answer>(
     isBackground: true,
     ...(body && { method: 'POST', body: sent }),
   })
+
   const answer = await response.json()
-  if (response.ok) return answer
+  if (response.ok) {
+    return answer
+  }
+
   const code = ERROR_CODES[response.status] ?? 'edge-unreachable'
   throw refusalError(
     code,

@@ -41,10 +41,16 @@ export class HopLinks {
    * broken links to them.
    */
   want(role: 'user' | 'hop', hops: readonly PeerId[]): void {
-    if (this.#closed.aborted) return
+    if (this.#closed.aborted) {
+      return
+    }
+
     this.#wanted[role] = hops
     this.#leaveOthers([...this.#wanted.user, ...this.#wanted.hop])
-    for (const hop of hops) this.#connect(this.#rooms.get(hop) ?? this.#join(hop))
+
+    for (const hop of hops) {
+      this.#connect(this.#rooms.get(hop) ?? this.#join(hop))
+    }
   }
 
   reaches(hop: PeerId): boolean {
@@ -58,23 +64,34 @@ export class HopLinks {
 
   /** A frame that cannot be sent immediately is dropped, because it would miss its tick anyway. */
   send(to: PeerId, frame: RouteFrame): void {
-    if (this.#closed.aborted) return
+    if (this.#closed.aborted) {
+      return
+    }
+
     const endpoint =
       this.#rooms.get(to)?.endpoint ?? this.#rooms.get(this.#host.self.id)?.room.endpointOf(to)
     this.#host.send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' }).catch(() => {})
   }
 
   #connect({ room, endpoint }: HopRoom): void {
-    if (endpoint !== undefined) room.connect(endpoint)
+    if (endpoint !== undefined) {
+      room.connect(endpoint)
+    }
   }
 
   #leaveOthers(wanted: readonly PeerId[]): void {
     const { links } = this.#host
     for (const [hop, { room, endpoint }] of this.#rooms) {
-      if (wanted.includes(hop)) continue
+      if (wanted.includes(hop)) {
+        continue
+      }
+
       room.leave()
       this.#rooms.delete(hop)
-      if (endpoint !== undefined) links.close(endpoint)
+
+      if (endpoint !== undefined) {
+        links.close(endpoint)
+      }
     }
   }
 
@@ -83,7 +100,10 @@ export class HopLinks {
     const room = meet(this.#host, `waypost/private/${hop}`, {
       keepsLinks: true,
       accept: async (member) => {
-        if (!isOwn && member.id === hop) joined.endpoint = member
+        if (!isOwn && member.id === hop) {
+          joined.endpoint = member
+        }
+
         return isOwn || member.id === hop
       },
       joined: () => this.#connect(joined),
@@ -91,11 +111,13 @@ export class HopLinks {
         joined.isInterrupted = isInterrupted
       },
       memberLeft: ({ connectionId }) => {
-        if (connectionId === joined.endpoint?.connectionId && !joined.isInterrupted)
+        if (connectionId === joined.endpoint?.connectionId && !joined.isInterrupted) {
           this.onGone(hop)
+        }
       },
       closed: () => void this.#rooms.delete(hop),
     })
+
     const joined: HopRoom = { room, isInterrupted: false }
     this.#rooms.set(hop, joined)
     return joined

@@ -29,6 +29,7 @@ export class RunningHop {
   constructor(context: RoutesContext, wanted: Layer | undefined) {
     this.#context = context
     this.#wanted = wanted
+
     const { directory, links, host, closed } = context
     directory.every(POLL_TICKS, () => this.#renew())
     directory.every(
@@ -36,6 +37,7 @@ export class RunningHop {
       () =>
         void links.want('hop', this.layer === undefined ? [] : [host.self.id, ...this.#nextHops()]),
     )
+
     closed.addEventListener('abort', () => {
       this.#run(undefined)
       this.#keys.clear()
@@ -43,14 +45,17 @@ export class RunningHop {
   }
 
   async receive(from: PeerId, frame: RouteFrame): Promise<void> {
-    if (frame.kind === 'cell') this.#runner?.dispatch({ kind: 'cell', from, cell: frame })
-    else if (frame.kind === 'end') this.#runner?.dispatch({ ...frame, from })
-    else if (frame.kind === 'hello') {
+    if (frame.kind === 'cell') {
+      this.#runner?.dispatch({ kind: 'cell', from, cell: frame })
+    } else if (frame.kind === 'end') {
+      this.#runner?.dispatch({ ...frame, from })
+    } else if (frame.kind === 'hello') {
       const mailbox = await privateMailboxId(
         this.#context.host.suite.hash,
         parsePeerId(from),
         frame.salt,
       )
+
       this.#runner?.dispatch({ kind: 'hello', from, mailbox })
     }
   }
@@ -63,8 +68,11 @@ export class RunningHop {
       users: this.#machine?.users ?? 0,
       records,
     }
+
     const { layer } = await requestEdge<{ layer?: Layer }>(host, 'hops', closed, application)
-    if (layer !== this.layer && !closed.aborted) this.#run(LAYERS.find((each) => each === layer))
+    if (layer !== this.layer && !closed.aborted) {
+      this.#run(LAYERS.find((each) => each === layer))
+    }
   }
 
   /**
@@ -75,8 +83,13 @@ export class RunningHop {
     const { host, directory } = this.#context
     const { tick, keyTicks } = directory
     const periodOf = (at: number) => Math.floor(at / keyTicks)
-    for (const period of this.#keys.keys())
-      if (period < periodOf(tick - OLD_KEY_TICKS)) this.#keys.delete(period)
+
+    for (const period of this.#keys.keys()) {
+      if (period < periodOf(tick - OLD_KEY_TICKS)) {
+        this.#keys.delete(period)
+      }
+    }
+
     const records: string[] = []
     for (const period of new Set([
       periodOf(tick),
@@ -91,8 +104,10 @@ export class RunningHop {
         }
         this.#keys.set(period, key)
       }
+
       records.push(key.record)
     }
+
     return records
   }
 
@@ -116,6 +131,7 @@ export class RunningHop {
         listDigest: (tick) => directory.digestAt(tick),
         nextHops: () => this.#nextHops().filter((hop) => links.reaches(hop)),
       })
+
     this.#runner =
       this.#machine &&
       new MachineRunner(this.#machine, (effect) => void this.#perform(effect), directory.time)
@@ -127,19 +143,24 @@ export class RunningHop {
     switch (effect.kind) {
       case 'send':
         return links.send(effect.to, effect.frame)
+
       case 'open': {
         const { tick } = effect.cell
         const key = this.#keys.get(Math.floor(tick / directory.keyTicks))
         const content =
           key && this.layer && (await openBox(host.suite, key.pair, this.layer, effect.cell))
+
         return this.#runner?.dispatch({ kind: 'opened', tick, content })
       }
+
       case 'put':
         // A failure can be ignored, because the sender tries another hop if the directory does not
         // confirm that the envelope was stored.
-        return void requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(
+        requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(
           host.reportFailure('storing an envelope'),
         )
+        return
+
       case 'drop':
         return host.dropped(effect.reason)
     }

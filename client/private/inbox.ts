@@ -63,7 +63,10 @@ export class Inbox {
   async open(envelope: Uint8Array): Promise<EnvelopeBody | undefined> {
     const { suite, self, dropped } = this.#context.host
     const body = await openPrivateEnvelope(suite, self.id, this.#context.book.prekeys, envelope)
-    if (body === undefined) dropped('unopened')
+    if (body === undefined) {
+      dropped('unopened')
+    }
+
     return body
   }
 
@@ -74,21 +77,41 @@ export class Inbox {
   async receive(body: EnvelopeBody, via: Via): Promise<unknown> {
     const { host, directory, closed } = this.#context
     closed.throwIfAborted()
-    if (body.kind === 'loop') return host.dropped('unexpected')
-    if (host.isBlocked(body.from.id)) return host.dropped('stranger')
-    if (Math.abs(directory.time.nowMs() - body.sentAtMs) > AGE_MAX_MS) return host.dropped('stale')
+
+    if (body.kind === 'loop') {
+      return host.dropped('unexpected')
+    }
+
+    if (host.isBlocked(body.from.id)) {
+      return host.dropped('stranger')
+    }
+
+    if (Math.abs(directory.time.nowMs() - body.sentAtMs) > AGE_MAX_MS) {
+      return host.dropped('stale')
+    }
+
     this.#context.book.remember(body.from)
-    if (body.kind === 'receipt') return this.#listener.receipt(body)
+
+    if (body.kind === 'receipt') {
+      return this.#listener.receipt(body)
+    }
+
     const key = `${SEEN}${body.from.id}.${toBase64url(body.id)}`
     const seenAtMs = this.#seen.get(key)
+
     // Do not send a receipt for a replayed envelope, because the hop that replayed it could watch
     // where the receipts go.
-    if (seenAtMs !== undefined && seenAtMs >= body.sentAtMs) host.dropped('replayed')
-    else {
+    if (seenAtMs !== undefined && seenAtMs >= body.sentAtMs) {
+      host.dropped('replayed')
+    } else {
       this.#seen.set(key, body.sentAtMs)
       this.#listener.owesReceipt(body)
-      if (seenAtMs === undefined) this.#handling.set(key, this.#deliver(key, body, via))
+
+      if (seenAtMs === undefined) {
+        this.#handling.set(key, this.#deliver(key, body, via))
+      }
     }
+
     return this.#handling.get(key)
   }
 
@@ -98,7 +121,10 @@ export class Inbox {
       [key, new Writer().u64(body.sentAtMs).done()],
     ])
     const [oldest = ''] = this.#seen.keys()
-    if (this.#seen.size > SEEN_MAX && this.#seen.delete(oldest)) changes.set(oldest, undefined)
+    if (this.#seen.size > SEEN_MAX && this.#seen.delete(oldest)) {
+      changes.set(oldest, undefined)
+    }
+
     await this.#context.host.storage.commit(changes)
     this.#handling.delete(key)
   }
@@ -117,6 +143,7 @@ export class Inbox {
     this.accessKey = accessKey
     this.#cursor = page.cursor
     this.#handled.splice(0, handled.length)
+
     for (const { id, envelope } of page.envelopes) {
       const body = await this.open(fromBase64url(envelope) ?? new Uint8Array())
       Promise.resolve(body && this.receive(body, 'mailbox')).then(

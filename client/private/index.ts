@@ -90,6 +90,7 @@ class Routes {
         this.#user.onReceipt(body)
       },
     })
+
     host.onMessage((from, bytes) => closed.aborted || this.#receive(from, bytes))
     host.edges.on('moved', () => this.#inbox.edgeMoved())
     directory.every(POLL_TICKS, () => this.#inbox.syncMailbox())
@@ -100,6 +101,7 @@ class Routes {
     const { directory, closed } = this.#context
     const hops = directory.usable()
     const isReady = this.#user.machine.isReady && !closed.aborted
+
     return { isReady, hops: hops.length, users: censusOf(hops).users, layer: this.#hop?.layer }
   }
 
@@ -108,20 +110,35 @@ class Routes {
     const { directory, closed, book } = this.#context
     const { renew = false, timeoutMs = SEND_TICKS * directory.tickMs, signal } = options
     const usable = async () => {
-      if (renew) await book.update(directory.time.nowMs(), { renew })
-      while (book.address === undefined || book.address.accessKey !== this.#inbox.accessKey)
+      if (renew) {
+        await book.update(directory.time.nowMs(), { renew })
+      }
+
+      while (book.address === undefined || book.address.accessKey !== this.#inbox.accessKey) {
         await this.#nextTick.promise
+      }
+
       return toBase64url(encodeAddress(book.address))
     }
+
     const late = () => this.#user.timeoutError('address')
     return within('address', { timeoutMs, signal, closed, late }, usable)
   }
 
   #receive(endpoint: Endpoint, bytes: Uint8Array): void {
     const [from, frame] = [endpoint.id, tryDecodeRouteFrame(bytes)]
-    if (frame === undefined) return this.#context.host.dropped('malformed')
-    if (frame.kind === 'address') return this.#onAddress(from, frame.address)
-    if (frame.kind === 'status') return this.#user.runner.dispatch({ ...frame, from })
+    if (frame === undefined) {
+      return this.#context.host.dropped('malformed')
+    }
+
+    if (frame.kind === 'address') {
+      return this.#onAddress(from, frame.address)
+    }
+
+    if (frame.kind === 'status') {
+      return this.#user.runner.dispatch({ ...frame, from })
+    }
+
     // Our delivery hop may itself be a user that has chosen us as its entry hop. We can tell its
     // two kinds of cell apart, because a cell that it sends as a user has a `next` hop, and a cell
     // that it delivers to us has none.
@@ -129,26 +146,36 @@ class Routes {
       frame.kind === 'cell' &&
       frame.next === undefined &&
       from === this.#user.machine.hopAt('delivery')
-    )
-      return void this.#delivered(from, frame).catch(
-        this.#context.host.reportFailure('receiving a cell'),
-      )
+    ) {
+      this.#delivered(from, frame).catch(this.#context.host.reportFailure('receiving a cell'))
+      return
+    }
+
     void this.#hop?.receive(from, frame)
   }
 
   async #delivered(from: PeerId, { box }: Cell): Promise<void> {
     const envelope = box.subarray(0, PRIVATE_ENVELOPE_BYTES)
     const { runner, loopId } = this.#user
-    if (isCover(envelope)) return runner.dispatch({ kind: 'cell', from, content: 'cover' })
+
+    if (isCover(envelope)) {
+      return runner.dispatch({ kind: 'cell', from, content: 'cover' })
+    }
+
     const body = await this.#inbox.open(envelope)
-    if (body?.kind === 'loop' && equalBytes(body.id, loopId))
+    if (body?.kind === 'loop' && equalBytes(body.id, loopId)) {
       return runner.dispatch({
         kind: 'cell',
         from,
         content: body.sentAtMs / this.#context.directory.tickMs,
       })
+    }
+
     runner.dispatch({ kind: 'cell', from, content: 'envelope' })
-    if (body !== undefined) await this.#inbox.receive(body, 'relay')
+
+    if (body !== undefined) {
+      await this.#inbox.receive(body, 'relay')
+    }
   }
 
   #noteCorrespondent(peer: PeerId): void {
@@ -160,7 +187,10 @@ class Routes {
 
   /** Returns the peers that are in one of the application's rooms and have a link to us. */
   #roomMembers(): PeerId[] {
-    if (!this.#sharesAddress) return []
+    if (!this.#sharesAddress) {
+      return []
+    }
+
     const { links, isBlocked } = this.#context.host
     const all = links.rooms.flatMap((room) => (isReservedName(room.name) ? [] : room.links))
     return all
@@ -171,13 +201,18 @@ class Routes {
   #onAddress(from: PeerId, bytes: Uint8Array): void {
     const { host, book } = this.#context
     const address = tryDecodeAddress(bytes)
-    if (address?.id !== from || !this.#roomMembers().includes(from))
+    if (address?.id !== from || !this.#roomMembers().includes(from)) {
       return host.dropped('unexpected')
+    }
+
     // Resend our address, because the peer may have opened its routes after we first sent it. We do
     // not resend it if we already had the peer's address, because the peer is then only replying to
     // ours.
     const known = book.contacts.get(from)
-    if (known?.endSeconds !== address.endSeconds) this.#sharedWith.delete(from)
+    if (known?.endSeconds !== address.endSeconds) {
+      this.#sharedWith.delete(from)
+    }
+
     book.remember(address)
   }
 
@@ -190,22 +225,39 @@ class Routes {
       ranking: machine.choice.ranking,
       renew: blocked.length > 0,
     }
+
     await book.update(directory.time.nowMs(), changes)
-    for (const peer of blocked) book.forget(peer)
+
+    for (const peer of blocked) {
+      book.forget(peer)
+    }
+
     this.#nextTick.resolve()
     this.#nextTick = Promise.withResolvers()
+
     const { address, contacts } = book
-    if (address === undefined) return
+    if (address === undefined) {
+      return
+    }
+
     if (address !== this.#announced) {
       this.#announced = address
       this.#sharedWith.clear()
-      for (const contact of this.#correspondents.map((peer) => contacts.get(peer)))
-        if (contact !== undefined) this.#user.sendReceipt(contact)
+
+      for (const contact of this.#correspondents.map((peer) => contacts.get(peer))) {
+        if (contact !== undefined) {
+          this.#user.sendReceipt(contact)
+        }
+      }
     }
+
     const members = new Set(this.#roomMembers())
-    for (const peer of members)
-      if (!this.#sharedWith.has(peer))
+    for (const peer of members) {
+      if (!this.#sharedWith.has(peer)) {
         links.send(peer, { kind: 'address', address: encodeAddress(address) })
+      }
+    }
+
     this.#sharedWith = members
   }
 }
@@ -240,24 +292,39 @@ export async function openPrivateRoutes(
     'timeoutMs',
     'signal',
   ])
+
   const { hop = isServer(), trustedHops = [], timeoutMs = OPEN_TIMEOUT_MS, signal } = options
-  if (typeof hop !== 'boolean') checkChoice('openPrivateRoutes: hop', hop, LAYERS)
-  if (!Array.isArray(trustedHops))
+  if (typeof hop !== 'boolean') {
+    checkChoice('openPrivateRoutes: hop', hop, LAYERS)
+  }
+
+  if (!Array.isArray(trustedHops)) {
     throw new TypeError('openPrivateRoutes: trustedHops must be an array of peer ids')
-  for (const id of trustedHops) checkPeerId(id)
+  }
+
+  for (const id of trustedHops) {
+    checkPeerId(id)
+  }
+
   const host = hostOf(waypost, 'private')
   host.requireRight('mail')
   host.edges.forgetRefusal()
+
   const create = async (resource: Resource<HandleEvents>) => {
     const { closed } = resource
     resource.timeoutError = () =>
       new WaypostError('timeout', 'this identity already has private routes open in another tab', {
         hint: 'Close them there first.',
       })
+
     const unlock = await host.storage.lock('tab', {
       onLost: () => void resource.end(lockLostError()),
     })
-    if (closed.aborted) unlock()
+
+    if (closed.aborted) {
+      unlock()
+    }
+
     closed.throwIfAborted()
     resource.onEnd = unlock
     resource.timeoutError = () =>
@@ -265,19 +332,24 @@ export async function openPrivateRoutes(
         'edge-unreachable',
         'openPrivateRoutes: the edge did not return a list of hops',
       )
+
     const [directory, book, seen] = await Promise.all([
       Directory.open(host, closed),
       AddressBook.open(host),
       Inbox.restore(host),
     ])
+
     const hopCode = hop === false ? undefined : await loadCode(() => import('./hop.ts'))
     closed.throwIfAborted()
+
     const context = { host, closed, directory, book, links: new HopLinks(host, closed) }
     const running =
       hopCode && new hopCode.RunningHop(context, typeof hop === 'string' ? hop : undefined)
     resource.setState('connected')
+
     return new Routes(context, seen, running, options)
   }
+
   return openHandle(host, {
     title: 'private routing',
     key: '',

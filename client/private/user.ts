@@ -78,12 +78,17 @@ export class RunningUser {
       listDigest: (tick) => directory.digestAt(tick),
       isOnline: (hop) => directory.isFresh && !links.isInterrupted(hop),
     })
+
     this.runner = new MachineRunner(this.machine, (effect) => this.#perform(effect), directory.time)
     links.onGone = (hop) => this.runner.dispatch({ kind: 'gone', hop })
     directory.onStored = (ids) => {
-      for (const { mailed, resolve } of this.#messages)
-        if (mailed.some((id) => ids.includes(id))) resolve?.('mailbox')
+      for (const { mailed, resolve } of this.#messages) {
+        if (mailed.some((id) => ids.includes(id))) {
+          resolve?.('mailbox')
+        }
+      }
     }
+
     closed.addEventListener('abort', () => this.runner.stop())
     this.runner.dispatch({ kind: 'wake' })
   }
@@ -94,16 +99,20 @@ export class RunningUser {
   ): Promise<Via> {
     const { directory, closed } = this.#context
     const { timeoutMs = SEND_TICKS * directory.tickMs, signal } = limits
-    if (this.#messages.size >= PRIVATE_OUTBOX_MAX)
+
+    if (this.#messages.size >= PRIVATE_OUTBOX_MAX) {
       throw new WaypostError(
         'queue-full',
         `send: ${PRIVATE_OUTBOX_MAX} private messages are already waiting to be delivered`,
       )
+    }
+
     const { promise, resolve } = Promise.withResolvers<Via>()
     const item = this.#add(
       { ...message, resolve, deadlineMs: Number.POSITIVE_INFINITY },
       this.#messages,
     )
+
     try {
       const late = () => this.timeoutError('send')
       return await within('send', { timeoutMs, signal, closed, late }, () => promise)
@@ -119,32 +128,43 @@ export class RunningUser {
    */
   sendReceipt(to: PrivateAddress, id: Uint8Array = new Uint8Array(BODY_ID_BYTES)): void {
     const { host, directory } = this.#context
-    if (this.#receipts.size >= PRIVATE_OUTBOX_MAX) return host.dropped('too-much-held')
+    if (this.#receipts.size >= PRIVATE_OUTBOX_MAX) {
+      return host.dropped('too-much-held')
+    }
+
     const deadlineMs = directory.time.nowMs() + 2 * RETRY_TICKS * directory.tickMs
     this.#add({ kind: 'receipt', id, to, data: NO_BYTES, deadlineMs }, this.#receipts)
   }
 
   onReceipt({ from, id }: EnvelopeBody): void {
-    for (const item of this.#messages)
-      if (item.to.id === from.id && equalBytes(item.id, id)) item.resolve?.('relay')
+    for (const item of this.#messages) {
+      if (item.to.id === from.id && equalBytes(item.id, id)) {
+        item.resolve?.('relay')
+      }
+    }
   }
 
   /** Returns an error that explains why a call timed out. */
   timeoutError(what: string): WaypostError {
     const { directory } = this.#context
     const { hops, users, isEnough } = censusOf(directory.usable())
-    if (!directory.isFresh)
+
+    if (!directory.isFresh) {
       return new WaypostError(
         'edge-unreachable',
         `${what}: the edge is not returning the list of hops`,
       )
-    if (!isEnough)
+    }
+
+    if (!isEnough) {
       return new WaypostError(
         'too-few-peers',
         `Private routes need ${HOPS_MIN} hops and ${USERS_MIN} users, but the network has ${hops} and ${users}`,
         { hint: 'Set `hop: true` on computers that stay online.' },
       )
-    if (this.#trusted.length > 0 && this.machine.hopAt('entry') === undefined)
+    }
+
+    if (this.#trusted.length > 0 && this.machine.hopAt('entry') === undefined) {
       return new WaypostError(
         'too-few-peers',
         `${what}: none of \`trustedHops\` is currently an entry hop`,
@@ -152,6 +172,8 @@ export class RunningUser {
           hint: "Start one of them with `hop: 'entry'`.",
         },
       )
+    }
+
     const hint = 'Try again with a longer `timeoutMs`, or ask the peer for a new address.'
     return new WaypostError(
       'timeout',
@@ -168,6 +190,7 @@ export class RunningUser {
       mailed: [],
       delivery: () => this.#context.book.newest(parts.to).delivery,
     }
+
     list.add(item)
     this.runner.dispatch({ kind: 'add', item })
     return item
@@ -180,12 +203,17 @@ export class RunningUser {
         const salt = effect.end === 'delivery' ? book.own.salt : new Uint8Array(MAILBOX_SALT_BYTES)
         const hops = ENDS.flatMap((end) => this.machine.hopAt(end) ?? [])
         links.want('user', hops)
+
         return links.send(effect.to, { kind: 'hello', salt })
       }
+
       case 'cell':
-        return void this.#sendCell(effect)
+        this.#sendCell(effect)
+        return
+
       case 'expired':
-        return void this.#receipts.delete(effect.item)
+        this.#receipts.delete(effect.item)
+        return
     }
   }
 
@@ -196,7 +224,10 @@ export class RunningUser {
       directory.keyOf(middle, tick),
       directory.keyOf(delivery, tick),
     ]
-    if (middleKey === undefined || deliveryKey === undefined) return
+    if (middleKey === undefined || deliveryKey === undefined) {
+      return
+    }
+
     // Send a cover cell instead if the address has an invalid prekey, because an observer would
     // notice a skipped tick.
     const payload = (await this.#payloadOf(order).catch(
@@ -204,19 +235,27 @@ export class RunningUser {
     )) ?? {
       kind: 'cover',
     }
+
     const box = await sealBoxes(host.suite, { tick, middleKey, delivery, deliveryKey }, payload)
-    if (box !== undefined)
+    if (box !== undefined) {
       directory.time.setAlarm(order.sendAtMs, () =>
         links.send(order.entry, { kind: 'cell', tick, next: middle, box }),
       )
+    }
   }
 
   async #payloadOf({ tick, load }: CellOrder<Item>): Promise<Payload | undefined> {
     const { suite, self } = this.#context.host
     const from = this.#context.book.address
     const item = typeof load === 'string' ? undefined : load.item
-    if (item !== undefined) this.#receipts.delete(item)
-    if (load === 'cover' || from === undefined) return undefined
+    if (item !== undefined) {
+      this.#receipts.delete(item)
+    }
+
+    if (load === 'cover' || from === undefined) {
+      return undefined
+    }
+
     const to = item === undefined ? from : this.#context.book.newest(item.to)
     const kind = item === undefined ? 'loop' : item.kind === 'receipt' ? 'receipt' : 'message'
     const sentAtMs = tick * this.#context.directory.tickMs
@@ -227,19 +266,27 @@ export class RunningUser {
       from,
       data: item?.data ?? NO_BYTES,
     } as const
+
     const envelope = await sealPrivateEnvelope(suite, self.key, to, body)
-    if (envelope === undefined) return undefined
-    if (load === 'loop' || load.way === 'user')
+    if (envelope === undefined) {
+      return undefined
+    }
+
+    if (load === 'loop' || load.way === 'user') {
       return { kind: 'user', mailbox: to.mailbox, envelope }
+    }
+
     const [digest, day] = [await envelopeHash(suite.hash, envelope), dayOf(sentAtMs)]
     const mac = await accessMac(suite.hash, to.accessKey, parsePeerId(to.mailbox), day, digest)
     load.item.mailed.push(await storedId(suite.hash, to.mailbox, envelopeIdOf(digest)))
+
     const put = encodePutRequest({
       priority: 'normal',
       ttlS: MAIL_TTL_MS / 1_000,
       proof: { kind: 'access', day, mac },
       envelope,
     })
+
     return { kind: 'mailbox', mailbox: to.mailbox, put }
   }
 }

@@ -79,6 +79,7 @@ export function useStatus<Selected = Omit<Status, 'report'>>(
     const timer = setInterval(changed, MEASURE_MS)
     return [client.on('status', changed), () => clearInterval(timer)]
   }
+
   return [useSelected(client, watch, (client) => read(client.status())), { error }]
 }
 
@@ -95,16 +96,24 @@ export function usePresence<Presence extends object>(
   const early = useRef<Partial<Presence>>(undefined)
   const update = useCallback(
     (changes: Partial<Presence>) => {
-      if (room !== undefined && room.state !== 'closed') room.updatePresence(changes)
-      else early.current = { ...early.current, ...changes }
+      if (room !== undefined && room.state !== 'closed') {
+        room.updatePresence(changes)
+      } else {
+        early.current = { ...early.current, ...changes }
+      }
     },
     [room],
   )
+
   useEffect(() => {
     const changes = early.current
     early.current = undefined
-    if (changes !== undefined) update(changes)
+
+    if (changes !== undefined) {
+      update(changes)
+    }
   }, [update])
+
   return [useValue(room, 'presence', ({ presence }) => presence) ?? NOTHING, update]
 }
 

@@ -47,6 +47,7 @@ export function useAttachment(
     (source, changed) => [source.on('status', changed)],
     (source) => !source.status().online,
   )
+
   const [attempt, setAttempt] = useState(0)
   const retry = useCallback(() => setAttempt((count) => count + 1), [])
   const key = attachment ? `${attempt} ${maxBytes} ${identityOf(attachment)}` : undefined
@@ -81,6 +82,7 @@ export function useAttachment(
     return () => {
       unmounted.abort()
       setDownload(undefined)
+
       if (url !== undefined) {
         URL.revokeObjectURL(url)
       }

@@ -68,8 +68,10 @@ export function useHandle<
     name,
     IDENTIFYING.map((option) => (options as object as Untyped)?.[option]),
   ])
+
   // biome-ignore lint/correctness/useExhaustiveDependencies: `key` stands for the name and the options that matter
   const request = useMemo(() => ({ parent, name, options }), [parent, key])
+
   // Callbacks are updated per request, so that a client that is still closing never gets the next
   // user's token.
   useEffect(() => {
@@ -82,9 +84,13 @@ export function useHandle<
     error?: HookError
     isFinal?: boolean
   }>()
+
   useEffect(() => {
     const { parent, name } = request
-    if (parent === undefined || name === undefined || name === null) return
+    if (parent === undefined || name === undefined || name === null) {
+      return
+    }
+
     const unmounted = new AbortController()
     const signal = AbortSignal.any([unmounted.signal, request.options?.signal ?? unmounted.signal])
     const show = (fields: object) =>
@@ -106,10 +112,12 @@ export function useHandle<
       closeSoon(opening)
     }
   }, [kind, request])
+
   const { opening, opened, error, isFinal } = result?.of === request ? result : {}
   const details = useSelected(opened, kind.watch, kind.read)
   const mustReopen = details?.error !== undefined && details.error.code === kind.reopensAfter
   useEffect(() => void (mustReopen && retry()), [mustReopen, retry])
+
   const status = useMemo(
     () =>
       ({
@@ -121,6 +129,7 @@ export function useHandle<
       }) as OpeningStatus<Opened> & Partial<Details>,
     [isFinal, error, opening, details, retry],
   )
+
   return [status.state === 'closed' && !kind.isReadableWhenClosed ? undefined : opened, status]
 }
 
@@ -146,6 +155,7 @@ async function openWithRetries<Parent, Name, Options, Opened>(
     if (kind.showsOpening) {
       show({ opening })
     }
+
     return opening
   }
 
@@ -173,9 +183,11 @@ function withLatestCallbacks(request: { readonly options: object | undefined }):
   const options = { ...request.options } as Untyped
   for (const name of CALLBACKS) {
     const first = options[name]
-    if (typeof first === 'function')
+    if (typeof first === 'function') {
       options[name] = (...args) => ((request.options as Untyped)?.[name] ?? first)(...args)
+    }
   }
+
   return options
 }
 
@@ -190,10 +202,12 @@ function closeSoon(opening: Promise<Pick<Handle, 'close'>>): void {
   const close = async (opened: Pick<Handle, 'close'>) => {
     const closed = sleep(0).then(() => opened.close())
     closing.add(closed)
+
     // biome-ignore lint/suspicious/noConsole: no component is left to show that edits were lost
     await closed.catch((error) => console.error(error))
     closing.delete(closed)
   }
+
   void opening.then(close, () => {}) // If it never opened, the component was given that error.
 }
 
@@ -205,7 +219,10 @@ async function openAfterClosing<Opened>(open: () => Promise<Opened>): Promise<Op
   try {
     return await open()
   } catch (error) {
-    if (closing.size === 0) throw error
+    if (closing.size === 0) {
+      throw error
+    }
+
     await Promise.allSettled(closing)
     return open()
   }
@@ -226,7 +243,10 @@ async function keepTrying<Value>(
       return await attempt()
     } catch (thrown) {
       const error = thrown as WaypostError
-      if (!TEMPORARY.includes(error?.code) && error?.retryAfterMs === undefined) throw error
+      if (!TEMPORARY.includes(error?.code) && error?.retryAfterMs === undefined) {
+        throw error
+      }
+
       await onFailure(error)
       const delayMs = backoffMs(failures, RECONNECT_BASE_MS, RECONNECT_MAX_MS) * Math.random()
       await sleep(Math.max(error.retryAfterMs ?? 0, delayMs), signal)
@@ -254,9 +274,13 @@ export function useList<Parent, Item>(
     list?: readonly Item[]
     error?: HookError | undefined
   }>()
+
   // biome-ignore lint/correctness/useExhaustiveDependencies: a new `attempt` loads the list again
   useEffect(() => {
-    if (parent === undefined) return
+    if (parent === undefined) {
+      return
+    }
+
     const unmounted = new AbortController()
     const { signal } = unmounted
     const show = (fields: object) =>
@@ -268,9 +292,12 @@ export function useList<Parent, Item>(
       signal,
       fail,
     ).catch(fail)
+
     return () => unmounted.abort()
   }, [parent, follow, attempt])
+
   const { list, error = parentError } = result !== undefined && result.of === parent ? result : {}
+
   // biome-ignore lint/correctness/useExhaustiveDependencies: only the end of an outage cuts the backoff short
   useEffect(() => void (isOnline && error && refresh()), [isOnline])
   return [list, { error, refresh }]

@@ -69,6 +69,7 @@ export function useTransfers(
     [channel, list],
   )
   useEffect(() => () => list.clear(), [list])
+
   return [transfers, (file, options = {}) => list.send(channel, file, options)]
 }
 
@@ -87,16 +88,23 @@ class TransferList {
     const row = this.#add({ key: `${from.id} ${id}`, name, size, metadata, from }, run, () =>
       offer.decline(),
     )
+
     // The user accepted this file before the page was reloaded, so we continue without asking
     // again.
-    if (offer.receivedBytes > 0) row.start()
+    if (offer.receivedBytes > 0) {
+      row.start()
+    }
   }
 
   send(channel: FileChannel | undefined, file: File, options: Options): void {
     const run: Run = async (more) => {
-      if (channel === undefined) throw new TypeError('sendFile: the channel is not open yet')
+      if (channel === undefined) {
+        throw new TypeError('sendFile: the channel is not open yet')
+      }
+
       return { results: await channel.sendFile(file, { ...options, ...more } as never) }
     }
+
     const { name, size } = file
     this.#add(
       { key: `${this.#sent++}`, name, size, metadata: options.metadata, to: options.to },
@@ -105,7 +113,9 @@ class TransferList {
   }
 
   clear(): void {
-    for (const row of this.#rows.values()) row.remove()
+    for (const row of this.#rows.values()) {
+      row.remove()
+    }
   }
 
   /**
@@ -127,11 +137,16 @@ class TransferList {
       this.#rows.get(row.key) === row && put({ ...row, ...changes })
     const onProgress = (fraction: number) => {
       const progress = Math.floor(fraction * 100) / 100
-      if (progress !== row.progress || row.state === 'offered')
+      if (progress !== row.progress || row.state === 'offered') {
         update({ state: 'active', progress })
+      }
     }
+
     const start = () => {
-      if (isRunning) return
+      if (isRunning) {
+        return
+      }
+
       isRunning = true
       update({ state: facts.from ? 'active' : 'offered', error: undefined })
       run({ signal: removed.signal, onProgress }).then(
@@ -142,12 +157,17 @@ class TransferList {
         },
       )
     }
+
     const remove = () => {
-      if (row.state === 'offered') decline?.()
+      if (row.state === 'offered') {
+        decline?.()
+      }
+
       removed.abort()
       this.#rows.delete(row.key)
       this.#show([...this.#rows.values()])
     }
+
     let row: FileTransfer = { ...facts, state: 'offered', progress: 0, start, remove }
     put(row)
     return row

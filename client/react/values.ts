@@ -17,17 +17,25 @@ export function useResolved<Value>(
 ): [Value | undefined, HookError | undefined] {
   const [result, setResult] = useState<{ of: unknown; value?: Value; error?: HookError }>()
   useEffect(() => {
-    if (!isPromise(pending)) return
+    if (!isPromise(pending)) {
+      return
+    }
+
     let isCurrent = true
     pending.then(
       (value) => isCurrent && setResult({ of: pending, value }),
       (error) => isCurrent && setResult({ of: pending, error }),
     )
+
     return () => {
       isCurrent = false
     }
   }, [pending])
-  if (!isPromise(pending)) return [pending, undefined]
+
+  if (!isPromise(pending)) {
+    return [pending, undefined]
+  }
+
   return result?.of === pending ? [result.value, result.error] : [undefined, undefined]
 }
 
@@ -52,31 +60,53 @@ export function useSelected<Source, Value>(
         notify()
       }
       store.version++ // The source may have changed between rendering and subscribing.
+
       const stops = source === undefined ? [] : watch(source, changed)
       return () => {
-        for (const stop of stops) stop()
+        for (const stop of stops) {
+          stop()
+        }
       }
     }
+
     return { subscribe, version: 0, value: undefined as Value | undefined }
   }, [source, key])
+
   // Select once per render and once per change. React would loop forever if a selector's result
   // never compared equal to itself.
   let selectedAt = -1
   const snapshot = () => {
-    if (source === undefined || selectedAt === store.version) return store.value
+    if (source === undefined || selectedAt === store.version) {
+      return store.value
+    }
+
     selectedAt = store.version
+
     const value = select(source)
-    if (!isEqual(value, store.value)) store.value = value
+    if (!isEqual(value, store.value)) {
+      store.value = value
+    }
+
     return store.value
   }
+
   return useSyncExternalStore(store.subscribe, snapshot, snapshot)
 }
 
 /** Compares arrays, plain objects and dates by their content, and everything else by identity. */
 function isEqual(one: unknown, other: unknown): boolean {
-  if (Object.is(one, other)) return true
-  if (one instanceof Date && other instanceof Date) return one.getTime() === other.getTime()
-  if (!isData(one) || !isData(other) || Array.isArray(one) !== Array.isArray(other)) return false
+  if (Object.is(one, other)) {
+    return true
+  }
+
+  if (one instanceof Date && other instanceof Date) {
+    return one.getTime() === other.getTime()
+  }
+
+  if (!isData(one) || !isData(other) || Array.isArray(one) !== Array.isArray(other)) {
+    return false
+  }
+
   const keys = Object.keys(one)
   return (
     keys.length === Object.keys(other).length &&
@@ -94,5 +124,6 @@ export function useLatest<Value>(value: Value): { readonly current: Value } {
   useEffect(() => {
     latest.current = value
   })
+
   return latest
 }

@@ -60,6 +60,7 @@ export function attachmentCalls(transport: Transport): AttachmentCalls {
         for (const { uploadedAtMs, ...attachment } of page.attachments) {
           found.push({ ...attachment, uploadedAt: new Date(uploadedAtMs) } as ListedAttachment)
         }
+
         after = page.next
       } while (after !== undefined)
 

@@ -29,6 +29,7 @@ export async function edit<Result>(
   const doc = docOf(log)
   const updates: Uint8Array[] = []
   doc.on('update', (update) => updates.push(update))
+
   const result = await change(doc)
 
   if (updates.length > 0) {
@@ -36,6 +37,7 @@ export async function edit<Result>(
     checkGrowth(log, update)
     await append(transport, room, update)
   }
+
   return result
 }
 
@@ -76,6 +78,7 @@ async function readAndCompact(
   if (update.length <= CHECKPOINT_BYTES_MAX) {
     await transport.run('compactDocument', { room: version.room, request, update })
   }
+
   return [update]
 }
 

@@ -16,5 +16,6 @@ export async function enrolFromSecrets(
     const identity = await publicIdentityOf(secret, transport.network)
     await transport.call('users', { userId, ...identity })
   }
+
   return undefined
 }

@@ -149,6 +149,7 @@ async function authorize(
   if (loginAccess === undefined || loginAccess === null) {
     return refusalOf('ended')
   }
+
   const { knownUsers, ...access } = loginAccess
   checkAccess(access)
   checkKnownUsers(knownUsers, secrets)
@@ -197,6 +198,7 @@ async function authorize(
     issuedAt: new Date(nowMs),
     mayReplaceIdentity: outcome.mayReplace,
   })
+
   const grant: LoginGrant = {
     userId,
     token,
@@ -207,6 +209,7 @@ async function authorize(
     issuesSecrets: secrets.IDENTITY_SECRET !== undefined,
     ...(wantsSecret && (await identitySecrets(secrets, userId, outcome))),
   }
+
   return Response.json(grant, { headers: NO_STORE })
 }
 
@@ -223,6 +226,7 @@ async function readRequest(request: Request): Promise<LoginRequest | Response> {
   if (request.method !== 'POST') {
     return new Response(problem, { status: 405, headers: { ...NO_STORE, Allow: 'POST' } })
   }
+
   if (!/^application\/json\s*(;|$)/i.test(request.headers.get('Content-Type') ?? '')) {
     return new Response(problem, { status: 415, headers: NO_STORE })
   }
@@ -258,6 +262,7 @@ async function isKnownUser(knownUsers: LoginAccess['knownUsers'], userId: string
   if (typeof isKnown !== 'boolean') {
     throw new TypeError('authorize: knownUsers must return true or false')
   }
+
   return isKnown
 }
 
@@ -323,6 +328,7 @@ function checkAccess(access: LoginAccess): void {
   }
 
   checkUserId('authorize', access.userId)
+
   if (access.loggedInAt !== undefined) {
     checkLoginTime('authorize', access.loggedInAt)
   }
@@ -336,6 +342,7 @@ function checkKnownUsers(knownUsers: unknown, { IDENTITY_SECRET }: Secrets): voi
   if (!Array.isArray(knownUsers) && typeof knownUsers !== 'function') {
     throw new TypeError('authorize: knownUsers must be a list of user ids, or a function')
   }
+
   if (!IDENTITY_SECRET) {
     throw new TypeError("authorize: knownUsers needs IDENTITY_SECRET, to derive those users' keys")
   }

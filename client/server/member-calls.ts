@@ -139,10 +139,12 @@ async function send(
   if (room !== undefined && userId === undefined) {
     return { id: await server.transport.run('sendToRoom', { channel, message, room, options }) }
   }
+
   if (userId !== undefined && room === undefined) {
     checkUserId('send', userId)
     return { id: await sendToUser(server, { channel, message, userId, options }) }
   }
+
   throw new TypeError('send: `to` must be either { userId } or { room }')
 }
 
@@ -170,6 +172,7 @@ function documentOf(room: string, options: BackendVersionOptions = {}): JobInput
   if (options instanceof Date || Object.keys(unknown).length > 0 || ('at' in options && !isDate)) {
     throw new TypeError('name a version of a document with `{ at }`, which must be a valid Date')
   }
+
   return { room, at }
 }
 
@@ -218,6 +221,7 @@ export async function addUsers(server: Server, userIds: readonly string[]): Prom
   if (!Array.isArray(userIds)) {
     throw new TypeError('addUsers: pass a list of user ids')
   }
+
   for (const userId of userIds) {
     checkUserId('addUsers', userId)
   }

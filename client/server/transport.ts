@@ -51,6 +51,7 @@ export class Transport {
     if (typeof network !== 'string' || !isNetworkName(network)) {
       throw new RangeError(`createBackend: network is not well formed: ${JSON.stringify(network)}`)
     }
+
     if (edge !== undefined && !(URL.canParse(edge) && /^https?:/.test(edge))) {
       throw new TypeError(`createBackend: edge must be a URL, not ${JSON.stringify(edge)}`)
     }
@@ -81,6 +82,7 @@ export class Transport {
   async #post(route: string, type: string, body: BodyInit): Promise<Response> {
     const url = new URL(`v1/server/${route}`, this.#edge ?? LOCAL_ORIGIN)
     url.searchParams.set('network', this.network)
+
     const request = new Request(url, { method: 'POST', headers: { 'Content-Type': type }, body })
 
     const response =
@@ -90,6 +92,7 @@ export class Transport {
     if (!response.ok) {
       throw await errorOf(response)
     }
+
     return response
   }
 
@@ -113,6 +116,7 @@ export class Transport {
     const algorithm = { name: 'HMAC', hash: 'SHA-256' }
     const key = await crypto.subtle.importKey('raw', utf8(secret), algorithm, false, ['sign'])
     const signature = await crypto.subtle.sign('HMAC', key, utf8(serverCredentialText(signedAtMs)))
+
     return `${signedAtMs}.${toBase64url(new Uint8Array(signature))}`
   }
 }
@@ -125,6 +129,7 @@ export function fetchLocally(request: Request, env: object, access: Access = {})
       'createBackend: no edge runs here; pass its URL as `edge`, or call `edge()` at the top level of this Worker',
     )
   }
+
   return localEdge(request, env, access)
 }
 
@@ -143,6 +148,7 @@ async function errorOf(response: Response): Promise<Error> {
     message = `the edge answered with status ${status}`,
     retryAfterMs,
   } = body?.error ?? {}
+
   if (status === 400) {
     return new TypeError(message)
   }
@@ -150,6 +156,7 @@ async function errorOf(response: Response): Promise<Error> {
   const [problem = message, hint] = message.split(/; (.*)/s)
   const isOutage = status >= 500 || code === undefined
   const fallback = isOutage ? 'edge-unreachable' : (CODES_BY_STATUS[status] ?? 'not-allowed')
+
   return new WaypostError(code === 'quota' ? code : fallback, problem, {
     ...(hint !== undefined && { hint }),
     ...(retryAfterMs !== undefined && { retryAfterMs }),

@@ -79,6 +79,7 @@ export class TopicCodec {
     }
 
     this.#edgeKey = edgeKey
+
     // Our own publisher key needs a new endorsement too.
     this.#key = undefined
   }
@@ -98,6 +99,7 @@ export class TopicCodec {
     const compressed = plain.length >= compressFromBytes ? await compress(plain) : undefined
     const key = await this.#keyAt(nowMs)
     this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
+
     const header = messageHeader(
       key.publisherKey.session,
       this.#lastTimeMs,
@@ -108,13 +110,19 @@ export class TopicCodec {
       previousId,
       originalId,
     )
+
     const body = await this.#cipher.seal(header, compressed ?? plain)
-    if (body.length > BODY_BYTES_MAX) throw tooLarge(plain.length)
+    if (body.length > BODY_BYTES_MAX) {
+      throw tooLarge(plain.length)
+    }
+
     return { publisherKey: key.publisherKey, message: await key.sign(header, body) }
   }
 
   async checkPublisherKey(publisherKey: PublisherKey): Promise<Checked> {
-    if (!(await this.#signatures.isPublisherKey(publisherKey))) return { verdict: 'forged' }
+    if (!(await this.#signatures.isPublisherKey(publisherKey))) {
+      return { verdict: 'forged' }
+    }
 
     const edgeKey = this.#edgeKey
     if (edgeKey.length === 0) {
@@ -131,10 +139,16 @@ export class TopicCodec {
   }
 
   async checkMessage(publisherKey: PublisherKey, message: TopicMessage): Promise<Checked> {
-    if (!(await this.#signatures.isMessageOf(publisherKey, message))) return { verdict: 'forged' }
+    if (!(await this.#signatures.isMessageOf(publisherKey, message))) {
+      return { verdict: 'forged' }
+    }
+
     const { header, body } = partsOf(message)
     const opened = await this.#cipher.open(header, body)
-    if (opened === undefined) return { verdict: 'invalid' }
+    if (opened === undefined) {
+      return { verdict: 'invalid' }
+    }
+
     // Decode from a copy, because the application may modify byte arrays in the value while we
     // still forward the original.
     const plain = message.isCompressed
@@ -148,6 +162,7 @@ export class TopicCodec {
     const [value] = values
     const result = (await this.#schema?.['~standard'].validate(value)) ?? { value }
     const checked = result as { readonly value?: unknown; readonly issues?: unknown }
+
     return checked.issues === undefined
       ? { verdict: 'valid', value: checked.value }
       : { verdict: 'invalid' }
@@ -165,14 +180,17 @@ export class TopicCodec {
       this.#key !== undefined &&
       !wasAhead &&
       nowMs < this.#key.publisherKey.expiresAtMs - RENEWAL_MS
-    )
+    ) {
       return this.#key
+    }
+
     const { self, suite } = this.#host
     this.#key = await this.#signatures.makePublisherKey(
       self,
       suite.random(NONCE_BYTES),
       nowMs + PUBLISHER_KEY_LIFETIME_MS,
     )
+
     this.#lastTimeMs = 0
     return this.#key
   }

@@ -44,6 +44,7 @@ export async function openTopic<Message = unknown>(
     password === undefined
       ? Promise.resolve(PUBLIC)
       : topicCipher(subtleFor('topic passwords'), suite, { network, name, password })
+
   return openHandle<TopicEvents<unknown>, Subscription, Omit<Topic, keyof Handle>>(host, {
     title: `the topic '${name}'`,
     key: cipher.then(({ tag }) => `${tag}/${name}`),
@@ -72,24 +73,40 @@ function checkArguments(name: string, options: TopicOptions<unknown>): void {
     'timeoutMs',
     'signal',
   ])
-  if (typeof name !== 'string') throw new TypeError('openTopic: the name must be a string')
-  if (!isRoomName(name) || isReservedName(name))
+
+  if (typeof name !== 'string') {
+    throw new TypeError('openTopic: the name must be a string')
+  }
+
+  if (!isRoomName(name) || isReservedName(name)) {
     throw new RangeError(
       `openTopic: invalid name ${JSON.stringify(name)}; use 1 to ${NAME_LENGTH_MAX} characters on one line, and do not start with 'waypost/'`,
     )
+  }
+
   const { password, schema, gossip, compress = true } = options
-  if (typeof compress !== 'boolean') throw new TypeError('openTopic: compress must be a boolean')
+  if (typeof compress !== 'boolean') {
+    throw new TypeError('openTopic: compress must be a boolean')
+  }
+
   // Reject a password that is accidentally undefined, because the topic would otherwise be public.
-  if ('password' in options && (typeof password !== 'string' || password === ''))
+  if ('password' in options && (typeof password !== 'string' || password === '')) {
     throw new TypeError(
       'openTopic: password must be a non-empty string; omit it for a public topic',
     )
-  if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function')
+  }
+
+  if (schema !== undefined && typeof schema?.['~standard']?.validate !== 'function') {
     throw new TypeError(
       'openTopic: schema must be a Standard Schema, such as one from Zod, Valibot or ArkType',
     )
+  }
+
   checkOptions('openTopic: gossip', gossip, Object.keys(GOSSIP_DEFAULTS))
-  for (const [setting, value] of Object.entries(gossip ?? {}))
-    if (!Number.isFinite(value) || value <= 0)
+
+  for (const [setting, value] of Object.entries(gossip ?? {})) {
+    if (!Number.isFinite(value) || value <= 0) {
       throw new RangeError(`openTopic: gossip.${setting} must be a number above 0`)
+    }
+  }
 }

@@ -63,19 +63,31 @@ export class Neighbours {
 
   fromRelay(frame: TopicFrame): void {
     this.#updateForwarding()
-    if (frame.kind === 'welcome') this.#edgeKey = toBase64url(frame.edgeKey)
+
+    if (frame.kind === 'welcome') {
+      this.#edgeKey = toBase64url(frame.edgeKey)
+    }
+
     if (frame.kind === 'size') {
       this.#size = frame.size
       this.#overlay?.setSize(frame.size)
-      if (this.#groups !== undefined && needsOtherGroups(frame.size, this.#groups.count))
+
+      if (this.#groups !== undefined && needsOtherGroups(frame.size, this.#groups.count)) {
         this.#regroupLater()
+      }
     } else if (frame.kind === 'groups') {
       // A relay that has just restarted undercounts its subscribers, so we keep our current groups
       // for now.
-      if (!this.#wantsGroups) return this.#regroupLater()
+      if (!this.#wantsGroups) {
+        return this.#regroupLater()
+      }
+
       this.#wantsGroups = false
       this.#groups = { ...frame, count: groupCount(this.#size) }
-    } else return
+    } else {
+      return
+    }
+
     void this.#enterGroups(frame.kind === 'groups')
   }
 
@@ -83,7 +95,10 @@ export class Neighbours {
   send(to: string, frames: readonly TopicFrame[], ownSession: string | undefined): void {
     const endpoint = this.#endpoints.get(to)
     const [first] = frames
-    if (endpoint === undefined || first === undefined) return
+    if (endpoint === undefined || first === undefined) {
+      return
+    }
+
     const message = 'message' in first ? first.message : undefined
     const priority: Priority = message?.priority ?? 'high'
     const forOthers = message !== undefined && message.session !== ownSession
@@ -96,7 +111,9 @@ export class Neighbours {
 
   report(neighbour: string, conduct: Conduct): void {
     const endpoint = this.#endpoints.get(neighbour)
-    if (endpoint !== undefined) this.#overlay?.report(endpoint, conduct)
+    if (endpoint !== undefined) {
+      this.#overlay?.report(endpoint, conduct)
+    }
   }
 
   /**
@@ -107,16 +124,22 @@ export class Neighbours {
     if (this.#overlay !== undefined && this.#joinedKey !== this.#edgeKey) {
       this.#overlay.leave()
       this.#overlay = undefined
-      for (const endpoint of this.#endpoints.values()) this.#use(endpoint, false)
+
+      for (const endpoint of this.#endpoints.values()) {
+        this.#use(endpoint, false)
+      }
     }
+
     if (this.#overlay === undefined) {
       if (
         this.#isJoining ||
         this.#groups === undefined ||
         this.#size < 2 ||
         this.#ports.closed.aborted
-      )
+      ) {
         return
+      }
+
       this.#isJoining = true
       this.#overlay = await this.#join().catch(() => {
         // The overlay code failed to load. We try again when the next `groups` frame arrives, and
@@ -125,9 +148,16 @@ export class Neighbours {
         this.#regroupLater()
         return undefined
       })
+
       this.#isJoining = false
-      if (this.#ports.closed.aborted) return this.#overlay?.leave()
-    } else if (!haveChanged) return
+
+      if (this.#ports.closed.aborted) {
+        return this.#overlay?.leave()
+      }
+    } else if (!haveChanged) {
+      return
+    }
+
     const { home, temporary } = this.#groups as Groups
     this.#overlay?.setGroups(
       `waypost/group/${home}`,
@@ -147,7 +177,10 @@ export class Neighbours {
       recovered: (endpoint) => this.#use(endpoint, true),
       message: ({ connectionId: from }, bytes) => {
         const frames = decodeFrames(bytes)
-        if (frames === undefined) return dropped('malformed')
+        if (frames === undefined) {
+          return dropped('malformed')
+        }
+
         this.#updateForwarding()
         dispatch({ kind: 'frames', from, frames })
       },
@@ -156,8 +189,12 @@ export class Neighbours {
 
   #use(endpoint: Endpoint, isUsed: boolean): void {
     const neighbour = endpoint.connectionId
-    if (isUsed) this.#endpoints.set(neighbour, endpoint)
-    else this.#endpoints.delete(neighbour)
+    if (isUsed) {
+      this.#endpoints.set(neighbour, endpoint)
+    } else {
+      this.#endpoints.delete(neighbour)
+    }
+
     this.#updateForwarding()
     this.#ports.dispatch(
       isUsed ? { kind: 'linked', neighbour, peer: endpoint.id } : { kind: 'unlinked', neighbour },
@@ -165,13 +202,19 @@ export class Neighbours {
   }
 
   #updateForwarding(): void {
-    if (this.#overlay === undefined || this.#overlay.isRelayPeer === this.#isRelayPeer) return
+    if (this.#overlay === undefined || this.#overlay.isRelayPeer === this.#isRelayPeer) {
+      return
+    }
+
     this.#isRelayPeer = this.#overlay.isRelayPeer
     this.#ports.dispatch({ kind: 'relayPeer', isRelayPeer: this.#isRelayPeer })
   }
 
   #regroupLater(): void {
-    if (this.#ports.closed.aborted) return
+    if (this.#ports.closed.aborted) {
+      return
+    }
+
     this.#regrouping ??= setTimeout(
       () => {
         this.#regrouping = undefined

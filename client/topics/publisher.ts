@@ -68,14 +68,23 @@ export class Publisher {
   async send(value: unknown, options: TopicSendOptions = {}): Promise<void> {
     checkOptions('send', options, ['timeoutMs', 'signal', 'priority', 'reliable', 'confirmations'])
     checkChoice('send: priority', options.priority ?? 'normal', PRIORITIES)
+
     const { confirmations: needed = 0 } = options
-    if (!Number.isInteger(needed) || needed < 0 || needed > DEGREE_MAX)
+    if (!Number.isInteger(needed) || needed < 0 || needed > DEGREE_MAX) {
       throw new RangeError(`send: confirmations must be a whole number from 0 to ${DEGREE_MAX}`)
-    if (needed > 0 && options.reliable === false)
+    }
+
+    if (needed > 0 && options.reliable === false) {
       throw new TypeError('send: an unreliable message cannot have confirmations')
+    }
+
     this.#ports.closed.throwIfAborted()
+
     const plain = encodeCbor([value], 'message')
-    if (plain.length > INFLATED_BYTES_MAX) throw tooLarge(plain.length)
+    if (plain.length > INFLATED_BYTES_MAX) {
+      throw tooLarge(plain.length)
+    }
+
     await this.#publish(plain, options)
   }
 
@@ -90,6 +99,7 @@ export class Publisher {
 
     const { closed, dropped } = this.#ports
     this.#isAnnouncing = true
+
     while (!closed.aborted) {
       try {
         await this.#publish(encodeCbor([], 'message'), {})
@@ -97,12 +107,16 @@ export class Publisher {
       } catch (error) {
         const code = error instanceof WaypostError ? error.code : undefined
         if (code !== 'timeout' && code !== 'rate-limited') {
-          if (!closed.aborted) dropped(code ?? 'internal')
+          if (!closed.aborted) {
+            dropped(code ?? 'internal')
+          }
           break
         }
+
         await new Promise((resolve) => setTimeout(resolve, ANNOUNCE_RETRY_MS))
       }
     }
+
     this.#isAnnouncing = false
   }
 
@@ -122,14 +136,22 @@ export class Publisher {
       this.#signInTurn(outgoing)
       return outgoing.promise
     })
+
     this.#pending.add(sent)
     outgoing.sent = sent
 
     await sent.finally(() => {
       this.#pending.delete(sent)
+
       const { id } = outgoing
-      if (id === undefined || !this.#confirmations.delete(id)) return
-      if (outgoing.count === undefined) this.#unchain(id)
+      if (id === undefined || !this.#confirmations.delete(id)) {
+        return
+      }
+
+      if (outgoing.count === undefined) {
+        this.#unchain(id)
+      }
+
       dispatch({ kind: 'cancel', id })
     })
   }
@@ -151,6 +173,7 @@ export class Publisher {
       previousId,
       originalId,
     )
+
     if (outgoing.ended?.aborted) {
       return
     }
@@ -159,12 +182,15 @@ export class Publisher {
     this.#charge(signed.message)
     outgoing.id = id
     this.#confirmations.set(id, outgoing)
+
     if (flags.isReliable) {
       this.#chain.push(id)
     }
+
     if (outgoing.sent !== undefined) {
       this.#ports.trace(signed.message, outgoing.sent)
     }
+
     dispatch({ kind: 'publish', ...signed })
   }
 
@@ -183,19 +209,29 @@ export class Publisher {
   answered(effect: Extract<GossipEffect, { kind: 'sent' | 'confirmed' | 'refused' }>): void {
     const { id } = effect
     const answer = this.#confirmations.get(id)
+
     if (effect.kind === 'refused') {
       this.#confirmations.delete(id)
       this.#unchain(id)
       return answer?.reject(refusalError(effect, this.#ports.name))
     }
-    if (effect.kind === 'sent') this.#chain.splice(0, Math.max(0, this.#chain.indexOf(id)))
-    if (answer === undefined) return
+
+    if (effect.kind === 'sent') {
+      this.#chain.splice(0, Math.max(0, this.#chain.indexOf(id)))
+    }
+
+    if (answer === undefined) {
+      return
+    }
+
     answer.count = effect.kind === 'sent' ? 0 : effect.count
+
     if (answer.count === answer.needed) {
       this.#confirmations.delete(id)
       answer.resolve()
-    } else if (effect.kind === 'sent')
+    } else if (effect.kind === 'sent') {
       this.#ports.dispatch({ kind: 'collect', id, needed: answer.needed })
+    }
   }
 
   /** Resolves once every message sent so far has been confirmed or has failed. */
@@ -213,7 +249,7 @@ export class Publisher {
 
   #charge(message: TopicMessage): void {
     const paid = take(this.#paidUntilMs, rateFor(PUBLISH_RATE, message), costOf(message), nowMs())
-    if (!paid.ok)
+    if (!paid.ok) {
       throw new WaypostError(
         'rate-limited',
         `send: each client may send at most ${PUBLISH_RATE.perSecond} messages or kilobytes per second to a topic`,
@@ -221,6 +257,8 @@ export class Publisher {
           retryAfterMs: paid.retryAfterMs,
         },
       )
+    }
+
     this.#paidUntilMs = paid.paidUntilMs
   }
 }
@@ -229,17 +267,19 @@ function refusalError(
   { reason, retryAfterMs }: Extract<GossipEffect, { kind: 'refused' }>,
   topic: string,
 ) {
-  if (reason === 'rate-limited')
+  if (reason === 'rate-limited') {
     return new WaypostError(reason, `send: the topic '${topic}' is at its rate limit`, {
       retryAfterMs,
     })
+  }
+
   return new WaypostError(reason, `send: this user has read-only access to the topic '${topic}'`, {
     hint: "The user's access must include the right 'send', and must not list the topic in `readOnly`.",
   })
 }
 
 function timedOut(timeoutMs: number, { needed, count }: Outgoing): WaypostError {
-  if (count !== undefined)
+  if (count !== undefined) {
     return new WaypostError(
       'timeout',
       `send: the relay accepted the message, but only ${count} of ${needed} peers confirmed it within ${timeoutMs} ms`,
@@ -247,6 +287,8 @@ function timedOut(timeoutMs: number, { needed, count }: Outgoing): WaypostError 
         hint: 'Do not send it again. Only subscribers with a direct link to this client can confirm.',
       },
     )
+  }
+
   return new WaypostError(
     'timeout',
     `send: the relay did not confirm the message within ${timeoutMs} ms; subscribers with direct links may have it`,

@@ -73,7 +73,9 @@ export class RelaySocket {
 
   /** Frames are dropped while the socket is not connected. */
   send(frames: readonly TopicFrame[]): void {
-    if (this.socket.isAccepted) this.socket.send(encodeFrames(frames))
+    if (this.socket.isAccepted) {
+      this.socket.send(encodeFrames(frames))
+    }
   }
 
   /**
@@ -112,11 +114,18 @@ export class RelaySocket {
     // A relay sends a refusal only just before it closes the socket. If the client has never
     // written to the socket, workerd 1.20261208.1 reports that close ten seconds late. Most
     // subscribers never write, so we treat the refusal itself as the close.
-    if (this.socket.isAccepted && bytes[0] === FRAME.refusal)
+    if (this.socket.isAccepted && bytes[0] === FRAME.refusal) {
       return this.socket.refused(bytes[1] ?? 0)
+    }
+
     const frames = decodeFrames(bytes, 'relay')
-    if (frames?.[0]?.kind === 'welcome') this.#welcomed(frames[0])
-    if (frames) this.#listener.received(frames)
+    if (frames?.[0]?.kind === 'welcome') {
+      this.#welcomed(frames[0])
+    }
+
+    if (frames) {
+      this.#listener.received(frames)
+    }
   }
 
   #welcomed(welcome: Extract<TopicFrame, { kind: 'welcome' }>): void {
@@ -148,13 +157,17 @@ class Inbox {
 
   deliver(message: unknown, info: TopicMessageInfo): void {
     this.#waiting.push([message, info])
+
     if (this.#waiting.length > WAITING_MAX) {
       this.#waiting.shift()
       this.#hasMissed = true
     }
+
     // Do nothing until there is a message listener. Otherwise, once the buffer is full, every
     // further message would emit `missed` again.
-    if (this.#handle.listeners.has('message')) this.#deliverWaiting()
+    if (this.#handle.listeners.has('message')) {
+      this.#deliverWaiting()
+    }
   }
 
   missed(): void {
@@ -166,10 +179,17 @@ class Inbox {
     const { listeners, signal } = this.#handle
     while (listeners.has('message') && !signal.aborted) {
       const next = this.#waiting.shift()
-      if (next === undefined) break
+      if (next === undefined) {
+        break
+      }
+
       listeners.emit('message', ...next)
     }
-    if (!this.#hasMissed || signal.aborted || !listeners.has('missed')) return
+
+    if (!this.#hasMissed || signal.aborted || !listeners.has('missed')) {
+      return
+    }
+
     this.#hasMissed = false
     listeners.emit('missed')
   }
@@ -208,6 +228,7 @@ export class Subscription {
     this.#host = host
     this.#name = name
     this.#resource = resource
+
     // Unlike `resource.closed`, this signal waits until the last messages have been sent.
     const closing = new AbortController()
     this.#codec = new TopicCodec(host, name, cipher, options.schema)
@@ -221,6 +242,7 @@ export class Subscription {
       },
       ended: (error) => void resource.end(error),
     })
+
     const settings = { ...GOSSIP_DEFAULTS, ...options.gossip }
     this.#gossip = new Gossip({ settings, random: Math.random })
     this.#runner = new MachineRunner(this.#gossip, (effect) => this.#perform(effect))
@@ -232,6 +254,7 @@ export class Subscription {
       requestGroups: () => this.#relay.send([{ kind: 'wantGroups' }]),
       dropped: host.dropped,
     })
+
     reportLinks(host, this.#neighbours, closing.signal)
     this.#publisher = new Publisher({
       name,
@@ -247,19 +270,23 @@ export class Subscription {
         options.compress === false ? Number.POSITIVE_INFINITY : this.#neighbours.compressFromBytes,
       dispatch: (input) => this.#runner.dispatch(input),
     })
+
     const stopWatching = host.edges.on('moved', () => {
       this.#hasMoved = true
       this.#runner.dispatch({ kind: 'moved' })
     })
     resource.timeoutError = () => this.#relay.socket.errorOf('unreachable')
     resource.onEnd = async (error) => {
-      if (error === undefined)
+      if (error === undefined) {
         await withDeadline(this.#publisher.flush(), FLUSH_TIMEOUT_MS, () => {})
+      }
+
       closing.abort(resource.closed.reason)
       stopWatching()
       this.#runner.stop()
       this.#relay.close()
     }
+
     this.#relay.socket.start()
   }
 
@@ -273,11 +300,14 @@ export class Subscription {
       send: (message: unknown, options?: TopicSendOptions) =>
         this.#publisher.send(message, options),
     }
+
     return handle.guard(api, { send: 1 })
   }
 
   #eachInbox(act: (inbox: Inbox) => void): void {
-    for (const handle of [...this.#resource.handles]) act(this.#inboxOf(handle))
+    for (const handle of [...this.#resource.handles]) {
+      act(this.#inboxOf(handle))
+    }
   }
 
   /**
@@ -293,13 +323,23 @@ export class Subscription {
     this.#runner.dispatch({ kind: 'frames', from: RELAY, frames })
     for (const frame of frames) {
       this.#neighbours.fromRelay(frame)
-      if (frame.kind === 'welcome') this.#welcomed(frame.edgeKey)
-      if (frame.kind !== 'size') continue
+
+      if (frame.kind === 'welcome') {
+        this.#welcomed(frame.edgeKey)
+      }
+
+      if (frame.kind !== 'size') {
+        continue
+      }
+
       const hasChanged = frame.size !== this.#size
       this.#size = frame.size
       this.#resource.setState('connected')
       this.#opening.resolve(this)
-      if (hasChanged) this.#resource.emit('size', frame.size)
+
+      if (hasChanged) {
+        this.#resource.emit('size', frame.size)
+      }
     }
   }
 
@@ -315,15 +355,23 @@ export class Subscription {
   #perform(effect: GossipEffect): void {
     switch (effect.kind) {
       case 'send':
-        if (effect.to === RELAY) return this.#relay.send(effect.frames)
+        if (effect.to === RELAY) {
+          return this.#relay.send(effect.frames)
+        }
         return this.#neighbours.send(effect.to, effect.frames, this.#codec.session)
+
       case 'conduct':
         return this.#neighbours.report(effect.neighbour, effect.conduct)
+
       case 'check':
         void this.#checks.run(() => this.#check(effect))
         return
+
       case 'deliver': {
-        if (effect.value === NO_VALUE || this.#host.isBlocked(effect.publisherKey.peer)) return
+        if (effect.value === NO_VALUE || this.#host.isBlocked(effect.publisherKey.peer)) {
+          return
+        }
+
         const from = this.#codec.contactOf(effect.publisherKey)
         if (this.#host.client.isImpostor(from.userId, from.id)) {
           return this.#host.dropped('wrong-peer')
@@ -332,18 +380,24 @@ export class Subscription {
         const sentAt = new Date(timeOf(effect.message.id, this.#gossip.edgeTime(nowMs())))
         const via = effect.from === RELAY ? 'relay' : 'direct'
         traceMessage(this.#host, effect.message, via)
+
         return this.#eachInbox((inbox) => inbox.deliver(effect.value, { from, sentAt, via }))
       }
+
       case 'missed':
         return this.#eachInbox((inbox) => inbox.missed())
+
       case 'sent':
       case 'confirmed':
       case 'refused':
         return this.#publisher.answered(effect)
+
       case 'stale':
         return this.#publisher.dateAgain(effect.id)
+
       case 'drop':
         return this.#host.dropped(effect.reason)
+
       case 'reconnect':
         return this.#relay.reconnectForTime()
     }
@@ -352,15 +406,19 @@ export class Subscription {
   async #check(check: Check): Promise<void> {
     const { publisherKey, message } = check
     let checked: Checked = { verdict: 'valid' }
+
     try {
-      if (message === undefined) checked = await this.#codec.checkPublisherKey(publisherKey)
-      else if (!this.#gossip.hasSeen(message.id))
+      if (message === undefined) {
+        checked = await this.#codec.checkPublisherKey(publisherKey)
+      } else if (!this.#gossip.hasSeen(message.id)) {
         checked = await this.#codec.checkMessage(publisherKey, message)
+      }
     } catch {
       // The body does not decode, or the schema threw. The machine counts that as a dropped
       // message.
       checked = { verdict: 'invalid' }
     }
+
     this.#runner.dispatch({ kind: 'checked', check, ...checked })
   }
 }

@@ -78,6 +78,7 @@ export async function findUser(waypost: Waypost, userId: string): Promise<User> 
   if (pin.change === undefined) {
     return { ...user, verification: pin.isVerified ? 'verified' : 'unverified' }
   }
+
   const verifiedSafetyNumber = safetyNumber(waypost.id, pin.id)
   return { ...user, verification: 'changed', verifiedSafetyNumber }
 }
@@ -119,6 +120,7 @@ async function approve(
   if (typeof compared !== 'string') {
     throw new TypeError('the safety number must be a string, as `findUser()` returns it')
   }
+
   if (userId === waypost.userId) {
     throw new RangeError("a device always trusts its own user's key")
   }
@@ -134,6 +136,7 @@ async function approve(
       hint: 'Call `findUser()` again, and show the number that it returns.',
     })
   }
+
   await users.pins.approve(userId, id, trust)
 }
 
@@ -152,11 +155,13 @@ export async function listDevices(waypost: Waypost): Promise<Device[]> {
     seenAtMs: number
     replacedAtMs?: number
   }
+
   const { devices } = await request<{ devices: Listed[] }>(
     persistentHost(waypost, 'listDevices').edge,
     'v1/devices',
   )
   const current = await usersOf(waypost).deviceId()
+
   return devices.map(({ enrolledAtMs, seenAtMs, replacedAtMs, loggedInAtMs, ...device }) => ({
     ...device,
     ...(loggedInAtMs !== undefined && { loggedInAt: new Date(loggedInAtMs) }),
@@ -208,12 +213,14 @@ export async function removeDevice(waypost: Waypost, deviceId: string): Promise<
 
   const users = usersOf(waypost)
   const wasListed = await users.removeDevice(deviceId)
-  if (deviceId === (await users.deviceId()))
+
+  if (deviceId === (await users.deviceId())) {
     await users.close(identityError('device-removed', 'this device has been removed'))
-  else if (!wasListed)
+  } else if (!wasListed) {
     throw new WaypostError('not-found', 'there is no such device', {
       hint: 'Pass an `id` from `listDevices()`.',
     })
+  }
 }
 
 /**
@@ -274,8 +281,10 @@ export async function redeemVoucher(waypost: Waypost, voucher: string): Promise<
 
 function persistentHost(waypost: Waypost, caller: string) {
   const host = hostOf(waypost, 'users')
-  if (!host.isPersistent)
+  if (!host.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` has devices`)
+  }
+
   host.signal.throwIfAborted()
   return host
 }

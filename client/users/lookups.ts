@@ -64,6 +64,7 @@ export class Lookups {
     if (userId !== this.#host.waypost.userId) {
       await (isFresh ? this.#ask({ userId }) : this.#lookUp({ userId }))
     }
+
     return this.#pins.table.get(userId)
   }
 
@@ -75,6 +76,7 @@ export class Lookups {
     if (pin === undefined) {
       return { kind: isGuest ? 'guest' : 'unknown' }
     }
+
     return pin.id === peer ? { kind: 'user', userId: pin.userId } : { kind: 'unapproved' }
   }
 
@@ -94,6 +96,7 @@ export class Lookups {
     if (userId === undefined || replacedAtMs === undefined) {
       return { kind: 'unknown' }
     }
+
     return { kind: 'replaced', userId, replacedAtMs }
   }
 
@@ -137,11 +140,13 @@ export class Lookups {
         lookup.untilMs = 0
       },
     )
+
     return lookup.answer
   }
 
   async #askOrUsePin(query: Query): Promise<Answer> {
     await this.#pins.refresh()
+
     const asking = this.#ask(query)
     if (this.#pinOf(query) === undefined) {
       return asking
@@ -153,6 +158,7 @@ export class Lookups {
       if (error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)) {
         return {}
       }
+
       throw error
     }
   }
@@ -166,12 +172,14 @@ export class Lookups {
   async #ask(query: Query): Promise<Answer> {
     const { edge, edges, signal } = this.#host
     signal.throwIfAborted()
+
     if (await this.#lacksDirectory(query)) {
       return { isGuest: 'peer' in query }
     }
 
     const failures: unknown[] = []
     let isGuest = false
+
     for (const each of edges.working.length > 0 ? edges.working : [edge]) {
       try {
         const answer = await request<Answer>(each, `v1/users?${new URLSearchParams(query)}`)
@@ -179,6 +187,7 @@ export class Lookups {
           await this.#pins.observe(answer.user)
           return answer
         }
+
         isGuest ||= answer.isGuest === true
       } catch (error) {
         failures.push(error)
@@ -188,6 +197,7 @@ export class Lookups {
     if (failures.length > 0 && !isGuest) {
       throw failures[0]
     }
+
     return { isGuest }
   }
 

@@ -35,17 +35,22 @@ const ALGORITHMS = [-7, -8, -257]
  */
 export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8Array> {
   checkOptions('passkeySecret', options, ['create', 'rpId', 'signal'])
-  if (typeof PublicKeyCredential === 'undefined')
+
+  if (typeof PublicKeyCredential === 'undefined') {
     throw unsupported('passkeys are not available here')
+  }
+
   const { create, rpId = location.hostname, signal = new AbortController().signal } = options
   const challenge = crypto.getRandomValues(new Uint8Array(32))
   const extensions = {
     prf: { eval: { first: new TextEncoder().encode('waypost/1 identity secret') } },
   }
+
   // A security key gives different results with and without user verification, so we always require
   // it.
   const userVerification = 'required'
   let allowCredentials: PublicKeyCredentialDescriptor[] = []
+
   if (create !== undefined) {
     const publicKey: PublicKeyCredentialCreationOptions = {
       challenge,
@@ -57,29 +62,43 @@ export async function passkeySecret(options: PasskeyOptions = {}): Promise<Uint8
       pubKeyCredParams: ALGORITHMS.map((alg) => ({ type: 'public-key', alg })),
       authenticatorSelection: { residentKey: 'required', userVerification },
     }
+
     const { id, prf, secret } = await outputOf(navigator.credentials.create({ publicKey, signal }))
-    if (secret !== undefined) return secret
-    if (!prf?.enabled) throw unsupported('this passkey cannot produce encryption keys')
+    if (secret !== undefined) {
+      return secret
+    }
+
+    if (!prf?.enabled) {
+      throw unsupported('this passkey cannot produce encryption keys')
+    }
+
     // Some authenticators evaluate the PRF only when the passkey is used.
     allowCredentials = [{ type: 'public-key', id }]
   }
+
   const publicKey = { challenge, extensions, rpId, userVerification, allowCredentials } as const
   const { secret } = await outputOf(navigator.credentials.get({ publicKey, signal }))
-  if (secret === undefined) throw unsupported('this passkey cannot produce encryption keys')
+  if (secret === undefined) {
+    throw unsupported('this passkey cannot produce encryption keys')
+  }
+
   return secret
 }
 
 async function outputOf(request: Promise<Credential | null>) {
   const credential = (await request.catch((cause: Error) => {
     // For privacy, browsers do not say whether the user cancelled or has no passkey.
-    if (cause.name === 'NotAllowedError' || cause.name === 'AbortError')
+    if (cause.name === 'NotAllowedError' || cause.name === 'AbortError') {
       throw new WaypostError('aborted', 'the passkey prompt was cancelled, or found no passkey', {
         cause,
       })
+    }
+
     throw identityError('secret-failed', `the passkey could not be used: ${cause.message}`, {
       cause,
     })
   })) as PublicKeyCredential
+
   const { prf } = credential.getClientExtensionResults()
   const first = prf?.results?.first as ArrayBuffer | undefined
   return { id: credential.rawId, prf, secret: first && new Uint8Array(first) }

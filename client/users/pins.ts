@@ -63,6 +63,7 @@ export class Pins {
         this.#otherTabs = undefined
       })
     }
+
     await this.#queue.run(() => this.#readNewRows())
   }
 
@@ -93,6 +94,7 @@ export class Pins {
       await this.#update(() => this.table.observe(record))
     } catch (problem) {
       this.#host.reportFailure('storing a pin')(problem)
+
       const pin = this.table.observe(record)
       if (pin !== undefined) {
         this.#set(pin)
@@ -108,6 +110,7 @@ export class Pins {
       if (pin === undefined) {
         throw keyChangedError(userId)
       }
+
       return pin
     })
   }
@@ -127,6 +130,7 @@ export class Pins {
   async #store(pin: Pin): Promise<void> {
     const row = FOLDER + (this.#lastRow + 1)
     const changes = new Map<string, Uint8Array | undefined>([[row, utf8(JSON.stringify(pin))]])
+
     for (const obsolete of [this.#rows.get(pin.userId), ...this.#obsoleteRows]) {
       if (obsolete !== undefined) {
         changes.set(obsolete, undefined)
@@ -145,6 +149,7 @@ export class Pins {
     for (const [row, bytes] of rows) {
       this.#setFromRow(row, JSON.parse(new TextDecoder().decode(bytes)))
     }
+
     if (rows.length > 0) {
       this.#changed()
     }

@@ -40,17 +40,24 @@ export function createRecoveryPhrase(): string {
  * const waypost = await connect('/edge', { token, identity: { name: user.id, secret } })
  */
 export function recoveryPhraseSecret(phrase: string): Uint8Array {
-  if (typeof phrase !== 'string')
+  if (typeof phrase !== 'string') {
     throw new TypeError('recoveryPhraseSecret: the phrase must be a string')
+  }
+
   const letters = phrase.toLowerCase().replace(/[^a-z]/g, '')
   const random = new Uint8Array(RANDOM_BYTES)
+
   for (let index = 0; index < RANDOM_BYTES / 2; index++) {
     const digit = (alphabet: string, at: number) =>
       alphabet.indexOf(letters.charAt(index * WORD.length + at))
     const value = WORD.reduce((sum, alphabet, at) => sum * alphabet.length + digit(alphabet, at), 0)
     random.set([value >> 8, value], 2 * index)
   }
-  if (spell(random).join('') === letters) return concat([random, utf8(LABEL)])
+
+  if (spell(random).join('') === letters) {
+    return concat([random, utf8(LABEL)])
+  }
+
   const isComplete = letters.length === WORDS * WORD.length
   const problem = isComplete
     ? 'contains a typo'
@@ -64,6 +71,7 @@ function spell(random: Uint8Array): string[] {
   const view = new DataView(concat([random, new Uint8Array(4)]).buffer)
   const checksum = random.reduce((rest, byte) => (rest * 256 + byte) % PRIME, 1)
   view.setUint32(RANDOM_BYTES, checksum)
+
   const letter = (bits: number, at: number) => WORD[at]?.[bits % WORD[at].length]
   return Array.from({ length: WORDS }, (_, index) =>
     [12, 10, 6, 4, 0].map((shift, at) => letter(view.getUint16(2 * index) >> shift, at)).join(''),

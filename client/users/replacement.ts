@@ -50,14 +50,20 @@ export async function runReplacement(
   checkOptions('replaceIdentity', options, ['secret', 'documents'])
   const { client, edge, signal, onClose } = hostOf(waypost, 'users')
   const isFromServer = options.secret === undefined && client.login !== undefined
-  if (!isFromServer && typeof options.secret !== 'function')
+  if (!isFromServer && typeof options.secret !== 'function') {
     throw new TypeError('replaceIdentity: secret must be a function')
+  }
+
   const { documents = await loadMover() } = options
-  if (typeof documents !== 'function' && documents !== false)
+  if (typeof documents !== 'function' && documents !== false) {
     throw new TypeError('replaceIdentity: documents must be `moveDocuments` or false')
+  }
+
   signal.throwIfAborted()
-  if (client.replaceIdentity === undefined)
+
+  if (client.replaceIdentity === undefined) {
     throw new WaypostError('not-allowed', 'only a persistent identity can be replaced')
+  }
 
   const issued = await client.login?.beginReplacement({ wantsSecret: isFromServer })
   const secret = options.secret ?? (issued?.secret as IdentitySecret)
@@ -70,10 +76,12 @@ export async function runReplacement(
 
   const isUser = (await users.enrolment()) !== undefined
   await (isUser ? checkToken(edge) : checkOpen(edge))
+
   const replacing = client.replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),
     async (next) => {
       const moved = documents ? await documents(waypost, next) : undefined
+
       // The note tells the user's new devices to wait for the list of the moved documents.
       const note = moved && { note: Uint8Array.of(1) }
       const successor = await client.connectAs(
@@ -81,15 +89,18 @@ export async function runReplacement(
         isUser ? { identity: true, ...note } : undefined,
       )
       await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
+
       return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }
     },
     issued?.abandoned,
   )
+
   // The edge closes this client during the last step. The application must not hear of that, and
   // leave the page, before we have finished.
   onClose(() => Promise.allSettled([replacing]))
   const result = await replacing
   void client.close(new WaypostError('identity-replaced', 'this identity has been replaced'))
+
   return result
 }
 
@@ -100,8 +111,10 @@ export async function runReplacement(
 async function checkToken(edge: EdgeAccess): Promise<void> {
   if (
     (await request<{ mayReplace: boolean }>(edge, 'v1/devices', { withNewToken: true })).mayReplace
-  )
+  ) {
     return
+  }
+
   throw new WaypostError(
     'not-allowed',
     'replacing an identity needs a token with `mayReplaceIdentity: true`',
@@ -110,11 +123,14 @@ async function checkToken(edge: EdgeAccess): Promise<void> {
 
 async function checkOpen(edge: EdgeAccess): Promise<void> {
   const info = await edge.info()
-  if (info === undefined)
+  if (info === undefined) {
     throw new WaypostError('edge-unreachable', `${edge.url.origin} did not answer`)
-  if (info.isClosed)
+  }
+
+  if (info.isClosed) {
     throw new WaypostError(
       'not-allowed',
       'on a closed edge, only a logged-in user can replace an identity',
     )
+  }
 }

@@ -36,15 +36,23 @@ export async function request<Body>(
 ): Promise<Body> {
   try {
     const response = await edge.fetch(path, { ...init, withPass: true })
-    if (response.ok) return (await response.json()) as Body
+    if (response.ok) {
+      return (await response.json()) as Body
+    }
+
     const { code: cause = '', message = `status ${response.status}` } =
       await readEdgeError(response)
     const [code, hint] = REFUSALS[cause] ?? []
-    if (code === undefined && [403, 429].includes(response.status))
+    if (code === undefined && [403, 429].includes(response.status)) {
       throw responseError(edge.url, response.status, await response.text())
+    }
+
     throw new WaypostError(code ?? 'edge-unreachable', message, { cause, ...(hint && { hint }) })
   } catch (cause) {
-    if (cause instanceof WaypostError) throw cause
+    if (cause instanceof WaypostError) {
+      throw cause
+    }
+
     throw new WaypostError('edge-unreachable', `no answer from ${edge.url.origin}`, { cause })
   }
 }

@@ -52,11 +52,13 @@ export async function fetchKeys(
   user: UserRecord,
 ): Promise<UserKeys> {
   const answer = await request<{ keys?: string }>(edge, `v1/users?keysOf=${user.id}`)
-  if (answer.keys === undefined)
+  if (answer.keys === undefined) {
     throw identityError(
       'user-unknown',
       `the user '${user.userId}' has never connected to ${edge.url.origin}`,
     )
+  }
+
   const keys = t.tryDecode(PUBLISHED_KEYS, fromBase64url(answer.keys) ?? NO_BYTES)
   const isOwn =
     keys !== undefined && (await isKeyOf(suite.hash, parsePeerId(user.id), keys.signingKey))
@@ -68,8 +70,10 @@ export async function fetchKeys(
       keys.sealingKey,
       keys.signature,
     ))
-  )
+  ) {
     return { ...user, ...keys }
+  }
+
   throw new WaypostError(
     'unverified',
     `the keys that the edge has for '${user.userId}' are not signed by that user`,

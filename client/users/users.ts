@@ -95,6 +95,7 @@ export class Users {
       userOfKey: (id) => this.pins.table.userOf(id),
       leave: async () => this.#user && this.removeDevice(await this.deviceId()),
     })
+
     host.signal.addEventListener('abort', () => this.#retries.forEach(clearTimeout))
   }
 
@@ -137,7 +138,10 @@ export class Users {
   async #deviceKey(): Promise<Uint8Array> {
     const { storage, suite } = this.#host
     const known = await storage.get('device')
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     return withLock(storage, 'device', async () => {
       const key = (await storage.get('device')) ?? suite.random(PEER_ID_BYTES)
       await storage.commit(new Map([['device', key]]))
@@ -152,15 +156,18 @@ export class Users {
   async removeDevice(id: string): Promise<boolean> {
     const isSelf = id === (await this.deviceId())
     this.#isRemovingSelf ||= isSelf
+
     const init = { method: 'DELETE', withNewToken: true }
     const removals = this.#host.edges.configured.map((edge) =>
       request<{ wasListed: boolean }>(edge, `v1/devices/${id}${isSelf ? '?isSelf=1' : ''}`, init),
     )
     await Promise.allSettled(removals)
+
     const answers = await Promise.all(removals).catch((error) => {
       this.#isRemovingSelf = false
       throw error
     })
+
     return answers.some(({ wasListed }) => wasListed)
   }
 
@@ -169,7 +176,9 @@ export class Users {
    * device.
    */
   closeIfFatal(error: unknown): void {
-    if (isFatal(error) && !this.#isRemovingSelf) void this.close(error)
+    if (isFatal(error) && !this.#isRemovingSelf) {
+      void this.close(error)
+    }
   }
 
   /**
@@ -178,8 +187,10 @@ export class Users {
    * back.
    */
   close(error: WaypostError): Promise<void> {
-    if (error.code === 'device-removed')
+    if (error.code === 'device-removed') {
       this.#write({ removed: true }).catch(this.#host.reportFailure('storing the removal'))
+    }
+
     return this.#host.client.close(error)
   }
 
@@ -192,6 +203,7 @@ export class Users {
     if (pin.change !== undefined) {
       throw keyChangedError(userId)
     }
+
     return { userId, id: pin.id, previousIds: this.pins.table.formerKeysOf(pin) }
   }
 
@@ -205,6 +217,7 @@ export class Users {
     if (pin === undefined) {
       throw identityError('user-unknown', `the user '${userId}' has never connected`)
     }
+
     return pin
   }
 
@@ -249,43 +262,67 @@ export class Users {
   async #start(): Promise<void> {
     const { client, edges } = this.#host
     checkOptions('connect: replace', client.replace, ['identity', 'note'])
+
     const [isRemoved, stored] = await Promise.all([
       this.#read('removed'),
       this.#read<Enrolment>('enrolment'),
       this.pins.open(),
     ])
+
     if (isRemoved && client.login === undefined) {
       throw identityError('device-removed', 'this device has been removed')
     }
+
     if (client.login !== undefined) {
       this.pins.setOwnUser({ userId: client.login.userId, previousIds: [] })
     }
+
     this.#adopt(stored?.user)
     edges.on('online', (isOnline) => {
-      if (isOnline)
-        for (const edge of edges.configured) if (!this.#enrolments.has(edge)) this.#confirm(edge)
+      if (isOnline) {
+        for (const edge of edges.configured) {
+          if (!this.#enrolments.has(edge)) {
+            this.#confirm(edge)
+          }
+        }
+      }
     })
+
     if (!client.hasFeature('mail')) {
       edges.on('accessInDoubt', () => this.#confirmAgain())
     }
 
-    if (client.replace === undefined && (stored !== undefined || !client.hasToken)) return
+    if (client.replace === undefined && (stored !== undefined || !client.hasToken)) {
+      return
+    }
+
     const attempts = edges.configured.map((edge) => this.#enrol(edge))
+
     // One edge is enough, so that an application can start while another one is down.
     const first = Promise.any(attempts.map((attempt) => attempt.catch(returnIfFinal)))
     const ignore = () => undefined
+
     // A replacement must not seem to have succeeded when it has not. Any other failure is retried
     // once the client is online.
     const refusal = await (client.replace
       ? first.catch(() => attempts[0])
       : withDeadline(first.catch(ignore), ENROL_WAIT_MS, ignore))
-    if (refusal) throw refusal
-    if (client.replace && this.#user === undefined)
+    if (refusal) {
+      throw refusal
+    }
+
+    if (client.replace && this.#user === undefined) {
       throw new WaypostError(
         'not-allowed',
         '`replace` needs a closed edge, and a token with a `userId`',
       )
-    for (const edge of edges.configured) if (this.#enrolments.has(edge)) this.#confirm(edge)
+    }
+
+    for (const edge of edges.configured) {
+      if (this.#enrolments.has(edge)) {
+        this.#confirm(edge)
+      }
+    }
   }
 
   /**
@@ -308,7 +345,11 @@ export class Users {
     this.#enrol(edge, failures > 0).catch((error) => {
       this.closeIfFatal(error)
       reportFailure('enrolling')(error)
-      if (signal.aborted || error.code === 'not-allowed') return
+
+      if (signal.aborted || error.code === 'not-allowed') {
+        return
+      }
+
       clearTimeout(this.#retries.get(edge))
       this.#retries.set(
         edge,
@@ -326,6 +367,7 @@ export class Users {
       this.#enrolAt(edge, withNewToken).catch((error) => this.#catchUp(edge, error))
     this.#enrolments.set(edge, attempt)
     attempt.catch(() => this.#enrolments.delete(edge))
+
     return attempt
   }
 
@@ -335,22 +377,30 @@ export class Users {
    */
   async #catchUp(edge: EdgeAccess, error: WaypostError): Promise<void> {
     const others = this.#host.edges.configured.filter((each) => each !== edge)
-    if (error.cause !== 'identity-conflict' || others.length === 0) throw error
+    if (error.cause !== 'identity-conflict' || others.length === 0) {
+      throw error
+    }
+
     await Promise.allSettled(others.map((each) => this.#enrolAt(each, false)))
     await this.#enrolAt(edge, false)
   }
 
   async #enrolAt(edge: EdgeAccess, withNewToken: boolean): Promise<void> {
     const { hasToken } = this.#host.client
+
     // Replacing again could undo a later replacement by another device.
     const replace = this.#enrolledAt.has(edge) ? undefined : this.#host.client.replace
-    if (!hasToken && (await edge.info())?.isClosed === false) return
+    if (!hasToken && (await edge.info())?.isClosed === false) {
+      return
+    }
+
     const body: EnrolRequest = {
       device: await this.deviceId(),
       keys: await publishedKeys(this.#host),
       replaces: replace?.identity ? 'any' : (this.#user?.previousIds ?? []),
       note: replace?.note ? toBase64url(replace.note) : this.#user?.note,
     }
+
     const headers = deviceHeaders(await this.deviceCredentials())
     const init = { method: 'PUT', headers, body: JSON.stringify(body), withNewToken }
     const { user } = await request<Enrolment>(edge, 'v1/users/me', init)
@@ -362,6 +412,7 @@ export class Users {
         this.#adopt(user)
       }
     }
+
     this.#enrolledAt.add(edge)
     await this.#write({ enrolment: { user: this.#user } })
   }
@@ -381,6 +432,7 @@ export class Users {
   #adopt(user: Enrolment['user']): void {
     this.#user = user
     this.#host.client.setUserId(user?.userId)
+
     if (user !== undefined) {
       this.pins.setOwnUser(user)
     }
@@ -404,6 +456,9 @@ const isFatal = (error: unknown): error is WaypostError =>
 
 /** Returns a refusal that `connect()` must report, and rethrows a failure that may pass. */
 function returnIfFinal(error: WaypostError): WaypostError {
-  if (error.cause === 'token-stale' || isFatal(error)) return error
+  if (error.cause === 'token-stale' || isFatal(error)) {
+    return error
+  }
+
   throw error
 }

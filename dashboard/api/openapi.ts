@@ -62,12 +62,15 @@ export function typeText(schema: Schema, api: Api): string {
   if (schema.anyOf !== undefined) {
     return schema.anyOf.map((choice) => typeText(choice, api)).join(' | ')
   }
+
   if (schema.items !== undefined) {
     return `Array<${typeText(schema.items, api)}>`
   }
+
   if (schema.properties !== undefined) {
     return objectText(schema, api)
   }
+
   if (schema.additionalProperties !== undefined) {
     return `Record<string, ${typeText(schema.additionalProperties, api)}>`
   }

@@ -28,6 +28,7 @@ export async function runChecks(token: string, onFinding: (finding: Finding) => 
     browser: navigator.userAgent,
     at: new Date(),
   }
+
   const findings: Finding[] = []
 
   for await (const finding of checks(token, about)) {
@@ -51,6 +52,7 @@ async function* checks(token: string, about: { version: string }): AsyncGenerato
     joinTimeoutMs: undefined,
     traceparent: undefined,
   })
+
   const parts = { ...firstParts, edges: new Edges([new URL('.', location.href)], firstParts) }
   try {
     const { finding, pass } = await passFinding(parts.edges.current, info?.challenge ?? '')
@@ -66,11 +68,14 @@ async function* checks(token: string, about: { version: string }): AsyncGenerato
 
     const webrtc = webrtcFinding()
     yield webrtc
+
     let nat: NatType | undefined
+
     // These checks need the edge's list of ICE servers.
     if (webrtc.state === 'ok' && info === undefined) {
       yield UDP_UNKNOWN
     }
+
     if (webrtc.state === 'ok' && info !== undefined) {
       const gathered = await gather(info.iceServers).catch(() => undefined)
       if (gathered !== undefined) {
@@ -78,6 +83,7 @@ async function* checks(token: string, about: { version: string }): AsyncGenerato
         yield udpFinding(nat, gathered)
         yield natFinding(nat, gathered)
       }
+
       yield await turnFinding(NETWORK, info.turn === true, credentials, nat)
     }
 

@@ -11,6 +11,7 @@ export function cryptoFinding(status: Suite['status']): Finding {
   if (missing.length === 0) {
     return ok('Supported natively.')
   }
+
   return warn(
     `Works, using JavaScript implementations of ${missing.join(', ')}. Connecting takes a few tens of milliseconds longer.`,
     globalThis.isSecureContext
@@ -29,6 +30,7 @@ export async function storageFinding(): Promise<Finding> {
       'This can be caused by a private window, or by a setting that blocks storage.',
     )
   }
+
   const isPersistent = await navigator.storage?.persisted?.().catch(() => false)
   return ok(
     isPersistent
@@ -71,9 +73,11 @@ export async function policyFinding(): Promise<Finding> {
     !(await workersWork()) &&
       'Web Workers are blocked. Joining takes longer, and a hidden tab may lose its connection.',
   ].filter(Boolean)
+
   if (problems.length === 0) {
     return ok('The page has all the permissions that it needs.')
   }
+
   return warn(
     problems.join(' '),
     'These restrictions come from the page’s server or from a browser extension.',
@@ -92,6 +96,7 @@ function workersWork(): Promise<boolean> {
         URL.revokeObjectURL(url)
         resolve(works)
       }
+
       setTimeout(end, WORKER_MS, false)
       worker.onmessage = () => end(true)
       worker.onerror = (event) => {

@@ -54,9 +54,11 @@ export async function fetchEdgeInfo(network: string): Promise<Result<EdgeInfo>> 
   if ('failure' in result) {
     return result
   }
+
   const roundTripMs = performance.now() - startedAtMs
   const challenge = decodeChallenge(result.value.challenge)
   const aheadMs = challenge && Date.now() - roundTripMs / 2 - challenge.timeMs
+
   return { value: { ...result.value, roundTripMs, aheadMs } }
 }
 
@@ -65,6 +67,7 @@ export function edgeFinding(result: Result<EdgeInfo>): Finding {
   if ('value' in result) {
     return ok(`Responded in ${latency(result.value.roundTripMs)}.`)
   }
+
   const { code, message } = result.failure
   if (code !== 'no-answer') {
     return bad(
@@ -72,6 +75,7 @@ export function edgeFinding(result: Result<EdgeInfo>): Finding {
       'The problem is not in this browser. If it persists, tell the operator of the edge.',
     )
   }
+
   return bad(
     navigator.onLine ? message : `${message} The browser is offline.`,
     'Check whether other sites load, and try again.',
@@ -83,10 +87,12 @@ export function clockFinding(aheadMs: number | undefined): Finding {
   if (aheadMs === undefined) {
     return warn('Cannot be checked, because the edge did not send its time.')
   }
+
   const skewMs = Math.abs(aheadMs)
   if (skewMs < CLOCK_WARN_MS) {
     return ok('In sync with the edge.')
   }
+
   const skew = `This device is ${duration(skewMs)} ${aheadMs > 0 ? 'ahead of' : 'behind'} the edge.`
   const advice = 'Turn on automatic date and time in the device’s settings.'
   return skewMs < CLOCK_BAD_MS
@@ -120,6 +126,7 @@ export async function socketFinding(
     hello: empty,
     metadata: empty,
   } as const
+
   const subprotocols = pass === '' ? [SUBPROTOCOL] : joinSubprotocols(join, pass)
   const { ok, warn, bad } = check('socket', 'WebSocket')
   const times = await pingThrough(path, subprotocols)
@@ -128,12 +135,14 @@ export async function socketFinding(
       times.roundTripMs === undefined ? '' : `, with a round trip of ${latency(times.roundTripMs)}`
     return ok(`Opened in ${latency(times.openMs)}${roundTrip}.`)
   }
+
   if (await hasTunnel(path, subprotocols)) {
     return warn(
       'Blocked. Rooms, mail and the relay use HTTP instead, which is slower.',
       'A proxy or firewall blocks WebSockets. Its administrator can allow them for this address.',
     )
   }
+
   return bad(
     'Blocked, and the HTTP fallback fails too, so rooms and mail do not work.',
     'A proxy or firewall may be the cause. Try without a VPN, or on another network.',
@@ -152,9 +161,11 @@ async function hasTunnel(path: string, subprotocols: string[]): Promise<boolean>
       body,
       signal: AbortSignal.timeout(SOCKET_MS),
     })
+
     const reader = response.body?.pipeThrough(new TextDecoderStream()).getReader()
     const first = await reader?.read()
     await reader?.cancel()
+
     return first?.value?.startsWith('data: ') === true
   } catch {
     return false
@@ -169,6 +180,7 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
     if (socket === undefined) {
       return resolve(undefined)
     }
+
     const startedAtMs = performance.now()
     let openMs = 0
     let pingedAtMs = 0
@@ -178,6 +190,7 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
       resolve(times)
       socket.close(CLOSE_NORMAL)
     }
+
     const timer = setTimeout(end, SOCKET_MS)
     const ping = () => {
       pingedAtMs = performance.now()
@@ -191,6 +204,7 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
       if (data !== KEEP_ALIVE_PONG) {
         return
       }
+
       // Time the second ping, because the first may have waited for the room's object to start.
       if (++pongs < 2) {
         ping()
@@ -198,6 +212,7 @@ function pingThrough(path: string, subprotocols: string[]): Promise<SocketTimes 
         end({ openMs, roundTripMs: performance.now() - pingedAtMs })
       }
     }
+
     socket.onclose = ({ code }) => end(code >= CLOSE_CODE_BASE ? { openMs } : undefined)
   })
 }
@@ -209,6 +224,7 @@ export async function passFinding(
 ): Promise<{ finding: Finding; pass?: string }> {
   const { ok, warn, bad } = check('pass', 'Admission')
   edge.setChallenge(challenge)
+
   const startedAtMs = performance.now()
   try {
     const pass = await edge.pass()
@@ -221,6 +237,7 @@ export async function passFinding(
     const what = `Granted after ${latency(ms)}${speed}.`
     const advice =
       'The proof of work takes longer on slow devices, and while the edge is busy. It is needed at most once an hour.'
+
     return { finding: ms < PROOF_OF_WORK_WARN_MS ? ok(what) : warn(what, advice), pass }
   } catch (error) {
     const what = `Could not get a pass, so this browser cannot join rooms: ${(error as Error).message}.`
@@ -243,15 +260,18 @@ export async function tokenFinding(
   const { ok, warn, bad } = check('token', 'Token')
   const credentials = token === '' ? pass : `${pass}.${toBase64url(utf8(token))}`
   const result = await requestJson('v1/turn', { network, token: credentials })
+
   // A failure of the TURN service comes after the access check, and has its own finding.
   if ('value' in result || result.failure.code.startsWith('turn-')) {
     return { finding: ok('The edge is closed, and lets this user in.'), credentials }
   }
+
   if (token !== '' || result.failure.code !== 'not-allowed') {
     return {
       finding: bad(result.failure.message, 'Get a new token from your application, and try again.'),
     }
   }
+
   const advice = 'To check a user’s access and TURN as well, enter a token above.'
   return {
     finding: warn(

@@ -26,18 +26,23 @@ export function verdictOf(findings: readonly Finding[]): string {
   if (doesSocketWork && bad.some(({ id }) => id === 'edge')) {
     return 'This browser cannot connect, because the edge refuses it.'
   }
+
   if (bad.some(({ id }) => id === 'edge' || id === 'socket' || id === 'pass')) {
     return 'This browser cannot connect, because it cannot reach the edge.'
   }
+
   if (bad.some(({ id }) => id === 'token')) {
     return 'This browser reaches the edge, but the edge refuses the token.'
   }
+
   if (bad.length > 0) {
     return 'This browser connects, but has problems. See the details below.'
   }
+
   if (warned > 0) {
     return 'This browser connects. See the warnings below.'
   }
+
   return 'This browser connects, and everything works.'
 }
 
@@ -46,13 +51,16 @@ export function shortAddress(address: string): string {
   if (address.endsWith('.local')) {
     return 'hidden'
   }
+
   const parts = address.split('.')
   if (parts.length === 4) {
     return `${parts[0]}.${parts[1]}.x.x`
   }
+
   if (!address.includes(':')) {
     return address
   }
+
   // The first half of an IPv6 address identifies a household, so we show only the first two groups.
   return `${address.split(':').slice(0, 2).join(':')}:…`
 }
@@ -75,6 +83,7 @@ export function reportOf(
     ...(advice === undefined ? [] : [`      ${advice}`]),
   ])
   const text = [verdictOf(findings), '', ...lines].join('\n').replace(ADDRESSES, shortAddress)
+
   return [
     `Waypost doctor, ${at.toISOString()}`,
     `edge ${edge}, version ${version}`,

@@ -34,12 +34,14 @@ export function udpFinding(nat: NatType, { candidates, servers }: Gathered): Fin
       'The operator of the edge can set ICE_SERVERS.',
     )
   }
+
   if (nat === 'udp-blocked') {
     return bad(
       `No STUN server responded, so this network probably blocks UDP. ${RELAYED}`,
       'A firewall or VPN may be the cause. Try another network, or add a TURN server on port 443.',
     )
   }
+
   const address = candidates.find(({ type }) => type === 'srflx')?.address
   return ok(
     `A STUN server responded, so UDP works.${address ? ` Your public address is ${shortAddress(address)}.` : ''}`,
@@ -83,12 +85,15 @@ export async function turnFinding(
       'The operator of the edge can add one. See docs/operations.md.',
     )
   }
+
   if (!hasTurn) {
     return ok(`This edge has no TURN server. ${RELAYED}`)
   }
+
   if (pass === undefined) {
     return warn('Cannot be checked without access to the edge.')
   }
+
   const result = await requestJson<{ iceServers: IceServer[] }>('v1/turn', { network, token: pass })
   if ('failure' in result) {
     return bad(
@@ -96,10 +101,12 @@ export async function turnFinding(
       'The operator of the edge should check its TURN settings.',
     )
   }
+
   const ms = await loopback(result.value.iceServers)
   if (ms !== undefined) {
     return ok(`Works. A message through it took ${latency(ms)}.`)
   }
+
   return bad(
     `The TURN server does not relay data. ${RELAYED}`,
     'Either this network blocks it, in which case TURN over TLS on port 443 would help, or the edge has the wrong TURN secret.',
@@ -119,12 +126,14 @@ async function loopback(servers: readonly IceServer[]): Promise<number | undefin
   }
   const startedAtMs = performance.now()
   const ends: RTCPeerConnection[] = []
+
   try {
     const a = new RTCPeerConnection(config)
     const b = new RTCPeerConnection(config)
     ends.push(a, b)
     forwardCandidates(a, b)
     forwardCandidates(b, a)
+
     const channel = a.createDataChannel('doctor')
     const echoed = new Promise<boolean>((resolve) => {
       setTimeout(resolve, LOOPBACK_MS, false)
@@ -134,14 +143,19 @@ async function loopback(servers: readonly IceServer[]): Promise<number | undefin
         other.onmessage = ({ data }) => other.send(data as string)
       }
     })
+
     await a.setLocalDescription(await a.createOffer())
+
     if (a.localDescription !== null) {
       await b.setRemoteDescription(a.localDescription)
     }
+
     await b.setLocalDescription(await b.createAnswer())
+
     if (b.localDescription !== null) {
       await a.setRemoteDescription(b.localDescription)
     }
+
     return (await echoed) ? performance.now() - startedAtMs : undefined
   } catch {
     return undefined
@@ -163,12 +177,14 @@ function forwardCandidates(from: RTCPeerConnection, to: RTCPeerConnection): void
     if (candidate === null) {
       return
     }
+
     if (to.remoteDescription === null) {
       early.push(candidate)
     } else {
       add(candidate)
     }
   }
+
   to.addEventListener('signalingstatechange', () => {
     if (to.remoteDescription !== null) {
       for (const candidate of early.splice(0)) {

@@ -45,6 +45,7 @@ async function poll(): Promise<void> {
   if (isPolling) {
     return
   }
+
   isPolling = true
   const health = await readHealth()
   isPolling = false
@@ -64,13 +65,16 @@ async function readHealth(): Promise<Health> {
     if (limit !== undefined) {
       return { kind: 'quota', reason: limit }
     }
+
     const { status, reason, warning } = JSON.parse(body) as Partial<Record<string, string>>
     if (status === 'ok') {
       return { kind: 'up', roundTripMs: performance.now() - startedAtMs, warning }
     }
+
     if (status === 'quota') {
       return { kind: status, reason: String(reason) }
     }
+
     return { kind: typeof status === 'string' ? 'degraded' : 'down' }
   } catch {
     return { kind: 'down' }

@@ -39,9 +39,11 @@ export async function requestJson<T>(
 ): Promise<Result<T>> {
   const { method = 'GET', network, body, signal, token = adminToken.value } = options
   const url = new URL(path, location.href)
+
   if (network !== undefined) {
     url.searchParams.set('network', network)
   }
+
   try {
     const response = await fetch(url, {
       method,
@@ -53,10 +55,12 @@ export async function requestJson<T>(
       signal: AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...(signal ? [signal] : [])]),
       ...(body && { body: JSON.stringify(body) }),
     })
+
     const json = response.status === 204 ? {} : await response.json().catch(() => undefined)
     if (!response.ok) {
       return { failure: failureOf(response.status, json?.error ?? {}) }
     }
+
     // A proxy or captive portal may respond in place of the edge.
     return json
       ? { value: json }
@@ -88,5 +92,6 @@ function failureOf(
   const text =
     MESSAGES.get(code) ??
     `The edge refused the request: ${sanitize(message, MESSAGE_CHARS_MAX).replace(/\.$/, '')}.`
+
   return { code, message: retryAfterMs ? `${text} Retry in ${duration(retryAfterMs)}.` : text }
 }

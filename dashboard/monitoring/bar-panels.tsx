@@ -42,6 +42,7 @@ function describeBacklog({ depth, backloggedPeers }: Backlog): string {
   if (depth === 0) {
     return 'No peer has a backlog.'
   }
+
   return `${plural(depth, 'message')} in the send queues of ${plural(backloggedPeers, 'peer')}.`
 }
 
@@ -54,6 +55,7 @@ function describeMail({ mailboxes, total }: QueueStats['mail']): string {
   const oldest = total.oldestAgeMsMax
     ? ` None is older than ${duration(total.oldestAgeMsMax)}.`
     : ''
+
   return `${plural(total.depth, 'message')} (${bytes(total.bytes)}) ${where}.${oldest}`
 }
 

@@ -39,6 +39,7 @@ export function describePaths(links: readonly TopologyLink[]): string {
     relay = [],
     oneSided,
   } = Object.groupBy(links, (link) => (link.oneSided ? 'oneSided' : link.path))
+
   const rest = oneSided ? `, ${count(oneSided.length)} reported by only one end` : ''
   return `${count(direct.length)} direct, ${count(relay.length)} relayed${rest}`
 }

@@ -161,15 +161,19 @@ function describeLink(peer: string, link: TopologyLink): string {
   if (link.jitterMs !== undefined) {
     parts.push(`jitter ${latency(link.jitterMs)}`)
   }
+
   if (link.loss !== undefined) {
     parts.push(`loss ${percent(link.loss)}`)
   }
+
   if (link.reliability !== undefined) {
     parts.push(`reliability ${percent(link.reliability)}`)
   }
+
   if (link.bandwidthKbps !== undefined) {
     parts.push(`${rounded(link.bandwidthKbps / 1_000)} Mbit/s`)
   }
+
   return parts.map((part) => part.replaceAll(' ', '\u00a0')).join(' · ')
 }
 
@@ -178,6 +182,7 @@ function describeListing({ seenAtMs, blacklisted }: PeerInfo): string {
   if (blacklisted === null) {
     return `${seen}Not banned.`
   }
+
   const until =
     blacklisted.untilMs === null ? 'permanently' : `until ${dateTime(blacklisted.untilMs)}`
   return `${seen}Banned ${until} (${blacklisted.reason}).`

@@ -147,6 +147,7 @@ function findPeers(topology: Topology, query: string): TopologyPeer[] {
     name ? 'named' : 'unnamed',
   )
   named.sort((one, other) => NAME_ORDER.compare(peerLabel(one), peerLabel(other)))
+
   return [...named, ...unnamed]
 }
 

@@ -65,6 +65,7 @@ function describeFreshness({ health: { failure, loadedAtMs }, everyMs }: StatusP
   if (loadedAtMs === undefined) {
     return failure?.message ?? ''
   }
+
   if (failure === undefined) {
     return `Updated every ${duration(everyMs)}`
   }

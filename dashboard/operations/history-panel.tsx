@@ -58,5 +58,6 @@ function stepName(stepMs: number): string {
   if (stepMs < HOUR_MS) {
     return 'minute'
   }
+
   return stepMs === HOUR_MS ? 'hour' : 'day (UTC)'
 }

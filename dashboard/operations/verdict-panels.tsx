@@ -70,6 +70,7 @@ function describeGoal({ goal, value, state, advice, isAlarming }: Goal): Verdict
   if (state === 'unknown') {
     return { tone: 'quiet', state: 'No data', text: 'No samples in this time range.', detail }
   }
+
   if (state === 'met') {
     return { tone: 'good', state: 'Met', text: `${value}.`, detail }
   }

@@ -132,6 +132,7 @@ function Topology({ stage }: StageProps) {
     if (!reachesEdge(user)) {
       return 'cut'
     }
+
     return path === 'direct' ? 'idle' : 'relay'
   }
 

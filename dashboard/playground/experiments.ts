@@ -49,8 +49,10 @@ await room.channel('chat').send('Hello from the console')`,
       await story.deliver(ada, bob, 'Hi Bob! Ready for Saturday?')
       await story.deliver(bob, ada, 'Almost. Let’s finish the list.')
       await story.deliver(ada, bob, 'I’m in the document now.')
+
       return 'Ada and Bob met in a room at your edge, and said hello.'
     })
+
     await connectDirectly(stage, story)
 
     return 'Type in either window, or flip a switch to break something.'
@@ -75,8 +77,10 @@ const { via } = await chat.send('Still there?') // 'direct' or 'relay'`,
       const delivery = story.deliver(ada, bob, 'Still there?')
       stage.cut('direct')
       const { via = 'relay' } = await delivery
+
       return `Ada wrote just as the connection broke, and Bob got it ${PATHS[via]}.`
     })
+
     await story.step('Answering', async () => {
       const { via = 'relay' } = await story.deliver(bob, ada, 'Didn’t miss a word.')
       return `His answer came back ${PATHS[via]}.`
@@ -109,8 +113,10 @@ notes.on('status', ({ saved }) => show(saved)) // 'device', and later 'edge'`,
       await story.until(() => isDirect(stage))
       stage.cut('edge')
       await story.until(() => ada.room.state !== 'connected' && bob.room.state !== 'connected')
+
       return 'Neither Ada nor Bob can reach the edge.'
     })
+
     await story.step('Editing without a server', async () => {
       const edits = await typeOnBothSides(stage, story)
       await story.until(() => ada.notes.text === bob.notes.text)
@@ -149,8 +155,10 @@ await waypost.channel('mail').send('The bus leaves at 8:15.', { to: bobId })`,
       stage.cut('bob')
       await story.until(() => ada.friend === undefined)
       await story.send(ada, 'The bus leaves at 8:15.')
+
       return 'Ada’s message is waiting in Bob’s mailbox.'
     })
+
     await story.step('Editing apart', async () => {
       return `${await typeOnBothSides(stage, story)}, each in their own copy.`
     })
@@ -188,6 +196,7 @@ notes.doc.getText('notes').insert(0, 'a secret cake')`,
       await story.until(() => ada.notes.shared.saved === 'edge')
       return `Ada typed “${secret}”, and the edge saved it.`
     })
+
     await story.step('Searching the frames', async () => {
       if (ada.waypost.status().transport !== 'websocket') {
         throw new Error('your network blocks WebSockets, so the clients use HTTP requests instead')
@@ -223,10 +232,12 @@ const bytes = await dht.get(hash) // On any other peer, in any room or in none`,
       files.add(hash)
       return 'Ada published a postcard, and got its hash.'
     })
+
     await story.step('Fetching it as Bob', async () => {
       const received = await story.deliver(ada, bob, hash)
       ada.showPicture(hash, postcard)
       const size = await bob.fetchPicture(received.text)
+
       return `She sent Bob only the hash, and he fetched the ${bytes(size)} from the DHT.`
     })
 
@@ -249,6 +260,7 @@ room.on('join', (peer) => show(peer.presence.name))`,
       await story.until(() => countGuests(stage) >= GUESTS.length)
       return `${new Intl.ListFormat('en-GB').format(GUESTS)} joined the room, and said hello.`
     })
+
     await story.step('Waiting for the room’s next report to /network/health', async () => {
       const peers = await waitForPeersInHealth(GUESTS.length + 2, story.signal)
       return `/network/health counts ${plural(peers, 'peer')} on this edge.`
@@ -334,6 +346,7 @@ async function waitForPeersInHealth(peersMin: number, signal: AbortSignal): Prom
     if ('failure' in result) {
       throw new Error(result.failure.message.replace(/\.$/, ''))
     }
+
     if (result.value.peers >= peersMin) {
       return result.value.peers
     }

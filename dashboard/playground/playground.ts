@@ -82,6 +82,7 @@ export class Playground {
       this.state = { phase: 'visiting', visitor }
       this.#onChange()
     }
+
     visit().catch((error: Error) => {
       if (!visiting.signal.aborted) {
         this.stop(`This tab could not join Ada and Bob: ${error.message}`)
@@ -108,6 +109,7 @@ export class Playground {
     if (this.state.phase !== 'ready') {
       return
     }
+
     const { stage } = this.state
 
     // The previous story is about to be interrupted, perhaps before its switch has taken effect.
@@ -132,6 +134,7 @@ export class Playground {
       if (!isTurningOff) {
         stage.cut(outage)
       }
+
       void this.#play(stage, SEVERAL_OUTAGES, SEVERAL_OUTAGES.start)
     } else if (isTurningOff) {
       void this.#play(stage, experiment, stop)
@@ -155,6 +158,7 @@ export class Playground {
     for (const obstacle of obstacles) {
       this.#switchOff(stage, obstacle)
     }
+
     const titles = obstacles.map(({ title }) => `“${title}”`).join(' and ')
     return `This needs the edge, so we switched off ${titles}.`
   }
@@ -182,6 +186,7 @@ export class Playground {
         await story.until(() => experiment === SEVERAL_OUTAGES || isConnected(stage))
         return notice
       })
+
       return script(stage, story)
     })
 
@@ -203,6 +208,7 @@ function isInEffect(stage: Stage, experiment: Experiment): boolean {
   if (experiment === ADD_PEERS) {
     return stage.hasGuests
   }
+
   return experiment.outage === undefined || stage.outages.has(experiment.outage)
 }
 

@@ -69,6 +69,7 @@ export class Stage {
         peers: !this.outages.has('direct') && !isOffline,
       })
     }
+
     this.#onChange()
   }
 
@@ -98,9 +99,11 @@ export class Stage {
 
     device.network.onFrame = (frame) => {
       this.frames.push({ ...frame, user: name, key: (this.frames.at(-1)?.key ?? 0) + 1 })
+
       if (this.frames.length > FRAMES_MAX) {
         this.frames.shift()
       }
+
       this.#onChange()
     }
 
@@ -164,5 +167,6 @@ async function startDevice(frame: HTMLIFrameElement): Promise<Device> {
   if (frameWindow.device === undefined) {
     throw new Error(`${script.src} could not be loaded`)
   }
+
   return frameWindow.device
 }

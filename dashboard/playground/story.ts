@@ -35,6 +35,7 @@ export class Story {
       const text = `${running?.text ?? 'This'} failed: ${(error as Error).message}.`
       this.steps.push({ text, state: 'failed' })
     }
+
     this.#onChange()
   }
 
@@ -46,6 +47,7 @@ export class Story {
 
     const outcome = await orAborted(work(), this.signal)
     this.steps.pop()
+
     if (outcome !== undefined) {
       this.steps.push({ text: outcome, state: 'done' })
     }
@@ -57,6 +59,7 @@ export class Story {
       if (value) {
         return value
       }
+
       await sleep(POLL_MS, this.signal)
     }
 
@@ -95,6 +98,7 @@ export class Story {
     if (message.error !== undefined) {
       throw new Error(message.error)
     }
+
     return message
   }
 

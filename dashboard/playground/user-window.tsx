@@ -54,6 +54,7 @@ function describeConnection(user: User | undefined): Label {
   if (user === undefined) {
     return { tone: 'quiet', text: 'Not connected' }
   }
+
   if (user.room.state === 'connected') {
     return { tone: 'good', text: 'Online' }
   }
@@ -73,6 +74,7 @@ function Editor({ user }: { user: User }) {
 
   const field = useRef<HTMLTextAreaElement>(null)
   useLayoutEffect(() => notes.bind(field.current as HTMLTextAreaElement), [notes])
+
   const shareCaret = () => notes.moveCaret(field.current?.selectionEnd ?? 0)
 
   return (
@@ -129,6 +131,7 @@ function Chat({ user }: { user: User }) {
 
   const send = (event: Event) => {
     event.preventDefault()
+
     const text = field.current?.value.trim()
     if (text) {
       field.current?.form?.reset()

@@ -11,6 +11,7 @@ export function PrivatePanel({ everyMs, ...source }: PollingProps) {
 
   const { value, failure } = routes
   const summary = value && `${plural(value.hops, 'hop')} and ${plural(value.users, 'user')}.`
+
   // Most edges do not enable private routes.
   const isDisabled = failure?.code === 'disabled'
 

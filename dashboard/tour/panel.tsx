@@ -10,6 +10,7 @@ export const HAS_TOUR = new URLSearchParams(location.search).has('tour')
 
 export function TourPanel() {
   const { steps, peers, isConnected } = useTour()
+
   // The caption follows the tour, unless the visitor has chosen another step.
   const [chosen, setChosen] = useState<number | undefined>(undefined)
 
@@ -69,6 +70,7 @@ function useTour() {
     const events = new EventSource('tour')
     events.onmessage = ({ data }) => setTour({ ...JSON.parse(data), isConnected: true })
     events.onerror = () => setTour((last) => ({ ...last, isConnected: false }))
+
     return () => events.close()
   }, [])
 
@@ -79,6 +81,7 @@ function describeProgress(steps: readonly TourStep[], isConnected: boolean): Lab
   if (!isConnected) {
     return { tone: 'warning', text: 'The demo has stopped. See its terminal.' }
   }
+
   if (steps.length === 0) {
     return { tone: 'quiet', text: 'Connecting…' }
   }

@@ -56,6 +56,7 @@ export function ConfirmButton({ text, target, onConfirm }: ConfirmButtonProps) {
     if (isArmed) {
       onConfirm()
     }
+
     setArmed(!isArmed)
   }
 

@@ -75,6 +75,7 @@ export class Plot<Point extends { readonly atMs: number }> {
     if (width === 0 || (this.#data[0]?.length ?? 0) === 0) {
       return
     }
+
     if (this.#plot === undefined) {
       this.#plot = new uPlot(this.#options(width), this.#data, this.#container)
     } else if (this.#plot.width !== width) {
@@ -90,6 +91,7 @@ export class Plot<Point extends { readonly atMs: number }> {
       grid: { stroke: resolveColor('border'), width: 1 },
       ticks: { show: false },
     }
+
     const { lines, format, max } = this.#spec
     return {
       width,

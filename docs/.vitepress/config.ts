@@ -30,11 +30,17 @@ function configureMarkdown(markdown: MarkdownRenderer): void {
   const { fence } = rules
   rules.fence = (tokens, index, ...rest) => {
     const token = tokens[index]
-    if (token.info === 'mermaid')
+    if (token.info === 'mermaid') {
       return `<MermaidDiagram source="${encodeURIComponent(token.content)}" />`
-    if (!HIGHLIGHTED.test(token.info)) token.info = 'txt'
+    }
+
+    if (!HIGHLIGHTED.test(token.info)) {
+      token.info = 'txt'
+    }
+
     return fence?.(tokens, index, ...rest) ?? ''
   }
+
   // The pages are plain Markdown, so Vue must not evaluate double braces in them.
   for (const name of ['text', 'code_inline']) {
     const render = rules[name]
@@ -97,6 +103,8 @@ export default defineConfig({
   },
   // Publishes the Markdown of each page beside its HTML, because llms.txt links to it.
   buildEnd({ pages, srcDir, outDir }) {
-    for (const page of pages) cpSync(join(srcDir, page), join(outDir, page))
+    for (const page of pages) {
+      cpSync(join(srcDir, page), join(outDir, page))
+    }
   },
 })

@@ -100,22 +100,37 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
-    if (!StoredLog.exists(this.ctx.storage.kv))
+    if (!StoredLog.exists(this.ctx.storage.kv)) {
       await this.#budget.pay(upgrade.caller.payer, NEW_AGREEMENT_COST)
+    }
+
     return this.#enqueue(async (log) => {
       const { pass, ...caller } = JSON.parse(upgrade.headers.get(CALLER_HEADER) ?? '') as Caller
       const attachment = { ...caller, userId: userIdOf(upgrade.lease) }
-      if (this.#isBanned(attachment)) return { code: 'not-allowed', retryAfterMs: 0 }
+      if (this.#isBanned(attachment)) {
+        return { code: 'not-allowed', retryAfterMs: 0 }
+      }
+
       this.#closeSurplusSockets(caller.peer)
-      if (!this.sockets.admits(upgrade.caller)) return BUSY
+
+      if (!this.sockets.admits(upgrade.caller)) {
+        return BUSY
+      }
+
       if (
         this.sockets.all.size >= AGREEMENT_SOCKETS_MAX &&
         !log.ledger?.epoch.isMember(caller.peer)
-      )
+      ) {
         return BUSY
+      }
+
       this.sockets.add(upgrade, attachment)
       this.#welcome(upgrade.socket, log, pass)
-      if (this.#isOfNetwork) this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
+
+      if (this.#isOfNetwork) {
+        this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
+      }
+
       return undefined
     })
   }
@@ -125,16 +140,29 @@ export class AgreementLog extends SocketObject<LogSettings> {
     message: ArrayBuffer | string,
   ): Promise<void> | undefined {
     this.sockets.closeExpired()
-    if (typeof message === 'string') return void this.sockets.close(socket, 'malformed')
-    if (message.byteLength > AGREEMENT_FRAME_BYTES_MAX)
-      return void this.sockets.close(socket, 'too-large')
+
+    if (typeof message === 'string') {
+      this.sockets.close(socket, 'malformed')
+      return
+    }
+
+    if (message.byteLength > AGREEMENT_FRAME_BYTES_MAX) {
+      this.sockets.close(socket, 'too-large')
+      return
+    }
+
     if (
       !this.sockets.spendOrClose(socket, AGREEMENT_RATE, AGREEMENT_FRAME_COST + message.byteLength)
-    )
+    ) {
       return
+    }
+
     return this.#enqueue((log) => this.#receive(log, socket, new Uint8Array(message))).catch(
       (error) => {
-        if (quotaProblemOf(error) === undefined) throw error
+        if (quotaProblemOf(error) === undefined) {
+          throw error
+        }
+
         this.sockets.close(socket, 'quota')
       },
     )
@@ -144,7 +172,11 @@ export class AgreementLog extends SocketObject<LogSettings> {
   erase(): Promise<void> {
     return this.#enqueue(async () => {
       await this.#notifyRoom(this.#bansUnder(DECIDED).map(([key]) => [key, false]))
-      for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'edge-busy')
+
+      for (const socket of this.sockets.all.keys()) {
+        this.sockets.close(socket, 'edge-busy')
+      }
+
       await deleteEverything(this.ctx.storage)
       this.#alarm.fired()
       this.#log = undefined
@@ -154,8 +186,14 @@ export class AgreementLog extends SocketObject<LogSettings> {
   override async alarm(): Promise<void> {
     this.#alarm.fired()
     this.sockets.closeExpired()
-    if (this.#bansUnder(UNSENT).length > 0) await this.#enqueue(() => this.#sendBans())
-    if (this.#isOfNetwork && this.sockets.all.size > 0) await this.#reviewMembers()
+
+    if (this.#bansUnder(UNSENT).length > 0) {
+      await this.#enqueue(() => this.#sendBans())
+    }
+
+    if (this.#isOfNetwork && this.sockets.all.size > 0) {
+      await this.#reviewMembers()
+    }
   }
 
   /**
@@ -169,6 +207,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
         for (const frame of this.#broadcasts.splice(0)) {
           this.#outbox.add(frame, [...this.sockets.all.keys()])
         }
+
         return result
       } catch (error) {
         // After a failure, the in-memory state may differ from storage, so the next task reloads
@@ -189,7 +228,11 @@ export class AgreementLog extends SocketObject<LogSettings> {
       send: (frame) => this.#broadcasts.push(frame),
       decided: (vertex) => this.#decided(vertex),
     })
-    if (this.#isOfNetwork && this.#log.ledger === undefined) await this.#log.foundNetwork()
+
+    if (this.#isOfNetwork && this.#log.ledger === undefined) {
+      await this.#log.foundNetwork()
+    }
+
     // Rooms are not backed up, so we resend all bans to the room in case the edge has been restored
     // from a backup.
     await this.#notifyRoom(this.#bansUnder(DECIDED)).catch(() => {})
@@ -198,36 +241,68 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   async #receive(log: StoredLog, socket: WebSocket, bytes: Uint8Array): Promise<void> {
     const peer = this.sockets.of(socket)?.peer
-    if (peer === undefined) return
-    const { payer } = this.sockets.tagsOf(socket)
-    if (log.ledger === undefined) {
-      if (!this.#maySend(socket)) return this.sockets.close(socket, 'not-allowed')
-      if (!(await log.found(peer, bytes, payer))) return this.sockets.close(socket, 'malformed')
-      for (const each of this.sockets.all.keys()) this.#welcome(each, log, '')
+    if (peer === undefined) {
       return
     }
+
+    const { payer } = this.sockets.tagsOf(socket)
+    if (log.ledger === undefined) {
+      if (!this.#maySend(socket)) {
+        return this.sockets.close(socket, 'not-allowed')
+      }
+
+      if (!(await log.found(peer, bytes, payer))) {
+        return this.sockets.close(socket, 'malformed')
+      }
+
+      for (const each of this.sockets.all.keys()) {
+        this.#welcome(each, log, '')
+      }
+
+      return
+    }
+
     // A read-only user can still be listed as a member, in which case its client votes. Ignore the
     // vote, but keep the socket.
-    if (!isSync(bytes) && !this.#maySend(socket)) return
+    if (!isSync(bytes) && !this.#maySend(socket)) {
+      return
+    }
+
     // After a restart all peers sync at once, and the responses would not all fit in memory.
-    if (isSync(bytes) && this.#outbox.isBusy(socket))
+    if (isSync(bytes) && this.#outbox.isBusy(socket)) {
       return this.#outbox.retry(socket, () =>
         this.#enqueue((again) => this.#receive(again, socket, bytes)),
       )
+    }
+
     const number = log.ledger.number
     const reply = await log.receive(peer, bytes, payer)
-    if (reply === undefined) return this.sockets.close(socket, 'malformed')
-    if (reply.length > 0 && this.sockets.spendOrClose(socket, AGREEMENT_RATE, reply.length))
+    if (reply === undefined) {
+      return this.sockets.close(socket, 'malformed')
+    }
+
+    if (reply.length > 0 && this.sockets.spendOrClose(socket, AGREEMENT_RATE, reply.length)) {
       this.#outbox.add(reply, [socket])
-    if (log.ledger.number > number) await this.#sendBans()
+    }
+
+    if (log.ledger.number > number) {
+      await this.#sendBans()
+    }
   }
 
   #decided({ key, value }: Vertex): void {
-    if (!key.startsWith('ban/')) return
+    if (!key.startsWith('ban/')) {
+      return
+    }
+
     this.ctx.storage.kv.put(UNSENT + key, { value })
     this.#alarm.noLaterThan(Date.now() + RETRY_MS)
-    for (const [socket, each] of this.sockets.all)
-      if (this.#isBanned(each)) this.sockets.close(socket, 'not-allowed')
+
+    for (const [socket, each] of this.sockets.all) {
+      if (this.#isBanned(each)) {
+        this.sockets.close(socket, 'not-allowed')
+      }
+    }
   }
 
   #bansUnder(prefix: string): BanChanges {
@@ -239,7 +314,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
     const changes = this.#bansUnder(UNSENT)
     try {
       await this.#notifyRoom(changes)
-      for (const [key] of changes) this.ctx.storage.kv.delete(UNSENT + key)
+      for (const [key] of changes) {
+        this.ctx.storage.kv.delete(UNSENT + key)
+      }
     } catch {
       this.#alarm.noLaterThan(Date.now() + RETRY_MS)
     }
@@ -248,8 +325,9 @@ export class AgreementLog extends SocketObject<LogSettings> {
   async #notifyRoom(changes: BanChanges): Promise<void> {
     // The name of a password-protected agreement includes the password's tag. Rooms do not enforce
     // the bans of such agreements.
-    if (changes.length > 0 && !this.#name.includes('\n'))
+    if (changes.length > 0 && !this.#name.includes('\n')) {
       await this.env.ROOMS.getByName(this.#name).callFeature('agreement', changes)
+    }
   }
 
   get #reviewEveryMs(): number {
@@ -258,7 +336,10 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   async #reviewMembers(): Promise<void> {
     const dueAtMs = this.ctx.storage.kv.get<number>('reviewAtMs') ?? 0
-    if (Date.now() < dueAtMs) return this.#alarm.noLaterThan(dueAtMs)
+    if (Date.now() < dueAtMs) {
+      return this.#alarm.noLaterThan(dueAtMs)
+    }
+
     this.ctx.storage.kv.put('reviewAtMs', Date.now() + this.#reviewEveryMs)
     this.#alarm.noLaterThan(Date.now() + this.#reviewEveryMs)
     await this.#enqueue(async (log) => {
@@ -269,10 +350,13 @@ export class AgreementLog extends SocketObject<LogSettings> {
           ...each,
           connectedForMs: Date.now() - (this.sockets.tagsOf(socket).openedAtMs ?? 0),
         }))
+
       const members =
         log.ledger === undefined || log.ledger.number === 1 ? [] : log.ledger.epoch.members
       const next = nextMembers(members, connected, this.#settings.AGREEMENT_MEMBER_AGE_MS)
-      if (next !== undefined) await log.proposeMembers(next, connected)
+      if (next !== undefined) {
+        await log.proposeMembers(next, connected)
+      }
     })
   }
 
@@ -286,8 +370,10 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
   #closeSurplusSockets(peer: string): void {
     const own = [...this.sockets.all].filter(([, each]) => each.peer === peer)
-    for (const [socket] of own.slice(0, 1 - PEER_SOCKETS_MAX))
+    for (const [socket] of own.slice(0, 1 - PEER_SOCKETS_MAX)) {
       this.sockets.close(socket, 'edge-busy')
+    }
+
     this.sockets.sweep()
   }
 

@@ -60,14 +60,20 @@ export class Outbox {
   add(frame: Uint8Array, sockets: readonly WebSocket[]): void {
     const receivers = this.#receivers.get(frame) ?? new WeakSet()
     this.#receivers.set(frame, receivers)
+
     for (const socket of sockets.filter((each) => !receivers.has(each))) {
       const queue = this.#queues.get(socket) ?? { frames: [], bytes: 0 }
       receivers.add(socket)
-      if (queue.bytes > OUTBOX.queueBytesMax) this.#owner.overflowed(socket)
+
+      if (queue.bytes > OUTBOX.queueBytesMax) {
+        this.#owner.overflowed(socket)
+      }
+
       queue.frames.push(frame)
       queue.bytes += frame.length
       this.#queues.set(socket, queue)
     }
+
     this.#flush()
   }
 
@@ -89,14 +95,22 @@ export class Outbox {
     this.#unread = []
     this.#total = 0
     this.#ofSource.clear()
-    for (const each of before)
-      if (each.socket.bufferedAmount > 0 && Date.now() < each.untilMs) this.#count(each)
+
+    for (const each of before) {
+      if (each.socket.bufferedAmount > 0 && Date.now() < each.untilMs) {
+        this.#count(each)
+      }
+    }
+
     for (const [socket, queue] of this.#queues) {
       const source = this.#owner.sourceOf(socket)
       while (source !== undefined && queue.frames[0] !== undefined) {
         const [frame] = queue.frames
         if (frame.length > OUTBOX.smallFrameBytes) {
-          if (this.#isFull(source)) break
+          if (this.#isFull(source)) {
+            break
+          }
+
           this.#count({
             socket,
             source,
@@ -104,12 +118,17 @@ export class Outbox {
             untilMs: Date.now() + OUTBOX.waitMaxMs,
           })
         }
+
         queue.frames.shift()
         queue.bytes -= frame.length
         this.#owner.send(socket, frame)
       }
-      if (queue.frames.length === 0 || source === undefined) this.#queues.delete(socket)
+
+      if (queue.frames.length === 0 || source === undefined) {
+        this.#queues.delete(socket)
+      }
     }
+
     this.#checkLater()
   }
 
@@ -127,10 +146,14 @@ export class Outbox {
   }
 
   #checkLater(): void {
-    if (this.#queues.size + this.#retries.size === 0) return
+    if (this.#queues.size + this.#retries.size === 0) {
+      return
+    }
+
     this.#timer ??= setTimeout(() => {
       this.#timer = undefined
       this.#flush()
+
       for (const [socket, task] of [...this.#retries].filter(([each]) => !this.isBusy(each))) {
         this.#retries.delete(socket)
         task()

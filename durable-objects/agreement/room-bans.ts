@@ -31,23 +31,34 @@ export function userIdOf(lease: Pick<Lease, 'user'> | undefined): string | undef
  */
 export function enforceBans(room: ObservedRoom): RoomObserver | undefined {
   const name = (room.ctx.id.name ?? '').slice(room.network.length + 1)
-  if (settingOfRoom(room.env as RoomLists, name) !== 'AGREEMENT_ROOMS') return undefined
+  if (settingOfRoom(room.env as RoomLists, name) !== 'AGREEMENT_ROOMS') {
+    return undefined
+  }
+
   const { kv } = room.ctx.storage
   const isBanned: BanTest = (peer, lease) =>
     [peerIdText(peer), userIdOf(lease)].some(
       (each) => each !== undefined && kv.get(`ban/${each}`) === true,
     )
+
   return {
     observe() {},
     admit({ peer, stay }, lease) {
-      if (stay && hasPasswordProof(stay.credentials)) return NO_PASSWORDS
+      if (stay && hasPasswordProof(stay.credentials)) {
+        return NO_PASSWORDS
+      }
+
       return isBanned(peer, lease) ? BANNED : undefined
     },
     call(changes) {
       for (const [key, isBanned] of changes as BanChanges) {
-        if (!isBanned) kv.delete(key)
-        else if (kv.get(key) !== true) kv.put(key, true)
+        if (!isBanned) {
+          kv.delete(key)
+        } else if (kv.get(key) !== true) {
+          kv.put(key, true)
+        }
       }
+
       room.banWhere(isBanned, BANNED)
     },
   }

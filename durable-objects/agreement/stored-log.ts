@@ -76,10 +76,15 @@ export class StoredLog {
   static async open(owner: LogOwner): Promise<StoredLog> {
     const stored = owner.kv.get<Uint8Array>('seed')
     const seed = stored ?? crypto.getRandomValues(new Uint8Array(SIZES.signatureSeed))
-    if (stored === undefined) owner.kv.put('seed', seed)
+
+    if (stored === undefined) {
+      owner.kv.put('seed', seed)
+    }
+
     const { id, key } = await identityFromSeed(suite, seed)
     const log = new StoredLog(owner, peerIdText(id), key)
     await log.#load()
+
     return log
   }
 
@@ -100,19 +105,27 @@ export class StoredLog {
    */
   async found(peer: string, bytes: Uint8Array, payer?: Payer): Promise<boolean> {
     const message = await decodeMessage(suite.hash, bytes).catch(() => undefined)
-    if (message?.kind !== 'proposal') return false
+    if (message?.kind !== 'proposal') {
+      return false
+    }
+
     const { vertex } = message
     if (
       vertex.key !== 'founding' ||
       vertex.proposer !== peer ||
       (vertex.value as string[])[0] !== this.edge
-    )
+    ) {
       return false
-    if (!(await isSignedFor(suite, await roomHash(suite.hash, this.#owner.name), vertex)))
+    }
+
+    if (!(await isSignedFor(suite, await roomHash(suite.hash, this.#owner.name), vertex))) {
       return false
+    }
+
     await this.#owner.budget.pay(payer, costOfFounding(bytes.length))
     this.#owner.kv.put('founding', vertex)
     await this.#load()
+
     return true
   }
 
@@ -129,6 +142,7 @@ export class StoredLog {
       key: 'founding',
       value: [this.edge, this.edge],
     }
+
     this.#owner.kv.put('founding', await signVertex(suite.hash, this.#key, draft))
     await this.#load()
   }
@@ -139,8 +153,12 @@ export class StoredLog {
   ): Promise<void> {
     const { founding, number, open } = this.ledger as Ledger
     const value = sortPeers(members)
-    if ([...open.values()].some((each) => each.key === 'members' && `${each.value}` === `${value}`))
+    if (
+      [...open.values()].some((each) => each.key === 'members' && `${each.value}` === `${value}`)
+    ) {
       return
+    }
+
     const connections = new Map(connected.map(({ peer, connectionId }) => [peer, connectionId]))
     const devices = value.map(
       (peer) => (this.ledger?.deviceOf(peer) ?? connections.get(peer)) as string,
@@ -152,6 +170,7 @@ export class StoredLog {
       key: 'members',
       value,
     }
+
     const vertex = await signVertex(suite.hash, this.#key, { ...draft, devices })
     await this.#dispatch(
       this.edge,
@@ -176,7 +195,10 @@ export class StoredLog {
   async #checkpointFrom(first: number): Promise<readonly Uint8Array[]> {
     const { kv } = this.#owner
     const last = kv.get<Entry>('entry/members')?.number ?? 0
-    if (first > last) return this.#since(first)
+    if (first > last) {
+      return this.#since(first)
+    }
+
     const range = { start: newestRow(first), end: newestRow(last + 1), limit: CHECKPOINT_PAGE }
     const messages: Uint8Array[] = []
     const rows = [...kv.list<Newest>(range)]
@@ -187,8 +209,10 @@ export class StoredLog {
         bytes = encodeMessage(await this.#certify(number, (decision as Certificate).vertex)).slice()
         kv.put(row, { number, signed: bytes })
       }
+
       messages.push(bytes)
     }
+
     const isComplete = rows.at(-1)?.[1].number === last
     return [...messages, ...(isComplete ? this.#since(last + 1) : [this.#headMessage()])]
   }
@@ -199,7 +223,10 @@ export class StoredLog {
    */
   async receive(from: string, bytes: Uint8Array, payer?: Payer): Promise<Uint8Array | undefined> {
     const message = await checkMessage(suite, this.ledger as Ledger, bytes)
-    if (typeof message === 'string') return message === 'other-number' ? NO_BYTES : undefined
+    if (typeof message === 'string') {
+      return message === 'other-number' ? NO_BYTES : undefined
+    }
+
     if (message.kind === 'sync') {
       return encodeBatch(
         message.takesCheckpoint && this.ledger?.isOfNetwork
@@ -207,13 +234,22 @@ export class StoredLog {
           : this.#since(message.number),
       )
     }
-    if (message.kind === 'proposal' && message.vertex.proposer !== from) return NO_BYTES
+
+    if (message.kind === 'proposal' && message.vertex.proposer !== from) {
+      return NO_BYTES
+    }
+
     const { budget } = this.#owner
     const cost = costOfMessage(message, bytes.length, (this.ledger as Ledger).epoch)
-    if (cost !== undefined) await budget.pay(payer, cost)
+    if (cost !== undefined) {
+      await budget.pay(payer, cost)
+    }
+
     const effects = await this.#dispatch(from, message)
-    if (cost !== undefined && !effects.some(({ kind }) => kind.startsWith('store')))
+    if (cost !== undefined && !effects.some(({ kind }) => kind.startsWith('store'))) {
       budget.refund(payer, cost)
+    }
+
     return NO_BYTES
   }
 
@@ -235,6 +271,7 @@ export class StoredLog {
       messages.push(decision)
       bytes += decision.length
     }
+
     const rest = number === ledger.number ? current : []
     return [...messages, ...rest.map(encodeMessage), this.#headMessage()]
   }
@@ -242,7 +279,10 @@ export class StoredLog {
   async #load(): Promise<void> {
     const { kv } = this.#owner
     const founding = kv.get<Vertex>('founding')
-    if (founding === undefined) return
+    if (founding === undefined) {
+      return
+    }
+
     const entries: Entries = {
       get: (key) => kv.get<Entry>(`entry/${key}`),
       set: (key, entry) => {
@@ -250,36 +290,53 @@ export class StoredLog {
           kv.delete(newestRow(entries.get(key)?.number ?? 0))
           kv.put(newestRow(entry.number), { number: entry.number })
         }
+
         kv.put(`entry/${key}`, entry)
       },
     }
+
     const ledger = new Ledger(
       founding,
       entries,
       this.#head.number,
       new Epoch(kv.get<Vertex>('epoch') ?? founding),
     )
+
     const open = [...kv.list<Vertex>({ prefix: 'open/' })].map(([, vertex]) => vertex)
-    for (const vertex of open.sort((a, b) => a.timeMs - b.timeMs))
+    for (const vertex of open.sort((a, b) => a.timeMs - b.timeMs)) {
       ledger.open.set(vertex.id, vertex)
+    }
+
     const offered = kv.get<OfferRecord>('offer')
     this.#machine = new LogMachine(ledger, offered)
+
     // The object may have hibernated with its sockets open. A `head` message makes members resend
     // their approvals and votes.
-    if (open.length > 0) this.#owner.send(encodeBatch([this.#headMessage()]))
-    if (offered?.ballot.number === ledger.number)
+    if (open.length > 0) {
+      this.#owner.send(encodeBatch([this.#headMessage()]))
+    }
+
+    if (offered?.ballot.number === ledger.number) {
       await this.#dispatch(this.edge, await this.#sign(offered.ballot))
+    }
   }
 
   async #dispatch(from: string, message: Message): Promise<readonly LogEffect[]> {
-    if (this.#isFull) return []
+    if (this.#isFull) {
+      return []
+    }
+
     const effects = (this.#machine as LogMachine).receive({ kind: 'message', from, message })
     for (const effect of effects) {
       // A vote is always the last effect, so this `await` never splits one input's writes across
       // transactions.
-      if (effect.kind === 'vote') await this.#dispatch(this.edge, await this.#sign(effect.ballot))
-      else this.#perform(effect)
+      if (effect.kind === 'vote') {
+        await this.#dispatch(this.edge, await this.#sign(effect.ballot))
+      } else {
+        this.#perform(effect)
+      }
     }
+
     return effects
   }
 
@@ -295,7 +352,8 @@ export class StoredLog {
       case 'storeProposal':
         return kv.put(`open/${effect.vertex.id}`, effect.vertex)
       case 'deleteProposal':
-        return void kv.delete(`open/${effect.vertex.id}`)
+        kv.delete(`open/${effect.vertex.id}`)
+        return
       case 'storeOffer':
         return kv.put('offer', effect.record)
       case 'storeDecision':
@@ -309,8 +367,15 @@ export class StoredLog {
     const bytes = encodeMessage(certificate).slice()
     kv.put(`decision/${number}`, bytes)
     kv.put('head', { number: number + 1, bytes: this.#head.bytes + bytes.length })
-    if (vertex.key === 'members') kv.put('epoch', vertex)
-    if (this.#isFull) this.#owner.send(encodeBatch([this.#headMessage()]))
+
+    if (vertex.key === 'members') {
+      kv.put('epoch', vertex)
+    }
+
+    if (this.#isFull) {
+      this.#owner.send(encodeBatch([this.#headMessage()]))
+    }
+
     this.#owner.decided(vertex)
   }
 

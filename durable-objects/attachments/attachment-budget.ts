@@ -73,6 +73,7 @@ export class AttachmentBudget implements AttachmentBudgetService {
     kv.put(TOTALS, result.totals)
     kv.put(CHARGES + attachment, { ...record, charged })
     markStored(this.#storage)
+
     return undefined
   }
 

@@ -63,6 +63,7 @@ export class StoredAttachment implements AttachmentService {
     if (header.expiresAtMs !== undefined) {
       this.#save({ ...header, state: 'complete', expiresAtMs: undefined })
     }
+
     return true
   }
 
@@ -81,6 +82,7 @@ export class StoredAttachment implements AttachmentService {
         await this.#budget.release(this.#name)
         return true
       }
+
       if (uploader !== undefined && uploader !== header.uploader) {
         return false
       }
@@ -118,6 +120,7 @@ export class StoredAttachment implements AttachmentService {
     if (header.uploader !== uploader || header.size !== size || header.state === 'deleting') {
       return { kind: 'unexpected' }
     }
+
     if (this.#has(index)) {
       return { kind: 'stored' }
     }
@@ -133,11 +136,13 @@ export class StoredAttachment implements AttachmentService {
     }
 
     this.#storage.kv.put(chunkKey(index), sealed)
+
     if (index === 0) {
       this.#save({ ...header, state: 'complete', expiresAtMs: Date.now() + ttlMs })
     } else if (known === undefined) {
       this.#save(header)
     }
+
     return { kind: 'stored' }
   }
 

@@ -11,15 +11,23 @@ export class Alarm {
    */
   constructor(ctx: DurableObjectState, pending: boolean) {
     this.#storage = ctx.storage
-    if (!pending) return
+
+    if (!pending) {
+      return
+    }
+
     ctx.blockConcurrencyWhile(async () => {
       this.#atMs = (await ctx.storage.getAlarm()) ?? Number.POSITIVE_INFINITY
     })
   }
 
   noLaterThan(atMs: number | undefined): void {
-    if (atMs === undefined || atMs >= this.#atMs) return
+    if (atMs === undefined || atMs >= this.#atMs) {
+      return
+    }
+
     this.#atMs = atMs
+
     // There is no need to await this call, because the alarm is committed atomically with the
     // event's other writes.
     void this.#storage.setAlarm(atMs)

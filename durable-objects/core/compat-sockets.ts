@@ -55,8 +55,11 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   ) {
     const { objectUnreadMax: unreadMax, silenceMs } = limits
     const onClose = (socket: WebSocket, { saved }: CompatState<Saved>, closure: Closure) => {
-      if (saved !== undefined) onLeave?.(socket, saved, closure)
+      if (saved !== undefined) {
+        onLeave?.(socket, saved, closure)
+      }
     }
+
     super(ctx, env, { binding, version: COMPAT_VERSION, unreadMax, silenceMs, onClose }, network)
     this.#limits = limits
     this.#floods = new BucketTable(limits.socketsMax)
@@ -72,13 +75,20 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    */
   accept(upgrade: Upgrade, onOpen?: (socket: WebSocket) => void): Response | undefined {
     if (!this.admits(upgrade.caller)) {
-      for (const socket of this.all.keys()) this.isAlive(socket)
-      if (!this.admits(upgrade.caller)) return new Response(null, { status: 503 })
+      for (const socket of this.all.keys()) {
+        this.isAlive(socket)
+      }
+
+      if (!this.admits(upgrade.caller)) {
+        return new Response(null, { status: 503 })
+      }
     }
+
     this.add(upgrade, { activeAtMs: Date.now(), grant: upgrade.caller.grant })
     onOpen?.(upgrade.socket)
     void this.closeIfBanned(upgrade.socket)
     void this.closeIfRevoked(upgrade.socket)
+
     return undefined
   }
 
@@ -109,7 +119,10 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
   saveValue(socket: WebSocket, saved: Saved): void {
     const state = this.of(socket)
-    if (state !== undefined) state.saved = saved
+    if (state !== undefined) {
+      state.saved = saved
+    }
+
     this.save(socket)
   }
 
@@ -117,13 +130,20 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   charge(socket: WebSocket, length: number): boolean {
     const [nowMs, limits] = [Date.now(), this.#limits]
     const state = this.#withAccess(socket, nowMs)
-    if (state === undefined) return false
+    if (state === undefined) {
+      return false
+    }
+
     if (nowMs - state.activeAtMs > limits.silenceMs * ACTIVITY_PRECISION) {
       state.activeAtMs = nowMs
       this.save(socket)
     }
+
     if (limits.dropsExcess) {
-      if (length > FLOOD.frameLengthMax) return super.exceeded(socket, 'too-large')
+      if (length > FLOOD.frameLengthMax) {
+        return super.exceeded(socket, 'too-large')
+      }
+
       const flood = this.#floods.take(
         this.#sourceOf(socket),
         FLOOD.rate,
@@ -131,14 +151,23 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
         1,
         1 + length / KIB,
       )
-      if (!flood.ok) return super.exceeded(socket, 'flooding')
+
+      if (!flood.ok) {
+        return super.exceeded(socket, 'flooding')
+      }
     }
-    if (length > limits.frameLengthMax) return this.exceeded(socket, 'too-large')
+
+    if (length > limits.frameLengthMax) {
+      return this.exceeded(socket, 'too-large')
+    }
+
     if (
       !this.spend(socket, limits.bytes, length, nowMs) ||
       !this.spend(socket, limits.frames, 1, nowMs)
-    )
+    ) {
       return this.exceeded(socket, 'rate-limited')
+    }
+
     this.noteActive(socket)
     return true
   }
@@ -146,9 +175,15 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   /** Counts and parses a frame. Returns undefined if the frame must be dropped. */
   readJson(socket: WebSocket, data: ArrayBuffer | string): JsonFields | undefined {
     const isText = typeof data === 'string'
-    if (!this.charge(socket, isText ? data.length : data.byteLength)) return undefined
+    if (!this.charge(socket, isText ? data.length : data.byteLength)) {
+      return undefined
+    }
+
     const fields = parseJsonFields(isText ? data : decoder.decode(data))
-    if (fields === undefined) this.close(socket, 'malformed')
+    if (fields === undefined) {
+      this.close(socket, 'malformed')
+    }
+
     return fields
   }
 
@@ -168,7 +203,10 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
   /** Closes the socket if its access has ended, or if it has been silent for too long. */
   isAlive(socket: WebSocket, nowMs = Date.now()): boolean {
     const state = this.#withAccess(socket, nowMs)
-    if (state === undefined) return false
+    if (state === undefined) {
+      return false
+    }
+
     return !this.isSilent(socket, nowMs, state.activeAtMs) || super.exceeded(socket, 'vanished')
   }
 
@@ -177,7 +215,10 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
    * sending too fast or reading too slowly.
    */
   override close(socket: WebSocket, code: RefusalCode): void {
-    if (code === 'malformed') this.noteDropped(socket, code)
+    if (code === 'malformed') {
+      this.noteDropped(socket, code)
+    }
+
     super.close(socket, code)
   }
 
@@ -195,14 +236,20 @@ export class CompatSockets<Saved> extends Sockets<CompatState<Saved>> {
 
   #withAccess(socket: WebSocket, nowMs: number): CompatState<Saved> | undefined {
     const state = this.of(socket)
-    if (state === undefined || nowMs < (this.tagsOf(socket).untilMs ?? Infinity)) return state
+    if (state === undefined || nowMs < (this.tagsOf(socket).untilMs ?? Infinity)) {
+      return state
+    }
+
     this.close(socket, 'lease-ended')
     return undefined
   }
 
   #sourceOf(socket: WebSocket): string {
     const known = this.tagsOf(socket).address ?? this.#ownSources.get(socket)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     const source = crypto.randomUUID()
     this.#ownSources.set(socket, source)
     return source

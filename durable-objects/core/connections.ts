@@ -64,7 +64,10 @@ export class Connections implements Members {
       restore: (attachment, socket) => {
         const [record, note] = attachment as [Uint8Array, string?]
         const member = unpackMember(record)
-        if (member !== undefined && note !== undefined) this.#notes.set(member, note)
+        if (member !== undefined && note !== undefined) {
+          this.#notes.set(member, note)
+        }
+
         return member && this.#connect(member, socket)
       },
       ...callbacks,
@@ -81,7 +84,10 @@ export class Connections implements Members {
   }
 
   ofPeer(peer: Uint8Array): readonly Member[] {
-    if (this.count === 0) return []
+    if (this.count === 0) {
+      return []
+    }
+
     return this.sockets
       .find('peer', toBase64url(peer))
       .flatMap((socket) => this.sockets.of(socket)?.member ?? [])
@@ -93,7 +99,9 @@ export class Connections implements Members {
   }
 
   *all(): Iterable<Member> {
-    for (const connection of this.every().values()) yield connection.member
+    for (const connection of this.every().values()) {
+      yield connection.member
+    }
   }
 
   lastPingMs(member: Member): number {
@@ -147,7 +155,10 @@ export class Connections implements Members {
   /** Accepts the member's socket, and closes the member's previous socket if there is one. */
   add(member: Member, upgrade: Upgrade): Connection {
     const before = this.connectionOf(member)
-    if (before !== undefined) this.sockets.remove(before.socket, 'superseded')
+    if (before !== undefined) {
+      this.sockets.remove(before.socket, 'superseded')
+    }
+
     const connection = this.#connect(member, upgrade.socket)
     const tags = {
       slot: slotOf(member.address),
@@ -155,6 +166,7 @@ export class Connections implements Members {
       region: upgrade.headers.get(REGION_HEADER) || undefined,
       leaseId: toBase64url(member.session),
     }
+
     this.sockets.add(upgrade, connection, tags, [packMember(member)])
     return connection
   }
@@ -176,14 +188,20 @@ export class Connections implements Members {
 
   saveNote(member: Member, note: string): void {
     const connection = this.connectionOf(member)
-    if (connection?.member !== member) return
+    if (connection?.member !== member) {
+      return
+    }
+
     this.#notes.set(member, note)
     this.save(connection)
   }
 
   #atSlot(slot: number): Connection | undefined {
     const connection = this.#bySlot.get(slot)
-    if (connection !== undefined || this.sockets.isRestored) return connection
+    if (connection !== undefined || this.sockets.isRestored) {
+      return connection
+    }
+
     const [socket] = this.sockets.find('slot', slot)
     return socket && this.sockets.of(socket)
   }
@@ -199,6 +217,7 @@ export class Connections implements Members {
       stale: false,
       record: undefined,
     }
+
     this.#bySlot.set(slotOf(member.address), connection)
     this.#lastSockets.set(member, socket)
     return connection

@@ -39,7 +39,10 @@ export function tracedFetch(
   answer: () => Response | Promise<Response>,
 ): Response | Promise<Response> {
   const parent = parseTraceparent(request.headers.get(TRACE_HEADER))
-  if (parent?.sampled !== true || !settings.TRACE_COLLECTOR) return answer()
+  if (parent?.sampled !== true || !settings.TRACE_COLLECTOR) {
+    return answer()
+  }
+
   const beganAtMs = Date.now()
   const traced = (response: Response) => {
     const span = {
@@ -53,9 +56,11 @@ export function tracedFetch(
       failed: false,
       attributes: { 'http.response.status_code': response.status },
     } as const
+
     ctx.waitUntil(exportSpans(settings, 'waypost', [span]))
     return response
   }
+
   // A synchronous handler stays synchronous, so that sockets are accepted in arrival order.
   const answered = answer()
   return answered instanceof Promise ? answered.then(traced) : traced(answered)
@@ -72,14 +77,16 @@ export async function exportSpans(
 ): Promise<void> {
   const { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers = '' } = settings
   const service = { 'service.name': name, 'service.version': VERSION }
+
   // Tracing is best effort, so a lost span is ignored.
-  if (collector)
+  if (collector) {
     await postJson(
       collector,
       exportRequest(service, spans),
       EXPORT_TIMEOUT_MS,
       parseJsonFields(headers),
     )
+  }
 }
 
 export class EdgeObject<Settings> extends DurableObject<Settings> {
@@ -95,7 +102,9 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
     super(ctx, env)
     for (const { name, attach } of EdgeObject.features) {
       const part = attach?.(ctx, env, new.target)
-      if (part !== undefined) this.#parts.set(name, part)
+      if (part !== undefined) {
+        this.#parts.set(name, part)
+      }
     }
   }
 
@@ -111,7 +120,10 @@ export class EdgeObject<Settings> extends DurableObject<Settings> {
   async timed(method: string, args: readonly unknown[]): Promise<Timed> {
     const beganAtMs = Date.now()
     const called = (this as unknown as Record<string, Method | undefined>)[method]
-    if (typeof called !== 'function') throw new TypeError(`this object has no method ${method}`)
+    if (typeof called !== 'function') {
+      throw new TypeError(`this object has no method ${method}`)
+    }
+
     const answer = await called.apply(this, [...args])
     return { answer, beganAtMs, endedAtMs: Date.now() }
   }

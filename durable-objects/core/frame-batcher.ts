@@ -75,8 +75,11 @@ export class FrameBatcher {
     const sinceMs = nowMs - this.#turnMs
     this.#turn++
     this.#turnMs = nowMs
+
     if (this.#gathering) {
-      if (sinceMs > QUIET_AFTER_MS && this.#waiting.length === 0) this.#gathering = false
+      if (sinceMs > QUIET_AFTER_MS && this.#waiting.length === 0) {
+        this.#gathering = false
+      }
     } else if (sinceMs <= NEAR_MS) {
       this.#nearUntilTry--
       this.#gathering = this.#nearUntilTry <= 0
@@ -85,19 +88,27 @@ export class FrameBatcher {
 
   send(connection: Connection, frame: Uint8Array): void {
     this.#wait(connection)
+
     if (connection.turn !== this.#turn) {
       connection.turn = this.#turn
       this.#saved++
     }
+
     this.#enqueue(connection, frame)
   }
 
   #enqueue(connection: Connection, frame: Uint8Array): void {
     connection.unreadBytes += frame.length
     connection.queue.push(frame)
+
     // The batch is full, so there is no benefit in waiting longer.
-    if (connection.queue.length === BATCH_FRAMES_MAX) this.#flush(connection)
-    if (connection.unreadBytes > UNREAD_BYTES_CEILING) this.#overflowing(connection)
+    if (connection.queue.length === BATCH_FRAMES_MAX) {
+      this.#flush(connection)
+    }
+
+    if (connection.unreadBytes > UNREAD_BYTES_CEILING) {
+      this.#overflowing(connection)
+    }
   }
 
   /**
@@ -115,11 +126,19 @@ export class FrameBatcher {
 
     let skipped = 0
     for (const connection of connections.values()) {
-      if (connection === except || only?.(connection.member) === false) continue
-      if (lossy && connection.unreadBytes + frame.length > UNREAD_BYTES_MAX) skipped++
-      else if (isHeld) this.#enqueue(connection, frame)
-      else this.send(connection, frame)
+      if (connection === except || only?.(connection.member) === false) {
+        continue
+      }
+
+      if (lossy && connection.unreadBytes + frame.length > UNREAD_BYTES_MAX) {
+        skipped++
+      } else if (isHeld) {
+        this.#enqueue(connection, frame)
+      } else {
+        this.send(connection, frame)
+      }
     }
+
     return skipped
   }
 
@@ -129,6 +148,7 @@ export class FrameBatcher {
     if (this.#isRoundScheduled) {
       return true
     }
+
     if (this.#turnMs >= this.#pausedUntilMs) {
       this.#pausedUntilMs = this.#turnMs + pauseMs
       return false
@@ -139,17 +159,20 @@ export class FrameBatcher {
       () => this.#sendRound(pauseMs),
       Math.min(pauseMs, this.#pausedUntilMs - this.#turnMs),
     )
+
     return true
   }
 
   #sendRound(pauseMs: number): void {
     this.#isRoundScheduled = false
     this.#pausedUntilMs = Date.now() + pauseMs
+
     for (const connection of this.#connections.every().values()) {
       if (connection.queue.length > 0) {
         this.#wait(connection)
       }
     }
+
     this.#flushAll()
   }
 
@@ -167,7 +190,10 @@ export class FrameBatcher {
    * each event.
    */
   end(): void {
-    if (this.#waiting.length === 0) return
+    if (this.#waiting.length === 0) {
+      return
+    }
+
     if (!this.#gathering || this.#turnMs - this.#waitingSinceMs > WAIT_MS_MAX) {
       this.#flushAll()
     } else if (!this.#timerSet) {
@@ -178,17 +204,25 @@ export class FrameBatcher {
 
   /** Flushes the member's queued frames. Call this before its socket is replaced or closed. */
   finish(connection: Connection): void {
-    if (connection.queue.length > 0) this.#flush(connection)
+    if (connection.queue.length > 0) {
+      this.#flush(connection)
+    }
+
     connection.stale = false
   }
 
   #wait(connection: Connection): void {
-    if (connection.isWaiting) return
+    if (connection.isWaiting) {
+      return
+    }
+
     connection.isWaiting = true
+
     if (this.#waiting.length === 0) {
       this.#waitingSinceMs = this.#turnMs
       this.#saved = 0
     }
+
     this.#waiting.push(connection)
   }
 
@@ -203,11 +237,19 @@ export class FrameBatcher {
   #flushAll(): void {
     const waiting = this.#waiting
     this.#waiting = []
+
     for (const connection of waiting) {
       connection.isWaiting = false
-      if (connection.queue.length > 0) this.#flush(connection)
-      if (connection.stale) this.#connections.save(connection)
+
+      if (connection.queue.length > 0) {
+        this.#flush(connection)
+      }
+
+      if (connection.stale) {
+        this.#connections.save(connection)
+      }
     }
+
     this.#packedFrames = []
     this.#packedMessages = []
   }
@@ -219,10 +261,15 @@ export class FrameBatcher {
       this.#saved--
       return
     }
+
     const frames = connection.queue
     connection.queue = []
+
     const messages = this.#packed(frames)
-    for (const message of messages) sendTo(connection.socket, message)
+    for (const message of messages) {
+      sendTo(connection.socket, message)
+    }
+
     this.#saved -= messages.length
   }
 
@@ -233,6 +280,7 @@ export class FrameBatcher {
       this.#packedFrames = frames
       this.#packedMessages = messagesOf(frames)
     }
+
     return this.#packedMessages
   }
 }

@@ -24,6 +24,7 @@ export class GrantChecks {
     for (;;) {
       const question = { userId: grant.userId, isOvertaken: false }
       this.#pending.add(question)
+
       const status = await this.#ask(grant)
       this.#pending.delete(question)
 

@@ -57,13 +57,17 @@ export class LeasedSockets<State> extends Sockets<State> {
 
   override add(upgrade: Upgrade, state: State, tags: Tags = {}, attachment: unknown = state): void {
     const { lease, socket } = upgrade
-    if (lease !== undefined) this.#hold(socket, startingNow(lease))
+    if (lease !== undefined) {
+      this.#hold(socket, startingNow(lease))
+    }
+
     super.add(
       upgrade,
       state,
       { ...tags, leaseId: lease && (tags.leaseId ?? crypto.randomUUID()) },
       attachment,
     )
+
     this.#announceRenewal(socket)
 
     if (lease?.grant !== undefined) {
@@ -128,10 +132,12 @@ export class LeasedSockets<State> extends Sockets<State> {
     if (state !== undefined) {
       this.#replaceLease(socket, startingNow(lease))
       this.#announceRenewal(socket)
+
       if (before.user !== lease.user || before.denied !== lease.denied) {
         this.#options.onAccessChanged?.(state, lease)
       }
     }
+
     return true
   }
 
@@ -158,6 +164,7 @@ export class LeasedSockets<State> extends Sockets<State> {
       this.closeExpired()
       this.#options.onRevoked?.(user)
     }, RENEWAL_GRACE_MS)
+
     return true
   }
 
@@ -172,9 +179,11 @@ export class LeasedSockets<State> extends Sockets<State> {
    */
   async confirmAccess(socket: WebSocket): Promise<boolean> {
     await this.#firstChecks.get(socket)
+
     if (this.isInDoubt(socket)) {
       this.close(socket, 'token-expired')
     }
+
     return this.of(socket) !== undefined
   }
 
@@ -184,16 +193,26 @@ export class LeasedSockets<State> extends Sockets<State> {
    */
   closeExpired(): void {
     const nowMs = Date.now()
-    if (nowMs < this.#nextEndMs) return
+    if (nowMs < this.#nextEndMs) {
+      return
+    }
+
     this.#nextEndMs = Infinity
+
     // Either all sockets have leases or none has, so a large room on an open edge needs to restore
     // only one socket here.
     const first = this.held().find((socket) => this.of(socket) !== undefined)
-    if (first === undefined || !this.#leases.has(first)) return
+    if (first === undefined || !this.#leases.has(first)) {
+      return
+    }
+
     for (const socket of this.all.keys()) {
       const { untilMs = 0, isInDoubt } = this.#leases.get(socket) ?? {}
-      if (untilMs <= nowMs) this.close(socket, isInDoubt ? 'token-expired' : 'lease-ended')
-      else this.#nextEndMs = Math.min(this.#nextEndMs, untilMs)
+      if (untilMs <= nowMs) {
+        this.close(socket, isInDoubt ? 'token-expired' : 'lease-ended')
+      } else {
+        this.#nextEndMs = Math.min(this.#nextEndMs, untilMs)
+      }
     }
   }
 
@@ -207,8 +226,14 @@ export class LeasedSockets<State> extends Sockets<State> {
 
   protected override attachmentOf(socket: WebSocket): unknown {
     const stored = super.attachmentOf(socket)
-    if (!Array.isArray(stored)) return stored
-    if (stored[1] !== undefined) this.#leases.set(socket, stored[1])
+    if (!Array.isArray(stored)) {
+      return stored
+    }
+
+    if (stored[1] !== undefined) {
+      this.#leases.set(socket, stored[1])
+    }
+
     return stored[0]
   }
 
@@ -225,7 +250,10 @@ export class LeasedSockets<State> extends Sockets<State> {
 
   #announceRenewal(socket: WebSocket): void {
     const lease = this.#leases.get(socket)
-    if (lease === undefined) return
+    if (lease === undefined) {
+      return
+    }
+
     const delayMs = Math.max(0, Math.ceil(renewAtMs(lease) - Date.now()))
     sendTo(socket, `${RENEW_LEASE}${this.tagsOf(socket).leaseId} ${delayMs}`)
   }

@@ -63,7 +63,10 @@ export class MetricsReporter {
   changed(payer: Payer, weight = 1): void {
     this.#payer = payer
     this.#changes += weight
-    if (this.everyMs > 0 && !this.#isSending) void this.#sendChanges()
+
+    if (this.everyMs > 0 && !this.#isSending) {
+      void this.#sendChanges()
+    }
   }
 
   /**
@@ -71,14 +74,18 @@ export class MetricsReporter {
    * confirm the removal.
    */
   async remove(): Promise<void> {
-    if (this.everyMs > 0) await this.#send({ gauges: undefined })
+    if (this.everyMs > 0) {
+      await this.#send({ gauges: undefined })
+    }
   }
 
   /** Only one report is in flight at a time, so an older state cannot overwrite a newer one. */
   async #sendChanges(): Promise<void> {
     this.#isSending = true
+
     for (let failures = 0; this.#changes > 0; ) {
       const waitMs = this.#delayedUntilMs - DELAY_FREE_MS - Date.now()
+
       // Awaiting even when there is no delay lets the event that caused the change finish first.
       await (waitMs > 0 ? scheduler.wait(Math.min(waitMs, this.everyMs)) : undefined)
       const delayMs = Math.min(this.#changes * DELAY_PER_CHANGE_MS, DELAY_MAX_MS)
@@ -86,17 +93,22 @@ export class MetricsReporter {
       this.#delayedUntilMs =
         Math.min(Math.max(this.#delayedUntilMs, nowMs), nowMs + DELAY_FREE_MS) + delayMs
       this.#changes = 0
+
       try {
         await this.#send(this.#read(), this.#payer)
       } catch {
         // No caller waits for a report, so the error cannot be returned to anyone. A failing
         // metrics service is visible in /health and in the routes that read from it.
         const retryMs = RETRY_MS[failures++]
-        if (retryMs === undefined) break
+        if (retryMs === undefined) {
+          break
+        }
+
         this.#changes++
         this.#delayedUntilMs = Date.now() + DELAY_FREE_MS + retryMs
       }
     }
+
     this.#isSending = false
   }
 }

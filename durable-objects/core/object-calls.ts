@@ -32,7 +32,10 @@ export class Shards<Shard> {
     number: number,
     use: (shard: Shard) => Promise<Result> | Result,
   ): Promise<Result> | Result {
-    if (number === this.index) return use(this.#self)
+    if (number === this.index) {
+      return use(this.#self)
+    }
+
     return this.#others.call(number, use)
   }
 }
@@ -43,7 +46,10 @@ export class Shards<Shard> {
  */
 export function retryOnce<Result>(call: () => Promise<Result>): Promise<Result> {
   return call().catch((error) => {
-    if (error?.overloaded === true) throw error
+    if (error?.overloaded === true) {
+      throw error
+    }
+
     return call()
   })
 }
@@ -64,10 +70,14 @@ export class OrderedCalls<Key, Stub> {
     return retryOnce(async () => {
       const stub = this.#stubs.get(key) ?? this.#stubOf(key)
       this.#stubs.set(key, stub)
+
       try {
         return await use(stub)
       } catch (error) {
-        if (this.#stubs.get(key) === stub) this.#stubs.delete(key)
+        if (this.#stubs.get(key) === stub) {
+          this.#stubs.delete(key)
+        }
+
         throw error
       }
     })

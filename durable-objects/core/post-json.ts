@@ -18,6 +18,7 @@ export async function postJson(
       redirect: 'manual',
       signal: AbortSignal.timeout(timeoutMs),
     })
+
     await answer.body?.cancel()
     return answer.ok
   } catch {

@@ -55,7 +55,10 @@ class StoredBudget implements BudgetService {
 
   draw(payer: number, cost: Cost, advance: Amount): Draw {
     const draw = this.#ledger.draw(payer, cost, advance, Date.now())
-    if ('advance' in draw) this.#save()
+    if ('advance' in draw) {
+      this.#save()
+    }
+
     return draw
   }
 
@@ -77,7 +80,10 @@ class StoredBudget implements BudgetService {
 
   status(): BudgetStatus {
     const exhausted = this.#ledger.exhausted(Date.now())
-    if (Date.now() - this.#savedAtMs >= this.#writeCheckMs) this.#save()
+    if (Date.now() - this.#savedAtMs >= this.#writeCheckMs) {
+      this.#save()
+    }
+
     return {
       exhausted,
       payerShare: this.#ledger.payerShare(Date.now()),
@@ -106,8 +112,10 @@ export class ServiceObject extends EdgeObject<unknown> {
 
   run(method: string, args: readonly unknown[]): unknown {
     const service = this.#started()
-    if (typeof service[method] !== 'function')
+    if (typeof service[method] !== 'function') {
       throw new TypeError(`the service of ${this.ctx.id.name} has no method ${method}`)
+    }
+
     return service[method](...args)
   }
 
@@ -122,12 +130,17 @@ export class ServiceObject extends EdgeObject<unknown> {
    * Starts the service on its first call, so that health probes and backups do not have to load it.
    */
   #started(): Methods {
-    if (this.#service !== undefined) return this.#service
+    if (this.#service !== undefined) {
+      return this.#service
+    }
+
     const { service, name } = parseServiceObjectName(this.ctx.id.name ?? '')
     const Service = [CORE, ...EdgeObject.features].find(({ services }) => services?.[service])
       ?.services?.[service]
-    if (Service === undefined)
+    if (Service === undefined) {
       throw new TypeError(`no enabled feature has the service '${service}'`)
+    }
+
     this.#service = new Service(this.ctx, this.env as never, name) as Methods
     return this.#service
   }

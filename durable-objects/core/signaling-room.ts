@@ -68,6 +68,7 @@ export class SignalingRoom extends SocketObject<Settings> {
       onAccessChanged: (connection, lease) => this.#announceNewAccess(connection, lease),
       onRevoked: (user) => this.#excludeAbsent(user),
     })
+
     this.sockets = this.#connections.sockets
     const name = ctx.id.name ?? ''
     const network = networkOfRoom(name)
@@ -76,6 +77,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher = new FrameBatcher(this.#connections, (connection) =>
       this.#receive({ kind: 'slowReader', member: connection.member }),
     )
+
     const connections = this.#connections
     const room = {
       ctx,
@@ -94,21 +96,33 @@ export class SignalingRoom extends SocketObject<Settings> {
       leaseOf: (member: Member) => connections.leaseOf(member),
       banWhere: (isBanned: BanTest, refusal: Refusal) => this.#banWhere(isBanned, refusal),
     }
+
     for (const { name, observeRoom } of EdgeObject.features) {
       const observer = observeRoom?.(room)
-      if (observer !== undefined) this.#observers.set(name, observer)
+      if (observer !== undefined) {
+        this.#observers.set(name, observer)
+      }
     }
   }
 
   protected accept(upgrade: Upgrade): Refusal | undefined {
     const { headers, lease } = upgrade
     const join = joinOf(headers)
-    if (join === undefined) return BAD_REQUEST
-    if (!this.sockets.admits(upgrade.caller)) return BUSY
+    if (join === undefined) {
+      return BAD_REQUEST
+    }
+
+    if (!this.sockets.admits(upgrade.caller)) {
+      return BUSY
+    }
+
     for (const observer of this.#observers.values()) {
       const refusal = observer.admit?.(join, lease)
-      if (refusal !== undefined) return refusal
+      if (refusal !== undefined) {
+        return refusal
+      }
     }
+
     const access = lease && accessFrame(join, lease)
     this.#receive({ kind: 'join', join, access, source: this.#sourceOf(upgrade) }, upgrade)
     return undefined
@@ -119,6 +133,7 @@ export class SignalingRoom extends SocketObject<Settings> {
     if (address === undefined || limit === 0) {
       return undefined
     }
+
     return { hash: address, placesLeft: limit - this.sockets.find('address', address).length }
   }
 
@@ -194,16 +209,24 @@ export class SignalingRoom extends SocketObject<Settings> {
     this.#batcher.sendAll(joiner, accessFrame(joiner.member, lease), false)
     for (const [socket, { member }] of this.sockets.all) {
       const known = this.sockets.leaseOf(socket)
-      if (known !== undefined) this.#batcher.send(joiner, accessFrame(member, known))
+      if (known !== undefined) {
+        this.#batcher.send(joiner, accessFrame(member, known))
+      }
     }
   }
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
     this.sockets.closeExpired()
+
     const connection = this.sockets.of(socket)
-    if (connection === undefined) return
-    if (typeof message === 'string')
+    if (connection === undefined) {
+      return
+    }
+
+    if (typeof message === 'string') {
       return this.#receive({ kind: 'text', from: connection.member, length: message.length })
+    }
+
     this.#receive({ kind: 'message', from: connection.member, bytes: new Uint8Array(message) })
   }
 
@@ -224,10 +247,18 @@ export class SignalingRoom extends SocketObject<Settings> {
   #receive(input: RoomInput, joining?: Upgrade): void {
     const nowMs = Date.now()
     this.#batcher.begin(nowMs)
+
     const effects = this.#machine.receive(input, nowMs)
-    for (const effect of effects) this.#perform(effect, nowMs, joining)
+    for (const effect of effects) {
+      this.#perform(effect, nowMs, joining)
+    }
+
     this.#batcher.end()
-    if ('from' in input) this.#reportToAdmissions(input.from, effects)
+
+    if ('from' in input) {
+      this.#reportToAdmissions(input.from, effects)
+    }
+
     this.#observe(effects, nowMs)
     this.#stayAwake(nowMs)
   }
@@ -240,9 +271,11 @@ export class SignalingRoom extends SocketObject<Settings> {
     }
 
     this.#awakeUntilMs = untilMs
+
     if (this.#awakeTimer !== undefined) {
       clearTimeout(this.#awakeTimer)
     }
+
     this.#awakeTimer = untilMs > nowMs ? setTimeout(() => {}, untilMs - nowMs) : undefined
   }
 
@@ -254,15 +287,25 @@ export class SignalingRoom extends SocketObject<Settings> {
     let isActive = false
     for (const effect of effects) {
       isActive ||= effect.kind === 'send' || effect.kind === 'sendAll' || effect.kind === 'drop'
-      if (effect.kind === 'drop') this.sockets.admissions.dropped(peer, effect.reason)
-      if (effect.kind === 'remove' && effect.code === 'flooding')
+
+      if (effect.kind === 'drop') {
+        this.sockets.admissions.dropped(peer, effect.reason)
+      }
+
+      if (effect.kind === 'remove' && effect.code === 'flooding') {
         this.sockets.admissions.dropped(peer, effect.code)
+      }
     }
-    if (isActive) this.sockets.admissions.peerActive(peer)
+
+    if (isActive) {
+      this.sockets.admissions.peerActive(peer)
+    }
   }
 
   #observe(effects: readonly RoomEffect[], nowMs: number): void {
-    for (const observer of this.#observers.values()) observer.observe(effects, nowMs)
+    for (const observer of this.#observers.values()) {
+      observer.observe(effects, nowMs)
+    }
   }
 
   /** Counts a frame that was dropped outside the state machine. */
@@ -276,21 +319,31 @@ export class SignalingRoom extends SocketObject<Settings> {
     const observer = this.#observers.get(feature)
     const reason =
       observer?.receive === undefined ? 'unexpected' : observer.receive(from, bytes, nowMs)
-    if (reason === undefined) return
+    if (reason === undefined) {
+      return
+    }
+
     this.#drop(reason, 1, nowMs)
     this.sockets.admissions.dropped(from.peer, reason)
   }
 
   /** Renews a member's pass. The member may leave while the pass is being signed. */
   async #renewPass(member: Member): Promise<void> {
-    if (!this.sockets.areCurrent) return
+    if (!this.sockets.areCurrent) {
+      return
+    }
+
     const answer = await renewedPassFrame(
       this.env,
       networkOfRoom(this.ctx.id.name ?? ''),
       member.peer,
     )
+
     const connection = this.#connections.connectionOf(member)
-    if (connection?.member !== member) return
+    if (connection?.member !== member) {
+      return
+    }
+
     this.#batcher.begin(Date.now())
     this.#batcher.send(connection, answer)
     this.#batcher.end()
@@ -300,9 +353,13 @@ export class SignalingRoom extends SocketObject<Settings> {
     switch (effect.kind) {
       case 'send': {
         const connection = this.#connections.connectionOf(effect.to)
-        if (connection !== undefined) this.#batcher.send(connection, effect.frame)
+        if (connection !== undefined) {
+          this.#batcher.send(connection, effect.frame)
+        }
+
         return
       }
+
       case 'sendAll': {
         const skipped = this.#batcher.sendAll(
           effect.except && this.#connections.connectionOf(effect.except),
@@ -310,45 +367,78 @@ export class SignalingRoom extends SocketObject<Settings> {
           effect.lossy,
           effect.only,
         )
-        if (skipped > 0) this.#drop('slow-receiver', skipped, nowMs)
+
+        if (skipped > 0) {
+          this.#drop('slow-receiver', skipped, nowMs)
+        }
+
         return
       }
+
       case 'save': {
         const connection = this.#connections.connectionOf(effect.member)
-        if (connection !== undefined) this.#batcher.save(connection)
+        if (connection !== undefined) {
+          this.#batcher.save(connection)
+        }
+
         return
       }
+
       case 'reduceUnread': {
         const connection = this.#connections.connectionOf(effect.member)
-        if (connection !== undefined)
+        if (connection !== undefined) {
           connection.unreadBytes = Math.max(0, connection.unreadBytes - effect.bytes)
+        }
+
         return
       }
+
       case 'accept': {
-        if (joining === undefined) return
+        if (joining === undefined) {
+          return
+        }
+
         const resuming = this.#connections.connectionOf(effect.member)
-        if (resuming !== undefined) this.#batcher.finish(resuming)
+        if (resuming !== undefined) {
+          this.#batcher.finish(resuming)
+        }
+
         const connection = this.#connections.add(effect.member, joining)
         const pass = joining.headers.get(NEW_PASS_HEADER)
-        if (pass !== null) this.#batcher.send(connection, encode({ kind: 'pass', pass }))
-        if (joining.lease !== undefined) this.#announceAccess(connection, joining.lease)
+        if (pass !== null) {
+          this.#batcher.send(connection, encode({ kind: 'pass', pass }))
+        }
+
+        if (joining.lease !== undefined) {
+          this.#announceAccess(connection, joining.lease)
+        }
+
         return
       }
+
       case 'refuseJoin':
         return joining?.refuse({ code: effect.code, retryAfterMs: 0 })
+
       case 'remove': {
         const connection = this.#connections.connectionOf(effect.member)
-        if (connection?.member !== effect.member) return
+        if (connection?.member !== effect.member) {
+          return
+        }
+
         this.#batcher.finish(connection)
         this.#connections.remove(connection, effect.code, effect.retryAfterMs)
         return
       }
+
       case 'checkBan':
         return this.ctx.waitUntil(this.sockets.closePeerIfBanned(effect.peer))
+
       case 'renewPass':
         return this.ctx.waitUntil(this.#renewPass(effect.member))
+
       case 'featureMessage':
         return this.#toFeature(effect.from, effect.message, nowMs)
+
       case 'drop':
         return this.#drops.count(effect.reason)
     }

@@ -50,16 +50,24 @@ export class Admissions implements PeerAdmission {
   admit(peer: Uint8Array): Refusal | undefined | Promise<Refusal | undefined> {
     const answers = this.#all.map((each) => each.admit(peer))
     const isRefusal = (answer: (typeof answers)[number]) => answer !== undefined
-    if (!answers.some((answer) => answer instanceof Promise)) return answers.find(isRefusal)
+
+    if (!answers.some((answer) => answer instanceof Promise)) {
+      return answers.find(isRefusal)
+    }
+
     return Promise.all(answers).then((known) => known.find(isRefusal))
   }
 
   peerActive(peer: Uint8Array): void {
-    for (const each of this.#all) each.peerActive(peer)
+    for (const each of this.#all) {
+      each.peerActive(peer)
+    }
   }
 
   dropped(peer: Uint8Array, reason: string): void {
-    for (const each of this.#all) each.dropped(peer, reason)
+    for (const each of this.#all) {
+      each.dropped(peer, reason)
+    }
   }
 }
 
@@ -216,9 +224,13 @@ export class Sockets<State> {
 
   get all(): ReadonlyMap<WebSocket, State> {
     if (!this.#isRestored) {
-      for (const socket of this.held()) this.of(socket)
+      for (const socket of this.held()) {
+        this.of(socket)
+      }
+
       this.#isRestored = true
     }
+
     return this.#open
   }
 
@@ -255,14 +267,26 @@ export class Sockets<State> {
   admits(caller: SocketCaller): boolean {
     const { fingerprint = this.#fingerprint, address, peer } = caller
     const others = this.all
+
     if (fingerprint !== this.#fingerprint) {
       const stale = [...others]
+
       // Remove all stale sockets first, so that none of them is notified that the others have left.
-      for (const [socket] of stale) this.remove(socket, 'edge-changed')
-      for (const [socket, state] of stale) this.#end(socket, state, { refusal: 'edge-changed' })
+      for (const [socket] of stale) {
+        this.remove(socket, 'edge-changed')
+      }
+
+      for (const [socket, state] of stale) {
+        this.#end(socket, state, { refusal: 'edge-changed' })
+      }
+
       this.#fingerprint = fingerprint
     }
-    if (this.#unread.isAtAddressLimit(address ?? peer)) return false
+
+    if (this.#unread.isAtAddressLimit(address ?? peer)) {
+      return false
+    }
+
     return address === undefined || this.countFrom(address) < (connectionsMax(this.env) || Infinity)
   }
 
@@ -282,6 +306,7 @@ export class Sockets<State> {
       openedAtMs: Date.now(),
       ...tags,
     }
+
     const defined = Object.entries(all).filter(([, value]) => value !== undefined)
     this.ctx.acceptWebSocket(
       socket,
@@ -293,7 +318,9 @@ export class Sockets<State> {
 
   /** Writes the attachment, unless the socket has been removed. */
   save(socket: WebSocket, attachment: unknown = this.#open.get(socket)): void {
-    if (this.#open.has(socket)) this.attach(socket, attachment)
+    if (this.#open.has(socket)) {
+      this.attach(socket, attachment)
+    }
   }
 
   /**
@@ -303,7 +330,10 @@ export class Sockets<State> {
   spend(socket: WebSocket, rate: Rate, cost: number, nowMs = Date.now()): boolean {
     const { paidUntilMs } = this.#detailsOf(socket)
     const paid = take(paidUntilMs.get(rate) ?? FULL, rate, cost, nowMs)
-    if (paid.ok) paidUntilMs.set(rate, paid.paidUntilMs)
+    if (paid.ok) {
+      paidUntilMs.set(rate, paid.paidUntilMs)
+    }
+
     return paid.ok
   }
 
@@ -312,8 +342,14 @@ export class Sockets<State> {
    * whether the socket's peer has been banned. Returns false if the socket is closed.
    */
   spendOrClose(socket: WebSocket, rate: Rate, cost: number): boolean {
-    if (this.of(socket) === undefined) return false
-    if (!this.spend(socket, rate, cost)) return this.exceeded(socket, 'rate-limited')
+    if (this.of(socket) === undefined) {
+      return false
+    }
+
+    if (!this.spend(socket, rate, cost)) {
+      return this.exceeded(socket, 'rate-limited')
+    }
+
     this.noteActive(socket)
     return true
   }
@@ -324,13 +360,17 @@ export class Sockets<State> {
    */
   noteActive(socket: WebSocket): void {
     const { peer } = this.#detailsOf(socket)
-    if (peer !== undefined) this.admissions.peerActive(peer)
+    if (peer !== undefined) {
+      this.admissions.peerActive(peer)
+    }
   }
 
   /** Records an offence by the client, which can lead to a ban. */
   noteDropped(socket: WebSocket, reason: string): void {
     const { peer } = this.#detailsOf(socket)
-    if (peer !== undefined) this.admissions.dropped(peer, reason)
+    if (peer !== undefined) {
+      this.admissions.dropped(peer, reason)
+    }
   }
 
   /** Sends a frame, or returns false if the socket is closed or too many bytes are unread. */
@@ -339,7 +379,10 @@ export class Sockets<State> {
   }
 
   maySend(socket: WebSocket, length: number): boolean {
-    if (!this.#open.has(socket)) return false
+    if (!this.#open.has(socket)) {
+      return false
+    }
+
     const { address, peer } = this.tagsOf(socket)
     return (
       this.#unread.add(socket, address ?? peer, length, Date.now()) ||
@@ -369,21 +412,32 @@ export class Sockets<State> {
    */
   sweep(everyMs = SWEEP_EVERY_MS): void {
     const nowMs = Date.now()
-    if (nowMs - this.#sweptAtMs < everyMs) return
+    if (nowMs - this.#sweptAtMs < everyMs) {
+      return
+    }
+
     this.#sweptAtMs = nowMs
-    for (const socket of this.all.keys())
-      if (this.isSilent(socket, nowMs)) this.close(socket, 'vanished')
+
+    for (const socket of this.all.keys()) {
+      if (this.isSilent(socket, nowMs)) {
+        this.close(socket, 'vanished')
+      }
+    }
   }
 
   /** Closes a socket, sends the reason to the client, and notifies the object. */
   close(socket: WebSocket, code: RefusalCode, retryAfterMs = 0): void {
     const state = this.of(socket)
-    if (state !== undefined) this.#end(socket, state, { refusal: code, retryAfterMs })
+    if (state !== undefined) {
+      this.#end(socket, state, { refusal: code, retryAfterMs })
+    }
   }
 
   closePeer(peer: Uint8Array, { code, retryAfterMs }: Refusal): void {
-    for (const socket of this.find('peer', toBase64url(peer)))
+    for (const socket of this.find('peer', toBase64url(peer))) {
       this.close(socket, code, retryAfterMs)
+    }
+
     this.#options.onPeerClosed?.(peer)
   }
 
@@ -416,6 +470,7 @@ export class Sockets<State> {
     if (status !== 'valid') {
       this.close(socket, status === 'revoked' ? 'token-expired' : 'edge-busy')
     }
+
     return status
   }
 
@@ -427,9 +482,15 @@ export class Sockets<State> {
    * Removes a socket without notifying the object. If `code` is given, the socket is also closed.
    */
   remove(socket: WebSocket, code?: RefusalCode, retryAfterMs?: number): void {
-    if (!this.#open.delete(socket)) return
+    if (!this.#open.delete(socket)) {
+      return
+    }
+
     this.detach(socket)
-    if (code !== undefined) this.sendClose(socket, code, retryAfterMs)
+
+    if (code !== undefined) {
+      this.sendClose(socket, code, retryAfterMs)
+    }
   }
 
   /** Call this when the client has closed the socket, or the connection has broken. */
@@ -437,7 +498,10 @@ export class Sockets<State> {
     // If this event woke the object, workerd 1.20261208.1 leaves the socket out of `getWebSockets`,
     // so we restore the socket here.
     const state = this.of(socket)
-    if (state !== undefined) this.#end(socket, state, { code, wasClean })
+    if (state !== undefined) {
+      this.#end(socket, state, { code, wasClean })
+    }
+
     answerClose(socket, code, reason)
   }
 
@@ -466,6 +530,7 @@ export class Sockets<State> {
       const [name, value] = [tag.slice(0, at), tag.slice(at + 1)]
       tags[name] = NUMERIC_TAGS.includes(name) ? Number(value) : value
     }
+
     return tags
   }
 
@@ -498,28 +563,49 @@ export class Sockets<State> {
 
   #restore(socket: WebSocket): State | undefined {
     const attachment = this.attachmentOf(socket)
-    if (attachment === null) return undefined
-    if (!this.#isChecked && this.#closeIfStale(socket)) return undefined
+    if (attachment === null) {
+      return undefined
+    }
+
+    if (!this.#isChecked && this.#closeIfStale(socket)) {
+      return undefined
+    }
+
     const { restore } = this.#options
     const state = restore === undefined ? (attachment as State) : restore(attachment, socket)
-    if (state !== undefined) this.#open.set(socket, state)
+    if (state !== undefined) {
+      this.#open.set(socket, state)
+    }
+
     return state
   }
 
   #closeIfStale(socket: WebSocket): boolean {
     const { fingerprint, version } = this.tagsOf(socket)
+
     // An application can route sockets directly to its own class, bypassing the edge. Those sockets
     // have no fingerprint, so they cannot be used to detect whether the other sockets are stale.
-    if (fingerprint === undefined && version === this.#options.version) return false
+    if (fingerprint === undefined && version === this.#options.version) {
+      return false
+    }
+
     // Keep checking after stale sockets have been found, because the platform does not list sockets
     // that have a pending close event.
     this.#isChecked = fingerprint === this.#fingerprint && version === this.#options.version
-    if (this.#isChecked) return false
+
+    if (this.#isChecked) {
+      return false
+    }
+
     for (const each of new Set([socket, ...this.held()])) {
-      if (this.#open.has(each) || this.attachmentOf(each) === null) continue
+      if (this.#open.has(each) || this.attachmentOf(each) === null) {
+        continue
+      }
+
       this.detach(each)
       this.sendClose(each, 'edge-changed')
     }
+
     this.hasClosedStale = true
     return true
   }
@@ -533,8 +619,10 @@ export class Sockets<State> {
         peer: tags.peer ? fromBase64url(tags.peer) : undefined,
         paidUntilMs: new Map(),
       }
+
       this.#details.set(socket, details)
     }
+
     return details
   }
 }
@@ -571,16 +659,21 @@ export abstract class SocketObject<Settings extends SocketSettings> extends Edge
       this.sockets.closeExpired?.()
       const upgrade = new Upgrade(request)
       const peer = upgrade.caller.peer && fromBase64url(upgrade.caller.peer)
+
       // Clients of other libraries cannot read a refusal frame. Their sockets are accepted first,
       // and then closed if the client is banned.
       const ban = peer && upgrade.isWaypost ? this.sockets.admissions.admit(peer) : undefined
       return andThen(ban, (refusal) =>
         andThen(refusal ?? this.accept(upgrade), (answer) => {
-          if (answer instanceof Response) return answer
+          if (answer instanceof Response) {
+            return answer
+          }
+
           if (answer !== undefined) {
             this.onRefused(answer)
             upgrade.refuse(answer)
           }
+
           return upgrade.response()
         }),
       )

@@ -73,12 +73,18 @@ export class Tables {
   /** Applies the missing migrations in order. If one fails, all of them are rolled back. */
   #migrate(applied: number): Database {
     const storage = this.#storage
-    if (applied < this.#steps.length)
+    if (applied < this.#steps.length) {
       storage.transactionSync(() => {
-        for (const step of this.#steps.slice(applied))
-          for (const statement of step.split(BREAKPOINT)) storage.sql.exec(statement)
+        for (const step of this.#steps.slice(applied)) {
+          for (const statement of step.split(BREAKPOINT)) {
+            storage.sql.exec(statement)
+          }
+        }
+
         storage.kv.put(this.#versionKey, this.#steps.length)
       })
+    }
+
     this.#database ??= drizzle(storage, { casing: 'snake_case' })
     return this.#database
   }
@@ -103,7 +109,10 @@ export class PreparedTables<Statements> {
     this.#storage = storage
     this.#tables = new Tables(storage, migrations)
     this.#prepare = prepare
-    if (this.#tables.read() !== undefined) this.write()
+
+    if (this.#tables.read() !== undefined) {
+      this.write()
+    }
   }
 
   /**
@@ -120,6 +129,7 @@ export class PreparedTables<Statements> {
       const db = this.#tables.write()
       this.#statements = { ...this.#prepare(db), db }
     }
+
     return this.#statements
   }
 
@@ -162,5 +172,6 @@ export function upsert(db: Database, table: SQLiteTable, ...key: SQLiteColumn[])
     updated.map(([key, { name }]) => [key, sql.raw(`excluded.${snake(name)}`)]),
   )
   const values = placeholders(...Object.keys(columns))
+
   return db.insert(table).values(values).onConflictDoUpdate({ target: key, set }).prepare()
 }

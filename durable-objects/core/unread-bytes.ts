@@ -78,13 +78,23 @@ export class UnreadBytes {
    */
   add(socket: WebSocket, address: string | undefined, length: number, nowMs: number): boolean {
     const mayHaveDrained = this.#fullSinceMs !== undefined && nowMs !== this.#countedAtMs
-    if (this.#sentSinceCount > UNREAD_COUNT_EVERY || mayHaveDrained) this.#count(nowMs)
-    if (this.#fullSinceMs !== undefined || this.isAtAddressLimit(address)) return false
+    if (this.#sentSinceCount > UNREAD_COUNT_EVERY || mayHaveDrained) {
+      this.#count(nowMs)
+    }
+
+    if (this.#fullSinceMs !== undefined || this.isAtAddressLimit(address)) {
+      return false
+    }
+
     const backlog = this.#backlogOf.get(socket) ?? this.#track(socket, address)
-    if (socket.bufferedAmount > this.#socketMax + backlog.largestFrame) return false
+    if (socket.bufferedAmount > this.#socketMax + backlog.largestFrame) {
+      return false
+    }
+
     backlog.largestFrame = Math.max(backlog.largestFrame, length)
     backlog.address.upperBound += length
     this.#sentSinceCount += length + FRAME_OVERHEAD
+
     return true
   }
 
@@ -103,32 +113,45 @@ export class UnreadBytes {
     address.backlogs.add(backlog)
     this.#addresses.set(name, address)
     this.#backlogOf.set(socket, backlog)
+
     return backlog
   }
 
   #count(nowMs: number): void {
     let sum = 0
-    for (const address of this.#addresses.values()) sum += this.#countOf(address)
+    for (const address of this.#addresses.values()) {
+      sum += this.#countOf(address)
+    }
+
     this.#sentSinceCount = 0
     this.#countedAtMs = nowMs
     this.#socketMax = sum > UNREAD_CROWDED_AT ? UNREAD_MAX_CROWDED : UNREAD_MAX
     this.#fullSinceMs = sum > this.#objectMax ? (this.#fullSinceMs ?? nowMs) : undefined
-    if (nowMs - (this.#fullSinceMs ?? nowMs) > UNREAD_RESTART_MS)
+
+    if (nowMs - (this.#fullSinceMs ?? nowMs) > UNREAD_RESTART_MS) {
       this.#ctx.abort('too many unread bytes')
+    }
   }
 
   #countOf(address: AddressBacklogs): number {
     address.upperBound = 0
+
     for (const backlog of address.backlogs) {
       const socket = backlog.socket.deref()
-      if (socket !== undefined && socket.bufferedAmount > 0)
+      if (socket !== undefined && socket.bufferedAmount > 0) {
         address.upperBound += socket.bufferedAmount
-      else {
+      } else {
         address.backlogs.delete(backlog)
-        if (socket !== undefined) this.#backlogOf.delete(socket)
+        if (socket !== undefined) {
+          this.#backlogOf.delete(socket)
+        }
       }
     }
-    if (address.backlogs.size === 0) this.#addresses.delete(address.name)
+
+    if (address.backlogs.size === 0) {
+      this.#addresses.delete(address.name)
+    }
+
     return address.upperBound
   }
 }

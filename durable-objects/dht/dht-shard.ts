@@ -70,6 +70,7 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#address = shardAddressOf(ctx.id.name)
     this.#store = new SqliteShardStore(ctx.storage)
     this.#alarm = new Alarm(ctx, this.#store.exists)
+
     const { network = '', region = '', prefix = '' } = this.#address ?? {}
     const source = { kind: 'shard', network, name: `${region}/${prefix}` } as const
     this.#reporter = new MetricsReporter(env, source, () =>
@@ -85,9 +86,13 @@ export class DhtShard extends EdgeObject<Settings> {
     return new Promise((resolve, reject) => {
       const answered = (answers: readonly ShardAnswer[]) => {
         this.#answered(requests, answers)
-        if (this.#quotaError === undefined) resolve(answers)
-        else reject(this.#quotaError)
+        if (this.#quotaError === undefined) {
+          resolve(answers)
+        } else {
+          reject(this.#quotaError)
+        }
       }
+
       this.#receive({ kind: 'requests', origin: answered, requests }, payer)
     })
   }
@@ -111,7 +116,11 @@ export class DhtShard extends EdgeObject<Settings> {
     this.#alarm.fired()
     for (let page = 0; page < SHARD_SWEEP_PAGES; page++) {
       this.#receive({ kind: 'wake' })
-      if ((this.#machine.wakeAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) break
+
+      if ((this.#machine.wakeAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) {
+        break
+      }
+
       // Yield between pages, so that waiting requests get answered.
       await scheduler.wait(0)
     }
@@ -127,12 +136,15 @@ export class DhtShard extends EdgeObject<Settings> {
   }
 
   get #machine(): ShardMachine<Answer, ChildAnswer> {
-    if (this.#address === undefined)
+    if (this.#address === undefined) {
       throw new TypeError('the name of this object is not a shard name')
+    }
+
     if (this.#loaded === undefined) {
       this.#loaded = new ShardMachine(this.#address.prefix, this.#store, this.#config, Math.random)
       this.#monitor = new ShardMonitor(this.#reporter.everyMs, this.#loaded, Date.now())
     }
+
     return this.#loaded
   }
 
@@ -142,17 +154,24 @@ export class DhtShard extends EdgeObject<Settings> {
    */
   #receive(input: ShardInput<Answer, ChildAnswer>, payer?: Payer): void {
     const machine = this.#machine
-    for (const effect of machine.receive(input, Date.now())) this.#perform(effect)
+    for (const effect of machine.receive(input, Date.now())) {
+      this.#perform(effect)
+    }
+
     this.#alarm.noLaterThan(machine.wakeAtMs)
-    if (this.#monitor?.takeDue(machine, Date.now())) this.#reporter.changed(payer)
+
+    if (this.#monitor?.takeDue(machine, Date.now())) {
+      this.#reporter.changed(payer)
+    }
   }
 
   #answered(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
     this.#monitor?.answered(requests, answers)
     for (const [at, answer] of answers.entries()) {
       const writer = answer.kind === 'refused' ? writerOf(requests[at]) : undefined
-      if (writer !== undefined && answer.kind === 'refused')
+      if (writer !== undefined && answer.kind === 'refused') {
         this.#admissions.dropped(writer, answer.reason)
+      }
     }
   }
 
@@ -160,15 +179,25 @@ export class DhtShard extends EdgeObject<Settings> {
     switch (effect.kind) {
       case 'answer':
         return effect.to(effect.answers)
+
       case 'answerChild':
         return effect.to(effect.answer)
+
       case 'queryParent':
-        return void this.#queryParent(effect.token, effect.parent, effect.lookups)
+        this.#queryParent(effect.token, effect.parent, effect.lookups)
+        return
+
       case 'reportSplit':
-        return void this.#reportSplit(effect.parent, effect.prefixes)
+        this.#reportSplit(effect.parent, effect.prefixes)
+        return
+
       case 'storeFailed':
         this.#storeFailures++
-        if (quotaProblemOf(effect.error) !== undefined) this.#quotaError = effect.error
+
+        if (quotaProblemOf(effect.error) !== undefined) {
+          this.#quotaError = effect.error
+        }
+
         return
     }
   }
@@ -191,6 +220,7 @@ export class DhtShard extends EdgeObject<Settings> {
     } catch {
       ok = false
     }
+
     this.#receive({ kind: 'splitReported', prefixes, ok })
   }
 
@@ -205,6 +235,9 @@ export class DhtShard extends EdgeObject<Settings> {
  * who must not be blamed for a refused write.
  */
 function writerOf(request: ShardRequest | undefined): Uint8Array | undefined {
-  if (request?.kind === 'put') return request.owner
+  if (request?.kind === 'put') {
+    return request.owner
+  }
+
   return request?.kind === 'provide' ? request.head.peer : undefined
 }

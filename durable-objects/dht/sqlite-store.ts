@@ -78,12 +78,16 @@ export class SqliteShardStore implements ShardStore {
 
   announced(from: Key, to: Key, direction: 'up' | 'down', limit: number, nowMs: number): Key[] {
     const statements = this.#tables.read()
-    if (statements === undefined) return []
+    if (statements === undefined) {
+      return []
+    }
+
     const { announcedUp, announcedDown } = statements
     const rows =
       direction === 'up'
         ? announcedUp.all({ low: from, high: to, limit, nowMs })
         : announcedDown.all({ low: to, high: from, limit, nowMs })
+
     return rows.map(({ key }) => key)
   }
 
@@ -112,8 +116,11 @@ export class SqliteShardStore implements ShardStore {
   }
 
   setUses(id: Uint8Array, uses: number): void {
-    if (uses === 0) this.#tables.read()?.removeHead.run({ id })
-    else this.#tables.read()?.setUses.run({ id, uses })
+    if (uses === 0) {
+      this.#tables.read()?.removeHead.run({ id })
+    } else {
+      this.#tables.read()?.setUses.run({ id, uses })
+    }
   }
 
   usage(owner: Uint8Array): ShardUsage {
@@ -121,8 +128,11 @@ export class SqliteShardStore implements ShardStore {
   }
 
   setUsage(owner: Uint8Array, usage: ShardUsage): void {
-    if (usage.records === 0 && usage.bytes === 0) this.#tables.read()?.removeUsage.run({ owner })
-    else this.#tables.write().setUsage.run({ owner, ...usage })
+    if (usage.records === 0 && usage.bytes === 0) {
+      this.#tables.read()?.removeUsage.run({ owner })
+    } else {
+      this.#tables.write().setUsage.run({ owner, ...usage })
+    }
   }
 
   counted(): number {
@@ -131,12 +141,16 @@ export class SqliteShardStore implements ShardStore {
       ?.db.select({ records: sum(usages.records) })
       .from(usages)
       .get()
+
     return Number(total?.records ?? 0)
   }
 
   state(): ShardState {
     const row = this.#tables.read()?.state.get()
-    if (row === undefined) return NO_STATE
+    if (row === undefined) {
+      return NO_STATE
+    }
+
     const { one: _, ...state } = row
     return state
   }
@@ -160,8 +174,9 @@ export class SqliteShardStore implements ShardStore {
       ? { table: 'providers', after: undefined }
       : undefined
     const statements = this.#tables.read()?.sweep[table]
-    if (statements === undefined)
+    if (statements === undefined) {
       return { gone: [], left: 0, earliestEndMs: NEVER, next: nextTable }
+    }
 
     // Both tables have a primary key of two columns: (slot, key) for records, and (key, peer) for
     // providers.
@@ -179,15 +194,19 @@ export class SqliteShardStore implements ShardStore {
       lastSecond: last?.second ?? LAST_BYTES,
       nowMs,
     }
+
     const left = statements.left.get(range)
     const gone = statements.gone.all(range) as Swept['gone']
-    if (gone.length > 0) statements.remove.run(range)
+    if (gone.length > 0) {
+      statements.remove.run(range)
+    }
 
     const cursor = (
       isRecords
         ? { slot: SLOTS[last?.first as number], key: last?.second, peer: NO_BYTES }
         : { slot: 'value', key: last?.first, peer: last?.second }
     ) as SweepCursor['after']
+
     return {
       gone,
       left: left?.count ?? 0,

@@ -56,6 +56,7 @@ function recordStatements(db: Database) {
       .orderBy(direction === 'up' ? asc(key) : desc(key))
       .limit(placeholder('limit'))
       .prepare()
+
   // The slot numbers are written into the SQL as constants. The caller filters out expired rows,
   // because SQLite would re-plan the statement for every bound timestamp.
   const lookup = (of: LookupKind) => {
@@ -67,6 +68,7 @@ function recordStatements(db: Database) {
       .orderBy(asc(slot))
       .prepare()
   }
+
   return {
     record: db
       .select()
@@ -86,6 +88,7 @@ function providerStatements(db: Database) {
     eq(providers.peer, placeholder('peer')),
   )
   const isHead = eq(heads.id, placeholder('id'))
+
   return {
     provider: db.select().from(providers).where(isSingleRow).prepare(),
     providers: db
@@ -127,6 +130,7 @@ function sweepStatements(
   const isUpTo = sql`(${first}, ${second}) <= (${placeholder('lastFirst')}, ${placeholder('lastSecond')})`
   const isDue = and(isAfter, isUpTo, lte(table.endsAtMs, placeholder('nowMs')))
   const bytes = sql<number>`length(${payload}) + ${sql.raw(String(SHARD_ROW_BYTES))}`
+
   return {
     last: db
       .select({ first, second })

@@ -37,6 +37,7 @@ export class AttachmentList {
       if (!isKept) {
         kv.delete(PREFIX + id)
       }
+
       return isKept
     })
   }

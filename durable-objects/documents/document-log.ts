@@ -107,8 +107,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   constructor(ctx: DurableObjectState, env: LogSettings) {
     super(ctx, env)
-    for (const socket of this.sockets.all.keys())
+    for (const socket of this.sockets.all.keys()) {
       this.#isOpenEdge = this.sockets.leaseOf(socket) === undefined
+    }
   }
 
   /** Answers GET /health. */
@@ -156,27 +157,43 @@ export class DocumentLog extends SocketObject<LogSettings> {
       const all = this.#shares()
       return mayAddShare(all.filter(({ sender }) => sender === share.sender).length, all.length)
     }
-    if (storage.kv.get(shareKey(share)) !== undefined) return true
-    if (!hasRoom()) return false
+
+    if (storage.kv.get(shareKey(share)) !== undefined) {
+      return true
+    }
+
+    if (!hasRoom()) {
+      return false
+    }
+
     const { rows, bytes } = this.#server.log.bytes === 0 ? NEW_DOCUMENT_COST : { rows: 0, bytes: 0 }
     const cost = {
       rows: rows + 2,
       bytes: bytes + shareFrame(share).length,
       retentionDays: RETENTION_DAYS_MAX,
     }
+
     await this.#budget.pay(payer, cost)
+
     // Other shares may have arrived while the payment was pending.
-    if (!hasRoom()) return false
+    if (!hasRoom()) {
+      return false
+    }
+
     storage.kv.put(shareKey(share), share)
     markStored(storage)
     this.#announceShare(share)
+
     return true
   }
 
   /** Deletes one sender's share of a document, or those of all senders if `sender` is true. */
   deleteShares(document: string, sender: string | true): void {
     for (const share of this.#shares(`share/${document}/`)) {
-      if (sender !== true && sender !== share.sender) continue
+      if (sender !== true && sender !== share.sender) {
+        continue
+      }
+
       this.ctx.storage.kv.delete(shareKey(share))
       this.ctx.waitUntil(this.#budget.release(shareFrame(share).length))
       this.#announceShare({ ...share, sealed: NO_BYTES })
@@ -189,21 +206,35 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   #announceShare(share: Share): void {
     this.sockets.closeExpired()
-    for (const client of this.sockets.all.values())
-      if (client.record.isPresent) client.send(shareFrame(share))
+    for (const client of this.sockets.all.values()) {
+      if (client.record.isPresent) {
+        client.send(shareFrame(share))
+      }
+    }
   }
 
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
     const { sockets } = this
     sockets.sweep()
-    if (!sockets.admits(upgrade.caller)) return BUSY
-    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) this.#evict()
-    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) return BUSY
+
+    if (!sockets.admits(upgrade.caller)) {
+      return BUSY
+    }
+
+    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) {
+      this.#evict()
+    }
+
+    if (sockets.all.size >= DOCUMENT_SOCKETS_MAX) {
+      return BUSY
+    }
+
     const bytesIn = (header: string) => fromBase64url(upgrade.headers.get(header) ?? '') ?? NO_BYTES
     const record = { id: bytesIn(DOCUMENT_HEADERS.id), address: randomU32(Math.random) }
     this.#isOpenEdge = upgrade.lease === undefined
     sockets.add(upgrade, this.#connect(upgrade.socket, record), {}, record)
     await this.#receive(upgrade.socket, bytesIn(DOCUMENT_HEADERS.read))
+
     return undefined
   }
 
@@ -218,25 +249,38 @@ export class DocumentLog extends SocketObject<LogSettings> {
     this.#alarm.fired()
     this.sockets.closeExpired()
     await this.#budget.release(await this.#server.eraseIfDue())
-    if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
-      return this.#deleteAttachments()
-    }
-    this.#scheduleErasure()
+
     if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
       return this.#deleteAttachments()
     }
 
-    if (this.#idleMs === 0 || [...this.sockets.all.values()].some(({ record }) => record.isPresent))
+    this.#scheduleErasure()
+
+    if (this.#server.isPastUndeleting && !this.#attachments.isEmpty) {
+      return this.#deleteAttachments()
+    }
+
+    if (
+      this.#idleMs === 0 ||
+      [...this.sockets.all.values()].some(({ record }) => record.isPresent)
+    ) {
       this.#postponeExpiry()
+    }
+
     const expiresAtMs = this.ctx.storage.kv.get<number>(EXPIRY)
-    if (expiresAtMs === undefined || Date.now() < expiresAtMs)
+    if (expiresAtMs === undefined || Date.now() < expiresAtMs) {
       return this.#alarm.noLaterThan(expiresAtMs)
+    }
+
     if (!this.#attachments.isEmpty) {
       return this.#deleteAttachments()
     }
 
     await this.ctx.blockConcurrencyWhile(async () => {
-      for (const socket of this.sockets.all.keys()) this.sockets.close(socket, 'edge-busy')
+      for (const socket of this.sockets.all.keys()) {
+        this.sockets.close(socket, 'edge-busy')
+      }
+
       await deleteEverything(this.ctx.storage)
       this.#server = this.#load()
     })
@@ -269,7 +313,9 @@ export class DocumentLog extends SocketObject<LogSettings> {
       checkpointEntries: settings.DOCUMENT_CHECKPOINT_ENTRIES,
       nowMs: () => Date.now(),
       welcome: (client) => {
-        for (const share of this.#shares()) client.send(shareFrame(share))
+        for (const share of this.#shares()) {
+          client.send(shareFrame(share))
+        }
       },
       used: ({ payer }) => {
         markStored(this.ctx.storage)
@@ -286,13 +332,16 @@ export class DocumentLog extends SocketObject<LogSettings> {
    */
   #noteUse(payer: Payer): void {
     const storedAtMs = this.ctx.storage.kv.get<number>(EXPIRY) ?? Number.POSITIVE_INFINITY
-    if (payer === undefined || storedAtMs >= Date.now() + this.#idleMs)
+    if (payer === undefined || storedAtMs >= Date.now() + this.#idleMs) {
       return this.#postponeExpiry()
+    }
+
     const paid = this.#budget.tryToPay(payer, {
       rows: 1,
       bytes: 0,
       retentionDays: RETENTION_DAYS_MAX,
     })
+
     this.ctx.waitUntil(paid.then((isPaid) => isPaid && this.#postponeExpiry()))
   }
 
@@ -304,9 +353,16 @@ export class DocumentLog extends SocketObject<LogSettings> {
     const { kv } = this.ctx.storage
     const idleMs = this.#idleMs
     const storedAtMs = kv.get<number>(EXPIRY) ?? 0
-    if (idleMs === 0 || this.#isOpenEdge === false)
-      return void (storedAtMs > 0 && kv.delete(EXPIRY))
-    if (storedAtMs >= Date.now() + idleMs) return
+
+    if (idleMs === 0 || this.#isOpenEdge === false) {
+      storedAtMs > 0 && kv.delete(EXPIRY)
+      return
+    }
+
+    if (storedAtMs >= Date.now() + idleMs) {
+      return
+    }
+
     const expiresAtMs = Date.now() + Math.ceil(idleMs * 1.01)
     kv.put(EXPIRY, expiresAtMs)
     this.#alarm.noLaterThan(expiresAtMs)
@@ -314,19 +370,36 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   #receive(socket: WebSocket, bytes: Uint8Array): Promise<void> | undefined {
     this.sockets.closeExpired()
+
     const client = this.sockets.of(socket)
-    if (client === undefined) return
-    if (bytes.length > DOCUMENT_FRAME_BYTES_MAX) return void this.sockets.close(socket, 'too-large')
+    if (client === undefined) {
+      return
+    }
+
+    if (bytes.length > DOCUMENT_FRAME_BYTES_MAX) {
+      this.sockets.close(socket, 'too-large')
+      return
+    }
+
     const frame = parseDocumentFrame(bytes)
-    if (frame === undefined) return void this.sockets.close(socket, 'malformed')
+    if (frame === undefined) {
+      this.sockets.close(socket, 'malformed')
+      return
+    }
+
     const isLive = frame.kind === 'edit' || frame.kind === 'awareness'
     const isAppend = frame.kind === 'append' || frame.kind === 'appendRun'
     const cost = DOCUMENT_COST[isLive ? 'live' : isAppend ? 'append' : 'request']
     if (
       !this.sockets.spendOrClose(socket, DOCUMENT_RATE, cost + bytes.length * DOCUMENT_COST.perByte)
-    )
+    ) {
       return
-    if (frame.kind === 'sweep') return void this.sockets.sweep()
+    }
+
+    if (frame.kind === 'sweep') {
+      this.sockets.sweep()
+      return
+    }
 
     // Other members would append a live edit, even if it comes from a removed device.
     const handle = () => {
@@ -362,6 +435,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       save: () => this.sockets.save(socket, record),
       close: (refusal) => this.sockets.close(socket, refusal),
     }
+
     this.#server.clients.add(client)
     return client
   }
@@ -376,6 +450,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
     if (owner === undefined || owner.userId === lease.grant?.userId) {
       return 'usable'
     }
+
     return owner.isKeyExposed || owner.id !== id ? 'exposed' : 'foreign'
   }
 
@@ -386,10 +461,13 @@ export class DocumentLog extends SocketObject<LogSettings> {
   #evict(): void {
     const bySlot = Map.groupBy(this.sockets.all, ([, { record }]) => record.slot)
     const [largest] = [...bySlot.values()].sort((a, b) => b.length - a.length)
+
     // A document that is shared by password has only one member in its roster. That member's
     // sockets are not evicted, since they would only replace each other.
     const [socket] =
       (bySlot.get(undefined) ?? (this.#server.log.roster.version > 1 ? largest : []))?.at(-1) ?? []
-    if (socket !== undefined) this.sockets.close(socket, 'edge-busy')
+    if (socket !== undefined) {
+      this.sockets.close(socket, 'edge-busy')
+    }
   }
 }

@@ -173,9 +173,14 @@ export class LogServer {
 
     return this.#requests.run(async () => {
       try {
-        if (this.clients.has(client)) await this.#request(client, frame)
+        if (this.clients.has(client)) {
+          await this.#request(client, frame)
+        }
       } catch (error) {
-        if (!(error instanceof WireError)) throw error
+        if (!(error instanceof WireError)) {
+          throw error
+        }
+
         client.close('malformed')
       }
     })
@@ -217,6 +222,7 @@ export class LogServer {
     const own = slots.filter(
       (slot) => equalBytes(slot.accessHash, hash) || (slot.isAdded && equalBytes(slot.id, peer)),
     )
+
     return (
       own.findLast((slot) => slot.until > version && !this.#hasExpired(slot)) ??
       this.#denialOf(own.at(-1))
@@ -242,6 +248,7 @@ export class LogServer {
     if (typeof slot !== 'object' || slot.number === checkedSlot) {
       return slot
     }
+
     return (await this.#standingOf(slot, caller)) === 'usable' ? slot : 'unknown'
   }
 
@@ -251,11 +258,15 @@ export class LogServer {
     if (!isIdentity || equalBytes(slot.id, caller.peer?.() ?? NO_BYTES)) {
       return 'usable'
     }
+
     return (await caller.standingOf?.(slot.id)) ?? 'usable'
   }
 
   #denialOf(ended: RosterSlot | undefined): Denial {
-    if (ended === undefined) return 'unknown'
+    if (ended === undefined) {
+      return 'unknown'
+    }
+
     return this.log.roster.successorOf(ended) ? 'replaced' : 'removed'
   }
 
@@ -271,20 +282,26 @@ export class LogServer {
     switch (kind) {
       case 'read':
         return this.#read(client, parseRead(payload))
+
       case 'append':
         return respond(await this.#append(client, payload, number).catch(asQuotaResult))
+
       case 'barrier':
         return respond('ok')
+
       case 'upload':
         return respond(this.#upload(client, number, payload))
+
       case 'appendRun':
         return respond(await this.#appendRun(client, payload).catch(asQuotaResult))
+
       case 'download':
       case 'downloadCheckpoint': {
         const blobKind = kind === 'download' ? 'largeEdit' : 'checkpoint'
         const part = this.#download(client, blobKind, number, new Reader(payload).u32())
         return respond(part ? 'ok' : 'stale', part)
       }
+
       case 'readVersion': {
         if (!this.#isAdmin(client)) {
           return respond('not-allowed')
@@ -293,6 +310,7 @@ export class LogServer {
         const page = this.log.versionPage(decode(u64, payload), number)
         return respond('ok', page && encode(VERSION_PAGE, page))
       }
+
       default:
         return client.close('unexpected')
     }
@@ -314,20 +332,31 @@ export class LogServer {
   }
 
   #relay(client: LogClient, { kind, payload }: DocumentFrame): void {
-    if (payload.length > LIVE_BYTES_MAX + SEAL_BYTES) return client.close('too-large')
+    if (payload.length > LIVE_BYTES_MAX + SEAL_BYTES) {
+      return client.close('too-large')
+    }
+
     // A live edit requires write access, because the members who receive the edit may append it to
     // the log.
     const isAllowed =
       kind === 'edit' ? this.#mayWrite(client) : !(client.denied() & DENIED.presence)
-    if (isAllowed && client.record.isPresent)
+    if (isAllowed && client.record.isPresent) {
       this.#broadcast(documentFrame(kind, client.record.address, payload), client)
+    }
   }
 
   async #read(client: LogClient, request: ReadRequest): Promise<void> {
     const { record } = client
     const slot = await this.#slotFor(request.accessKey, client, record.slot)
-    if (!this.clients.has(client)) return
-    if (typeof slot !== 'object') return this.#deny(client, slot)
+
+    if (!this.clients.has(client)) {
+      return
+    }
+
+    if (typeof slot !== 'object') {
+      return this.#deny(client, slot)
+    }
+
     if (hasWrongRole(client, slot)) {
       return this.#deny(client, 'wrong-role')
     }
@@ -336,17 +365,27 @@ export class LogServer {
     const isMember = this.#hasContentFor(slot)
     record.slot = slot.number
     record.isCurrent = isMember && page.isLast
-    if (record.isCurrent && !record.isPresent) this.#options.welcome?.(client)
+
+    if (record.isCurrent && !record.isPresent) {
+      this.#options.welcome?.(client)
+    }
+
     client.send(pageFrame(page))
-    if (!isMember) this.#endPresence(client)
-    else if (page.isLast && !record.isPresent) {
+
+    if (!isMember) {
+      this.#endPresence(client)
+    } else if (page.isLast && !record.isPresent) {
       record.isPresent = true
       const present = [...this.clients].filter((other) => other.record.isPresent)
       this.#broadcast(documentFrame('joined', present.length - 1))
       this.#requestCheckpointIfDue(client)
     }
+
     client.save()
-    if (isMember) this.#options.used(client)
+
+    if (isMember) {
+      this.#options.used(client)
+    }
 
     if (this.#isAdmin(client)) {
       this.log.noteAdminVisit(this.#options.nowMs())
@@ -374,6 +413,7 @@ export class LogServer {
     const checkpoint = isRestart || request.base < base ? log.checkpoint.entry : NO_BYTES
     const entries = log.entriesAfter(after)
     const isLast = after + entries.length === log.head.seq
+
     return this.#pageWith({ roster, checkpoint, entries, after, isRestart, isLast })
   }
 
@@ -388,6 +428,7 @@ export class LogServer {
       entries: [],
       after: head.seq,
     }
+
     return {
       ...empty,
       version: roster.version,
@@ -406,12 +447,14 @@ export class LogServer {
     if (entry.kind !== 'edit') {
       uploads.delete(client)
     }
+
     if (!isEdit(entry) && entry.kind !== 'checkpoint') {
       return this.#changeRoster(client, [entry], signatures, unreadSeq)
     }
 
     const { log } = this
     const { bytesMax, nowMs } = this.#options
+
     if (entry.version !== log.roster.version) {
       return 'stale'
     }
@@ -420,12 +463,15 @@ export class LogServer {
     if (!isOwn || !this.#mayWrite(client) || entry.body.length > CHUNK_BYTES) {
       return 'not-allowed'
     }
+
     if (nowMs() < this.#pausedUntilMs) {
       return 'stale'
     }
+
     if (entry.kind === 'checkpoint') {
       return this.#compact(client, entry, parts)
     }
+
     // A checkpoint can only be replaced once an entry follows it. If it counted against that entry,
     // a writer could fill the document for good with a single false checkpoint.
     const usedBytes = log.size.tailEntries === 0 ? log.rosterBytes : log.bytes
@@ -435,12 +481,21 @@ export class LogServer {
     }
 
     const isLarge = entry.kind === 'largeEdit'
-    if (isLarge && !(await this.#isBlobOf(entry, parts))) return 'needs-blob'
+    if (isLarge && !(await this.#isBlobOf(entry, parts))) {
+      return 'needs-blob'
+    }
+
     await client.pay?.(storageCost([entry], isLarge ? parts : []))
 
     const frame = pageFrame(this.#pageWith({ isLast: true, entries: [bytes] }))
     log.append(entry, await signatures.advance(log.head, entry), isLarge ? parts : [], nowMs())
-    for (const other of this.clients) if (other.record.isCurrent) other.send(frame)
+
+    for (const other of this.clients) {
+      if (other.record.isCurrent) {
+        other.send(frame)
+      }
+    }
+
     this.#requestCheckpointIfDue(client)
     this.#options.used(client)
     return 'ok'
@@ -451,6 +506,7 @@ export class LogServer {
     const run = await Promise.all(
       decode(ENTRY_LIST, payload).map((bytes) => signatures.parse(bytes)),
     )
+
     return this.#changeRoster(client, run, signatures, 0)
   }
 
@@ -469,6 +525,7 @@ export class LogServer {
     if (entry === undefined) {
       return 'not-allowed'
     }
+
     if (entry.version !== log.roster.version) {
       return this.#addEnvelopes(client, entry, signatures)
     }
@@ -480,6 +537,7 @@ export class LogServer {
     }
 
     const { bytesMax, nowMs } = this.#options
+
     // A removal lists the entries that stay valid, so its author must know the checkpoint and the
     // whole log.
     if (
@@ -490,6 +548,7 @@ export class LogServer {
       this.#pausedUntilMs = nowMs() + REMOVAL_PAUSE_MS
       return 'stale'
     }
+
     // Only `create`, `invite` and `add` entries are refused when the log is full, so a writer
     // cannot block its own removal by filling the log.
     const isOptional = kind === 'create' || kind === 'invite' || kind === 'add'
@@ -517,13 +576,16 @@ export class LogServer {
     }
 
     this.#applyChange(client, entry, change, isPrepaid ? 0 : envelopeBytes(entry))
+
     for (const next of following) {
       const nextChange = await signatures.verifyChange(next, run)
       if (nextChange === undefined) {
         return 'not-allowed'
       }
+
       this.#applyChange(client, next, nextChange, envelopeBytes(next))
     }
+
     return 'ok'
   }
 
@@ -551,6 +613,7 @@ export class LogServer {
       excessBytes -= departing.length * SIZES.hash
       seq += page.length
     }
+
     return excessBytes <= 0
   }
 
@@ -568,9 +631,11 @@ export class LogServer {
     if (entry.kind === 'join' && !this.#isAdmin(client) && this.#hasExpired(signer)) {
       return false
     }
+
     if (entry.kind === 'undelete' && this.isPastUndeleting) {
       return false
     }
+
     if (entry.kind === 'delete' && (await this.#isCatalogue(client))) {
       return false
     }
@@ -599,6 +664,7 @@ export class LogServer {
     await client.pay?.(storageCost([entry], []))
     this.log.addEnvelopes(entry, this.#options.nowMs())
     this.#announceChange()
+
     return 'ok'
   }
 
@@ -620,14 +686,23 @@ export class LogServer {
     }
 
     this.#pausedUntilMs = 0
+
     for (const other of this.clients) {
       const ended = change.ended?.find(({ number }) => number === other.record.slot)
-      if (ended === undefined || ended.invitation !== undefined) continue
+      if (ended === undefined || ended.invitation !== undefined) {
+        continue
+      }
+
       // A member whose role changes keeps its sockets.
       other.record.slot = log.roster.find(ended.id)?.number
-      if (other.record.slot === undefined) this.#deny(other, this.#denialOf(ended))
-      else other.save()
+
+      if (other.record.slot === undefined) {
+        this.#deny(other, this.#denialOf(ended))
+      } else {
+        other.save()
+      }
     }
+
     this.#announceChange()
     this.#options.used(client)
   }
@@ -642,14 +717,17 @@ export class LogServer {
     if (!this.#mayCompact(client) || position.seq <= log.checkpoint.seq || !log.has(position)) {
       return 'stale'
     }
+
     if (blobOf(entry).length > Math.min(BLOB_BYTES_MAX, this.#options.bytesMax)) {
       return 'over-quota'
     }
+
     if (!(await this.#isBlobOf(entry, parts))) {
       return 'needs-blob'
     }
 
     await client.pay?.(storageCost([entry], parts))
+
     const freedBytes = log.compact(entry, parts, this.#options.nowMs())
     if (freedBytes > 0) {
       client.release?.(freedBytes)
@@ -682,18 +760,30 @@ export class LogServer {
   }
 
   #upload(client: LogClient, index: number, part: Uint8Array): RequestResult {
-    if (!this.#mayWrite(client)) return 'not-allowed'
+    if (!this.#mayWrite(client)) {
+      return 'not-allowed'
+    }
+
     const parts = index === 0 ? [] : (uploads.get(client) ?? [])
     uploads.delete(client)
+
     const isNext = index === parts.length && parts.every(({ length }) => length === CHUNK_BYTES)
-    if (!isNext || part.length > CHUNK_BYTES) return 'stale'
+    if (!isNext || part.length > CHUNK_BYTES) {
+      return 'stale'
+    }
+
     uploads.set(client, [...parts, part.slice()])
+
     let waiting = [...uploads.values()].flat().length
     for (const [oldest, { length }] of uploads) {
-      if (waiting <= UPLOAD_PARTS_MAX) break
+      if (waiting <= UPLOAD_PARTS_MAX) {
+        break
+      }
+
       uploads.delete(oldest)
       waiting -= length
     }
+
     return 'ok'
   }
 
@@ -705,6 +795,7 @@ export class LogServer {
       parts.every(
         (part, index) => part.length === Math.min(CHUNK_BYTES, length - index * CHUNK_BYTES),
       )
+
     return isWhole && equalBytes(await this.#options.suite.hash.sha256(...parts), hash)
   }
 
@@ -712,7 +803,10 @@ export class LogServer {
   #announceChange(): void {
     const frame = pageFrame(this.#pageWith({}))
     for (const client of this.clients) {
-      if (!client.record.isCurrent) continue
+      if (!client.record.isCurrent) {
+        continue
+      }
+
       client.record.isCurrent = false
       client.save()
       client.send(frame)
@@ -729,14 +823,20 @@ export class LogServer {
   }
 
   #endPresence({ record }: LogClient): void {
-    if (!record.isPresent) return
+    if (!record.isPresent) {
+      return
+    }
+
     record.isPresent = false
     this.#broadcast(documentFrame('left', record.address))
   }
 
   #broadcast(frame: Uint8Array, sender?: LogClient): void {
-    for (const client of this.clients)
-      if (client.record.isPresent && client !== sender) client.send(frame)
+    for (const client of this.clients) {
+      if (client.record.isPresent && client !== sender) {
+        client.send(frame)
+      }
+    }
   }
 
   #memberOf({ record }: LogClient): RosterSlot | undefined {
@@ -757,7 +857,10 @@ export class LogServer {
   }
 
   #hasExpired(slot: RosterSlot | undefined): boolean {
-    if (slot?.invitation === undefined) return false
+    if (slot?.invitation === undefined) {
+      return false
+    }
+
     return this.#options.nowMs() > this.log.storedAtMs(slot.since) + INVITATION_LIFETIME_MS
   }
 }
@@ -796,6 +899,9 @@ function envelopeBytes({ envelopes }: LogEntry): number {
 }
 
 function asQuotaResult(error: unknown): RequestResult {
-  if (quotaProblemOf(error) === undefined) throw error
+  if (quotaProblemOf(error) === undefined) {
+    throw error
+  }
+
   return 'quota'
 }

@@ -101,6 +101,7 @@ export class LogStore {
     this.#backups = rows.get('backups') ?? { logs: [] }
 
     this.head = this.checkpoint
+
     for (const [, last] of rows.list<Head>({ prefix: 'entry/', reverse: true, limit: 1 })) {
       // The last entry may belong to a backup.
       if (last.seq > this.checkpoint.seq) {
@@ -112,6 +113,7 @@ export class LogStore {
       const entry = entryFrom(row)
       this.roster.apply(entry, this.roster.check(entry) ?? {})
     }
+
     this.rosterBytes = storedBytes(this.roster.entries)
   }
 
@@ -162,6 +164,7 @@ export class LogStore {
       if (storedBytes(entries) >= CHUNK_BYTES) {
         break
       }
+
       entries.push(...run)
     }
 
@@ -201,15 +204,19 @@ export class LogStore {
   entriesAfter(seq: number, lastSeq = this.head.seq): Uint8Array[] {
     const entries: LogEntry[] = []
     const uncovered = new Map<string, number>()
+
     for (let bytes = 0; seq + entries.length < lastSeq && bytes < CHUNK_BYTES; ) {
       const entry = entryFrom(this.#entryRow(seq + entries.length + 1))
       const index = uncovered.get(`${entry.signer} ${entry.previous}`)
       const covered = entries[index ?? -1]
-      if (index !== undefined && covered !== undefined)
+      if (index !== undefined && covered !== undefined) {
         entries[index] = { ...covered, signature: NO_BYTES }
+      }
+
       bytes += entry.content.length + entry.signature.length - (covered?.signature.length ?? 0)
       uncovered.set(`${entry.signer} ${entry.hash}`, entries.push(entry) - 1)
     }
+
     return entries.map(encodeLogEntry)
   }
 
@@ -230,6 +237,7 @@ export class LogStore {
     const after = Math.min(Math.max(afterSeq, checkpoint.seq), lastSeq)
     const { atMs } = after === checkpoint.seq ? checkpoint : this.#entryRow(after)
     const entries = this.entriesAfter(after, lastSeq)
+
     return { checkpoint: checkpoint.entry, after, savedAtMs: Math.floor(atMs), entries }
   }
 
@@ -264,6 +272,7 @@ export class LogStore {
       entry: encodeLogEntry(entry).slice(),
       atMs: nowMs,
     }
+
     this.#rows.put('checkpoint', this.checkpoint)
     this.#putBlob('checkpoint', seq, parts)
 
@@ -313,6 +322,7 @@ export class LogStore {
         this.#deleteBlob('largeEdit', seq)
       }
     }
+
     return freedBytes
   }
 
@@ -329,6 +339,7 @@ export class LogStore {
       const atMs = this.#rosterRow(entry.version)?.atMs ?? nowMs
       this.#rows.put(`roster/${entry.version}`, storedForm(entry, atMs))
     }
+
     this.rosterBytes = storedBytes(this.roster.entries)
   }
 

@@ -57,6 +57,7 @@ export class DeviceRegistry {
       this.#kv.put(ROSTER_KEY, admission.roster)
       this.#kv.delete(REMOVED_PREFIX + request.id)
     }
+
     return admission
   }
 

@@ -46,8 +46,11 @@ export class MailboxExpiry {
    */
   noteOwnerSeen(budget: Budget, payer: Payer): void {
     const storedMs = this.#ctx.storage.kv.get<number>(EXPIRY_KEY) ?? Number.POSITIVE_INFINITY
-    if (payer === undefined || storedMs >= Date.now() + MAILBOX_ABANDONED_MS)
-      return void this.#postpone()
+    if (payer === undefined || storedMs >= Date.now() + MAILBOX_ABANDONED_MS) {
+      this.#postpone()
+      return
+    }
+
     this.#ctx.waitUntil(
       budget.tryToPay(payer, ownerCost(1)).then((isPaid) => isPaid && this.#postpone()),
     )
@@ -57,10 +60,14 @@ export class MailboxExpiry {
   #postpone(): number {
     const { kv } = this.#ctx.storage
     const storedMs = kv.get<number>(EXPIRY_KEY) ?? 0
-    if (storedMs >= Date.now() + MAILBOX_ABANDONED_MS) return storedMs
+    if (storedMs >= Date.now() + MAILBOX_ABANDONED_MS) {
+      return storedMs
+    }
+
     const atMs = Date.now() + MAILBOX_ABANDONED_MS + EXPIRY_PRECISION_MS
     kv.put(EXPIRY_KEY, atMs)
     this.#alarm.noLaterThan(atMs)
+
     return atMs
   }
 
@@ -71,13 +78,19 @@ export class MailboxExpiry {
   async check(isInUse: boolean, erase: () => Promise<void>): Promise<void> {
     const atMs =
       (isInUse ? undefined : this.#ctx.storage.kv.get<number>(EXPIRY_KEY)) ?? this.#postpone()
-    if (atMs > Date.now()) return this.#alarm.noLaterThan(atMs)
+    if (atMs > Date.now()) {
+      return this.#alarm.noLaterThan(atMs)
+    }
+
     // Block other requests, so that no put is confirmed between this decision and the deletion.
     await this.#ctx.blockConcurrencyWhile(async () => {
       const isReleased = async () =>
         !(await this.#isNeeded()) && this.#reporter.remove().then(() => true)
-      if (await isReleased().catch(() => false)) await erase()
-      else this.#alarm.noLaterThan(Date.now() + EXPIRY_PRECISION_MS)
+      if (await isReleased().catch(() => false)) {
+        await erase()
+      } else {
+        this.#alarm.noLaterThan(Date.now() + EXPIRY_PRECISION_MS)
+      }
     })
   }
 
@@ -89,16 +102,21 @@ export class MailboxExpiry {
     if (
       mailbox === undefined ||
       this.#ctx.id.name !== mailboxObjectName(mailbox.network, mailbox.id)
-    )
+    ) {
       return false
+    }
+
     const { devices } = new DeviceRegistry(this.#ctx.storage).roster
-    for (let slot = 1; slot < devices.length; slot++)
+    for (let slot = 1; slot < devices.length; slot++) {
       if (
         await this.#mailboxes
           .getByName(mailboxObjectName(mailbox.network, mailbox.id, slot))
           .opened()
-      )
+      ) {
         return true
+      }
+    }
+
     return false
   }
 }

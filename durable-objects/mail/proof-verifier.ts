@@ -42,17 +42,28 @@ export class ProofVerifier {
     this.#ring ??= await keyRing(this.#hash, this.#secrets)
     const context = { hash: this.#hash, ring: this.#ring, mailbox: this.#mailbox, audience }
     const puts: Put[] = []
+
     for (const request of requests) {
-      if (request === undefined) break
+      if (request === undefined) {
+        break
+      }
+
       const proven = await verifyProof(context, request, rules, Date.now())
-      if (typeof proven === 'string') return { puts, refusal: proven }
+      if (typeof proven === 'string') {
+        return { puts, refusal: proven }
+      }
+
       const { id, sender } = proven
       const { priority, ttlS, envelope } = request
       const source =
         sender === 'stranger' ? await senderSource(this.#hash, this.#mailbox, address) : undefined
       puts.push({ id, sender, source, priority, ttlMs: ttlS * 1_000, envelope })
-      if (sender === 'stranger') break
+
+      if (sender === 'stranger') {
+        break
+      }
     }
+
     return { puts }
   }
 }

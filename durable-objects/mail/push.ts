@@ -44,12 +44,17 @@ export class Pusher {
    * push. The Worker has already checked the caller and the endpoint.
    */
   subscribe(subscription: Subscription | null): void {
-    if (!this.#settings.PUSH_SECRET) return
+    if (!this.#settings.PUSH_SECRET) {
+      return
+    }
+
     const { kv } = this.#ctx.storage
     const quietUntilMs = kv.get<Stored>(KEY)?.quietUntilMs ?? 0
-    if (subscription === null && quietUntilMs <= Date.now()) kv.delete(KEY)
-    else if (this.#stored?.endpoint !== subscription?.endpoint)
+    if (subscription === null && quietUntilMs <= Date.now()) {
+      kv.delete(KEY)
+    } else if (this.#stored?.endpoint !== subscription?.endpoint) {
       this.#store(subscription ?? NONE, quietUntilMs)
+    }
   }
 
   /**
@@ -63,7 +68,10 @@ export class Pusher {
   /** Sends a push, unless the device has no subscription or has recently been sent a push. */
   notify(): void {
     const stored = this.#stored
-    if (stored === undefined || stored.quietUntilMs > Date.now()) return
+    if (stored === undefined || stored.quietUntilMs > Date.now()) {
+      return
+    }
+
     this.#store(stored, Date.now() + PUSH_EVERY_MS)
     this.#ctx.waitUntil(this.#push(stored))
   }
@@ -71,16 +79,23 @@ export class Pusher {
   /** Ends the quiet period, so that the next message after the owner leaves causes a push. */
   ownerConnected(): void {
     const stored = this.#stored
-    if (stored !== undefined && stored.quietUntilMs > Date.now()) this.#store(stored, 0)
+    if (stored !== undefined && stored.quietUntilMs > Date.now()) {
+      this.#store(stored, 0)
+    }
   }
 
   /** Deletes the subscription of a device that no longer owns this mailbox. */
   deviceReplaced(): void {
-    if (this.#stored !== undefined) this.#ctx.storage.kv.delete(KEY)
+    if (this.#stored !== undefined) {
+      this.#ctx.storage.kv.delete(KEY)
+    }
   }
 
   get #stored(): Stored | undefined {
-    if (!this.#settings.PUSH_SECRET) return undefined
+    if (!this.#settings.PUSH_SECRET) {
+      return undefined
+    }
+
     const stored = this.#ctx.storage.kv.get<Stored>(KEY)
     return stored?.endpoint === NONE.endpoint ? undefined : stored
   }
@@ -91,10 +106,18 @@ export class Pusher {
 
   async #push(subscription: Subscription): Promise<void> {
     const status = await this.#send(subscription).catch(() => undefined)
-    if (this.#stored?.endpoint !== subscription.endpoint || (status !== undefined && status < 300))
+    if (
+      this.#stored?.endpoint !== subscription.endpoint ||
+      (status !== undefined && status < 300)
+    ) {
       return
-    if (GONE.includes(status ?? 0)) this.#ctx.storage.kv.delete(KEY)
-    else this.#store(subscription, Date.now() + PUSH_RETRY_MS)
+    }
+
+    if (GONE.includes(status ?? 0)) {
+      this.#ctx.storage.kv.delete(KEY)
+    } else {
+      this.#store(subscription, Date.now() + PUSH_RETRY_MS)
+    }
   }
 
   async #send({ endpoint, contact }: Subscription): Promise<number | undefined> {
@@ -103,7 +126,10 @@ export class Pusher {
       this.#settings,
     )
     const { origin } = new URL(endpoint)
-    if (secret === undefined || !isPushService(services, origin)) return undefined
+    if (secret === undefined || !isPushService(services, origin)) {
+      return undefined
+    }
+
     const key = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
     const response = await fetch(endpoint, {
       method: 'POST',
@@ -117,6 +143,7 @@ export class Pusher {
       redirect: 'manual',
       signal: AbortSignal.timeout(PUSH_TIMEOUT_MS),
     })
+
     await response.body?.cancel()
     return response.status
   }

@@ -161,11 +161,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       silenceMs: 3 * KEEP_ALIVE_MS,
       onClose: (socket) => this.#ownerLeft(this.sockets.tagsOf(socket).payer),
     })
+
     const source = {
       kind: 'mailbox',
       network: this.#mailbox?.network ?? '',
       name: ctx.id.name ?? '',
     } as const
+
     this.#reporter = new MetricsReporter(env, source, () => ({
       gauges: this.#owner.opened ? this.#machine.gauges(Date.now()) : undefined,
     }))
@@ -177,12 +179,23 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   protected async accept(upgrade: Upgrade): Promise<Refusal | undefined> {
     const hello = helloOf(upgrade.headers.get(HELLO_HEADER) ?? '')
-    if (this.#mailbox === undefined || hello === undefined) return BAD_REQUEST
+    if (this.#mailbox === undefined || hello === undefined) {
+      return BAD_REQUEST
+    }
+
     await this.#open(upgrade.caller.payer)
-    if (!this.sockets.admits(upgrade.caller)) return BUSY
-    for (const before of this.sockets.all.keys()) this.sockets.close(before, 'superseded')
+
+    if (!this.sockets.admits(upgrade.caller)) {
+      return BUSY
+    }
+
+    for (const before of this.sockets.all.keys()) {
+      this.sockets.close(before, 'superseded')
+    }
+
     const machine = this.#machine
     this.sockets.add(upgrade, { state: new Uint8Array() }, { leaseId: 'owner' })
+
     const ready = {
       kind: 'ready',
       version: WIRE_VERSION,
@@ -190,6 +203,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       stored: machine.stats(Date.now()).envelopes,
       oneTimeLeft: this.#owner.oneTimeLeft,
     } as const
+
     const head = this.#owner.prekeyHead()
     const publicKey = head && readHead(head)?.publicKey
     const announcements = upgrade.headers.get(ANNOUNCEMENTS_HEADER)?.match(/[^,]+/g) ?? []
@@ -198,6 +212,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
       ...(publicKey ? [encodeMail({ kind: 'signedPrekey', publicKey })] : []),
       ...announcements.flatMap((text) => fromBase64url(text) ?? []),
     ])
+
     this.#pusher.ownerConnected()
     this.#receive({ kind: 'hello', window: hello, cursor: hello.cursor })
     return undefined
@@ -205,21 +220,30 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
 
   override webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): void {
     this.sockets.closeExpired()
+
     const owner = this.sockets.of(socket)
-    if (owner === undefined) return
+    if (owner === undefined) {
+      return
+    }
+
     this.sockets.noteActive(socket)
     const bytes = typeof message === 'string' ? new Uint8Array() : new Uint8Array(message)
     const isTooLarge = bytes.length > MAILBOX_FRAME_BYTES_MAX
     const frame = isTooLarge ? undefined : tryDecodeMail(bytes)
+
     // Acknowledgements that delete an envelope are not rate limited, because the limits on senders
     // already bound the number of envelopes.
-    if (frame?.kind === 'ack' && this.deleteEnvelopes(frame.ids)) return
+    if (frame?.kind === 'ack' && this.deleteEnvelopes(frame.ids)) {
+      return
+    }
+
     const wantsPass = bytes.length === 1 && bytes[0] === FRAME.passWanted
     if (!this.sockets.spend(socket, OWNER_RATE, wantsPass ? TOKEN_COST.pass : TOKEN_COST.message)) {
       this.sockets.noteDropped(socket, 'flooding')
       this.sockets.close(socket, 'flooding')
-    } else if (wantsPass) this.ctx.waitUntil(this.#renewPass(socket))
-    else if (frame?.kind !== 'ack') {
+    } else if (wantsPass) {
+      this.ctx.waitUntil(this.#renewPass(socket))
+    } else if (frame?.kind !== 'ack') {
       const code = isTooLarge ? 'too-large' : frame === undefined ? 'malformed' : 'unexpected'
       this.sockets.noteDropped(socket, code)
       sendTo(socket, encode({ kind: 'refusal', code, refusedType: bytes[0] ?? 0, retryAfterMs: 0 }))
@@ -230,8 +254,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     this.#alarm.fired()
     this.sockets.closeExpired()
     this.#receive({ kind: 'wake' })
+
     // A mailbox that still has envelopes is not abandoned, and has an alarm set for their expiry.
-    if (!this.#owner.opened || this.#machine.wakeAtMs !== undefined) return
+    if (!this.#owner.opened || this.#machine.wakeAtMs !== undefined) {
+      return
+    }
+
     await this.#expiry.check(this.sockets.all.size > 0 || this.#verifying > 0, () => {
       this.#loadedMachine = undefined
       return this.#registry.preserveRemovals(() => this.#tables.deleteAll())
@@ -257,10 +285,20 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     isFromBackend = false,
   ): Promise<PutResult> {
     const requests = (trySplitPutBatch(batch) ?? []).map(tryDecodePutRequest)
-    if (requests[0] === undefined) return refused('malformed')
-    if (!this.opened()) return refused('no-such-mailbox')
-    if (this.#verifying >= VERIFYING_MAX) return refused('rate-limited', BUSY_RETRY_MS)
+    if (requests[0] === undefined) {
+      return refused('malformed')
+    }
+
+    if (!this.opened()) {
+      return refused('no-such-mailbox')
+    }
+
+    if (this.#verifying >= VERIFYING_MAX) {
+      return refused('rate-limited', BUSY_RETRY_MS)
+    }
+
     this.#verifying++
+
     try {
       const { puts, refusal } = await this.#proofs.verify(
         requests,
@@ -268,11 +306,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         address,
         this.#owner.access(),
       )
+
       if (refusal !== undefined) {
         this.#machine.countRefusal(refusal)
         this.#reporter.changed(payer)
-        if (puts.length === 0) return refused(refusal)
+
+        if (puts.length === 0) {
+          return refused(refusal)
+        }
       }
+
       const asContact = (put: Put): Put => ({ ...put, sender: 'contact' })
       return await this.#payAndStore(isFromBackend ? puts.map(asContact) : puts, payer)
     } finally {
@@ -281,7 +324,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   page(cursor: Uint8Array | undefined, limit: number, payer?: Payer): Page | undefined {
-    if (this.#owner.opened) this.#expiry.noteOwnerSeen(this.#budget, payer)
+    if (this.#owner.opened) {
+      this.#expiry.noteOwnerSeen(this.#budget, payer)
+    }
+
     const page = this.#machine.page(cursor, limit, Date.now())
     this.#reportChanges()
     return page
@@ -293,7 +339,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const before = storedBytes()
     const { deleted } = this.#receive({ kind: 'ack', ids })
     const freed = before - storedBytes()
-    if (freed >= RELEASED_BYTES_MIN) this.ctx.waitUntil(this.#budget.release(freed))
+    if (freed >= RELEASED_BYTES_MIN) {
+      this.ctx.waitUntil(this.#budget.release(freed))
+    }
+
     return deleted
   }
 
@@ -303,14 +352,25 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    */
   async publish(publication: Uint8Array, payer?: Payer): Promise<number> {
     await this.#open(payer)
+
     const split = splitPublication(publication)
-    if (split === undefined) throw new TypeError('the publication of prekeys is malformed')
-    if (this.#prekeys.isNewest(split)) return this.#owner.oneTimeLeft
+    if (split === undefined) {
+      throw new TypeError('the publication of prekeys is malformed')
+    }
+
+    if (this.#prekeys.isNewest(split)) {
+      return this.#owner.oneTimeLeft
+    }
+
     const { kv } = this.ctx.storage
     const paidBytes = kv.get<number>(PAID_PREKEYS_KEY) ?? 0
     const cost = publicationCost(publication.length, paidBytes)
     await this.#budget.pay(payer, cost)
-    if (payer !== undefined && cost.bytes > 0) kv.put(PAID_PREKEYS_KEY, paidBytes + cost.bytes)
+
+    if (payer !== undefined && cost.bytes > 0) {
+      kv.put(PAID_PREKEYS_KEY, paidBytes + cost.bytes)
+    }
+
     this.#prekeys.publish(split)
     return this.#owner.oneTimeLeft
   }
@@ -333,11 +393,16 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   draw(request: PrekeyDraw) {
-    if (!this.opened()) return undefined
+    if (!this.opened()) {
+      return undefined
+    }
+
     const result = this.#prekeys.draw(request, Date.now())
     const left = this.#owner.oneTimeLeft
-    if (result.oneTime && left <= MAILBOX_PREKEYS_LOW)
+    if (result.oneTime && left <= MAILBOX_PREKEYS_LOW) {
       this.#sendToOwner([encodeMail({ kind: 'prekeysLeft', left })])
+    }
+
     return result
   }
 
@@ -347,8 +412,12 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    */
   async setAccess(rules: AccessRules, payer?: Payer): Promise<void> {
     await this.#open(payer)
+
     const textOf = ({ keys, strangers }: AccessRules) => `${strangers} ${keys}`
-    if (textOf(rules) === textOf(this.#owner.access())) return
+    if (textOf(rules) === textOf(this.#owner.access())) {
+      return
+    }
+
     await this.#budget.pay(payer, ownerCost(1))
     this.#owner.setAccess(rules)
   }
@@ -369,7 +438,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
   }
 
   async noteUnreadable(ids: readonly string[], payer?: Payer): Promise<void> {
-    if (!this.#owner.opened || !(await this.#budget.tryToPay(payer, ownerCost(1)))) return
+    if (!this.#owner.opened || !(await this.#budget.tryToPay(payer, ownerCost(1)))) {
+      return
+    }
+
     const all = [...this.listing().unreadable, ...ids]
     this.ctx.storage.kv.put(UNREADABLE_KEY, all.slice(-MAIL_UNREADABLE_MAX))
   }
@@ -381,6 +453,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     await this.#open(payer)
+
     if (preview.kind !== 'known') {
       await this.#budget.pay(payer, NEW_DEVICE_COST)
       return this.#registry.admit(request)
@@ -414,13 +487,26 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * everything that was stored for it.
    */
   vacate(reason: 'device-removed' | 'identity-replaced' | 'superseded'): void {
-    for (const socket of this.sockets.all.keys()) this.sockets.close(socket, reason)
-    if (!this.#owner.opened) return
-    if (reason === 'identity-replaced') this.ctx.storage.kv.put(REPLACED_KEY, true)
+    for (const socket of this.sockets.all.keys()) {
+      this.sockets.close(socket, reason)
+    }
+
+    if (!this.#owner.opened) {
+      return
+    }
+
+    if (reason === 'identity-replaced') {
+      this.ctx.storage.kv.put(REPLACED_KEY, true)
+    }
+
     this.deletePrekeys()
+
     const firstPage = () => this.#machine.page(undefined, Infinity, Date.now())?.envelopes ?? []
-    for (let page = firstPage(); page.length > 0; page = firstPage())
-      if (!this.deleteEnvelopes(page.map(({ id }) => id))) throw this.#storeError
+    for (let page = firstPage(); page.length > 0; page = firstPage()) {
+      if (!this.deleteEnvelopes(page.map(({ id }) => id))) {
+        throw this.#storeError
+      }
+    }
   }
 
   /** Vacates the mailbox for a device that has replaced another. Repeating that does nothing. */
@@ -431,6 +517,7 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     this.vacate('superseded')
+
     if (this.#owner.opened) {
       kv.put(CLEARED_FOR_KEY, enrolledAtMs)
     }
@@ -465,10 +552,17 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * Created lazily, because many calls do not need the machine and loading its index is expensive.
    */
   get #machine(): MailboxMachine {
-    if (this.#loadedMachine !== undefined) return this.#loadedMachine
+    if (this.#loadedMachine !== undefined) {
+      return this.#loadedMachine
+    }
+
     const store = new SqliteEnvelopeStore(this.#tables)
     this.#loadedMachine = new MailboxMachine(store, mailboxConfig(this.env), randomIncarnation())
-    for (const { state } of this.sockets.all.values()) this.#receive({ kind: 'resumed', state })
+
+    for (const { state } of this.sockets.all.values()) {
+      this.#receive({ kind: 'resumed', state })
+    }
+
     return this.#loadedMachine
   }
 
@@ -480,22 +574,43 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     const paid = puts.slice(0, await this.#budget.payInOrder(payer, puts.map(costOf)))
     this.sockets.closeExpired()
     this.#storeError = undefined
+
     const stored: Confirmation[] = []
     let refusal: Refused | undefined
     let needsPush = false
+
     for (const put of paid) {
       const outcome: PutOutcome =
         refusal ?? (this.#receive({ kind: 'put', put }).outcome as PutOutcome)
-      if (outcome.ok)
+      if (outcome.ok) {
         stored.push({ id: put.id, known: outcome.known, expiresAtMs: outcome.expiresAtMs })
-      else refusal = outcome
-      if (outcome.ok && !outcome.known) needsPush ||= wakesOwner(put)
-      else this.#budget.refund(payer, costOf(put))
+      } else {
+        refusal = outcome
+      }
+
+      if (outcome.ok && !outcome.known) {
+        needsPush ||= wakesOwner(put)
+      } else {
+        this.#budget.refund(payer, costOf(put))
+      }
     }
-    if (refusal !== undefined || stored.some(({ known }) => known)) this.#reporter.changed(payer)
-    if (needsPush && this.isOwnerOffline()) this.#pusher.notify()
-    if (refusal === undefined || stored.length > 0) return { ok: true, stored }
-    if (quotaProblemOf(this.#storeError) !== undefined) throw this.#storeError
+
+    if (refusal !== undefined || stored.some(({ known }) => known)) {
+      this.#reporter.changed(payer)
+    }
+
+    if (needsPush && this.isOwnerOffline()) {
+      this.#pusher.notify()
+    }
+
+    if (refusal === undefined || stored.length > 0) {
+      return { ok: true, stored }
+    }
+
+    if (quotaProblemOf(this.#storeError) !== undefined) {
+      throw this.#storeError
+    }
+
     return refusal
   }
 
@@ -504,47 +619,66 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    * reconnected.
    */
   #ownerLeft(payer: Payer): void {
-    if (this.sockets.all.size > 0) return
+    if (this.sockets.all.size > 0) {
+      return
+    }
+
     this.#expiry.noteOwnerSeen(this.#budget, payer)
-    if (this.#loadedMachine !== undefined) this.#receive({ kind: 'ownerLeft' })
+
+    if (this.#loadedMachine !== undefined) {
+      this.#receive({ kind: 'ownerLeft' })
+    }
   }
 
   async #renewPass(socket: WebSocket): Promise<void> {
-    if (this.#mailbox !== undefined && this.sockets.areCurrent)
+    if (this.#mailbox !== undefined && this.sockets.areCurrent) {
       sendTo(socket, await renewedPassFrame(this.env, this.#mailbox.network, this.#mailbox.id))
+    }
   }
 
   /** No backpressure is needed here, because the flow control window bounds the unread bytes. */
   #sendToOwner(frames: readonly Uint8Array[]): void {
     this.sockets.closeExpired()
-    for (const message of messagesOf(frames))
-      for (const socket of this.sockets.all.keys()) sendTo(socket, message)
+    for (const message of messagesOf(frames)) {
+      for (const socket of this.sockets.all.keys()) {
+        sendTo(socket, message)
+      }
+    }
   }
 
   /** Runs the machine and performs its effects. Returns the result of a `put` or an `ack`. */
   #receive(input: MailboxInput) {
     const result: { outcome?: PutOutcome; deleted?: number } = {}
     const frames: Uint8Array[] = []
+
     for (const effect of this.#machine.receive(input, Date.now())) {
-      if (effect.kind === 'deleted') result.deleted = effect.envelopes
-      else if (effect.kind === 'outcome') result.outcome = effect.outcome
-      else if (effect.kind === 'storeFailed') {
+      if (effect.kind === 'deleted') {
+        result.deleted = effect.envelopes
+      } else if (effect.kind === 'outcome') {
+        result.outcome = effect.outcome
+      } else if (effect.kind === 'storeFailed') {
         this.#storeFailures++
         this.#storeError = effect.error
-      } else if (effect.kind === 'push')
+      } else if (effect.kind === 'push') {
         frames.push(encodeMail({ ...effect.stored, kind: 'envelope', cursor: effect.cursor }))
-      else
+      } else {
         for (const [socket, owner] of this.sockets.all) {
           owner.state = effect.state
           this.sockets.save(socket)
         }
+      }
     }
+
     this.#sendToOwner(frames)
     this.#alarm.noLaterThan(this.#machine.wakeAtMs)
+
     // A connected owner will acknowledge the envelope shortly, so we wait and then report both
     // changes to the metrics service at once.
     const awaitsAck = (input.kind === 'put' || input.kind === 'hello') && this.sockets.all.size > 0
-    if (!awaitsAck) this.#reportChanges()
+    if (!awaitsAck) {
+      this.#reportChanges()
+    }
+
     return result
   }
 
@@ -554,7 +688,10 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
    */
   #reportChanges(): void {
     const { changes } = this.#machine
-    if (changes !== this.#reportedChanges) this.#reporter.changed(undefined)
+    if (changes !== this.#reportedChanges) {
+      this.#reporter.changed(undefined)
+    }
+
     this.#reportedChanges = changes
   }
 
@@ -568,8 +705,13 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
         this.#payingToOpen = undefined
       })
     }
+
     this.#expiry.noteOwnerSeen(this.#budget, payer)
-    if (this.#owner.opened) return
+
+    if (this.#owner.opened) {
+      return
+    }
+
     this.#owner.open()
     this.#reporter.changed(undefined)
   }

@@ -25,6 +25,7 @@ function prepareStatements(db: Database) {
     revision: sql`${sql.placeholder('revision')}`,
     counts: sql`${sql.placeholder('counts')}`,
   }
+
   return {
     /** Writes an envelope into a new or empty row, preserving any counters stored there. */
     put: db
@@ -77,21 +78,31 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
   heads(): Iterable<EnvelopeHead> {
     const heads: EnvelopeHead[] = []
     this.#emptyRows.length = 0
+
     for (const { rowId, revision, id, head: json } of this.#tables.read()?.heads.all() ?? []) {
       this.#lastRowId = Math.max(this.#lastRowId, rowId)
-      if (revision > this.#countsRow.revision) this.#countsRow = { rowId, revision }
-      if (json === '') this.#emptyRows.push(rowId)
-      else {
+
+      if (revision > this.#countsRow.revision) {
+        this.#countsRow = { rowId, revision }
+      }
+
+      if (json === '') {
+        this.#emptyRows.push(rowId)
+      } else {
         const head: EnvelopeHead = { ...JSON.parse(json), id }
         this.#rowIds.set(head.seq, rowId)
         heads.push(head)
       }
     }
+
     return heads.sort((a, b) => a.seq - b.seq)
   }
 
   insert({ id, envelope, ...head }: StoredEnvelope): void {
-    if (this.#rowIds.has(head.seq)) throw new Error('an envelope with this seq is already stored')
+    if (this.#rowIds.has(head.seq)) {
+      throw new Error('an envelope with this seq is already stored')
+    }
+
     const rowId = this.#emptyRows[0] ?? this.#lastRowId + 1
     this.#tables.write().put.run({ rowId, id, head: JSON.stringify(head), envelope })
     this.#lastRowId = Math.max(this.#lastRowId, rowId)
@@ -101,20 +112,33 @@ export class SqliteEnvelopeStore implements EnvelopeStore {
 
   remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
     const [emptied, ...deleted] = new Set(heads.flatMap(({ seq }) => this.#rowIds.get(seq) ?? []))
-    if (emptied === undefined) return
+    if (emptied === undefined) {
+      return
+    }
+
     const countsRow = { rowId: emptied, revision: this.#countsRow.revision + 1 }
     const { empty, remove } = this.#tables.write()
     const write = () => {
       empty.run({ ...countsRow, counts: JSON.stringify(counts) })
-      for (const rowId of deleted) remove.run({ rowId })
+      for (const rowId of deleted) {
+        remove.run({ rowId })
+      }
     }
+
     // A single statement needs no transaction, and the transaction's savepoint would double the
     // statement's cost.
-    if (deleted.length === 0) write()
-    else this.#tables.transaction(write)
+    if (deleted.length === 0) {
+      write()
+    } else {
+      this.#tables.transaction(write)
+    }
+
     this.#countsRow = countsRow
     this.#emptyRows.push(emptied)
-    for (const { seq } of heads) this.#rowIds.delete(seq)
+
+    for (const { seq } of heads) {
+      this.#rowIds.delete(seq)
+    }
   }
 
   counts(): Metrics | undefined {
@@ -150,7 +174,9 @@ export class SqliteOwnerStore implements OwnerStore {
   }
 
   open(): void {
-    if (!this.opened) this.setAccess(DEFAULT_RULES)
+    if (!this.opened) {
+      this.setAccess(DEFAULT_RULES)
+    }
   }
 
   access(): AccessRules {
@@ -163,6 +189,7 @@ export class SqliteOwnerStore implements OwnerStore {
       strangers,
       keys: t.encode(ACCESS_KEYS, keys),
     })
+
     this.#rules = undefined
   }
 
@@ -198,7 +225,11 @@ export class SqliteOwnerStore implements OwnerStore {
       .where(gt(publications.left, 0))
       .orderBy(publications.number)
       .get()
-    if (db === undefined || row === undefined) return undefined
+
+    if (db === undefined || row === undefined) {
+      return undefined
+    }
+
     const [oneTime, ...rest] = t.decode(ONE_TIME_PREKEYS, row.oneTime)
     const remaining = {
       left: rest.length,
@@ -206,6 +237,7 @@ export class SqliteOwnerStore implements OwnerStore {
     }
     db.update(publications).set(remaining).where(eq(publications.number, row.number)).run()
     this.#kv.put(DRAWS_KEY, [...this.draws(), draw])
+
     return { head: row.head, oneTime: (oneTime as Uint8Array).slice() }
   }
 
@@ -226,10 +258,15 @@ export class SqliteOwnerStore implements OwnerStore {
 
   #storedRules(): AccessRules | undefined {
     const db = this.#tables.read()?.db
-    if (db === undefined) return undefined // The mailbox was never opened, or has been deleted.
+    if (db === undefined) {
+      return undefined // The mailbox was never opened, or has been deleted.
+    }
+
     const row = this.#rules ? undefined : db.select().from(owners).get()
-    if (row !== undefined)
+    if (row !== undefined) {
       this.#rules = { keys: t.decode(ACCESS_KEYS, row.keys), strangers: row.strangers }
+    }
+
     return this.#rules
   }
 }

@@ -45,8 +45,14 @@ export class Alerting {
   }
 
   raise(alerts: readonly Raised[], nowMs: number): void {
-    for (const alert of alerts) this.#alerts.raise(alert, nowMs)
-    if (alerts.length === 0) return
+    for (const alert of alerts) {
+      this.#alerts.raise(alert, nowMs)
+    }
+
+    if (alerts.length === 0) {
+      return
+    }
+
     this.#backlog.saveSoon()
     this.#setAlarm()
   }
@@ -56,6 +62,7 @@ export class Alerting {
       ...this.#history.totals(MINUTE_MS, nowMs - ms + 1, nowMs + 1).values(),
     ]
     const recent = lastMinutes(ALERT_WINDOW_MS)
+
     // Only the availability alert needs a whole hour of history. Reading a whole hour for every
     // report would use a fifth of the Free plan's row read quota.
     const isActive = this.#alerts.all.some(
@@ -76,6 +83,7 @@ export class Alerting {
         const endedAtMs = untilMs <= nowMs ? untilMs : null
         return { name, text, sinceMs, endedAtMs, isSent: notifiedAtMs !== undefined }
       })
+
     return { hasWebhook: this.#webhook !== undefined, alerts }
   }
 
@@ -84,6 +92,7 @@ export class Alerting {
     const { state } = this.#backlog
     state.alarmsPaidUntilMs =
       Math.max(state.alarmsPaidUntilMs, Date.now()) + 1_000 / ALARM_RATE.perSecond
+
     // Check the thresholds again, so that an alert does not end merely because no report has
     // arrived.
     this.check(Date.now())
@@ -96,7 +105,10 @@ export class Alerting {
   }
 
   #setAlarm(): void {
-    if (this.#webhook === undefined) return
+    if (this.#webhook === undefined) {
+      return
+    }
+
     const token = take(this.#backlog.state.alarmsPaidUntilMs, ALARM_RATE, 1, Date.now())
     const earliestMs = token.ok ? 0 : Date.now() + token.retryAfterMs
     this.#alarm.noLaterThan(Math.max(earliestMs, this.#alerts.wakeAtMs(Date.now())))

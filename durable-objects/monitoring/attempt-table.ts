@@ -29,21 +29,27 @@ export function recordAttempts(
   const db = tables.write()
   for (const [pair, ofPair] of Map.groupBy(reported, pairOf)) {
     let votes = db.select().from(attempts).where(eq(attempts.pair, pair)).get()?.votes ?? []
-    for (const attempt of ofPair) votes = withVote(votes, attempt, nowMs)
+    for (const attempt of ofPair) {
+      votes = withVote(votes, attempt, nowMs)
+    }
+
     const set = {
       reportedAtMs: nowMs,
       rarelyWorkingUntilMs: Math.round(rarelyWorkingUntilMs(votes, nowMs)) || null,
       votes,
     }
+
     db.insert(attempts)
       .values({ pair, ...set })
       .onConflictDoUpdate({ target: attempts.pair, set })
       .run()
   }
+
   const rarelyWorking = db
     .select({ pair: attempts.pair })
     .from(attempts)
     .where(gt(attempts.rarelyWorkingUntilMs, nowMs))
+
   return rarelyWorking.all().map(({ pair }) => pair)
 }
 

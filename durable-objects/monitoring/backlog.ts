@@ -65,15 +65,25 @@ export class Backlog {
    * Charges these rows to the payer's allowance. Returns false if the allowance is already used up.
    */
   allows(payer: Payer, rows: number, nowMs: number): boolean {
-    if (payer === undefined) return true
+    if (payer === undefined) {
+      return true
+    }
+
     const { state } = this
-    if (state.day !== dayOf(nowMs)) Object.assign(state, { day: dayOf(nowMs), spent: new Map() })
+    if (state.day !== dayOf(nowMs)) {
+      Object.assign(state, { day: dayOf(nowMs), spent: new Map() })
+    }
+
     const spent = state.spent.get(payer) ?? 0
-    if (payer === NOBODY || spent >= this.#allowance) return false
+    if (payer === NOBODY || spent >= this.#allowance) {
+      return false
+    }
+
     if (Math.random() * SAMPLED_ROWS < rows) {
       state.spent.set(payer, spent + SAMPLED_ROWS + 1)
       this.save()
     }
+
     return true
   }
 
@@ -82,7 +92,10 @@ export class Backlog {
    * requests.
    */
   saveSoon(): void {
-    if (this.#isScheduled || this.saveIfDue()) return
+    if (this.#isScheduled || this.saveIfDue()) {
+      return
+    }
+
     this.#isScheduled = true
     setTimeout(() => {
       this.#isScheduled = false
@@ -95,7 +108,10 @@ export class Backlog {
    * changes that are safe to lose.
    */
   saveIfDue(): boolean {
-    if (Date.now() < this.state.nextSaveAtMs) return false
+    if (Date.now() < this.state.nextSaveAtMs) {
+      return false
+    }
+
     this.state.nextSaveAtMs = Date.now() + SAVE_EVERY_MS
     this.save()
     return true
@@ -108,8 +124,11 @@ export class Backlog {
     let length = 0
     for (const [key, row] of [...this.state.sources].reverse()) {
       length += key.length + JSON.stringify(row).length
-      if (length > SOURCES_LENGTH_MAX) this.state.sources.delete(key)
+      if (length > SOURCES_LENGTH_MAX) {
+        this.state.sources.delete(key)
+      }
     }
+
     this.#kv.put(KEY, this.state)
   }
 }

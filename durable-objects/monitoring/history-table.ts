@@ -40,6 +40,7 @@ export class HistoryTable {
     const atMs = startOf(nowMs, stepMs)
     const db = this.#tables.write()
     this.#select ??= selectRow(db)
+
     const before = this.#select.get({ stepMs, atMs, network })
     const set = {
       counts: addMetrics(before?.counts ?? {}, counts),
@@ -55,23 +56,32 @@ export class HistoryTable {
    */
   rollUp(nowMs: number): boolean {
     const currentHourMs = startOf(nowMs, HOUR_MS)
-    if (this.#checkedHourMs === currentHourMs) return false
+    if (this.#checkedHourMs === currentHourMs) {
+      return false
+    }
+
     const finished = this.rows(MINUTE_MS, this.#rolledUpUntilMs(), currentHourMs)
     if (finished.length === 0) {
       // The hour is marked only now, so that a failed roll-up is retried.
       this.#checkedHourMs = currentHourMs
       return false
     }
+
     // An hour's row marks its minutes as rolled up, so it must not be stored unless the rest
     // succeeds too.
     this.#tables.write().transaction(() => {
-      for (const [hourMs, counts] of grouped(finished, HOUR_MS))
-        for (const stepMs of [HOUR_MS, DAY_MS]) this.add({ stepMs, network: '' }, hourMs, counts)
+      for (const [hourMs, counts] of grouped(finished, HOUR_MS)) {
+        for (const stepMs of [HOUR_MS, DAY_MS]) {
+          this.add({ stepMs, network: '' }, hourMs, counts)
+        }
+      }
+
       for (const [stepMs, retentionMs] of Object.entries(RETENTION_MS)) {
         const isOld = and(eq(history.stepMs, Number(stepMs)), lt(history.atMs, nowMs - retentionMs))
         this.#tables.write().delete(history).where(isOld).run()
       }
     })
+
     return true
   }
 
@@ -84,6 +94,7 @@ export class HistoryTable {
       stepMs === MINUTE_MS
         ? []
         : this.rows(MINUTE_MS, Math.max(fromMs, this.#rolledUpUntilMs()), untilMs)
+
     return grouped([...this.rows(stepMs, fromMs, untilMs), ...unfinished], stepMs)
   }
 
@@ -94,6 +105,7 @@ export class HistoryTable {
       gte(history.atMs, fromMs),
       lt(history.atMs, untilMs),
     )
+
     const where = and(isInRange, network === undefined ? undefined : eq(history.network, network))
     return (
       this.#tables.read()?.select().from(history).where(where).orderBy(history.atMs).all() ?? []
@@ -115,6 +127,7 @@ function selectRow(db: Database) {
     eq(history.atMs, atMs),
     eq(history.network, network),
   )
+
   return db.select().from(history).where(isRow).prepare()
 }
 
@@ -124,5 +137,6 @@ function grouped(rows: readonly Row[], stepMs: number): Map<number, Metrics> {
     const startMs = startOf(atMs, stepMs)
     sums.set(startMs, addMetrics(sums.get(startMs) ?? {}, counts))
   }
+
   return sums
 }

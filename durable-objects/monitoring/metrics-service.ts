@@ -89,16 +89,23 @@ export class MetricsService implements SourceService, MetricsApi {
   report(source: SourceId, state: SourceState, payer?: Payer): void {
     const nowMs = Date.now()
     const isAllowed = this.#backlog.allows(payer, 1 + (state.counts ? ROWS_PER_ENTRY : 0), nowMs)
-    if (isAllowed) this.#sources.put(source, state, nowMs)
-    else this.#sources.defer(source, state, nowMs)
-    if (state.counts !== undefined)
+    if (isAllowed) {
+      this.#sources.put(source, state, nowMs)
+    } else {
+      this.#sources.defer(source, state, nowMs)
+    }
+
+    if (state.counts !== undefined) {
       this.#takeCounts(source.network, state.counts, isAllowed, source.kind)
-    else if (!isAllowed) this.#backlog.saveSoon()
+    } else if (!isAllowed) {
+      this.#backlog.saveSoon()
+    }
   }
 
   reportIsolate(counts: Metrics, attempts: readonly Attempt[], payer?: Payer): string[] {
     const nowMs = Date.now()
     this.#takeCounts('', counts, this.#backlog.allows(payer, ROWS_PER_ENTRY, nowMs))
+
     const allowed = attempts.filter((attempt) =>
       this.#backlog.allows(attempt.payer, ROWS_PER_ENTRY, nowMs),
     )
@@ -123,6 +130,7 @@ export class MetricsService implements SourceService, MetricsApi {
       shardSum: this.#sources.cachedSum('shard', network, nowMs),
       minutes: this.#history.rows(MINUTE_MS, nowMs - HOUR_MS, nowMs + 1, network),
     }
+
     const mail = { ...mailStatsOf(mailboxSum, nowMs), staleMsMax: sumCacheMs(mailboxSum) }
     const queues = { ...backlogOf(metrics.roomSum), mail }
     return { health: healthOf(metrics, reportEveryMs(this.#env), nowMs), queues }
@@ -154,14 +162,17 @@ export class MetricsService implements SourceService, MetricsApi {
   deployment(range: RangeName, untilMs = Date.now()) {
     const nowMs = Date.now()
     this.#alerting.check(nowMs)
+
     const { stepMs, points } = RANGES[range]
     const fromMs = startOf(Math.min(untilMs, nowMs), stepMs) - (points - 1) * stepMs
     const steps = this.#history.totals(stepMs, fromMs, fromMs + points * stepMs)
     let peers = 0
+
     for (const network of this.#sources.networks('room')) {
       const { regions, unlisted } = distinctPeers(this.#rooms(network, nowMs))
       peers += regions.size + unlisted
     }
+
     return {
       ...rangeView(steps, range, fromMs, reportEveryMs(this.#env), { nowMs, peers }),
       ...this.#alerting.view(nowMs),
@@ -179,14 +190,24 @@ export class MetricsService implements SourceService, MetricsApi {
       isAllowed || waiting.has(network) || waiting.size < WAITING_NETWORKS_MAX ? network : ''
     const hasBacklogChanged = !isAllowed || waiting.has(key)
     waiting.set(key, addMetrics(waiting.get(key) ?? {}, counts))
+
     const isOverdue = hasBacklogChanged && Date.now() - state.countsTakenAtMs >= COUNTS_WAIT_MS
-    if (isOverdue) state.countsTakenAtMs = Date.now()
+    if (isOverdue) {
+      state.countsTakenAtMs = Date.now()
+    }
+
     for (const [each, sum] of waiting) {
-      if (!isOverdue && !(isAllowed && each === key)) continue
+      if (!isOverdue && !(isAllowed && each === key)) {
+        continue
+      }
+
       waiting.delete(each)
       this.#addCounts(each, sum, each === network && kind === 'room')
     }
-    if (hasBacklogChanged) this.#backlog.saveSoon()
+
+    if (hasBacklogChanged) {
+      this.#backlog.saveSoon()
+    }
   }
 
   #addCounts(network: string, counts: Metrics, isOfRoom: boolean): void {
@@ -195,15 +216,21 @@ export class MetricsService implements SourceService, MetricsApi {
       !isOfRoom || (gauges?.sources ?? 0) >= MANY_ROOMS
         ? gauges
         : this.#sources.sum('room', network, nowMs)
+
     if (this.#history.rollUp(nowMs)) {
       this.#sources.deleteExpired(nowMs)
       pruneAttempts(this.#tables)
     }
+
     this.#history.add({ stepMs: MINUTE_MS, network }, nowMs, counts, sample)
+
     // A report that contains errors always triggers a check of the alert thresholds, because the
     // next report may be hours away.
     const hasErrors = Object.keys(counts).some((name) => name.startsWith('errors '))
-    if (!hasErrors && nowMs - this.#checkedAtMs < ALERT_CHECK_MS) return
+    if (!hasErrors && nowMs - this.#checkedAtMs < ALERT_CHECK_MS) {
+      return
+    }
+
     this.#checkedAtMs = nowMs
     this.#alerting.check(nowMs)
   }

@@ -65,11 +65,18 @@ export class RoomReporter implements RoomObserver {
       network,
       name: (ctx.id.name ?? '').slice(network.length + 1),
     } as const
+
     this.#room = room
     this.#reporter = new MetricsReporter(env as MetricsEnv, source, () => this.#report())
     this.#monitor = new RoomMonitor(this.#reporter.everyMs, source.name.startsWith(GROUP_PREFIX))
-    for (const member of room.members()) this.#restore(member)
-    if (room.hasClosedStale()) this.#reporter.changed(undefined)
+
+    for (const member of room.members()) {
+      this.#restore(member)
+    }
+
+    if (room.hasClosedStale()) {
+      this.#reporter.changed(undefined)
+    }
   }
 
   #restore(member: Member): void {
@@ -79,9 +86,19 @@ export class RoomReporter implements RoomObserver {
       room,
       version = 0,
     }: Note = JSON.parse(this.#room.noteOf(member) ?? '{}')
-    if (own !== undefined) this.#monitor.members.set(member.address, own)
-    if (condition !== undefined) this.#monitor.conditions.set(member.address, condition)
-    if (version <= this.#version) return
+
+    if (own !== undefined) {
+      this.#monitor.members.set(member.address, own)
+    }
+
+    if (condition !== undefined) {
+      this.#monitor.conditions.set(member.address, condition)
+    }
+
+    if (version <= this.#version) {
+      return
+    }
+
     this.#version = version
     Object.assign(this.#monitor.state, room)
   }
@@ -94,19 +111,27 @@ export class RoomReporter implements RoomObserver {
 
     const report = tryDecodeReport(bytes)
     const telemetry = report?.telemetry ? tryDecodeTelemetry(report.telemetry) : NO_TELEMETRY
-    if (report === undefined || telemetry === undefined) return 'malformed'
-    if (this.#reporter.everyMs === 0) return undefined
+    if (report === undefined || telemetry === undefined) {
+      return 'malformed'
+    }
+
+    if (this.#reporter.everyMs === 0) {
+      return undefined
+    }
 
     const region = this.#room.regionOf(from) || 'unknown'
     if (!this.#monitor.receive(from.address, region, report, nowMs, telemetry.outsideLinks)) {
       return 'rate-limited'
     }
+
     this.#save(from)
 
     const settings = this.#room.env as TraceSettings
     const spans = telemetry.spans.map((span) => spanOf(span, region, nowMs))
-    if (spans.length > 0 && Number(settings.TRACE_SAMPLE) > 0)
+    if (spans.length > 0 && Number(settings.TRACE_SAMPLE) > 0) {
       this.#room.ctx.waitUntil(exportSpans(settings, 'waypost-client', spans))
+    }
+
     return undefined
   }
 
@@ -121,9 +146,11 @@ export class RoomReporter implements RoomObserver {
     }
 
     this.#save(from)
+
     if (outcome === 'changed') {
       this.#changedBy(from)
     }
+
     return undefined
   }
 
@@ -133,27 +160,44 @@ export class RoomReporter implements RoomObserver {
   }
 
   observe(effects: readonly RoomEffect[], nowMs: number): void {
-    if (this.#reporter.everyMs === 0) return
+    if (this.#reporter.everyMs === 0) {
+      return
+    }
+
     const { memberCount } = this.#room
     let changed: Member | undefined
     let hasCounted = false
+
     for (const effect of effects) {
       hasCounted = this.#count(effect) || hasCounted
-      if (effect.kind === 'accept' || effect.kind === 'remove') changed = effect.member
+
+      if (effect.kind === 'accept' || effect.kind === 'remove') {
+        changed = effect.member
+      }
+
       if (effect.kind === 'remove') {
         // If this member's close event woke the room, the constructor did not see the member, so
         // restore it now.
         this.#restore(effect.member)
         this.#monitor.removed(effect.member, ['lost', 'vanished'].includes(effect.reason), nowMs)
       }
+
       // A member that resumes has a new socket, which has no note yet.
-      if (effect.kind === 'accept') this.#save(effect.member)
+      if (effect.kind === 'accept') {
+        this.#save(effect.member)
+      }
     }
+
     // Periodic reports are charged to the first member.
     const [due] = this.#monitor.takeDue(memberCount, nowMs) ? this.#room.members() : []
     const cause = changed ?? due
-    if (cause !== undefined) this.#changedBy(cause)
-    if (hasCounted || changed !== undefined) this.#saveSoon(nowMs)
+    if (cause !== undefined) {
+      this.#changedBy(cause)
+    }
+
+    if (hasCounted || changed !== undefined) {
+      this.#saveSoon(nowMs)
+    }
   }
 
   /** Returns true if the effect changed the counts. */
@@ -162,10 +206,16 @@ export class RoomReporter implements RoomObserver {
     if ((effect.kind === 'send' || effect.kind === 'sendAll') && RELAYED.has(effect.frame[0])) {
       addMetric(counts, 'messages')
       addMetric(counts, 'bytes', effect.frame.length)
-    } else if (effect.kind === 'refuseJoin') addMetric(counts, `refused ${effect.code}`)
-    else if (effect.kind !== 'drop') return false
-    else if (UNDELIVERED.has(effect.reason)) addMetric(counts, 'dropped', effect.times)
-    else addMetric(counts, `refused ${effect.reason}`)
+    } else if (effect.kind === 'refuseJoin') {
+      addMetric(counts, `refused ${effect.code}`)
+    } else if (effect.kind !== 'drop') {
+      return false
+    } else if (UNDELIVERED.has(effect.reason)) {
+      addMetric(counts, 'dropped', effect.times)
+    } else {
+      addMetric(counts, `refused ${effect.reason}`)
+    }
+
     return true
   }
 
@@ -175,14 +225,21 @@ export class RoomReporter implements RoomObserver {
       const { userId }: Access = JSON.parse(this.#room.leaseOf(member)?.user ?? '{}')
       return { address, peer, joinedAtMs, userId, region: this.#room.regionOf(member) }
     })
+
     const report = this.#monitor.report(members, Date.now())
     this.#save()
     return report
   }
 
   #saveSoon(nowMs: number): void {
-    if (this.#isSaveScheduled) return
-    if (nowMs - this.#savedAtMs >= SAVE_EVERY_MS) return this.#save()
+    if (this.#isSaveScheduled) {
+      return
+    }
+
+    if (nowMs - this.#savedAtMs >= SAVE_EVERY_MS) {
+      return this.#save()
+    }
+
     this.#isSaveScheduled = true
     setTimeout(() => {
       this.#isSaveScheduled = false
@@ -198,8 +255,15 @@ export class RoomReporter implements RoomObserver {
       const note = { own: members.get(to.address), condition: conditions.get(to.address), ...more }
       this.#room.saveNote(to, encodeNote(note))
     }
-    if (member !== undefined && member !== first) write(member)
-    if (first !== undefined) write(first, { room: this.#monitor.state, version: ++this.#version })
+
+    if (member !== undefined && member !== first) {
+      write(member)
+    }
+
+    if (first !== undefined) {
+      write(first, { room: this.#monitor.state, version: ++this.#version })
+    }
+
     this.#savedAtMs = Date.now()
   }
 }
@@ -212,6 +276,7 @@ function spanOf(span: ReportedSpan, region: string, nowMs: number): Span {
   const { id, type, isSender, outcome, agoMs } = span
   const receiving = type === 'task' ? 'run' : 'receive'
   const senderSpanId = toHex(id.subarray(0, 8))
+
   return {
     traceId: toHex(id),
     spanId: isSender ? senderSpanId : toHex(crypto.getRandomValues(new Uint8Array(8))),

@@ -47,9 +47,15 @@ export class SourceTable {
   }
 
   put(id: RowId, state: SourceState, nowMs: number): void {
-    if (this.#backlog.state.sources.delete(keyOf(id))) this.#backlog.saveSoon()
-    if (state.gauges === undefined)
-      return void this.#tables.read()?.delete(sources).where(isSource(id)).run()
+    if (this.#backlog.state.sources.delete(keyOf(id))) {
+      this.#backlog.saveSoon()
+    }
+
+    if (state.gauges === undefined) {
+      this.#tables.read()?.delete(sources).where(isSource(id)).run()
+      return
+    }
+
     const db = this.#tables.write()
     this.#upsert ??= upsert(db, sources, sources.kind, sources.network, sources.name)
     this.#upsert.run(rowOf(id, state, nowMs))
@@ -59,9 +65,12 @@ export class SourceTable {
   defer(id: RowId, state: SourceState, nowMs: number): void {
     const deferred = this.#backlog.state.sources
     deferred.delete(keyOf(id))
+
     const hasRow = () =>
       this.#tables.read()?.select().from(sources).where(isSource(id)).get() !== undefined
-    if (state.gauges !== undefined || hasRow()) deferred.set(keyOf(id), rowOf(id, state, nowMs))
+    if (state.gauges !== undefined || hasRow()) {
+      deferred.set(keyOf(id), rowOf(id, state, nowMs))
+    }
   }
 
   /** Yields the sources that have not expired. */
@@ -73,6 +82,7 @@ export class SourceTable {
       yield* this.#current(page, kind, network)
       after = page[PAGE_ROWS - 1]?.name
     }
+
     yield* this.#deferred(kind, network, nowMs)
   }
 
@@ -96,6 +106,7 @@ export class SourceTable {
       .from(sources)
     const stored = query?.where(isLive(kind, network, nowMs)).all() ?? []
     const rows = [...this.#current(stored, kind, network), ...this.#deferred(kind, network, nowMs)]
+
     return rows.reduce<Metrics>((sum, { gauges }) => addMetrics(sum, gauges), {
       sources: rows.length,
     })
@@ -106,11 +117,18 @@ export class SourceTable {
    * up to `sumCacheMs`.
    */
   cachedSum(kind: SourceKind, network: string, nowMs: number): Metrics {
-    for (const { name, gauges } of this.#deferred('sum', network, nowMs))
-      if (name === kind) return gauges
+    for (const { name, gauges } of this.#deferred('sum', network, nowMs)) {
+      if (name === kind) {
+        return gauges
+      }
+    }
+
     const gauges = this.sum(kind, network, nowMs)
     const lifetimeMs = sumCacheMs(gauges)
-    if (lifetimeMs === 0) return gauges
+    if (lifetimeMs === 0) {
+      return gauges
+    }
+
     this.defer({ kind: 'sum', network, name: kind }, { gauges, lifetimeMs }, nowMs)
     this.#backlog.saveIfDue()
     return gauges

@@ -31,6 +31,7 @@ export class HopDirectory implements HopDirectoryService {
     this.#settings = readSettings(PRIVATE_SETTINGS, env)
     this.#listedMs = LISTED_TICKS * this.#settings.PRIVATE_TICK_MS
     this.#tables = new Tables(ctx.storage, migrations)
+
     const db = this.#tables.read()
     this.#rows = new Map(
       db
@@ -39,17 +40,22 @@ export class HopDirectory implements HopDirectoryService {
         .all()
         .map((row) => [row.id, row]),
     )
+
     this.#frozen = db?.select().from(rounds).get() ?? { one: 1, atMs: 0, hops: [] }
   }
 
   /** Returns the list of hops, without the records and envelope ids from before `sinceMs`. */
   list(sinceMs: number): HopList {
     const rows = this.#current()
+
     // Everyone gets the same list during one polling period (a round). If the list could change
     // during a round, a hop could identify users by serving each of them a different key.
     const roundOf = (atMs: number) =>
       Math.floor(atMs / (POLL_TICKS * this.#settings.PRIVATE_TICK_MS))
-    if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs)) this.#freeze(rows)
+    if (roundOf(Date.now()) !== roundOf(this.#frozen.atMs)) {
+      this.#freeze(rows)
+    }
+
     return {
       atMs: Date.now(),
       frozenAtMs: this.#frozen.atMs,
@@ -73,14 +79,20 @@ export class HopDirectory implements HopDirectoryService {
     { layer: wanted, users, records }: HopApplication,
   ): Layer | undefined {
     const allowed = this.#settings.PRIVATE_HOPS
-    if (allowed.length > 0 && !allowed.includes(peer.id)) return undefined
+    if (allowed.length > 0 && !allowed.includes(peer.id)) {
+      return undefined
+    }
+
     const others = this.#current()
       .map(({ hop }) => hop)
       .filter(({ id }) => id !== peer.id)
     const { hop: known, stored = [] } = this.#rows.get(peer.id) ?? {}
     const keepsSlot = known?.asn === peer.asn && (wanted ?? known.layer) === known.layer
     const layer = keepsSlot ? known.layer : layerFor(others, peer.asn, wanted)
-    if (layer === undefined) return undefined
+    if (layer === undefined) {
+      return undefined
+    }
+
     const nowMs = Date.now()
     const recordsAtMs = known?.records.join() === records.join() ? known.recordsAtMs : nowMs
     this.#save({
@@ -89,6 +101,7 @@ export class HopDirectory implements HopDirectoryService {
       renewedAtMs: nowMs,
       stored: stored.filter(({ atMs }) => nowMs - atMs < this.#listedMs),
     })
+
     return layer
   }
 
@@ -98,7 +111,10 @@ export class HopDirectory implements HopDirectoryService {
    */
   stored(hop: PeerId, id: string): void {
     const row = this.#rows.get(hop)
-    if (row?.hop.layer !== 'delivery') return
+    if (row?.hop.layer !== 'delivery') {
+      return
+    }
+
     this.#save({
       ...row,
       stored: [...row.stored.slice(1 - LISTED_TICKS * TICK_PUTS_MAX), { id, atMs: Date.now() }],
@@ -112,13 +128,15 @@ export class HopDirectory implements HopDirectoryService {
    */
   #freeze(rows: readonly Row[]): void {
     const set = { one: 1, atMs: Date.now(), hops: rows.map(({ hop }) => hop) }
-    if (rows.length > 0)
+    if (rows.length > 0) {
       this.#tables
         .write()
         .insert(rounds)
         .values(set)
         .onConflictDoUpdate({ target: rounds.one, set })
         .run()
+    }
+
     this.#frozen = set
   }
 
@@ -129,15 +147,20 @@ export class HopDirectory implements HopDirectoryService {
       .values(row)
       .onConflictDoUpdate({ target: hops.id, set: row })
       .run()
+
     this.#rows.set(row.id, row)
   }
 
   #current(): Row[] {
     for (const [id, { renewedAtMs }] of this.#rows) {
-      if (Date.now() - renewedAtMs < this.#listedMs) continue
+      if (Date.now() - renewedAtMs < this.#listedMs) {
+        continue
+      }
+
       this.#rows.delete(id)
       this.#tables.write().delete(hops).where(eq(hops.id, id)).run()
     }
+
     return [...this.#rows.values()]
   }
 }

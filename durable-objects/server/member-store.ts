@@ -37,9 +37,11 @@ export class ObjectStore implements MemberStore {
     return heads.map(([storedKey, { first, partCount }]) => {
       const key = storedKey.slice(ENTRY_PREFIX.length)
       const parts = [first]
+
       for (let index = 1; index < partCount; index++) {
         parts.push(kv.get(partKey(key, index)) as Uint8Array)
       }
+
       return { key, bytes: concat(parts) }
     })
   }
@@ -55,16 +57,19 @@ export class ObjectStore implements MemberStore {
         }
       }
     })
+
     markStored(this.#storage)
   }
 
   #put(key: string, bytes: Uint8Array): void {
     const { kv } = this.#storage
     const partCount = Math.ceil(bytes.length / PART_BYTES)
+
     // A view would be stored together with the whole buffer behind it, so each part is a copy.
     const partAt = (index: number) => bytes.slice(index * PART_BYTES, (index + 1) * PART_BYTES)
 
     kv.put<Head>(ENTRY_PREFIX + key, { first: partAt(0), partCount })
+
     for (let index = 1; index < partCount; index++) {
       kv.put(partKey(key, index), partAt(index))
     }

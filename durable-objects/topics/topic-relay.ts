@@ -89,6 +89,7 @@ class TopicReporter {
       network: topic.network,
       name: `${topic.tag}/${topic.name}`,
     } as const
+
     this.#reporter = new MetricsReporter(env, source, () => {
       const size = this.#last?.size
       return {
@@ -112,12 +113,18 @@ class TopicReporter {
       last?.objects === objects &&
       !hasDrifted(size, last.size) &&
       nowMs - last.reportedAtMs < everyMs
-    )
+    ) {
       return
+    }
+
     const [passedMs, windowMinMs] = [nowMs - this.#window.atMs, Math.min(WINDOW_MIN_MS, everyMs)]
     const messagesPerSecond =
       ((messages - this.#window.messages) * 1_000) / Math.max(passedMs, windowMinMs)
-    if (passedMs >= windowMinMs) this.#window = { atMs: nowMs, messages }
+
+    if (passedMs >= windowMinMs) {
+      this.#window = { atMs: nowMs, messages }
+    }
+
     const { name, tag } = this.#topic
     this.#last = {
       name,
@@ -128,6 +135,7 @@ class TopicReporter {
       regions,
       reportedAtMs: nowMs,
     }
+
     this.#reporter.changed(payer)
   }
 }
@@ -192,6 +200,7 @@ export class TopicRelay extends SocketObject<Settings> {
       // socket's attachment to the machine, because it may hold the replay log and publisher keys.
       onClose: (socket, attachment) => this.#dispatch({ kind: 'leave', socket, attachment }),
     })
+
     const stored = ctx.storage.kv.get<StoredTree>(TREE_KEY)
     this.#topic = topic
     this.#machine = new Relay({
@@ -202,6 +211,7 @@ export class TopicRelay extends SocketObject<Settings> {
       subscribers: [...this.sockets.all],
       stored,
     })
+
     this.#signatures = new TopicSignatures({ ...suite, ed25519: nativeEd25519(subtle) }, topic)
     this.#reporter = node === ROOT ? new TopicReporter(env, topic) : undefined
   }
@@ -220,6 +230,7 @@ export class TopicRelay extends SocketObject<Settings> {
     ) as NewSubscriber
     const nowMs = Date.now()
     this.#sweep()
+
     const isAdmitted = this.sockets.admits(caller)
     const redirect = this.#machine.redirectFor(joining, nowMs)
     if (redirect !== undefined) {
@@ -229,10 +240,15 @@ export class TopicRelay extends SocketObject<Settings> {
         headers: { [RELAY_HEADER.redirect]: JSON.stringify(redirect) },
       })
     }
-    if (!isAdmitted) return BUSY
+
+    if (!isAdmitted) {
+      return BUSY
+    }
+
     const { peer, connectionId, region, pass } = joining
     const address = caller.address ?? peer
     const subscriber = { peer, connectionId, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
+
     // The lease id starts with the node name, so that the Worker can route renewals to this object.
     this.sockets.add(upgrade, subscriber, { leaseId: `${this.#machine.tree.node}:${connectionId}` })
     const edgeKey = lease === undefined ? new Uint8Array() : keys.edgeKey.publicKey
@@ -241,6 +257,7 @@ export class TopicRelay extends SocketObject<Settings> {
       encodeFrames([{ kind: 'welcome', nowMs, node: this.#machine.tree.node, edgeKey, pass }]),
     )
     this.#dispatch({ kind: 'join', socket, subscriber, outside: joining.redirect?.outside })
+
     return undefined
   }
 
@@ -248,25 +265,46 @@ export class TopicRelay extends SocketObject<Settings> {
   async relay(call: RelayCall): Promise<Tally> {
     this.sockets.closeExpired()
     this.#sweep()
+
     const earlier = new Set(this.#calls)
     this.#dispatch({ kind: 'call', call })
+
     // An object without subscribers cannot detect its own crash. It therefore responds only after
     // forwarding the messages, so that a crash makes the caller's call fail.
-    if (this.#machine.subscribers.size === 0)
+    if (this.#machine.subscribers.size === 0) {
       await Promise.all([...this.#calls].filter((each) => !earlier.has(each)))
+    }
+
     return this.#machine.replyTo(call, Date.now())
   }
 
   override async webSocketMessage(socket: WebSocket, message: ArrayBuffer | string): Promise<void> {
     this.sockets.closeExpired()
+
     // A hostile client can ignore our close frame and keep sending.
-    if (!this.#machine.subscribers.has(socket)) return
-    if (typeof message === 'string') return this.sockets.close(socket, 'malformed')
-    if (message.byteLength > PEER_BATCH_MAX.bytes) return this.sockets.close(socket, 'too-large')
+    if (!this.#machine.subscribers.has(socket)) {
+      return
+    }
+
+    if (typeof message === 'string') {
+      return this.sockets.close(socket, 'malformed')
+    }
+
+    if (message.byteLength > PEER_BATCH_MAX.bytes) {
+      return this.sockets.close(socket, 'too-large')
+    }
+
     const frames = decodeFrames(new Uint8Array(message))
-    if (frames === undefined || frames.length === 0) return this.sockets.close(socket, 'malformed')
+    if (frames === undefined || frames.length === 0) {
+      return this.sockets.close(socket, 'malformed')
+    }
+
     this.#sweep()
-    if (!frames.every(isSweep)) this.sockets.noteActive(socket)
+
+    if (!frames.every(isSweep)) {
+      this.sockets.noteActive(socket)
+    }
+
     await this.#frames.run(() => this.#handle(socket, frames))
   }
 
@@ -278,11 +316,16 @@ export class TopicRelay extends SocketObject<Settings> {
 
   async #handle(socket: WebSocket, frames: readonly TopicFrame[]): Promise<void> {
     for (const frame of frames) {
-      if (!this.#machine.subscribers.has(socket)) return
+      if (!this.#machine.subscribers.has(socket)) {
+        return
+      }
+
       const lease = this.sockets.leaseOf(socket)
       const maySend = ((lease?.denied ?? 0) & DENIED.send) === 0
       const verify = this.#dispatch({ kind: 'frame', socket, frame, maySend })
-      if (verify !== undefined) await this.#verify(verify, lease)
+      if (verify !== undefined) {
+        await this.#verify(verify, lease)
+      }
     }
   }
 
@@ -294,13 +337,17 @@ export class TopicRelay extends SocketObject<Settings> {
     const isGenuine = await (message === undefined
       ? signatures.isPublisherKey(publisherKey)
       : signatures.isMessageOf(publisherKey, message))
-    if (!isGenuine) return this.sockets.close(socket, 'malformed')
+    if (!isGenuine) {
+      return this.sockets.close(socket, 'malformed')
+    }
+
     const allowed =
       message === undefined && lease !== undefined
         ? await this.#endorsed(socket, publisherKey, lease)
         : publisherKey
-    if (allowed !== undefined)
+    if (allowed !== undefined) {
       this.#dispatch({ kind: 'verified', socket, publisherKey: allowed, message })
+    }
   }
 
   /**
@@ -313,14 +360,18 @@ export class TopicRelay extends SocketObject<Settings> {
     lease: Lease,
   ): Promise<PublisherKey | undefined> {
     const { edgeKey } = await this.#keysFor(socket)
-    if (publisherKey.peer !== lease.peer)
+    if (publisherKey.peer !== lease.peer) {
       return (await this.#signatures.isEndorsed(publisherKey, edgeKey.publicKey))
         ? publisherKey
         : undefined
+    }
+
     // Refuse keys whose expiry is too far in the future, because they would let the user publish
     // long after losing access.
-    if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS)
+    if (publisherKey.expiresAtMs > Date.now() + PUBLISHER_KEY_LIFETIME_MS + RELAYED_AHEAD_MAX_MS) {
       return undefined
+    }
+
     return this.#signatures.endorse(publisherKey, edgeKey, lease.user)
   }
 
@@ -341,21 +392,39 @@ export class TopicRelay extends SocketObject<Settings> {
   #dispatch(input: RelayInput<WebSocket>): Verify | undefined {
     const nowMs = Date.now()
     let verify: Verify | undefined
-    for (const effect of this.#machine.receive(input, nowMs))
-      if (effect.kind === 'verify') verify = effect
-      else this.#perform(effect)
+
+    for (const effect of this.#machine.receive(input, nowMs)) {
+      if (effect.kind === 'verify') {
+        verify = effect
+      } else {
+        this.#perform(effect)
+      }
+    }
+
     const payer = 'socket' in input ? this.sockets.tagsOf(input.socket).payer : NOBODY
-    if (input.kind !== 'frame' || !isSweep(input.frame))
+    if (input.kind !== 'frame' || !isSweep(input.frame)) {
       this.#reporter?.observe(this.#machine, payer, nowMs)
+    }
+
     this.#setTimer(nowMs)
-    if (this.#machine.needsAlarm) this.#alarm.noLaterThan(nowMs + CRASH_CHECK_MS)
+
+    if (this.#machine.needsAlarm) {
+      this.#alarm.noLaterThan(nowMs + CRASH_CHECK_MS)
+    }
+
     return verify
   }
 
   #setTimer(nowMs: number): void {
     const atMs = this.#machine.wakeAtMs
-    if (atMs === this.#timer?.atMs) return
-    if (this.#timer !== undefined) clearTimeout(this.#timer.id)
+    if (atMs === this.#timer?.atMs) {
+      return
+    }
+
+    if (this.#timer !== undefined) {
+      clearTimeout(this.#timer.id)
+    }
+
     const wake = () => {
       this.#timer = undefined
       this.#dispatch({ kind: 'wake' })
@@ -367,26 +436,43 @@ export class TopicRelay extends SocketObject<Settings> {
   #perform(effect: Exclude<RelayEffect<WebSocket>, Verify>): void {
     switch (effect.kind) {
       case 'write': {
-        if (effect.sockets.length === 0) return
+        if (effect.sockets.length === 0) {
+          return
+        }
+
         const bytes = encodeFrames(effect.frames)
-        for (const socket of effect.sockets) sendTo(socket, bytes)
+        for (const socket of effect.sockets) {
+          sendTo(socket, bytes)
+        }
+
         return
       }
+
       case 'sendGroups':
-        return void this.#keysFor(effect.socket)
+        this.#keysFor(effect.socket)
           .then((keys) => keys.groupsOf(effect.peer, effect.count))
           .then((groups) => sendTo(effect.socket, encodeFrames([{ kind: 'groups', ...groups }])))
+        return
+
       case 'call': {
         const call: Promise<unknown> = this.#call(effect.to, effect.call).finally(() =>
           this.#calls.delete(call),
         )
-        return void this.#calls.add(call)
+        this.#calls.add(call)
+        return
       }
+
       case 'save':
         return this.sockets.save(effect.socket, effect.subscriber)
+
       case 'store':
-        if (effect.stored === undefined) return void this.ctx.storage.kv.delete(TREE_KEY)
+        if (effect.stored === undefined) {
+          this.ctx.storage.kv.delete(TREE_KEY)
+          return
+        }
+
         return this.ctx.storage.kv.put(TREE_KEY, effect.stored)
+
       case 'close':
         return this.sockets.remove(effect.socket, effect.code)
     }

@@ -59,8 +59,10 @@ class DirectoryShard implements DirectoryService {
   }
 
   claim(id: PeerId, userId: string, keys?: string) {
-    if (keys !== undefined && this.claimant(id) === undefined)
+    if (keys !== undefined && this.claimant(id) === undefined) {
       put(this.#storage, `keys/${id}`, keys)
+    }
+
     return this.claimant(id) ?? put(this.#storage, `peer/${id}`, userId)
   }
 
@@ -80,6 +82,7 @@ class DirectoryShard implements DirectoryService {
     if (request.replaces === 'any') {
       changeLogins(this.#storage, userId, (logins) => finishReplacement(logins, loggedInAtMs))
     }
+
     return put(this.#storage, userKey(userId), after)
   }
 
@@ -130,6 +133,7 @@ class DirectoryShard implements DirectoryService {
     const entry = this.entry(userId)
     const beforeEnrolment = this.#storage.kv.get<number>(revokedKey(userId)) ?? 0
     const tokensFromMs = Math.max(beforeEnrolment, entry?.tokensFromMs ?? 0)
+
     return { entry, tokensFromMs, logins: this.logins(userId) }
   }
 
@@ -163,6 +167,7 @@ class DirectoryShard implements DirectoryService {
     if (isRevoked(grant, this.standing(grant.userId))) {
       return 'revoked'
     }
+
     return this.#sockets.add(grant.userId, object) ? 'valid' : 'busy'
   }
 

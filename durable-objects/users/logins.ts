@@ -23,5 +23,6 @@ export function changeLogins<Outcome extends Logins | string>(
     storage.kv.put(keyOf(userId), outcome)
     markStored(storage)
   }
+
   return outcome
 }

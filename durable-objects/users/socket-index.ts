@@ -55,6 +55,7 @@ export class SocketIndex {
     if (isAmong(objects, object)) {
       return true
     }
+
     if (objects.length >= OBJECTS_PER_USER_MAX) {
       return false
     }
@@ -92,11 +93,13 @@ export class SocketIndex {
 
     const survey: Survey = { userId, added: [] }
     this.#surveys.add(survey)
+
     const answers = await Promise.all(
       objects.map((object) =>
         withDeadline(ask(object), CALL_TIMEOUT_MS, () => undefined).catch(() => undefined),
       ),
     )
+
     this.#surveys.delete(survey)
 
     const unused = objects.filter(

@@ -30,7 +30,9 @@ $<HTMLFieldSetElement>('fieldset').disabled = false
 // Presence is the state that each peer shows to the others.
 nameInput.oninput = () => room.updatePresence({ name: nameInput.value })
 textInput.oninput = () => room.updatePresence({ isTyping: textInput.value !== '' })
-for (const event of ['join', 'leave', 'update', 'presence'] as const) room.on(event, showPresence)
+for (const event of ['join', 'leave', 'update', 'presence'] as const) {
+  room.on(event, showPresence)
+}
 showPresence()
 
 function showPresence() {
@@ -60,6 +62,7 @@ function showMessage(name: string | undefined, text: string) {
   const label = el('small', '', lookOf(name).name)
   const item = el('li', 'message', avatar(name), label, el('p', '', text))
   $('#messages').append(item)
+
   return { item, label }
 }
 
@@ -76,7 +79,10 @@ for (const emoji of REACTIONS) {
 }
 
 function showReaction(emoji: string) {
-  if (!REACTIONS.includes(emoji)) return
+  if (!REACTIONS.includes(emoji)) {
+    return
+  }
+
   const element = $('main').appendChild(el('span', 'reaction', emoji))
   element.style.right = `${5 + Math.random() * 30}%`
   element.onanimationend = () => element.remove()

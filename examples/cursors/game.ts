@@ -91,6 +91,7 @@ export function useGame(room: Room<Presence> | undefined): Game | undefined {
       },
       Math.max(0, remainingMs),
     )
+
     return () => clearTimeout(timer)
   }, [room, channel, host, game])
 

@@ -30,11 +30,13 @@ function Cursors() {
   const board = useRef<HTMLDivElement>(null)
   function move({ clientX, clientY }: PointerEvent) {
     const box = board.current?.getBoundingClientRect()
-    if (box)
+    if (box) {
       updatePresence({
         cursor: { x: (clientX - box.x) / box.width, y: (clientY - box.y) / box.height },
       })
+    }
   }
+
   // A finger leaves after every tap, so its cursor stays where it was.
   const leave = ({ pointerType }: PointerEvent) =>
     pointerType === 'mouse' && updatePresence({ cursor: null })
@@ -83,6 +85,7 @@ function Countdown({ room, game }: { room: Room<Presence>; game: Game }) {
     const elapsedMs = ROUND_MS - (game.endsAt - room.now())
     return { animationDuration: `${ROUND_MS}ms`, animationDelay: `${-elapsedMs}ms` }
   }, [room, game])
+
   return <div style={style} />
 }
 
@@ -95,6 +98,7 @@ function Scores({ room, game }: { room: Room<Presence> | undefined; game: Game |
     look: lookOf(presence.name),
     points: Number(game?.scores[connectionId] ?? 0),
   }))
+
   players.sort((one, other) => other.points - one.points)
   const shown = players.filter(
     ({ connectionId }, rank) => rank < LEADERS_SHOWN || connectionId === self?.connectionId,
@@ -115,13 +119,17 @@ function Scores({ room, game }: { room: Room<Presence> | undefined; game: Game |
 }
 
 function Cursor({ name, cursor }: Partial<Presence>) {
-  if (!cursor) return null
+  if (!cursor) {
+    return null
+  }
+
   const look = lookOf(name)
   const style = {
     '--x': Number(cursor.x),
     '--y': Number(cursor.y),
     color: look.color,
   } as CSSProperties
+
   return (
     <div className="cursor" style={style} aria-hidden>
       <span style={{ background: look.color }}>{look.name}</span>

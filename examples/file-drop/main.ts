@@ -30,7 +30,9 @@ const room = await connect('/edge')
   .catch(fail)
 const files = room.channel('files')
 const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
-for (const event of ['join', 'leave', 'update'] as const) room.on(event, showRoom)
+for (const event of ['join', 'leave', 'update'] as const) {
+  room.on(event, showRoom)
+}
 room.on('state', showStatus)
 showStatus(room.state)
 showRoom()
@@ -48,6 +50,7 @@ files.on('file', (offer, { from }) => {
   const card = showFile(offer)
   showTransfer(card, 'from', from, async (options) => {
     const file = await offer.accept(options)
+
     // The sender chooses the file's type. As HTML, the file could run scripts on our origin if the
     // user opened it in a tab.
     const href = URL.createObjectURL(file.slice(0, file.size, 'application/octet-stream'))
@@ -62,6 +65,7 @@ function showFile({ name, size }: { name: string; size: number }) {
   const title = el('span', 'grow', el('b', '', name), ' ', el('small', '', shownSize))
   const card = el('li', 'card stack', el('div', 'row', title))
   $('#files').prepend(card)
+
   return card
 }
 
@@ -91,7 +95,10 @@ function showTransfer(
 const input = $<HTMLInputElement>('[type=file]')
 input.disabled = false
 input.onchange = () => {
-  for (const file of input.files ?? []) share(file)
+  for (const file of input.files ?? []) {
+    share(file)
+  }
+
   input.value = ''
 }
 document.ondragover =
@@ -100,5 +107,10 @@ document.ondragover =
     (event) => {
       event.preventDefault()
       $('.drop').classList.toggle('over', event.type === 'dragover')
-      if (event.type === 'drop') for (const file of event.dataTransfer?.files ?? []) share(file)
+
+      if (event.type === 'drop') {
+        for (const file of event.dataTransfer?.files ?? []) {
+          share(file)
+        }
+      }
     }

@@ -27,7 +27,10 @@ app.use(bodyLimit({ maxSize: 1_000_000 }))
 // A rate limit. This demo has no login: a real one checks a password here.
 app.post('/auth/login', async (c) => {
   const { success } = await c.env.LOGINS.limit({ key: addressOf(c) })
-  if (!success) return c.text('Too many logins. Try again in a minute.', 429)
+  if (!success) {
+    return c.text('Too many logins. Try again in a minute.', 429)
+  }
+
   return c.text(
     await sign({ sub: 'ada', exp: Math.floor(Date.now() / 1000) + 3600 }, c.env.JWT_SECRET),
   )
@@ -40,7 +43,10 @@ app.get('/api/me', (c) => c.json({ user: c.get('jwtPayload').sub }))
 
 // Image resizing.
 app.post('/api/thumbnail', async (c) => {
-  if (c.req.raw.body === null) return c.text('Send an image.', 400)
+  if (c.req.raw.body === null) {
+    return c.text('Send an image.', 400)
+  }
+
   const image = c.env.IMAGES.input(c.req.raw.body).transform({ width: 64 })
   return (await image.output({ format: 'image/webp' })).response()
 })
@@ -54,6 +60,7 @@ app.get('/hello/:name', (c) => {
 // Your origin behind the edge, with changed HTML.
 app.get('/origin/*', timeout(30_000), async (c) => {
   const page = await proxy(c.env.ORIGIN + c.req.path.slice('/origin'.length))
+
   // The ETag is that of the unchanged page. With it, browsers would keep an old change.
   page.headers.delete('ETag')
   return new HTMLRewriter()

@@ -4,11 +4,16 @@ import { connect } from 'waypost'
 import { $, el, fail, guestName, showError, showPeople, showStatus } from '../shared/ui.ts'
 
 // `npx waypost deploy` writes sw.js.
-if (import.meta.env.PROD) navigator.serviceWorker?.register('/sw.js')
+if (import.meta.env.PROD) {
+  navigator.serviceWorker?.register('/sw.js')
+}
 
 async function call(path: string, init: RequestInit) {
   const response = await fetch(path, init)
-  if (!response.ok) throw new Error(await response.text())
+  if (!response.ok) {
+    throw new Error(await response.text())
+  }
+
   return response
 }
 
@@ -39,7 +44,9 @@ const room = await connect('/edge')
   .join('visitors', { presence: { name: guestName() } })
   .catch(fail)
 const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
-for (const event of ['join', 'leave', 'update'] as const) room.on(event, showRoom)
+for (const event of ['join', 'leave', 'update'] as const) {
+  room.on(event, showRoom)
+}
 room.on('state', showStatus)
 showStatus(room.state)
 showRoom()

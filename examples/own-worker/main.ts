@@ -3,7 +3,9 @@ import { connect } from 'waypost'
 import { $, avatar, fail, guestName, showStatus } from '../shared/ui.ts'
 
 const response = await fetch('/api/room').catch(fail)
-if (!response.ok) fail(new Error(`The Worker answered with status ${response.status}.`))
+if (!response.ok) {
+  fail(new Error(`The Worker answered with status ${response.status}.`))
+}
 const roomName: string = (await response.json()).name
 $('#room').textContent = roomName
 
@@ -18,5 +20,7 @@ function render() {
   $('#count').textContent =
     everyone.length === 1 ? 'Only you are here' : `${everyone.length} people are here`
 }
-for (const event of ['join', 'leave', 'update', 'state'] as const) room.on(event, render)
+for (const event of ['join', 'leave', 'update', 'state'] as const) {
+  room.on(event, render)
+}
 render()

@@ -9,9 +9,14 @@ const waypost = edge({ path: '/edge' })
 export default {
   fetch(request, env, context) {
     const { pathname } = new URL(request.url)
-    if (pathname.startsWith('/edge')) return waypost.fetch(request, env, context)
-    if (pathname === '/api/room')
+    if (pathname.startsWith('/edge')) {
+      return waypost.fetch(request, env, context)
+    }
+
+    if (pathname === '/api/room') {
       return Response.json({ name: `visitors-${request.cf?.country ?? 'all'}` })
+    }
+
     return new Response('Not found', { status: 404 })
   },
 } satisfies ExportedHandler<Parameters<typeof waypost.fetch>[1]>

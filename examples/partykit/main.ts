@@ -57,7 +57,9 @@ function showMessage(from: string, text: string, className = 'message') {
 }
 
 const showRoom = () => showPeople([room, ...room.peers].map(({ presence }) => presence.name))
-for (const event of ['join', 'leave', 'update'] as const) room.on(event, showRoom)
+for (const event of ['join', 'leave', 'update'] as const) {
+  room.on(event, showRoom)
+}
 room.on('state', showStatus)
 showStatus(room.state)
 showRoom()

@@ -26,6 +26,7 @@ export class Auction extends Server {
       connection.send(JSON.stringify({ highest: this.#highest, isRefused: true }))
       return
     }
+
     this.ctx.storage.kv.put('highest', bid)
     this.broadcast(JSON.stringify({ highest: bid }))
   }

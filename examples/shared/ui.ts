@@ -8,7 +8,10 @@ export function $<Type extends Element = HTMLElement>(
   parent: ParentNode = document,
 ): Type {
   const element = parent.querySelector<Type>(selector)
-  if (element === null) throw new Error(`The page has no ${selector}.`)
+  if (element === null) {
+    throw new Error(`The page has no ${selector}.`)
+  }
+
   return element
 }
 
@@ -65,6 +68,7 @@ export function lookOf(given: unknown) {
   const animal = Object.keys(ANIMALS).findIndex((word) => name.endsWith(` ${word}`))
   const hash = [...name].reduce((sum, letter) => sum + letter.charCodeAt(0), 0)
   const color = COLORS[hash % COLORS.length] as string
+
   return { name, color, face: Object.values(ANIMALS)[animal] ?? ([...name][0] as string) }
 }
 
@@ -75,6 +79,7 @@ export function avatar(given: unknown): HTMLElement {
     role: 'img',
     ariaLabel: name,
   })
+
   element.style.backgroundColor = color
   return element
 }
@@ -121,6 +126,7 @@ export function secretInUrl(): string {
   localStorage.secret ??= Array.from(bytes, (byte) => byte.toString(16).padStart(2, '0')).join('')
   history.replaceState(null, '', location.hash || `#${localStorage.secret}`)
   window.onhashchange = () => location.reload()
+
   return location.hash.slice(1)
 }
 
@@ -135,8 +141,10 @@ export async function copyLink({
     await navigator.clipboard.writeText(location.href)
   } catch {
     // The clipboard needs HTTPS and the user's permission.
-    return void prompt('Copy this link:', location.href)
+    prompt('Copy this link:', location.href)
+    return
   }
+
   button.dataset.label ??= button.textContent
   button.textContent = 'Copied'
   setTimeout(() => button.replaceChildren(button.dataset.label ?? ''), 2000)

@@ -37,21 +37,29 @@ $('form').onsubmit = async (event) => {
 }
 
 async function join() {
-  if (!isSecureContext) throw new Error('The camera works only over HTTPS, or on localhost.')
+  if (!isSecureContext) {
+    throw new Error('The camera works only over HTTPS, or on localhost.')
+  }
+
   const camera = await navigator.mediaDevices
     .getUserMedia({ audio: true, video: true })
     .catch((cause) => {
       throw new Error(`The camera or the microphone is not available: ${cause.message}`, { cause })
     })
+
   showStatus('connecting')
   const room = await connect('/edge', { features: [calls] })
     .then((waypost) =>
       waypost.join<Presence>(roomName, { password, presence: { name: nameInput.value } }),
     )
     .catch((error) => {
-      for (const track of camera.getTracks()) track.stop()
+      for (const track of camera.getTracks()) {
+        track.stop()
+      }
+
       return fail(error)
     })
+
   room.addMedia(camera) // Peers who join later get the stream too.
 
   Object.assign($<HTMLVideoElement>('video', tileOf('me')), { srcObject: camera, muted: true })
@@ -59,21 +67,34 @@ async function join() {
     $<HTMLVideoElement>('video', tileOf(from.connectionId)).srcObject = stream
   })
   room.on('leave', ({ connectionId }) => tileOf(connectionId).remove())
-  for (const event of ['join', 'leave', 'update', 'presence'] as const)
+
+  for (const event of ['join', 'leave', 'update', 'presence'] as const) {
     room.on(event, () => render(room))
+  }
+
   room.on('state', showStatus)
 
   // A disabled track sends silence or black. Presence tells the others why.
   function update(changes: Partial<Presence>) {
     room.updatePresence(changes)
-    for (const track of camera.getAudioTracks()) track.enabled = !room.presence.isMuted
-    for (const track of camera.getVideoTracks()) track.enabled = !room.presence.isHidden
+
+    for (const track of camera.getAudioTracks()) {
+      track.enabled = !room.presence.isMuted
+    }
+
+    for (const track of camera.getVideoTracks()) {
+      track.enabled = !room.presence.isHidden
+    }
   }
+
   $('#mute').onclick = () => update({ isMuted: !room.presence.isMuted })
   $('#camera').onclick = () => update({ isHidden: !room.presence.isHidden })
   $('#leave').onclick = () => room.close().then(() => location.reload())
 
-  for (const part of ['form', '#tiles', 'footer']) $(part).toggleAttribute('hidden')
+  for (const part of ['form', '#tiles', 'footer']) {
+    $(part).toggleAttribute('hidden')
+  }
+
   $('#mute').focus()
   showStatus(room.state)
   render(room)
@@ -82,6 +103,7 @@ async function join() {
 function render(room: Room<Presence>) {
   const everyone = [{ connectionId: 'me', presence: room.presence }, ...room.peers]
   showPeople(everyone.map(({ presence }) => presence.name))
+
   for (const { connectionId, presence } of everyone) {
     const tile = tileOf(connectionId)
     $('.avatar', tile).replaceWith(avatar(presence.name))
@@ -89,6 +111,7 @@ function render(room: Room<Presence>) {
     $('figcaption', tile).textContent =
       lookOf(presence.name).name + (presence.isMuted ? ' · muted' : '')
   }
+
   const { isMuted, isHidden } = room.presence
   Object.assign($('#mute'), {
     textContent: isMuted ? 'Unmute' : 'Mute',
@@ -103,13 +126,17 @@ function render(room: Room<Presence>) {
 /** Returns a person's tile, and creates it the first time. */
 function tileOf(connectionId: string): HTMLElement {
   const existing = document.getElementById(`tile-${connectionId}`)
-  if (existing) return existing
+  if (existing) {
+    return existing
+  }
+
   const note = el('p', '', 'Connecting…')
   const video = Object.assign(el('video', ''), {
     autoplay: true,
     playsInline: true,
     onplaying: () => note.remove(),
   })
+
   // Unlike messages, audio and video cannot take the edge's relay.
   setTimeout(
     () => note.replaceChildren('No video yet. This network may need a TURN server.'),
@@ -117,5 +144,6 @@ function tileOf(connectionId: string): HTMLElement {
   )
   const tile = el('figure', 'tile', avatar(''), note, video, el('figcaption', ''))
   tile.id = `tile-${connectionId}`
+
   return $('#tiles').appendChild(tile)
 }

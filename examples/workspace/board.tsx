@@ -54,6 +54,7 @@ export function Board({ waypost, team }: Props) {
     if (photo) {
       await team.detach(photo)
     }
+
     stored.delete(id)
   })
 

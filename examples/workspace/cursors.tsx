@@ -32,6 +32,7 @@ export function Cursors({ room }: { room: Room<Presence> | undefined }) {
     const unmounted = new AbortController()
     document.body.addEventListener('pointermove', move, { signal: unmounted.signal })
     document.body.addEventListener('pointerleave', leave, { signal: unmounted.signal })
+
     return () => unmounted.abort()
   }, [updatePresence])
 

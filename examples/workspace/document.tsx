@@ -71,6 +71,7 @@ function TextEditor({
         Caret.configure({ provider: page, user: { name, color } }),
       ],
     })
+
     return () => editor.destroy()
   }, [page, me, isEditable])
 

@@ -112,6 +112,7 @@ function SaveLink({ file }: { file: File }) {
     setUrl(url)
     return () => URL.revokeObjectURL(url)
   }, [file])
+
   return (
     <a className="button primary" href={url} download={file.name}>
       Save

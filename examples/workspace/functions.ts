@@ -36,6 +36,7 @@ app.post('/login', async (c) => {
     secure: c.req.url.startsWith('https:'),
     maxAge: LOGIN_SECONDS,
   })
+
   return c.body(null, 204)
 })
 
@@ -82,6 +83,7 @@ app.post('/bot', async (c) => {
       createdAt: Date.now(),
     })
   })
+
   return c.body(null, 204)
 })
 

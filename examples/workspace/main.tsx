@@ -33,6 +33,7 @@ function App() {
       setNotice('')
       retry()
     }
+
     return <SignIn onSignedIn={onSignedIn} />
   }
 

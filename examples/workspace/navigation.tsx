@@ -132,6 +132,7 @@ function Teammate({ room, userId }: { room: Room<Presence> | undefined; userId: 
     room,
     (peer) => peer.userId === userId && peer.state === 'connected',
   ).includes(true)
+
   return (
     <>
       <Avatar userId={userId} isOnline={isOnline} /> {person(userId).name}{' '}

@@ -36,6 +36,7 @@ export function Photo({ waypost, photo }: { waypost: Waypost | undefined; photo:
   if (url === undefined) {
     return <progress value={progress} aria-label={photo.name} />
   }
+
   return <img className="photo" src={url} alt={photo.name} />
 }
 

@@ -32,10 +32,14 @@ const DECISION_ROWS = 16
 export function costOfMessage(message: Message, length: number, epoch: Epoch): Cost | undefined {
   // The size counts twice, because the value is stored both in the decision and in the entry for
   // its key.
-  if (message.kind === 'proposal')
+  if (message.kind === 'proposal') {
     return cost(DECISION_ROWS, 2 * length + epoch.quorum * SIZES.signature)
-  if (message.kind === 'certificate' && message.phase === 'commit')
+  }
+
+  if (message.kind === 'certificate' && message.phase === 'commit') {
     return cost(DECISION_ROWS, 2 * length)
+  }
+
   return undefined
 }
 

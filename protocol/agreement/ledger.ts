@@ -21,23 +21,35 @@ export class Approvals {
 
   /** Replaces all approvals of the member. */
   set(member: string, vertices: readonly string[]): void {
-    for (const id of this.#ofMember.get(member) ?? []) this.#count(id, -1)
+    for (const id of this.#ofMember.get(member) ?? []) {
+      this.#count(id, -1)
+    }
+
     const approved = new Set(vertices)
-    for (const id of approved) this.#count(id, 1)
+    for (const id of approved) {
+      this.#count(id, 1)
+    }
+
     this.#ofMember.set(member, approved)
   }
 
   /** Returns the open vertices that over two thirds of the validators approve. */
   candidates({ open, epoch }: Ledger): readonly Vertex[] {
     const needed = epoch.quorum
-    if (this.#ofMember.size < needed) return []
+    if (this.#ofMember.size < needed) {
+      return []
+    }
+
     return [...open.values()].filter(({ id }) => (this.#counts.get(id) ?? 0) >= needed)
   }
 
   #count(id: string, change: number): void {
     const count = (this.#counts.get(id) ?? 0) + change
-    if (count === 0) this.#counts.delete(id)
-    else this.#counts.set(id, count)
+    if (count === 0) {
+      this.#counts.delete(id)
+    } else {
+      this.#counts.set(id, count)
+    }
   }
 }
 
@@ -49,10 +61,17 @@ export class Tally {
   add(vote: Vote, vertex: Vertex, epoch: Epoch): Certificate | undefined {
     const { phase, number, round } = vote
     const all = this.#votes.get(phase) ?? new Map<string, Vote>()
-    if (all.has(vote.signer)) return undefined
+    if (all.has(vote.signer)) {
+      return undefined
+    }
+
     this.#votes.set(phase, all.set(vote.signer, vote))
+
     const needed = phase === 'offer' ? 1 : epoch.quorum
-    if (all.size < needed) return undefined
+    if (all.size < needed) {
+      return undefined
+    }
+
     const votes = [...all.values()].filter((each) => each.vertex === vertex.id)
     return votes.length === needed
       ? { kind: 'certificate', phase, number, round, vertex, votes }
@@ -198,26 +217,52 @@ export class Ledger {
   /** Returns the reason why the vertex may not be decided now, or undefined if it may. */
   objection(vertex: Vertex): Objection | undefined {
     const { proposer, key, value, seen } = vertex
-    if (this.#entries.get(withdrawalKey(vertex)) !== undefined) return 'withdrawn'
-    if (seen >= this.number) return 'unknown-past'
-    if ((this.#entries.get(key)?.number ?? 0) > seen) return 'conflict'
-    if (!isValid(key, value)) return 'invalid'
-    if (isHousekeeping(key) && key.split('/')[1] !== proposer) return 'restricted'
+    if (this.#entries.get(withdrawalKey(vertex)) !== undefined) {
+      return 'withdrawn'
+    }
+
+    if (seen >= this.number) {
+      return 'unknown-past'
+    }
+
+    if ((this.#entries.get(key)?.number ?? 0) > seen) {
+      return 'conflict'
+    }
+
+    if (!isValid(key, value)) {
+      return 'invalid'
+    }
+
+    if (isHousekeeping(key) && key.split('/')[1] !== proposer) {
+      return 'restricted'
+    }
+
     // A new list must not move the votes of the members who stay. A move that its proposer has not
     // seen overrides the list. If it were a conflict instead, one member could veto every list by
     // moving its vote.
-    for (const [peer, device] of key === 'members' ? new Epoch(vertex).devices : [])
+    for (const [peer, device] of key === 'members' ? new Epoch(vertex).devices : []) {
       if (
         device !== (this.deviceOf(peer) ?? device) &&
         (this.#entries.get(`device/${peer}`)?.number ?? 0) <= seen
-      )
+      ) {
         return 'conflict'
-    if (this.isOfNetwork && key === 'members')
+      }
+    }
+
+    if (this.isOfNetwork && key === 'members') {
       return proposer === this.edge && this.#isSmallChange(value as string[])
         ? undefined
         : 'restricted'
-    if (!this.epoch.isValidator(proposer) || this.isBanned(proposer)) return 'not-a-validator'
-    if (key !== 'members' && !key.startsWith('ban/') && !key.startsWith('role/')) return undefined
+    }
+
+    if (!this.epoch.isValidator(proposer) || this.isBanned(proposer)) {
+      return 'not-a-validator'
+    }
+
+    if (key !== 'members' && !key.startsWith('ban/') && !key.startsWith('role/')) {
+      return undefined
+    }
+
     const owner = this.#value('owner') ?? proposer
     return owner === proposer || this.#value(`role/${proposer}`) === 'moderator'
       ? undefined
@@ -231,18 +276,29 @@ export class Ledger {
    * proposal.
    */
   add(vertex: Vertex, protectedId?: string): Vertex | undefined {
-    if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) return undefined
+    if (this.open.has(vertex.id) || this.objection(vertex) !== undefined) {
+      return undefined
+    }
+
     this.open.set(vertex.id, vertex)
-    if (this.open.size <= OPEN_PROPOSALS_MAX) return undefined
+
+    if (this.open.size <= OPEN_PROPOSALS_MAX) {
+      return undefined
+    }
+
     const own = [...this.open.values()].filter(
       ({ proposer, key }) =>
         proposer === vertex.proposer && isHousekeeping(key) === isHousekeeping(vertex.key),
     )
-    if (own.length <= OPEN_PROPOSALS_MAX) return undefined
+    if (own.length <= OPEN_PROPOSALS_MAX) {
+      return undefined
+    }
+
     const [oldest = vertex] = own
       .filter(({ id }) => id !== protectedId)
       .sort((a, b) => a.timeMs - b.timeMs)
     this.open.delete(oldest.id)
+
     return oldest
   }
 
@@ -254,10 +310,18 @@ export class Ledger {
       number: this.number++,
       value: isRuleKey(vertex.key) ? vertex.value : undefined,
     })
-    if (vertex.key === 'members') this.epoch = new Epoch(vertex)
+
+    if (vertex.key === 'members') {
+      this.epoch = new Epoch(vertex)
+    }
+
     this.open.delete(vertex.id)
+
     const closed = [...this.open.values()].filter((each) => this.objection(each) !== undefined)
-    for (const { id } of closed) this.open.delete(id)
+    for (const { id } of closed) {
+      this.open.delete(id)
+    }
+
     return closed
   }
 
@@ -279,14 +343,27 @@ export class Ledger {
 export const changesMax = (members: number): number => Math.max(1, Math.floor(members / 10))
 
 function isValid(key: string, value: unknown): boolean {
-  if (key === 'owner') return value === null || isPeerId(value as string)
-  if (key.startsWith('ban/')) return typeof value === 'boolean'
-  if (key.startsWith('role/'))
+  if (key === 'owner') {
+    return value === null || isPeerId(value as string)
+  }
+
+  if (key.startsWith('ban/')) {
+    return typeof value === 'boolean'
+  }
+
+  if (key.startsWith('role/')) {
     return isPeerId(key.slice(5)) && (value === null || typeof value === 'string')
-  if (key.startsWith('device/'))
+  }
+
+  if (key.startsWith('device/')) {
     return (
       key.split('/').length === 2 && typeof value === 'string' && /^[\w-]{21}[AQgw]$/.test(value)
     )
-  if (key.startsWith('withdrawn/')) return value === null
+  }
+
+  if (key.startsWith('withdrawn/')) {
+    return value === null
+  }
+
   return key !== 'founding'
 }

@@ -35,17 +35,29 @@ export function nextMembers(
     connectedForMs + (members.includes(peer) ? 2 ** 40 : 0)
   const wanted = new Set<string>()
   const counts = new Map<string, number>()
+
   for (const applicant of connected
     .filter((each) => ageOf(each) >= ageMs)
     .sort((a, b) => ageOf(b) - ageOf(a))) {
     const { peer, userId, block } = applicant
     const group = userId === undefined ? `block/${block || peer}` : `user/${userId}`
     const count = counts.get(group) ?? 0
-    if (wanted.has(peer) || wanted.size === VALIDATORS_MAX) continue
-    if (count < (userId === undefined ? BLOCK_MEMBERS_MAX : 1)) wanted.add(peer)
+
+    if (wanted.has(peer) || wanted.size === VALIDATORS_MAX) {
+      continue
+    }
+
+    if (count < (userId === undefined ? BLOCK_MEMBERS_MAX : 1)) {
+      wanted.add(peer)
+    }
+
     counts.set(group, count + 1)
   }
-  if (members.length === 0) return wanted.size < NETWORK_MEMBERS_MIN ? undefined : [...wanted]
+
+  if (members.length === 0) {
+    return wanted.size < NETWORK_MEMBERS_MIN ? undefined : [...wanted]
+  }
+
   // Remove absent members first, because each of them brings the agreement closer to losing its
   // quorum.
   const leaving = members
@@ -53,7 +65,10 @@ export function nextMembers(
     .slice(0, members.length - NETWORK_MEMBERS_MIN)
   const joining = [...wanted].filter((peer) => !members.includes(peer))
   const changes = [...leaving, ...joining].slice(0, changesMax(members.length))
-  if (changes.length === 0) return undefined
+  if (changes.length === 0) {
+    return undefined
+  }
+
   return [
     ...members.filter((peer) => !changes.includes(peer)),
     ...changes.filter((peer) => wanted.has(peer)),

@@ -148,5 +148,6 @@ function problemOf(totals: UploadTotals, payer: number, cost: Amount, scale: num
   if (!fits(plus(totals.today, cost), DEPLOYMENT_UPLOADS, dayShare)) {
     return "the edge's daily attachment budget is used up"
   }
+
   return undefined
 }

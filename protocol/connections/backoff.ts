@@ -25,7 +25,10 @@ export class Backoff {
    * `AVOID_MS` passes after the end of the backoff without another failure.
    */
   failed(peer: string, nowMs: number): void {
-    if (this.isAvoided(peer, nowMs)) return
+    if (this.isAvoided(peer, nowMs)) {
+      return
+    }
+
     const last = this.#entries.get(peer)
     const failures = last !== undefined && nowMs < last.untilMs + AVOID_MS ? last.failures : 0
     const untilMs = nowMs + backoffMs(failures, RETRY_MS, RETRY_MAX_MS)

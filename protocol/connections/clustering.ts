@@ -19,26 +19,36 @@ export function clusterByRoundTrip<Item>(
     items: [a],
     ms: items.map((b) => roundTripMs(a, b)),
   }))
+
   type Merging = (typeof clusters)[number]
+
   const between = (a: Merging, b: Merging) => a.ms[b.index] as number
   for (;;) {
     let closest: [Merging, Merging] | undefined
-    for (const a of clusters)
-      for (const b of clusters)
+    for (const a of clusters) {
+      for (const b of clusters) {
         if (
           a.index < b.index &&
           (closest === undefined || between(a, b) < between(closest[0], closest[1]))
-        )
+        ) {
           closest = [a, b]
-    if (closest === undefined || between(...closest) > diameterMs)
+        }
+      }
+    }
+
+    if (closest === undefined || between(...closest) > diameterMs) {
       return clusters.map((each) => each.items)
+    }
+
     const [kept, merged] = closest
     kept.items.push(...merged.items)
     clusters = clusters.filter((each) => each !== merged)
-    for (const other of clusters)
+
+    for (const other of clusters) {
       other.ms[kept.index] = kept.ms[other.index] = Math.max(
         between(kept, other),
         between(merged, other),
       )
+    }
   }
 }

@@ -76,18 +76,23 @@ class DatagramSender {
     this.#recent = this.#recent
       .filter(({ left, untilMs }) => left > 0 && nowMs < untilMs)
       .slice(-WINDOW / 2)
+
     for (const recent of this.#recent.toReversed()) {
-      if (nowMs < recent.sentAtMs + SPACING_MS || recent.copy.length + HEADER_BYTES > space)
+      if (nowMs < recent.sentAtMs + SPACING_MS || recent.copy.length + HEADER_BYTES > space) {
         continue
+      }
+
       space -= recent.copy.length + HEADER_BYTES
       recent.sentAtMs = nowMs
       recent.left--
       datagrams.unshift(recent.copy)
     }
+
     if (copies > 0 && data.length < PACKET_BYTES) {
       const copy = t.encode(DATAGRAM, { kind: 'copy', number, data })
       this.#recent.push({ copy, untilMs: nowMs + AGE_MAX_MS, sentAtMs: nowMs, left: copies })
     }
+
     return datagrams
   }
 }
@@ -107,7 +112,10 @@ class DatagramReceiver {
     }
 
     const isNew = number >= this.#firstNumber && number > (this.#seen[number % WINDOW] as number)
-    if (isNew) this.#seen[number % WINDOW] = number
+    if (isNew) {
+      this.#seen[number % WINDOW] = number
+    }
+
     return {
       data: isNew ? data : undefined,
       report: kind === 'original' ? this.#measure(number) : undefined,
@@ -120,13 +128,21 @@ class DatagramReceiver {
    */
   #measure(number: number): Uint8Array | undefined {
     this.#sample ??= { after: number - 1, received: 0 }
+
     const [received, sent] = [++this.#sample.received, number - this.#sample.after]
-    if (sent < SAMPLE_DATAGRAMS) return undefined
+    if (sent < SAMPLE_DATAGRAMS) {
+      return undefined
+    }
+
     this.#sample = { after: number, received: 0 }
     this.#loss = Math.max(1 - received / sent, this.#loss * LOSS_DECAY)
+
     const copies =
       ([0, 1, 2] as const).find((each) => this.#loss ** (each + 1) <= RESIDUAL_LOSS) ?? 3
-    if (copies === 0 && this.#reported === 0) return undefined
+    if (copies === 0 && this.#reported === 0) {
+      return undefined
+    }
+
     this.#reported = copies
     return t.encode(DATAGRAM, { kind: 'report', copies })
   }

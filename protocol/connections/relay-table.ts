@@ -104,13 +104,17 @@ export class RelayTable {
     const { id } = endpointOf(relay)
     const record = this.#records.get(id) ?? { reputation: 0.5 }
     this.#records.set(id, record)
+
     return record
   }
 
   /** Returns the members to which we can forward this neighbour's records. */
   routesFor(neighbour: string): RelayOffer['routes'] {
     const from = this.#members.get(neighbour)
-    if (from?.directMs === undefined) return []
+    if (from?.directMs === undefined) {
+      return []
+    }
+
     const routes = [...this.#members].flatMap(
       ([peer, { rooms, isCutOff, directMs, bandwidthKbps }]) => {
         const isNeeded =
@@ -119,16 +123,20 @@ export class RelayTable {
           bandwidthKbps ?? Number.POSITIVE_INFINITY,
           this.#settings.peerForwardKbps,
         )
+
         return isNeeded && peer !== neighbour && directMs !== undefined
           ? [{ peer, directMs, kbps }]
           : []
       },
     )
+
     return routes.slice(0, RELAY_ROUTES_MAX)
   }
 
   offered(relay: string, offer: RelayOffer, nowMs: number): void {
-    if (this.#isDirect(relay)) this.#offers.set(relay, { ...offer, atMs: nowMs })
+    if (this.#isDirect(relay)) {
+      this.#offers.set(relay, { ...offer, atMs: nowMs })
+    }
   }
 
   /** Returns true if the peer may request a circuit through this relay. */
@@ -141,9 +149,15 @@ export class RelayTable {
    * be repeating it.
    */
   requested(relay: string, peer: string, number: number): void {
-    if (!this.mayRequest(relay, peer) || number < (this.#numbersMin.get(peer) ?? 0)) return
+    if (!this.mayRequest(relay, peer) || number < (this.#numbersMin.get(peer) ?? 0)) {
+      return
+    }
+
     this.#numbersMin.set(peer, number)
-    if (this.circuits.get(peer)?.number !== number) this.circuits.set(peer, { relay, number })
+
+    if (this.circuits.get(peer)?.number !== number) {
+      this.circuits.set(peer, { relay, number })
+    }
   }
 
   /** Returns false if the introduced peer's signed request is a replay. */
@@ -166,6 +180,7 @@ export class RelayTable {
     if (taken.ok) {
       this.#requestsPaidUntilMs.set(payer, taken.paidUntilMs)
     }
+
     return taken.ok
   }
 
@@ -184,11 +199,17 @@ export class RelayTable {
   tick(members: ReadonlyMap<string, RoomMember>, nowMs: number, random: () => number): void {
     const before = this.#members
     this.#members = members
-    for (const [relay, { atMs }] of this.#offers)
-      if (nowMs - atMs > OFFER_MS || !this.#isDirect(relay)) this.#offers.delete(relay)
+
+    for (const [relay, { atMs }] of this.#offers) {
+      if (nowMs - atMs > OFFER_MS || !this.#isDirect(relay)) {
+        this.#offers.delete(relay)
+      }
+    }
+
     for (const [peer, { relay, number, isStalled, probedAtMs = nowMs }] of this.circuits) {
-      if (!needsRelay(members.get(peer))) this.circuits.delete(peer)
-      else if (isStalled || nowMs - probedAtMs >= RELAY_SILENCE_MS || !this.#isDirect(relay)) {
+      if (!needsRelay(members.get(peer))) {
+        this.circuits.delete(peer)
+      } else if (isStalled || nowMs - probedAtMs >= RELAY_SILENCE_MS || !this.#isDirect(relay)) {
         this.recordOf(relay).reputation /= 2
         this.#failures.set(peer, [
           ...this.#failuresOf(peer, nowMs),
@@ -198,10 +219,14 @@ export class RelayTable {
         this.circuits.delete(peer)
       }
     }
+
     // We choose one tick after the need arose, so that the offers of all relays have had time to
     // arrive.
-    for (const [peer, member] of before)
-      if (this.#self < peer && needsRelay(member)) this.#choose(peer, nowMs, random)
+    for (const [peer, member] of before) {
+      if (this.#self < peer && needsRelay(member)) {
+        this.#choose(peer, nowMs, random)
+      }
+    }
   }
 
   #isDirect(peer: string): boolean {
@@ -214,17 +239,24 @@ export class RelayTable {
 
   /** If all relays have failed recently, the one that failed first gets another chance. */
   #choose(peer: string, nowMs: number, random: () => number): void {
-    if (this.circuits.has(peer) || !needsRelay(this.#members.get(peer))) return
+    if (this.circuits.has(peer) || !needsRelay(this.#members.get(peer))) {
+      return
+    }
+
     const regionsInUse = [...this.circuits.values()].map(
       ({ relay }) => this.#offers.get(relay)?.region,
     )
     const failures = this.#failuresOf(peer, nowMs)
+
     // After a failure, claims no longer count. Otherwise every relay that lies would be tried
     // before the first honest one.
     const strategy = failures.length > 0 ? 'random' : this.#settings.relayStrategy
     const rated = [...this.#offers].flatMap(([relay, { region, load, routes }]) => {
       const secondHop = routes.find((each) => each.peer === peer)
-      if (secondHop === undefined) return []
+      if (secondHop === undefined) {
+        return []
+      }
+
       const failure = failures.findLastIndex(({ id }) => id === endpointOf(relay).id)
       const { directMs = 0, bandwidthKbps = secondHop.kbps } = this.#members.get(relay) ?? {}
       const latencyMs = directMs + secondHop.directMs
@@ -233,12 +265,16 @@ export class RelayTable {
       const score = relayScore({ latencyMs, bandwidthMbps, region, load, reliability }, this.region)
       const diverse = Number(!regionsInUse.includes(region))
       const preferences = { score: 0, 'least-loaded': -load, diverse, random: random() }
+
       return { relay, failure, score, preference: preferences[strategy] }
     })
+
     const [best] = rated.sort(
       (a, b) => a.failure - b.failure || b.preference - a.preference || b.score - a.score,
     )
-    if (best !== undefined) this.circuits.set(peer, this.newRoute(best.relay))
+    if (best !== undefined) {
+      this.circuits.set(peer, this.newRoute(best.relay))
+    }
   }
 }
 

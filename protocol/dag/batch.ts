@@ -52,14 +52,19 @@ export function outcomeOf(before: Checkpoint, vertices: readonly Vertex[], apply
     const map = dataOf(before)
     const results = vertices.map((vertex) => authors.includes(vertex.author) && apply(vertex, map))
     const data = encodeData(map)
+
     return data && { authors, results, data }
   }
+
   const authors = [...new Set(vertices.map(({ author }) => author))]
+
   // If the data does not fit, we add one author at a time, so that a hostile one cannot have the
   // vertices of the others declined.
   let applied = applyFor(authors)
-  for (const author of applied ? [] : authors)
+  for (const author of applied ? [] : authors) {
     applied = applyFor([...(applied?.authors ?? []), author]) ?? applied
+  }
+
   const entries = vertices.map(({ id }, at) => ({ id, isAccepted: Boolean(applied?.results[at]) }))
   const number = before.number + 1
   const recent = [...before.recent, ...vertices.map(({ id }) => id)].filter(
@@ -69,6 +74,7 @@ export function outcomeOf(before: Checkpoint, vertices: readonly Vertex[], apply
   const order = t.encode(ORDER, entries)
   const hashes = { order: digestOf(order), checkpoint: digestOf(t.encode(CHECKPOINT, checkpoint)) }
   const summary = t.encode(SUMMARY, { number, ...hashes, tips: tipsOf(vertices) })
+
   return { checkpoint, batch: { number, vertices, order, summary, digest: digestOf(summary) } }
 }
 

@@ -57,6 +57,7 @@ export interface Roles {
 export function pendingBytesMax(author: string, roles: Roles): number {
   const validators = roles.validators()
   const validatorShare = BATCH_BYTES_MAX / Math.max(1, hostileMax(validators.length))
+
   if (validators.includes(author)) {
     return validatorShare
   }

@@ -142,15 +142,30 @@ export class DagMachine implements Machine<Input, Effect> {
   receive(input: Input, nowMs: number): readonly Effect[] {
     const { pool, checkpoint } = this
     this.#handle(input, nowMs)
+
     const received = new Map(
       input.kind === 'vertices' ? input.vertices.map((each) => [each.id, each]) : [],
     )
+
     // Decided vertices need no validation, because a quorum has done that.
-    while (this.#replay((id) => pool.pending.get(id) ?? received.get(id)));
-    for (const vertex of received.values()) if (!this.#admit(vertex)) received.delete(vertex.id)
-    for (const vertex of pool.promote()) this.#effects.push({ kind: 'ready', vertex })
-    for (const id of this.#questions.keys())
-      if (!this.#context.isOpen(id)) this.#questions.delete(id)
+    while (this.#replay((id) => pool.pending.get(id) ?? received.get(id))) {}
+
+    for (const vertex of received.values()) {
+      if (!this.#admit(vertex)) {
+        received.delete(vertex.id)
+      }
+    }
+
+    for (const vertex of pool.promote()) {
+      this.#effects.push({ kind: 'ready', vertex })
+    }
+
+    for (const id of this.#questions.keys()) {
+      if (!this.#context.isOpen(id)) {
+        this.#questions.delete(id)
+      }
+    }
+
     if (!this.isBehind) {
       this.#propose(nowMs)
       this.#vote((id) => pool.pending.get(id) ?? received.get(id), nowMs)
@@ -158,11 +173,15 @@ export class DagMachine implements Machine<Input, Effect> {
       'from' in input &&
       this.checkpoint !== checkpoint &&
       this.#isValidator(input.from.id)
-    )
+    ) {
       this.#request(input.from, 'behind')
+    }
 
     const requests = this.#requests
-    if (requests.takeTurn(nowMs, this.#context.hasBacklog)) this.#sync()
+    if (requests.takeTurn(nowMs, this.#context.hasBacklog)) {
+      this.#sync()
+    }
+
     const hasWork = this.#questions.size + pool.pending.size > 0 || this.isBehind
     if (hasWork) {
       requests.plan(nowMs + requests.waitMs)
@@ -178,32 +197,56 @@ export class DagMachine implements Machine<Input, Effect> {
   #handle(input: Input, nowMs: number): void {
     switch (input.kind) {
       case 'restore':
-        if (input.stored.kind === 'checkpoint') this.#advance(input.stored.checkpoint)
-        if (input.stored.kind === 'vertices') this.#keep(input.stored.vertices)
+        if (input.stored.kind === 'checkpoint') {
+          this.#advance(input.stored.checkpoint)
+        }
+
+        if (input.stored.kind === 'vertices') {
+          this.#keep(input.stored.vertices)
+        }
+
         return
+
       case 'append':
         this.pool.pending.set(input.vertex.id, input.vertex)
-        for (const to of this.#validatorPeers())
+
+        for (const to of this.#validatorPeers()) {
           this.#send(to, { kind: 'vertices', vertices: [input.vertex] })
+        }
+
         return
+
       case 'sync':
         return this.#answer(input.from, input, nowMs)
+
       case 'checkpoint':
         return this.#skipTo(input.checkpoint, input.from, nowMs)
+
       case 'asked':
       case 'decided': {
         const { id, proposer, value } = input.proposal
         const summary = wire.decodeValue(wire.SUMMARY, value)
-        if (summary === undefined || summary.number <= this.checkpoint.number) return
+        if (summary === undefined || summary.number <= this.checkpoint.number) {
+          return
+        }
+
         const claim = { ...summary, proposer, digest: wire.digestOf(value as Uint8Array) }
+
         // Vertices are sent only to validators, so nobody else need wait for them.
         this.#requests.plan(nowMs + (this.#isValidator(this.#context.self) ? WAIT_MIN_MS : 0))
-        if (input.kind === 'asked') this.#questions.set(id, claim)
-        else this.#decided.set(claim.number, claim)
+
+        if (input.kind === 'asked') {
+          this.#questions.set(id, claim)
+        } else {
+          this.#decided.set(claim.number, claim)
+        }
+
         return
       }
+
       case 'membersChanged':
         return this.#beginTurns()
+
       case 'proposalFailed':
         this.#hasProposed = false
         this.#turnsBeginAtMs = nowMs + TURN_MS
@@ -215,12 +258,18 @@ export class DagMachine implements Machine<Input, Effect> {
    * already know it.
    */
   #admit(vertex: wire.Vertex): boolean {
-    if (this.pool.isSettled(vertex.id) || this.pool.pending.has(vertex.id)) return false
+    if (this.pool.isSettled(vertex.id) || this.pool.pending.has(vertex.id)) {
+      return false
+    }
+
     const members = this.#context.members()
     const isValid = members.includes(vertex.author) && this.#context.validate(vertex)
-    if (isValid && this.pool.hasRoomFor(vertex, this.#context))
+    if (isValid && this.pool.hasRoomFor(vertex, this.#context)) {
       this.pool.pending.set(vertex.id, vertex)
-    else this.#effects.push({ kind: 'dropped', reason: isValid ? 'over-window' : 'invalid' })
+    } else {
+      this.#effects.push({ kind: 'dropped', reason: isValid ? 'over-window' : 'invalid' })
+    }
+
     return isValid
   }
 
@@ -244,19 +293,32 @@ export class DagMachine implements Machine<Input, Effect> {
   }
 
   #propose(nowMs: number): void {
-    if (this.pool.ready.size === 0 || this.#hasProposed) return
+    if (this.pool.ready.size === 0 || this.#hasProposed) {
+      return
+    }
+
     const { self, batchMs, mayPropose } = this.#context
     if (this.#turnsBeginAtMs === NEVER) {
       // The vertices are listed in the order in which they became ready.
       const [readySince = 0] = this.pool.ready.values()
       const isOverdue = readySince + OVERDUE_CHECKPOINTS <= this.checkpoint.number
       this.#turnsBeginAtMs = nowMs + (isOverdue ? 0 : batchMs)
-      if (isOverdue) this.#requestFromOne(this.#validatorPeers(), 'gossip')
+
+      if (isOverdue) {
+        this.#requestFromOne(this.#validatorPeers(), 'gossip')
+      }
     }
-    if (!mayPropose()) return
+
+    if (!mayPropose()) {
+      return
+    }
+
     const isSlow = this.#hasApproved || this.#context.hasBacklog()
     const waitMs = this.#waitOf(self) * (isSlow ? TURN_STRETCH : 1)
-    if (nowMs < this.#turnsBeginAtMs + waitMs) return
+    if (nowMs < this.#turnsBeginAtMs + waitMs) {
+      return
+    }
+
     this.#hasProposed = true
     this.#effects.push({
       kind: 'propose',
@@ -270,6 +332,7 @@ export class DagMachine implements Machine<Input, Effect> {
       ...new Set([this.#context.self, ...this.#validatorPeers().map(({ id }) => id)]),
     ].sort()
     const at = present.indexOf(member)
+
     return TURN_MS * (at < 0 ? present.length : (at + this.checkpoint.number) % present.length)
   }
 
@@ -284,12 +347,22 @@ export class DagMachine implements Machine<Input, Effect> {
         this.#questions.delete(id)
         continue
       }
+
       const batch = this.#compute(claim, find)?.batch
-      if (batch !== undefined) this.#proposers.add(claim.proposer)
-      if (batch?.digest !== claim.digest) continue
+      if (batch !== undefined) {
+        this.#proposers.add(claim.proposer)
+      }
+
+      if (batch?.digest !== claim.digest) {
+        continue
+      }
+
       // If we approved proposals out of turn, a quick hostile proposer could win every decision,
       // and omit a vertex until it expires.
-      if (nowMs < this.#votingBeganAtMs + this.#waitOf(claim.proposer)) continue
+      if (nowMs < this.#votingBeganAtMs + this.#waitOf(claim.proposer)) {
+        continue
+      }
+
       this.#questions.delete(id)
       this.#hasApproved = true
       this.#effects.push({ kind: 'approve', id, batch })
@@ -300,15 +373,22 @@ export class DagMachine implements Machine<Input, Effect> {
   #replay(find: Find): boolean {
     const claim = this.#decided.get(this.checkpoint.number + 1)
     const outcome = claim && this.#compute(claim, find)
-    if (outcome === undefined) return false
+    if (outcome === undefined) {
+      return false
+    }
+
     if (outcome.batch.digest !== claim?.digest) {
       this.#effects.push({ kind: 'mismatch' })
       return false
     }
+
     this.history.push(outcome.batch)
+
     const size = () => bytesOf(this.history.flatMap(({ vertices }) => vertices))
-    while (this.history.length > LIFETIME_CHECKPOINTS || size() > HISTORY_BYTES_MAX)
+    while (this.history.length > LIFETIME_CHECKPOINTS || size() > HISTORY_BYTES_MAX) {
       this.history.shift()
+    }
+
     this.#advance(outcome.checkpoint)
     this.#effects.push({ kind: 'checkpoint', ...outcome })
     return true
@@ -321,25 +401,37 @@ export class DagMachine implements Machine<Input, Effect> {
    */
   #skipTo(checkpoint: wire.Checkpoint, from: Peer, nowMs: number): void {
     const decided = this.#decided.get(checkpoint.number)
-    if (!decided || decided.checkpoint !== wire.digestOf(t.encode(wire.CHECKPOINT, checkpoint)))
+    if (!decided || decided.checkpoint !== wire.digestOf(t.encode(wire.CHECKPOINT, checkpoint))) {
       return
-    if (!this.#isValidator(from.id)) return
+    }
+
+    if (!this.#isValidator(from.id)) {
+      return
+    }
 
     const { validators, isOpening } = this.#context
     if (!isOpening()) {
       const isNew = !this.#skippers.has(from.id)
       this.#skippers.add(from.id)
+
       const others = this.#validatorPeers().filter(({ id }) => !this.#skippers.has(id))
 
       if (this.#skippers.size <= hostileMax(validators().length)) {
-        if (isNew) this.#requestFromOne(others, 'behind')
+        if (isNew) {
+          this.#requestFromOne(others, 'behind')
+        }
       } else if (others.length === 0) {
         this.#skipAtMs = nowMs
       } else if (this.#skipAtMs === NEVER) {
         this.#skipAtMs = nowMs + SKIP_WAIT_MS
-        for (const peer of others) this.#request(peer, 'behind')
+        for (const peer of others) {
+          this.#request(peer, 'behind')
+        }
       }
-      if (nowMs < this.#skipAtMs) return
+
+      if (nowMs < this.#skipAtMs) {
+        return
+      }
     }
 
     this.history.length = 0
@@ -349,8 +441,13 @@ export class DagMachine implements Machine<Input, Effect> {
 
   #advance(checkpoint: wire.Checkpoint): void {
     this.checkpoint = checkpoint
-    for (const number of this.#decided.keys())
-      if (number <= checkpoint.number) this.#decided.delete(number)
+
+    for (const number of this.#decided.keys()) {
+      if (number <= checkpoint.number) {
+        this.#decided.delete(number)
+      }
+    }
+
     this.#candidates.clear()
     this.#skippers.clear()
     this.#skipAtMs = NEVER
@@ -436,6 +533,7 @@ export class DagMachine implements Machine<Input, Effect> {
         : bytesOf(answer?.vertices ?? [])
     const costMs = (1_000 * bytes) / answerRateFor(peer.id, this.#context)
     this.#syncBuckets.set(peer.id, taken.paidUntilMs + costMs)
+
     if (answer !== undefined) {
       this.#send(peer, answer)
     }
@@ -462,6 +560,7 @@ export class DagMachine implements Machine<Input, Effect> {
     const offered = batch?.vertices ?? (wantsPending ? this.pool.nextBatch() : [])
     const held = new Set(have)
     const vertices = offered.filter(({ id }) => !held.has(id))
+
     return vertices.length > 0 ? { kind: 'vertices', vertices } : undefined
   }
 
@@ -476,6 +575,8 @@ export class DagMachine implements Machine<Input, Effect> {
 
   #send(to: Peer, message: wire.Message): void {
     // The peer may have been removed while its request was waiting for verification.
-    if (this.#context.members().includes(to.id)) this.#effects.push({ kind: 'send', to, message })
+    if (this.#context.members().includes(to.id)) {
+      this.#effects.push({ kind: 'send', to, message })
+    }
   }
 }

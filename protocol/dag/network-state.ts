@@ -42,13 +42,27 @@ const isTextList = (list: unknown) =>
  * that a node has vanished, which others must confirm.
  */
 export function isValidChange({ author, value }: Report): boolean {
-  if (!isPeerId(value?.peer) || encodeCbor([value], 'change').length > CHANGE_BYTES_MAX)
+  if (!isPeerId(value?.peer) || encodeCbor([value], 'change').length > CHANGE_BYTES_MAX) {
     return false
+  }
+
   const isOwn = value.peer === author
-  if (value.type === 'node-joined') return isOwn && isTextList(value.capabilities)
-  if (value.type === 'node-left') return value.isGraceful === isOwn
-  if (value.type === 'link-failed') return !isOwn
-  if (value.type !== 'link-established') return false
+  if (value.type === 'node-joined') {
+    return isOwn && isTextList(value.capabilities)
+  }
+
+  if (value.type === 'node-left') {
+    return value.isGraceful === isOwn
+  }
+
+  if (value.type === 'link-failed') {
+    return !isOwn
+  }
+
+  if (value.type !== 'link-established') {
+    return false
+  }
+
   return !isOwn && Number.isFinite(value.roundTripMs) && value.roundTripMs >= 0
 }
 
@@ -59,19 +73,32 @@ export function isValidChange({ author, value }: Report): boolean {
 export function applyChange({ author, value }: Report, nodes: Map<string, NetworkNode>): boolean {
   const { peer } = value
   const [links, missedBy] = [nodes.get(author)?.links, nodes.get(peer)?.missedBy]
-  if (value.type === 'node-joined')
+
+  if (value.type === 'node-joined') {
     nodes.set(peer, { capabilities: value.capabilities, links: links ?? {}, missedBy: new Set() })
-  else if (!links || !missedBy) return false
-  else if (value.type === 'node-left') {
+  } else if (!links || !missedBy) {
+    return false
+  } else if (value.type === 'node-left') {
     delete links[peer]
-    if (!value.isGraceful && 3 * missedBy.add(author).size <= nodes.size) return false
-    for (const node of nodes.values()) delete node.links[peer]
+
+    if (!value.isGraceful && 3 * missedBy.add(author).size <= nodes.size) {
+      return false
+    }
+
+    for (const node of nodes.values()) {
+      delete node.links[peer]
+    }
+
     nodes.delete(peer)
-  } else if (peer in links === (value.type === 'link-established')) return false
-  else if (value.type === 'link-established') {
+  } else if (peer in links === (value.type === 'link-established')) {
+    return false
+  } else if (value.type === 'link-established') {
     links[peer] = value.roundTripMs
     missedBy.delete(author)
-  } else delete links[peer]
+  } else {
+    delete links[peer]
+  }
+
   return true
 }
 
@@ -88,9 +115,14 @@ export function changesFor(
   const links = nodes.get(self)?.links ?? {}
   return [...nodes].flatMap(([peer, { missedBy }]): TopologyChange[] => {
     const seen = peer === self ? undefined : observe(peer)
-    if (seen === 'absent')
+    if (seen === 'absent') {
       return missedBy.has(self) ? [] : [{ type: 'node-left', peer, isGraceful: false }]
-    if (peer in links) return seen === 'unreachable' ? [{ type: 'link-failed', peer }] : []
+    }
+
+    if (peer in links) {
+      return seen === 'unreachable' ? [{ type: 'link-failed', peer }] : []
+    }
+
     return typeof seen === 'number'
       ? [{ type: 'link-established', peer, roundTripMs: Math.round(seen) }]
       : []

@@ -37,11 +37,15 @@ export class Pool {
     for (let count = -1; count < promoted.length; ) {
       count = promoted.length
       for (const [id, vertex] of this.pending) {
-        if (this.ready.has(id) || !this.#isComplete(vertex)) continue
+        if (this.ready.has(id) || !this.#isComplete(vertex)) {
+          continue
+        }
+
         this.ready.set(id, this.#number)
         promoted.push(vertex)
       }
     }
+
     return promoted
   }
 
@@ -52,11 +56,19 @@ export class Pool {
   prune({ number, recent }: Checkpoint, members: readonly string[]): void {
     this.#number = number
     this.#recent = new Set(recent)
-    for (const [id, { author }] of this.pending)
-      if (this.isSettled(id) || !members.includes(author)) this.pending.delete(id)
+
+    for (const [id, { author }] of this.pending) {
+      if (this.isSettled(id) || !members.includes(author)) {
+        this.pending.delete(id)
+      }
+    }
+
     for (const id of this.ready.keys()) {
       const vertex = this.pending.get(id)
-      if (vertex !== undefined && this.#isComplete(vertex)) continue
+      if (vertex !== undefined && this.#isComplete(vertex)) {
+        continue
+      }
+
       this.ready.delete(id)
       this.pending.delete(id)
     }
@@ -81,14 +93,20 @@ export class Pool {
     const ready = this.#readyVertices()
     const authors = [...Map.groupBy(ready, ({ author }) => author).values()]
     const find = (id: string) => this.pending.get(id)
-    for (const queues of [authors, [ready]])
+
+    for (const queues of [authors, [ready]]) {
       for (let share = ready.length; share > 0; share = Math.floor(0.8 * share)) {
         const tips = tipsOf(queues.flatMap((queue) => queue.slice(0, share)))
         const vertices = tips.length <= TIPS_MAX && this.ancestry(tips, find)
+
         // One of those tips may be an ancestor of another, and the order is defined by the real
         // ones.
-        if (vertices) return this.ancestry(tipsOf(vertices), find) as Vertex[]
+        if (vertices) {
+          return this.ancestry(tipsOf(vertices), find) as Vertex[]
+        }
       }
+    }
+
     return []
   }
 
@@ -102,13 +120,23 @@ export class Pool {
     const stack = tips.toReversed()
     for (let id = stack.pop(); id !== undefined; id = stack.pop()) {
       const known = entered.get(id)
-      if (known !== undefined) done.add(known)
-      if (known !== undefined || this.isSettled(id)) continue
+      if (known !== undefined) {
+        done.add(known)
+      }
+
+      if (known !== undefined || this.isSettled(id)) {
+        continue
+      }
+
       const vertex = find(id)
-      if (vertex === undefined || vertex.seen > this.#number) return undefined
+      if (vertex === undefined || vertex.seen > this.#number) {
+        return undefined
+      }
+
       entered.set(id, vertex)
       stack.push(id, ...vertex.parents)
     }
+
     return done.size > 0 && bytesOf([...done]) <= BATCH_BYTES_MAX ? [...done] : undefined
   }
 

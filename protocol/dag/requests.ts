@@ -37,6 +37,7 @@ export class RequestSchedule {
     }
 
     this.#backlogSinceMs = Math.min(this.#backlogSinceMs, nowMs)
+
     if (hasBacklog() && nowMs < this.#backlogSinceMs + BACKLOG_WAIT_MAX_MS) {
       this.atMs = nowMs + WAIT_MIN_MS
       return false
@@ -58,6 +59,7 @@ export class RequestSchedule {
     if (chosen !== undefined) {
       this.#counts.set(chosen.connectionId, least + 1)
     }
+
     return chosen
   }
 

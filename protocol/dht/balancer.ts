@@ -96,9 +96,11 @@ export class LoadBalancer {
       peer,
       end(outcome, endedAtMs) {
         record.inFlight--
+
         if (outcome === 'answered') {
           addResponseTime(record, endedAtMs - nowMs)
         }
+
         if (verdict.pass) {
           reportToBreaker(record, verdict.call, outcome, endedAtMs)
         }

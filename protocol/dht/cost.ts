@@ -35,14 +35,26 @@ export function costOfRequests(requests: readonly ShardRequest[], copies: number
     rows += ROWS_PER_RECORD + extraRows
     bytes += ROW_BYTES + record.length
   }
+
   for (const request of requests) {
-    if (request.kind === 'put') add(request.record.bytes, ROWS_PER_SHARD)
-    if (request.kind !== 'provide') continue
-    for (const { path } of request.keys) add(path, 0)
+    if (request.kind === 'put') {
+      add(request.record.bytes, ROWS_PER_SHARD)
+    }
+
+    if (request.kind !== 'provide') {
+      continue
+    }
+
+    for (const { path } of request.keys) {
+      add(path, 0)
+    }
+
     // Each shard stores its own copy of the signed head.
-    for (const _ of new Set(request.keys.map(({ key }) => rootOf(key))))
+    for (const _ of new Set(request.keys.map(({ key }) => rootOf(key)))) {
       add(request.head.bytes, ROWS_PER_SHARD)
+    }
   }
+
   return {
     rows: rows * copies,
     bytes: Math.ceil(bytes * DISK_FACTOR) * copies,

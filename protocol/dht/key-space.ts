@@ -42,9 +42,14 @@ export function shardObjectName(network: string, prefix: string, region: Region 
 export function shardAddressOf(name: string | null | undefined): ShardAddress | undefined {
   const [network = '', dht = '', ...more] = (name ?? '').split('/')
   const [prefix = '', region = '', ...rest] = more.toReversed()
-  if (!isNetworkName(network) || dht !== 'dht' || !isPrefix(prefix) || rest.length > 0)
+  if (!isNetworkName(network) || dht !== 'dht' || !isPrefix(prefix) || rest.length > 0) {
     return undefined
-  if (more.length === 2 ? !isRegion(region) : region !== '') return undefined
+  }
+
+  if (more.length === 2 ? !isRegion(region) : region !== '') {
+    return undefined
+  }
+
   return { network, region: region as Region | '', prefix }
 }
 
@@ -72,7 +77,10 @@ export function bitOf(key: Key, at: number): 0 | 1 {
 /** Returns the first `bits` bits of a key as a string of zeros and ones. */
 export function bitsOf(key: Key, bits: number): string {
   let text = ''
-  for (let at = 0; at < bits; at++) text += bitOf(key, at)
+  for (let at = 0; at < bits; at++) {
+    text += bitOf(key, at)
+  }
+
   return text
 }
 
@@ -81,15 +89,23 @@ export function rootOf(key: Key): string {
 }
 
 export function hasPrefix(prefix: string, key: Key): boolean {
-  for (let at = 0; at < prefix.length; at++) if (bitOf(key, at) !== Number(prefix[at])) return false
+  for (let at = 0; at < prefix.length; at++) {
+    if (bitOf(key, at) !== Number(prefix[at])) {
+      return false
+    }
+  }
+
   return true
 }
 
 export function sharedBits(a: Key, b: Key): number {
   for (let at = 0; at < KEY_BYTES; at++) {
     const differing = (a[at] ?? 0) ^ (b[at] ?? 0)
-    if (differing !== 0) return at * 8 + Math.clz32(differing) - 24
+    if (differing !== 0) {
+      return at * 8 + Math.clz32(differing) - 24
+    }
   }
+
   return KEY_BITS
 }
 
@@ -102,19 +118,25 @@ export function keyBelow(first: Key, bits: number, rest: 0 | 1 | Key): Uint8Arra
     typeof rest === 'number' ? new Uint8Array(KEY_BYTES).fill(rest === 0 ? 0 : 0xff) : rest.slice()
   const whole = bits >>> 3
   key.set(first.subarray(0, whole))
+
   const left = bits & 7
   if (left > 0) {
     const mask = 0xff << (8 - left)
     key[whole] = ((first[whole] ?? 0) & mask) | ((key[whole] ?? 0) & ~mask)
   }
+
   return key
 }
 
 /** Returns the lowest key that has the given prefix. */
 export function firstBelow(prefix: string): Uint8Array {
   const key = new Uint8Array(KEY_BYTES)
-  for (let at = 0; at < prefix.length; at++)
-    if (prefix[at] === '1') key[at >>> 3] = (key[at >>> 3] ?? 0) | (0x80 >>> (at & 7))
+  for (let at = 0; at < prefix.length; at++) {
+    if (prefix[at] === '1') {
+      key[at >>> 3] = (key[at >>> 3] ?? 0) | (0x80 >>> (at & 7))
+    }
+  }
+
   return key
 }
 
@@ -123,8 +145,11 @@ export function compareDistance(a: Key, b: Key, target: Key): number {
   for (let at = 0; at < KEY_BYTES; at++) {
     const aim = target[at] ?? 0
     const difference = ((a[at] ?? 0) ^ aim) - ((b[at] ?? 0) ^ aim)
-    if (difference !== 0) return difference
+    if (difference !== 0) {
+      return difference
+    }
   }
+
   return 0
 }
 
@@ -132,8 +157,11 @@ export function compareDistance(a: Key, b: Key, target: Key): number {
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   for (let at = 0; at < a.length && at < b.length; at++) {
     const difference = (a[at] as number) - (b[at] as number)
-    if (difference !== 0) return difference
+    if (difference !== 0) {
+      return difference
+    }
   }
+
   return a.length - b.length
 }
 
@@ -143,9 +171,10 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
  */
 export function keyText(bytes: Uint8Array): string {
   let [text, at] = ['', 0]
+
   // This loop is unrolled because it runs ten times per provided key. Spreading the bytes into one
   // call would be seven times slower.
-  for (; at + 8 <= bytes.length; at += 8)
+  for (; at + 8 <= bytes.length; at += 8) {
     text += String.fromCharCode(
       bytes[at] as number,
       bytes[at + 1] as number,
@@ -156,6 +185,11 @@ export function keyText(bytes: Uint8Array): string {
       bytes[at + 6] as number,
       bytes[at + 7] as number,
     )
-  for (; at < bytes.length; at++) text += String.fromCharCode(bytes[at] as number)
+  }
+
+  for (; at < bytes.length; at++) {
+    text += String.fromCharCode(bytes[at] as number)
+  }
+
   return text
 }

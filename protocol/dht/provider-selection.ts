@@ -34,7 +34,12 @@ export class ProviderSelection {
    * writing until every honest provider had been evicted.
    */
   toEvict(byPeer: ReadonlyMap<string, { readonly expiresAtMs: number }>, nowMs: number): string {
-    for (const [peer, { expiresAtMs }] of byPeer) if (expiresAtMs <= nowMs) return peer
+    for (const [peer, { expiresAtMs }] of byPeer) {
+      if (expiresAtMs <= nowMs) {
+        return peer
+      }
+    }
+
     this.#salt ??= `${randomU32(this.#random)}`
     return rendezvousOrder([...byPeer.keys()], this.#salt)[0] ?? ''
   }

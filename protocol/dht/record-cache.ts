@@ -48,11 +48,15 @@ export class RecordCache {
   /** Looks up a record by the cache key that `cacheKeyOf()` returned. */
   get(name: string, nowMs: number): CacheableRecord | undefined {
     const entry = this.#entries.get(name)
-    if (entry === undefined) return undefined
+    if (entry === undefined) {
+      return undefined
+    }
+
     if (nowMs >= entry.freshUntilMs) {
       this.#drop(name)
       return undefined
     }
+
     // Move the entry to the end of the LRU order, unless it is already there. Moving a popular
     // record on every hit would double the cost of a lookup.
     if (this.#last !== entry) {
@@ -60,6 +64,7 @@ export class RecordCache {
       this.#entries.set(name, entry)
       this.#last = entry
     }
+
     return entry.record
   }
 
@@ -72,20 +77,29 @@ export class RecordCache {
     this.#last = { record, freshUntilMs }
     this.#entries.set(name, this.#last)
     this.#bytes += sizeOf(name, this.#last)
+
     for (const oldest of this.#entries.keys()) {
-      if (this.#bytes <= this.#bytesMax) return
+      if (this.#bytes <= this.#bytesMax) {
+        return
+      }
+
       this.#drop(oldest)
     }
   }
 
   /** Removes all cached records for a key. Call this when a newer record may have been stored. */
   forget(network: string, key: Key): void {
-    for (const name of cacheKeysOf(network, key)) this.#drop(name)
+    for (const name of cacheKeysOf(network, key)) {
+      this.#drop(name)
+    }
   }
 
   #drop(name: string): void {
     const entry = this.#entries.get(name)
-    if (entry === undefined) return
+    if (entry === undefined) {
+      return
+    }
+
     this.#entries.delete(name)
     this.#bytes -= sizeOf(name, entry)
   }

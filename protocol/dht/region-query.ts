@@ -36,15 +36,24 @@ export function sitesOf({ DHT_REGIONS: raw }: SiteSettings): readonly ShardSite[
  * Sorts sites by their distance from a region. If the region is unknown, the order is unchanged.
  */
 export function nearestFirst(sites: readonly ShardSite[], from: Region | ''): readonly ShardSite[] {
-  if (from === '' || sites.length === 1) return sites
+  if (from === '' || sites.length === 1) {
+    return sites
+  }
+
   return sites.toSorted((a, b) => milesBetween(from, a.hint) - milesBetween(from, b.hint))
 }
 
 function parseSites(raw: string): readonly ShardSite[] | undefined {
-  if (raw === '') return ONE_SITE
+  if (raw === '') {
+    return ONE_SITE
+  }
+
   const names = raw.split(',').map((name) => name.trim())
   const known = names.filter(isRegion)
-  if (known.length < names.length || new Set(known).size < known.length) return undefined
+  if (known.length < names.length || new Set(known).size < known.length) {
+    return undefined
+  }
+
   return known.map((hint, at) => ({ region: at === 0 ? '' : hint, hint }))
 }
 
@@ -95,19 +104,25 @@ export class RegionQuery {
    */
   answers(): readonly ShardAnswer[] | undefined {
     const found = this.#query.answers()
-    if (found === undefined) return undefined
+    if (found === undefined) {
+      return undefined
+    }
+
     const open = this.#open.filter((index, i) => !this.#settles(index, found[i]))
     const leaves = this.#leaves[this.#site + 1]
     this.#open = open
+
     if (open.length === 0 || leaves === undefined) {
       this.#open = []
       return this.#answers
     }
+
     this.#site++
     this.#query = new ShardQuery(
       leaves,
       open.map((index) => this.#requests[index] as ShardRequest),
     )
+
     return undefined
   }
 
@@ -127,14 +142,27 @@ export class RegionQuery {
   /** Records one region's answer, and returns true if no further region has to be asked. */
   #settles(index: number, answer: ShardAnswer | undefined): boolean {
     const request = this.#requests[index]
-    if (request === undefined || answer === undefined) return true
+    if (request === undefined || answer === undefined) {
+      return true
+    }
+
     const before = this.#answers[index]
+
     // Keep the first answer that is not a refusal, even if it is `nothing`. A later region's answer
     // replaces it only if that region finds or stores the record.
-    if (before === undefined || before.kind === 'refused') this.#answers[index] = answer
-    if (isWrite(request) && answer.kind === 'stored') this.#writtenAt.set(request, this.#site)
+    if (before === undefined || before.kind === 'refused') {
+      this.#answers[index] = answer
+    }
+
+    if (isWrite(request) && answer.kind === 'stored') {
+      this.#writtenAt.set(request, this.#site)
+    }
+
     const isSuccess = answer.kind === 'stored' || hasResult(answer)
-    if (isSuccess) this.#answers[index] = answer
+    if (isSuccess) {
+      this.#answers[index] = answer
+    }
+
     return isSuccess || (isWrite(request) && !isFailure(answer))
   }
 }

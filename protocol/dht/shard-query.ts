@@ -58,7 +58,10 @@ export class ShardQuery {
       queried: new Set(),
       round: 0,
     }))
-    for (const pending of this.#pending) this.#route(pending, pending.request, 0)
+
+    for (const pending of this.#pending) {
+      this.#route(pending, pending.request, 0)
+    }
   }
 
   /**
@@ -79,22 +82,32 @@ export class ShardQuery {
   answered(call: ShardCall, answers: readonly ShardAnswer[] | undefined): void {
     const parts = this.#calls.get(call) ?? []
     this.#calls.delete(call)
-    for (const [i, part] of parts.entries()) this.#settle(part, answers?.[i])
+
+    for (const [i, part] of parts.entries()) {
+      this.#settle(part, answers?.[i])
+    }
   }
 
   /** Returns the answers in the order of the requests, or undefined while some are missing. */
   answers(): readonly ShardAnswer[] | undefined {
-    if (this.#waiting.length > 0 || this.#calls.size > 0) return undefined
+    if (this.#waiting.length > 0 || this.#calls.size > 0) {
+      return undefined
+    }
+
     return this.#pending.map(({ request, answers }) => merged(request, answers))
   }
 
   /** Sends a request to the shards that hold its keys, according to the cached shard tree. */
   #route(pending: Pending, request: ShardRequest, tries: number): void {
-    if (request.kind === 'closest') return this.#queryNearest(pending)
+    if (request.kind === 'closest') {
+      return this.#queryNearest(pending)
+    }
+
     if (request.kind === 'provide') {
       const byShard = Map.groupBy(request.keys, ({ key }) => this.#leaves.leafOf(key))
-      for (const [shard, keys] of byShard)
+      for (const [shard, keys] of byShard) {
         this.#enqueue(pending, { ...request, keys }, shard, tries)
+      }
     } else {
       const key = request.kind === 'put' ? request.record.key : request.key
       this.#enqueue(pending, request, this.#leaves.leafOf(key), tries)
@@ -103,12 +116,21 @@ export class ShardQuery {
 
   #queryNearest(pending: Pending): void {
     const { request, queried, round } = pending
-    if (request.kind !== 'closest') return
+    if (request.kind !== 'closest') {
+      return
+    }
+
     const more = CLOSEST_ROUNDS[round]
-    if (more === undefined) return
+    if (more === undefined) {
+      return
+    }
+
     pending.round++
+
     const leaves = this.#leaves.nearest(request.target).filter((leaf) => !queried.has(leaf))
-    for (const leaf of leaves.slice(0, more)) this.#enqueue(pending, request, leaf)
+    for (const leaf of leaves.slice(0, more)) {
+      this.#enqueue(pending, request, leaf)
+    }
   }
 
   #enqueue(pending: Pending, request: ShardRequest, shard: string, tries = 0): void {
@@ -120,29 +142,48 @@ export class ShardQuery {
   #settle(part: Part, answer: ShardAnswer | undefined): void {
     const { pending, request, tries } = part
     pending.open--
+
     const isLast = tries + 1 >= DHT_SHARD_ATTEMPTS_MAX
     if (answer?.kind === 'moved') {
       this.#leaves.note(answer)
-      if (isLast) pending.answers.push(refusal('busy', BUSY_MS))
-      else this.#redirect(part, answer.leaves)
-    } else if (answer !== undefined) pending.answers.push(answer)
-    else if (isLast || tries > 0) pending.answers.push(FAILED)
-    else this.#enqueue(pending, request, part.shard, tries + 1)
-    if (request.kind === 'closest' && pending.open === 0 && isShort(pending))
+      if (isLast) {
+        pending.answers.push(refusal('busy', BUSY_MS))
+      } else {
+        this.#redirect(part, answer.leaves)
+      }
+    } else if (answer !== undefined) {
+      pending.answers.push(answer)
+    } else if (isLast || tries > 0) {
+      pending.answers.push(FAILED)
+    } else {
+      this.#enqueue(pending, request, part.shard, tries + 1)
+    }
+
+    if (request.kind === 'closest' && pending.open === 0 && isShort(pending)) {
       this.#queryNearest(pending)
+    }
   }
 
   #redirect({ pending, request, tries }: Part, leaves: readonly string[]): void {
-    if (request.kind !== 'closest') return this.#route(pending, request, tries + 1)
-    for (const leaf of leaves)
-      if (!pending.queried.has(leaf)) this.#enqueue(pending, request, leaf, tries + 1)
+    if (request.kind !== 'closest') {
+      return this.#route(pending, request, tries + 1)
+    }
+
+    for (const leaf of leaves) {
+      if (!pending.queried.has(leaf)) {
+        this.#enqueue(pending, request, leaf, tries + 1)
+      }
+    }
   }
 }
 
 const FAILED: ShardAnswer = refusal('internal', BUSY_MS)
 
 function isShort({ request, answers }: Pending): boolean {
-  if (request.kind !== 'closest') return false
+  if (request.kind !== 'closest') {
+    return false
+  }
+
   return answers.reduce((sum, answer) => sum + recordsOf(answer).length, 0) < request.limit
 }
 
@@ -158,13 +199,21 @@ function recordsOf(answer: ShardAnswer): readonly ClosestEntry[] {
 function merged(request: ShardRequest, answers: readonly ShardAnswer[]): ShardAnswer {
   const refused = answers.find(({ kind }) => kind === 'refused')
   const [first = FAILED] = answers
+
   if (request.kind === 'closest') {
     const found = answers.flatMap(recordsOf)
-    if (found.length === 0 && refused !== undefined) return refused
+    if (found.length === 0 && refused !== undefined) {
+      return refused
+    }
+
     const nearest = found.sort((a, b) => compareDistance(a.key, b.key, request.target))
     return { kind: 'closest', records: nearest.slice(0, request.limit) }
   }
-  if (refused !== undefined || request.kind !== 'provide') return refused ?? first
+
+  if (refused !== undefined || request.kind !== 'provide') {
+    return refused ?? first
+  }
+
   const stored = answers.filter((answer) => answer.kind === 'stored')
   return {
     kind: 'stored',

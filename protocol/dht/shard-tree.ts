@@ -28,14 +28,22 @@ export interface ShardSite {
 }
 
 export function leavesBelow(prefix: string, splits: ReadonlySet<string>): string[] {
-  if (!splits.has(prefix)) return [prefix]
+  if (!splits.has(prefix)) {
+    return [prefix]
+  }
+
   return [...leavesBelow(`${prefix}0`, splits), ...leavesBelow(`${prefix}1`, splits)]
 }
 
 /** Builds the redirect that a shard returns for keys that have moved to its descendants. */
 export function movedTo(prefix: string, splits: ReadonlySet<string>): Moved {
   let version = 0
-  for (const split of splits) if (split.startsWith(prefix)) version++
+  for (const split of splits) {
+    if (split.startsWith(prefix)) {
+      version++
+    }
+  }
+
   return { kind: 'moved', prefix, version, leaves: leavesBelow(prefix, splits) }
 }
 
@@ -59,6 +67,7 @@ export class ShardTreeCaches {
       this.#trees.set(`${network}/${region}`, tree)
       return tree
     })
+
     return trees as [ShardTreeCache, ...ShardTreeCache[]]
   }
 }
@@ -72,28 +81,44 @@ export class ShardTreeCache {
 
   leafOf(key: Key): string {
     let prefix = rootOf(key)
-    while (this.#splits.has(prefix)) prefix = bitsOf(key, prefix.length + 1)
+    while (this.#splits.has(prefix)) {
+      prefix = bitsOf(key, prefix.length + 1)
+    }
+
     return prefix
   }
 
   /** Learns the splits that a redirect reveals. Returns false if all of them were already known. */
   note({ prefix, leaves }: Moved): boolean {
     let hasChanged = false
-    if (this.#splits.size >= DHT_SPLITS_KNOWN_MAX) this.#splits.clear()
-    for (const leaf of leaves)
+    if (this.#splits.size >= DHT_SPLITS_KNOWN_MAX) {
+      this.#splits.clear()
+    }
+
+    for (const leaf of leaves) {
       for (let length = prefix.length; length < leaf.length; length++) {
         const split = leaf.slice(0, length)
-        if (this.#splits.has(split)) continue
+        if (this.#splits.has(split)) {
+          continue
+        }
+
         this.#splits.add(split)
         hasChanged = true
       }
+    }
+
     // The shard says that this prefix is a leaf, which contradicts our cached splits. Discard them;
     // later redirects will restore any that exist.
     if (leaves.length === 1 && leaves[0] === prefix && this.#splits.has(prefix)) {
-      for (const split of [...this.#splits])
-        if (split.startsWith(prefix)) this.#splits.delete(split)
+      for (const split of [...this.#splits]) {
+        if (split.startsWith(prefix)) {
+          this.#splits.delete(split)
+        }
+      }
+
       hasChanged = true
     }
+
     return hasChanged
   }
 

@@ -203,7 +203,10 @@ export function isWrite({ kind }: ShardRequest): boolean {
 
 /** Returns true if a read returned at least one record or provider. */
 export function hasResult(answer: ShardAnswer): boolean {
-  if (answer.kind === 'providers') return answer.providers.length > 0
+  if (answer.kind === 'providers') {
+    return answer.providers.length > 0
+  }
+
   return answer.kind === 'closest' ? answer.records.length > 0 : answer.kind === 'record'
 }
 

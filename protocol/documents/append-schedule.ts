@@ -65,6 +65,7 @@ export class AppendSchedule {
   nextAppendAtMs(nowMs: number, { needsOwnEntry }: { needsOwnEntry: boolean }): number {
     let oldestOwnAtMs = NEVER
     let adoptAtMs = NEVER
+
     for (const { dueAtMs, sharedAtMs } of this.#edits.values()) {
       if (dueAtMs === 0) {
         oldestOwnAtMs = Math.min(oldestOwnAtMs, sharedAtMs)
@@ -126,6 +127,7 @@ export class AppendSchedule {
     if (this.#today.repairedBytes >= REPAIRED_BYTES_PER_DAY) {
       this.#repairAtMs = this.#today.sinceMs + DAY_MS
     }
+
     this.#today.repairedBytes += bytes
   }
 
@@ -158,6 +160,7 @@ export class AppendSchedule {
         bytes += edit.update.length
       }
     }
+
     return bytes <= ADOPTED_PER_DAY.bytes
   }
 
@@ -177,6 +180,7 @@ export class AppendSchedule {
         bytes += edit.update.length
       }
     }
+
     return bytes
   }
 

@@ -67,11 +67,13 @@ export function planRound(
     ...stalest.slice(0, REFRESHED.stalest),
     ...stalest.filter(({ isReportedDeleted }) => isReportedDeleted).slice(0, BATCH.documents),
   ]
+
   const chosen = new Set([
     ...documents.filter(({ hasUnsentEdits }) => hasUnsentEdits),
     ...(isRefresh ? refreshed : []),
     ...backlog.slice(0, BATCH.documents),
   ])
+
   return { ids: [...chosen].map(({ id }) => id), hasBacklog: backlog.length > BATCH.documents }
 }
 
@@ -120,26 +122,32 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
     switch (input.kind) {
       case 'wake':
         return this.#wake(nowMs)
+
       case 'used':
         if (this.#state === 'stopped') {
           this.#state = 'waiting'
           this.#roundAtMs = nowMs + START_DELAY_MS
         }
         break
+
       case 'catalogueChanged':
         this.#startBy(nowMs + WORK_DELAY_MAX_MS)
         break
+
       case 'closedWithUnsentEdits':
         this.#startBy(nowMs + START_DELAY_MS)
         break
+
       case 'online':
         if (this.#failures > 0 && this.#state === 'waiting') {
           this.#startBy(nowMs + START_DELAY_MS)
         }
         break
+
       case 'roundEnded':
         this.#roundEnded(input.outcome, nowMs)
     }
+
     return []
   }
 
@@ -151,6 +159,7 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
     const isRefresh = nowMs >= this.#refreshAtMs
     this.#state = isRefresh ? 'refreshing' : 'syncing'
     this.#roundAtMs = NEVER
+
     return [{ kind: 'startRound', isRefresh }]
   }
 
@@ -165,9 +174,11 @@ export class BackgroundSchedule implements Machine<BackgroundInput, StartRound> 
     }
 
     this.#failures = 0
+
     if (wasRefresh) {
       this.#refreshAtMs = nowMs + REFRESH_PERIOD_MS
     }
+
     this.#startBy(outcome === 'backlog' ? nowMs + BATCH.pauseMs : this.#refreshAtMs)
   }
 

@@ -114,6 +114,7 @@ export function splitIntoRuns(entries: readonly LogEntry[]): LogEntry[][] {
       start = index + 1
     }
   }
+
   return runs
 }
 
@@ -124,7 +125,9 @@ export function splitIntoRuns(entries: readonly LogEntry[]): LogEntry[][] {
 export function parseLogEntry(bytes: Uint8Array): Omit<LogEntry, 'hash'> {
   const signed = t.decode(SIGNED, bytes)
   const [format = FORMAT, kind = 0] = signed.content
-  if (format !== FORMAT || kind >= KINDS.length) throw new WireError('unknown-type')
+  if (format !== FORMAT || kind >= KINDS.length) {
+    throw new WireError('unknown-type')
+  }
 
   // A view would keep the envelopes in memory after they have been dropped.
   const detach = (view: Uint8Array) => (signed.envelopes.length > 0 ? view.slice() : view)

@@ -162,6 +162,7 @@ export class DocumentRoster {
     const isExposed = this.slots.some(
       (slot) => (slot.isDemoted || slot.replaces) && slot.since > since,
     )
+
     return isExposed || this.entries.slice(since).some(({ kind }) => kind === 'leave')
   }
 
@@ -216,8 +217,13 @@ export class DocumentRoster {
   follow(id: Uint8Array): RosterSlot[] {
     const ids = new Set([toBase64url(id)])
     const isFollowed = (slot?: RosterSlot) => slot !== undefined && ids.has(toBase64url(slot.id))
-    for (const slot of this.slots)
-      if (isFollowed(this.slots[slot.replaces?.slot ?? -1])) ids.add(toBase64url(slot.id))
+
+    for (const slot of this.slots) {
+      if (isFollowed(this.slots[slot.replaces?.slot ?? -1])) {
+        ids.add(toBase64url(slot.id))
+      }
+    }
+
     return this.active.filter(isFollowed)
   }
 
@@ -232,7 +238,10 @@ export class DocumentRoster {
   /** Returns true if this is an edit or a checkpoint, and its signer is a writer or an admin. */
   allows(entry: EntryFields): boolean {
     const slot = this.signerOf(entry)
-    if (slot === undefined || slot.invitation !== undefined) return false
+    if (slot === undefined || slot.invitation !== undefined) {
+      return false
+    }
+
     return (isEdit(entry) || entry.kind === 'checkpoint') && slot.role !== 'read'
   }
 
@@ -255,13 +264,19 @@ export class DocumentRoster {
    * appended to the roster. Throws a WireError if the entry is malformed.
    */
   check(entry: EntryFields): RosterChange | undefined {
-    if (entry.version !== this.version || !equalBytes(entry.previous, this.hashAt(this.version)))
+    if (entry.version !== this.version || !equalBytes(entry.previous, this.hashAt(this.version))) {
       return
+    }
+
     const from = new Reader(entry.body)
     const change = this.#read(entry, from)
-    if (change === undefined) return undefined
+    if (change === undefined) {
+      return undefined
+    }
+
     from.end()
     const { added } = change
+
     // The edge identifies members by their access hash, so a member who copied another member's
     // hash could take over that member's sockets.
     const isCopy = ({ id, accessHash }: RosterSlot) =>
@@ -275,22 +290,29 @@ export class DocumentRoster {
    */
   apply(entry: LogEntry, { added, ended = [], rotation }: RosterChange): LogEntry[] {
     const since = this.entries.push(entry)
-    for (const slot of ended) slot.until = since
-    if (added)
+    for (const slot of ended) {
+      slot.until = since
+    }
+
+    if (added) {
       this.slots.push({
         ...added,
         number: this.slots.length,
         since,
         until: Number.POSITIVE_INFINITY,
       })
+    }
+
     if (rotation === undefined) {
       return [entry]
     }
 
     this.epochs.push({ since, previousKey: rotation.previousKey })
+
     for (const [slot, location] of rotation.envelopes) {
       slot.envelope = location
     }
+
     for (const hash of rotation.retained) {
       this.#retained.add(toBase64url(hash))
     }
@@ -309,38 +331,58 @@ export class DocumentRoster {
       length++
     }
 
-    if (length >= this.version) return false
+    if (length >= this.version) {
+      return false
+    }
+
     this.entries.length = length
     this.slots.length = this.slots.findLastIndex(({ since }) => since <= length) + 1
-    for (const slot of this.slots) if (slot.until > length) slot.until = Number.POSITIVE_INFINITY
+
+    for (const slot of this.slots) {
+      if (slot.until > length) {
+        slot.until = Number.POSITIVE_INFINITY
+      }
+    }
+
     return true
   }
 
   #read(entry: EntryFields, from: Reader): RosterChange | undefined {
     const { kind } = entry
-    if (this.version === 0)
+    if (this.version === 0) {
       return kind === 'create'
         ? {
             added: { role: readRole(from), ...readMemberRecord(from) },
             proof: from.bytes(SIZES.hash),
           }
         : undefined
+    }
+
     const signer = this.signerOf(entry)
-    if (signer === undefined) return undefined
+    if (signer === undefined) {
+      return undefined
+    }
+
     if (this.isDeleted && !isChangeOfKey(kind)) {
       const isAdmin = signer.role === 'admin' && signer.invitation === undefined
       return kind === 'undelete' && isAdmin ? {} : undefined
     }
 
-    if (signer.invitation !== undefined)
+    if (signer.invitation !== undefined) {
       return kind === 'join' ? this.#join(signer, from) : undefined
+    }
+
     // The roster of a password-protected document never changes, because all its users share a
     // single slot.
-    if (signer.number === 0 && signer.role !== 'admin') return undefined
+    if (signer.number === 0 && signer.role !== 'admin') {
+      return undefined
+    }
+
     // Otherwise any one of a group's users could lock out the others.
     if (signer.isGroup) {
       return undefined
     }
+
     if (this.hasGroups && (kind === 'invite' || kind === 'add')) {
       return undefined
     }
@@ -350,12 +392,31 @@ export class DocumentRoster {
       const hasOtherAdmin = this.members.some((slot) => slot !== signer && slot.role === 'admin')
       return hasOtherAdmin ? { ended: [signer] } : undefined
     }
-    if (kind === 'replace') return this.#replace(signer, from)
-    if (signer.role !== 'admin') return undefined
-    if (kind === 'delete') return this.deletions < DELETIONS_MAX ? {} : undefined
-    if (kind === 'invite') return this.#invite(signer, from)
-    if (kind === 'add') return this.#add(signer, from)
-    if (kind === 'group') return this.#group(from)
+
+    if (kind === 'replace') {
+      return this.#replace(signer, from)
+    }
+
+    if (signer.role !== 'admin') {
+      return undefined
+    }
+
+    if (kind === 'delete') {
+      return this.deletions < DELETIONS_MAX ? {} : undefined
+    }
+
+    if (kind === 'invite') {
+      return this.#invite(signer, from)
+    }
+
+    if (kind === 'add') {
+      return this.#add(signer, from)
+    }
+
+    if (kind === 'group') {
+      return this.#group(from)
+    }
+
     return kind === 'remove' ? this.#remove(signer, from) : undefined
   }
 
@@ -366,6 +427,7 @@ export class DocumentRoster {
       invitation: { by, atSeconds: from.u32() },
       envelope: this.#envelope(from),
     }
+
     const isFull =
       this.active.length >= DOCUMENT_MEMBERS_MAX || this.slots.length >= 2 * INVITATIONS_MAX
     return isFull || this.find(added.id) ? undefined : { added }
@@ -378,10 +440,16 @@ export class DocumentRoster {
       ...readMemberRecord(from),
       envelope: this.#envelope(from),
     }
+
     const before = this.find(added.id)
-    if (before === signer || before?.invitation || this.slots.length >= 2 * INVITATIONS_MAX)
+    if (before === signer || before?.invitation || this.slots.length >= 2 * INVITATIONS_MAX) {
       return undefined
-    if (before === undefined && this.active.length >= DOCUMENT_MEMBERS_MAX) return undefined
+    }
+
+    if (before === undefined && this.active.length >= DOCUMENT_MEMBERS_MAX) {
+      return undefined
+    }
+
     const isDemoted = before !== undefined && ROLES.indexOf(added.role) < ROLES.indexOf(before.role)
     const proof = from.bytes(from.remaining > 0 ? SIZES.signature : 0)
     return { added: { ...added, isAdded: true, isDemoted }, ended: before ? [before] : [], proof }
@@ -402,6 +470,7 @@ export class DocumentRoster {
     const hasMemberList = this.version > 1 && !this.hasGroups
     const isTaken = this.active.some(({ role }) => role === added.role)
     const isFull = this.slots.length >= 2 * INVITATIONS_MAX
+
     return hasMemberList || isTaken || isFull || this.find(added.id) ? undefined : { added }
   }
 
@@ -410,7 +479,10 @@ export class DocumentRoster {
     const { role } = invitation
     const added = { role, ...readMemberRecord(from), envelope: this.#envelope(from) }
     const before = this.find(added.id)
-    if (before && ROLES.indexOf(before.role) >= ROLES.indexOf(role)) return undefined
+    if (before && ROLES.indexOf(before.role) >= ROLES.indexOf(role)) {
+      return undefined
+    }
+
     return {
       added,
       ended: before ? [invitation, before] : [invitation],
@@ -432,21 +504,29 @@ export class DocumentRoster {
       envelope: this.#envelope(from),
       replaces: { slot: number, count },
     }
+
     const isTooOften =
       (role !== 'admin' && count > REPLACEMENTS_MAX) || this.slots.length >= 2 * INVITATIONS_MAX
-    if (isTooOften || this.find(added.id)) return undefined
+    if (isTooOften || this.find(added.id)) {
+      return undefined
+    }
+
     return { added, ended: [signer], proof: from.bytes(SIZES.signature) }
   }
 
   #remove(signer: RosterSlot, from: Reader): RosterChange | undefined {
     const numbers = Array.from({ length: from.u16() }, () => from.u16())
     const ended = this.active.filter(({ number }) => numbers.includes(number))
-    if (ended.includes(signer) || (ended.length === 0 && !this.needsNewKeys)) return undefined
+    if (ended.includes(signer) || (ended.length === 0 && !this.needsNewKeys)) {
+      return undefined
+    }
+
     const retained = Array.from({ length: from.u16() }, () => from.bytes(SIZES.hash))
     const previousKey = from.bytes(PREVIOUS_KEY_BYTES)
     const staying = this.active.filter((slot) => !ended.includes(slot))
     const location = { ...this.#envelope(from), epoch: this.epoch + 1 }
     const envelopes = new Map(staying.map((slot, index) => [slot, { ...location, index }]))
+
     return { ended, rotation: { previousKey, envelopes, retained } }
   }
 

@@ -180,9 +180,11 @@ export function mailSubprotocols(hello: HelloFrame, pass: string): string[] {
 export function offeredHello(offered: string | null | undefined): HelloFrame | undefined {
   for (const part of (offered ?? '').split(',')) {
     const token = part.trim()
-    if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX))
+    if (token.startsWith(MAIL_SUBPROTOCOL_PREFIX)) {
       return helloOf(token.slice(MAIL_SUBPROTOCOL_PREFIX.length))
+    }
   }
+
   return undefined
 }
 

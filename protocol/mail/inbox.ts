@@ -204,6 +204,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
         this.#owed.set(stream, { mailAtMs: 0, attempts: 0 })
       }
     }
+
     for (const held of stored.parts) {
       this.#held.set(partKey(held), held)
     }
@@ -223,6 +224,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       (min, owed) => Math.min(min, owed.mailAtMs),
       Math.min(this.#reviewHeldAtMs, this.#withdrawAtMs),
     )
+
     return atMs === Infinity ? undefined : atMs
   }
 
@@ -239,6 +241,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     this.#withdrawUnheard(nowMs)
     this.#acknowledge(nowMs, input.kind === 'flush')
     this.#forgetIdleStreams(this.#dateMs(nowMs))
+
     return this.#effects
   }
 
@@ -249,21 +252,26 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
           this.#arrived(arrival, this.#dateMs(nowMs))
         }
         break
+
       case 'handled':
         if (input.fate === 'read' && this.#unheard.has(input.message)) {
           this.#graceEndsAtMs = Infinity
         }
+
         this.#handled(input.message, input.fate)
         break
+
       case 'unheard':
         if (this.#handling.delete(input.message)) {
           this.#unheard.add(input.message)
         }
         break
+
       case 'ackSettled':
       case 'ackEnded':
         this.#ackAnswered(input, nowMs)
         break
+
       case 'linked':
         for (const stream of this.#owed.keys()) {
           if (stream.from === input.from) {
@@ -300,6 +308,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
     // A duplicate is acknowledged too, because the sender has evidently missed the last answer.
     this.#noteChange(stream, via)
+
     if (isNew) {
       const held = { from, via, part, storedAtMs }
       this.#held.set(partKey(held), held)
@@ -325,6 +334,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
       const turnAtMs = blockedUntilMs(heading, stream)
       const assembled = turnAtMs <= dateMs ? this.#assemble(held) : undefined
+
       // The sender's clock may be behind ours, so an incomplete message gets some extra time.
       const dropAtMs = Math.max(heading.expiresAtMs, stream.usedAtMs + HOUR_MS)
       if (assembled !== undefined) {
@@ -415,6 +425,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
     const isInGrace = nowMs < this.#graceEndsAtMs
     this.#withdrawAtMs = isInGrace ? this.#graceEndsAtMs : Infinity
+
     if (isInGrace || this.hasRoom) {
       return
     }
@@ -443,14 +454,17 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       stream.isAckOwed = true
       this.#saveStream(stream)
       this.#emitAck('linkAck', stream)
+
       const owed = this.#owed.get(stream)
       const mailAtMs = nowMs + MAIL_ACK_DELAY_MS
+
       if (owed === undefined) {
         this.#owed.set(stream, { mailAtMs, attempts: 0 })
       } else if (owed.attempts === 0 && owed.mailAtMs !== Infinity) {
         owed.mailAtMs = Math.min(owed.mailAtMs, mailAtMs) // It may have been rate-limited.
       }
     }
+
     this.#changed.clear()
 
     for (const [stream, owed] of this.#owed) {
@@ -498,6 +512,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
 
   #emitAck(kind: 'linkAck' | 'mailAck', stream: InboxStream): void {
     const { from, id, revision, runs, newest } = stream
+
     // A large message whose first parts have arrived in turn is not a gap.
     const firstPart = this.#held.get(`${messageKey(from, { stream: id, number: newest })}/0`)
     const isArriving =
@@ -529,6 +544,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
     stream.usedAtMs = dateMs
     this.#streams.delete(key)
     this.#streams.set(key, stream)
+
     return stream
   }
 
@@ -548,6 +564,7 @@ export class InboxMachine implements Machine<InboxInput, InboxEffect> {
       if (dateMs < stream.usedAtMs + STREAM_IDLE_MS) {
         return
       }
+
       this.#forgetStream(stream)
     }
   }

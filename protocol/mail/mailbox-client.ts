@@ -114,16 +114,29 @@ export class MailboxClient {
   }
 
   receive(bytes: Uint8Array): void {
-    if (bytes.length > MAILBOX_FRAME_BYTES_MAX) return this.#listener.dropped('too-large')
+    if (bytes.length > MAILBOX_FRAME_BYTES_MAX) {
+      return this.#listener.dropped('too-large')
+    }
+
     const frames = t.unlessMalformed(() => framesOf(bytes))
-    if (frames === undefined) return this.#listener.dropped('malformed')
+    if (frames === undefined) {
+      return this.#listener.dropped('malformed')
+    }
+
     const fresh: ReceivedEnvelope[] = []
     for (const each of frames) {
       const frame = tryDecodeMail(each) ?? tryDecode(each)
-      if (frame === undefined) this.#listener.dropped('malformed')
-      else this.#receiveFrame(frame, fresh)
+      if (frame === undefined) {
+        this.#listener.dropped('malformed')
+      } else {
+        this.#receiveFrame(frame, fresh)
+      }
     }
-    if (fresh.length > 0) this.#listener.received(fresh)
+
+    if (fresh.length > 0) {
+      this.#listener.received(fresh)
+    }
+
     this.#sendAcks()
   }
 
@@ -139,7 +152,10 @@ export class MailboxClient {
       this.held.delete(key)
       this.#acked.set(key, true)
       this.#unsentAcks.add(key)
-      if (this.#unsentAcks.size >= MAILBOX_ACK_IDS_MAX) this.#sendAcks()
+
+      if (this.#unsentAcks.size >= MAILBOX_ACK_IDS_MAX) {
+        this.#sendAcks()
+      }
     }
   }
 
@@ -149,9 +165,12 @@ export class MailboxClient {
    */
   flush(): void {
     this.#sendAcks()
+
     const hasRoom =
       this.held.size <= this.#window.envelopes && this.#heldBytes <= this.#window.bytes
-    if (this.#hasMissed && hasRoom && this.#socket.isAccepted) this.#socket.reconnect()
+    if (this.#hasMissed && hasRoom && this.#socket.isAccepted) {
+      this.#socket.reconnect()
+    }
   }
 
   #receiveFrame(frame: MailFrame | Frame, fresh: ReceivedEnvelope[]): void {
@@ -159,25 +178,51 @@ export class MailboxClient {
       // A fatal refusal is repeated in the close code that follows.
       return
     }
+
     if (!this.#socket.isAccepted) {
-      if (frame.kind !== 'ready') return this.#listener.dropped('unexpected')
+      if (frame.kind !== 'ready') {
+        return this.#listener.dropped('unexpected')
+      }
+
       this.#socket.accepted(frame.keepAliveMs)
       return this.#listener.ready(frame.stored, frame.oneTimeLeft)
     }
-    if (frame.kind === 'prekeysLeft') return this.#listener.prekeysLeft(frame.left)
-    if (frame.kind === 'signedPrekey') return this.#listener.signedPrekey?.(frame.publicKey)
-    if (frame.kind === 'deviceReplaced') return this.#listener.deviceReplaced?.(frame)
-    if (frame.kind === 'pass') return this.#socket.passRenewed(frame.pass)
-    if (frame.kind !== 'envelope') return this.#listener.dropped('unexpected')
+
+    if (frame.kind === 'prekeysLeft') {
+      return this.#listener.prekeysLeft(frame.left)
+    }
+
+    if (frame.kind === 'signedPrekey') {
+      return this.#listener.signedPrekey?.(frame.publicKey)
+    }
+
+    if (frame.kind === 'deviceReplaced') {
+      return this.#listener.deviceReplaced?.(frame)
+    }
+
+    if (frame.kind === 'pass') {
+      return this.#socket.passRenewed(frame.pass)
+    }
+
+    if (frame.kind !== 'envelope') {
+      return this.#listener.dropped('unexpected')
+    }
 
     const { id, priority, storedAtMs, envelope } = frame
     const key = toBase64url(id)
-    if (this.#acked.has(key)) this.#unsentAcks.add(key)
-    if (this.#acked.has(key) || this.held.has(key)) return this.#listener.dropped('duplicate')
+    if (this.#acked.has(key)) {
+      this.#unsentAcks.add(key)
+    }
+
+    if (this.#acked.has(key) || this.held.has(key)) {
+      return this.#listener.dropped('duplicate')
+    }
+
     if (!this.#canHold(envelope.length)) {
       this.#hasMissed = true
       return this.#listener.dropped('over-window')
     }
+
     this.held.set(key, envelope.length)
     this.#heldBytes += envelope.length
     fresh.push({ id, priority, storedAtMs, envelope })
@@ -188,15 +233,24 @@ export class MailboxClient {
    * mailbox uses the same rule.
    */
   #canHold(bytes: number): boolean {
-    if (this.held.size === 0) return true
-    if (this.held.size >= this.#window.envelopes * MAILBOX_HELD_WINDOWS) return false
+    if (this.held.size === 0) {
+      return true
+    }
+
+    if (this.held.size >= this.#window.envelopes * MAILBOX_HELD_WINDOWS) {
+      return false
+    }
+
     return this.#heldBytes + bytes <= this.#window.bytes * MAILBOX_HELD_WINDOWS
   }
 
   #sendAcks(): void {
     while (this.#socket.isAccepted && this.#unsentAcks.size > 0) {
       const keys = [...this.#unsentAcks].slice(0, MAILBOX_ACK_IDS_MAX)
-      for (const key of keys) this.#unsentAcks.delete(key)
+      for (const key of keys) {
+        this.#unsentAcks.delete(key)
+      }
+
       this.#socket.send(
         encodeMail({ kind: 'ack', ids: keys.map((key) => fromBase64url(key) as Uint8Array) }),
       )

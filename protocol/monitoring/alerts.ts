@@ -59,10 +59,17 @@ export class Alerts {
   raise({ name, subject = '', text, forMs }: Raised, nowMs: number): void {
     const named = this.all.filter((alert) => alert.name === name && nowMs < alert.untilMs)
     const active = named.find((alert) => alert.subject === subject) ?? named[ALERT_SUBJECTS_MAX - 1]
-    if (active !== undefined) return void Object.assign(active, { text, untilMs: nowMs + forMs })
+    if (active !== undefined) {
+      Object.assign(active, { text, untilMs: nowMs + forMs })
+      return
+    }
+
     this.all.push({ name, subject, text, sinceMs: nowMs, untilMs: nowMs + forMs })
+
     const oldest = this.all.findIndex(({ untilMs }) => untilMs <= nowMs)
-    if (this.all.length > ALERTS_MAX && oldest >= 0) this.all.splice(oldest, 1)
+    if (this.all.length > ALERTS_MAX && oldest >= 0) {
+      this.all.splice(oldest, 1)
+    }
   }
 
   /**
@@ -89,8 +96,14 @@ export class Alerts {
 
 function dueAtMs({ sinceMs, untilMs, notifiedAtMs, triedAtMs }: Alert, nowMs: number): number {
   const isDone = (notifiedAtMs ?? 0) >= untilMs || nowMs > untilMs + ALERT_REPEAT_MS
-  if (isDone) return Number.POSITIVE_INFINITY
-  if (triedAtMs !== undefined) return triedAtMs + ALERT_RETRY_MS
+  if (isDone) {
+    return Number.POSITIVE_INFINITY
+  }
+
+  if (triedAtMs !== undefined) {
+    return triedAtMs + ALERT_RETRY_MS
+  }
+
   return notifiedAtMs === undefined ? sinceMs : Math.min(untilMs, notifiedAtMs + ALERT_REPEAT_MS)
 }
 

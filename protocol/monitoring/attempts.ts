@@ -66,6 +66,7 @@ export function kindsByProvider(
     add(Number(one), `${oneNat} ${other} ${otherNat}`)
     add(Number(other), `${otherNat} ${one} ${oneNat}`)
   }
+
   return kinds
 }
 
@@ -81,7 +82,10 @@ export function withVote(
   const prefixes = ends.map(({ prefix }) => prefix)
   const isReplaced = (vote: Vote) => vote.prefixes.some((prefix) => prefixes.includes(prefix))
   const isRecentSuccess = (vote: Vote) => vote.opened && nowMs - vote.atMs < ATTEMPT_HALF_LIFE_MS
-  if (votes.filter(isReplaced).some(isRecentSuccess)) return votes
+  if (votes.filter(isReplaced).some(isRecentSuccess)) {
+    return votes
+  }
+
   return [...votes.filter((vote) => !isReplaced(vote)), { prefixes, opened, atMs: nowMs }].slice(
     -ATTEMPT_VOTES_MAX,
   )
@@ -95,8 +99,13 @@ export function rarelyWorkingUntilMs(votes: readonly Vote[], nowMs: number): num
   const weightOf = (some: readonly Vote[]) =>
     some.reduce((sum, { atMs }) => sum + 2 ** ((atMs - nowMs) / ATTEMPT_HALF_LIFE_MS), 0)
   const weight = weightOf(votes)
-  if (weight < RARELY_WORKING_ATTEMPTS_MIN) return 0
-  if (weightOf(votes.filter(({ opened }) => opened)) >= RARELY_WORKING_BELOW_SHARE * weight)
+  if (weight < RARELY_WORKING_ATTEMPTS_MIN) {
     return 0
+  }
+
+  if (weightOf(votes.filter(({ opened }) => opened)) >= RARELY_WORKING_BELOW_SHARE * weight) {
+    return 0
+  }
+
   return nowMs + ATTEMPT_HALF_LIFE_MS * Math.log2(weight / RARELY_WORKING_ATTEMPTS_MIN)
 }

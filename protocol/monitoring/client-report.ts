@@ -157,12 +157,15 @@ export function encodeReport(report: ClientReport): Uint8Array<ArrayBuffer> {
   const to = new Writer()
   const flags = (native ? NATIVE : 0) | (counts ? HAS_COUNTS : 0) | (telemetry ? HAS_TELEMETRY : 0)
   headCodec.write({ ...report, flags }, to)
+
   if (counts !== undefined) {
     countsCodec.write(counts, to)
   }
+
   if (telemetry !== undefined) {
     telemetryCodec.write(telemetry, to)
   }
+
   linksCodec.write(links, to)
   return to.done()
 }
@@ -175,6 +178,7 @@ export function tryDecodeReport(bytes: Uint8Array): ClientReport | undefined {
     const counts = (flags & HAS_COUNTS) !== 0 && { counts: countsCodec.read(from) }
     const telemetry = (flags & HAS_TELEMETRY) !== 0 && { telemetry: telemetryCodec.read(from) }
     const links = linksCodec.read(from)
+
     return { native: (flags & NATIVE) !== 0, ...messages, ...counts, ...telemetry, links }
   })
 }

@@ -82,6 +82,7 @@ function isWithin(limits: Limits, { delivered, failed, links }: Observations): b
   const badLinks = links.filter(
     ({ roundTripMs = 0, loss = 0 }) => roundTripMs > limits.roundTripMs || loss > limits.loss,
   )
+
   return isDelivering && 2 * badLinks.length <= links.length
 }
 
@@ -92,6 +93,7 @@ export function conditionOf(observations: Observations): Condition {
   if (isWithin(HEALTHY, observations)) {
     return { status: 'healthy', queueDepth }
   }
+
   return { status: isWithin(DEGRADED, observations) ? 'degraded' : 'unhealthy', queueDepth }
 }
 

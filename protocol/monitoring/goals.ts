@@ -127,7 +127,10 @@ export function thresholdAlerts(recent: Metrics, minutes: readonly Metrics[]) {
 
 function errors(metrics: Metrics): Finding | undefined {
   const share = ratesOf(metrics).errors
-  if (share === null) return undefined
+  if (share === null) {
+    return undefined
+  }
+
   const [[route] = [], [objectClass] = [], [region] = []] = (
     ['failedRoute', 'failedClass', 'errors'] as const
   ).map((kind) => countsOf(metrics, kind)[0])
@@ -136,6 +139,7 @@ function errors(metrics: Metrics): Finding | undefined {
     region !== undefined && region !== 'unknown' && `, mostly in ${region}`,
     share > 0 && objectClass && `. Calls to ${objectClass} are failing`,
   ]
+
   return {
     value: `${percent(share)} of requests failed${causes.filter(Boolean).join('')}`,
     isMet: share < GOALS.errors,
@@ -152,6 +156,7 @@ function slowest(metrics: Metrics, kind: 'edgeRtt' | 'linkRtt', labels: readonly
     const { ms, samples } = percentileOf(metrics, kind, 0.95, label)
     return { label, ms: ms ?? 0, hasEnoughSamples: samples >= ALERT_SAMPLES_MIN }
   })
+
   return all.sort(
     (a, b) => Number(b.hasEnoughSamples) - Number(a.hasEnoughSamples) || b.ms - a.ms,
   )[0]
@@ -182,7 +187,10 @@ function linkLatency(metrics: Metrics): Finding | undefined {
 
 function availability(metrics: Metrics): Finding | undefined {
   const share = ratesOf(metrics).availability
-  if (share === null) return undefined
+  if (share === null) {
+    return undefined
+  }
+
   return {
     value: `Clients could reach an edge ${percent(share)} of the time`,
     isMet: share >= GOALS.availability,
@@ -198,14 +206,19 @@ function loss(metrics: Metrics): Finding | undefined {
       ? []
       : [{ region, share, isAlarming: hasEnoughSamples && share >= THRESHOLDS.loss }]
   })
+
   const [worst] = regions.sort(
     (a, b) => Number(b.isAlarming) - Number(a.isAlarming) || b.share - a.share,
   )
-  if (worst === undefined) return undefined
+  if (worst === undefined) {
+    return undefined
+  }
+
   const failed = countOf(metrics, 'undelivered', worst.region)
   const all = failed + countOf(metrics, 'delivered', worst.region)
   const where =
     regions.length > 1 || worst.region !== 'unknown' ? inRegion('worst', worst.region) : ''
+
   return {
     value: `${failed} of ${all} reported messages (${percent(worst.share)}) were not acknowledged by their recipient${where}`,
     isMet: worst.share < GOALS.loss,
@@ -216,7 +229,10 @@ function loss(metrics: Metrics): Finding | undefined {
 function partitions(metrics: Metrics): Finding | undefined {
   const split = countOf(metrics, 'rooms', 'split')
   const share = shareOf(split, countOf(metrics, 'rooms'))
-  if (share === null) return undefined
+  if (share === null) {
+    return undefined
+  }
+
   const diameter = Math.max(0, ...labelsOf(metrics, 'diameter').map(Number))
   return {
     value: `${percent(share)} of rooms were partitioned. The largest diameter is ${diameter}`,

@@ -66,10 +66,18 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
   const counts = sumMetrics(recent.map((minute) => minute.counts))
   const { regions, statuses, unlisted } = distinctPeers(network.rooms, nowMs)
   const peerStatus = { healthy: 0, degraded: 0, unhealthy: 0, disconnected: 0, unknown: unlisted }
-  for (const status of statuses.values()) peerStatus[status]++
+
+  for (const status of statuses.values()) {
+    peerStatus[status]++
+  }
+
   const peers = regions.size + unlisted
   const peersByRegion: Metrics = {}
-  for (const region of regions.values()) addMetric(peersByRegion, region)
+
+  for (const region of regions.values()) {
+    addMetric(peersByRegion, region)
+  }
+
   addMetric(peersByRegion, 'unknown', unlisted)
   const { sources: rooms = 0, size: members = 0, oneSided = 0 } = roomSum
   const links = {
@@ -77,6 +85,7 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
     oneSided,
     p95RttMs: percentileOf(roomSum, 'linkRtt', 0.95).ms,
   }
+
   const deliveries = {
     delivered: countOf(counts, 'delivered'),
     failed: countOf(counts, 'undelivered'),
@@ -85,6 +94,7 @@ export function healthOf(network: NetworkMetrics, everyMs: number, nowMs: number
   const { shards = 0, splits = 0, records = 0, bytes = 0 } = shardSum
   const { dropped = 0, dhtGets: gets = 0, dhtFound: found = 0, dhtPuts: puts = 0 } = counts
   const top = (kind: string) => Object.fromEntries(countsOf(counts, kind).slice(0, REFUSALS_SHOWN))
+
   return {
     atMs: nowMs,
     partial: unlisted > 0,
@@ -147,6 +157,7 @@ function historyOf(
   const sampled = minutes.filter(({ gauges }) => gauges !== null)
   const spanMs = spanOfReportsMs(everyMs)
   const points: HistoryPoint[] = []
+
   for (let atMs = sampled[0]?.atMs ?? Number.POSITIVE_INFINITY; atMs <= nowMs; atMs += MINUTE_MS) {
     const isWithin = (ms: number) => (minute: Minute) =>
       minute.atMs <= atMs && minute.atMs > atMs - ms
@@ -163,6 +174,7 @@ function historyOf(
       ...linksOf(gauges),
     })
   }
+
   return points
 }
 
@@ -180,7 +192,10 @@ export function evaluateHealth(evidence: Evidence): {
   readonly reasons: string[]
 } {
   const { hasReports, delivered, failed, medianRttMs, p95RttMs } = evidence
-  if (!hasReports) return { status: 'unknown', reasons: ['No room has reported recently.'] }
+  if (!hasReports) {
+    return { status: 'unknown', reasons: ['No room has reported recently.'] }
+  }
+
   const success = successRate(evidence)
   const isSlow = (medianRttMs ?? 0) > RTT_MEDIAN_HEALTHY_MS || (p95RttMs ?? 0) > RTT_P95_HEALTHY_MS
   const isDegraded = isSlow || (success ?? 1) < HEALTHY.success
@@ -194,6 +209,7 @@ export function evaluateHealth(evidence: Evidence): {
       ? 'No link has reported its round-trip time.'
       : `Links are ${isSlow ? 'slow' : 'fast'}: median ${medianRttMs} ms, p95 ${p95RttMs} ms${targets}.`,
   ]
+
   return {
     status: (success ?? 1) < DEGRADED.success ? 'unhealthy' : isDegraded ? 'degraded' : 'healthy',
     reasons,
@@ -224,7 +240,9 @@ export function mailStatsOf(sum: Metrics, nowMs: number) {
     acknowledged: countOf(sum, 'acknowledged', priority),
     expired: countOf(sum, 'expired', priority),
   })
+
   const { sources: mailboxes = 0, bytes = 0, known = 0 } = sum
+
   // Mailboxes report only the hour in which their oldest message arrived, so its age is known only
   // within an hour.
   const hours = labelsOf(sum, 'oldestHour').map(Number)
@@ -234,6 +252,7 @@ export function mailStatsOf(sum: Metrics, nowMs: number) {
     oldestAgeMs: ageSince(Math.min(...hours) + 1),
     oldestAgeMsMax: ageSince(Math.min(...hours)),
   }
+
   return {
     mailboxes,
     total: { ...flowOf(), bytes, ...ages, known, refused: countOf(sum, 'refused') },

@@ -28,11 +28,16 @@ export function percentileOf(metrics: Metrics, kind: Histogram, share: number, l
     .sort((a, b) => a.bucket - b.bucket)
   const samples = buckets.reduce((sum, { count }) => sum + count, 0)
   let seen = 0
+
   for (const { bucket, count } of buckets) {
     seen += count
     const middleMs = bucket === 0 ? 1 : FIRST_BUCKET_MS * BUCKET_GROWTH ** (bucket - 0.5)
-    if (seen >= samples * share) return { ms: Math.round(middleMs), samples }
+
+    if (seen >= samples * share) {
+      return { ms: Math.round(middleMs), samples }
+    }
   }
+
   return { ms: null, samples }
 }
 
@@ -46,7 +51,10 @@ export function countsOf(metrics: Metrics, kind: string): [label: string, count:
 
 /** Returns the value for one label, or the sum over all labels of that kind. */
 export function countOf(metrics: Metrics, kind: string, label?: string): number {
-  if (label !== undefined) return metrics[`${kind} ${label}`] ?? 0
+  if (label !== undefined) {
+    return metrics[`${kind} ${label}`] ?? 0
+  }
+
   return countsOf(metrics, kind).reduce((sum, [, count]) => sum + count, metrics[kind] ?? 0)
 }
 

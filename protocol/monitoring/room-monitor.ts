@@ -126,6 +126,7 @@ export function encodeNote(note: Note): string {
   if (text.length <= NOTE_LENGTH_MAX) {
     return text
   }
+
   const own = note.own && { ...note.own, links: [], outsideLinks: [] }
   return JSON.stringify({ ...note, own })
 }
@@ -153,16 +154,21 @@ export class RoomMonitor {
     outsideLinks: readonly ReportedOutsideLink[] = [],
   ): boolean {
     const before = this.members.get(address)
-    if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_EARLIEST) return false
+    if (before !== undefined && nowMs - before.atMs < this.#everyMs * REPORT_EARLIEST) {
+      return false
+    }
+
     const links = report.links.map(
       ({ address, direct, roundTripMs = null, ...quality }) =>
         [address, direct, roundTripMs, quality] as const,
     )
     const { native, delivered, failed, counts } = report
     const traffic = addMetrics({ ...before?.traffic }, { delivered, failed })
+
     for (const name of [...TRAFFIC_COUNTS, ...CONSENSUS_COUNTS]) {
       addMetric(traffic, name, counts?.[name] ?? 0)
     }
+
     this.members.set(address, {
       atMs: nowMs,
       native,
@@ -170,6 +176,7 @@ export class RoomMonitor {
       links,
       ...(this.#isGroup && { outsideLinks }),
     })
+
     addClientCounts(this.state.counts, report, region)
     return true
   }
@@ -181,6 +188,7 @@ export class RoomMonitor {
     nowMs: number,
   ): 'changed' | 'unchanged' | 'rate-limited' {
     const before = this.conditions.get(address)
+
     // Twice the client's burst, because the network can bunch its messages.
     const { perSecond, burst } = conditionRate(this.#everyMs)
     const paid = take(before?.paidUntilMs ?? FULL, { perSecond, burst: 2 * burst }, 1, nowMs)
@@ -190,9 +198,11 @@ export class RoomMonitor {
 
     const { status } = condition
     const queueDepth = { ...EMPTY_QUEUES }
+
     for (const priority of PRIORITIES) {
       queueDepth[priority] = Math.min(condition.queueDepth[priority], QUEUE_DEPTH_MAX)
     }
+
     this.conditions.set(address, { status, queueDepth, atMs: nowMs, paidUntilMs: paid.paidUntilMs })
 
     const known = before ?? NORMAL
@@ -212,11 +222,16 @@ export class RoomMonitor {
   ): void {
     this.members.delete(member.address)
     this.conditions.delete(member.address)
+
     const id = peerIdText(member.peer)
     const lost = (this.state.lost ?? []).filter(
       ([other, untilMs]) => other !== id && nowMs < untilMs,
     )
-    if (wasLost) lost.push([id, nowMs + healthWindowMs(this.#everyMs)])
+
+    if (wasLost) {
+      lost.push([id, nowMs + healthWindowMs(this.#everyMs)])
+    }
+
     this.state.lost = lost.slice(-LOST_PEERS_MAX)
   }
 
@@ -250,9 +265,14 @@ export class RoomMonitor {
         ...this.#conditionOf(address, joinedAtMs, nowMs),
       }
       userIdsLength += JSON.stringify(userId ?? '').length
-      if (userId !== undefined && userIdsLength <= USER_IDS_LENGTH_MAX) facts.userId = userId
+
+      if (userId !== undefined && userIdsLength <= USER_IDS_LENGTH_MAX) {
+        facts.userId = userId
+      }
+
       return [peerIdText(peer), region || 'unknown', joinedAtMs, native, facts] as const
     })
+
     const detail = {
       size: all.length,
       members,
@@ -260,14 +280,22 @@ export class RoomMonitor {
       lost: state.lost ?? [],
       ...(this.#isGroup && { outsideLinks: this.#outsideLinks(listed, nowMs) }),
     }
+
     // A group sees only a part of its mesh, so a gap in that part does not prove a partition.
     const links = linkMetrics(detail, !this.#isGroup)
     const group = this.#isGroup && { groups: 1, groupMembers: all.length }
     const hasCounts = all.length === 0 || nowMs - state.countsSentAtMs >= this.#everyMs
     const counts = hasCounts ? addMetrics(state.counts, links) : undefined
     state.reportedAtMs = nowMs
-    if (hasCounts) Object.assign(state, { counts: {}, countsSentAtMs: nowMs })
-    if (all.length < 2) state.wasComplete = false
+
+    if (hasCounts) {
+      Object.assign(state, { counts: {}, countsSentAtMs: nowMs })
+    }
+
+    if (all.length < 2) {
+      state.wasComplete = false
+    }
+
     const backlog = this.#backlogOf(all, nowMs)
     const gauges =
       all.length === 0 ? undefined : { ...links, ...group, ...backlog, size: all.length }
@@ -303,10 +331,12 @@ export class RoomMonitor {
       }
 
       addMetric(gauges, 'backlogged')
+
       for (const priority of PRIORITIES) {
         addMetric(gauges, `queued ${priority}`, queueDepth[priority])
       }
     }
+
     return gauges
   }
 
@@ -322,6 +352,7 @@ export class RoomMonitor {
         return { member, peer, path: direct ? 'direct' : 'relay', rttMs: roundTripMs }
       })
     })
+
     return links.slice(0, OUTSIDE_LINKS_MAX)
   }
 
@@ -333,16 +364,22 @@ export class RoomMonitor {
   #links(listed: readonly MonitoredMember[], nowMs: number): Link[] {
     const indexOf = new Map(listed.map(({ address }, index) => [address, index]))
     const merged = new Map<number, Link>()
+
     for (const [from, { address }] of listed.entries()) {
       const report = this.members.get(address)
-      if (report === undefined || nowMs - report.atMs > this.#everyMs * LINK_LIFETIME_PERIODS)
+      if (report === undefined || nowMs - report.atMs > this.#everyMs * LINK_LIFETIME_PERIODS) {
         continue
+      }
+
       // Duplicate links are removed, because a member that reported a link twice would otherwise
       // appear to be both of its ends.
       const distinct = new Map(report.links.map((link) => [link[0], link]))
       for (const [other, isDirect, rttMs, own] of distinct.values()) {
         const to = indexOf.get(other)
-        if (to === undefined || to === from) continue
+        if (to === undefined || to === from) {
+          continue
+        }
+
         const [a, b] = [Math.min(from, to), Math.max(from, to)]
         const first = merged.get(a * LISTED_MEMBERS_MAX + b)
         const [, , firstPath = 'direct', firstRttMs = null, , firstQuality] = first ?? []
@@ -355,6 +392,7 @@ export class RoomMonitor {
         merged.set(a * LISTED_MEMBERS_MAX + b, [a, b, path, bestMs, first === undefined, quality])
       }
     }
+
     return [...merged.values()].slice(0, LISTED_LINKS_MAX)
   }
 }
@@ -367,10 +405,12 @@ function mergeQuality(one: LinkQuality = {}, other: LinkQuality = {}): LinkQuali
     bandwidthKbps: Math.min,
     reliability: Math.min,
   }
+
   const entries = (Object.keys(worse) as (keyof LinkQuality)[]).flatMap((name) => {
     const known = [one[name], other[name]].filter((value) => value !== undefined)
     return known.length === 0 ? [] : [[name, worse[name](...known)]]
   })
+
   return Object.fromEntries(entries)
 }
 
@@ -380,11 +420,13 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
   addMetric(sum, `delivered ${region}`, Math.round(delivered * scale))
   addMetric(sum, `undelivered ${region}`, Math.round(failed * scale))
   addMetric(sum, `lossy ${region}`, Number(failed > 0))
+
   const watchedMs = cappedCount(counts, 'watchedMs')
   const offlineMs = Math.min(watchedMs, cappedCount(counts, 'offlineMs'))
   addMetric(sum, `watchedMs ${region}`, watchedMs)
   addMetric(sum, `offlineMs ${region}`, offlineMs)
   addMetric(sum, `interrupted ${region}`, Number(offlineMs > 0))
+
   for (const path of ['direct', 'relay'] as const) {
     const ended = cappedCount(counts, `${path}Ended`)
     addMetric(sum, `ended ${path}`, ended)
@@ -394,8 +436,10 @@ export function addClientCounts(sum: Metrics, report: ClientReport, region: stri
       Math.min(ended * PATH_SECONDS_MAX, counts[`${path}Seconds`] ?? 0),
     )
   }
-  for (const code of COUNTED_ERRORS)
+
+  for (const code of COUNTED_ERRORS) {
     addMetric(sum, `clientError ${code}`, cappedCount(counts, code))
+  }
 
   addConsensusCounts(sum, counts)
 }
@@ -425,20 +469,35 @@ function addConsensusCounts(sum: Metrics, counts: ClientCounts): void {
 export function linkMetrics({ members, links }: RoomDetail, withShape = true): Metrics {
   const metrics: Metrics = {}
   const neighbours = members.map((): number[] => [])
+
   for (const [a, b, path, rttMs, oneSided] of links) {
     addMetric(metrics, oneSided ? 'oneSided' : `links ${path}`)
-    if (oneSided) continue
+
+    if (oneSided) {
+      continue
+    }
+
     neighbours[a]?.push(b)
     neighbours[b]?.push(a)
+
     const regions = [members[a]?.[1], members[b]?.[1]].sort().join('/')
-    if (rttMs !== null) addRoundTrip(metrics, 'linkRtt', regions, rttMs)
+    if (rttMs !== null) {
+      addRoundTrip(metrics, 'linkRtt', regions, rttMs)
+    }
   }
+
   // A member without links may not have reported yet, so it does not prove a partition.
-  if (!withShape || neighbours.length < 2 || neighbours.some((each) => each.length === 0))
+  if (!withShape || neighbours.length < 2 || neighbours.some((each) => each.length === 0)) {
     return metrics
+  }
+
   const diameter = diameterOf(neighbours)
   addMetric(metrics, diameter === undefined ? 'rooms split' : 'rooms whole')
-  if (diameter !== undefined) addMetric(metrics, `diameter ${diameter}`)
+
+  if (diameter !== undefined) {
+    addMetric(metrics, `diameter ${diameter}`)
+  }
+
   return metrics
 }
 
@@ -450,14 +509,23 @@ export function diameterOf(neighbours: readonly (readonly number[])[]): number |
   let [diameter, start] = [0, 0]
   for (let search = 0; search < Math.min(DIAMETER_SEARCHES, neighbours.length); search++) {
     const distances = new Map([[start, 0]])
+
     // Iterating a Map also visits the entries that are added meanwhile.
     for (const [node, distance] of distances) {
-      for (const next of neighbours[node] ?? [])
-        if (!distances.has(next)) distances.set(next, distance + 1)
+      for (const next of neighbours[node] ?? []) {
+        if (!distances.has(next)) {
+          distances.set(next, distance + 1)
+        }
+      }
+
       start = node
       diameter = Math.max(diameter, distance)
     }
-    if (distances.size < neighbours.length) return undefined
+
+    if (distances.size < neighbours.length) {
+      return undefined
+    }
   }
+
   return diameter
 }

@@ -118,9 +118,15 @@ function firstStatus(one: PeerStatus = 'disconnected', other: PeerStatus = 'unkn
 
 /** Adds what one room knows about a peer to what the other rooms know. */
 function addFacts(peer: PeerFacts, { status, traffic, queueDepth, userId }: PeerFacts = {}): void {
-  if (userId !== undefined) peer.userId = userId
+  if (userId !== undefined) {
+    peer.userId = userId
+  }
+
   peer.status = firstStatus(peer.status, status)
-  if (traffic !== undefined) peer.traffic = addMetrics(peer.traffic ?? { ...NO_TRAFFIC }, traffic)
+
+  if (traffic !== undefined) {
+    peer.traffic = addMetrics(peer.traffic ?? { ...NO_TRAFFIC }, traffic)
+  }
 
   // Each endpoint reports its backlog to only one room, so nothing counts twice.
   if (queueDepth !== undefined) {
@@ -128,6 +134,7 @@ function addFacts(peer: PeerFacts, { status, traffic, queueDepth, userId }: Peer
     for (const priority of PRIORITIES) {
       sum[priority] += queueDepth[priority]
     }
+
     peer.queueDepth = sum
   }
 }
@@ -184,15 +191,25 @@ export function distinctPeers(rooms: Iterable<ReportedRoom>, nowMs = 0) {
   const regions = new Map<string, RegionName>()
   const statuses = new Map<string, PeerStatus>()
   let unlisted = 0
+
   for (const { detail } of rooms) {
     unlisted += detail.size - detail.members.length
+
     for (const [id, region, , , facts] of detail.members) {
-      if (region !== 'unknown' || !regions.has(id)) regions.set(id, region)
+      if (region !== 'unknown' || !regions.has(id)) {
+        regions.set(id, region)
+      }
+
       statuses.set(id, firstStatus(statuses.get(id), facts?.status))
     }
-    for (const [id, untilMs] of detail.lost ?? [])
-      if (nowMs < untilMs && !statuses.has(id)) statuses.set(id, 'disconnected')
+
+    for (const [id, untilMs] of detail.lost ?? []) {
+      if (nowMs < untilMs && !statuses.has(id)) {
+        statuses.set(id, 'disconnected')
+      }
+    }
   }
+
   return { regions, statuses, unlisted }
 }
 
@@ -212,6 +229,7 @@ export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: numbe
       sinceMs: Number.POSITIVE_INFINITY,
     }
   })
+
   const rooms: Topology['rooms'] = []
   const links = new Map<number, Topology['links'][number]>()
   let truncated = unlisted > 0 || regions.size > limit
@@ -222,38 +240,61 @@ export function topologyOf(readRooms: () => Iterable<ReportedRoom>, limit: numbe
     other: number | undefined,
     { oneSided, ...link }: Pick<GroupLink, 'path' | 'rttMs' | 'oneSided'> & LinkQuality,
   ) => {
-    if (one === undefined || other === undefined || one === other) return
+    if (one === undefined || other === undefined || one === other) {
+      return
+    }
+
     const [a, b] = [Math.min(one, other), Math.max(one, other)]
     const known = links.get(a * limit + b)
+
     // If several rooms report a link, a report confirmed by both ends takes precedence over a
     // one-sided report.
-    if (known === undefined && links.size === TOPOLOGY_LINKS_MAX) truncated = true
-    else if (known === undefined || known.oneSided)
+    if (known === undefined && links.size === TOPOLOGY_LINKS_MAX) {
+      truncated = true
+    } else if (known === undefined || known.oneSided) {
       links.set(a * limit + b, { a, b, ...link, ...(oneSided && { oneSided }) })
+    }
   }
 
   for (const { name, detail } of readRooms()) {
     const indexes = detail.members.map(([id]) => indexOf.get(id))
-    if (indexes.every((index) => index === undefined)) continue
+    if (indexes.every((index) => index === undefined)) {
+      continue
+    }
+
     const room = rooms.length
     rooms.push({ id: room, name, members: detail.size, region: commonRegion(detail.members) })
+
     for (const [at, [, , sinceMs, native, facts]] of detail.members.entries()) {
       const peer = peers[indexes[at] ?? -1]
-      if (peer === undefined) continue
-      if (peer.rooms.at(-1) !== room) peer.rooms.push(room)
+      if (peer === undefined) {
+        continue
+      }
+
+      if (peer.rooms.at(-1) !== room) {
+        peer.rooms.push(room)
+      }
+
       peer.sinceMs = Math.min(peer.sinceMs, sinceMs)
-      if (native !== null) peer.native ??= native
+
+      if (native !== null) {
+        peer.native ??= native
+      }
+
       addFacts(peer, facts)
     }
+
     for (const [from, to, path, rttMs, oneSided, quality] of detail.links) {
       addLink(indexes[from], indexes[to], { path, rttMs, ...quality, oneSided })
     }
+
     betweenGroups.add(detail, (from, to) => indexOf.has(from) && indexOf.has(to))
   }
 
   for (const { from, to, ...link } of betweenGroups) {
     addLink(indexOf.get(from), indexOf.get(to), link)
   }
+
   return {
     truncated,
     peers,
@@ -279,23 +320,41 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
       oneSided: boolean
     } & LinkQuality)[],
   }
+
   const betweenGroups = new LinksBetweenGroups()
   for (const { name, reportedAtMs, detail } of rooms) {
     betweenGroups.add(detail, (from, to) => from === id || to === id)
-    if (detail.lost?.some(([lost, untilMs]) => lost === id && nowMs < untilMs))
+
+    if (detail.lost?.some(([lost, untilMs]) => lost === id && nowMs < untilMs)) {
       facts.status ??= 'disconnected'
-    for (const member of detail.members) if (member[0] === id) addFacts(facts, member[4])
+    }
+
+    for (const member of detail.members) {
+      if (member[0] === id) {
+        addFacts(facts, member[4])
+      }
+    }
+
     const index = detail.members.findIndex((member) => member[0] === id)
     const [, region, sinceMs, native] = detail.members[index] ?? []
-    if (region === undefined || sinceMs === undefined) continue
+    if (region === undefined || sinceMs === undefined) {
+      continue
+    }
+
     peer.seenAtMs = Math.max(peer.seenAtMs ?? 0, reportedAtMs)
-    if (region !== 'unknown') peer.region = region
+
+    if (region !== 'unknown') {
+      peer.region = region
+    }
+
     peer.native ??= native ?? null
     peer.rooms.push({ name, sinceMs })
+
     for (const [a, b, path, rttMs, oneSided, quality] of detail.links) {
       const other = detail.members[a === index ? b : a]?.[0] ?? ''
-      if (a === index || b === index)
+      if (a === index || b === index) {
         peer.links.push({ peer: other, path, rttMs, oneSided, ...quality })
+      }
     }
   }
 
@@ -305,6 +364,7 @@ export function findPeer(rooms: Iterable<ReportedRoom>, id: string, nowMs = 0) {
       peer.links.push({ peer: other, ...link })
     }
   }
+
   return { queueDepth: EMPTY_QUEUES, ...facts, ...peer }
 }
 

@@ -37,6 +37,7 @@ export function rangeView(
   { nowMs, peers }: { readonly nowMs: number; readonly peers: number },
 ) {
   const { stepMs, points: length } = RANGES[range]
+
   // Clients report once per period, so the number of clients is averaged over at least one period.
   const averaged = Math.ceil(spanOfReportsMs(everyMs) / stepMs)
   const watched = Array.from({ length }, (_, step) =>
@@ -48,11 +49,13 @@ export function rangeView(
     const watchedMs = watched
       .slice(Math.max(0, step + 1 - averaged), step + 1)
       .reduce((sum, ms) => sum + ms)
+
     // Many reports of the current step are still to come, so it shows the peers that are in rooms
     // now, as the networks' health does.
     const clients = atMs + stepMs > nowMs ? peers : watchedMs / spanMs
     return { atMs, clients, ...pointOf(steps.get(atMs) ?? {}) }
   })
+
   const total = sumMetrics(steps.values())
   return { stepMs, points, goals: goalsOf(total), ...detailsOf(total) }
 }

@@ -33,8 +33,14 @@ const TCP_LINE = /^a=waypost-tcp:([\da-f]{64}) (.*)$/m
 export function parseAddress(text: unknown): Address | undefined {
   const [, id, ipv6, name, digits] = (typeof text === 'string' && ADDRESS.exec(text)) || []
   const [host, port] = [ipv6 ?? name, Number(digits)]
-  if (host === undefined || port < 1 || port > 65_535) return undefined
-  if (id === undefined) return { host, port }
+  if (host === undefined || port < 1 || port > 65_535) {
+    return undefined
+  }
+
+  if (id === undefined) {
+    return { host, port }
+  }
+
   return isPeerId(id) ? { host, port, id } : undefined
 }
 
@@ -49,7 +55,11 @@ export function tcpLine({ token, punch, addresses }: TcpDescription): string {
 export function tcpDescriptionIn(sdp: string): TcpDescription | undefined {
   const [, token, rest = ''] = TCP_LINE.exec(sdp) ?? []
   const [punch, ...addresses] = rest.split(' ', 1 + ADDRESSES_MAX).map(parseAddress)
-  if (token === undefined) return undefined
+
+  if (token === undefined) {
+    return undefined
+  }
+
   return { token, punch, addresses: addresses.filter((address) => address !== undefined) }
 }
 

@@ -38,15 +38,22 @@ export class FrameReader {
    * oversized frame, after which the stream cannot be used.
    */
   *read(chunk: Uint8Array): Generator<readonly [TcpFrameKind, Uint8Array]> {
-    for (const frame of this.#splitter.push(chunk))
+    for (const frame of this.#splitter.push(chunk)) {
       yield [KINDS[frame[0] as number] as TcpFrameKind, frame.subarray(HEADER_BYTES)]
+    }
   }
 
   #frameLength(header: Uint8Array): number | undefined {
-    if (header.length < HEADER_BYTES) return undefined
+    if (header.length < HEADER_BYTES) {
+      return undefined
+    }
+
     const word = new Reader(header).u32()
     const length = word & 0xff_ffff
-    if (word >>> 24 >= KINDS.length || length > this.bytesMax) throw new WireError('bad-value')
+    if (word >>> 24 >= KINDS.length || length > this.bytesMax) {
+      throw new WireError('bad-value')
+    }
+
     return HEADER_BYTES + length
   }
 }

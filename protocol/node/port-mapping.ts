@@ -46,15 +46,25 @@ export const PCP: MappingProtocol = {
     view.setUint16(40, port)
     view.setUint16(42, publicPort)
     bytes.set([0xff, 0xff], 54) // Any public IPv4 address.
+
     return bytes
   },
   decode(answer, { port, nonce }) {
-    if (answer.length < 4 || (answer[1] as number) < ANSWER) return undefined
+    if (answer.length < 4 || (answer[1] as number) < ANSWER) {
+      return undefined
+    }
+
     // A router that supports only NAT-PMP responds with that protocol's version number.
-    if (answer[0] !== PCP_VERSION || answer[3] !== 0) return 'refused'
+    if (answer[0] !== PCP_VERSION || answer[3] !== 0) {
+      return 'refused'
+    }
+
     const view = viewOf(answer)
     const isOurs = answer.length >= 60 && nonce.every((byte, i) => byte === answer[24 + i])
-    if (!isOurs || view.getUint16(40) !== port) return undefined
+    if (!isOurs || view.getUint16(40) !== port) {
+      return undefined
+    }
+
     return { publicPort: view.getUint16(42), seconds: view.getUint32(4) }
   },
 }
@@ -69,14 +79,23 @@ export const NAT_PMP: MappingProtocol = {
     view.setUint16(4, port)
     view.setUint16(6, seconds === 0 ? 0 : publicPort)
     view.setUint32(8, seconds)
+
     return bytes
   },
   decode(answer, { port }) {
-    if (answer.length < 4 || (answer[1] as number) < ANSWER) return undefined
-    const view = viewOf(answer)
-    if (answer[0] !== 0 || view.getUint16(2) !== 0) return 'refused'
-    if (answer.length < 16 || answer[1] !== ANSWER + PMP_MAP_TCP || view.getUint16(8) !== port)
+    if (answer.length < 4 || (answer[1] as number) < ANSWER) {
       return undefined
+    }
+
+    const view = viewOf(answer)
+    if (answer[0] !== 0 || view.getUint16(2) !== 0) {
+      return 'refused'
+    }
+
+    if (answer.length < 16 || answer[1] !== ANSWER + PMP_MAP_TCP || view.getUint16(8) !== port) {
+      return undefined
+    }
+
     return { publicPort: view.getUint16(10), seconds: view.getUint32(12) }
   },
 }

@@ -38,7 +38,10 @@ const PRIORITY = 100 * 2 ** 24
  */
 export function portStepOf(mapped: readonly Address[]): number | undefined {
   const [previous, last] = mapped.slice(-2)
-  if (previous === undefined || last === undefined || previous.host !== last.host) return undefined
+  if (previous === undefined || last === undefined || previous.host !== last.host) {
+    return undefined
+  }
+
   const step = last.port - previous.port
   return step !== 0 && Math.abs(step) <= STEP_MAX ? step : undefined
 }
@@ -49,9 +52,15 @@ export function portStepOf(mapped: readonly Address[]): number | undefined {
  */
 export function predictedCandidates(mapped: readonly Address[], isOfferer: boolean): string[] {
   const [step, last] = [portStepOf(mapped), mapped.at(-1)]
-  if (step === undefined || last === undefined) return []
+  if (step === undefined || last === undefined) {
+    return []
+  }
+
   const flows = [...Array(PREDICTED_PORTS).keys()]
-  if (!isOfferer) flows.sort((one, other) => (one % 2) - (other % 2))
+  if (!isOfferer) {
+    flows.sort((one, other) => (one % 2) - (other % 2))
+  }
+
   return flows
     .map((flow) => last.port + (flow + 1) * step)
     .filter((port) => port > 0 && port <= 65_535)

@@ -69,6 +69,7 @@ export function layerFor(hops: readonly Hop[], asn: number, wanted?: Layer): Lay
     const ofAsn = listed.filter((hop) => asn !== 0 && hop.asn === asn).length
     return listed.length < LAYER_HOPS_MAX && (ofAsn === 0 || 3 * (ofAsn + 1) <= listed.length + 1)
   }
+
   const open = (wanted === undefined ? LAYERS : [wanted]).filter(hasSlot)
   return open.sort((a, b) => hopsIn(hops, a).length - hopsIn(hops, b).length)[0]
 }
@@ -91,6 +92,7 @@ export function censusOf(listed: readonly Hop[]): Census {
     0,
   )
   const users = hopsIn(listed, 'entry').reduce((sum, hop) => sum + hop.users, 0)
+
   return { hops, users, isEnough: hops === HOPS_MIN && users >= USERS_MIN }
 }
 

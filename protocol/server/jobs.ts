@@ -125,8 +125,10 @@ export function resultOf<Name extends JobName>(bytes: Uint8Array): JobResult<Nam
   switch (outcome.kind) {
     case 'done':
       return outcome.result as JobResult<Name>
+
     case 'misused':
       throw new TypeError(outcome.message)
+
     case 'failed': {
       const { code, message, hint, retryAfterMs } = outcome
       throw new WaypostError(code, message, {

@@ -48,6 +48,7 @@ export function afterGrant(before: KeyHolder | undefined, key: RoomKeyName): Key
     const { paidUntilMs = 0, isRecovering = false } = before ?? {}
     return { generation, role, caused: undefined, paidUntilMs, isRecovering }
   }
+
   return role === 'write' && before.role === 'read' ? { ...before, role } : before
 }
 

@@ -84,7 +84,10 @@ export class Ledger {
   #day = 0
 
   add(counter: Counter, label: string, amount: number, nowMs: number): void {
-    if (amount === 0) return
+    if (amount === 0) {
+      return
+    }
+
     this.#by[counter][label] = (this.#by[counter][label] ?? 0) + amount
     this.#totalsOfDay(nowMs)[counter] += amount
   }
@@ -95,6 +98,7 @@ export class Ledger {
     const meter = meters.find(
       (each) => used[each] >= (this.limits[each] ?? Number.POSITIVE_INFINITY),
     )
+
     return meter && LIMIT_ERRORS[meter]
   }
 
@@ -107,13 +111,19 @@ export class Ledger {
 
   /** Starts a new measurement. Today's earlier usage still counts against the limits. */
   reset(): void {
-    for (const counter of COUNTERS) if (counter !== 'storedBytes') this.#by[counter] = {}
+    for (const counter of COUNTERS) {
+      if (counter !== 'storedBytes') {
+        this.#by[counter] = {}
+      }
+    }
   }
 
   #totalsOfDay(nowMs: number): Totals {
     const day = Math.floor(nowMs / DAY_MS)
-    if (day !== this.#day)
+    if (day !== this.#day) {
       this.#today = { ...eachCounter(() => 0), storedBytes: this.#today.storedBytes }
+    }
+
     this.#day = day
     return this.#today
   }

@@ -51,8 +51,10 @@ export function regionOfNode(node: string): Region | undefined {
  * that may contain a slash, so every node of every topic gets a unique object name.
  */
 export function relayObjectName({ network, name, tag }: TopicAddress, node: string): string {
-  if ((network + node + tag).includes('/'))
+  if ((network + node + tag).includes('/')) {
     throw new RangeError('only the name of a topic may contain a slash')
+  }
+
   return `${network}/${node}/${tag}/${name}`
 }
 

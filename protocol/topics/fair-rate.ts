@@ -51,7 +51,11 @@ export class FairRate {
       cost,
       nowMs,
     )
-    if (!taken.ok) return taken.retryAfterMs
+
+    if (!taken.ok) {
+      return taken.retryAfterMs
+    }
+
     this.#paidUntilMs = taken.paidUntilMs
     return 0
   }
@@ -63,20 +67,28 @@ export class FairRate {
   count(message: Reliability, cost: number, nowMs: number): void {
     const { perSecond, burst } = rateFor(this.#rate, message)
     const taken = take(this.#paidUntilMs, { perSecond, burst: 1.5 * burst }, cost, nowMs)
-    if (taken.ok) this.#paidUntilMs = taken.paidUntilMs
+    if (taken.ok) {
+      this.#paidUntilMs = taken.paidUntilMs
+    }
   }
 
   #isQuiet(name: string, cost: number, nowMs: number): boolean {
     const senders = this.#senders
     const before = senders.get(name)?.paidUntilMs ?? FULL
     senders.delete(name)
+
     for (const [oldest, { activeAtMs }] of senders) {
-      if (nowMs - activeAtMs < ACTIVE_MS && senders.size < SENDERS_MAX) break
+      if (nowMs - activeAtMs < ACTIVE_MS && senders.size < SENDERS_MAX) {
+        break
+      }
+
       senders.delete(oldest)
     }
+
     const share = { perSecond: this.#rate.perSecond / 2 / (senders.size + 1), burst: QUIET_BURST }
     const taken = take(before, share, cost, nowMs)
     senders.set(name, { paidUntilMs: taken.ok ? taken.paidUntilMs : before, activeAtMs: nowMs })
+
     return taken.ok
   }
 }

@@ -99,21 +99,31 @@ export function decodeFrames(
   bytes: Uint8Array,
   from: 'peer' | 'relay' = 'peer',
 ): TopicFrame[] | undefined {
-  if (from === 'peer' && bytes.length > PEER_BATCH_MAX.bytes) return undefined
+  if (from === 'peer' && bytes.length > PEER_BATCH_MAX.bytes) {
+    return undefined
+  }
+
   return t.unlessMalformed(() => {
     const reader = new Reader(bytes)
     const frames: TopicFrame[] = []
     let lists = 0
+
     while (reader.remaining > 0) {
       const frame = FRAME.read(reader)
       frames.push(frame)
-      if ('ids' in frame) lists++
+
+      if ('ids' in frame) {
+        lists++
+      }
+
       if (
         from === 'peer' &&
         (frames.length > PEER_BATCH_MAX.frames || lists > PEER_BATCH_MAX.lists)
-      )
+      ) {
         t.badValue()
+      }
     }
+
     return frames
   })
 }
@@ -121,7 +131,9 @@ export function decodeFrames(
 /** Splits the ids into frames of at most `IDS_MAX` ids each. */
 export function idFrames(kind: 'have' | 'want' | 'confirm', ids: readonly string[]): TopicFrame[] {
   const frames: TopicFrame[] = []
-  for (let at = 0; at < ids.length; at += IDS_MAX)
+  for (let at = 0; at < ids.length; at += IDS_MAX) {
     frames.push({ kind, ids: ids.slice(at, at + IDS_MAX) })
+  }
+
   return frames
 }

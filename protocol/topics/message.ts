@@ -62,15 +62,24 @@ export interface TopicMessage extends MessageFlags {
 
 /** Parses without verifying the signature. Throws a WireError for malformed input. */
 export function parsePublisherKey(bytes: Uint8Array): PublisherKey {
-  if (bytes.length < PUBLISHER_KEY_BYTES) throw new WireError('truncated')
-  if (bytes.length > PUBLISHER_KEY_BYTES + 1_024) throw new WireError('trailing')
+  if (bytes.length < PUBLISHER_KEY_BYTES) {
+    throw new WireError('truncated')
+  }
+
+  if (bytes.length > PUBLISHER_KEY_BYTES + 1_024) {
+    throw new WireError('trailing')
+  }
+
   return { ...CLAIM.read(new Reader(bytes)), bytes }
 }
 
 /** Parses without verifying the signature. Throws a WireError for malformed input. */
 export function parseMessage(bytes: Uint8Array): TopicMessage {
   const bodyBytes = bytes.length - bodyAt(bytes) - SIZES.compactSignature
-  if (bodyBytes < 0 || bodyBytes > BODY_BYTES_MAX) throw new WireError('bad-value')
+  if (bodyBytes < 0 || bodyBytes > BODY_BYTES_MAX) {
+    throw new WireError('bad-value')
+  }
+
   const id = toHex(bytes.subarray(0, ID_BYTES))
   const flags = bytes[ID_BYTES] as number
   return {
@@ -96,11 +105,13 @@ export function messageHeader(
     (isReliable ? 0 : FLAG.unreliable) |
     (isCompressed ? FLAG.compressed : 0) |
     (originalId === undefined ? 0 : FLAG.redated)
+
   const header = t.encode(
     HEADER,
     { session, time: timeMs % 2 ** 32, flags, previousId },
     HEADER_BYTES,
   )
+
   return originalId === undefined ? header : concat([header, fromHex(originalId)])
 }
 

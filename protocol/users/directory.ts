@@ -205,13 +205,30 @@ export function enrol(
   { replaces, note }: Pick<EnrolRequest, 'replaces' | 'note'>,
   nowMs: number,
 ): UserEntry | EnrolRefusal {
-  if (entry?.id === id) return entry
-  if (entry?.previousIds.includes(id)) return 'identity-replaced'
-  if (entry !== undefined && replaces !== 'any' && !replaces.includes(entry.id))
+  if (entry?.id === id) {
+    return entry
+  }
+
+  if (entry?.previousIds.includes(id)) {
+    return 'identity-replaced'
+  }
+
+  if (entry !== undefined && replaces !== 'any' && !replaces.includes(entry.id)) {
     return 'identity-conflict'
-  if (!isFresh(issuedAtMs, nowMs, entry?.tokensFromMs)) return 'token-stale'
-  if (entry === undefined) return { userId, id, previousIds: [], note, tokensFromMs: 0 }
-  if (!mayReplace) return 'not-allowed'
+  }
+
+  if (!isFresh(issuedAtMs, nowMs, entry?.tokensFromMs)) {
+    return 'token-stale'
+  }
+
+  if (entry === undefined) {
+    return { userId, id, previousIds: [], note, tokensFromMs: 0 }
+  }
+
+  if (!mayReplace) {
+    return 'not-allowed'
+  }
+
   // Whoever stole the old identity may have stolen a token with it, so a replacement also revokes
   // all earlier tokens.
   const previousIds = [...entry.previousIds, entry.id].slice(-PREVIOUS_IDS_MAX)
@@ -219,6 +236,7 @@ export function enrol(
     previousIds.map((each) => [each, entry.retiredAtMs?.[each] ?? nowMs]),
   )
   const times = { tokensFromMs: issuedAtMs, replacedAtMs: nowMs, retiredAtMs }
+
   return { userId, id, previousIds, note, ...times }
 }
 
@@ -228,7 +246,10 @@ const SHARDS = 64
 /** Returns the name of the shard that stores a user id or a peer id. The hash is FNV-1a. */
 export function shardName(network: string, key: string): string {
   let hash = 0x811c9dc5
-  for (let at = 0; at < key.length; at++) hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193)
+  for (let at = 0; at < key.length; at++) {
+    hash = Math.imul(hash ^ key.charCodeAt(at), 0x01000193)
+  }
+
   return `${network}/${(hash >>> 16) % SHARDS}`
 }
 
@@ -243,6 +264,7 @@ export function safetyNumber(one: string, other: string): string {
       20,
       '0',
     )
+
   const digits = [digitsOf(one), digitsOf(other)].sort().join('')
   return digits.replace(/\d{5}(?!$)/g, '$& ')
 }

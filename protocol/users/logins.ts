@@ -151,6 +151,7 @@ export function admitVisit(logins: Logins, visit: Visit): Logins | VisitRefusal 
     if (wantsReplacement || logins.endedUntilMs > 0 || logins.endedMs.length > 0) {
       return 'untracked'
     }
+
     return logins.isUntracked ? logins : { ...logins, isUntracked: true }
   }
 

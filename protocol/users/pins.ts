@@ -124,6 +124,7 @@ export class PinTable {
     if (pin === undefined || pin.id === id) {
       return false
     }
+
     return pin.isVerified || pin.previousIds.includes(id as PeerId)
   }
 
@@ -138,6 +139,7 @@ export class PinTable {
     if (pin === undefined) {
       return { ...record, isVerified: false }
     }
+
     if (pin.id === id) {
       return this.#isAging(userId) ? pin : undefined
     }
@@ -147,6 +149,7 @@ export class PinTable {
     if (newest.id === id || [...pin.previousIds, ...newest.previousIds].includes(id)) {
       return undefined
     }
+
     return pin.isVerified ? { ...pin, change: record } : { ...record, isVerified: false }
   }
 
@@ -160,6 +163,7 @@ export class PinTable {
     if (record?.id !== id) {
       return undefined
     }
+
     return { userId, id: record.id, previousIds: record.previousIds, isVerified }
   }
 
@@ -171,6 +175,7 @@ export class PinTable {
 
     this.#pins.set(userId, pin)
     this.#owners.set(pin.id, userId).set(newestOf(pin).id, userId)
+
     if (!pin.isVerified) {
       this.#writes += 1
       this.#unverified.set(userId, this.#writes)
@@ -180,6 +185,7 @@ export class PinTable {
     if (evicted !== undefined) {
       this.#delete(evicted)
     }
+
     return { keyChange: before && keyChangeBetween(before, pin), evicted }
   }
 
@@ -189,6 +195,7 @@ export class PinTable {
       this.#owners.delete(pin.id)
       this.#owners.delete(newestOf(pin).id)
     }
+
     this.#pins.delete(userId)
     this.#unverified.delete(userId)
   }

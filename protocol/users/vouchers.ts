@@ -44,6 +44,7 @@ export function addVoucher(
   const today = issued.filter((voucher) => voucher.day === day)
   const isSpent = (account: string) =>
     today.filter((each) => each.accounts.includes(account)).length >= quota
+
   return today.length >= VOUCHERS_TOTAL_MAX || accounts.some(isSpent)
     ? undefined
     : [...today, { day, accounts }]

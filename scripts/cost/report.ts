@@ -35,6 +35,7 @@ export function tables(results: readonly Result[]): string {
     unit,
     ...METERS.map(({ name }) => format(meters[name] / units)),
   ])
+
   const projected = results.filter(({ unit }) => unit === 'user-hour').map(projection)
   const titles = METERS.map(({ title }) => title)
   return [
@@ -55,6 +56,7 @@ function projection({ title, meters, units }: Result): string[] {
       sum + (Math.max(0, 30 * used - included) / 1e6) * perMillion,
     PLAN_DOLLARS,
   )
+
   const percentages = shares.map((share) => `${Math.round(100 * share)}%`)
   return [
     title,
@@ -70,5 +72,6 @@ export function breakdown({ by }: Meters): string {
     const largestFirst = Object.entries(amounts).sort(([, a], [, b]) => b - a)
     return `  ${counter}: ${largestFirst.map(([label, amount]) => `${label} ${amount}`).join(', ') || 0}`
   })
+
   return lines.join('\n')
 }

@@ -32,7 +32,9 @@ export interface Scenario extends Setup {
 const userHours = ({ visitSeconds }: Simulation) => (USERS.length * visitSeconds) / 3_600
 
 function check(isTrue: boolean, problem: string): void {
-  if (!isTrue) throw new Error(`The measurement is invalid: ${problem}.`)
+  if (!isTrue) {
+    throw new Error(`The measurement is invalid: ${problem}.`)
+  }
 }
 
 /** Lets the edge create its tables, which happens once per deployment. */
@@ -63,6 +65,7 @@ async function arrive<Result>(
     entered.push(await enter(user))
     await simulation.run(3)
   }
+
   return entered
 }
 
@@ -74,16 +77,25 @@ async function chat(simulation: Simulation): Promise<Measurement> {
       const waypost = await simulation.connect(user)
       const channel = (await waypost.join('lobby', { presence: { name: user } })).channel('chat')
       channel.on('message', (_, { via }) => paths.push(via))
+
       return { waypost, channel }
     })
+
     await simulation.run(simulation.visitSeconds, async (second) => {
       const sender = users[(second % MESSAGE_EVERY_SECONDS) / 7]
-      if (sender === undefined) return
+      if (sender === undefined) {
+        return
+      }
+
       await sender.channel.send('A chat message of an ordinary length.')
       sent++
     })
-    for (const { waypost } of users) await waypost.close()
+
+    for (const { waypost } of users) {
+      await waypost.close()
+    }
   })
+
   check(
     paths.length === sent * (USERS.length - 1),
     `${sent} messages had ${paths.length} deliveries`,
@@ -91,6 +103,7 @@ async function chat(simulation: Simulation): Promise<Measurement> {
   const directPercent = Math.round(
     (100 * paths.filter((via) => via === 'direct').length) / paths.length,
   )
+
   return { meters, units: userHours(simulation), note: `${directPercent}% direct` }
 }
 
@@ -107,7 +120,9 @@ async function documents(simulation: Simulation): Promise<Measurement> {
       text?.insert(text.length, 'word ')
       typed += 'word '.length
     })
+
     await simulation.run(15)
+
     for (const { waypost, notes } of users) {
       check(
         notes.doc.getText().length === typed && notes.saved === 'edge',
@@ -116,6 +131,7 @@ async function documents(simulation: Simulation): Promise<Measurement> {
       await waypost.close()
     }
   })
+
   return { meters, units: userHours(simulation) }
 }
 
@@ -141,17 +157,27 @@ async function mail(simulation: Simulation): Promise<Measurement> {
       waypost.channel('mail').on('message', () => void received++)
       return waypost
     })
+
     for (let round = 0; round < MAILS_PER_VISIT; round++) {
-      for (const [at, waypost] of users.entries())
+      for (const [at, waypost] of users.entries()) {
         await waypost.channel('mail').send('See you tomorrow.', { to: ids[5 - first + at] ?? '' })
+      }
+
       await simulation.run(seconds / MAILS_PER_VISIT)
     }
-    for (const waypost of users) await waypost.close()
+
+    for (const waypost of users) {
+      await waypost.close()
+    }
   }
+
   await half(5, 20)
   const meters = await visit(simulation, async () => {
-    for (const first of [0, 5]) await half(first, simulation.visitSeconds)
+    for (const first of [0, 5]) {
+      await half(first, simulation.visitSeconds)
+    }
   })
+
   check(received === USERS.length * MAILS_PER_VISIT, `${received} messages arrived`)
   return { meters, units: userHours(simulation) }
 }
@@ -168,8 +194,10 @@ async function newUsers(simulation: Simulation): Promise<Measurement> {
 async function dashboard(simulation: Simulation): Promise<Measurement> {
   const seconds = Math.min(600, simulation.visitSeconds)
   await warmUp(simulation)
+
   const executablePath = await findBrowser()
   check(executablePath !== undefined, 'Chromium is not installed; `npm test` installs it')
+
   await using browser = await chromium.launch({
     executablePath: executablePath ?? '',
     args: ['--no-sandbox'],
@@ -180,6 +208,7 @@ async function dashboard(simulation: Simulation): Promise<Measurement> {
   await page.waitForResponse((response) => response.url().includes('/network/') && response.ok())
   simulation.clocks.push((ms) => page.clock.fastForward(ms))
   await simulation.run(30)
+
   return { meters: await simulation.measure(() => simulation.run(seconds)), units: seconds / 3_600 }
 }
 

@@ -64,6 +64,7 @@ export class Simulation implements AsyncDisposable {
       vars,
       onLog: (line) => process.stderr.write(`${line}\n`),
     })
+
     installClock()
     return new Simulation(edge, setup, pace)
   }
@@ -79,6 +80,7 @@ export class Simulation implements AsyncDisposable {
       ...(hasIdentity && { identity: user, directory: this.#directory }),
     }
     const { url } = this.edge
+
     return direct ? connectDirectly(url, { ...options, tcp: false }) : connectByRelay(url, options)
   }
 
@@ -88,9 +90,13 @@ export class Simulation implements AsyncDisposable {
     for (let second = 0; Date.now() < startMs + seconds * 1_000; second++) {
       await act?.(second)
       await idle()
+
       const stepMs = Math.max(0, startMs + (second + 1) * STEP_MS - Date.now())
-      if (this.#isRealTime) await sleep(stepMs)
-      else await this.#step(stepMs)
+      if (this.#isRealTime) {
+        await sleep(stepMs)
+      } else {
+        await this.#step(stepMs)
+      }
     }
   }
 
@@ -114,8 +120,13 @@ export class Simulation implements AsyncDisposable {
   async #step(ms: number): Promise<void> {
     await this.edge.advance(ms, { assumePings: false })
     jump(ms)
-    for (const advance of this.clocks) await advance(ms)
+
+    for (const advance of this.clocks) {
+      await advance(ms)
+    }
+
     await idle()
+
     // This returns when the edge has responded to everything that the clients sent in this step.
     await this.edge.advance(0, { assumePings: false })
   }
@@ -125,6 +136,9 @@ async function idle(): Promise<void> {
   for (let checks = 0; checks < IDLE_CHECKS_MAX; checks++) {
     const before = performance.eventLoopUtilization()
     await sleep(2)
-    if (performance.eventLoopUtilization(before).utilization < IDLE_UTILIZATION) return
+
+    if (performance.eventLoopUtilization(before).utilization < IDLE_UTILIZATION) {
+      return
+    }
   }
 }

@@ -29,6 +29,7 @@ export class Narrator {
       checks: [],
       highlighted: [],
     }))
+
     this.#pauseMs = hasPauses ? PAUSE_MS : 0
   }
 
@@ -81,11 +82,13 @@ export class Narrator {
   ): Promise<void> {
     let loggedMs = performance.now()
     let best = { done: 0, atMs: loggedMs }
+
     for (let done = await count(); done < total; done = await count()) {
       const nowMs = performance.now()
       if (done > best.done) {
         best = { done, atMs: nowMs }
       }
+
       if (nowMs - best.atMs > DEADLINE_MS) {
         throw new Error(
           `no progress for ${DEADLINE_MS / 1_000} s, at ${done} of ${total}: ${statement}`,
@@ -93,6 +96,7 @@ export class Narrator {
       }
 
       this.#step.pending = { statement, done, total }
+
       const bar = '█'.repeat(Math.floor((BAR_WIDTH * done) / total)).padEnd(BAR_WIDTH, '░')
       if (process.stdout.isTTY) {
         this.#print(`  ${bar} ${done}/${total}`, '')
@@ -100,8 +104,10 @@ export class Narrator {
         this.#print(`  ${bar} ${done}/${total}`)
         loggedMs = nowMs
       }
+
       await this.#wait(POLL_MS)
     }
+
     this.check(true, statement)
   }
 

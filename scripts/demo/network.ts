@@ -87,6 +87,7 @@ export class Network {
   async startEdge(): Promise<void> {
     const stateFolder = join(this.#folder, 'edge')
     mkdirSync(stateFolder, { recursive: true })
+
     const vars = {
       PASS_SECRET: this.#passSecret,
       ADMIN_TOKEN: this.adminToken,
@@ -99,6 +100,7 @@ export class Network {
       // Peers on one machine need no STUN server, so the demo works without the internet.
       ICE_SERVERS: '[]',
     }
+
     this.#edge = await startLocalEdge({
       project: root,
       port: this.port,
@@ -119,8 +121,10 @@ export class Network {
       headers: { Authorization: `Bearer ${this.adminToken}`, 'Content-Type': 'application/json' },
       ...(body && { method: 'POST', body: JSON.stringify(body) }),
     })
-    if (!response.ok)
+    if (!response.ok) {
       throw new Error(`${path} answered ${response.status}: ${await response.text()}`)
+    }
+
     return (await response.json()) as Answer
   }
 
@@ -130,6 +134,7 @@ export class Network {
     const waypost = await connect(this.url, { directory, joinTimeoutMs: DEADLINE_MS, ...options })
     this.#clients.push(waypost)
     this.names.push({ id: waypost.id, ...label })
+
     return waypost
   }
 
@@ -159,11 +164,13 @@ export class Network {
         ...(CORRESPONDENTS.includes(name) && { identity: name }),
       },
     )
+
     await configure(waypost, { ...SHARED_SETTINGS, ...TIERS[tier].settings })
     const news = await openTopic<string>(waypost, 'news', PATIENT)
     const peer: DemoPeer = { name, tier, waypost, news, received: new Map() }
     news.on('message', (text, { via }) => void peer.received.set(text, via))
     this.peers.push(peer)
+
     return peer
   }
 
@@ -189,7 +196,9 @@ export class Network {
     this.#talking = setInterval(() => {
       const { name, news } = this.peers[turn++ % this.peers.length] as DemoPeer
       news.send(`${name} is still here.`).catch((error: Error) => {
-        if (this.#talking !== undefined) console.log(`${name} could not publish: ${error.message}`)
+        if (this.#talking !== undefined) {
+          console.log(`${name} could not publish: ${error.message}`)
+        }
       })
     }, TALK_EVERY_MS)
   }

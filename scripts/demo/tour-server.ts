@@ -25,6 +25,7 @@ export async function startTourServer({ port, edgePort, state }: TourServerOptio
       forwardRequest(edgePort, incoming, response)
     }
   })
+
   server.on('upgrade', (incoming, socket) => forwardWebSocket(edgePort, incoming, socket))
 
   await once(server.listen(port, HOST), 'listening')

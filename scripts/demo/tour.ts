@@ -49,14 +49,17 @@ async function untilReported(network: Network, narrator: Narrator): Promise<void
 
 /** Starts each peer once the previous one has its links, so that the handshakes do not pile up. */
 async function startTiers(network: Network, narrator: Narrator): Promise<void> {
-  for (const [tier, { count }] of Object.entries(TIERS) as [Tier, { count: number }][])
+  for (const [tier, { count }] of Object.entries(TIERS) as [Tier, { count: number }][]) {
     await narrator.until(`${count} ${tier}s are online`, count, async () => {
       const { length } = network.all(tier)
       const { peers } = network
-      if (peers.length < 3 || isInMesh(peers.at(-1) as DemoPeer))
+      if (peers.length < 3 || isInMesh(peers.at(-1) as DemoPeer)) {
         await network.start(tier, `${tier}-${length + 1}`)
+      }
+
       return network.all(tier).length
     })
+  }
 }
 
 const mesh: Step = {
@@ -72,6 +75,7 @@ const mesh: Step = {
       network.peers,
       isInMesh,
     )
+
     const ends = network.peers.flatMap(directLinksOf)
     const [tcp, all] = [ends.filter(({ transport }) => transport === 'tcp'), ends].map(
       ({ length }) => Math.ceil(length / 2),
@@ -119,10 +123,12 @@ const content: Step = {
       await ownerDht.put(bytes, { hash: 'blake3', ...PATIENT }),
       PATIENT,
     )
+
     await ownerDht.announce({ capabilities: ['models'], rooms: ['library'] }, PATIENT)
 
     const [found] = await dht.peers({ capability: 'models', ...PATIENT })
     narrator.check(found?.peer === owner.waypost.id, `the search for "models" found ${owner.name}`)
+
     const cid = String((await dht.resolve(owner.waypost.id, 'latest', PATIENT)).value)
     const copy = await dht.get(cid, PATIENT)
     narrator.check(
@@ -152,6 +158,7 @@ const mail: Step = {
     const outgoing = sender.waypost.channel('mail')
     const read = new Set<string>()
     outgoing.on('receipt', ({ id, state }) => void (state === 'read' && read.add(id)))
+
     const { id, via } = await outgoing.send(text, { to: phone.waypost.id, ...PATIENT })
     narrator.check(
       via === 'mailbox',
@@ -166,6 +173,7 @@ const mail: Step = {
       1,
       () => +inbox.includes(text),
     )
+
     await narrator.until(`${sender.name} got the receipt "read"`, 1, () => +read.has(id))
   },
 }
@@ -185,6 +193,7 @@ const dag: Step = {
         openAgreement(await waypost.join('servers'), { members, ...PATIENT }),
       ),
     )
+
     const states = await Promise.all(agreements.map((each) => openNetworkState(each, PATIENT)))
     const linksIn = ({ data }: NetworkState) =>
       sum([...data.values()].map(({ links }) => Object.keys(links).length))
@@ -202,12 +211,14 @@ const dag: Step = {
       others,
       (state) => state.data.size === 3 && linksIn(state) === 6,
     )
+
     const orderOf = (state: NetworkState) => state.history().map(({ id }) => id)
     await narrator.untilAll(
       'they put all vertices in the same order',
       others,
       (state) => orderOf(state).join() === orderOf(witness).join(),
     )
+
     const { proof = new Uint8Array() } =
       witness
         .history()
@@ -232,6 +243,7 @@ function train(start: Float32Array, first: number): Float32Array {
   let weights = start
   const predict = (model: ArrayLike<number>, sample: number[]) =>
     sum(sample.map((x, at) => x * (model[at] ?? 0)))
+
   for (let step = 0; step < 50; step++) {
     const sample = TRUE_WEIGHTS.map((_, at) =>
       at === first || at === first + 1 ? Math.random() * 2 - 1 : 0,
@@ -239,6 +251,7 @@ function train(start: Float32Array, first: number): Float32Array {
     const error = predict(weights, sample) - predict(TRUE_WEIGHTS, sample)
     weights = weights.map((weight, at) => weight - 0.5 * error * (sample[at] ?? 0))
   }
+
   return weights
 }
 
@@ -262,6 +275,7 @@ const training: Step = {
       computes,
       ({ peers }) => peers.length === 7,
     )
+
     let models: Float32Array[] = trainers.map(() => new Float32Array(TRUE_WEIGHTS.length))
     const worstLoss = () => Math.max(...models.map(lossOf))
     const firstLoss = worstLoss()
@@ -276,9 +290,11 @@ const training: Step = {
             compute.average(trained[at] ?? [], { compress: false, ...PATIENT }),
           ),
         )
+
         return Math.min(++rounds, worstLoss() < firstLoss / 100 ? rounds : TRAINING_ROUNDS_MIN - 1)
       },
     )
+
     const losses = `from ${firstLoss} to ${worstLoss().toFixed(2)}`
     narrator.check(worstLoss() < firstLoss, `in ${rounds} rounds, it went ${losses}`)
   },
@@ -293,8 +309,10 @@ const ban: Step = {
     const lobby = await network.first('server').waypost.join('lobby')
     const senders: string[] = []
     lobby.channel('chat').on('message', (_, { from }) => void senders.push(from.id))
+
     const abuser = await network.connect({ name: 'stranger' })
     narrator.highlight([network.first('server'), { name: 'stranger' }])
+
     const room = await abuser.join('lobby')
     await Promise.all(
       Array.from({ length: 50 }, () => room.channel('chat').send('Buy now!', PATIENT)),
@@ -311,10 +329,12 @@ const ban: Step = {
       reason: 'admin',
       note: 'Sent spam in the lobby.',
     }
+
     await network.request('/network/blacklist', listing)
     await narrator.until('the edge removed the abuser from the room', 2, () =>
       sum([+(room.state === 'closed'), +(lobby.peers.length === 0)]),
     )
+
     const refusal = await abuser.join('lobby').then(
       () => undefined,
       (error: WaypostError) => error,
@@ -337,6 +357,7 @@ const clusters: Step = {
       peers,
       (peer) => hubs().length > 0 && hubsOf(peer).join() === hubs().join(),
     )
+
     const chosen = peers.filter(({ waypost }) => hubs().includes(waypost.id))
     narrator.highlight(chosen)
 
@@ -366,6 +387,7 @@ const outage: Step = {
       peers,
       isInMesh,
     )
+
     await network.killEdge()
     await narrator.untilAll(
       'every peer noticed the outage',
@@ -385,6 +407,7 @@ const outage: Step = {
       // check the receivers instead.
       sender.news.send(text).catch(() => {})
     }
+
     publish()
     const repeating = setInterval(publish, REPEAT_MS)
     const hasText = ({ received }: DemoPeer) => received.get(text) === 'direct'
@@ -395,7 +418,10 @@ const outage: Step = {
         hasText,
       )
       .finally(() => clearInterval(repeating))
-    if (sends > 1) narrator.check(true, `${sender.name} published it ${sends} times until then`)
+
+    if (sends > 1) {
+      narrator.check(true, `${sender.name} published it ${sends} times until then`)
+    }
 
     await network.startEdge()
     await narrator.untilAll(
@@ -403,6 +429,7 @@ const outage: Step = {
       peers,
       ({ news }) => news.state === 'connected',
     )
+
     await sender.news.send('The edge is back.', PATIENT)
     await untilReported(network, narrator)
   },
@@ -420,14 +447,17 @@ const balancing: Step = {
     const rooms = await Promise.all(renderers.map(({ waypost }) => waypost.join('renderers')))
     const broken = new Set<string>()
     let unanswered = 0
+
     for (const [index, { name, waypost }] of renderers.entries()) {
       rooms[index]?.channel('render').on('message', async (_, { signal }) => {
         if (broken.has(name)) {
           unanswered++
           await once(signal, 'abort')
         }
+
         return name
       })
+
       await (await openDht(waypost)).announce({ capabilities: ['render'] }, PATIENT)
     }
 

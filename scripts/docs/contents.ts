@@ -46,6 +46,10 @@ export function append(sections: Section[], entry: Entry): void {
     entries.filter(({ path }) => posix.dirname(path) === folder).length
   const [best] = sections.filter(siblings).sort((a, b) => siblings(b) - siblings(a))
   const title = posix.basename(folder).replace(/^./, (letter) => letter.toUpperCase())
-  if (best) best.entries.push(entry)
-  else sections.push({ title, entries: [entry] })
+
+  if (best) {
+    best.entries.push(entry)
+  } else {
+    sections.push({ title, entries: [entry] })
+  }
 }

@@ -26,11 +26,20 @@ export function mapLinks(
 ): string {
   return markdown.replace(CODE_OR_LINK, (whole, _fence, bang, text, inline, attribute, quoted) => {
     const target: string | undefined = inline ?? quoted
-    if (target === undefined) return whole
+    if (target === undefined) {
+      return whole
+    }
+
     const mapped = /^[a-z]+:/.test(target) ? target : targetOf(target)
-    if (attribute) return mapped === undefined ? '' : `${attribute}="${mapped}"`
+    if (attribute) {
+      return mapped === undefined ? '' : `${attribute}="${mapped}"`
+    }
+
     const content = mapLinks(text, targetOf) // The text of a link may be an image.
-    if (mapped !== undefined) return `${bang}[${content}](${mapped})`
+    if (mapped !== undefined) {
+      return `${bang}[${content}](${mapped})`
+    }
+
     return /^[\w.-]*[./][\w./-]*$/.test(text) ? `\`${text}\`` : content
   })
 }
@@ -45,9 +54,13 @@ export function anchorsOf(markdown: string): ReadonlySet<string> {
   const anchors = new Set<string>()
   for (const slug of headingsOf(markdown).map(slugOf)) {
     let anchor = slug
-    for (let count = 1; anchors.has(anchor); count++) anchor = `${slug}-${count}`
+    for (let count = 1; anchors.has(anchor); count++) {
+      anchor = `${slug}-${count}`
+    }
+
     anchors.add(anchor)
   }
+
   return anchors
 }
 

@@ -41,7 +41,10 @@ const titleOf = (markdown = '') => headingsOf(markdown)[0] ?? ''
 
 /** Returns the path of a page on the site, given its path in the repository. */
 function routeOf(path: string): string {
-  if (path === CONTENTS) return 'contents.md'
+  if (path === CONTENTS) {
+    return 'contents.md'
+  }
+
   const route = /^(?:docs|examples)\//.test(path) ? path.replace(/^docs\//, '') : `project/${path}`
   return route.replace(/README\.md$/, 'index.md').toLowerCase()
 }
@@ -60,6 +63,7 @@ function examplePage(name: string): string {
   const files = find(CODE, folder).sort((a, b) => rank(a) - rank(b))
   const commands = `npx waypost init my-app --example ${name}\ncd my-app\nnpx waypost dev`
   const [picture] = find(`docs/images/examples/${name}.*`)
+
   return [
     `# ${name}`,
     ...(picture ? [`![A screenshot of the ${name} example](../${picture})`] : []),
@@ -83,16 +87,24 @@ function examplePage(name: string): string {
  */
 function collectPages(own: readonly string[], examples: readonly string[]): Map<string, string> {
   const pages = new Map([...own, 'examples/README.md'].map((path) => [path, read(path)]))
-  for (const [from, markdown] of [...pages])
+  for (const [from, markdown] of [...pages]) {
     mapLinks(markdown, (target) => {
       const { path } = resolve(from, target)
       const page = [path, `${path}/README.md`].find(
         (it) => it.endsWith('.md') && existsSync(join(root, it)),
       )
-      if (page && !pages.has(page)) pages.set(page, read(page))
+      if (page && !pages.has(page)) {
+        pages.set(page, read(page))
+      }
+
       return target
     })
-  for (const name of examples) pages.set(`examples/${name}.md`, examplePage(name))
+  }
+
+  for (const name of examples) {
+    pages.set(`examples/${name}.md`, examplePage(name))
+  }
+
   return pages
 }
 
@@ -105,9 +117,15 @@ function pageOf(
   pages: ReadonlyMap<string, string>,
 ): [page?: string, anchor?: string] {
   const page = [path, `${path}/README.md`].find((it) => pages.has(it))
-  if (page) return [page]
+  if (page) {
+    return [page]
+  }
+
   const [, example, file] = /^(examples\/[^/]+)(?:\/(.+))?$/.exec(path) ?? []
-  if (!pages.has(`${example}.md`)) return []
+  if (!pages.has(`${example}.md`)) {
+    return []
+  }
+
   return file ? [`${example}.md`, slugOf(file)] : [`${example}.md`]
 }
 
@@ -122,8 +140,10 @@ function llmsIndex(sections: readonly Section[], base: string): string {
       (entry) =>
         `- [${entry.title}](${base}${routeOf(entry.path)})${entry.summary && `: ${entry.summary}`}`,
     )
+
     return `## ${title}\n\n${lines.join('\n')}\n`
   })
+
   return [`# Waypost\n\n> ${description}\n`, ...lists].join('\n')
 }
 
@@ -139,22 +159,37 @@ export function assembleSite({ repository, base }: SiteOptions = {}): Site {
     const { path, anchor } = resolve(from, target)
     const [page, place = anchor] = pageOf(path, pages)
     const exists = pages.has(path) || existsSync(join(root, path))
-    if (!exists || (page && place && !anchors.get(page)?.has(place)))
+    if (!exists || (page && place && !anchors.get(page)?.has(place))) {
       deadLinks.push(`${from}: ${target}`)
-    if (!exists) return undefined
+    }
+
+    if (!exists) {
+      return undefined
+    }
+
     const hash = place ? `#${place}` : ''
-    if (page === from && hash) return hash
-    if (!page && IMAGE.test(path)) files.set(routeOf(path), readFileSync(join(root, path)))
-    if (page || IMAGE.test(path))
+    if (page === from && hash) {
+      return hash
+    }
+
+    if (!page && IMAGE.test(path)) {
+      files.set(routeOf(path), readFileSync(join(root, path)))
+    }
+
+    if (page || IMAGE.test(path)) {
       return `./${posix.relative(posix.dirname(routeOf(from)), routeOf(page ?? path))}${hash}`
+    }
+
     const view = statSync(join(root, path)).isDirectory() ? 'tree' : 'blob'
     return repository && `${repository.url}/${view}/${repository.commit}/${path}${hash}`
   }
-  for (const [path, markdown] of pages)
+
+  for (const [path, markdown] of pages) {
     files.set(
       routeOf(path),
       mapLinks(markdown, (target) => siteLink(path, target)),
     )
+  }
 
   const sections = sectionsOf(read(CONTENTS))
   const listed = [
@@ -162,9 +197,12 @@ export function assembleSite({ repository, base }: SiteOptions = {}): Site {
     CONTENTS,
     ...sections.flatMap(({ entries }) => entries.map(({ path }) => path)),
   ]
+
   const unlisted = own.filter((path) => !listed.includes(path))
-  for (const path of [...unlisted, ...examples.map((name) => `examples/${name}.md`)])
+  for (const path of [...unlisted, ...examples.map((name) => `examples/${name}.md`)]) {
     append(sections, { title: titleOf(pages.get(path)), path, summary: '' })
+  }
+
   const sidebar = sections.map(({ title, entries }) => ({
     text: title,
     items: entries.map((entry) => ({
@@ -172,8 +210,10 @@ export function assembleSite({ repository, base }: SiteOptions = {}): Site {
       link: `/${routeOf(entry.path).replace(/(?:index)?\.md$/, '')}`,
     })),
   }))
+
   files.set('site.json', JSON.stringify({ sidebar, repositoryUrl: repository?.url }))
   files.set('public/llms.txt', llmsIndex(sections, `${(base ?? '').replace(/\/$/, '')}/`))
   files.set('public/icon.svg', read('dashboard/icon.svg'))
+
   return { files, deadLinks, unlisted }
 }

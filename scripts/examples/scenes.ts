@@ -11,7 +11,11 @@ async function trio(open: Open, isReady = '3 here'): Promise<[Page, Page, Page]>
     await open('Calm Panda', { hash }),
     await open('Lucky Frog', { hash }),
   ]
-  for (const page of pages) await shows(page, isReady)
+
+  for (const page of pages) {
+    await shows(page, isReady)
+  }
+
   return pages
 }
 
@@ -29,6 +33,7 @@ async function playUntil(player: Page, points: number): Promise<void> {
     await player.getByRole('button', { name }).hover()
     await player.getByRole('heading', { name }).waitFor({ state: 'detached' })
   }
+
   await player.mouse.move(0, 0)
 }
 
@@ -40,6 +45,7 @@ async function chat(open: Open): Promise<Page> {
     [frog, 'It works on my phone too'],
     [fox, 'Pizza tonight to celebrate?'],
   ])
+
   await panda.getByRole('textbox', { name: 'Message' }).fill('Yes')
   await shows(fox, 'is typing')
   return fox
@@ -55,13 +61,16 @@ function drawnCamera([wall, shirt, skin, hair]: readonly string[]): void {
     [skin, 'M295 280h50v62q-25 28-50 0zM248 205q60-10 100-50q14 36 44 50c6 140-150 140-144 0z'],
     ['#2b2233', 'M286 228a6 7 0 1 0 .1 0zM354 228a6 7 0 1 0 .1 0zM298 266q22 10 44 0q-22 30-44 0z'],
   ]
+
   navigator.mediaDevices.getUserMedia = async () => {
     const canvas = Object.assign(document.createElement('canvas'), { width: 640, height: 480 })
     const context = canvas.getContext('2d') as CanvasRenderingContext2D
     setInterval(() => {
-      for (const [fillStyle, path] of shapes)
+      for (const [fillStyle, path] of shapes) {
         Object.assign(context, { fillStyle }).fill(new Path2D(path))
+      }
     }, 200)
+
     return canvas.captureStream()
   }
 }
@@ -97,6 +106,7 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     await frog.getByText('from the river').click()
     await shows(fox, 'from a rooftop')
     await fox.locator('.collaboration-carets__label').nth(1).waitFor()
+
     return fox
   },
 
@@ -108,10 +118,14 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
       hash,
       prepare: camera(['#bfe3dc', '#1b4f72', '#f2c6a0', '#a5622c']),
     })
-    for (const page of [ada, bob]) await click(page, 'Join the call')
+    for (const page of [ada, bob]) {
+      await click(page, 'Join the call')
+    }
+
     await click(bob, 'Mute')
     await shows(ada, 'Bob · muted')
     await ada.waitForFunction(() => document.querySelector('.tile p') === null)
+
     return ada
   },
 
@@ -123,11 +137,16 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
       mimeType: '',
       buffer: Buffer.alloc(bytes),
     })
-    for (const page of [fox, panda]) await shows(page, '2 here')
+
+    for (const page of [fox, panda]) {
+      await shows(page, '2 here')
+    }
+
     await fox.setInputFiles('[type=file]', file('Holiday photos.zip', 2_400_000))
     await shows(fox, 'Sent to')
     await panda.setInputFiles('[type=file]', file('Tickets.pdf', 184_000))
     await shows(fox, 'Received from')
+
     return fox
   },
 
@@ -140,6 +159,7 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     await bob.locator('.tiptap').hover({ position: { x: 300, y: 75 } })
     await shows(ada, 'at five')
     await ada.locator('.cursor').waitFor({ state: 'attached' })
+
     return ada
   },
 
@@ -150,6 +170,7 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
     await shows(page, 'Online')
     await click(page, 'Log in')
     await shows(page, 'You are ada.')
+
     return page
   },
 
@@ -162,6 +183,7 @@ export const SCENES: Readonly<Record<string, (open: Open) => Promise<Page>>> = {
       [panda, 'Sorry, it’s mine'],
       [fox, 'We’ll see about that'],
     ])
+
     return fox
   },
 }

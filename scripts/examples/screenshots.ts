@@ -24,17 +24,25 @@ mkdirSync(folder, { recursive: true })
 const browser = await TestBrowser.launch()
 try {
   for (const [example, scene] of Object.entries(SCENES)) {
-    if (positionals.length > 0 && !positionals.includes(example)) continue
+    if (positionals.length > 0 && !positionals.includes(example)) {
+      continue
+    }
+
     await withExample(browser, example, async (open) => {
       const page = await scene(open)
       await page.emulateMedia({ reducedMotion: 'reduce' })
       await page.mouse.move(0, 0)
       await page.evaluate(() => (document.activeElement as HTMLElement).blur())
+
       const session = await page.context().newCDPSession(page)
       const { data } = await session.send('Page.captureScreenshot', { format: 'webp', quality: 88 })
       writeFileSync(join(folder, `${example}.webp`), data, 'base64')
-      if (values.variants === undefined) return
-      for (const [size, viewport] of Object.entries(SIZES))
+
+      if (values.variants === undefined) {
+        return
+      }
+
+      for (const [size, viewport] of Object.entries(SIZES)) {
         for (const colorScheme of ['light', 'dark'] as const) {
           await page.setViewportSize(viewport)
           await page.emulateMedia({ colorScheme })
@@ -42,7 +50,9 @@ try {
             path: join(values.variants, `${example}-${size}-${colorScheme}.png`),
           })
         }
+      }
     })
+
     console.log(`Saved ${example}.webp`)
   }
 } finally {

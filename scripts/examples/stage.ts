@@ -28,6 +28,7 @@ export async function withExample(
   cleanup.defer(() => app.remove())
   ensureDevVars(app.folder, secretsOf(example))
   await app.run('vite', 'build')
+
   const server = await app.dev('dist')
   cleanup.defer(async () => void (await server.stop()))
   cleanup.defer(() => browser.closePages())
@@ -37,6 +38,7 @@ export async function withExample(
     await page.addInitScript((name) => sessionStorage.setItem('guest', name), name)
     await prepare?.(page)
     await page.goto(`${server.url}/${hash}`)
+
     return page
   })
 }
@@ -60,7 +62,9 @@ export async function converse(
 ): Promise<void> {
   for (const [page, text] of lines) {
     await write(page, field, text)
-    for (const each of new Set(lines.map(([speaker]) => speaker))) await shows(each, text)
+    for (const each of new Set(lines.map(([speaker]) => speaker))) {
+      await shows(each, text)
+    }
   }
 }
 
@@ -72,10 +76,12 @@ export async function furnishWorkspace(open: Open): Promise<[Page, Page]> {
   const [ada, bob] = [await open('Ada'), await open('Bob')]
   await click(ada, 'Continue as Ada')
   await click(bob, 'Continue as Bob')
+
   for (const page of [ada, bob]) {
     await shows(page, '2 here')
     await page.getByRole('link', { name: 'Team chat' }).click()
   }
+
   await converse('Message the team', [
     [ada, 'Good morning! Shall we finish the launch plan?'],
     [bob, 'Yes. I’ll meet you in the document.'],
@@ -86,5 +92,6 @@ export async function furnishWorkspace(open: Open): Promise<[Page, Page]> {
   await click(ada, 'Share')
   await bob.getByRole('link', { name: 'Launch plan' }).click()
   await shows(bob, 'Invite the beta testers')
+
   return [ada, bob]
 }

@@ -54,6 +54,7 @@ export function wrapProVerifComments(text: string, width: number): string {
     const prefix = `${indent}   `
     const lines = body.split(new RegExp(`\\n {0,${prefix.length}}`))
     const wrapped = reflow(lines, width - prefix.length - ' *)'.length)
+
     return `${indent}(* ${withPrefix(prefix, wrapped).trimStart()} *)`
   })
 }

@@ -18,18 +18,23 @@ export function wrapFile(path: string, text: string, width = WIDTH): string {
   if (SCRIPT.test(path)) {
     return wrapScriptComments(path, text, width)
   }
+
   if (path.endsWith('.md')) {
     return formatMarkdown(text, width)
   }
+
   if (path.endsWith('.css')) {
     return wrapCssComments(text, width)
   }
+
   if (/\.pvl?$/.test(path)) {
     return wrapProVerifComments(text, width)
   }
+
   if (/\.jsonc?$/.test(path)) {
     return wrapLineComments(text, '//', width)
   }
+
   if (HASH_COMMENTS.test(path) || SHELL_SHEBANG.test(text)) {
     return wrapLineComments(text, '#', width)
   }
@@ -44,6 +49,7 @@ export function problemsOf(path: string, text: string, width = WIDTH): string[] 
     const expected = wrapped.split('\n')
     const line = text.split('\n').findIndex((actual, index) => actual !== expected[index]) + 1
     const place = line === 0 ? path : `${path}:${line}`
+
     return [`${place}: not formatted to ${width} columns. Run \`npm run format\`.`]
   }
 

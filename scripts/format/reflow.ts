@@ -97,6 +97,7 @@ function continues({ kind, marker }: Block, line: string): boolean {
   if (kind === 'verbatim' || /^@\w+(?: |$)/.test(line)) {
     return false
   }
+
   if (kind === 'example') {
     return true
   }

@@ -32,6 +32,7 @@ function commentsOf(path: string, lines: readonly string[]): Comment[] {
     const first = countNewlines(text.slice(0, start))
     const last = first + countNewlines(value)
     const standsAlone = before.trim() === '' && text[end] === '\n'
+
     return { type, value, first, last, column: before.length, standsAlone }
   })
 }

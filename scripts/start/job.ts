@@ -36,6 +36,7 @@ export class Job {
     process.once('exit', stop)
 
     child.on('error', (error) => this.#record(error.message))
+
     for (const stream of [child.stdout, child.stderr]) {
       stream?.setEncoding('utf8').on('data', (text: string) => this.#record(text))
     }

@@ -48,6 +48,7 @@ export async function startPageServer(assetsFolder: string): Promise<string> {
       response.writeHead(500, { 'Content-Type': 'text/plain' }).end(String(error))
     }
   })
+
   await once(server.listen(0, '127.0.0.1'), 'listening')
 
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
@@ -87,6 +88,7 @@ class Site {
       if (this.#jobs.get(part)?.state.kind === 'failed') {
         this.#jobs.delete(part)
       }
+
       return redirect(path)
     }
 
@@ -126,6 +128,7 @@ class Site {
         this.#jobs.delete(part)
       }
     }
+
     void (part.hasServer ? this.#queue.run(prepare) : prepare())
 
     return job
@@ -144,6 +147,7 @@ function sourceVersion({ sources }: Part): string {
     exclude: (name) => name.endsWith('node_modules'),
   })
   const dated = files.sort().map((file) => `${file} ${statSync(join(root, file)).mtimeMs}`)
+
   return hash('sha256', dated.join('\n'))
 }
 

@@ -27,6 +27,7 @@ export function withPages(edge: Handler): Handler {
         method: request.method,
         redirect: 'manual',
       })
+
       return response.status === SERVE_FROM_ASSETS ? env.ASSETS.fetch(request) : response
     },
   }

@@ -90,6 +90,7 @@ function send(result: FileResult): Promise<void> {
     if (process.send === undefined) {
       throw new Error('this reporter works only under `npm test`')
     }
+
     process.send(result, (error: Error | null) => (error ? reject(error) : resolve()))
   })
 }

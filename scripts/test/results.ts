@@ -59,6 +59,7 @@ function explainSkip({ missing }: Skip): string {
   if (missing === undefined) {
     return 'Skipped without a reason (see test/support/requirements.ts)'
   }
+
   return `Skipped for lack of ${missing} (${REQUIREMENTS[missing].remedy})`
 }
 

@@ -45,6 +45,7 @@ export async function runVitest({
       },
     },
   )
+
   closeSync(log)
   process.once('exit', () => vitest.kill())
 

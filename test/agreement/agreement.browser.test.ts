@@ -30,7 +30,10 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
 }, async () => {
   const first = await browser.page()
   const pages = [first]
-  while (pages.length < 6) pages.push(await browser.tabBeside(first))
+  while (pages.length < 6) {
+    pages.push(await browser.tabBeside(first))
+  }
+
   const ids: string[] = []
   for (const [at, page] of pages.entries()) {
     const id = await page.evaluate(
@@ -42,12 +45,15 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
         })
         globalThis.voter = { waypost, room, agreement, closedBy: [] }
         room.on('state', (_, error) => error && voter.closedBy.push(error.code))
+
         return waypost.id
       },
       [edge.url, `voter-${at}`] as const,
     )
+
     ids.push(id)
   }
+
   const [sixth, banned] = [pages.pop() as typeof first, ids[5] as string]
   const { id, proof } = await first.evaluate(async (ids) => {
     await voter.agreement.updateMembers(ids)
@@ -57,15 +63,18 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
       proof: btoa(Array.from(proof, (byte) => String.fromCharCode(byte)).join('')),
     }
   }, ids)
+
   expect(await verdictOn(new Uint8Array(Buffer.from(proof, 'base64')), id)).toBe('valid')
   await sixth.waitForFunction(
     () => voter.closedBy.join() === 'not-allowed' && voter.agreement.state === 'closed',
   )
-  for (const page of pages)
+
+  for (const page of pages) {
     await page.waitForFunction(
       (banned) => voter.agreement.get(`ban/${banned}`)?.value && voter.room.peers.length === 4,
       banned,
     )
+  }
 
   await edge.kill()
   await edge.up()
@@ -78,6 +87,7 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
         ),
       room,
     )
+
   expect(await join('club')).toBe('not-allowed')
   expect(await join('another room')).toBe('joined')
 
@@ -86,6 +96,7 @@ it('lets five pages ban a sixth, and the edge still enforces the ban after a res
       voter.agreement.propose(`ban/${banned}`, false, { timeoutMs: 90_000 }).then(() => {}),
     banned,
   )
+
   await expect.poll(() => join('club'), { timeout: 60_000, interval: 500 }).toBe('joined')
   await first.waitForFunction((banned) => voter.room.peers.some(({ id }) => id === banned), banned)
 })
@@ -101,29 +112,44 @@ it('decides over direct links while the edge is down, and uploads the decision e
         const waypost = await sdk.connect(url, { identity })
         const room = await waypost.join('board')
         globalThis.voter = { waypost, room, agreement: await sdk.openAgreement(room), closedBy: [] }
+
         return waypost.id
       },
       [edge.url, identity] as const,
     )
+
   const ids: string[] = []
-  for (const [at, page] of pages.entries()) ids.push(await open(page, `member-${at}`))
+  for (const [at, page] of pages.entries()) {
+    ids.push(await open(page, `member-${at}`))
+  }
+
   await first.evaluate((ids) => voter.agreement.updateMembers(ids).then(() => {}), ids)
-  for (const page of pages)
+
+  for (const page of pages) {
     await page.waitForFunction(
       () => voter.room.peers[0]?.via === 'direct' && voter.agreement.members.length === 2,
     )
+  }
 
   await edge.kill()
   await first.evaluate(() =>
     voter.agreement.propose('plan', 'carry on', { timeoutMs: 90_000 }).then(() => {}),
   )
-  for (const page of pages) await page.reload()
+
+  for (const page of pages) {
+    await page.reload()
+  }
+
   await edge.up()
   await open(first, 'member-0')
   const second = pages[1] as typeof first
   await open(second, 'newcomer')
   await second.waitForFunction(() => voter.agreement.get('plan') !== undefined)
-  for (const page of pages) await page.reload()
+
+  for (const page of pages) {
+    await page.reload()
+  }
+
   await open(second, 'alone')
   expect(await second.evaluate(() => voter.agreement.get('plan')?.value)).toBe('carry on')
 })

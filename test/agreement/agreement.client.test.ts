@@ -45,6 +45,7 @@ async function agree(count: number, optionsOf: (at: number) => AgreementOptions 
   const agreements = await Promise.all(
     rooms.map((room, at) => openAgreement(room, { members, ...optionsOf(at) })),
   )
+
   return {
     name,
     members: members as Four<string>,
@@ -71,6 +72,7 @@ it('lets the founder add members who can then make decisions, and lets a new pee
     value: decision.value,
     proposer: clients[1]?.id,
   })
+
   expect(await verdictOn(decision.proofSince(epoch.id), epoch.id)).toBe('valid')
   expect(await codeOf(verifyDecision(decision.proof, epoch.id))).toBe('unverified')
 
@@ -138,6 +140,7 @@ it('remembers a refusal that is not enough to reject the proposal, and names the
     {},
     { approve: ({ key }: OpenProposal) => key !== 'dish' || late.promise },
   ]
+
   const { members, rooms, agreements } = await agree(4, (at) => options[at] ?? {})
   const [ada, bob] = agreements
   await expect(ada.propose('dish', 'soup', { timeoutMs: 2_000 })).rejects.toMatchObject({
@@ -145,6 +148,7 @@ it('remembers a refusal that is not enough to reject the proposal, and names the
     message: expect.stringContaining(`no answer from ${members[3]}`),
     tally: { no: [members[1]], missing: [members[3]] },
   })
+
   await bob.close()
   await openAgreement(rooms[1], { approve: refuse })
   await ada.propose('size', 1)
@@ -232,7 +236,11 @@ it('explains how to fix invalid calls, a room that does not have agreements enab
   )
   const problems: string[] = []
   agreement.on('problem', ({ hint }) => problems.push(hint))
-  for (let at = 0; at < 5; at++) await agreement.propose('text', 'x'.repeat(16_000))
+
+  for (let at = 0; at < 5; at++) {
+    await agreement.propose('text', 'x'.repeat(16_000))
+  }
+
   expect(problems.join()).toContain('AGREEMENT_BYTES_MAX')
 })
 
@@ -243,6 +251,7 @@ it('lifts all bans and emits a problem event for members when an administrator d
     rooms,
     agreements,
   } = await agree(2)
+
   const problems: string[] = []
   agreements[0].on('problem', ({ code }) => problems.push(code))
   await agreements[0].propose(`ban/${eve.id}`, true)
@@ -252,6 +261,7 @@ it('lifts all bans and emits a problem event for members when an administrator d
       method: 'DELETE',
       headers: { Authorization: `Bearer ${token}` },
     })
+
   expect((await erase('wrong')).ok).toBe(false)
   expect((await erase(ADMIN_TOKEN)).status).toBe(204)
   await expect.poll(() => problems, SLOWLY).toEqual(['unverified'])

@@ -37,8 +37,11 @@ it('lets a read-only member follow decisions, but not propose or vote', async ()
   const reader = await openClient(edge.url, withAccess({ readOnly: [name] }))
   const members = [...writers, reader].map(({ id }) => id)
   const agreements: Agreement[] = []
-  for (const client of [...writers, reader])
+
+  for (const client of [...writers, reader]) {
     agreements.push(await openAgreement(await client.join(name), { members }))
+  }
+
   const [first, , third, readOnly] = agreements as [Agreement, Agreement, Agreement, Agreement]
   expect(await codeOf(readOnly.propose('colour', 'red'))).toBe('not-allowed')
 
@@ -47,6 +50,7 @@ it('lets a read-only member follow decisions, but not propose or vote', async ()
   const forbidden = codeOf(readOnly.propose('colour', 'red', { timeoutMs: 2_000 }))
   await first.propose('size', 1)
   await expect.poll(() => readOnly.get('size')?.value).toBe(1)
+
   // A quorum is three of the four members, so this proposal could pass only with the read-only
   // member's vote.
   await third.close()

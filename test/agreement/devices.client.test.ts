@@ -33,10 +33,13 @@ function votesOf(client: Waypost): Set<number> {
   const { key } = hostOf(client, 'agreement').self
   const { sign } = key
   key.sign = (context, message) => {
-    if (Buffer.from(context).toString() === 'waypost/1 vote')
+    if (Buffer.from(context).toString() === 'waypost/1 vote') {
       numbers.add(Buffer.from(message).readUInt32BE(32))
+    }
+
     return sign(context, message)
   }
+
   return numbers
 }
 
@@ -47,6 +50,7 @@ it('lets only one device of a member sign for each decision, and moves the vote 
     await start(secret, laptopDirectory),
     await start(secret),
   ]
+
   const [byLaptop, byPhone] = [votesOf(laptop), votesOf(phone)]
   const laptopRoom = await laptop.join(name)
   const agreement = await openAgreement(await ada.join(name), { members: [ada.id, laptop.id] })
@@ -88,8 +92,11 @@ it('lets a replacement device vote only after the other members have decided so'
   const others = await Promise.all([1, 2, 3].map(() => openClient(edge.url)))
   const members = [lost, ...others].map(({ id }) => id)
   const agreements: Agreement[] = []
-  for (const client of others)
+
+  for (const client of others) {
     agreements.push(await openAgreement(await client.join(name), { members }))
+  }
+
   await lost.close()
 
   const replacement = await start(secret)
@@ -114,6 +121,7 @@ it('gives the vote of an absent member to the device that generated its identity
     await identitiesIn(original).export('bob', 'words'),
     'words',
   )
+
   const restored = await openAgreement(
     await (await openClient(edge.url, { identity: 'bob', directory: copy })).join(name),
   )

@@ -28,6 +28,7 @@ const safety: LongRun = {
     const sums: Record<string, Partial<Counts>> = {}
     const total = (name: keyof Counts) =>
       Object.values(sums).reduce((sum, each) => sum + (each[name] ?? 0), 0)
+
     for (let slice = 1; slice <= SLICES; slice++) {
       for (const [members, share] of SIZES) {
         const decisions = Math.ceil((size * share) / SLICES)
@@ -37,18 +38,24 @@ const safety: LongRun = {
           decisions,
           seed: `${seed}/${slice}`,
         })
+
         const sum = sums[`${members} members`] ?? {}
-        for (const name of Object.keys(counts) as (keyof Counts)[])
+        for (const name of Object.keys(counts) as (keyof Counts)[]) {
           sum[name] = (sum[name] ?? 0) + counts[name]
+        }
+
         sums[`${members} members`] = sum
       }
+
       print(
         `${total('decided')} decided, ${total('forks')} forks, ${total('undecided')} undecided, ${cpuSeconds()} s of CPU`,
       )
     }
+
     const counts = Object.entries(sums).map(([name, sum]) => [name, JSON.stringify(sum)])
     const doubles = total('forks')
     const faults = doubles === 0 ? [] : [`${doubles} decisions have two conflicting certificates`]
+
     return { faults, counts: Object.fromEntries(counts) }
   },
 }
@@ -69,6 +76,7 @@ function attacks(size: number, setup: Omit<Setup, 'decisions' | 'seed'>, forks?:
         decisions,
         seed,
       })
+
       const isWrong = forks !== undefined && forks !== counts.forks > 0
       return {
         faults: isWrong ? [`${counts.forks} decisions have two conflicting certificates`] : [],
@@ -103,24 +111,34 @@ const verifiers: LongRun = {
     const { simulatedProofs, verdictOn, withChangedBit } = await import('./signed-history.ts')
     const random = new Random(seed)
     const counts = { proofs: 0, changed: 0, wrong: 0 }
+
     for (const [members, share] of [
       [4, 0.8],
       [16, 0.15],
       [64, 0.05],
-    ] as const)
+    ] as const) {
       for (const { proof, id } of await simulatedProofs(members, Math.ceil(size * share), seed)) {
         const bytes =
           counts.proofs++ === 0
             ? [...proof.keys()].filter((at) => at % 8 === 0)
             : Array.from({ length: 10 }, () => random.below(proof.length))
-        if ((await verdictOn(proof, id)) !== 'valid') counts.wrong++
-        for (const byte of bytes)
+
+        if ((await verdictOn(proof, id)) !== 'valid') {
+          counts.wrong++
+        }
+
+        for (const byte of bytes) {
           if (
             (await verdictOn(withChangedBit(proof, byte * 8 + random.below(8)), id)) !== 'invalid'
-          )
+          ) {
             counts.wrong++
+          }
+        }
+
         counts.changed += bytes.length
       }
+    }
+
     return { faults: counts.wrong === 0 ? [] : [`${counts.wrong} verdicts are wrong`], counts }
   },
 }

@@ -28,9 +28,13 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
   const edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'hall' } })
   const sockets: FeatureSocket[] = []
   onTestFinished(async () => {
-    for (const socket of sockets) socket.close()
+    for (const socket of sockets) {
+      socket.close()
+    }
+
     await edge.stop()
   })
+
   const seen = { edgeKey: '', welcomes: 0, bytes: 0, lost: 0 }
   const open = async () => {
     const host = hostOf(await openClient(edge.url), 'agreement')
@@ -40,22 +44,35 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
         room: 'hall',
         received(bytes) {
           const frame = tryDecode(EDGE_FRAME, bytes)
-          if (frame?.kind === 'batch') for (const { length } of frame.messages) seen.bytes += length
-          if (frame?.kind !== 'welcome') return
+          if (frame?.kind === 'batch') {
+            for (const { length } of frame.messages) {
+              seen.bytes += length
+            }
+          }
+
+          if (frame?.kind !== 'welcome') {
+            return
+          }
+
           socket.accepted(AGREEMENT_PING_MS, frame.pass)
           Object.assign(seen, { edgeKey: frame.edge, welcomes: seen.welcomes + 1 })
         },
         lost: () => seen.lost++,
         ended: () => seen.lost++,
       })
+
       socket.start()
       sockets.push(socket)
     }
+
     await expect.poll(() => seen.welcomes, { ...SLOWLY, interval: 10 }).toBe(sockets.length)
     return host
   }
+
   const { suite, self, network } = await open()
-  while (sockets.length < SOCKETS) await open()
+  while (sockets.length < SOCKETS) {
+    await open()
+  }
 
   const members = sortPeers(
     await Promise.all(Array.from({ length: VALIDATORS_MAX }, (_, at) => realId(`${at}`))),
@@ -68,6 +85,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
     key: 'founding',
     value: [seen.edgeKey, ...members],
   }
+
   const founding = await signVertex(suite.hash, self.key, draft)
   const epoch = new Epoch(founding)
   const vertex = await realVertex(founding.id, {
@@ -76,6 +94,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
     value: 'red',
     seen: 0,
   })
+
   const header = { phase: 'commit', number: 1, round: 0 } as const
   const certificate = encodeMessage(
     await certify(epoch, header, vertex, members.slice(0, epoch.quorum)),
@@ -90,8 +109,10 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
   expect(seen.lost).toBe(0)
 
   // All peers request the certificate again at once, as they would after a restart.
-  for (const socket of sockets)
+  for (const socket of sockets) {
     socket.send(encodeMessage({ kind: 'sync', number: 1, takesCheckpoint: false }))
+  }
+
   await expect
     .poll(() => seen.lost > 0 || seen.bytes >= 2 * SOCKETS * certificate.length, SLOWLY)
     .toBe(true)

@@ -28,6 +28,7 @@ async function fourMembers(options: AgreementOptions = {}) {
   const first = await openClient(edge.url, { network })
   const [ada, bob] = await Promise.all([openAgreement(first, options), open(), open(), open()])
   await expect.poll(() => ada.members.length, SLOWLY).toBe(4)
+
   return { network, open, first, ada, bob }
 }
 
@@ -41,6 +42,7 @@ it('lets the edge choose the members of a network-wide agreement, and lets those
   expect(await verdictOn(proof, bob.id)).toBe('valid')
   expect(await codeOf(ada.updateMembers(ada.members.slice(1)))).toBe('not-allowed')
   await expect.poll(() => ada.error).toBeUndefined()
+
   // Shortly afterwards, the members open links in their hidden room to compare their latest
   // decision numbers.
   await expect
@@ -53,7 +55,10 @@ it('sends a new peer a checkpoint with the newest decision for each key, which i
 }, async () => {
   const { network, open, ada } = await fourMembers()
   const keys = Array.from({ length: CHECKPOINT_PAGE + 2 }, (_, at) => `key ${at}`)
-  for (const key of keys) await ada.propose(key, 'old')
+  for (const key of keys) {
+    await ada.propose(key, 'old')
+  }
+
   await ada.propose('key 0', 'newer')
   await open()
   await expect.poll(() => ada.members.length, SLOWLY).toBe(5)
@@ -62,18 +67,24 @@ it('sends a new peer a checkpoint with the newest decision for each key, which i
 
   const directory = mkdtempSync(join(tmpdir(), 'waypost-agreement-'))
   onTestFinished(() => rmSync(directory, { recursive: true, force: true }))
+
   for (const visit of ['first', 'second']) {
     const client = await openClient(edge.url, { network, identity: 'eve', directory })
     const late = await openAgreement(client)
+
     for (const key of keys) {
       expect(late.get(key)).toMatchObject({ id: ada.get(key)?.id, number: ada.get(key)?.number })
       expect(await verdictOn(late.get(key)?.proof as Uint8Array, ada.id)).toBe('valid')
     }
+
     expect(late.get('key 1')?.proof.length).toBeLessThan(last.proof.length)
     await expect.poll(() => late.members.length, SLOWLY).toBe(6)
     expect(await verdictOn((await late.propose('key 2', visit)).proof, ada.id)).toBe('valid')
     await expect.poll(() => ada.get('key 2')?.value).toBe(visit)
-    if (visit === 'first') await client.close()
+
+    if (visit === 'first') {
+      await client.close()
+    }
   }
 })
 

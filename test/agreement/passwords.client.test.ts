@@ -29,6 +29,7 @@ it.each([
     }
     const first = await attack()
     await first.agreement.propose(`ban/${ada.id}`, true)
+
     // The edge forwards a ban to the room before it accepts the next proposal.
     await first.agreement.propose('done', true)
     await first.room.close()

@@ -76,10 +76,12 @@ it('rejects a proof with a flipped bit in the decision number, the phase, the ro
     header + 11 + vertex.bytes.length,
     header + 12 + vertex.bytes.length,
   ]
+
   for (const bit of bytes.flatMap((byte) =>
     [0, 1, 2, 3, 4, 5, 6, 7].map((each) => byte * 8 + each),
-  ))
+  )) {
     expect(await verdictOn(withChangedBit(proof, bit), founding.id)).toBe('invalid')
+  }
 })
 
 it.each([
@@ -153,12 +155,14 @@ it('round-trips every kind of message, and never throws for truncated or modifie
     { kind: 'head', number: 3, isFull: true },
     { kind: 'answer', vertex: vertex.id, isApproved: false },
   ]
+
   const [ledger, random] = [new Ledger(founding), new Random(1)]
   for (const message of messages) {
     const bytes = encodeMessage(message)
     expect(isSync(bytes)).toBe(message.kind === 'sync')
     const decoded = await checkMessage(suite, ledger, bytes)
     expect(Buffer.from(encodeMessage(decoded as Message)).equals(bytes)).toBe(true)
+
     for (let tries = 0; tries < 20; tries++) {
       await checkMessage(suite, ledger, bytes.subarray(0, random.below(bytes.length)))
       const changed = await checkMessage(
@@ -166,7 +170,10 @@ it('round-trips every kind of message, and never throws for truncated or modifie
         ledger,
         withChangedBit(bytes, 8 + random.below(bytes.length * 8 - 8)),
       )
-      if (bytes.length > 1_000) expect(changed).toBeTypeOf('string')
+
+      if (bytes.length > 1_000) {
+        expect(changed).toBeTypeOf('string')
+      }
     }
   }
 })

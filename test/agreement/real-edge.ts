@@ -18,6 +18,7 @@ async function ask<Answer>(thread: Worker, command: Command): Promise<Answer> {
 export async function onRealEdge(size: number, { print }: LongRunOptions): Promise<LongRunResult> {
   const edge = await LocalEdge.start({ vars: { AGREEMENT_ROOMS: 'hall' } })
   const threads: Worker[] = []
+
   try {
     const members: string[] = []
     while (members.length < size) {
@@ -28,13 +29,16 @@ export async function onRealEdge(size: number, { print }: LongRunOptions): Promi
       threads.push(thread)
       members.push(...(await ask<string[]>(thread, { kind: 'connect', count })))
     }
+
     let id = ''
     for (const [at, thread] of threads.entries()) {
       id = await ask(thread, { kind: 'open', members })
       print(`${Math.min(size, (at + 1) * CLIENTS_PER_THREAD)} members have opened it`)
     }
+
     const faults: string[] = []
     const times: number[] = []
+
     for (let number = 1; number <= DECISIONS; number++) {
       const startedMs = performance.now()
       const proofs = await Promise.all(
@@ -42,12 +46,17 @@ export async function onRealEdge(size: number, { print }: LongRunOptions): Promi
           ask<Uint8Array>(thread, { kind: 'decide', key: `${number}`, proposes: at === 0 }),
         ),
       )
+
       times.push(Math.round(performance.now() - startedMs))
       print(`decision ${number}: ${times.at(-1)} ms`)
-      for (const proof of proofs)
-        if ((await verdictOn(proof, id)) !== 'valid')
+
+      for (const proof of proofs) {
+        if ((await verdictOn(proof, id)) !== 'valid') {
           faults.push(`a proof of decision ${number} is not valid`)
+        }
+      }
     }
+
     return { faults, counts: { 'ms until all have it': times.join(', ') } }
   } finally {
     await Promise.all(threads.map((thread) => thread.terminate()))

@@ -40,7 +40,11 @@ it('closes the open proposals for a key once a competing proposal is decided', (
     vertexOf(bob, 'colour', 'blue'),
     vertexOf(bob, 'size', 1),
   ]
-  for (const vertex of [red, blue, other]) ledger.add(vertex)
+
+  for (const vertex of [red, blue, other]) {
+    ledger.add(vertex)
+  }
+
   expect(ledger.append(red)).toEqual([blue])
   expect([...ledger.open.values()]).toEqual([other])
   expect(ledger.objection(red)).toBe('conflict')
@@ -56,6 +60,7 @@ it('lets only the owner and moderators propose bans, roles and members once a ro
       vertexOf(peer, `role/${eve}`, 'guest'),
       vertexOf(peer, 'members', [ada]),
     ].map((each) => ledger.objection(each))
+
   expect(new Set(objections(cy))).toEqual(new Set([undefined]))
   ledger.append(vertexOf(ada, 'owner', ada))
   ledger.append(vertexOf(ada, `role/${bob}`, 'moderator'))
@@ -72,6 +77,7 @@ it("drops a member's oldest open proposal when the member makes a ninth, unless 
     Vertex,
     Vertex,
   ]
+
   const replaced = vertices.map((vertex) => ledger.add(vertex, vertices[0].id))
   expect(replaced.filter(Boolean)).toEqual([vertices[1], vertices[2]])
 })
@@ -93,11 +99,13 @@ it('picks long-connected peers as network members, at most one per user and four
     connectedForMs: 100,
     ...rest,
   })
+
   const connected = [
     ...['a', 'b', 'c', 'd', 'e'].map((peer) => applicant(peer, {})),
     ...['f', 'g'].map((peer) => applicant(peer, { userId: 'ada' })),
     applicant('h', { block: 'two', connectedForMs: 99 }),
   ]
+
   expect(nextMembers([], connected, 100)).toEqual(['a', 'b', 'c', 'd', 'f'])
   const crowd = Array.from({ length: 70 }, (_, at) => applicant(`${at}`, { block: `${at}` }))
   expect(nextMembers([], crowd, 100)).toHaveLength(64)
@@ -146,6 +154,7 @@ function isolatedMember(members = 4) {
       effect.kind === 'vote' ? [`${effect.ballot.phase} ${effect.ballot.vertex}`] : [],
     )
   const [first, second] = [world.vertex('peer 1', 0, 'key', 1), world.vertex('peer 1', 0, 'key', 2)]
+
   return { world, peer, effects, dispatch, votes, first, second }
 }
 
@@ -165,18 +174,22 @@ it('remembers a lock across a reload, and refuses a different vertex from a late
   dispatch(certificateOf('prepare', 0, first))
   world.reload(peer)
   const members = (world.founding.value as string[]).slice(1)
+
   for (const [round, vertex] of [
     [1, second],
     [2, first],
   ] as const) {
-    for (const from of members)
+    for (const from of members) {
       world.dispatch(peer, {
         kind: 'message',
         from,
         message: { kind: 'status', number: 1, round, approved: [] },
       })
+    }
+
     dispatch(certificateOf('offer', round, vertex, members[(1 + round) % 4]))
   }
+
   expect(votes()).toEqual([`commit ${first.id}`, `prepare ${first.id}`])
 })
 
@@ -187,10 +200,12 @@ it.each([5, 64])(
     const [proposer] = world.peers as [Peer]
     world.approves = (peer, { key }) =>
       key === 'popular' || world.peers.indexOf(peer) < members * 0.6
+
     for (const key of ['unpopular', 'popular']) {
       world.queue.runs(30_000)
       world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, key, 1) })
     }
+
     world.queue.runs(1_500)
     expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['popular'])
   },
@@ -214,11 +229,16 @@ it('delays other proposals by only one timeout when hostile members falsely appr
       round: 0,
       approved: [bait as string],
     } as const
-    for (const { id } of world.hostile) world.send(id, EDGE, status)
+
+    for (const { id } of world.hostile) {
+      world.send(id, EDGE, status)
+    }
+
     const tookMs = world.queue.nowMs - beganAtMs
     world.queue.runs(1_000)
     return tookMs
   })
+
   expect(world.decisions.map(({ vertex }) => vertex.key)).toEqual(['second', 'third'])
   expect(times[1]).toBeGreaterThan(3_000)
   expect(times[2]).toBeLessThan(1_500)
@@ -255,6 +275,7 @@ it('decides with the validators alone, whatever the other members do', () => {
       world.send(id, to, { kind: 'status', number: 1, round: 9, approved: [vertex.id] })
     }
   }
+
   const proposer = world.byId.get(validators[0] as string) as Peer
   world.dispatch(proposer, { kind: 'propose', vertex: world.vertex(proposer.id, 0, 'key', 1) })
   world.queue.runs(1_500)
@@ -293,7 +314,11 @@ it('lets only the proposer withdraw a proposal, which then stays closed even und
   const ledger = newLedger()
   const proposals = Array.from({ length: 8 }, (_, at) => vertexOf(ada, `key ${at}`, at))
   const target = proposals[7] as Vertex
-  for (const vertex of proposals) ledger.add(vertex)
+
+  for (const vertex of proposals) {
+    ledger.add(vertex)
+  }
+
   expect(ledger.objection(vertexOf(bob, withdrawalKey(target), null))).toBe('restricted')
   const withdrawal = vertexOf(ada, withdrawalKey(target), null)
   expect(ledger.add(withdrawal)).toBeUndefined()
@@ -312,8 +337,10 @@ it('counts refusals only from members, and once for each member', () => {
       from,
       message: { kind: 'answer', vertex: vertex.id, isApproved: false },
     })
+
     return effects.some(({ kind }) => kind === 'withdraw')
   }
+
   expect([EDGE, 'peer 4', 'peer 1', 'peer 1', 'peer 2'].map(refuse)).toEqual([
     false,
     false,
@@ -353,6 +380,7 @@ it('does not let a member veto a pending list of members by moving its vote', ()
   expect(ledger.append(vertexOf(bob, `device/${bob}`, phone))).toEqual([])
   ledger.append(list)
   expect([ada, bob].map((peer) => ledger.deviceOf(peer))).toEqual([ORIGINAL_DEVICE, phone])
+
   // A member that is removed and listed again starts with the device in the list.
   ledger.append(vertexOf(ada, 'members', [ada], 2))
   ledger.append({ ...vertexOf(ada, 'members', [ada, bob], 3), devices: [ORIGINAL_DEVICE, tablet] })

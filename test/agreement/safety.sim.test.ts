@@ -25,14 +25,16 @@ it.each([
   (members, hostile, decisions) => {
     const counts = attacked({ members, hostile, decisions, seed: 1, ended: expectIdle })
     expect(counts).toMatchObject({ decided: decisions, forks: 0, undecided: 0 })
+
     for (const count of [
       counts.ledByMembers,
       counts.edgeAccused,
       counts.partitions,
       counts.reloads,
       counts.epochs,
-    ])
+    ]) {
       expect(count).toBeGreaterThan(0)
+    }
   },
 )
 

@@ -22,7 +22,9 @@ async function peerIdOf(key: Buffer): Promise<Buffer> {
 }
 
 function need(condition: boolean): void {
-  if (!condition) throw new RangeError('invalid proof')
+  if (!condition) {
+    throw new RangeError('invalid proof')
+  }
 }
 
 function cursorOn(bytes: Buffer) {
@@ -32,6 +34,7 @@ function cursorOn(bytes: Buffer) {
     at += length
     return bytes.subarray(at - length, at)
   }
+
   return {
     take,
     counted: (width: number) => take(take(width).readUIntBE(0, width)),
@@ -42,14 +45,17 @@ function cursorOn(bytes: Buffer) {
 async function parseVertex(bytes: Buffer) {
   const { take, counted, isDone } = cursorOn(bytes)
   need(take(1)[0] === 1)
+
   const agreement = take(32)
   take(8 + 4)
+
   const key = counted(1).toString()
   const value = counted(2)
   const validators = take(32 * take(1).readUInt8())
   counted(2)
   take(KEY + SIGNATURE)
   need(isDone())
+
   return { id: await sha256(bytes), agreement, key, value, validators }
 }
 
@@ -69,6 +75,7 @@ async function isSigned(key: Buffer, signature: Buffer, message: Buffer): Promis
   const imported = await subtle.importKey('raw-public', mlDsaKey, 'ML-DSA-65', false, ['verify'])
   const algorithm = { name: 'ML-DSA-65', context: Buffer.from('waypost/1 vote') }
   const signed = Buffer.concat([key.subarray(0, KEY_HEADER), message])
+
   return (await subtle.verify(algorithm, imported, signature, signed)) === true
 }
 
@@ -76,17 +83,21 @@ async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
   const { take, counted, isDone } = cursorOn(proof)
   let epoch = await parseVertex(counted(2))
   need(epoch.id.toString('base64url') === id)
+
   const agreement = epoch.key === 'founding' ? epoch.id : epoch.agreement
   let last: Verified | undefined
+
   while (!isDone()) {
     need(epoch.key === 'members' || (epoch.key === 'founding' && last === undefined))
     const header = take(4 + 1 + 4)
     const number = header.readUInt32BE(0)
     const vertex = await parseVertex(counted(2))
     need(header[4] === COMMIT && number > (last?.number ?? 0) && vertex.agreement.equals(agreement))
+
     const signers = validatorsOf(epoch)
     const count = take(2).readUInt16BE()
     need(count === Math.floor((2 * signers.length) / 3) + 1)
+
     let previous = ''
     for (let each = 0; each < count; each++) {
       const [key, signature] = [take(KEY), take(SIGNATURE)]
@@ -95,9 +106,11 @@ async function check(proof: Buffer, id: string): Promise<Verified | undefined> {
       need(await isSigned(key, signature, Buffer.concat([epoch.id, header, vertex.id])))
       previous = signer
     }
+
     last = { number, key: vertex.key, value: vertex.value }
     epoch = vertex
   }
+
   return last
 }
 

@@ -28,6 +28,7 @@ export async function realId(name: string): Promise<string> {
     ids.set(name, peerIdText(id))
     keys.set(peerIdText(id), key)
   }
+
   return ids.get(name) as string
 }
 
@@ -44,6 +45,7 @@ export async function realVertex(
     const peers = await Promise.all((value as string[]).map(realId))
     value = [...peers.splice(0, vertex.key === 'founding' ? 1 : 0), ...sortPeers(peers)]
   }
+
   return signVertex(suite.hash, keys.get(await realId(vertex.proposer)) as SigningKey, {
     ...vertex,
     agreement,
@@ -76,6 +78,7 @@ export async function certify(
       ...header,
       vertex: vertex.id,
     })
+
   const votes = await Promise.all(
     signers.map(async (signer) => ({ signer, signature: await sign(signer) })),
   )
@@ -89,12 +92,17 @@ async function proofsOf(world: World): Promise<{ id: string; proof: Uint8Array }
   const founding = await realFounding((world.founding.value as string[]).slice(1))
   const all: Certificate[] = []
   let epoch = new Epoch(founding)
+
   for (const decision of world.decisions) {
     const vertex = await realVertex(founding.id, decision.vertex)
     const signers = await Promise.all(decision.votes.map(({ signer }) => realId(signer)))
     all.push(await certify(epoch, decision, vertex, signers))
-    if (vertex.key === 'members') epoch = new Epoch(vertex)
+
+    if (vertex.key === 'members') {
+      epoch = new Epoch(vertex)
+    }
   }
+
   return all.map((each) => ({ id: founding.id, proof: decisionOf(founding, all, each).proof }))
 }
 
@@ -107,8 +115,12 @@ export async function simulatedProofs(members: number, decisions: number, seed: 
     seed,
     ended: (world) => worlds.push(world),
   })
+
   const proofs: Awaited<ReturnType<typeof proofsOf>> = []
-  for (const world of worlds) proofs.push(...(await proofsOf(world)))
+  for (const world of worlds) {
+    proofs.push(...(await proofsOf(world)))
+  }
+
   return proofs
 }
 
@@ -122,11 +134,16 @@ export async function verdictOn(
     ),
     verifyProof(proof, id),
   ])
-  if (ours === undefined || second === undefined) return ours === second ? 'invalid' : 'disputed'
+
+  if (ours === undefined || second === undefined) {
+    return ours === second ? 'invalid' : 'disputed'
+  }
+
   const isSame =
     ours.number === second.number &&
     ours.key === second.key &&
     second.value.equals(encodeValue(ours.key, ours.value))
+
   return isSame ? 'valid' : 'disputed'
 }
 

@@ -22,17 +22,23 @@ const agreements: Agreement[] = []
 
 async function obey(command: Command): Promise<unknown> {
   if (command.kind === 'connect') {
-    while (clients.length < command.count)
+    while (clients.length < command.count) {
       clients.push(await connect(workerData, { relayOnly: true }))
+    }
+
     return clients.map(({ id }) => id)
   }
+
   if (command.kind === 'open') {
-    for (const client of clients)
+    for (const client of clients) {
       agreements.push(
         await openAgreement(await client.join('hall'), { members: command.members, ...LIMITS }),
       )
+    }
+
     return agreements[0]?.id
   }
+
   const { key, proposes } = command
   const heard = agreements.map(
     (agreement) =>
@@ -40,9 +46,12 @@ async function obey(command: Command): Promise<unknown> {
         agreement.on('decision', (each) => each.key === key && resolve(key)),
       ),
   )
+
   await Promise.all([...heard, proposes && agreements[0]?.propose(key, true, LIMITS)])
   return agreements[0]?.get(key)?.proof
 }
 
 const port = parentPort as MessagePort
-for await (const [command] of on(port, 'message')) port.postMessage(await obey(command))
+for await (const [command] of on(port, 'message')) {
+  port.postMessage(await obey(command))
+}

@@ -69,6 +69,7 @@ describe('an attachment', () => {
         throw error
       }),
     )
+
     const progress: number[] = []
     const onProgress = (fraction: number) => {
       progress.push(fraction)
@@ -98,6 +99,7 @@ describe('an attachment', () => {
         answered.add(`${url}`)
         throw new TypeError('the connection was reset')
       }
+
       return response
     })
 

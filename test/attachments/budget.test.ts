@@ -24,9 +24,11 @@ function newLedger(scale = 1) {
         { payer, cost: PHOTO, remaining: PHOTO, nowMs: day * DAY_MS },
         scale,
       )
+
       if (result.kind === 'refused') {
         return { photos, problem: result.problem }
       }
+
       totals = result.totals
     }
   }
@@ -43,9 +45,11 @@ it('limits each payer and the deployment, and starts afresh on the next day', ()
   const { drain } = newLedger()
 
   expect(drain(0, 1)).toEqual({ photos: 16, problem: expect.stringContaining('address or user') })
+
   for (const payer of [1, 2, 3]) {
     expect(drain(payer, 1).photos).toBe(16)
   }
+
   expect(drain(5, 1).problem).toContain("the edge's daily")
   expect(drain(0, 2).photos).toBe(16)
 })
@@ -84,6 +88,7 @@ it('keeps room for a photo while five payers take all they can, day after day', 
     for (const payer of [0, 1, 2, 3, 4]) {
       drain(payer, day)
     }
+
     expect(drain(100 + day, day).photos).toBeGreaterThan(0)
   }
 })

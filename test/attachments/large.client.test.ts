@@ -23,6 +23,7 @@ function liveBytes(): number {
   collectGarbage()
   collectGarbage()
   const { heapUsed, external } = process.memoryUsage()
+
   return heapUsed + external
 }
 
@@ -30,6 +31,7 @@ it('streams 100 MB in both directions without holding it in memory', async () =>
   const folder = await mkdtemp(join(tmpdir(), 'waypost-attachment-'))
   onTestFinished(() => rm(folder, { recursive: true }))
   const path = join(folder, 'video.mp4')
+
   for (let written = 0; written < 100; written++) {
     await appendFile(path, randomBytes(MB))
   }
@@ -47,6 +49,7 @@ it('streams 100 MB in both directions without holding it in memory', async () =>
       peak = Math.max(peak, liveBytes() - baseline)
     }
   }
+
   const video = await attachments.upload(ada, await openAsBlob(path), { onProgress })
   const digest = await digestOf(await attachments.stream(ada, video, { onProgress }))
 

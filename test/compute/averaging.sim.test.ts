@@ -22,15 +22,20 @@ it.each([1, 2, 3, 16, 17, 23, 64])('gives all %i peers the same exact mean', (si
 it('uses the ring schedule when that avoids relayed links, and finishes sooner than a butterfly schedule with relayed links', () => {
   const run = (relayed: readonly string[]) => {
     const sim = new AveragingWorld(4, false)
-    for (const pair of relayed) sim.relayed.add(pair)
+    for (const pair of relayed) {
+      sim.relayed.add(pair)
+    }
+
     return sim.round((_, i) => filled(i, 250_000))
   }
+
   const [ring, butterfly] = [run(['a n2', 'n3 n4']), run(['a n2', 'a n3'])]
   expect([ring[0]?.schedule, butterfly[0]?.schedule, run([])[0]?.schedule]).toEqual([
     'ring',
     'butterfly',
     'butterfly',
   ])
+
   expect(distinct(ring)).toBe(1)
   expect(new Set(ring[0]?.vector)).toEqual(new Set([1.5]))
   expect(ring[0]!.ms).toBeLessThan(butterfly[0]!.ms)
@@ -63,8 +68,13 @@ it('sends the values that `top` compression omits in later rounds', () => {
         Math.abs(value - vectors.reduce((sum, each) => sum + each[i]!, 0) / 6),
       ),
     )
+
   expect(error()).toBeGreaterThan(0.1)
-  for (let round = 0; round < 50; round++) [outcome] = sim.round(() => outcome!.vector)
+
+  for (let round = 0; round < 50; round++) {
+    ;[outcome] = sim.round(() => outcome!.vector)
+  }
+
   expect(error()).toBeLessThan(0.02)
 })
 
@@ -94,9 +104,12 @@ it('makes a new peer reject a forged average and load it from another peer', () 
   const sim = new AveragingWorld(3, 'int8')
   sim.round(() => filled(5))
   let forged = 0
-  for (const node of sim.all)
+
+  for (const node of sim.all) {
     node.tamper = (frame) =>
       frame.kind === 'base' && forged++ === 0 ? { ...frame, data: new Uint8Array(400) } : frame
+  }
+
   const newcomer = sim.add()
   sim.average(newcomer, filled(0))
   sim.world.runs(500)
@@ -118,10 +131,13 @@ it('repeats an exact round without a peer that died during it', () => {
 it('keeps an exact round waiting on a slow connection for as long as data arrives', () => {
   const sim = new AveragingWorld(2, false)
   sim.all[1]!.uplinkFreeAtMs = sim.world.nowMs + 100_000
-  for (let ms = 0; ms < 100_000; ms += 5_000)
+
+  for (let ms = 0; ms < 100_000; ms += 5_000) {
     sim.world.after(ms, () => {
       sim.progressAtMs = sim.world.nowMs
     })
+  }
+
   expect(sim.round((_, i) => filled(i))).toMatchObject([{ peers: 2 }, { peers: 2 }])
 })
 
@@ -150,11 +166,15 @@ it('lets peers form their own group if a coordinator keeps them waiting', () => 
   const coordinator = sim.all[0]!
   sim.average(coordinator, filled(0))
   coordinator.tamper = (frame) => (frame.kind === 'group' ? undefined : frame)
-  for (let atMs = 0; atMs < 60_000; atMs += 500)
+
+  for (let atMs = 0; atMs < 60_000; atMs += 500) {
     sim.world.after(atMs, () => {
-      for (const { runner } of sim.all.slice(1))
+      for (const { runner } of sim.all.slice(1)) {
         runner.dispatch({ kind: 'frame', from: 'a', frame: { kind: 'wait', tag: 'a' } })
+      }
     })
+  }
+
   const outcomes = sim.round(() => filled(1), sim.all.slice(1))
   expect(sizes(outcomes)).toEqual([2, 2])
   expect(outcomes[0]!.ms).toBeLessThan(15_000)

@@ -43,10 +43,12 @@ it('runs one job from one task file on a page and a Node peer, whichever of them
   const fromPage = () =>
     page.evaluate((inputs) => computing.compute.map(inputs, 'platform', { copies: 1 }), inputs)
   const fromServer = () => server.map(inputs, 'platform', { copies: 1 })
+
   // A worker that starts slowly can miss a whole job, so each side repeats its job until both
   // platforms have contributed.
-  for (const job of [fromPage, fromServer])
+  for (const job of [fromPage, fromServer]) {
     await expect.poll(async () => new Set(await job())).toEqual(new Set(['browser', 'node']))
+  }
 
   const means = await Promise.all([
     page.evaluate(async () => [...(await computing.compute.average([1, 10], { compress: false }))]),
@@ -64,9 +66,14 @@ it('keeps a page responsive while it trains alone', async () => {
   const hasRunTimer = await page.evaluate(async () => {
     let hasRun = false
     setTimeout(() => (hasRun = true))
-    for (let round = 0; round < 10; round++) await computing.compute.average([1, 2])
+
+    for (let round = 0; round < 10; round++) {
+      await computing.compute.average([1, 2])
+    }
+
     return hasRun
   })
+
   expect(hasRunTimer).toBe(true)
 })
 
@@ -92,8 +99,10 @@ it("distributes tasks from a page without a worker, and frees the peer's worker 
       bigint,
       Float32Array
     >[]
+
     return [...failures, echo?.get(1n)?.at(-1)]
   })
+
   expect(outcome).toEqual([
     "Error: map: the task 'fail' failed for inputs[0]: RangeError: no such number",
     expect.stringContaining("the task 'sqare': the worker serves only 'square', 'echo'"),
@@ -110,6 +119,7 @@ it("distributes tasks from a page without a worker, and frees the peer's worker 
         computing.compute.on('peers', ({ length }) => seen.push(length) === 2 && resolve(seen))
       }),
   )
+
   await owner.evaluate(() => 'listening')
   await helper.evaluate(() => document.dispatchEvent(new Event('freeze')))
   expect(await counts).toEqual([0, 1])

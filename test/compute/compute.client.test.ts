@@ -23,7 +23,10 @@ afterAll(() => edge.stop())
 async function group(size: number) {
   const { name, clients, rooms } = await openRoom(edge.url, Array(size).fill({}))
   const all = await Promise.all(rooms.map((room) => openCompute(room)))
-  for (const compute of all) await expect.poll(() => compute.peers.length).toBe(size - 1)
+  for (const compute of all) {
+    await expect.poll(() => compute.peers.length).toBe(size - 1)
+  }
+
   return { name, clients, rooms, all: all as [Compute, Compute, ...Compute[]] }
 }
 
@@ -32,9 +35,13 @@ it('computes the exact mean among peers whose vectors have the same length, even
   const vectors = [[1, 10], [2, 30], [7]]
   const means = all.map(async (compute, i) => {
     const mean = await compute.average(vectors[i]!, { compress: false })
-    if (i === 0) await compute.close()
+    if (i === 0) {
+      await compute.close()
+    }
+
     return [...mean]
   })
+
   expect(await Promise.all(means)).toEqual([[1.5, 20], [1.5, 20], [7]])
   await expect.poll(() => all[1].peers.length).toBe(1)
 })
@@ -112,7 +119,11 @@ it('explains how to fix invalid arguments', async () => {
       'is not a checkpoint',
     ],
   ]
-  for (const [call, message] of failures) await expect(call()).rejects.toThrow(message)
+
+  for (const [call, message] of failures) {
+    await expect(call()).rejects.toThrow(message)
+  }
+
   expect(await compute.map([], 'task')).toEqual([])
 })
 
@@ -147,7 +158,11 @@ it('replicates a checkpoint to three other peers before save resolves', async ()
 it('deletes the oldest checkpoint when local storage is full', async () => {
   const [compute] = (await group(1)).all
   const cids: string[] = []
-  for (let i = 0; i < 4; i++) cids.push(await compute.save(new Float32Array(4_000_000).fill(i)))
+
+  for (let i = 0; i < 4; i++) {
+    cids.push(await compute.save(new Float32Array(4_000_000).fill(i)))
+  }
+
   expect(await codeOf(compute.load(cids[0]!))).toBe('not-found')
   expect((await compute.load(cids[1]!))[0]).toBe(1)
 })
@@ -165,8 +180,10 @@ it('ignores a peer from another room, and survives a member that sends garbage',
     const writer = stream.writable.getWriter()
     await writer.write(new Writer().u32(hello.length).bytes(hello).u32(1).u8(200).done())
     expect(await codeOf(writer.closed)).toBe('reset')
+
     return (victim!.status().report as { drops: object }).drops
   }
+
   expect(await attack()).toMatchObject({ 'not-a-member': 1 })
   await attacker.join(name)
   await expect.poll(attack).toHaveProperty('malformed')

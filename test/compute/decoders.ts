@@ -17,12 +17,19 @@ export const decoders: Decoders = {
     readFrames: async (bytes) => {
       const stream = new ReadableStream<Uint8Array>({
         start(controller) {
-          for (const chunk of chunksOf(bytes)) controller.enqueue(chunk)
+          for (const chunk of chunksOf(bytes)) {
+            controller.enqueue(chunk)
+          }
+
           controller.close()
         },
       })
+
       const frames: unknown[] = []
-      for await (const frame of readFrames(stream)) frames.push(frame)
+      for await (const frame of readFrames(stream)) {
+        frames.push(frame)
+      }
+
       return unlessEmpty(frames)
     },
   },

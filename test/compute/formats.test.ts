@@ -24,14 +24,19 @@ it('splits a vector into decoded values and a residual that add up to the origin
     const error = vector.slice()
     const decoded = decodeValues(encodeValues(error, compress), vector.length, compress)!
     const tolerance = Math.max(...vector.map(Math.abs)) / 1e5 + 1e-37
+
     return vector.every((value, i) => Math.abs(decoded[i]! + error[i]! - value) <= tolerance)
   })
+
   fc.assert(property, { numRuns: cases(30) })
 })
 
 it('keeps the largest values with `top` compression, however far apart their positions are', () => {
   const vector = new Float32Array(2_000).fill(0.001)
-  for (const index of [0, 700, 1_999]) vector[index] = -127
+  for (const index of [0, 700, 1_999]) {
+    vector[index] = -127
+  }
+
   const decoded = decodeValues(encodeValues(vector, 'top', 700), 2_000, 'top')!
   expect([...decoded.keys()].filter((index) => decoded[index] === -127)).toEqual([0, 700, 1_999])
 })
@@ -73,6 +78,7 @@ it('sizes segments by uplink speed, but gives a peer that exaggerates its speed 
       kbps.map((uplinkKbps) => ({ uplinkKbps })),
       1_000,
     )
+
   expect(bounds(10_000, 10_000, 20_000)).toEqual([0, 250, 500, 1_000])
   expect(bounds(4e9, 5_000, 5_000, 5_000)[1]).toBeLessThanOrEqual(500)
 })
@@ -82,7 +88,9 @@ it('either rejects arbitrary bytes, or decodes them to a frame that encodes to t
     fc.property(fc.nat(14), fc.array(fc.nat(2), { maxLength: 30 }), (kind, rest) => {
       const bytes = Uint8Array.of(kind, ...rest)
       const frame = tryDecodeFrame(bytes)
-      if (frame !== undefined) expect(encodeFrame(frame)).toEqual(bytes)
+      if (frame !== undefined) {
+        expect(encodeFrame(frame)).toEqual(bytes)
+      }
     }),
   )
 })
@@ -94,13 +102,20 @@ it('reads frames from a stream that splits them at arbitrary points', async () =
   ]
   const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>({
     transform(chunk, controller) {
-      for (let at = 0; at < chunk.length; at += 3) controller.enqueue(chunk.slice(at, at + 3))
+      for (let at = 0; at < chunk.length; at += 3) {
+        controller.enqueue(chunk.slice(at, at + 3))
+      }
     },
   })
+
   const writer = writable.getWriter()
   void Promise.all([...frames.map((frame) => writeFrame(writer, frame)), writer.close()])
   const read: Frame[] = []
-  for await (const frame of readFrames(readable)) read.push(frame)
+
+  for await (const frame of readFrames(readable)) {
+    read.push(frame)
+  }
+
   expect(read).toEqual(frames)
 })
 

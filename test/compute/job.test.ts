@@ -31,9 +31,17 @@ function run(
     const outcome = peers[from]!(index)
     const say = (frame: Frame<'result' | 'heartbeat'>) => () =>
       runner.dispatch({ kind: 'frame', from, frame })
-    if (outcome === 'stalls')
-      for (let ms = 0; ms < 100_000; ms += 2_000) world.after(ms, say({ kind: 'heartbeat' }))
-    if (outcome === 'silent' || outcome === 'stalls') return
+
+    if (outcome === 'stalls') {
+      for (let ms = 0; ms < 100_000; ms += 2_000) {
+        world.after(ms, say({ kind: 'heartbeat' }))
+      }
+    }
+
+    if (outcome === 'silent' || outcome === 'stalls') {
+      return
+    }
+
     freeAtMs.set(from, Math.max(world.nowMs + 10, freeAtMs.get(from) ?? 0) + taskMs(from))
     const [status, value] =
       typeof outcome === 'number' ? (['done', outcome] as const) : [outcome, 0]
@@ -42,13 +50,21 @@ function run(
       say({ kind: 'result', job: 0, index, status, data: Uint8Array.of(value) }),
     )
   }
+
   const perform = (effect: JobEffect) => {
-    if (effect.kind === 'assign') work(effect.peer, effect.index)
-    else if (effect.kind === 'accept') results.set(effect.index, effect.data[0]!)
-    else if (effect.kind === 'revoke') results.delete(effect.index)
-    else if (effect.kind === 'distrust') distrusted.push(effect.peer)
-    else end = effect
+    if (effect.kind === 'assign') {
+      work(effect.peer, effect.index)
+    } else if (effect.kind === 'accept') {
+      results.set(effect.index, effect.data[0]!)
+    } else if (effect.kind === 'revoke') {
+      results.delete(effect.index)
+    } else if (effect.kind === 'distrust') {
+      distrusted.push(effect.peer)
+    } else {
+      end = effect
+    }
   }
+
   const job = new Job({ self: 'self', tasks: [...Array(count).keys()], copies })
   const runner = new MachineRunner(job, perform, {
     nowMs: () => world.nowMs,
@@ -60,6 +76,7 @@ function run(
   world.after(200, () => present(Object.keys(peers).filter((name) => name !== leaves)))
   const ms = world.runsUntil('ended', () => end !== undefined, 90_000, 10)
   const right = [...results].filter(([index, value]) => value === index % 100).length
+
   return { end, ms, right, assigned: Object.fromEntries(assigned), distrusted }
 }
 
@@ -133,8 +150,9 @@ it('fails the job if a task throws on two peers, or on the only peer available',
     { self: throws },
     { one: throws, two: throws },
     { self: throws, one: throws, two: throws },
-  ])
+  ]) {
     expect(run(peers).end).toMatchObject({ kind: 'reject', why: 'threw', index: 7 })
+  }
 })
 
 it('finishes a job on the local worker if all other peers throw or decline its tasks', () => {

@@ -17,5 +17,10 @@ it('still computes the exact mean of all peers when the rows are uneven', () => 
     Array(50).fill(i),
   )
   expect(outcomes).toHaveLength(23)
-  for (const { vector } of outcomes) for (const value of vector) expect(value).toBeCloseTo(11, 4)
+
+  for (const { vector } of outcomes) {
+    for (const value of vector) {
+      expect(value).toBeCloseTo(11, 4)
+    }
+  }
 })

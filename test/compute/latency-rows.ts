@@ -21,19 +21,25 @@ export function roundMs(peers: number, latency: Latency, clusters: boolean): num
   const vector = new Float32Array(1_000).fill(1)
   const beganMs = group.world.nowMs
   let endedMs = beganMs
+
   for (const node of group.all) {
     const next = () => {
       endedMs = group.world.nowMs
-      if (node.outcomes.length < ROUNDS) group.average(node, vector, next)
+      if (node.outcomes.length < ROUNDS) {
+        group.average(node, vector, next)
+      }
     }
+
     next()
   }
+
   group.world.runsUntil(
     'averaged',
     () => group.all.every(({ outcomes }) => outcomes.length === ROUNDS),
     600_000,
     20,
   )
+
   return (endedMs - beganMs) / ROUNDS
 }
 
@@ -41,11 +47,13 @@ export function compareRows(seeds: number, { seed, print }: LongRunOptions): Lon
   const maps = Array.from({ length: seeds }, (_, i) =>
     measuredLatency(new Random(seed + i)),
   ).filter((map) => !!map)
-  if (maps.length === 0)
+  if (maps.length === 0) {
     return {
       faults: [],
       counts: { 'not run': 'the PlanetLab data is missing (see test/sim/README.md)' },
     }
+  }
+
   for (const peers of [24, 64]) {
     const byId = maps.map((map) => roundMs(peers, map, false))
     const byLatency = maps.map((map) => roundMs(peers, map, true))
@@ -59,5 +67,6 @@ export function compareRows(seeds: number, { seed, print }: LongRunOptions): Lon
       `  by id → by latency: ${byId.map((ms, i) => `${Math.round(ms)}→${Math.round(byLatency[i]!)}`).join(' ')}`,
     )
   }
+
   return { faults: [], counts: { seeds } }
 }

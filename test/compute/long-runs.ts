@@ -74,6 +74,7 @@ export const runs: LongRuns = {
           { length: seeds },
           (_, i) => roundsToLearn(compress, malicious, seed + i, 40) ?? 'never',
         )
+
       const attacked = rounds('int8', 2)
       const counts = { exact: rounds(false, 0), int8: rounds('int8', 0), top: rounds('top', 0) }
       return judged(

@@ -27,16 +27,23 @@ function moons(random: Random, count: number, from: number, to: number): Sample[
 function forward(weights: Float32Array, [x, y]: Sample): number[][] {
   const layers = [[x, y]]
   let at = 0
+
   for (const size of LAYERS.slice(1)) {
     const inputs = layers.at(-1)!
     const outputs: number[] = []
+
     for (let unit = 0; unit < size; unit++) {
       let sum = weights[at++]!
-      for (const input of inputs) sum += input * weights[at++]!
+      for (const input of inputs) {
+        sum += input * weights[at++]!
+      }
+
       outputs.push(size === 1 ? 1 / (1 + Math.exp(-sum)) : Math.tanh(sum))
     }
+
     layers.push(outputs)
   }
+
   return layers
 }
 
@@ -44,10 +51,12 @@ function learn(weights: Float32Array, sample: Sample): void {
   const layers = forward(weights, sample)
   let errors = [layers.pop()![0]! - sample[2]]
   let end = WEIGHTS
+
   for (const inputs of layers.toReversed()) {
     end -= errors.length * (inputs.length + 1)
     const before = inputs.map(() => 0)
     let at = end
+
     for (const error of errors) {
       weights[at++]! -= RATE * error
       for (let i = 0; i < inputs.length; i++) {
@@ -55,6 +64,7 @@ function learn(weights: Float32Array, sample: Sample): void {
         weights[at++]! -= RATE * error * inputs[i]!
       }
     }
+
     errors = before
   }
 }
@@ -72,6 +82,7 @@ export class Learner {
     const shared = new Random(seed)
     this.weights = Float32Array.from({ length: WEIGHTS }, () => shared.unit() - 0.5)
     this.#random = shared.fork(number)
+
     const from = (number % 4) / 4
     const count = 30 + 10 * (number % 8)
     this.#samples = [
@@ -82,7 +93,10 @@ export class Learner {
 
   /** Trains for a fixed number of steps on this peer's data, and returns the new weights. */
   train(): Float32Array<ArrayBuffer> {
-    for (let step = 0; step < STEPS; step++) learn(this.weights, this.#random.pick(this.#samples))
+    for (let step = 0; step < STEPS; step++) {
+      learn(this.weights, this.#random.pick(this.#samples))
+    }
+
     return this.weights
   }
 

@@ -51,6 +51,7 @@ export async function openComputeIn(page: Page, joining: Joining): Promise<void>
         progress: [],
         computed: 0,
       }
+
       compute.on('round', (round) => computing.rounds.push(round))
       compute.on('mismatch', ({ from }) => computing.liars.push(from.id))
     },
@@ -62,18 +63,22 @@ const PATIENTLY = { timeout: 100_000, polling: 50 }
 
 /** Resolves when each page has seen all the others. */
 export async function allMet(pages: readonly Page[]): Promise<void> {
-  for (const page of pages)
+  for (const page of pages) {
     await page.waitForFunction(
       (count) => computing.compute.peers.length === count,
       pages.length - 1,
       PATIENTLY,
     )
+  }
 }
 
 export async function allDirect(pages: readonly Page[]): Promise<void> {
   const isDirect = (count: number) =>
     computing.room.peers.filter(({ via }) => via === 'direct').length >= count
-  for (const page of pages) await page.waitForFunction(isDirect, pages.length - 1, PATIENTLY)
+
+  for (const page of pages) {
+    await page.waitForFunction(isDirect, pages.length - 1, PATIENTLY)
+  }
 }
 
 /**
@@ -85,6 +90,7 @@ function train(page: Page, number: number, rounds: number, isNoisy: boolean) {
     async ([number, rounds, isNoisy]) => {
       const learner = new sdk.Learner(number)
       const history: (Round & { accuracy: number })[] = []
+
       while ((computing.rounds.at(-1)?.number ?? 0) < rounds) {
         learner.weights = await computing.compute.average(
           isNoisy ? learner.noise() : learner.train(),
@@ -92,6 +98,7 @@ function train(page: Page, number: number, rounds: number, isNoisy: boolean) {
         history.push({ ...computing.rounds.at(-1)!, accuracy: sdk.accuracyOf(learner.weights) })
         await (globalThis as { afterRound?: () => Promise<void> }).afterRound?.()
       }
+
       return { history, weights: learner.weights.join() }
     },
     [number, rounds, isNoisy] as const,
@@ -109,12 +116,19 @@ export async function trainTogether(
   withNoise: boolean,
 ) {
   const pages: Page[] = []
-  for (let i = 0; i < count; i++) pages.push(await browser.page())
+  for (let i = 0; i < count; i++) {
+    pages.push(await browser.page())
+  }
+
   const [first, leaving, late] = [pages[0]!, pages[1]!, pages.at(-1)!]
-  for (const page of pages.slice(0, -1)) await openComputeIn(page, joining)
+  for (const page of pages.slice(0, -1)) {
+    await openComputeIn(page, joining)
+  }
+
   await allMet(pages.slice(0, -1))
   const hasDone = (round: number) =>
     first.waitForFunction((round) => computing.rounds.length >= round, round, PATIENTLY)
+
   // Rounds finish faster than a page can connect, so all pages pause after round 5 until the late
   // page has joined.
   const arrived = Promise.withResolvers<void>()
@@ -125,6 +139,7 @@ export async function trainTogether(
       async () => void (++done === 5 && (await arrived.promise)),
     )
   }
+
   const beganMs = performance.now()
   const training = pages.slice(0, -1).map((page, i) => train(page, i, 30, withNoise && i === 2))
   training.splice(1, 1)[0]?.catch(() => {})
@@ -135,6 +150,7 @@ export async function trainTogether(
   await allMet(pages.filter((page) => page !== leaving))
   training.push(train(late, count - 1, 30, false))
   arrived.resolve()
+
   const results = await Promise.all(training)
   const { history } = results[0]!
   return {
@@ -173,14 +189,20 @@ export async function mapTogether(
   tasks: number,
 ) {
   const pages: Page[] = []
-  for (let i = 0; i < count; i++) pages.push(await browser.page())
+  for (let i = 0; i < count; i++) {
+    pages.push(await browser.page())
+  }
+
   const [owner, killed, liar] = pages as [Page, Page, Page]
   const owning = { ...joining, identity: 'owner' }
-  for (const page of pages)
+
+  for (const page of pages) {
     await openComputeIn(
       page,
       page === owner ? owning : { ...joining, worker: page === liar ? 'liar' : 'honest' },
     )
+  }
+
   await allMet(pages)
   const hasDone = (part: number) =>
     owner.waitForFunction((part) => (computing.progress.at(-1) ?? 0) >= part, part, PATIENTLY)
@@ -189,6 +211,7 @@ export async function mapTogether(
   await hasDone(0.2)
   await browser.killPage(killed)
   await hasDone(0.5)
+
   const before = await owner.evaluate(() => ({
     shown: computing.progress.at(-1)!,
     liars: computing.liars,
@@ -196,10 +219,12 @@ export async function mapTogether(
   await owner.reload()
   await owner.waitForFunction('globalThis.ready === true')
   await openComputeIn(owner, owning)
+
   const results = await squares(owner, tasks, 50)
   const after = await owner.evaluate(() => ({ ...computing, waypost: 0, room: 0, compute: 0 }))
   const liarId = await liar.evaluate(() => computing.waypost.id)
   const caught = [...before.liars, ...after.liars]
+
   return {
     seconds: Math.round((performance.now() - beganMs) / 100) / 10,
     right: results.filter((result, number) => result === number * number).length,

@@ -11,7 +11,10 @@ import { AveragingWorld, hashOf, type Node, type Outcome } from './world.ts'
 
 export function randomVector(random: Random, length: number): Float32Array<ArrayBuffer> {
   const vector = new Float32Array(length)
-  for (let i = 0; i < length; i++) vector[i] = random.unit() + random.unit() - 1
+  for (let i = 0; i < length; i++) {
+    vector[i] = random.unit() + random.unit() - 1
+  }
+
   return vector
 }
 
@@ -30,22 +33,34 @@ export function roundsToLearn(
 ): number | undefined {
   const sim = new AveragingWorld(8, compress, seed)
   const learners = sim.all.map((_, i) => new Learner(i, seed))
-  for (const node of sim.all.slice(8 - malicious))
+
+  for (const node of sim.all.slice(8 - malicious)) {
     node.tamper = (frame) => {
-      if (frame.kind !== 'values' || frame.step === 0) return frame
+      if (frame.kind !== 'values' || frame.step === 0) {
+        return frame
+      }
+
       const length = compress === false ? frame.data.length / 4 : frame.data.length - 4
       const noise = randomVector(new Random(frame.id), length).map((value) => 100 * value)
       return decodeValues(frame.data, length, compress)
         ? { ...frame, data: encodeValues(noise, compress) }
         : frame
     }
+  }
+
   for (let round = 1; round <= most; round++) {
     const outcomes = sim.round((_, i) =>
       i >= 8 - malicious ? learners[i]!.noise() : learners[i]!.train(),
     )
-    for (const [i, { vector }] of outcomes.entries()) learners[i]!.weights = vector.slice()
-    if (accuracyOf(outcomes[0]!.vector) >= 0.99) return round
+    for (const [i, { vector }] of outcomes.entries()) {
+      learners[i]!.weights = vector.slice()
+    }
+
+    if (accuracyOf(outcomes[0]!.vector) >= 0.99) {
+      return round
+    }
   }
+
   return undefined
 }
 
@@ -68,46 +83,65 @@ export function withLosses(
     let isCalm = false
     let isOver = false
     const loop = (node: Node, last: ArrayLike<number>) => {
-      if (isOver) return
+      if (isOver) {
+        return
+      }
+
       const next = randomVector(random, length).map((value, i) => value + (last[i] ?? 0))
       sim.world.after(isCalm ? 1_500 : random.exponential(100), () =>
         sim.average(node, next, (outcome) => loop(node, outcome?.vector ?? last)),
       )
       node.tamper = (frame) => {
-        if (isCalm || !random.chance((compress === false ? 0.05 : 0.5) / size ** 2)) return frame
+        if (isCalm || !random.chance((compress === false ? 0.05 : 0.5) / size ** 2)) {
+          return frame
+        }
+
         result.lost++
         return undefined
       }
     }
-    for (const node of sim.all) loop(node, [])
+
+    for (const node of sim.all) {
+      loop(node, [])
+    }
+
     const latest = () => Math.max(...sim.all.map(({ outcomes }) => outcomes.at(-1)?.number ?? 0))
     const runs = (count: number) => {
       const end = latest() + count
       sim.world.runsUntil(`at round ${end}`, () => latest() >= end, 3_600_000)
     }
+
     for (let step = 0; step < 10; step++) {
       runs(5)
       sim.world.runs(random.below(500))
-      if (random.chance(0.5)) continue
+
+      if (random.chance(0.5)) {
+        continue
+      }
+
       sim.kill(random.pick(sim.all), random.chance(0.5) ? 100 : 30_000)
       result.killed++
       loop(sim.add(), [])
     }
+
     isCalm = true
     sim.world.runs(SKIP_COORDINATOR_MS)
     runs(4)
+
     const number = latest() - 1
     const last = sim.all.flatMap(
       ({ outcomes }) => outcomes.findLast((outcome) => outcome.number === number) ?? [],
     )
-    if (last.length !== size || distinct(last) !== 1)
+    if (last.length !== size || distinct(last) !== 1) {
       result.faults.push(
         `part ${part} (${compress}): ${last.length} of ${size} nodes ended with ${distinct(last)} averages`,
       )
+    }
 
     isOver = true
     expectIdle(sim)
   }
+
   return result
 }
 
@@ -136,7 +170,10 @@ export function roundMs(
   const sim = new AveragingWorld(size, compress, seed)
   const vector = randomVector(new Random(seed), length)
   sim.round(() => vector)
-  if (killedAfterMs !== undefined)
+
+  if (killedAfterMs !== undefined) {
     sim.world.after(killedAfterMs, () => sim.kill(sim.all[seed % size]!))
+  }
+
   return Math.max(...sim.round(() => vector).map(({ ms }) => ms))
 }

@@ -26,11 +26,13 @@ async function chat() {
     times.push(answered.then(() => Math.round(performance.now() - beganMs)))
     await new Promise((resolve) => setTimeout(resolve, 100))
   }
+
   const sorted = (await Promise.all(times)).sort((a, b) => a - b)
   const { rounds } = computing
   const kbps =
     (8 * rounds.reduce((sum, { bytes }) => sum + bytes, 0)) /
     rounds.reduce((sum, { ms }) => sum + ms, 1)
+
   return { p50Ms: sorted[75]!, p95Ms: sorted[142]!, averagesKbps: Math.round(kbps) }
 }
 
@@ -40,33 +42,54 @@ export async function chatBesideAverages(
 ): Promise<string[]> {
   const pages = await Promise.all([lab.page('ada'), lab.page('bob')])
   await shapeAdasLine()
+
   const faults: string[] = []
   let aloneMs: number | undefined
+
   for (const [title, settings] of Object.entries(CASES)) {
-    for (const page of pages) await openComputeIn(page, { edge, room: title, worker: 'none' })
+    for (const page of pages) {
+      await openComputeIn(page, { edge, room: title, worker: 'none' })
+    }
+
     await allMet(pages)
     await allDirect(pages)
-    for (const page of pages)
+
+    for (const page of pages) {
       await page.evaluate(
         async ([settings, averages]) => {
           await sdk.configure(computing.waypost, settings)
           computing.room.channel('chat').on('message', (text) => text)
+
           const again = (): unknown =>
             computing.compute.average(new Float32Array(1e6)).then(again, () => {})
-          if (averages) again()
+
+          if (averages) {
+            again()
+          }
         },
         [settings, aloneMs !== undefined] as const,
       )
+    }
+
     const result = await pages[0].evaluate(chat)
     print(`${title}: ${JSON.stringify(result)}`)
     aloneMs ??= result.p95Ms
+
     const isDisturbed = result.p95Ms > aloneMs + ADDED_MS_MAX
-    if (settings.bulkYields === undefined && isDisturbed) faults.push('averaging delays the chat')
-    if (settings.bulkYields === 'never' && !isDisturbed)
+    if (settings.bulkYields === undefined && isDisturbed) {
+      faults.push('averaging delays the chat')
+    }
+
+    if (settings.bulkYields === 'never' && !isDisturbed) {
       faults.push(
         'the connection is not slow enough: averaging does not delay the chat even without yielding',
       )
-    for (const page of pages) await page.evaluate(() => computing.waypost.close())
+    }
+
+    for (const page of pages) {
+      await page.evaluate(() => computing.waypost.close())
+    }
   }
+
   return faults
 }

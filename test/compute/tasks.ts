@@ -19,7 +19,7 @@ export const tasks = {
     throw new RangeError('no such number')
   },
   spin() {
-    for (;;);
+    for (;;) {}
   },
 }
 

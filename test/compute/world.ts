@@ -67,7 +67,10 @@ export class AveragingWorld {
     this.world = new World(seed)
     this.#latency = latency ?? seededLatency(this.world.random('map'))
     this.#compress = compress
-    for (let i = 0; i < size; i++) this.add()
+
+    for (let i = 0; i < size; i++) {
+      this.add()
+    }
   }
 
   get all(): Node[] {
@@ -83,6 +86,7 @@ export class AveragingWorld {
       roundTripMs: 2 * this.#latency(name, peer),
       kbps: 0,
     })
+
     const time = {
       nowMs: () => world.nowMs,
       setAlarm: (atMs: number, ring: () => void) => world.at(atMs, ring),
@@ -94,12 +98,15 @@ export class AveragingWorld {
       clusters: this.#clusters,
       progressAtMs: () => this.progressAtMs,
     })
+
     const runner = new MachineRunner(machine, (effect) => this.#perform(node, effect), time)
     const node: Node = { name, machine, runner, outcomes: [], uplinkFreeAtMs: 0, sentBytes: 0 }
+
     for (const other of this.all) {
       other.runner.dispatch({ kind: 'peer', peer: name, isPresent: true })
       runner.dispatch({ kind: 'peer', peer: other.name, isPresent: true })
     }
+
     this.nodes.set(name, node)
     return node
   }
@@ -109,8 +116,9 @@ export class AveragingWorld {
     runner.stop()
     this.nodes.delete(name)
     this.world.after(noticedMs, () => {
-      for (const other of this.all)
+      for (const other of this.all) {
         other.runner.dispatch({ kind: 'peer', peer: name, isPresent: false })
+      }
     })
   }
 
@@ -130,8 +138,10 @@ export class AveragingWorld {
    */
   round(vectorOf: (node: Node, index: number) => ArrayLike<number>, nodes = this.all): Outcome[] {
     const outcomes = new Map<Node, Outcome | undefined>()
-    for (const [i, node] of nodes.entries())
+    for (const [i, node] of nodes.entries()) {
       this.average(node, vectorOf(node, i), (each) => outcomes.set(node, each))
+    }
+
     const alive = () => nodes.filter(({ name }) => this.nodes.has(name))
     this.world.runsUntil('averaged', () => alive().every((node) => outcomes.has(node)), 600_000, 20)
     return alive().flatMap((node) => outcomes.get(node) ?? [])
@@ -142,11 +152,22 @@ export class AveragingWorld {
   }
 
   #perform(node: Node, effect: AveragingEffect): void {
-    if (effect.kind === 'send') this.#send(node, effect.to, effect.frame)
-    if (effect.kind === 'hash')
+    if (effect.kind === 'send') {
+      this.#send(node, effect.to, effect.frame)
+    }
+
+    if (effect.kind === 'hash') {
       node.runner.dispatch({ ...effect, kind: 'hashed', hash: hashOf(effect.vector) })
-    if (effect.kind === 'reject') node.done?.(undefined)
-    if (effect.kind !== 'resolve') return
+    }
+
+    if (effect.kind === 'reject') {
+      node.done?.(undefined)
+    }
+
+    if (effect.kind !== 'resolve') {
+      return
+    }
+
     const outcome = { ...effect.report, vector: effect.vector }
     node.outcomes.push(outcome)
     node.done?.(outcome)
@@ -154,11 +175,18 @@ export class AveragingWorld {
 
   #send(node: Node, to: string, original: AveragingFrame): void {
     const { name: from } = node
-    if (to === from) return node.runner.dispatch({ kind: 'frame', from, frame: original })
+    if (to === from) {
+      return node.runner.dispatch({ kind: 'frame', from, frame: original })
+    }
+
     const frame = node.tamper ? node.tamper(original, to) : original
-    if (frame === undefined) return
+    if (frame === undefined) {
+      return
+    }
+
     const bytes = encodeFrame(frame)
     node.sentBytes += bytes.length
+
     let leavesAtMs = this.world.nowMs
     if ('data' in frame) {
       const startMs = Math.max(leavesAtMs, node.uplinkFreeAtMs)
@@ -167,8 +195,12 @@ export class AveragingWorld {
         ? startMs + (8 * bytes.length) / RELAY_KBPS
         : node.uplinkFreeAtMs
     }
+
     this.world.at(leavesAtMs, () => {
-      if (!this.nodes.has(from)) return
+      if (!this.nodes.has(from)) {
+        return
+      }
+
       this.world.after(this.#latency(from, to), () =>
         this.nodes.get(to)?.runner.dispatch({
           kind: 'frame',

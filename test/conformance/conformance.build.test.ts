@@ -58,6 +58,7 @@ beforeAll(async () => {
     PRIVATE_TICK_MS: 200,
     PUSH_SECRET: 'A'.repeat(43),
   }
+
   edge = await host.startEdge({ vars })
   closedEdge = await host.startEdge({ vars: { TOKEN_SECRET } })
 })
@@ -76,7 +77,7 @@ it('uses every entry point of the package', () => {
   expect([...platforms.app.imports].sort()).toEqual([...ENTRY_POINTS.values()].sort())
 })
 
-for (const { platform, partner } of PAIRS)
+for (const { platform, partner } of PAIRS) {
   describe(`${platform} with ${partner}`, needs(platform), () => {
     let ada: Peer
     let bob: Peer
@@ -114,8 +115,10 @@ for (const { platform, partner } of PAIRS)
         const text = unique('note')
         const via = await from.mail(text, toId)
         await receives(to, `mail: ${text}`)
+
         return via
       }
+
       return Promise.all([send(here, bob, bobId), send(bob, here, hereId)])
     }
 
@@ -133,6 +136,7 @@ for (const { platform, partner } of PAIRS)
       ada = await platforms.open(platform)
       await connect()
     })
+
     afterEach(async () => expect(await both((peer) => peer.errors())).toEqual([[], []]))
     afterAll(() => both(async (peer) => peer?.[Symbol.asyncDispose]()))
 
@@ -151,8 +155,12 @@ for (const { platform, partner } of PAIRS)
         await meet()
         await chat()
         const hasWebrtc = await both((peer) => peer.hasWebrtc())
+
         // Debian builds WebKitGTK without WebRTC. Everywhere else, its absence would be a failure.
-        if (platform !== 'WebKit') expect(hasWebrtc[0]).toBe(true)
+        if (platform !== 'WebKit') {
+          expect(hasWebrtc[0]).toBe(true)
+        }
+
         const link = hasWebrtc.every(Boolean)
           ? { via: 'direct' }
           : { via: 'relay', notDirect: 'no-webrtc' }
@@ -174,7 +182,7 @@ for (const { platform, partner } of PAIRS)
         expect(await ada.importIdentity(unique('copy'), backup, passphrase)).toBe(bobId)
       })
 
-      if (platform === 'Chromium' && partner === 'Firefox')
+      if (platform === 'Chromium' && partner === 'Firefox') {
         it('carries video both ways', async () => {
           onTestFinished(async () => {
             await both((peer) => peer.reload())
@@ -185,6 +193,7 @@ for (const { platform, partner } of PAIRS)
           await both((peer) => (peer as PagePeer).shareCamera())
           await both((peer) => receives(peer, 'video: plays'))
         })
+      }
     })
 
     it('waypost/connections holds a direct link, where there can be one', async () => {
@@ -217,6 +226,7 @@ for (const { platform, partner } of PAIRS)
 
     it('waypost/dht resolves names, and fetches content from the edge and from the peer', async () => {
       await meet()
+
       // The sizes differ, so that neither side already has the other's content.
       for (const size of [1_000, 300_000]) {
         const sizeOf = (peer: Peer) => (peer === ada ? size : size + 1)
@@ -235,7 +245,11 @@ for (const { platform, partner } of PAIRS)
 
     it('waypost/agreement and waypost/dag make proofs that the other side verifies', async () => {
       await meet()
-      for (const peer of [ada, bob]) await peer.openAgreement([adaId, bobId])
+
+      for (const peer of [ada, bob]) {
+        await peer.openAgreement([adaId, bobId])
+      }
+
       expect(await bob.verifyDecision(await ada.propose('first', 'ada'))).toBe('ada')
       expect(await ada.verifyDecision(await bob.propose('second', 'bob'))).toBe('bob')
       await both((peer) => peer.openDag())
@@ -312,6 +326,7 @@ for (const { platform, partner } of PAIRS)
       await chat()
       const resume = ada.suspend()
       const reply = bob.request('are you there?')
+
       // This is the length of the suspension. It is shorter than the 30 s after which the edge
       // would remove Ada from the room.
       await new Promise((resolve) => setTimeout(resolve, 2_000))
@@ -323,7 +338,7 @@ for (const { platform, partner } of PAIRS)
       )
     })
 
-    if (isBrowser(platform))
+    if (isBrowser(platform)) {
       describe('in a page', () => {
         const browser: BrowserName = platform
         const page = () => ada as PagePeer
@@ -346,6 +361,7 @@ for (const { platform, partner } of PAIRS)
         ) {
           await Promise.all([ada.reload(), bob.close()])
           await bob.connect(edge, identity.bob)
+
           // Chromium does not cache a page that has a WebRTC connection.
           await ada.connect(edge, identity.ada, { relayOnly: true })
           await exchangeMail()
@@ -355,16 +371,21 @@ for (const { platform, partner } of PAIRS)
           await visit()
           await page().tab.back()
           const isRestored = await page().isRestored()
+
           // Without this check, a change in a browser could turn the test into one of a plain
           // reload.
-          if (cachingBrowsers.includes(browser))
+          if (cachingBrowsers.includes(browser)) {
             expect(isRestored, await page().whyNotRestored()).toBe(true)
+          }
+
           if (!isRestored) {
             await ada.connect(edge, identity.ada)
             await ada.join(roomName, 'ada')
           }
+
           await expect.poll(() => both((peer) => peer.peers())).toEqual([['bob'], ['ada']])
           await chat()
+
           // Bob's new client shares no room with Ada, so their mail takes the mailboxes.
           await bob.close()
           await bob.connect(edge, identity.bob)
@@ -389,7 +410,7 @@ for (const { platform, partner } of PAIRS)
           await exchangeMail()
         })
 
-        if (browser === 'Chromium')
+        if (browser === 'Chromium') {
           it('hands its mail over to a second tab while it is frozen, and works again afterwards', async () => {
             await reconnect()
             await exchangeMail()
@@ -397,17 +418,21 @@ for (const { platform, partner } of PAIRS)
               await using second = await platforms.openPage(browser)
               await second.connect(edge, identity.ada)
               const resume = await page().tab.freeze()
+
               try {
                 await exchangeMail(second)
               } finally {
                 await resume()
               }
+
               expect(await second.errors()).toEqual([])
             }
+
             await exchangeMail()
           })
+        }
       })
-    else
+    } else {
       describe('in a process', () => {
         const runtime: RuntimeName = platform
         const process = () => ada as ProcessPeer
@@ -436,4 +461,6 @@ for (const { platform, partner } of PAIRS)
           await own.closeEdges()
         })
       })
+    }
   })
+}

@@ -48,6 +48,7 @@ export async function installApp(
 ): Promise<InstalledApp> {
   const folder = temporaryFolder(stack)
   install(tarball, folder)
+
   const imports = new Set<string>()
   await build({
     entryPoints: ['page', 'process', 'tasks'].map((name) =>
@@ -59,6 +60,7 @@ export async function installApp(
     packages: 'external',
     plugins: [importFromPackage(imports)],
   })
+
   return { script: join(folder, 'process.js'), url: await servePage(folder, stack), imports }
 }
 
@@ -69,6 +71,7 @@ function install(tarball: string, folder: string): void {
   const modules = join(folder, 'node_modules')
   mkdirSync(join(modules, 'waypost'), { recursive: true })
   execFileSync('tar', ['-xzf', tarball, '-C', join(modules, 'waypost'), '--strip-components=1'])
+
   const { dependencies, optionalDependencies, peerDependencies } = manifest
   const names = [
     ...Object.keys({ ...dependencies, ...optionalDependencies, ...peerDependencies }),
@@ -78,6 +81,7 @@ function install(tarball: string, folder: string): void {
     mkdirSync(dirname(join(modules, name)), { recursive: true })
     symlinkSync(join(root, 'node_modules', name), join(modules, name), 'junction')
   }
+
   writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }))
 }
 
@@ -89,8 +93,10 @@ function importFromPackage(imports: Set<string>): Plugin {
       build.onResolve({ filter: /^\.\.\// }, ({ path, resolveDir }) => {
         const source = join(resolveDir, path)
         const specifier = ENTRY_POINTS.get(source)
-        if (specifier === undefined)
+        if (specifier === undefined) {
           throw new Error(`${relative(root, source)} is not an entry point`)
+        }
+
         imports.add(specifier)
         return { path: specifier, external: true }
       })
@@ -109,18 +115,25 @@ async function servePage(folder: string, stack: AsyncDisposableStack): Promise<s
     format: 'esm',
     write: false,
   })
+
   const scripts = new Map(outputFiles.map(({ path, text }) => [`/${basename(path)}`, text]))
   scripts.set('/service-worker.js', '')
+
   const server = createServer(({ url = '' }, response) => {
     const script = scripts.get(url)
     response.setHeader('Content-Security-Policy', POLICY)
     response.setHeader('Content-Type', script === undefined ? 'text/html' : 'text/javascript')
-    if (script !== undefined) response.setHeader('Cache-Control', 'max-age=3600')
+
+    if (script !== undefined) {
+      response.setHeader('Cache-Control', 'max-age=3600')
+    }
+
     response.end(
       script ??
         '<!doctype html><meta charset="utf-8"><body><script type="module" src="/page.js"></script>',
     )
   })
+
   await once(server.listen(0, '127.0.0.1'), 'listening')
   stack.defer(() => server.close().closeAllConnections())
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}/`

@@ -43,6 +43,7 @@ function withPackage(run: (context: Context) => Promise<LongRunResult['counts']>
   return {
     async run(_size, options) {
       packed ??= packPackage().tarball
+
       await using stack = new AsyncDisposableStack()
       try {
         return { faults: [], counts: await run({ ...options, tarball: packed, stack }) }
@@ -73,8 +74,11 @@ async function until(
   isTrue: () => Promise<boolean>,
   timeoutMs = 90_000,
 ): Promise<void> {
-  for (const endMs = Date.now() + timeoutMs; !(await isTrue()); await sleep(250))
-    if (Date.now() > endMs) throw new Error(`timed out waiting for ${what}`)
+  for (const endMs = Date.now() + timeoutMs; !(await isTrue()); await sleep(250)) {
+    if (Date.now() > endMs) {
+      throw new Error(`timed out waiting for ${what}`)
+    }
+  }
 }
 
 /** Texts that identify a part of the client in any bundler's output. */
@@ -106,31 +110,43 @@ function application(name: string, { rendersOnServer = false, joinsEarly = false
     const host = await stack.use(await Platforms.install(tarball)).openProcess('Node')
     const edge = await host.startEdge({})
     stack.defer(() => host.closeEdges())
+
     const home = temporaryFolder(stack)
     const port = await freePort()
     const env = { ...QUIET, HOME: home, HOST: '127.0.0.1', PORT: `${port}`, NEXT_PUBLIC_EDGE: edge }
     const output = await npm(folder, ['run', 'build'], env)
-    for (const line of output.split('\n')) if (/warn/i.test(line)) print(line)
+    for (const line of output.split('\n')) {
+      if (/warn/i.test(line)) {
+        print(line)
+      }
+    }
 
     const url = `http://127.0.0.1:${port}/?edge=${edge}`
     const server = stack.use(new Program('npm', ['start'], env, folder))
     const html = await server.waitFor(async () => (await fetch(url)).text())
-    if (rendersOnServer && !html.includes('Rendered on the server'))
+    if (rendersOnServer && !html.includes('Rendered on the server')) {
       throw new Error(`the server sent ${html}`)
+    }
+
     if (joinsEarly) {
       await checkFirstScripts(url, html)
     }
 
     const tab = await stack.use(await launch('Chromium')).open(url)
     await until('the page to start', () => tab.evaluate(`'outcome' in globalThis`))
+
     const outcome = await Promise.race([
       tab.evaluate('outcome'),
       sleep(120_000, 'nothing', { ref: false }),
     ])
-    if (!isDeepStrictEqual(outcome, OUTCOME))
+    if (!isDeepStrictEqual(outcome, OUTCOME)) {
       throw new Error(`the page reported ${JSON.stringify(outcome)}`)
-    if (existsSync(join(home, '.waypost')))
+    }
+
+    if (existsSync(join(home, '.waypost'))) {
       throw new Error('the build or the server stored an identity')
+    }
+
     return { page: JSON.stringify(outcome) }
   })
 }
@@ -142,6 +158,7 @@ function linter(specifier: string, command: string, ...options: string[]): LongR
     writeFileSync(join(folder, 'package.json'), '{}')
     await npm(folder, ['install', '--no-audit', '--no-fund', specifier])
     print(await npm(folder, ['exec', '--no', '--', command, tarball, ...options]))
+
     return {}
   })
 }
@@ -156,6 +173,7 @@ const privateMessages = withPackage(async ({ tarball, stack, print }) => {
   const edge = await host.startEdge({ vars: { FEATURES: 'private', PRIVATE_TICK_MS: 2_000 } })
   stack.defer(() => host.closeEdges())
   await (await platforms.openProcess('Node')).openCrowd(edge, { hops: 9, users: 8 })
+
   const ring: { name: string; peer: Peer }[] = []
   for (const name of [...BROWSERS, ...RUNTIMES]) {
     const peer = await platforms.open(name)
@@ -163,8 +181,11 @@ const privateMessages = withPackage(async ({ tarball, stack, print }) => {
     await peer.openRoutes(false)
     ring.push({ name, peer })
   }
-  for (const { name, peer } of ring)
+
+  for (const { name, peer } of ring) {
     await until(`a route for ${name}`, async () => (await peer.routes()).isReady, 240_000)
+  }
+
   const addresses = await Promise.all(ring.map(({ peer }) => peer.address()))
   await Promise.all(
     ring.map(async ({ name, peer }, index) => {
@@ -177,6 +198,7 @@ const privateMessages = withPackage(async ({ tarball, stack, print }) => {
       print(`${name} reached ${recipient.name}`)
     }),
   )
+
   return { messages: ring.length }
 })
 
@@ -191,6 +213,7 @@ const suspended = withPackage(async ({ tarball, stack }) => {
   stack.defer(() => host.closeEdges())
   await host.connect(edge, 'host')
   await host.join('room', 'host')
+
   const sleepers: { name: string; peer: Peer; id: PeerId }[] = []
   for (const name of [...BROWSERS, ...RUNTIMES]) {
     const peer = await platforms.open(name)
@@ -199,21 +222,35 @@ const suspended = withPackage(async ({ tarball, stack }) => {
     await until(`the mailbox of ${name}`, async () => (await peer.mailState()) === 'open')
     sleepers.push({ name, peer, id })
   }
+
   const hasPeers = (count: number) => async () => (await host.peers()).length === count
   await until('all to join', hasPeers(sleepers.length))
+
   const resumers = sleepers.map(({ peer }) => peer.suspend())
   await until('the edge to remove them', hasPeers(0), 180_000)
-  for (const { name, id } of sleepers) await host.mail(name, id)
-  for (const resume of resumers) resume()
+
+  for (const { name, id } of sleepers) {
+    await host.mail(name, id)
+  }
+
+  for (const resume of resumers) {
+    resume()
+  }
+
   await until('all to rejoin', hasPeers(sleepers.length))
+
   for (const { name, peer } of sleepers) {
     await until(`the mail of ${name}`, async () =>
       (await peer.received()).includes(`mail: ${name}`),
     )
     await peer.request(name)
+
     const errors = await peer.errors()
-    if (errors.length > 0) throw new Error(`${name}: ${errors.join('\n')}`)
+    if (errors.length > 0) {
+      throw new Error(`${name}: ${errors.join('\n')}`)
+    }
   }
+
   return { resumed: sleepers.length }
 })
 

@@ -45,8 +45,10 @@ function withActions<Result>(
 ): Result {
   return new Proxy(own, {
     get(target, name) {
-      if (name in target || typeof name === 'symbol' || name === 'then')
+      if (name in target || typeof name === 'symbol' || name === 'then') {
         return Reflect.get(target, name)
+      }
+
       return (...args: unknown[]) => evaluate(`actions.${name}(...${JSON.stringify(args)})`)
     },
   }) as Result
@@ -76,6 +78,7 @@ export class Platforms implements AsyncDisposable {
     const launched =
       this.#browsers.get(name) ?? launch(name).then((browser) => this.#stack.use(browser))
     this.#browsers.set(name, launched)
+
     const browser = await launched
     const tab = await browser.open(this.app.url)
     const own = {
@@ -84,6 +87,7 @@ export class Platforms implements AsyncDisposable {
       suspend: browser.suspend,
       [Symbol.asyncDispose]: () => tab.close(),
     }
+
     return withActions(own, (expression) => tab.evaluate(expression))
   }
 
@@ -99,6 +103,7 @@ export class Platforms implements AsyncDisposable {
       suspend: () => runtime.suspend(),
       [Symbol.asyncDispose]: () => runtime[Symbol.asyncDispose](),
     }
+
     return withActions(own, (expression) => runtime.evaluate(expression))
   }
 

@@ -13,7 +13,11 @@ const GRAFT = { kind: 'graft', slot: 'random', isUnderconnected: true } as const
 const isHostile = (peer: string) => peer.startsWith('hostile')
 
 function flood(world: OverlayWorld, hostile: readonly string[], victims: readonly string[]): void {
-  for (const victim of victims) for (const peer of hostile) world.send(peer, victim, GRAFT)
+  for (const victim of victims) {
+    for (const peer of hostile) {
+      world.send(peer, victim, GRAFT)
+    }
+  }
 }
 
 /**
@@ -21,13 +25,15 @@ function flood(world: OverlayWorld, hostile: readonly string[], victims: readonl
  * ones deliver them.
  */
 function probe(world: OverlayWorld): void {
-  for (const [peer, { neighbours }] of world.machines)
-    for (const other of neighbours)
+  for (const [peer, { neighbours }] of world.machines) {
+    for (const other of neighbours) {
       world.give(peer, {
         kind: 'conduct',
         peer: other,
         conduct: isHostile(other) ? 'undelivered' : 'delivered',
       })
+    }
+  }
 }
 
 describe('an overlay under a Sybil attack', () => {
@@ -36,12 +42,16 @@ describe('an overlay under a Sybil attack', () => {
     const honest = world.add(60)
     const hostile = world.add(600, () => ({ network: 666, joinedAtMs: -MINUTE_MS * 90 }), true)
     world.announce()
+
     for (let minute = 0; minute < 3; minute++) {
       flood(world, hostile.slice(minute * 30, minute * 30 + 30), honest)
       world.run(MINUTE_MS)
     }
-    for (const peer of honest)
+
+    for (const peer of honest) {
       expect(world.machine(peer).neighbours.filter(isHostile).length).toBe(PER_NETWORK_MAX)
+    }
+
     expect(world.reach()).toBe(1)
   })
 
@@ -70,6 +80,7 @@ describe('an overlay under an eclipse attack', () => {
   it('lets the victim choose two neighbours itself, even if attackers took all its slots first', () => {
     const world = new OverlayWorld()
     const [victim = ''] = world.add(90)
+
     // The attackers are only guests in the victim's group (their home group is another), so the
     // victim never picks them itself.
     const hostile = world.add(50, undefined, true)
@@ -109,8 +120,11 @@ describe('an overlay under an eclipse attack', () => {
     world.give(victim, { kind: 'edge', isOffline: true })
     const invented = world.add(12, undefined, true)
     world.send(liar, victim, { kind: 'introduce', peers: invented })
-    for (const peer of invented)
+
+    for (const peer of invented) {
       world.give(victim, { kind: 'message', peer, message: GRAFT, through: liar })
+    }
+
     expect(world.machine(victim).neighbours.filter((peer) => !others.includes(peer))).toEqual([
       liar,
       expect.anything(),
@@ -135,8 +149,11 @@ describe('a peer with a misbehaving neighbour', () => {
     const [hostile = ''] = world.add(1, undefined, true)
     world.announce()
     const report = (...conducts: readonly ('delivered' | 'undelivered' | 'forged')[]) => {
-      for (const conduct of conducts) world.give(peer, { kind: 'conduct', peer: hostile, conduct })
+      for (const conduct of conducts) {
+        world.give(peer, { kind: 'conduct', peer: hostile, conduct })
+      }
     }
+
     return {
       world,
       report,

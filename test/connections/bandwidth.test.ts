@@ -39,6 +39,7 @@ class Sender {
         priority: 'normal',
         forOthers: false,
       } as const
+
       const request = { ...usual, ticket: this.#requests.length, ...message }
       this.#requests.push(request)
       this.give({ kind: 'message', ...request })
@@ -48,10 +49,17 @@ class Sender {
   give(input: BandwidthInput) {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
-      if (effect.kind !== 'grant') continue
-      if (effect.bytes === 0) this.refused++
-      else this.granted.push({ ...(this.#requests[effect.ticket] as Request), atMs: this.nowMs })
+      if (effect.kind !== 'grant') {
+        continue
+      }
+
+      if (effect.bytes === 0) {
+        this.refused++
+      } else {
+        this.granted.push({ ...(this.#requests[effect.ticket] as Request), atMs: this.nowMs })
+      }
     }
+
     return effects
   }
 
@@ -65,6 +73,7 @@ class Sender {
       this.nowMs = atMs
       this.give({ kind: 'wake' })
     }
+
     this.nowMs = endMs
   }
 
@@ -100,7 +109,10 @@ describe('the bandwidth limiter', () => {
 
   it('does not spend shared tokens on messages that a per-peer limit refuses', () => {
     const sender = new Sender()
-    for (const peer of 'abc') sender.send(2_000, { peer, forOthers: true })
+    for (const peer of 'abc') {
+      sender.send(2_000, { peer, forOthers: true })
+    }
+
     const granted = [...'abc'].map(
       (peer) => sender.granted.filter((each) => each.peer === peer).length,
     )
@@ -114,8 +126,10 @@ describe('the bandwidth limiter', () => {
         sender.send(20, { forOthers: true })
         sender.run(100)
       }
+
       return sender.granted.splice(0).length / seconds
     }
+
     carriedIn(15)
     expect(carriedIn(10)).toBeLessThanOrEqual(81)
     sender.run(60_000)
@@ -132,7 +146,10 @@ describe('the bandwidth limiter', () => {
 describe('the bandwidth scheduler', () => {
   it('divides a saturated upload among the five shares in the ratio 40/40/10/5/5, and lends out unused capacity', () => {
     const sender = new Sender({ uploadKbps: 8_000, burstMs: 10 })
-    for (const share of SHARES) sender.send(1_900, { share })
+    for (const share of SHARES) {
+      sender.send(1_900, { share })
+    }
+
     sender.granted.length = 0
     sender.run(4_000)
     expect(sender.percent('share', SHARES)).toEqual([40, 40, 10, 5, 5])
@@ -146,7 +163,10 @@ describe('the bandwidth scheduler', () => {
     // By weight alone, the bulk share would get 40 % of this upload, but its minimum rate of 1,000
     // kbit/s amounts to 45 %.
     const sender = new Sender({ uploadKbps: 2_200, burstMs: 10 })
-    for (const share of SHARES) sender.send(1_900, { share })
+    for (const share of SHARES) {
+      sender.send(1_900, { share })
+    }
+
     sender.run(10_000)
     expect(sender.percent('share', ['bulk'])[0]).toBeGreaterThanOrEqual(44)
     const free = new Sender()
@@ -158,7 +178,11 @@ describe('the bandwidth scheduler', () => {
   it('serves priorities in the ratio 4 : 2 : 1 : 0.5 within a share', () => {
     const priorities = ['critical', 'high', 'normal', 'low'] as const
     const sender = new Sender({ uploadKbps: 8_000, burstMs: 10 })
-    for (const priority of priorities) sender.send(2_000, { priority })
+
+    for (const priority of priorities) {
+      sender.send(2_000, { priority })
+    }
+
     sender.granted.length = 0
     sender.run(1_500)
     expect(sender.percent('priority', priorities)).toEqual([53, 27, 13, 7])
@@ -175,11 +199,16 @@ describe('the bandwidth scheduler', () => {
         share: 'live',
         priority,
       } as const
-      for (let ticket = 0; ticket < 2_000; ticket++) sender.give({ ...fragment, ticket })
+
+      for (let ticket = 0; ticket < 2_000; ticket++) {
+        sender.give({ ...fragment, ticket })
+      }
+
       const burst = sender.granted.splice(0).length
       sender.run(1_000)
       return [burst, sender.granted.length]
     })
+
     expect(counts).toEqual([
       [800, 400],
       [400, 200],
@@ -196,6 +225,7 @@ describe('the bandwidth policy', () => {
       sender.send(1, { priority, forOthers: true })
       sender.run(30)
     }
+
     sender.send(1)
     sender.run(1_000)
     expect(sender.granted.map(({ priority, atMs }) => `${priority} ${atMs}`)).toEqual([

@@ -28,6 +28,7 @@ export function sendThrough({ kbps, roundTripMs, noiseMs, peers = 1 }: Bottlenec
     isLive: () => true,
     roundTripOf: () => roundTripMs,
   })
+
   const world = new World('bottleneck')
   const due: BandwidthInput[] = []
   const at = (ms: number, input: BandwidthInput) =>
@@ -41,14 +42,23 @@ export function sendThrough({ kbps, roundTripMs, noiseMs, peers = 1 }: Bottlenec
       share: 'bulk',
       priority: 'normal',
     }) as const
-  for (let peer = 0; peer < peers; peer++) at(0, write(peer))
+
+  for (let peer = 0; peer < peers; peer++) {
+    at(0, write(peer))
+  }
+
   const queuesMs: number[] = []
   let [queuedBits, usedBits, possibleBits] = [0, 0, 0]
+
   // The link drains continuously, so the simulation advances one millisecond at a time.
   for (world.runs(0); world.passedMs < RUN_MS; world.runs(1)) {
     const nowMs = world.passedMs
     const inputs = due.splice(0)
-    if ((machine.wakeAtMs ?? RUN_MS) <= nowMs) inputs.push({ kind: 'wake' })
+
+    if ((machine.wakeAtMs ?? RUN_MS) <= nowMs) {
+      inputs.push({ kind: 'wake' })
+    }
+
     const queueMs = queuedBits / kbps(nowMs)
     for (const effect of inputs.flatMap((input) => machine.receive(input, nowMs))) {
       if (effect.kind === 'grant') {
@@ -59,12 +69,14 @@ export function sendThrough({ kbps, roundTripMs, noiseMs, peers = 1 }: Bottlenec
         at(Math.ceil(nowMs + roundTripMs + queueMs + noise), { kind: 'probed', peer: effect.peer })
       }
     }
+
     const sentBits = Math.min(queuedBits, kbps(nowMs))
     queuedBits -= sentBits
     usedBits += sentBits
     possibleBits += kbps(nowMs)
     queuesMs.push(queueMs)
   }
+
   queuesMs.sort((a, b) => a - b)
   return {
     use: usedBits / possibleBits,

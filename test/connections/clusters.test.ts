@@ -25,6 +25,7 @@ function sites(
       cell: CELLS[i >= size - misplaced ? (site + 1) % 3 : site] as number,
     })),
   )
+
   const siteOf = ({ peer }: Member) => peers.findIndex((site) => site.includes(peer))
   world.roundTripMs = (a, b) =>
     siteOf(a) === siteOf(b) ? 16 : Math.max(siteOf(a), siteOf(b)) === 2 ? 260 : 110
@@ -37,6 +38,7 @@ function sites(
       .machine(peer)
       .cluster?.members.map((member) => member.peer)
       .sort()
+
   return { world, peers: peers as [string[], string[], string[]], hubs, clusterOf }
 }
 
@@ -46,8 +48,12 @@ it('forms clusters that respect the diameter, contain every item once, and canno
       const clusters = clusterByRoundTrip(points, (a, b) => Math.abs(a - b), 50)
       const diameter = (cluster: number[]) => Math.max(...cluster) - Math.min(...cluster)
       expect(clusters.flat().sort()).toEqual(points.toSorted())
-      for (const a of clusters)
-        for (const b of clusters) expect(diameter([...a, ...b]) <= 50).toBe(a === b)
+
+      for (const a of clusters) {
+        for (const b of clusters) {
+          expect(diameter([...a, ...b]) <= 50).toBe(a === b)
+        }
+      }
     }),
   )
 })
@@ -55,8 +61,12 @@ it('forms clusters that respect the diameter, contain every item once, and canno
 describe('latency clusters', () => {
   it('follow the measured round trips, even for peers whose reported location is wrong', () => {
     const { world, peers, clusterOf } = sites([14, 14, 14], {}, 2)
-    for (const site of peers)
-      for (const peer of site) expect(clusterOf(peer)).toEqual(site.toSorted())
+    for (const site of peers) {
+      for (const peer of site) {
+        expect(clusterOf(peer)).toEqual(site.toSorted())
+      }
+    }
+
     expect(world.reach()).toBe(1)
   })
 
@@ -80,11 +90,16 @@ describe('latency clusters', () => {
       const linksTo = (from: string[], to: string[]) =>
         from.flatMap((peer) => world.machine(peer).neighbours.filter((other) => to.includes(other)))
           .length
-      for (const site of peers)
-        for (const leaf of site.filter((peer) => !hubs(site).includes(peer)))
+
+      for (const site of peers) {
+        for (const leaf of site.filter((peer) => !hubs(site).includes(peer))) {
           expect(linksTo([leaf], hubs(site))).toBeGreaterThan(0)
+        }
+      }
+
       return linksTo(hubs(peers[0]), hubs(peers[1]))
     }
+
     expect(bridges(200)).toBeGreaterThan(bridges(60))
   })
 
@@ -95,8 +110,10 @@ describe('latency clusters', () => {
       const peers = world.add(count, () => ({ cell: CELLS[0] }))
       world.announce()
       world.run(10 * MINUTE_MS)
+
       return peers
     }
+
     const hubs = () =>
       [...world.machines].filter(([, { role }]) => role === 'hub').map(([peer]) => peer)
     const founders = join(10)
@@ -104,8 +121,13 @@ describe('latency clusters', () => {
     const crowd = join(40)
     const many = hubs().length
     expect(hubs()).toEqual([...founders, ...crowd].slice(0, many))
-    for (const peer of crowd) world.remove(peer)
+
+    for (const peer of crowd) {
+      world.remove(peer)
+    }
+
     world.run(10 * MINUTE_MS)
+
     // Ten members allow five hubs, so any number below that is due to the load.
     expect([few < 5, many > 6, hubs().length < 5, world.reach()]).toEqual([true, true, true, 1])
   })
@@ -131,6 +153,7 @@ describe('latency clusters', () => {
       () => ({ placement: { coordinate, isHub: true, loadPercent: 0 } }),
       true,
     )
+
     world.announce()
     const { members, hubs } = world.machine(peers[0][0] as string).cluster ?? expect.unreachable()
     expect([members, hubs].map((list) => list.some(({ peer }) => peer === liar))).toEqual([

@@ -11,6 +11,7 @@ function bothPaths(seed = 1): World {
   world.opens('relay')
   world.opens('webrtc')
   world.after(1_000)
+
   return world
 }
 
@@ -25,12 +26,14 @@ describe('datagrams on a direct path', () => {
   function play(world: World, loss: number, count = 3_000) {
     const random = seeded(7)
     world.a.sent.length = world.b.datagrams.length = 0
+
     for (let i = 0; i < count; i++) {
       const isLost = random() < loss
       world.passes = (from, frame) => !isLost || from === world.b || frame.kind !== 'linkDatagram'
       world.give(world.a, { kind: 'datagram', data: new TextEncoder().encode(`${world.nowMs}`) })
       world.after(16)
     }
+
     world.after(1_000)
     expect(new Set(world.b.datagrams).size).toBe(world.b.datagrams.length)
     return {
@@ -44,7 +47,10 @@ describe('datagrams on a direct path', () => {
     world.settings.repeater = createRepeater
     expect(play(world, 0)).toEqual({ lost: 0, frames: 1 })
     const results = [0.02, 0.1, 0.2].map((loss) => play(world, loss))
-    for (const { lost } of results) expect(lost).toBeLessThan(1)
+    for (const { lost } of results) {
+      expect(lost).toBeLessThan(1)
+    }
+
     expect(results.map(({ frames }) => Math.round(frames))).toEqual([2, 3, 4])
     play(world, 0, 1_000)
     expect(play(world, 0)).toEqual({ lost: 0, frames: 1 })

@@ -59,7 +59,9 @@ describe('the connection frame codec', () => {
         (type, rest) => {
           const given = Uint8Array.of(type, ...rest)
           const frame = tryDecodeFrame(given)
-          if (frame !== undefined) expect(encodeFrame(frame)).toEqual(given)
+          if (frame !== undefined) {
+            expect(encodeFrame(frame)).toEqual(given)
+          }
         },
       ),
       { numRuns: cases(2_000) },

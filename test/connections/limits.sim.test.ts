@@ -52,6 +52,7 @@ describe('a limited upload', () => {
     await scene.wait(3_000)
     received.clear()
     await scene.wait(MEASURED_MS)
+
     return received
   }
 
@@ -85,6 +86,7 @@ describe('a download limit', () => {
         from.room.channel('data').send(new Uint8Array(10_000), { to: to.waypost.id })
       return Promise.all(Array.from({ length: 50 }, send))
     })
+
     return (scene.world.nowMs - beganAtMs) / 1_000
   }
 
@@ -93,12 +95,14 @@ describe('a download limit', () => {
     const [ada, bob] = await scene.pair()
     await scene.run(bob, () => bob.room.channel('data').on('message', () => {}))
     await set(scene, bob, { downloadKbps: 1_000 })
+
     return { scene, ada, bob }
   }
 
   it('covers a burst of messages after a long silence, until it is lifted', async () => {
     const { scene, ada, bob } = await limitedPair()
     await scene.wait(60_000)
+
     // The messages are worth four seconds, of which the first is a burst.
     expect(await secondsToSend(scene, ada, bob)).toBeCloseTo(3, 0)
 

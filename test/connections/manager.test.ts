@@ -33,15 +33,21 @@ class Pool {
 
   give(input: ManagerInput): void {
     for (const effect of this.#machine.receive(input, this.#nowMs)) {
-      if (effect.kind === 'close') this.links.delete(effect.peer)
+      if (effect.kind === 'close') {
+        this.links.delete(effect.peer)
+      }
+
       const what = effect.kind === 'state' ? `${effect.holder} ${effect.state}` : effect.kind
-      if (effect.kind !== 'announce')
+      if (effect.kind !== 'announce') {
         this.#log.push(`${this.#nowMs / 1_000} ${what} ${effect.peer}`)
+      }
     }
   }
 
   hold(holder: string, ...peers: readonly string[]): void {
-    for (const peer of peers) this.give({ kind: 'hold', holder, peer })
+    for (const peer of peers) {
+      this.give({ kind: 'hold', holder, peer })
+    }
   }
 
   open(peer: string, holder?: string, isUsed = false): void {
@@ -65,6 +71,7 @@ class Pool {
       this.#nowMs = atMs
       this.give({ kind: 'wake' })
     }
+
     this.#nowMs = endMs
     return this.#log.splice(0)
   }
@@ -104,10 +111,12 @@ describe('the link pool', () => {
   it('retries a failed peer after 15 s, doubling the delay up to five minutes', () => {
     const pool = new Pool({ connectTimeoutMs: 1_000 })
     const log: string[] = []
+
     for (let second = 0; second < 1_100; second++) {
       pool.hold('mesh', 'a')
       log.push(...pool.run(1))
     }
+
     const seconds = log
       .filter((line) => line.includes('connect'))
       .map((line) => Number.parseInt(line, 10))
@@ -124,6 +133,7 @@ describe('the link pool’s fault detection', () => {
       pool.open(peer, 'mesh')
       pool.silent.add(peer)
     }
+
     expect(pool.run(7).slice(2)).toEqual(['5 mesh suspected a', '5 mesh suspected b'])
     pool.silent.delete('b')
     expect(pool.run(60)).toEqual(['8 mesh up b', '15 close a', '15 mesh failed a'])
@@ -135,6 +145,7 @@ describe('the link pool’s fault detection', () => {
       pool.open(peer, 'document', true)
       pool.silent.add(peer)
     }
+
     pool.run()
     pool.sleep(20)
     pool.give({ kind: 'wake' })
@@ -170,17 +181,28 @@ describe('a full link pool', () => {
   it('first evicts a link that nobody holds, and then a link that belongs to the holder with the most links', () => {
     const pool = new Pool({ linksMax: 6, linksMin: 1 })
     pool.open('t1', 'topic')
-    for (const peer of ['m1', 'm2', 'm3']) pool.open(peer, 'mesh')
+
+    for (const peer of ['m1', 'm2', 'm3']) {
+      pool.open(peer, 'mesh')
+    }
+
     pool.open('used', 'mesh', true)
     pool.open('unheld')
     pool.run(10)
-    for (const peer of ['t2', 't3']) pool.open(peer, 'topic')
+
+    for (const peer of ['t2', 't3']) {
+      pool.open(peer, 'topic')
+    }
+
     expect(closed(pool.run())).toEqual(['unheld', 'm1'])
   })
 
   it('delays opening a new link, unless its holder has fewer than the minimum number of links', () => {
     const pool = new Pool({ linksMax: 2, linksMin: 1 })
-    for (const peer of 'ab') pool.open(peer, 'mesh')
+    for (const peer of 'ab') {
+      pool.open(peer, 'mesh')
+    }
+
     pool.run()
     pool.hold('mesh', 'c')
     expect(pool.run(1)).toEqual([])
@@ -191,11 +213,15 @@ describe('a full link pool', () => {
 
   it('evicts no held link during a flood of unwanted connections', () => {
     const pool = new Pool({ linksMax: 4, linksMin: 1 })
-    for (const peer of 'abcd') pool.open(peer, 'mesh')
+    for (const peer of 'abcd') {
+      pool.open(peer, 'mesh')
+    }
+
     for (let i = 0; i < 10; i++) {
       pool.open(`flood${i}`)
       pool.give({ kind: 'heldByPeer', peer: `flood${i}`, isHeld: true })
     }
+
     pool.run(10)
     expect([...pool.links.keys()]).toEqual([...'abcd'])
   })

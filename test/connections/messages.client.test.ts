@@ -21,6 +21,7 @@ async function limited(settings: Partial<ConnectionSettings>, size = 2) {
   const received: unknown[] = []
   bob.channel<[unknown]>('data').on('message', ([label]) => void received.push(label))
   await configure(waypost, { burstMs: 50, ...settings })
+
   return { waypost, to, bob, received, data: ada.channel('data') }
 }
 
@@ -60,6 +61,7 @@ it('lets a message time out or be aborted while it waits for bandwidth, and does
     data.send(['aborted'], { to, signal: stop.signal }),
     data.send(['last'], { to }),
   ]
+
   stop.abort()
   expect(await Promise.all(calls.map(codeOf))).toEqual(['none', 'timeout', 'aborted', 'none'])
   expect(received).toEqual(['large', 'last'])

@@ -20,6 +20,7 @@ async function joinFrom(room: string, cf: object, join = joinOf(newPeer(), { met
     await exports.default.fetch(url, { headers, cf } as RequestInit),
     join,
   )
+
   return { socket, join, ...(await socket.welcomed()) }
 }
 
@@ -35,6 +36,7 @@ it('a group shows the location, network and join time of every member', async ()
     cellOf(52, 13),
     cellOf(36, 139),
   ])
+
   expect([own?.network === berlin?.network, own?.network === tokyo?.network]).toEqual([true, false])
   expect(own?.joinedAtSeconds).toBeCloseTo(Date.now() / 1_000, -2)
 })
@@ -49,6 +51,7 @@ it('a group keeps the origin of a member that changes its metadata or reconnects
     )
     return [...(entry?.metadata ?? [])]
   }
+
   socket.send({ kind: 'metadata', address: 0, metadata: Uint8Array.of(1, 2) })
   await socket.settled()
   expect(await shown()).toEqual([...origin, 1, 2])

@@ -36,17 +36,21 @@ export class OverlayPage {
     const id = await page.evaluate(async ({ edge, home, temporary, size, settings = {} }) => {
       const waypost = await sdk.connect(edge)
       await sdk.configure(waypost, settings)
+
       const log: string[] = []
       const overlay = await sdk.joinOverlay(waypost, 'test', {
         neighbour: ({ id }, isNeighbour) => log.push(`${isNeighbour ? 'joined' : 'left'} ${id}`),
         message: ({ id }, bytes) => log.push(`${new TextDecoder().decode(bytes)} from ${id}`),
         suspected: ({ id }) => log.push(`suspected ${id}`),
       })
+
       overlay.setSize(size)
       overlay.setGroups(`waypost/group/${home}`, temporary && `waypost/group/${temporary}`)
       globalThis.member = { waypost, overlay, log }
+
       return waypost.id
     }, joining)
+
     return new OverlayPage(page, id)
   }
 

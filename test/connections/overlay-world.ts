@@ -53,9 +53,14 @@ export class OverlayWorld {
         isReachable: true,
         isServer: false,
       }
+
       const self = { peer, network, joinedAtMs: this.nowMs + i, ...usual, ...traits(i) }
       this.members.set(peer, self)
-      if (isHostile) return peer
+
+      if (isHostile) {
+        return peer
+      }
+
       this.machines.set(
         peer,
         new Topology({
@@ -64,6 +69,7 @@ export class OverlayWorld {
           settings: this.settings,
         }),
       )
+
       this.held.set(peer, new Set())
       return peer
     })
@@ -77,41 +83,66 @@ export class OverlayWorld {
     this.#groups = Array.from({ length: count }, (_, group) =>
       all.filter(({ peer }) => groupOf.get(peer) === group),
     )
-    for (const members of this.#groups)
-      for (const { peer } of members) this.give(peer, { kind: 'group', group: 'home', members })
-    for (const { peer } of all) this.give(peer, { kind: 'size', size: all.length })
+
+    for (const members of this.#groups) {
+      for (const { peer } of members) {
+        this.give(peer, { kind: 'group', group: 'home', members })
+      }
+    }
+
+    for (const { peer } of all) {
+      this.give(peer, { kind: 'size', size: all.length })
+    }
   }
 
   remove(peer: string): void {
     this.members.delete(peer)
     this.machines.delete(peer)
-    for (const [other, held] of this.held)
-      if (held.has(peer)) this.give(other, { kind: 'link', peer, state: 'failed' })
+
+    for (const [other, held] of this.held) {
+      if (held.has(peer)) {
+        this.give(other, { kind: 'link', peer, state: 'failed' })
+      }
+    }
   }
 
   run(ms: number, eachSecond = () => {}): void {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; ) {
       this.nowMs += 1_000
       eachSecond()
-      if (this.placements > 0) this.#sendRosters()
-      for (const [peer, { wakeAtMs }] of this.machines)
-        if (wakeAtMs !== undefined && wakeAtMs <= this.nowMs) this.give(peer, { kind: 'wake' })
+
+      if (this.placements > 0) {
+        this.#sendRosters()
+      }
+
+      for (const [peer, { wakeAtMs }] of this.machines) {
+        if (wakeAtMs !== undefined && wakeAtMs <= this.nowMs) {
+          this.give(peer, { kind: 'wake' })
+        }
+      }
     }
   }
 
   give(peer: string, input: TopologyInput): void {
-    if (this.#inputs.push([peer, input]) > 1) return
-    for (const [to, next] of this.#inputs)
-      for (const effect of this.machines.get(to)?.receive(next, this.nowMs) ?? [])
+    if (this.#inputs.push([peer, input]) > 1) {
+      return
+    }
+
+    for (const [to, next] of this.#inputs) {
+      for (const effect of this.machines.get(to)?.receive(next, this.nowMs) ?? []) {
         this.#perform(to, effect)
+      }
+    }
+
     this.#inputs.length = 0
   }
 
   send(from: string, to: string, message: TopologyMessage): void {
-    if (this.machines.has(to))
+    if (this.machines.has(to)) {
       this.give(to, { kind: 'message', peer: from, message, member: this.members.get(from) })
-    else if (this.members.has(to) && message.kind === 'graft')
+    } else if (this.members.has(to) && message.kind === 'graft') {
       this.send(to, from, { kind: 'accept' })
+    }
   }
 
   machine(peer: string): Topology {
@@ -128,10 +159,16 @@ export class OverlayWorld {
    */
   reach(): number {
     const reached = new Set([...this.machines.keys()].slice(0, 1))
-    for (const peer of reached)
-      if (this.members.get(peer)?.isRelayPeer)
-        for (const other of this.machine(peer).neighbours)
-          if (this.machines.has(other)) reached.add(other)
+    for (const peer of reached) {
+      if (this.members.get(peer)?.isRelayPeer) {
+        for (const other of this.machine(peer).neighbours) {
+          if (this.machines.has(other)) {
+            reached.add(other)
+          }
+        }
+      }
+    }
+
     return reached.size / this.machines.size
   }
 
@@ -145,29 +182,52 @@ export class OverlayWorld {
 
   #sendRosters(): void {
     this.#groups = this.#groups.map((before) => {
-      if (before.every((member) => member === this.members.get(member.peer))) return before
+      if (before.every((member) => member === this.members.get(member.peer))) {
+        return before
+      }
+
       const members = before.flatMap(({ peer }) => this.members.get(peer) ?? [])
-      for (const { peer } of members) this.give(peer, { kind: 'group', group: 'home', members })
+      for (const { peer } of members) {
+        this.give(peer, { kind: 'group', group: 'home', members })
+      }
+
       return members
     })
   }
 
   #perform(from: string, effect: TopologyEffect): void {
     const held = this.held.get(from) as Set<string>
-    if (effect.kind === 'send') this.send(from, effect.peer, effect.message)
-    if (effect.kind === 'place') this.#place(from, effect.placement)
-    if (effect.kind === 'release' && !held.delete(effect.peer))
+    if (effect.kind === 'send') {
+      this.send(from, effect.peer, effect.message)
+    }
+
+    if (effect.kind === 'place') {
+      this.#place(from, effect.placement)
+    }
+
+    if (effect.kind === 'release' && !held.delete(effect.peer)) {
       throw new Error('released a link that was not held')
-    if (effect.kind === 'temporaryJoin' && effect.isWanted)
+    }
+
+    if (effect.kind === 'temporaryJoin' && effect.isWanted) {
       this.give(from, {
         kind: 'group',
         group: 'temporary',
         members: this.#groups[this.#random.below(this.#groups.length)] ?? [],
       })
-    if (effect.kind !== 'hold') return
-    if (held.has(effect.peer)) throw new Error('the machine held the same link twice')
+    }
+
+    if (effect.kind !== 'hold') {
+      return
+    }
+
+    if (held.has(effect.peer)) {
+      throw new Error('the machine held the same link twice')
+    }
+
     held.add(effect.peer)
     this.holds++
+
     const other = this.members.get(effect.peer)
     const roundTripMs = other && this.roundTripMs(this.members.get(from) ?? other, other)
     this.give(from, {

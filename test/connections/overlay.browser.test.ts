@@ -34,6 +34,7 @@ it('three browsers in an overlay link to each other, exchange messages, and clos
   await carol.page.evaluate(() => member.overlay.leave())
   await alice.hasNeighbours(bob)
   await bob.hasNeighbours(alice)
+
   // Bob's link to Carol is idle, so it closes. Alice has a hold on her link to Carol, so that link
   // stays open.
   await expect
@@ -54,14 +55,17 @@ async function chain(name: string): Promise<readonly [OverlayPage, OverlayPage, 
   const open = (home: string, temporary?: string) =>
     OverlayPage.open(browser, { edge: edge.url, home, size: 20, ...(temporary && { temporary }) })
   const [alice, carol] = await Promise.all([open(`${name}-a`), open(`${name}-c`)])
-  for (const { page } of [alice, carol])
+  for (const { page } of [alice, carol]) {
     await page.waitForFunction(() => member.waypost.status().online, undefined, { polling: 50 })
+  }
+
   const bob = await open(`${name}-a`, `${name}-c`)
   await Promise.all([
     bob.hasNeighbours(alice, carol),
     alice.hasNeighbours(bob),
     carol.hasNeighbours(bob),
   ])
+
   return [alice, bob, carol]
 }
 
@@ -87,6 +91,7 @@ it('a shared neighbour relays messages when there is neither an edge nor a direc
       }
     }
   })
+
   await edge.kill()
   await alice.hasNeighbours(bob, carol)
   expect(await alice.sends('hello', carol)).toBe(true)
@@ -99,6 +104,7 @@ it('a shared neighbour relays messages when there is neither an edge nor a direc
 it('an overlay rate-limits a neighbour that floods it, and suspects and then removes a neighbour that has crashed', async () => {
   await edge.kill()
   await edge.up()
+
   // The limit is low so that even a slow test machine can exceed it.
   const settings = { failMs: 7_000, messagesPerSecond: 5, messagesBurst: 50 }
   const open = () =>
@@ -116,6 +122,7 @@ it('an overlay rate-limits a neighbour that floods it, and suspects and then rem
     },
     { length: 400 },
   )
+
   await expect.poll(async () => (await alice.report()).drops['rate-limited']).toBeGreaterThan(200)
   await browser.killPage(bob.page)
   await alice.hasNeighbours()

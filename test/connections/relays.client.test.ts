@@ -40,6 +40,7 @@ async function member(edge: LocalEdge, options: NodeOptions = {}) {
   const chat = room.channel<string>('chat')
   const received: string[] = []
   chat.on('message', (text) => void received.push(text))
+
   return { waypost, id: waypost.id, room, chat, received }
 }
 
@@ -55,9 +56,13 @@ function tamper(relay: Waypost, change: (record: Uint8Array) => readonly Uint8Ar
   const { send } = host
   host.send = async (to, bytes, options) => {
     const frame = tryDecodeFrame(bytes)
-    if (frame?.kind !== 'forwarded') return send(to, bytes, options)
-    for (const each of change(frame.bytes))
+    if (frame?.kind !== 'forwarded') {
+      return send(to, bytes, options)
+    }
+
+    for (const each of change(frame.bytes)) {
       await send(to, encodeFrame({ ...frame, bytes: each }), options)
+    }
   }
 }
 
@@ -98,10 +103,18 @@ it('members without a direct path talk through a third one while the edge is dow
   tamper(hostile?.waypost as Waypost, (record) => {
     seen.push(record.slice())
     const corrupted = record.map((byte, at) => (at === record.length - 1 ? byte ^ 1 : byte))
-    if (isDropping) return record.length < 8_000 ? [record] : []
+
+    if (isDropping) {
+      return record.length < 8_000 ? [record] : []
+    }
+
     return [corrupted, record, ...seen.slice(-3)]
   })
-  for (let count = 0; count < 5; count++) await say(`a secret ${count}`)
+
+  for (let count = 0; count < 5; count++) {
+    await say(`a secret ${count}`)
+  }
+
   expect(seen.length).toBeGreaterThan(0)
   expect(Buffer.concat(seen).includes('a secret')).toBe(false)
   isDropping = true
@@ -144,6 +157,7 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
     identity,
     directory: deviceDirectory(number),
   })
+
   const laptop = await member(edge, { ...device(1), webrtc: false })
   const phone = await member(edge, { ...device(2), tcp: false })
   const relay = await member(edge, withAccess({ userId: 'bob' }))
@@ -154,10 +168,12 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
     as: 'record',
     bytes: new Uint8Array(60_000),
   })
+
   const floodAndCount = async (reason: string) => {
     await hostOf(laptop.waypost, 'connections').send(hostOf(relay.waypost, 'test').self.id, flood)
     return reportOf(relay.waypost).drops[reason] ?? 0
   }
+
   // It forwards nothing while the edge works.
   await expect.poll(() => floodAndCount('unknown-peer')).toBeGreaterThan(0)
 
@@ -173,10 +189,14 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
   const { send } = host
   let heldBytes = 0
   host.send = (to, bytes, options) => {
-    if (bytes.length < flood.length) return send(to, bytes, options)
+    if (bytes.length < flood.length) {
+      return send(to, bytes, options)
+    }
+
     heldBytes += bytes.length
     return new Promise(() => {})
   }
+
   await configure(relay.waypost, { forwardKbps: 1e6, peerForwardKbps: 1e6 })
   await expect.poll(() => floodAndCount('over-window'), patiently).toBeGreaterThan(3)
   expect(heldBytes).toBeLessThanOrEqual(1_048_576)
@@ -195,12 +215,15 @@ it('accepts a request for a circuit only from its signer, through its relay, at 
     to,
     circuit,
   )
+
   const renumbered = request.map((byte, at) => (at === 0 ? byte ^ 1 : byte))
   expect(await verifyRequest(bob, 'roomRequest', from, 'relay', request)).toBe(7)
   expect(await verifyRequest(bob, 'roomRequest', from, 'another relay', request)).toBeUndefined()
   expect(await verifyRequest(mallory, 'roomRequest', from, 'relay', request)).toBeUndefined()
-  for (const bytes of [forged, renumbered, new Uint8Array()])
+
+  for (const bytes of [forged, renumbered, new Uint8Array()]) {
     expect(await verifyRequest(bob, 'roomRequest', from, 'relay', bytes)).toBeUndefined()
+  }
 })
 
 it('lets a neighbour introduce a peer only with a new request that this peer has signed', async () => {
@@ -240,10 +263,13 @@ it('lets a neighbour introduce a peer only with a new request that this peer has
 
 it('ranks a hostile edge without reading or parsing all that it sends', async () => {
   const hostile = createServer(({ url }, response) => {
-    if (url === '/openapi.json')
+    if (url === '/openapi.json') {
       response.write('['.repeat(1e6)) // This response never ends.
-    else response.end('{"difficulty":-99}')
+    } else {
+      response.end('{"difficulty":-99}')
+    }
   }).listen(0, '127.0.0.1')
+
   onTestFinished(() => void hostile.close().closeAllConnections())
   await once(hostile, 'listening')
   const [ranked] = await rankEdges([`http://127.0.0.1:${(hostile.address() as AddressInfo).port}`])

@@ -30,22 +30,28 @@ function scene(changes: Partial<ConnectionSettings> = {}, random = seeded(1)) {
   const table = new RelayTable('m', settings)
   table.region = 'weur'
   let nowMs = 0
+
   /** Lets time pass. Relays repeat their offers, and only the `working` ones deliver probes. */
   const pass = (ms: number, working: readonly string[] = []) => {
     for (const untilMs = nowMs + ms; nowMs < untilMs; nowMs += RELAY_TICK_MS) {
       table.tick(new Map(members), nowMs, random)
+
       for (const [relay, { region, load = 0, directMs = 20, kbps = 5_000 }] of Object.entries(
         claims,
       )) {
         const routes = ['a', 'y', 'z'].map((peer) => ({ peer, directMs, kbps }))
         table.offered(relay, { kind: 'relayOffer', region, load, routes }, nowMs)
       }
+
       for (const circuit of table.circuits.values()) {
         circuit.probedAtMs ??= nowMs
-        if (working.includes(circuit.relay)) table.answered(circuit)
+        if (working.includes(circuit.relay)) {
+          table.answered(circuit)
+        }
       }
     }
   }
+
   const relayTo = (peer: string) => table.circuits.get(peer)?.relay
   const request = (relay: string, peer: string, number: number) =>
     table.requested(relay, peer, number)
@@ -114,10 +120,12 @@ it('keeps using a relay for one peer, although another peer makes it look bad by
 it('stops believing offers after a failure, so that liars cannot line up ahead of an honest relay', () => {
   let draws = 0
   const { members, claims, pass, relayTo } = scene({}, () => 1 / ++draws)
+
   for (const liar of ['three', 'four', 'five']) {
     members.set(liar, DIRECT)
     claims[liar] = { directMs: 0 }
   }
+
   pass(2_000)
   expect(relayTo('z')).toBe('three')
   pass(RELAY_SILENCE_MS)
@@ -136,7 +144,11 @@ it('refuses requests from a stranger, from a reachable member, and from a member
   const { members, request, pass, relayTo } = scene()
   members.set('b', { ...CUT_OFF, isCutOff: false })
   pass(1_000)
-  for (const peer of ['alien', 'b', 'z']) request('one', peer, 1)
+
+  for (const peer of ['alien', 'b', 'z']) {
+    request('one', peer, 1)
+  }
+
   request('stranger', 'a', 1)
   expect(['alien', 'b', 'z', 'a'].map(relayTo)).toEqual([
     undefined,
@@ -177,22 +189,32 @@ it.each([
     const [flood, honest] = [record('flooder', flooded), record('ada', size)]
     const served = new Map([flood, honest].map(({ from }) => [from, 0]))
     const total = () => [...served.values()].reduce((a, b) => a + b)
+
     // The honest sender keeps two records waiting. If one of them were dropped, it would never be
     // replaced.
-    while (queue.push(flood));
-    for (const each of [honest, honest]) queue.push(each)
+    while (queue.push(flood)) {}
+
+    for (const each of [honest, honest]) {
+      queue.push(each)
+    }
+
     while (total() < 2_000_000) {
-      while (queue.push(flood));
+      while (queue.push(flood)) {}
       const next = queue.shift(() => true) as typeof flood
       queue.settled(next)
       served.set(next.from, (served.get(next.from) ?? 0) + next.bytes.length + 512)
-      if (next === honest) queue.push(honest)
+
+      if (next === honest) {
+        queue.push(honest)
+      }
     }
+
     expect((served.get('ada') ?? 0) / total()).toBeCloseTo(0.5, 1)
 
     for (let next = queue.shift(() => true); next !== undefined; next = queue.shift(() => true)) {
       queue.settled(next)
     }
+
     expectReleased(queue, ['#flows', '#positions', '#unacknowledgedBytes'])
   },
 )
@@ -203,23 +225,30 @@ it.each(['flooder', 'accomplice'])(
     const queue = new ForwardingQueue()
     const [flood, honest] = [record('flooder', 60_000), record('ada', 60_000)]
     const served: unknown[] = []
+
     for (let turn = 0; turn < 10; turn++) {
-      while (queue.push(flood));
+      while (queue.push(flood)) {}
+
       for (let count = 0; count < 20; count++) {
         queue.push(record(other, 60_000, 'cat'))
         queue.settled(queue.shift((to) => to === 'cat') as typeof flood)
       }
-      if (turn % 2 === 0) queue.push(honest)
+
+      if (turn % 2 === 0) {
+        queue.push(honest)
+      }
+
       served.push(queue.shift(() => true))
       queue.settled(served.at(-1) as typeof flood)
     }
+
     expect(served.filter((each) => each === honest).length).toBeGreaterThanOrEqual(4)
   },
 )
 
 it('asks only once whether a receiver has bandwidth, however many records wait for it', () => {
   const queue = new ForwardingQueue()
-  while (queue.push(record('flooder', 1)));
+  while (queue.push(record('flooder', 1))) {}
   const hasBandwidth = vi.fn(() => false)
   queue.shift(hasBandwidth)
   expect(hasBandwidth).toHaveBeenCalledOnce()
@@ -256,7 +285,11 @@ it('offers only direct neighbours in a common room, and only during an outage', 
     { peer: 'two', directMs: 20, kbps: DEFAULTS.peerForwardKbps },
   ])
   expect(['other', 'z', 'stranger'].flatMap((peer) => table.routesFor(peer))).toEqual([])
-  for (const peer of ['one', 'two']) members.set(peer, { ...DIRECT, isCutOff: false })
+
+  for (const peer of ['one', 'two']) {
+    members.set(peer, { ...DIRECT, isCutOff: false })
+  }
+
   pass(1_000)
   expect(table.routesFor('one')).toEqual([])
 })

@@ -31,6 +31,7 @@ async function withSlowMember() {
   bob.channel('photos').on('message', () => gate.promise)
   bob.channel('numbers').on('message', (number) => void seen.numbers.push(number))
   await ada.channel('photos').send(new Uint8Array(2_200_000), { to: bobId })
+
   return { waypost, ada, bob, bobId, numbers: ada.channel('numbers'), seen, resume: gate.resolve }
 }
 
@@ -44,6 +45,7 @@ it('refuses messages beyond queueMessagesMax, delivers the accepted ones in orde
 
   resume()
   const accepted = (await Promise.all(sends)).flatMap((code, i) => (code === 'none' ? [i] : []))
+
   // One more message fits, because a link always sends a probe for whether the window has reopened.
   expect([100, 101]).toContain(accepted.length)
   await expect.poll(() => seen.numbers).toEqual(accepted)
@@ -66,6 +68,7 @@ it("drops a room-wide message that is too long for the log after messageTtlMs an
   const patient = numbers.send('patient', { timeoutMs: 60_000 })
   const expired = numbers.send('expired'.repeat(10_000), { timeoutMs: 50 })
   expect(await codeOf(expired)).toBe('timeout')
+
   // The probe is in flight, so only the patient message remains in the queue.
   await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBe(1)
 
@@ -84,8 +87,13 @@ it.each([
     const { waypost, bobId, numbers, seen, resume } = await withSlowMember()
     await configure(waypost, { priorityRatio: row.priorityRatio })
     const sends = [numbers.send('probe', { to: bobId })]
-    for (const priority of ['high', 'low'] as const)
-      for (let i = 0; i < 30; i++) sends.push(numbers.send(priority, { to: bobId, priority }))
+
+    for (const priority of ['high', 'low'] as const) {
+      for (let i = 0; i < 30; i++) {
+        sends.push(numbers.send(priority, { to: bobId, priority }))
+      }
+    }
+
     await expect.poll(() => reportOf(waypost).links[0]?.waitingMessages).toBeGreaterThanOrEqual(60)
     resume()
     await Promise.all(sends)

@@ -34,8 +34,12 @@ export async function enter({ edge, room: roomName, name, settings }: Entering):
       connections.push(this)
     }
   }
+
   const waypost = await sdk.connect(edge)
-  if (settings !== undefined) await sdk.configure(waypost, settings)
+  if (settings !== undefined) {
+    await sdk.configure(waypost, settings)
+  }
+
   const room = await waypost.join(roomName, { presence: { name } })
   const peer = (name: string) => room.peers.find(({ presence }) => presence.name === name) as Peer
   globalThis.player = { room, connections, peer, roundTrips: new Map(), bytes: 0 }
@@ -54,13 +58,16 @@ export async function enter({ edge, room: roomName, name, settings }: Entering):
       .pipeTo(new WritableStream({ write }))
       .catch(() => {})
   })
+
   room.on('media', (srcObject) => {
     document.body.append(
       Object.assign(document.createElement('video'), { srcObject, autoplay: true }),
     )
   })
-  while (room.peers.filter(({ via, presence }) => via === 'direct' && presence.name).length < 2)
+
+  while (room.peers.filter(({ via, presence }) => via === 'direct' && presence.name).length < 2) {
     await new Promise((resolve) => setTimeout(resolve, 100))
+  }
 }
 
 export function startGame(): void {
@@ -98,9 +105,11 @@ export const movedBytes = () => player.bytes
 export async function measureGame(forMs: number) {
   const fromMs = performance.now()
   await new Promise((resolve) => setTimeout(resolve, forMs))
+
   const sent = [...player.roundTrips].filter(([at]) => at >= fromMs && at < fromMs + forMs - 2_000)
   const times = sent.map(([, ms]) => ms ?? 99_999).sort((a, b) => a - b)
   const at = (part: number) => Math.round(times[Math.floor(times.length * part)] ?? Number.NaN)
+
   return {
     p50Ms: at(0.5),
     p95Ms: at(0.95),
@@ -117,10 +126,14 @@ export async function measureCall(forMs: number) {
   const call = player.connections.find(
     (each) => each.connectionState === 'connected' && each.getReceivers().length > 0,
   )
-  if (call === undefined) throw new Error('the call has no connection')
+  if (call === undefined) {
+    throw new Error('the call has no connection')
+  }
+
   const read = async () => [...(await call.getStats()).values()]
   const before = await read()
   const roundTrips = new Map<string, number>()
+
   for (const endMs = performance.now() + forMs; performance.now() < endMs; ) {
     await new Promise((resolve) => setTimeout(resolve, 500))
     for (const {
@@ -132,16 +145,19 @@ export async function measureCall(forMs: number) {
       nominated,
     } of await read()) {
       const seconds = roundTripTime ?? (nominated ? currentRoundTripTime : undefined)
-      if (seconds !== undefined)
+      if (seconds !== undefined) {
         roundTrips.set(`${id} ${roundTripTimeMeasurements ?? responsesReceived}`, seconds * 1_000)
+      }
     }
   }
+
   const after = await read()
   const grown = (kind: string, field: string) => {
     const of = (all: typeof before) =>
       all.find((each) => each.type === 'inbound-rtp' && each.kind === kind)?.[field] ?? 0
     return of(after) - of(before)
   }
+
   const times = [...roundTrips.values()].sort((a, b) => a - b)
   const at = (part: number) => Math.round(times[Math.floor(times.length * part)] ?? Number.NaN)
   return {

@@ -72,43 +72,69 @@ async function run(
       page.evaluate(enter, { edge, room: `${live} ${title}`, name, settings }),
     ),
   )
-  if (live === 'game') await pages.ada.evaluate(startGame)
-  else
+
+  if (live === 'game') {
+    await pages.ada.evaluate(startGame)
+  } else {
     await Promise.all([pages.ada.evaluate(startCall, 'eve'), pages.eve.evaluate(startCall, 'ada')])
-  if (live === 'call')
-    for (const page of [pages.ada, pages.eve])
+  }
+
+  if (live === 'call') {
+    for (const page of [pages.ada, pages.eve]) {
       await page.waitForFunction(showsVideo, null, { timeout: 60_000, polling: 200 })
+    }
+  }
+
   await sleep(SETTLE_MS)
-  if (file !== undefined) await pages[file[0]].evaluate(sendEndlessFile, file[1])
+
+  if (file !== undefined) {
+    await pages[file[0]].evaluate(sendEndlessFile, file[1])
+  }
+
   const listener = file?.[1] === 'ada' ? pages.ada : pages.eve
   const measured = await (live === 'game'
     ? pages.ada.evaluate(measureGame, MEASURE_MS)
     : listener.evaluate(measureCall, MEASURE_MS))
   const bytes = file === undefined ? 0 : await pages[file[1]].evaluate(movedBytes)
+
   for (const [, page] of all) {
     await page.reload()
     await page.waitForFunction('globalThis.ready === true')
   }
+
   return { ...measured, fileKbps: Math.round((bytes * 8) / MEASURE_MS) }
 }
 
 export const besideFile =
   (live: 'game' | 'call') => async (lab: Lab, print: (line: string) => void) => {
     const [ada, bob, eve] = await Promise.all([lab.page('ada'), lab.page('bob'), lab.page('eve')])
-    for (const page of [ada, eve]) await page.context().grantPermissions(['camera', 'microphone'])
+    for (const page of [ada, eve]) {
+      await page.context().grantPermissions(['camera', 'microphone'])
+    }
+
     await shapeAdasLine()
     const faults: string[] = []
     let aloneMs = 0
+
     for (const each of CASES) {
       const result = await run({ ada, bob, eve }, live, each)
       print(`${live}, ${each.title}: ${JSON.stringify(result)}`)
-      if (each.file === undefined) aloneMs = result.p95Ms
+
+      if (each.file === undefined) {
+        aloneMs = result.p95Ms
+      }
+
       const isDisturbed = result.p95Ms > aloneMs + ADDED_MS_MAX
       if (each.settings !== undefined) {
-        if (!isDisturbed) faults.push('the link is too fast: an unmanaged transfer added no delay')
-      } else if (isDisturbed) faults.push(`${each.title}: the file disturbs the ${live}`)
-      else if (each.file !== undefined && result.fileKbps < LINE_KBPS * FILE_PART_MIN[live])
+        if (!isDisturbed) {
+          faults.push('the link is too fast: an unmanaged transfer added no delay')
+        }
+      } else if (isDisturbed) {
+        faults.push(`${each.title}: the file disturbs the ${live}`)
+      } else if (each.file !== undefined && result.fileKbps < LINE_KBPS * FILE_PART_MIN[live]) {
         faults.push(`${each.title}: the file transfer got too little bandwidth`)
+      }
     }
+
     return faults
   }

@@ -17,6 +17,7 @@ afterAll(() => edge?.stop())
 async function pair() {
   const { clients, rooms } = await openRoom(edge.url, [{}, {}])
   const [[ada, bob], [from, to]] = [clients as [Waypost, Waypost], rooms as [Room, Room]]
+
   /** Sends a file, checks that it arrives intact, and returns the duration of the transfer. */
   const sendFile = async (length: number) => {
     const bytes = Uint8Array.from({ length }, (_, i) => i % 251)
@@ -26,8 +27,10 @@ async function pair() {
     const startMs = performance.now()
     await from.channel('files').sendFile(new Blob([bytes]))
     expect(Buffer.from(await (await received).arrayBuffer()).equals(bytes)).toBe(true)
+
     return performance.now() - startMs
   }
+
   return { ada, bob, from, to, sendFile }
 }
 

@@ -15,6 +15,7 @@ function settled(count: number, traits?: Parameters<OverlayWorld['add']>[1]) {
   const peers = world.add(count, traits)
   world.announce()
   world.run(2 * MINUTE_MS)
+
   return { world, peers, degrees: peers.map((peer) => world.machine(peer).neighbours.length) }
 }
 
@@ -32,11 +33,14 @@ describe('the overlay topology', () => {
       true,
       1,
     ])
+
     const links = peers.flatMap((peer) =>
       world.neighboursOf(peer).map((other) => ({ peer, other })),
     )
-    for (const { peer, other } of links)
+    for (const { peer, other } of links) {
       expect(world.machine(other.peer).neighbours).toContain(peer)
+    }
+
     // With random neighbours, only a quarter would be in the same location.
     expect(
       mean(links.map(({ peer, other }) => Number(other.cell === world.members.get(peer)?.cell))),
@@ -56,11 +60,13 @@ describe('the overlay topology', () => {
     const supers = peers.filter((peer) => world.machine(peer).role === 'super')
     expect(world.machine(peers[0] as string).shape).toBe('star')
     expect(supers.length / peers.length).toBeCloseTo(0.1, 1)
+
     for (const peer of supers) {
       expect(world.members.get(peer)?.isReachable).toBe(true)
       expect(peers.indexOf(peer)).toBeLessThan(160)
       expect(world.machine(peer).neighbours.length).toBeLessThanOrEqual(SUPER_DEGREE_MAX)
     }
+
     const leaves = peers.filter((peer) => world.machine(peer).role === 'leaf')
     const superLinks = leaves.map(
       (leaf) => world.machine(leaf).neighbours.filter((peer) => supers.includes(peer)).length,
@@ -90,10 +96,12 @@ describe('the overlay topology', () => {
 
   it('links light peers only to relay peers, and gives servers more links', () => {
     const { world, peers } = settled(80, (i) => ({ isRelayPeer: i < 40, isServer: i === 0 }))
-    for (const light of peers.slice(40))
+    for (const light of peers.slice(40)) {
       expect(new Set(world.neighboursOf(light).map(({ isRelayPeer }) => isRelayPeer))).toEqual(
         new Set([true]),
       )
+    }
+
     expect(world.neighboursOf(peers[0] as string).length).toBeGreaterThanOrEqual(SERVER_DEGREE)
     expect(world.reach()).toBe(1)
   })
@@ -105,8 +113,10 @@ describe('the overlay topology', () => {
       choice.update(size, false, nowMs)
       nowMs += ms
       choice.update(size, false, nowMs)
+
       return choice.shape
     }
+
     expect(
       [
         shapeAt(9),
@@ -117,6 +127,7 @@ describe('the overlay topology', () => {
         shapeAt(8),
       ].join(),
     ).toBe('complete,complete,complete,regular,regular,complete')
+
     expect([shapeAt(99), shapeAt(100), shapeAt(81), shapeAt(80)].join()).toBe(
       'regular,random,random,regular',
     )
@@ -126,10 +137,16 @@ describe('the overlay topology', () => {
 describe('topology maintenance', () => {
   it('replaces neighbours that leave', () => {
     const { world, peers } = settled(90)
-    for (const peer of peers.slice(45)) world.remove(peer)
+    for (const peer of peers.slice(45)) {
+      world.remove(peer)
+    }
+
     world.announce()
-    for (const peer of peers.slice(0, 45))
+
+    for (const peer of peers.slice(0, 45)) {
       expect(world.machine(peer).neighbours.length).toBeGreaterThanOrEqual(DEFAULTS.degreeLow)
+    }
+
     expect(world.reach()).toBe(1)
   })
 
@@ -140,6 +157,7 @@ describe('topology maintenance', () => {
       world.run(ms)
       return world.holds - before
     }
+
     const links = () =>
       new Set(
         peers.flatMap((peer) => world.machine(peer).neighbours.map((other) => `${peer} ${other}`)),

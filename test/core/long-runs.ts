@@ -23,6 +23,7 @@ function vitest(args: readonly string[], variables: Record<string, number>): Lon
     stdio: 'inherit',
     shell: process.platform === 'win32',
   })
+
   return { faults: status === 0 ? [] : [`vitest run ${args.join(' ')} failed`], counts: {} }
 }
 
@@ -35,9 +36,13 @@ function repeatProperties(times: number, firstSeed: number): LongRunResult {
   const files = globSync('test/**/*.test.ts', { cwd: root, exclude: ['**/node_modules'] }).filter(
     (path) => /from '(fast-check|\.\/properties\.ts)'/.test(readFileSync(join(root, path), 'utf8')),
   )
-  for (let seed = firstSeed; seed < firstSeed + times; seed++)
-    if (vitest(['--project', 'machines', ...files], { PROPERTY_SEED: seed }).faults.length > 0)
+
+  for (let seed = firstSeed; seed < firstSeed + times; seed++) {
+    if (vitest(['--project', 'machines', ...files], { PROPERTY_SEED: seed }).faults.length > 0) {
       return { faults: [`a property failed with PROPERTY_SEED=${seed}`], counts: {} }
+    }
+  }
+
   return { faults: [], counts: {} }
 }
 

@@ -13,9 +13,14 @@ function failingWith(...errors: Error[]) {
   const calls = new OrderedCalls(() => made++)
   const use = (stub: number) => {
     used.push(stub)
-    if (errors.length > 0) throw errors.shift()
+
+    if (errors.length > 0) {
+      throw errors.shift()
+    }
+
     return 'answer'
   }
+
   return { used, call: () => calls.call('object', use) }
 }
 

@@ -24,17 +24,23 @@ it(
     const { name, clients, agreements } = await agree(4, edge.url)
     await Promise.all([agreements[2].close(), agreements[3].close(), clients[3].close()])
     const roomOfThird = await clients[2].join(name)
+
     // The proposals wait for longer than the test, so only the member that arrives last makes one.
     const dags = await Promise.all(
       agreements
         .slice(0, 2)
         .map((each) => openDag(each, 'seats', { ...SEATS, batchMs: 3_600_000 })),
     )
+
     const startMs = performance.now()
     const appends = Array.from({ length: 1_000 }, (_, at) =>
       dags[at % 2]?.append(`${at}A`, { timeoutMs: 390_000 }),
     )
-    for (const dag of dags) await expect.poll(() => dag.pending, { timeout: 300_000 }).toBe(1_000)
+
+    for (const dag of dags) {
+      await expect.poll(() => dag.pending, { timeout: 300_000 }).toBe(1_000)
+    }
+
     const exchangedMs = performance.now()
     const third = await openDag(await openAgreement(roomOfThird), 'seats', SEATS)
     await expect.poll(() => third.pending + third.data.size, { timeout: 300_000 }).toBe(1_000)
@@ -60,10 +66,17 @@ it(
         dags[at % 4]?.append(`${at}A`, { timeoutMs: 390_000 }),
       ),
     )
+
     console.log(
       `final after ${Math.round(performance.now() - startMs)} ms and ${dags[0].checkpoint} decisions`,
     )
-    for (const dag of dags) await expect.poll(() => dag.data.size).toBe(1_000)
-    for (const dag of dags) expect(orderOf(dag)).toEqual(orderOf(dags[0]))
+
+    for (const dag of dags) {
+      await expect.poll(() => dag.data.size).toBe(1_000)
+    }
+
+    for (const dag of dags) {
+      expect(orderOf(dag)).toEqual(orderOf(dags[0]))
+    }
   },
 )

@@ -29,10 +29,12 @@ it('settles a conflict in the same way for all members, with proofs that verify 
   const codes = await Promise.all(dags.map((dag) => codeOf(dag.append('1A'))))
   expect(codes.toSorted()).toEqual(['declined', 'declined', 'none'])
   const winner = clients[codes.indexOf('none')]?.id
+
   for (const dag of dags) {
     await expect.poll(() => dag.history().length).toBe(3)
     expect([orderOf(dag), [...dag.data]]).toEqual([orderOf(dags[0]), [['1A', winner]]])
   }
+
   expect(await codeOf(dags[0].append('the cockpit'))).toBe('rejected')
   await expect(agreements[0].propose('waypost/dag/seats', 1)).rejects.toThrow('reserved')
   expect(decisions).toEqual([])
@@ -40,17 +42,22 @@ it('settles a conflict in the same way for all members, with proofs that verify 
   const { id } = agreements[0]
   const history = dags[1].history()
   await Promise.all(clients.map((client) => client.close()))
-  for (const { proof, ...vertex } of history)
+
+  for (const { proof, ...vertex } of history) {
     expect(await verifyVertex(proof, id, 'seats')).toEqual(vertex)
+  }
+
   expect(history.map(({ isAccepted }) => isAccepted)).toEqual([true, false, false])
   const proof = history[1]?.proof as Uint8Array
   expect(await codeOf(verifyVertex(proof, id, 'other'))).toBe('unverified')
+
   // These positions cover the vertex, its first outcome flag, and the decision.
   const flagAt = 4 + Buffer.from(proof).readUInt32BE(0) + 4 + 1 + 45
-  for (const at of [0, 5, 16, 3_000, flagAt, flagAt + 200, proof.length - 1])
+  for (const at of [0, 5, 16, 3_000, flagAt, flagAt + 200, proof.length - 1]) {
     expect(await codeOf(verifyVertex(proof.with(at, (proof[at] as number) ^ 1), id, 'seats'))).toBe(
       'unverified',
     )
+  }
 })
 
 it('ignores the forged and invalid vertices of a member, and its proposals of junk', async () => {
@@ -68,26 +75,37 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
       value,
     })
   }
+
   const vertices = [
     await sign('the cockpit'),
     await sign('1A', scopeOf(agreements[3].id, 'other')),
     await sign('4A').then((vertex) => ({ bytes: vertex.bytes.with(40, 1) })),
     await sign('2A'),
   ]
+
   const access = agreementAccessOf(agreements[3], 'test')
   let isDecided = false
-  for (const key of ['waypost/dag/seats', 'waypost/dag/unopened'])
+
+  for (const key of ['waypost/dag/seats', 'waypost/dag/unopened']) {
     access.propose(key, Uint8Array.of(1), host.signal).then(
       () => (isDecided = true),
       () => {},
     )
-  for (const vertex of vertices)
+  }
+
+  for (const vertex of vertices) {
     await host.send(
       clients[0].id as PeerId,
       concat([utf8(scope), encode(MESSAGE, { kind: 'vertices', vertices: [vertex.bytes] })]),
     )
+  }
+
   await dags[1].append('3A')
-  for (const dag of dags) await expect.poll(() => [...dag.data.keys()].sort()).toEqual(['2A', '3A'])
+
+  for (const dag of dags) {
+    await expect.poll(() => [...dag.data.keys()].sort()).toEqual(['2A', '3A'])
+  }
+
   expect(isDecided).toBe(false)
 })
 
@@ -116,5 +134,8 @@ it('lets two validators decide for members that only append and verify', async (
 
   const { proof } = await dags[0].append('2A')
   expect(await verifyVertex(proof, member.id, 'seats')).toMatchObject({ author: members[0] })
-  for (const dag of dags) await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[0]))
+
+  for (const dag of dags) {
+    await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[0]))
+  }
 })

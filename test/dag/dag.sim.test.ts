@@ -25,6 +25,7 @@ function four(seed: number | string = 1) {
   const evil = world.hostile[0] as Peer
   const give = (to: Peer, ...vertices: Vertex[]) =>
     world.send(evil, to, { kind: 'vertices', vertices })
+
   return { world, ada, bob, cat, evil, give }
 }
 
@@ -38,9 +39,13 @@ function expectFinal(world: World, vertices: readonly Vertex[]): void {
   const positions = new Map(order.map((id, at) => [id, at]))
   expect(positions.size).toBe(order.length)
   expect(vertices.map(({ id }) => id).filter((id) => !positions.has(id))).toEqual([])
-  for (const { id, parents } of vertices)
-    for (const parent of parents)
+
+  for (const { id, parents } of vertices) {
+    for (const parent of parents) {
       expect(positions.get(parent) ?? -1).toBeLessThan(positions.get(id) as number)
+    }
+  }
+
   for (const device of world.devices) {
     const seen = new Set(device.final)
     expect(device.machine.checkpoint).toEqual(first.machine.checkpoint)
@@ -51,7 +56,10 @@ function expectFinal(world: World, vertices: readonly Vertex[]): void {
 function decideMany(world: World, author: Device, count: number): Vertex[] {
   return Array.from({ length: count }, (_, at) => {
     const vertex = world.append(author, `seat ${world.nowMs} ${at}`)
-    for (let waited = 0; waited < 200 && !author.final.includes(vertex.id); waited++) world.run(100)
+    for (let waited = 0; waited < 200 && !author.final.includes(vertex.id); waited++) {
+      world.run(100)
+    }
+
     return vertex
   })
 }
@@ -74,12 +82,15 @@ it('gives a seat to the same vertex everywhere when a member shows each peer a d
     give(device, twin)
     return twin
   })
+
   world.run(100)
   const children = world.devices.map((device) => world.append(device))
   world.run(30_000)
   expectFinal(world, [...twins, ...children])
-  for (const { data, final } of world.devices)
+
+  for (const { data, final } of world.devices) {
     expect(data.get('seat 1')).toBe(final.find((id) => twins.some((twin) => twin.id === id)))
+  }
 })
 
 it('orders the vertices of two devices of one member, although only one of them votes', () => {
@@ -100,8 +111,11 @@ it.each(['withheld', 'invalid', 'from a stranger', 'from the future'])(
     const tip = world.vertex(evil.id, 'note', [root.id])
     world.propose(evil.id, world.summaryOf([root, tip]))
     world.run(100)
-    for (const device of world.devices)
+
+    for (const device of world.devices) {
       give(device, ...(fault === 'withheld' ? [tip] : [root, tip]))
+    }
+
     world.run(20_000)
     expect(world.approved).toEqual([])
     const honest = world.append(ada)
@@ -120,10 +134,20 @@ it('never votes for a false outcome, an empty batch, or a vertex that is already
     Boolean(data.set(contentOf(each), each.id)),
   )
   const lies = [stolen, world.summaryOf([]), world.summaryOf([old]), Uint8Array.of(1)]
-  for (const summary of lies) world.propose(evil.id, summary)
-  for (const device of world.devices) give(device, vertex, old)
+  for (const summary of lies) {
+    world.propose(evil.id, summary)
+  }
+
+  for (const device of world.devices) {
+    give(device, vertex, old)
+  }
+
   world.run(15_000)
-  for (const { summary } of world.approved) expect(lies).not.toContainEqual(summary)
+
+  for (const { summary } of world.approved) {
+    expect(lies).not.toContainEqual(summary)
+  }
+
   expect([ada.final, ada.data.get(contentOf(old))]).toEqual([[old.id, vertex.id], old.id])
 })
 
@@ -133,11 +157,14 @@ it('computes only one of the false proposals of a member for each decision', () 
   let calls = 0
   ada.apply = () => ++calls > 0
   give(ada, vertex)
-  for (let lie = 0; lie < 50; lie++)
+
+  for (let lie = 0; lie < 50; lie++) {
     world.propose(
       evil.id,
       world.summaryOf([vertex], (_, data) => Boolean(data.set('lie', lie))),
     )
+  }
+
   world.run(200)
   expect([calls, world.approved]).toEqual([1, []])
 })
@@ -146,12 +173,20 @@ it('proposes again when a new member cannot vote for the open proposals', () => 
   const { world, ada, evil, give } = four()
   world.hostile.length = 0
   const [absent] = world.devices.splice(2) as [Device]
-  for (const device of world.devices) give(device, world.vertex(evil.id, 'note'))
+
+  for (const device of world.devices) {
+    give(device, world.vertex(evil.id, 'note'))
+  }
+
   const vertex = world.append(ada)
   world.run(10_000)
   expect([world.approved.length > 0, world.decisions]).toEqual([true, []])
   world.members = ['member0', 'member1', absent.id]
-  for (const device of world.devices) world.dispatch(device, { kind: 'membersChanged' })
+
+  for (const device of world.devices) {
+    world.dispatch(device, { kind: 'membersChanged' })
+  }
+
   world.addDevice(absent.id, true)
   world.run(10_000)
   expectFinal(world, [vertex])
@@ -163,7 +198,7 @@ it.each(['unrelated vertices', 'a chain'])(
     const { world, evil, give } = four()
     for (const device of world.devices) {
       const flood: Vertex[] = []
-      for (let at = 0; at < 2_000; at++)
+      for (let at = 0; at < 2_000; at++) {
         flood.push(
           world.vertex(
             evil.id,
@@ -171,15 +206,20 @@ it.each(['unrelated vertices', 'a chain'])(
             shape === 'a chain' ? flood.slice(-1).map(({ id }) => id) : [],
           ),
         )
+      }
+
       give(device, ...flood)
     }
+
     world.run(100)
+
     for (const { machine, drops } of world.devices) {
       expect(bytesOf([...machine.pool.pending.values()])).toBeLessThanOrEqual(
         pendingBytesMax(evil.id, world.roles),
       )
       expect(drops).toContain('over-window')
     }
+
     const vertices = world.devices.map((device) => world.append(device))
     world.run(40_000)
     expectFinal(world, vertices)
@@ -190,8 +230,11 @@ it('bounds vertices whose parents never arrive, and requests that are repeated',
   const { world, ada, evil, give } = four()
   const missing = world.vertex(evil.id, 'withheld')
   give(ada, ...Array.from({ length: 2_000 }, () => world.vertex(evil.id, 'orphan', [missing.id])))
-  for (let count = 0; count < 100; count++)
+
+  for (let count = 0; count < 100; count++) {
     world.send(evil, ada, { kind: 'sync', reason: 'gossip', number: 0, digest: '', have: [] })
+  }
+
   world.run(200)
   expect(bytesOf([...ada.machine.pool.pending.values()])).toBeLessThanOrEqual(
     pendingBytesMax(evil.id, world.roles),
@@ -211,31 +254,44 @@ it.each([
 ])('finalises a vertex that a quicker hostile proposer keeps omitting: %j', (scenario) => {
   const { world, ada, evil } = four()
   let author = ada
+
   if (scenario.victim !== 'a voter') {
     author =
       scenario.victim === 'a second device' ? world.addDevice(ada.id) : world.addNonValidator()
   }
+
   world.batchMs = scenario.batchMs
-  for (const device of world.devices) world.restart(device)
+
+  for (const device of world.devices) {
+    world.restart(device)
+  }
+
   // The other members cannot propose a vertex whose parent only its author holds, and do not notice
   // that it is omitted.
-  if (scenario.hasPrivateParent)
+  if (scenario.hasPrivateParent) {
     world.dispatch(author, {
       kind: 'vertices',
       from: evil,
       vertices: [world.vertex(evil.id, 'note')],
     })
+  }
+
   const censored = world.append(author)
   for (let step = 0, last = -1; step < 5_000 && !ada.final.includes(censored.id); step++) {
     if (last < ada.machine.checkpoint.number) {
       last = ada.machine.checkpoint.number
       const own = world.vertex(evil.id, 'note')
-      for (const device of world.devices)
+
+      for (const device of world.devices) {
         world.dispatch(device, { kind: 'vertices', from: evil, vertices: [own] })
+      }
+
       world.propose(evil.id, world.summaryOf([own]))
     }
+
     world.run(10)
   }
+
   expect(ada.final).toContain(censored.id)
   expect(world.decisions.length).toBeLessThan(12)
 })
@@ -254,7 +310,11 @@ it('keeps a non-validator from accepting a batch or checkpoint that was not deci
   const { world, ada, evil, give } = four()
   const victim = world.addNonValidator()
   const [vertex, forged] = [world.append(ada, 'seat 1'), world.vertex(evil.id, 'seat 1')]
-  while (world.decisions.length === 0) world.run(10)
+
+  while (world.decisions.length === 0) {
+    world.run(10)
+  }
+
   world.loss = 1
   world.run(100)
 
@@ -262,6 +322,7 @@ it('keeps a non-validator from accepting a batch or checkpoint that was not deci
   for (const from of [evil, ...world.devices]) {
     world.dispatch(victim, { kind: 'checkpoint', from, checkpoint })
   }
+
   world.loss = 0
   give(victim, forged)
   world.run(30_000)
@@ -283,6 +344,7 @@ it('goes on while fifty non-validators flood each validator with different verti
       const vertices = Array.from({ length: 80 }, () => world.vertex(id, 'spam'))
       world.dispatch(validator, { kind: 'vertices', from: { id, connectionId: id }, vertices })
     }
+
     expect(bytesOf([...validator.machine.pool.pending.values()])).toBeLessThanOrEqual(16 * MIB)
   }
 
@@ -294,30 +356,49 @@ it('goes on while fifty non-validators flood each validator with different verti
 it('does not skip when a restarted member sides with a hostile one, while another still has the batch', () => {
   const { world, ada, bob, cat, evil, give } = four()
   const [own, withheld] = [world.append(ada), world.vertex(evil.id, 'note')]
-  for (const device of [bob, cat]) give(device, withheld)
+
+  for (const device of [bob, cat]) {
+    give(device, withheld)
+  }
+
   world.run(100)
   const { batch, checkpoint } = outcomeOf(FIRST_CHECKPOINT, [own, withheld], apply)
   world.propose(evil.id, batch.summary)
-  while (bob.final.length === 0) world.run(10)
+
+  while (bob.final.length === 0) {
+    world.run(10)
+  }
+
   world.restart(bob)
+
   for (let step = 0; step < 300; step++) {
-    for (const from of [evil, bob]) world.dispatch(ada, { kind: 'checkpoint', from, checkpoint })
+    for (const from of [evil, bob]) {
+      world.dispatch(ada, { kind: 'checkpoint', from, checkpoint })
+    }
+
     world.run(100)
   }
+
   expect([ada.skips, ada.final]).toEqual([[], [own.id, withheld.id]])
 })
 
 it('does not skip to the checkpoint of a hostile member while honest ones have the batch', () => {
   const { world, ada, bob, cat, evil, give } = four()
   const [own, withheld] = [world.append(ada), world.vertex(evil.id, 'note')]
-  for (const device of [bob, cat]) give(device, withheld)
+
+  for (const device of [bob, cat]) {
+    give(device, withheld)
+  }
+
   world.run(100)
   const { batch, checkpoint } = outcomeOf(FIRST_CHECKPOINT, [own, withheld], apply)
   world.propose(evil.id, batch.summary)
+
   for (let step = 0; step < 200; step++) {
     world.dispatch(ada, { kind: 'checkpoint', from: evil, checkpoint })
     world.run(100)
   }
+
   expect([ada.skips, ada.final]).toEqual([[], [own.id, withheld.id]])
 })
 
@@ -359,6 +440,7 @@ it.each([
     false,
     true,
   ])
+
   expect([...dataOf(checkpoint).keys()]).toEqual([ada.id, bob.id])
 })
 
@@ -370,21 +452,27 @@ it('computes the same checkpoint whether or not the engine preserves the payload
       outcomeOf(FIRST_CHECKPOINT, [vertex], (_, data) => Boolean(data.set('key', value)))
         .checkpoint,
   )
+
   expect(first).toEqual(second)
 })
 
 it('removes a node from the network state only when over a third of the nodes miss it', () => {
   const nodes = new Map<string, NetworkNode>()
   const report = (author: string, value: TopologyChange) => applyChange({ author, value }, nodes)
-  for (const peer of ['ada', 'bob', 'cat', 'evil'])
+
+  for (const peer of ['ada', 'bob', 'cat', 'evil']) {
     report(peer, { type: 'node-joined', peer, capabilities: [] })
+  }
+
   const left = { type: 'node-left', peer: 'ada', isGraceful: false } as const
   expect([report('evil', left), report('evil', left), report('unlisted', left)]).toEqual([
     false,
     false,
     false,
   ])
+
   expect(changesFor('evil', nodes, (peer) => (peer === 'ada' ? 'absent' : undefined))).toEqual([])
+
   // A node that links to the missing one again takes its report back.
   report('evil', { type: 'link-established', peer: 'ada', roundTripMs: 1 })
   expect([report('bob', left), report('cat', left), nodes.has('ada')]).toEqual([false, true, false])
@@ -405,13 +493,17 @@ it('replays batches for a member that was briefly away, and sends a checkpoint o
     kind: 'checkpoint',
     checkpoint: { ...ada.machine.checkpoint, data: FIRST_CHECKPOINT.data },
   })
+
   // The hostile member stays silent, so the others' checkpoint is accepted only after a wait.
   world.run(30_000)
   expect([cat.skips, cat.data.size]).toEqual([[37], 37])
   expect([ada.machine.history.length, ada.machine.checkpoint.recent.length]).toEqual([32, 31])
 
   // Nobody remembers the early vertices any more, and they still cannot become final again.
-  for (const device of world.devices) give(device, ...early)
+  for (const device of world.devices) {
+    give(device, ...early)
+  }
+
   const last = world.append(cat)
   world.run(15_000)
   expectFinal(world, [...early, last])
@@ -420,26 +512,47 @@ it('replays batches for a member that was briefly away, and sends a checkpoint o
 it('recovers a decided batch from storage after every member has crashed', () => {
   const { world, ada } = four()
   const vertex = world.append(ada, 'seat 1')
-  while (world.decisions.length === 0) world.run(10)
-  for (const device of world.devices) device.isOnline = false
+
+  while (world.decisions.length === 0) {
+    world.run(10)
+  }
+
+  for (const device of world.devices) {
+    device.isOnline = false
+  }
+
   world.run(1_000)
   expect(ada.final).toEqual([])
-  for (const device of world.devices) world.restart(device)
+
+  for (const device of world.devices) {
+    world.restart(device)
+  }
+
   world.run(10_000)
   expectFinal(world, [vertex])
 })
 
 it('drops the pending vertices of a removed member, so that a new member can vote', () => {
   const { world, ada, evil, give } = four()
-  for (const device of world.devices) give(device, world.vertex(evil.id, 'note'))
+  for (const device of world.devices) {
+    give(device, world.vertex(evil.id, 'note'))
+  }
+
   world.run(100)
   world.members = ['member0', 'member1', 'member2', 'member3']
   world.hostile.length = 0
-  for (const device of world.devices) world.dispatch(device, { kind: 'membersChanged' })
+
+  for (const device of world.devices) {
+    world.dispatch(device, { kind: 'membersChanged' })
+  }
+
   world.addDevice('member3', true)
   const vertex = world.append(ada)
   world.run(15_000)
-  for (const { final } of world.devices) expect(final).toEqual([vertex.id])
+
+  for (const { final } of world.devices) {
+    expect(final).toEqual([vertex.id])
+  }
 })
 
 it('stops a device whose `apply` differs from that of the members', () => {
@@ -452,9 +565,11 @@ it('stops a device whose `apply` differs from that of the members', () => {
 
 it('declines a batch that would make the data too large, and goes on', () => {
   const { world, ada } = four()
-  for (const device of world.devices)
+  for (const device of world.devices) {
     device.apply = (vertex, data) =>
       Boolean(data.set('key', contentOf(vertex) === 'big' ? new Uint8Array(5e6) : 2))
+  }
+
   world.append(ada, 'big')
   world.run(15_000)
   expect([ada.machine.checkpoint.number, ada.data.size]).toEqual([1, 0])
@@ -474,6 +589,7 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
     world.loss = 0.2
     const stable: Vertex[] = []
     const forged: Vertex[] = []
+
     for (let step = 0; step < 150; step++) {
       // A restart may lose vertices that nobody else has received, so only those of the devices
       // that stay up must become final.
@@ -483,6 +599,7 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
           `seat ${random.below(40)}`,
         ),
       )
+
       const evil = pick(hostile)
       const parents = [pick(stable), ...(random.chance(0.3) ? forged.slice(-1) : [])].map(
         ({ id }) => id,
@@ -492,14 +609,24 @@ it.each([1, 2, 3, 4, 5, 6, 7, 8])(
         pick(['invalid', 'note', `seat ${random.below(40)}`]),
         parents,
       )
+
       forged.push(vertex)
-      if (random.chance(0.8))
+
+      if (random.chance(0.8)) {
         world.send(evil, pick(devices), { kind: 'vertices', vertices: [vertex] })
-      if (random.chance(0.2))
+      }
+
+      if (random.chance(0.2)) {
         world.propose(evil.id, world.summaryOf(forged.slice(-1 - random.below(2))))
-      if (random.chance(0.05)) world.restart(pick(devices.slice(2, 5)))
+      }
+
+      if (random.chance(0.05)) {
+        world.restart(pick(devices.slice(2, 5)))
+      }
+
       world.run(200)
     }
+
     world.loss = 0
     world.run(90_000)
     expectFinal(world, stable)

@@ -17,6 +17,7 @@ export async function agree(count: number, url: string) {
   const { name, clients, rooms } = await openRoom(url, Array(count).fill({}))
   const members = clients.map(({ id }) => id)
   const agreements = await Promise.all(rooms.map((room) => openAgreement(room, { members })))
+
   return { name, clients: clients as Four<Waypost>, agreements: agreements as Four<Agreement> }
 }
 

@@ -41,7 +41,11 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
   }
   const ada = await start('ada')
   const first = await openDag(ada.agreement, 'seats', { ...SEATS, batchMs: 1 })
-  for (let row = 1; row <= 34; row++) await first.append(`${row}A`)
+
+  for (let row = 1; row <= 34; row++) {
+    await first.append(`${row}A`)
+  }
+
   expect([first.checkpoint, first.history().length]).toEqual([34, 32])
 
   const bob = await start('bob')
@@ -63,6 +67,7 @@ it('restores its data after a restart, and lets a late member skip the pruned hi
 
 it('stores a batch once, however often a member proposes it', async () => {
   const { clients, agreements } = await agree(4, edge.url)
+
   // Only two members open the DAG, so nothing is decided. The first in the order of ids has the
   // first turn.
   const first = clients.findIndex(({ id }) => clients.every((other) => id <= other.id))
@@ -83,8 +88,11 @@ it('stores a batch once, however often a member proposes it', async () => {
   const answered = vi.spyOn(Member.prototype, 'dispatch')
   const approvals = () => answered.mock.calls.filter(([input]) => input.kind === 'approved').length
   onTestFinished(() => answered.mockRestore())
-  for (let count = 0; count < 5; count++)
+
+  for (let count = 0; count < 5; count++) {
     access.propose('waypost/dag/seats', value, signal).catch(() => {})
+  }
+
   await expect.poll(approvals).toBeGreaterThanOrEqual(5)
   expect(commit).toHaveBeenCalledTimes(1)
 })
@@ -106,16 +114,23 @@ it('lets both devices of a user append on a closed edge', async () => {
     await openUser(closed.url, ada, 2),
     await openUser(closed.url, bob),
   ]
+
   const rooms = await Promise.all(clients.map((client) => client.join(name)))
   const agreements: Agreement[] = []
-  for (const room of rooms)
+
+  for (const room of rooms) {
     agreements.push(await openAgreement(room, { members: [{ userId: ada }, { userId: bob }] }))
+  }
+
   const dags = await openAll(agreements)
   const codes = await Promise.all(
     [dags[0].append('1A'), dags[1].append('1A'), dags[1].append('2A')].map(codeOf),
   )
   expect(codes.toSorted()).toEqual(['declined', 'none', 'none'])
-  for (const dag of dags) await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[1]))
+
+  for (const dag of dags) {
+    await expect.poll(() => orderOf(dag)).toEqual(orderOf(dags[1]))
+  }
 })
 
 it('records nodes that join and leave, and links that are established and fail', async () => {

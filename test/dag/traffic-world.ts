@@ -37,6 +37,7 @@ function signaturesIn(message: agreement.Message): number {
   if (message.kind === 'certificate') {
     return message.votes.length + 1
   }
+
   return message.kind === 'proposal' || message.kind === 'vote' ? 1 : 0
 }
 
@@ -89,6 +90,7 @@ class Device {
       value: encodeCbor(['note'], 'value'),
       bytes: VERTEX_BYTES,
     }
+
     this.#dispatch({ kind: 'append', vertex })
   }
 
@@ -163,6 +165,7 @@ class Device {
   #work(): void {
     const [next] = this.#queues
     this.#isWorking = next !== undefined
+
     if (next === undefined) {
       return
     }
@@ -172,6 +175,7 @@ class Device {
       const isDone = --task.signatures <= 0
       const remaining = (this.#queues.get(name) as Task[]).slice(isDone ? 1 : 0)
       this.#queues.delete(name)
+
       if (remaining.length > 0) {
         this.#queues.set(name, remaining)
       }
@@ -179,6 +183,7 @@ class Device {
       if (isDone) {
         task.run()
       }
+
       this.#work()
     })
   }
@@ -197,6 +202,7 @@ export class TrafficWorld {
     // The agreement's last peer is not a member.
     const peers = this.agreement.peers.slice(0, -1)
     this.devices = peers.map((peer, at) => new Device(this, peer, setup.signatureMs(at)))
+
     const devices = new Map(this.devices.map((device) => [device.id, device]))
 
     this.agreement.leavesApprovals = true
@@ -222,6 +228,7 @@ export class TrafficWorld {
     if (!queue.runUntil(isFinal, 1_200_000)) {
       throw new Error(`not final after 20 minutes and ${JSON.stringify(this.bytes)} bytes`)
     }
+
     if (new Set(this.devices.map(({ final }) => final.join())).size > 1) {
       throw new Error('the members have different orders')
     }

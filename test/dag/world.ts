@@ -83,9 +83,13 @@ export class World {
       id: `evil${at}`,
       connectionId: `evil${at}`,
     }))
+
     const ids = Array.from({ length: honest }, (_, at) => `member${at}`)
     this.members = [...ids, ...this.hostile.map(({ id }) => id)]
-    for (const id of ids) this.addDevice(id, true)
+
+    for (const id of ids) {
+      this.addDevice(id, true)
+    }
   }
 
   /** Adds a member that appends and verifies, but does not vote. */
@@ -99,6 +103,7 @@ export class World {
     const device = new Device(id, `device${this.devices.length}`, votes)
     this.devices.push(device)
     this.restart(device)
+
     return device
   }
 
@@ -125,10 +130,18 @@ export class World {
       isOpening: () => false,
       isOpen: (id) => this.#open.has(id),
     })
-    for (const stored of device.disk) this.dispatch(device, { kind: 'restore', stored })
-    for (const proposal of this.decisions) this.dispatch(device, { kind: 'decided', proposal })
-    for (const proposal of device.votes ? this.#open.values() : [])
+
+    for (const stored of device.disk) {
+      this.dispatch(device, { kind: 'restore', stored })
+    }
+
+    for (const proposal of this.decisions) {
+      this.dispatch(device, { kind: 'decided', proposal })
+    }
+
+    for (const proposal of device.votes ? this.#open.values() : []) {
       this.dispatch(device, { kind: 'asked', proposal })
+    }
   }
 
   /** The ids of all decided vertices, in their final order. */
@@ -165,13 +178,17 @@ export class World {
       pool.parentsAfter(device.previous),
       checkpoint.number,
     )
+
     device.previous = vertex.id
     this.dispatch(device, { kind: 'append', vertex })
     return vertex
   }
 
   send(from: Peer, to: Peer, message: Message): void {
-    if (!(to instanceof Device) || this.random.chance(this.loss)) return
+    if (!(to instanceof Device) || this.random.chance(this.loss)) {
+      return
+    }
+
     this.#after(10 + this.random.below(80), () => this.dispatch(to, { ...message, from }))
   }
 
@@ -188,26 +205,39 @@ export class World {
       value: summary,
       approvals: new Set(this.hostile.map((each) => each.id)),
     }
+
     this.#open.set(id, proposal)
     this.#after(20, () => {
-      for (const device of this.devices)
-        if (device.votes && this.#open.has(id)) this.dispatch(device, { kind: 'asked', proposal })
+      for (const device of this.devices) {
+        if (device.votes && this.#open.has(id)) {
+          this.dispatch(device, { kind: 'asked', proposal })
+        }
+      }
     })
   }
 
   dispatch(device: Device, input: Input): void {
-    if (device.isOnline)
-      for (const effect of device.machine.receive(input, this.nowMs)) this.#perform(device, effect)
+    if (device.isOnline) {
+      for (const effect of device.machine.receive(input, this.nowMs)) {
+        this.#perform(device, effect)
+      }
+    }
   }
 
   run(durationMs: number): void {
     for (const endMs = this.nowMs + durationMs; this.nowMs < endMs; this.nowMs += 10) {
       const due = this.#events.filter(({ atMs }) => atMs <= this.nowMs)
       this.#events = this.#events.filter(({ atMs }) => atMs > this.nowMs)
-      for (const event of due) event.run()
-      for (const device of this.devices)
-        if ((device.machine.wakeAtMs ?? Infinity) <= this.nowMs)
+
+      for (const event of due) {
+        event.run()
+      }
+
+      for (const device of this.devices) {
+        if ((device.machine.wakeAtMs ?? Infinity) <= this.nowMs) {
           this.dispatch(device, { kind: 'wake' })
+        }
+      }
     }
   }
 
@@ -216,23 +246,29 @@ export class World {
   }
 
   #perform(device: Device, effect: Effect): void {
-    if (effect.kind === 'send') this.send(device, effect.to, effect.message)
-    else if (effect.kind === 'dropped') device.drops.push(effect.reason)
-    else if (effect.kind === 'mismatch') {
+    if (effect.kind === 'send') {
+      this.send(device, effect.to, effect.message)
+    } else if (effect.kind === 'dropped') {
+      device.drops.push(effect.reason)
+    } else if (effect.kind === 'mismatch') {
       device.mismatches++
       device.isOnline = false
     } else if (effect.kind === 'propose') {
       // The agreement closes a proposal that was made without knowing the newest decision.
-      if (device.machine.checkpoint.number === this.decisions.length)
+      if (device.machine.checkpoint.number === this.decisions.length) {
         this.propose(device.id, effect.summary)
+      }
     } else if (effect.kind === 'approve') {
       device.disk.push({ kind: 'vertices', vertices: effect.batch.vertices })
       this.approved.push(effect.batch)
       this.#after(100, () => this.#approve(device.id, effect.id))
     } else if (effect.kind === 'checkpoint') {
       device.disk = [{ kind: 'checkpoint', checkpoint: effect.checkpoint }]
-      if (effect.batch === undefined) device.skips.push(effect.checkpoint.number)
-      else device.final.push(...effect.batch.vertices.map(({ id }) => id))
+      if (effect.batch === undefined) {
+        device.skips.push(effect.checkpoint.number)
+      } else {
+        device.final.push(...effect.batch.vertices.map(({ id }) => id))
+      }
     }
   }
 
@@ -241,11 +277,15 @@ export class World {
     if (
       proposal === undefined ||
       3 * proposal.approvals.add(member).size <= 2 * this.members.length
-    )
+    ) {
       return
+    }
+
     this.#open.clear()
     this.decisions.push(proposal)
-    for (const device of this.devices)
+
+    for (const device of this.devices) {
       this.#after(20, () => this.dispatch(device, { kind: 'decided', proposal }))
+    }
   }
 }

@@ -64,6 +64,7 @@ async function examine({ servers = [], turn: withTurn = false, before }: Scenari
       json: { ...body, iceServers, ...(withTurn && { turn: true }) },
     })
   })
+
   await page.goto(`${edge.url}/#doctor`)
   await done(page)
   return page
@@ -75,6 +76,7 @@ async function newPage(before?: () => void): Promise<Page> {
     await page.addInitScript(before)
     return page
   }
+
   shared ??= await browser.emptyPage()
   await shared.goto('about:blank')
   return shared
@@ -99,12 +101,17 @@ describe('doctor', () => {
     const seen = 'edge socket pass webrtc udp nat turn clock crypto storage policy'.split(' ')
     expect(await ids(page)).toEqual(seen)
     const trouble: string[] = []
+
     for (const id of seen) {
       const { state, text } = await finding(page, id)
+
       // The installed Chromium may lack some cryptographic algorithms. Every other finding must be
       // `ok`.
-      if (state !== 'ok' && id !== 'crypto') trouble.push(`${id} ${text}`)
+      if (state !== 'ok' && id !== 'crypto') {
+        trouble.push(`${id} ${text}`)
+      }
     }
+
     expect(trouble).toEqual([])
     expect((await finding(page, 'edge')).text).toMatch(/OK.*Responded in [<\d,]+ ms/)
     expect((await finding(page, 'socket')).text).toMatch(
@@ -146,6 +153,7 @@ describe('doctor', () => {
         Reflect.deleteProperty(globalThis, 'RTCPeerConnection')
       },
     })
+
     const { state, text } = await finding(page, 'webrtc')
     expect([state, text]).toEqual(['bad', expect.stringContaining('no connection can be direct')])
     expect(await ids(page)).not.toContain('udp')
@@ -161,11 +169,13 @@ describe('doctor', () => {
             super('ws://127.0.0.1:1/', protocols)
           }
         }
+
         const now = Date.now.bind(Date)
         Date.now = () => now() + 3_600_000
         Object.defineProperty(globalThis, 'indexedDB', { value: undefined })
       },
     })
+
     expect(await finding(page, 'socket')).toMatchObject({
       state: 'warn',
       text: expect.stringContaining('use HTTP'),
@@ -190,6 +200,7 @@ describe('doctor', () => {
     const { state, text } = await finding(page, 'edge')
     expect([state, text]).toEqual(['bad', expect.stringContaining('did not respond.')])
     expect(await finding(page, 'pass')).toMatchObject({ state: 'bad' })
+
     // The UDP and TURN checks cannot run without the list of servers from the edge.
     expect((await finding(page, 'udp')).text).toContain('Cannot be checked')
     expect(await ids(page)).not.toContain('turn')
@@ -267,8 +278,10 @@ describe('doctor on a closed edge', () => {
       await page.getByLabel('A user’s token').fill(token)
       await page.keyboard.press('Enter')
       await done(page)
+
       return finding(page, 'token')
     }
+
     expect(await check('not-a-token')).toMatchObject({
       state: 'bad',
       text: expect.stringContaining('invalid token'),

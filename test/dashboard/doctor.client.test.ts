@@ -23,6 +23,7 @@ describe('doctor: STUN servers', () => {
         ],
       },
     ]
+
     expect(stunUrls(servers)).toEqual([
       'stun:stun.example:3478',
       'stun:turn.example:80',
@@ -44,15 +45,19 @@ describe('doctor: report', () => {
       what,
       advice: 'not 198.51.100.20',
     } as const
+
     const about = {
       edge: 'edge.example',
       version: '1.0.0',
       browser: 'Browser/1.0',
       at: new Date(0),
     }
+
     const report = reportOf(about, [finding])
-    for (const whole of ['203.0.113.7', '2001:db8:1:2::7', '198.51.100.20'])
+    for (const whole of ['203.0.113.7', '2001:db8:1:2::7', '198.51.100.20']) {
       expect(report).not.toContain(whole)
+    }
+
     expect(report).toContain('[ok] UDP: seen at 203.0.x.x and 2001:db8:…')
     expect(report).toContain('1970-01-01T00:00:00.000Z')
   })

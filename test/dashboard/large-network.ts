@@ -45,9 +45,12 @@ export class LargeNetwork {
   static async start(options: LargeOptions): Promise<LargeNetwork> {
     const server = createServer()
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+
     const address = server.address()
-    if (typeof address !== 'object' || address === null)
+    if (typeof address !== 'object' || address === null) {
       throw new Error('the server is not listening on a TCP port')
+    }
+
     const network = new LargeNetwork(server, `http://127.0.0.1:${address.port}`, options)
     server.on('request', (request, response) => network.#answer(request.url ?? '/', response))
     return network
@@ -66,20 +69,31 @@ export class LargeNetwork {
   resume(): void {
     const waiting = this.#waiting ?? []
     this.#waiting = undefined
-    for (const response of waiting) response.destroy()
+
+    for (const response of waiting) {
+      response.destroy()
+    }
   }
 
   #answer(url: string, response: ServerResponse): void {
     const { pathname } = new URL(url, this.url)
-    if (!pathname.startsWith('/network/') && pathname !== '/health')
-      return void serveFile(pathname, response)
-    if (this.#waiting !== undefined) return void this.#waiting.push(response)
+    if (!pathname.startsWith('/network/') && pathname !== '/health') {
+      serveFile(pathname, response)
+      return
+    }
+
+    if (this.#waiting !== undefined) {
+      this.#waiting.push(response)
+      return
+    }
+
     const bodies: Readonly<Record<string, () => unknown>> = {
       '/health': () => ({ status: 'ok', version: 'test', uptimeMs: 3_600_000, objects: {} }),
       '/network/health': () => this.#health(),
       '/network/topology': () => this.#topology,
       '/network/queue/stats': () => QUEUES,
     }
+
     const ofPeer = () => ({ seenAtMs: this.#atMs, blacklisted: null })
     const body = pathname.startsWith('/network/peer/') ? ofPeer : bodies[pathname]
     response.setHeader('Content-Type', 'application/json')
@@ -93,7 +107,11 @@ export class LargeNetwork {
     const { peers, rooms, links } = this.#topology
     const direct = links.filter(({ path }) => path === 'direct').length
     const regions: Record<string, number> = {}
-    for (const { region } of peers) regions[region] = (regions[region] ?? 0) + 1
+
+    for (const { region } of peers) {
+      regions[region] = (regions[region] ?? 0) + 1
+    }
+
     return {
       network: 'default',
       atMs: this.#atMs,
@@ -172,6 +190,7 @@ function topologyOf(
 ) {
   const below = belowOf(7)
   const id = () => Array.from({ length: 43 }, () => ID_CHARS[below(ID_CHARS.length)]).join('')
+
   // Room sizes differ widely, as in real networks.
   const places = Array.from({ length: many }, () =>
     Math.floor(roomCount * (below(1_000) / 1_000) ** 2),
@@ -186,6 +205,7 @@ function topologyOf(
     rooms: at % 23 === 0 ? [...new Set([room, below(roomCount)])] : [room],
     sinceMs: atMs - below(3_600_000),
   }))
+
   const rooms = members.map((within, at) => ({
     id: at,
     name:
@@ -194,6 +214,7 @@ function topologyOf(
     members: within.length,
     region: 'weur',
   }))
+
   const known = new Set<string>()
   const links: { a: number; b: number; path: 'direct' | 'relay'; rttMs: number | null }[] = []
   for (let tries = 0; links.length < linkCount && tries < linkCount * 50; tries++) {
@@ -201,13 +222,17 @@ function topologyOf(
     const within = members[places[a] ?? 0] ?? []
     const b = within[below(within.length)] ?? a
     const pair = `${Math.min(a, b)} ${Math.max(a, b)}`
-    if (a === b || known.has(pair)) continue
+    if (a === b || known.has(pair)) {
+      continue
+    }
+
     known.add(pair)
     const isDirect = below(100) < 78
     const rttMs =
       below(20) === 0 ? null : Math.round((isDirect ? 12 : 40) + below(240) * (below(100) / 100))
     links.push({ a, b, path: isDirect ? 'direct' : 'relay', rttMs })
   }
+
   return { network: 'default', atMs, truncated: false, peers, rooms, links }
 }
 
@@ -251,10 +276,15 @@ function historyOf(atMs: number, peers: number, rooms: number, direct: number, r
 async function serveFile(pathname: string, response: ServerResponse): Promise<void> {
   const name = pathname === '/' ? 'index.html' : pathname.slice(1)
   files ??= dashboardFiles()
+
   const content = (await files).get(name)
+
   // Use the same content security policy as a deployment, so that any forbidden script, style or
   // worker fails the test.
-  for (const [header, value] of Object.entries(DASHBOARD_HEADERS)) response.setHeader(header, value)
+  for (const [header, value] of Object.entries(DASHBOARD_HEADERS)) {
+    response.setHeader(header, value)
+  }
+
   response.setHeader('Content-Type', TYPES[extname(name)] ?? 'application/octet-stream')
   response.statusCode = content === undefined ? 404 : 200
   response.end(content)

@@ -17,8 +17,9 @@ export class OperatorPage {
     this.page = page
     page.on('pageerror', (error) => this.errors.push(error.message))
     page.on('console', (message) => {
-      if (message.type() === 'error' && !EXPECTED.test(message.text()))
+      if (message.type() === 'error' && !EXPECTED.test(message.text())) {
         this.errors.push(message.text())
+      }
     })
   }
 
@@ -26,6 +27,7 @@ export class OperatorPage {
     const tab = new OperatorPage(await browser.emptyPage())
     await tab.page.setViewportSize({ width: 1280, height: 900 })
     await tab.page.goto(edge === '' ? address : `${edge}/${address}`)
+
     return tab
   }
 

@@ -63,6 +63,7 @@ async function peerIn(network: string, room: string): Promise<Waypost> {
   const peer = await connect(edge.url, { network })
   peers.push(peer)
   await peer.join(room)
+
   return peer
 }
 
@@ -80,6 +81,7 @@ describe('network page', () => {
     await tab.shows('.details', other.id)
     await tab.shows('.tiles', /Healthy peers\d+\sdegraded, \d+\sunhealthy, 0\sdisconnected/)
     await tab.shows('.details', /Status(healthy|degraded|unhealthy).*Received\d+ messages?/)
+
     // The page shows the room's name as text, never as markup.
     await tab.shows('.details', MARKUP)
     expect(await tab.find('main img, main script').count()).toBe(0)
@@ -128,14 +130,16 @@ describe('network page', () => {
     await tab.find('#peer-search').press('Enter')
     await tab.shows('.details', userId)
     expect(await tab.find('main img, main script').count()).toBe(0)
+
     // The administrator goes first, because the edge caches its answer for the next callers.
-    for (const route of ['topology', `peer/${ada.id}`])
+    for (const route of ['topology', `peer/${ada.id}`]) {
       for (const bearer of [ADMIN_TOKEN, undefined, token]) {
         const headers = bearer ? { Authorization: `Bearer ${bearer}` } : {}
         const text = await (await fetch(`${closed.url}/network/${route}`, { headers })).text()
         expect(text).toContain(ada.id)
         expect(text.includes(userId), route).toBe(bearer === ADMIN_TOKEN)
       }
+    }
   })
 
   it('shows the whole graph without scrolling at 1366 × 768, and the same traffic in the tiles and the charts', async () => {
@@ -183,6 +187,7 @@ describe('network page', () => {
     const network = await LargeNetwork.start({ peers: 3, rooms: 1, links: 2 })
     try {
       const tab = await open('about:blank', '')
+
       // Use a fake clock, so that the test does not have to wait.
       await tab.page.clock.install()
       await tab.page.goto(`${network.url}/#network`)
@@ -216,11 +221,19 @@ describe('network page: a thousand peers with six thousand links', () => {
     await mouse.move(x, y)
     const before = await drawn()
     const work = await workDuring(tab.page, async () => {
-      for (let turn = 0; turn < 24; turn++) await mouse.wheel(0, turn < 12 ? -80 : 80)
+      for (let turn = 0; turn < 24; turn++) {
+        await mouse.wheel(0, turn < 12 ? -80 : 80)
+      }
+
       await mouse.down()
-      for (let step = 0; step < 24; step++) await mouse.move(x + step * 6, y + step * 3)
+
+      for (let step = 0; step < 24; step++) {
+        await mouse.move(x + step * 6, y + step * 3)
+      }
+
       await mouse.up()
     })
+
     const rounded = Object.entries(work).map(([name, value]) => `${name} ${value.toFixed(1)}`)
     console.log(`a thousand peers: settled in ${Math.round(settledMs)} ms, ${rounded.join(', ')}`)
     expect(work.frames).toBeGreaterThan(10)
@@ -228,11 +241,13 @@ describe('network page: a thousand peers with six thousand links', () => {
     const pictures = after.pictures - before.pictures
     const strokes = (after.strokes - before.strokes) / pictures
     console.log(`${pictures} pictures of ${Math.round(strokes)} strokes in ${work.frames} frames`)
+
     // The page must draw only once per frame, however many events arrive. It must also batch many
     // links into each canvas stroke, because drawing links one by one is slow.
     expect(pictures).toBeGreaterThan(10)
     expect(pictures).toBeLessThanOrEqual(work.frames + 2)
     expect(strokes).toBeLessThan(6_000 / 16)
+
     // The layout is computed in a worker, so no task on the main thread should take much longer
     // than drawing a frame.
     expect(work.longestTaskMs).toBeLessThan(8 * work.perFrameMs)
@@ -270,12 +285,14 @@ describe('administration', () => {
       untilMs: expect.any(Number),
       note: MARKUP,
     })
+
     const removal = tab.find('#blacklist-rows button')
     await removal.click()
     await tab.shows('#blacklist-rows button', 'Confirm')
     await removal.click()
     await tab.shows('#blacklist-status', 'No peers are banned.')
     await tab.shows('#audit-rows', 'DELETE /network/blacklist/:id')
+
     // The ban has removed the peer from its room, so once its entry is deleted the edge no longer
     // knows the peer.
     await expect.poll(() => listingOf(banned.id)).toBeUndefined()
@@ -286,8 +303,12 @@ describe('administration', () => {
       await peerIn('administered', 'square'),
       await peerIn('administered', 'square'),
     ]
+
     // The page requests a peer's details only once, so the edge must know both peers first.
-    for (const { id } of [good, banned]) await expect.poll(() => listingOf(id)).toBeNull()
+    for (const { id } of [good, banned]) {
+      await expect.poll(() => listingOf(id)).toBeNull()
+    }
+
     const tab = await open('#network/administered')
     await tab.shows('.peer-finder .empty', /^2 peers/)
     const chooses = async (id: string) => {
@@ -296,6 +317,7 @@ describe('administration', () => {
     }
     await chooses(banned.id)
     await tab.shows('.details', 'Not banned.')
+
     // Without the admin token, the page shows no button for banning a peer.
     expect(await tab.find('.peer-listing button').count()).toBe(0)
     await tab.page.goto(`${edge.url}/#admin/administered`)
@@ -353,13 +375,18 @@ describe('dashboard: every page', () => {
     await tab.find('.peer-option').first().click()
     await tab.find('summary').getByText('Show as a table').click()
     await expectAccessible(tab, '#network')
+
     for (const address of ['#admin', '#doctor']) {
       await tab.page.goto(`${edge.url}/${address}`)
       await tab
         .find(`#page-${address.slice(1).split('/')[0]} h2`)
         .first()
         .waitFor()
-      if (address === '#admin') await tab.signIn(ADMIN_TOKEN)
+
+      if (address === '#admin') {
+        await tab.signIn(ADMIN_TOKEN)
+      }
+
       await expectAccessible(tab, address)
     }
   })
@@ -368,6 +395,7 @@ describe('dashboard: every page', () => {
     const tab = await open('#network', small.url)
     await tab.page.setViewportSize({ width: 360, height: 740 })
     await tab.settled()
+
     for (const address of ['#network', '#admin']) {
       await tab.find(`nav a[href^="${address}"]`).click()
       await tab

@@ -39,6 +39,7 @@ export class PlaygroundPage {
   async finishStory(): Promise<string> {
     const end = this.page.locator('[data-state=next], [data-state=failed], .stopped')
     await end.waitFor({ timeout: 50_000 })
+
     if ((await end.getAttribute('data-state')) !== 'next') {
       throw new Error(await end.innerText())
     }

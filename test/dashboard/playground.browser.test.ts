@@ -45,8 +45,10 @@ describe('the playground on a local edge', () => {
       socket.on('framesent', ({ payload }) => frames.push(Buffer.from(payload)))
       socket.on('framereceived', ({ payload }) => frames.push(Buffer.from(payload)))
     })
+
     tab = await new PlaygroundPage(page).open(edge.url)
   })
+
   afterEach(() => expect(tab.errors.splice(0)).toEqual([]))
   afterAll(() => browser.closePages())
 
@@ -132,6 +134,7 @@ describe('the playground on a local edge', () => {
     for (const title of [...titles, ...titles.toReversed(), ...titles, ...titles]) {
       await tab.control(title).click()
     }
+
     await tab.flip('Take Bob offline')
     await tab.flip('Take Bob offline')
     expect(await page.getByRole('switch', { checked: true }).count()).toBe(0)
@@ -139,6 +142,7 @@ describe('the playground on a local edge', () => {
     const listItems = (text: string) => text.split('\n')[2]?.split(', ').slice(1) ?? []
     const items = listItems(await tab.notes('Bob').inputValue())
     expect(items).toEqual(expect.arrayContaining(listItems(before)))
+
     for (const item of items) {
       expect(item).toMatch(/^(a compass|apples|plasters|a torch)( no\. \d+)?$/)
     }
@@ -277,6 +281,7 @@ describe('the playground on a deployed edge', () => {
         databases: await indexedDB.databases(),
         local: { ...localStorage },
       }))`)
+
     const before = await readStorage()
 
     await first.page.close()

@@ -70,6 +70,7 @@ it("names the demo's peers, and continues its captions while the edge is down", 
     ],
     false,
   )
+
   const tour = await startTourServer({
     port: await freePort(),
     edgePort: Number(new URL(edge.url).port),
@@ -78,6 +79,7 @@ it("names the demo's peers, and continues its captions while the edge is down", 
       peers: [{ id: phone.id, name: 'phone-1', tier: 'phone' }],
     }),
   })
+
   onTestFinished(tour.close)
 
   // The phone connects through the tour's server, as the playground does during the demo.

@@ -25,6 +25,7 @@ async function announce(
     'Content-Type': RECORD_TYPE,
   }
   const init = { method: 'PUT', headers, body: (await announces(peer)).bytes as never, from, cf }
+
   return (
     (await ask(`/v1/dht/records/${peerIdText(peer.id)}?network=${network}`, init)).code ?? 'stored'
   )
@@ -77,9 +78,11 @@ it('ranks providers by the region that the edge observed, not the one they claim
       region,
       createdMs: Date.now(),
     })) as never
+
     const headers = { Authorization: `Bearer ${await passFor(peer.id)}` }
     await ask('/v1/dht/providers', { method: 'POST', headers, body, from: newAddress(), cf })
   }
+
   const { text } = await ask(`/v1/dht/providers/${cidText(key)}?near=weur`)
   expect(JSON.parse(text).providers).toMatchObject(
     [honest, liar].map(({ id }) => ({ peer: peerIdText(id) })),

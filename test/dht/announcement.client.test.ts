@@ -20,10 +20,12 @@ function leaving(bytes: number) {
   const addresses = Array.from({ length: 8 }, () => long)
   const rooms = Array.from({ length: 8 }, () => '')
   const size = () => announcementOf({ ...SAID, addresses, rooms: rooms.filter(Boolean) }).length
-  for (let at = 0; DHT_ANNOUNCEMENT_BYTES_MAX - size() > bytes && at < rooms.length; at++)
+  for (let at = 0; DHT_ANNOUNCEMENT_BYTES_MAX - size() > bytes && at < rooms.length; at++) {
     rooms[at] = 'r'.repeat(
       Math.max(1, Math.min(60, DHT_ANNOUNCEMENT_BYTES_MAX - size() - bytes - 3)),
     )
+  }
+
   return { ...SAID, addresses, rooms: rooms.filter(Boolean) }
 }
 
@@ -57,6 +59,7 @@ describe('edges in an announcement', () => {
         edge: at(used),
         edges: { configured: configured.map(at) },
       } as unknown as FeatureHost)
+
     expect(of('https://used/', 'https://named/', 'https://x/below/')).toEqual([
       'https://used/',
       'https://named/',

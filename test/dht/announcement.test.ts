@@ -51,6 +51,7 @@ describe('announcement', () => {
         noNullPrototype: true,
       },
     )
+
     fc.assert(
       fc.property(announcements, (announcement) => {
         expect(tryDecodeAnnouncement(encodeAnnouncement(announcement))).toEqual(announcement)
@@ -144,8 +145,10 @@ describe('announcement', () => {
       '[[[[',
       '\ufeff{}'.padEnd(9),
       '['.repeat(2_048),
-    ])
+    ]) {
       expect(tryDecodeAnnouncement(utf8(text))).toBeUndefined()
+    }
+
     expect(tryDecodeAnnouncement(Uint8Array.of(0x7b, 0xff, 0x7d))).toBeUndefined()
     fc.assert(
       fc.property(
@@ -153,6 +156,7 @@ describe('announcement', () => {
         (bytes) => tryDecodeAnnouncement(bytes) === undefined,
       ),
     )
+
     fc.assert(
       fc.property(
         fc.jsonValue(),

@@ -75,6 +75,7 @@ describe('a malicious edge', () => {
     const [alice, mallory, bob] = [await connects(), await connects(), await connects()]
     await mallory.dht.publish('name', 'mine')
     await alice.dht.publish('other', 'mine too')
+
     for (const [owner, name] of [
       [mallory.id, 'name'],
       [alice.id, 'other'],
@@ -85,6 +86,7 @@ describe('a malicious edge', () => {
         record = new Uint8Array(await response.clone().arrayBuffer())
         return response
       })
+
       await bob.dht.resolve(owner, name)
       const headers = {
         'Content-Type': 'application/vnd.waypost.record',
@@ -94,6 +96,7 @@ describe('a malicious edge', () => {
       expect(await codeOf(bob.dht.resolve(alice.id, 'name'))).toBe('unverified')
       globalThis.fetch = realFetch
     }
+
     expect(drops(bob)).toEqual({ 'wrong-key': 2 })
   })
 
@@ -108,6 +111,7 @@ describe('a malicious edge', () => {
     expect((await bob.dht.resolve(alice.id, 'name')).value).toBe('before')
     globalThis.fetch = realFetch
     await alice.dht.publish('name', 'after')
+
     // The edge's Worker isolate caches a name record for a few seconds.
     await expect
       .poll(async () => (await bob.dht.resolve(alice.id, 'name')).value, { timeout: 20_000 })
@@ -127,11 +131,18 @@ describe('a malicious edge', () => {
         const response = await real()
         const body = await response.json()
         change(body)
+
         return Response.json(body)
       })
+
     lies(({ providers }) => {
-      for (const one of providers) if (one.peer === carol.id) one.peer = bob.id
+      for (const one of providers) {
+        if (one.peer === carol.id) {
+          one.peer = bob.id
+        }
+      }
     })
+
     expect(await bob.dht.providers(cid)).toEqual([{ peer: alice.id, region: '', expiresAt }])
     expect(drops(bob)).toEqual({ 'wrong-key': 1 })
     lies((body) => {
@@ -141,8 +152,11 @@ describe('a malicious edge', () => {
     expect(drops(bob)).toEqual({ 'wrong-key': 1, 'wrong-signature': 2 })
     lies((body) => {
       body.heads = [toBase64url(new Uint8Array(5_000))]
-      for (const one of body.providers) Object.assign(one, { head: 0 })
+      for (const one of body.providers) {
+        Object.assign(one, { head: 0 })
+      }
     })
+
     expect(await codeOf(bob.dht.providers(cid))).toBe('unverified')
   })
 
@@ -182,7 +196,10 @@ describe('a malicious edge', () => {
     edgeLies(answer)
     const error = await bob.dht.resolve(bob.id, 'name').catch((problem: unknown) => problem)
     expect(error).toMatchObject({ code })
-    if (code === 'not-allowed') expect(error).toMatchObject({ cause: 'over-quota' })
+
+    if (code === 'not-allowed') {
+      expect(error).toMatchObject({ cause: 'over-quota' })
+    }
   })
 
   it('is retried after the delay that it specifies in a `busy` response', async () => {
@@ -190,12 +207,16 @@ describe('a malicious edge', () => {
     await alice.dht.publish('name', 'patience')
     let asked = 0
     edgeLies(async (_, real) => {
-      if (++asked > 2) return real()
+      if (++asked > 2) {
+        return real()
+      }
+
       return Response.json(
         { error: { code: 'busy', message: '', retryAfterMs: 50 } },
         { status: 503 },
       )
     })
+
     expect((await bob.dht.resolve(alice.id, 'name')).value).toBe('patience')
     expect(asked).toBe(3)
   })
@@ -258,9 +279,12 @@ describe('a malicious provider', () => {
     let left: Promise<void> | undefined
     const got = await bob.dht.get(cid, {
       onProgress: (_, { bytes }) => {
-        if (bytes > content.length / 4) left ??= alice.waypost.close()
+        if (bytes > content.length / 4) {
+          left ??= alice.waypost.close()
+        }
       },
     })
+
     expect(same(got, content)).toBe(true)
     expect(left).toBeDefined()
   })

@@ -26,6 +26,7 @@ async function runSample(index: number): Promise<unknown[]> {
     openBalancer,
     openDht,
   }
+
   await new Function(...Object.keys(scope), `return (async () => { ${code} })()`)(
     ...Object.values(scope),
   )
@@ -39,6 +40,7 @@ async function startWorker(name: string, answer: () => unknown, capabilities = [
   const room = await waypost.join(name)
   const listener = vi.fn(answer)
   room.channel('work').on('message', listener)
+
   return { room, listener }
 }
 
@@ -77,11 +79,13 @@ it('repeats a request that got no answer only if it is idempotent', async () => 
   const name = newRoom()
   let calls = 0
   const workers: Awaited<ReturnType<typeof startWorker>>[] = []
+
   for (const index of [0, 1, 2]) {
     // The first two peers to be asked leave without an answer.
     const answer = () => (++calls > 2 ? 'done' : workers[index]?.room.close().then(never))
     workers.push(await startWorker(name, answer))
   }
+
   const balancer = await openBalancer(await join(name), 'work')
 
   expect(await codeOf(balancer.request(0))).toBe('peer-unreachable')

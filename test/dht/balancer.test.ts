@@ -32,6 +32,7 @@ class Caller {
       isIdempotent: false,
       tried: new Set<string>(),
     } as const
+
     return this.#balancer.begin({ ...usual, ...request }, this.candidates, this.nowMs) as Attempt
   }
 
@@ -41,6 +42,7 @@ class Caller {
       const { peer, end } = this.begin({ key: `key ${index}` })
       this.nowMs += msOf(peer)
       end(failing.includes(peer) ? 'failed' : 'answered', this.nowMs)
+
       return peer
     })
   }

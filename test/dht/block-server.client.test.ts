@@ -21,6 +21,7 @@ function pair(peer: string) {
     }),
     new TransformStream<Uint8Array, Uint8Array>(),
   ]
+
   const end = { resets: 0, writer: there.writable.getWriter(), reader: back.readable.getReader() }
   const stream: Parameters<BlockServer['take']>[0] = {
     peer: peer as PeerId,
@@ -35,6 +36,7 @@ function pair(peer: string) {
       end.writer.abort('reset').catch(() => {})
     },
   }
+
   return { stream, end }
 }
 
@@ -44,6 +46,7 @@ function serving(find: (first: number) => Promise<Uint8Array | undefined>) {
     ({ digest: [first] }) => find(first as number),
     (reason) => drops.push(reason),
   )
+
   return { drops, all }
 }
 
@@ -54,9 +57,13 @@ async function answers({ reader }: End, count: number): Promise<readonly BlockAn
   while (frames.length < count) {
     const { value } = await reader.read()
     const read = from(value as Uint8Array)
-    if (typeof read === 'string') throw new Error(read)
+    if (typeof read === 'string') {
+      throw new Error(read)
+    }
+
     frames.push(...read)
   }
+
   return frames
 }
 
@@ -65,12 +72,17 @@ describe('block server', () => {
     const { drops, all } = serving(async (n) => (n === 2 ? undefined : new Uint8Array(n)))
     const { stream, end } = pair('a')
     all.take(stream)
-    for (const n of [1, 2, 3]) void end.writer.write(want(n))
+
+    for (const n of [1, 2, 3]) {
+      void end.writer.write(want(n))
+    }
+
     expect(await answers(end, 3)).toEqual([
       { kind: 'block', bytes: new Uint8Array(1) },
       { kind: 'missing' },
       { kind: 'block', bytes: new Uint8Array(3) },
     ])
+
     await end.writer.close()
     expect((await end.reader.read()).done).toBe(true)
     expect(drops).toEqual([])
@@ -88,7 +100,10 @@ describe('block server', () => {
   it(`serves at most ${STREAMS_PER_PEER_MAX} streams per peer`, () => {
     const { drops, all } = serving(async () => undefined)
     const ends = Array.from({ length: STREAMS_PER_PEER_MAX + 1 }, () => pair('a'))
-    for (const { stream } of ends) all.take(stream)
+    for (const { stream } of ends) {
+      all.take(stream)
+    }
+
     expect(ends.map(({ end }) => end.resets)).toEqual([...Array(STREAMS_PER_PEER_MAX).fill(0), 1])
     expect(drops).toEqual(['rate-limited'])
   })
@@ -100,8 +115,14 @@ describe('block server', () => {
       n === 1 ? new Promise(() => {}) : Promise.resolve(undefined),
     )
     const ends = Array.from({ length: STREAMS_MAX }, (_, i) => pair(`peer ${i}`))
-    for (const { stream } of ends) all.take(stream)
-    for (const at of [0, 1]) await ends[at]?.end.writer.write(want(1))
+    for (const { stream } of ends) {
+      all.take(stream)
+    }
+
+    for (const at of [0, 1]) {
+      await ends[at]?.end.writer.write(want(1))
+    }
+
     const third = ends[2]?.end as End
     void third.writer.write(want(2))
     await answers(third, 1)

@@ -41,8 +41,11 @@ describe('block store', () => {
     const kept = await BlockStore.open(storage, () => NOW_MS)
     const content = await tree(1, 2, 3)
     await kept.keep(content, LATER_MS, never)
-    for (const { address, bytes } of content.blocks)
+
+    for (const { address, bytes } of content.blocks) {
       expect(await kept.get(address.block)).toEqual(bytes)
+    }
+
     const again = await BlockStore.open(storage, () => LATER_MS - 1)
     expect(again.contents).toEqual(kept.contents)
     expect(await again.get(content.root.block)).toBeDefined()
@@ -63,6 +66,7 @@ describe('block store', () => {
       true,
       true,
     ])
+
     await kept.forget(two.root)
     expect(await storage.list('')).toEqual([])
     await kept.forget(two.root)
@@ -86,6 +90,7 @@ describe('block store', () => {
       )
       return { root: (blocks.at(-1) as Block).address, blocks }
     }
+
     const half = await large(0, STORED_BYTES_MAX / 2 ** 21)
     await kept.keep(half, LATER_MS, never)
     const more = await large(1_000, STORED_BYTES_MAX / 2 ** 21 + 1)
@@ -105,10 +110,14 @@ describe('block store', () => {
       const failing: Storage = {
         ...storage,
         commit: async (changes) => {
-          if (++commits > 2 && (isDead || commits === 3)) throw new Error('the disk is full')
+          if (++commits > 2 && (isDead || commits === 3)) {
+            throw new Error('the disk is full')
+          }
+
           await storage.commit(changes)
         },
       }
+
       const kept = await BlockStore.open(failing, () => NOW_MS)
       await expect(kept.keep(content, LATER_MS, never)).rejects.toThrow('the disk is full')
       const left = await namesIn(storage, 'block/')
@@ -169,7 +178,11 @@ describe('sequence store', () => {
   it('evicts the least recently used entry when it is full', async () => {
     const storage = memoryStorage()
     const seen = new SequenceStore(storage)
-    for (let n = 0; n < SEQUENCES_PER_PAGE_MAX; n++) await seen.note('seen', key(n), 1n)
+
+    for (let n = 0; n < SEQUENCES_PER_PAGE_MAX; n++) {
+      await seen.note('seen', key(n), 1n)
+    }
+
     await seen.note('seen', key(0), 1n)
     await seen.note('seen', key(SEQUENCES_PER_PAGE_MAX), 1n)
     expect(await seen.sequence('seen', key(0))).toBe(1n)

@@ -27,12 +27,18 @@ describe('bootstrap', () => {
     const nowMs = Date.now()
     const clock = vi.spyOn(Date, 'now').mockReturnValue(nowMs)
     const asked = vi.spyOn(DhtShard.prototype, 'execute')
+
     try {
       await bootstrap(network)
+
       // The refresh makes one call to each shard of the network.
       const once = asked.mock.calls.length
       expect(once).toBeGreaterThan(0)
-      for (let n = 0; n < 3; n++) await bootstrap(network)
+
+      for (let n = 0; n < 3; n++) {
+        await bootstrap(network)
+      }
+
       expect(asked).toHaveBeenCalledTimes(once)
       clock.mockReturnValue(nowMs + BOOTSTRAP_PEERS_AGE_MS + 1)
       await Promise.all([1, 2, 3].map(() => bootstrap(network)))
@@ -50,6 +56,7 @@ describe('peer sample', () => {
       region,
       record: '',
     }))
+
     for (let i = 0; i < 20; i++) {
       const regions = diverse(peers, 4).map(({ region }) => region)
       expect(regions.slice(0, 3).sort()).toEqual(['a', 'b', 'c'])

@@ -42,6 +42,7 @@ describe('record limits', () => {
       ttlSeconds: 60,
       value: filled(DHT_VALUE_BYTES_MAX, 0),
     })
+
     expect(largest.length).toBe(VALUE_RECORD_BYTES_MAX)
     expect(readRecord(largest)?.kind).toBe('value')
     expect(MESSAGE_BYTES_MAX - largest.length).toBe(505)
@@ -65,6 +66,7 @@ describe('record limits', () => {
       value: filled(2_048, 1),
       salt: filled(0, 0),
     })
+
     expect(recordBytesMax(announcement)).toBe(announcement.length)
     expect(announcement.length).toBe(SIGNED_RECORD_BYTES_MAX.announcement)
     const ipns = encodeIpns({ name: filled(64, 1), record: filled(DHT_IPNS_BYTES_MAX, 1) })
@@ -115,8 +117,10 @@ describe('record limits', () => {
       whole.set(bare.subarray(0, at))
       whole.set(claim, at)
       whole.set(bare.subarray(at + claim.length), at + claim.length + length)
+
       return readRecord(whole.slice(0, bare.length + length))
     }
+
     expect(padded(AT.salt, [64], 64)?.kind).toBe('name')
     expect(padded(AT.salt, [65], 65)).toBeUndefined()
     expect(padded(AT.value, [0x10, 0x00], 4_096)?.kind).toBe('name')
@@ -137,11 +141,13 @@ describe('record limits', () => {
       readRecord(Uint8Array.from([3, 1, 1, ...filled(DHT_IPNS_BYTES_MAX + 1, 1)])),
     ).toBeUndefined()
     expect(readRecord(Uint8Array.of(3, 1, 1, 1))?.kind).toBe('ipns')
+
     for (const wrong of [
       { name: filled(65, 1), record: filled(1, 1) },
       { name: filled(1, 1), record: filled(0, 1) },
-    ])
+    ]) {
       expect(() => encodeIpns(wrong)).toThrow(RangeError)
+    }
   })
 })
 

@@ -19,6 +19,7 @@ it('serves the DHT only to users whose token grants the dht right', async () => 
     await dhtWith('dht'),
     await dhtWith('join'),
   ]
+
   const cid = await writer.put(Uint8Array.of(1, 2, 3))
   expect([...(await reader.get(cid))]).toEqual([1, 2, 3])
   expect(await codeOf(outsider.get(cid))).toBe('not-allowed')
@@ -45,6 +46,7 @@ it('stops fetching tokens for record renewals after a token is rejected, until a
   ]
   const renew = () => Promise.all(renewals.map((each) => codeOf(each())))
   secret = 'x'.repeat(32)
+
   // This simulates the expiry of the last valid token.
   await (fresh.mock.contexts[0] as Tokens).fresh()
   expect(await renew()).toEqual(['not-allowed', 'not-allowed'])
@@ -53,5 +55,8 @@ it('stops fetching tokens for record renewals after a token is rejected, until a
   expect(token).not.toHaveBeenCalled()
   secret = TOKEN_SECRET
   await use('NA')
-  for (const each of renewals) await each()
+
+  for (const each of renewals) {
+    await each()
+  }
 })

@@ -22,7 +22,10 @@ class Shelf {
   asked = 0
 
   put(blocks: readonly Block[]): this {
-    for (const { address, bytes } of blocks) this.blocks.set(blockText(address.block), bytes)
+    for (const { address, bytes } of blocks) {
+      this.blocks.set(blockText(address.block), bytes)
+    }
+
     return this
   }
 
@@ -40,9 +43,13 @@ class Shelf {
     const block = async ({ block }: ContentAddress) => {
       this.asked++
       const bytes = this.blocks.get(blockText(block))
-      if (bytes === undefined) throw new Error("the requested block is not in the test's store")
+      if (bytes === undefined) {
+        throw new Error("the requested block is not in the test's store")
+      }
+
       return bytes
     }
+
     return readDag(root, { block, readNode, progressed, received: () => {} }, signal)
   }
 }
@@ -71,6 +78,7 @@ describe('buildTree()', () => {
       (done) => told.push(done) === 2 && stop.abort('enough'),
       stop.signal,
     )
+
     await expect(cutting).rejects.toBe('enough')
     expect(told).toEqual([K, 2 * K])
   })
@@ -101,6 +109,7 @@ describe('readDag()', () => {
         Uint8Array.of(9),
       ),
     )
+
     const root = await shelf.node(
       DAG_PB,
       file([
@@ -109,6 +118,7 @@ describe('readDag()', () => {
         [leaf, 3],
       ]),
     )
+
     expect([...(await shelf.read(root))]).toEqual([1, 2, 3, 9, 1, 2, 3, 4, 5, 1, 2, 3])
   })
 
@@ -116,6 +126,7 @@ describe('readDag()', () => {
     const { root, blocks } = await ours(new Uint8Array(40 * K))
     const shelf = new Shelf().put(blocks)
     expect((await shelf.read(root)).length).toBe(40 * K)
+
     // The reader requests 32 blocks before the first one arrives.
     expect(shelf.asked).toBeLessThanOrEqual(1 + 32)
   })
@@ -178,8 +189,10 @@ describe('readDag()', () => {
       'unsupported',
       async (shelf) => {
         let address = await shelf.node(RAW, Uint8Array.of(1))
-        for (let depth = 0; depth < 20; depth++)
+        for (let depth = 0; depth < 20; depth++) {
           address = await shelf.node(DAG_PB, file([[address, 1]]))
+        }
+
         return address
       },
     ],
@@ -195,8 +208,11 @@ describe('readDag()', () => {
     const told: (readonly [number, number])[] = []
     const reading = shelf.read(root, stop.signal, (done, total) => {
       told.push([done, total])
-      if (told.length === 10) stop.abort('enough')
+      if (told.length === 10) {
+        stop.abort('enough')
+      }
     })
+
     await expect(reading).rejects.toBe('enough')
     expect(told.slice(0, 2)).toEqual([
       [K, 100 * K],

@@ -20,9 +20,13 @@ function framesIn(bytes: Uint8Array, read: (chunk: Uint8Array) => readonly unkno
   const frames: unknown[] = []
   for (const chunk of chunksOf(bytes)) {
     const more = read(chunk)
-    if (typeof more === 'string') return undefined
+    if (typeof more === 'string') {
+      return undefined
+    }
+
     frames.push(...more)
   }
+
   return unlessEmpty(frames)
 }
 

@@ -52,6 +52,7 @@ describe('DHT between two browsers', () => {
     expect(await gets(bob, cid)).toBe(digest)
     const events = await bob.events()
     expect(events.at(-1)).toBe(`${FILE_BYTES} of ${FILE_BYTES}`)
+
     // Late answers from the mesh are counted as `stale` drops, and resent messages as `duplicate`
     // drops. Both are normal.
     const { stale: _, duplicate: __, ...faults } = (await bob.report()).drops
@@ -103,6 +104,7 @@ describe('DHT with several providers', () => {
       await joins('closed'),
       await joins('closed'),
     ]
+
     const { cid, digest } = await puts(alice)
     expect(await gets(carol, cid, true)).toBe(digest)
     const got = gets(bob, cid)

@@ -61,9 +61,13 @@ function watchHttp() {
   const real = globalThis.fetch
   globalThis.fetch = (input, init) => {
     const url = String(input instanceof Request ? input.url : input)
-    if (url.includes('/v1/dht/')) fetched.push(url)
+    if (url.includes('/v1/dht/')) {
+      fetched.push(url)
+    }
+
     return real(input, init)
   }
+
   return { fetched, stop: () => Object.assign(globalThis, { fetch: real }) }
 }
 
@@ -88,9 +92,14 @@ describe('DHT', () => {
       const bytes = noise(length, 33)
       const cid = CID.parse(await alice.dht.put(bytes, { hash: 'blake3' }))
       expect(cid.multihash.code).toBe(0x1e)
-      if (cid.code === 0x55) expect(same(cid.multihash.digest, blake3(bytes))).toBe(true)
+
+      if (cid.code === 0x55) {
+        expect(same(cid.multihash.digest, blake3(bytes))).toBe(true)
+      }
+
       expect(same(await bob.dht.get(cid), bytes)).toBe(true)
     }
+
     await expect(alice.dht.put(noise(1, 1), { hash: loosely('md5') })).rejects.toThrow(/put: hash/)
   })
 
@@ -108,6 +117,7 @@ describe('DHT', () => {
     ])
     expect(await find('unheard-of')).toEqual([])
     await alice.dht.announce({ capabilities: ['cache/1'] })
+
     // The edge's Worker isolate caches the announcement for a few seconds.
     await expect.poll(() => find('gpu')).toEqual([bob.id])
     await expect(find('GPU')).rejects.toThrow(RangeError)
@@ -161,6 +171,7 @@ describe('DHT', () => {
       mailbox: true,
       region: 'weur',
     }
+
     const announced = await alice.dht.announce(about)
     const bob = await connects()
     expect(await bob.dht.findPeer(alice.id)).toEqual({ ...about, ...announced })
@@ -178,10 +189,13 @@ describe('DHT', () => {
         return CID.createV1(0x55, (await import('multiformats/hashes/digest')).create(0x12, digest))
       }),
     )
+
     const { expiresAt } = await alice.dht.provide([...cids, `${cids[0]}`], { ttlMs: HOUR })
     const bob = await connects()
-    for (const cid of cids)
+
+    for (const cid of cids) {
       expect(await bob.dht.providers(cid)).toEqual([{ peer: alice.id, region: '', expiresAt }])
+    }
   })
 })
 
@@ -202,6 +216,7 @@ describe('DHT with a persistent identity', () => {
     expect((await other.dht.publish('page', 'four')).sequence).toBe(4n)
     expect((await other.dht.publish('page', 'five')).sequence).toBe(5n)
     await other.waypost.close()
+
     // The first device learns the latest sequence number from the edge.
     const first = await connectsAs('carol')
     expect((await first.dht.publish('page', 'six')).sequence).toBe(6n)
@@ -209,7 +224,10 @@ describe('DHT with a persistent identity', () => {
 
   it('re-advertises all its stored content in one request when it first uses the DHT after a restart', async () => {
     const before = await connectsAs('frank')
-    for (const seed of [21, 22]) await before.dht.put(noise(80_000, seed))
+    for (const seed of [21, 22]) {
+      await before.dht.put(noise(80_000, seed))
+    }
+
     await before.waypost.close()
     const watch = watchHttp()
     const again = await connectsAs('frank')

@@ -12,6 +12,7 @@ it('loses no data when the edge is killed while shards split', {
   const { faults, counts } = await killShards({ kills: 3, seed })
   console.log(`shards (seed ${seed}): ${JSON.stringify(counts)}`)
   expect(faults).toEqual([])
+
   // Checks that many names were written, and that some shards split more than once.
   expect(counts.written).toBeGreaterThan(100)
   expect(counts.leaves).toBeGreaterThan(2)

@@ -36,19 +36,26 @@ class Filling {
   async all(what: Order['do'], wanted: Outcome['kind'], from: number, to: number): Promise<void> {
     let left = Array.from({ length: to - from }, (_, at) => String(from + at))
     for (let turn = 0; left.length > 0; turn++) {
-      if (turn > TURNS_MAX)
+      if (turn > TURNS_MAX) {
         throw new Error(
           `${left.length} values did not get the expected outcome within the retry limit`,
         )
+      }
+
       const calls: { readonly leaf: string; readonly seeds: string[] }[] = []
-      for (const [leaf, seeds] of Map.groupBy(left, (seed) => this.leaves.leafOf(keyOf(seed))))
-        for (let at = 0; at < seeds.length; at += TOGETHER)
+      for (const [leaf, seeds] of Map.groupBy(left, (seed) => this.leaves.leafOf(keyOf(seed)))) {
+        for (let at = 0; at < seeds.length; at += TOGETHER) {
           calls.push({ leaf, seeds: seeds.slice(at, at + TOGETHER) })
+        }
+      }
+
       left = []
       const work = async () => {
-        for (let call = calls.pop(); call !== undefined; call = calls.pop())
+        for (let call = calls.pop(); call !== undefined; call = calls.pop()) {
           left.push(...(await this.#call(call.leaf, call.seeds, what, wanted)))
+        }
       }
+
       await Promise.all(Array.from({ length: CALLS_AT_ONCE }, work))
     }
   }
@@ -62,17 +69,24 @@ class Filling {
     const orders = seeds.map((seed) => ({ do: what, seed, prefix: '' }))
     const body = JSON.stringify({ network: 'filled', leaf, orders })
     this.calls++
+
     const response = await fetch(this.#url, { method: 'POST', body })
     const outcomes = (await response.json()) as Outcome[]
     return seeds.filter((seed, at) => {
       const outcome = outcomes[at]
-      if (outcome?.kind === wanted) return false
+      if (outcome?.kind === wanted) {
+        return false
+      }
+
       if (outcome?.kind === 'moved') {
-        if (this.leaves.note(outcome)) this.moved++
+        if (this.leaves.note(outcome)) {
+          this.moved++
+        }
       } else if (outcome?.kind !== 'refused' || outcome.reason !== 'busy') {
         this.faults.push(`${seed}: ${JSON.stringify(outcome)}`)
         return false
       }
+
       return true
     })
   }
@@ -84,10 +98,12 @@ export async function keepMany({ records, print }: FillTerms) {
     DHT_SPLIT_PER_SECOND: '1000000',
     DHT_REQUESTS_PER_SECOND: '1000000',
   }
+
   const edge = await LocalEdge.start({
     vars: settings,
     entry: join('test', 'dht', 'shard-edge', 'worker.ts'),
   })
+
   try {
     const filling = new Filling(edge.url)
     const pass = async (what: Order['do'], wanted: Outcome['kind']) => {
@@ -99,12 +115,15 @@ export async function keepMany({ records, print }: FillTerms) {
           `${what} ${from + CHUNK}: ${Math.round(perSecond)} a second, ${filling.faults.length} faults`,
         )
       }
+
       return Math.round(performance.now() - beganMs)
     }
+
     const keepMs = await pass('keep', 'stored')
     const fetchMs = await pass('fetch', 'record')
     const leaves = ROOTS.flatMap((prefix) => filling.leaves.below(prefix))
     const { faults, calls, moved } = filling
+
     return { faults, counts: { records, keepMs, fetchMs, leaves: leaves.length, calls, moved } }
   } finally {
     await edge.stop()

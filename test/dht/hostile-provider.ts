@@ -23,19 +23,26 @@ export async function liar(url: string, room: string, cid: string, lie: Lie): Pr
     const [wants, writer] = [wantReader(), writable.getWriter()]
     for await (const bytes of readable) {
       const frames = wants(bytes)
-      if (typeof frames === 'string') throw new Error(frames)
+      if (typeof frames === 'string') {
+        throw new Error(frames)
+      }
+
       for (const _ of frames) {
         asked++
         const answer = lie()
-        if (answer !== undefined) await writer.write(answer)
+        if (answer !== undefined) {
+          await writer.write(answer)
+        }
       }
     }
   }
+
   // Take over the stream handler, because the peer's real DHT would otherwise answer these streams
   // correctly once it loads.
   Object.assign(host, { onStream: () => onStream((stream) => void serve(stream).catch(() => {})) })
   await peer.waypost.join(room)
   await peer.dht.provide(cid)
+
   return { ...peer, asked: () => asked }
 }
 

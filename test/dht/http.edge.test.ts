@@ -184,6 +184,7 @@ describe('DHT peers over HTTP', () => {
       const put = { as: peer, network, method: 'PUT', headers, body: bytes as never }
       expect((await ask(`/v1/dht/records/${peerIdText(key)}`, put)).status).toBe(201)
     }
+
     const target = randomBytes(32)
     const got = await ask(`/v1/dht/peers/${peerIdText(target)}`, { network })
     const { peers: found } = (await got.json()) as {
@@ -206,6 +207,7 @@ describe('DHT providers over HTTP', () => {
     const peer = await newPeer()
     const keys = Array.from({ length: 1_024 }, () => randomBytes(32))
     expect((await provides(peer, keys)).status).toBe(201)
+
     for (const key of [keys[0], keys[511], keys[1_023]] as Uint8Array[]) {
       const got = await ask(`/v1/dht/providers/${cidText(key)}`)
       const { heads, providers } = (await got.json()) as ProvidersBody
@@ -244,6 +246,7 @@ describe('DHT providers over HTTP', () => {
       region: '',
       createdMs: Date.now(),
     })) as Uint8Array<ArrayBuffer>
+
     const post = async (path: string, as: typeof peer, bytes: Uint8Array<ArrayBuffer>) =>
       codeOf(await ask(path, { as, method: 'POST', body: bytes }))
     expect(await post('/v1/dht/providers', other, body)).toBe('wrong-key')

@@ -44,7 +44,11 @@ export async function ask(path: string, { as, network, ...init }: Asking = {}): 
   const pass = as && (await passFor(as.id, { network }))
   const headers = { ...(pass && { Authorization: `Bearer ${pass}` }), ...init.headers }
   const url = new URL(path, ORIGIN)
-  if (network !== undefined) url.searchParams.set('network', network)
+
+  if (network !== undefined) {
+    url.searchParams.set('network', network)
+  }
+
   return fetchDescribed(url.href, { ...init, headers })
 }
 

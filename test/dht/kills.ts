@@ -80,10 +80,14 @@ class Shards {
     const key = keyOf(order.seed, order.prefix)
     for (let moves = 0; moves < MOVES_MAX; moves++) {
       const [outcome] = (await this.post(leaves.leafOf(key), [order])) ?? []
-      if (outcome?.kind !== 'moved') return outcome
+      if (outcome?.kind !== 'moved') {
+        return outcome
+      }
+
       this.counts.moved++
       leaves.note(outcome)
     }
+
     this.faults.push(`${order.seed} was redirected too many times`)
     return undefined
   }
@@ -92,10 +96,13 @@ class Shards {
     try {
       const body = JSON.stringify({ network: NETWORK, leaf, orders })
       const response = await fetch(this.#url, { method: 'POST', body })
-      if (response.ok) return (await response.json()) as Outcome[]
+      if (response.ok) {
+        return (await response.json()) as Outcome[]
+      }
     } catch {
       // The edge was killed during the request.
     }
+
     this.counts.unanswered++
     return undefined
   }
@@ -103,23 +110,30 @@ class Shards {
   async write(random: () => number): Promise<void> {
     const leaves = new ShardTreeCache()
     const mine: Name[] = []
+
     while (!this.isOver) {
       if (this.counts.written >= this.writesMax) {
         await sleep(5)
         continue
       }
+
       const isNew = mine.length === 0 || random() < 0.5
       const name = isNew
         ? this.#newName(random)
         : (mine[Math.floor(random() * mine.length)] as Name)
-      if (isNew) mine.push(name)
+
+      if (isNew) {
+        mine.push(name)
+      }
+
       const sequence = ++name.tried
       const { seed, prefix } = name
       const outcome = await this.ask(leaves, { do: 'put', seed, prefix, sequence })
-      if (outcome === undefined) await sleep(20)
-      else if (outcome.kind !== 'stored')
+      if (outcome === undefined) {
+        await sleep(20)
+      } else if (outcome.kind !== 'stored') {
         this.faults.push(`${seed} ${sequence}: ${JSON.stringify(outcome)}`)
-      else {
+      } else {
         name.acknowledged = sequence
         this.counts.written++
       }
@@ -129,13 +143,20 @@ class Shards {
   async read(random: () => number): Promise<void> {
     let leaves = new ShardTreeCache()
     while (!this.isOver) {
-      if (random() < 0.05) leaves = new ShardTreeCache()
+      if (random() < 0.05) {
+        leaves = new ShardTreeCache()
+      }
+
       const name = this.names[Math.floor(random() * this.names.length)]
       const least = name?.acknowledged ?? 0
       const outcome =
         name && (await this.ask(leaves, { do: 'get', seed: name.seed, prefix: name.prefix }))
-      if (outcome === undefined) await sleep(20)
-      else this.#compare(name as Name, outcome, least)
+      if (outcome === undefined) {
+        await sleep(20)
+      } else {
+        this.#compare(name as Name, outcome, least)
+      }
+
       this.counts.read++
     }
   }
@@ -147,11 +168,17 @@ class Shards {
       .map((name) => ({ name, least: name.acknowledged }))
       .filter(({ least }) => least > 0)
     this.counts.checked += left.length
+
     for (let turn = 0; left.length > 0; turn++) {
-      if (turn > MOVES_MAX) return void this.faults.push(`${left.length} names could not be read`)
+      if (turn > MOVES_MAX) {
+        this.faults.push(`${left.length} names could not be read`)
+        return
+      }
+
       const byLeaf = Map.groupBy(left, ({ name }) => leaves.leafOf(keyOf(name.seed, name.prefix)))
       left = []
-      for (const [leaf, all] of byLeaf)
+
+      for (const [leaf, all] of byLeaf) {
         for (let at = 0; at < all.length; at += TOGETHER) {
           const some = all.slice(at, at + TOGETHER)
           const orders = some.map(({ name }) => ({
@@ -159,15 +186,24 @@ class Shards {
             seed: name.seed,
             prefix: name.prefix,
           }))
+
           const outcomes = await this.post(leaf, orders)
           for (const [i, each] of some.entries()) {
             const outcome = outcomes?.[i]
-            if (outcome?.kind === 'moved') leaves.note(outcome)
-            if (outcome === undefined || outcome.kind === 'moved') left.push(each)
-            else this.#compare(each.name, outcome, each.least)
+            if (outcome?.kind === 'moved') {
+              leaves.note(outcome)
+            }
+
+            if (outcome === undefined || outcome.kind === 'moved') {
+              left.push(each)
+            } else {
+              this.#compare(each.name, outcome, each.least)
+            }
           }
         }
+      }
     }
+
     const known = leaves.below('0110')
     this.counts.leaves = known.length
     this.counts.depth = Math.max(...known.map(({ length }) => length))
@@ -177,15 +213,18 @@ class Shards {
     const prefix = PREFIXES[Math.floor(random() * PREFIXES.length)] ?? ''
     const name = { seed: `name ${this.names.length}`, prefix, tried: 0, acknowledged: 0 }
     this.names.push(name)
+
     return name
   }
 
   #compare({ seed, tried }: Name, outcome: Outcome, least: number): void {
     const found =
       outcome.kind === 'record' ? outcome.sequence : outcome.kind === 'nothing' ? 0 : undefined
-    if (found === undefined) this.faults.push(`${seed}: a read returned ${JSON.stringify(outcome)}`)
-    else if (found < least || found > tried)
+    if (found === undefined) {
+      this.faults.push(`${seed}: a read returned ${JSON.stringify(outcome)}`)
+    } else if (found < least || found > tried) {
       this.faults.push(`${seed}: ${found}, not ${least} to ${tried}`)
+    }
   }
 }
 
@@ -195,24 +234,31 @@ export async function killShards({ kills, seed, print }: ShardKillTerms) {
   const settings = { DHT_SPLIT_RECORDS: SPLIT_RECORDS, DHT_REQUESTS_PER_SECOND: '1000000' }
   const edge = await LocalEdge.start({ vars: settings, entry })
   const shards = new Shards(edge.url)
+
   try {
     const traffic = [
       ...Array.from({ length: WRITERS }, (_, at) => shards.write(seeded(seed + at + 1))),
       ...Array.from({ length: READERS }, (_, at) => shards.read(seeded(seed - at - 1))),
     ]
+
     for (let kill = 1; kill <= kills; kill++) {
       await calm(shards, random)
       await edge.kill()
       await edge.up()
       shards.counts.kills++
+
       // Writers and readers keep running during the check.
       await shards.checkAll()
-      if (kill % 10 === 0)
+
+      if (kill % 10 === 0) {
         print?.(`${JSON.stringify(shards.counts)}, ${shards.faults.length} faults`)
+      }
     }
+
     shards.isOver = true
     await Promise.all(traffic)
     await shards.checkAll()
+
     return { faults: shards.faults, counts: shards.counts }
   } finally {
     shards.isOver = true
@@ -227,5 +273,8 @@ async function calm(shards: Shards, random: () => number): Promise<void> {
     performance.now() + CALM_MS_MAX,
   ]
   shards.writesMax = until + WRITES_WHILE_CHECKED
-  while (counts.written < until && performance.now() < untilMs) await sleep(2)
+
+  while (counts.written < until && performance.now() < untilMs) {
+    await sleep(2)
+  }
 }

@@ -19,6 +19,7 @@ describe('compareRecords()', () => {
     ttlSeconds: 60,
     bytes: filled(3, byte),
   })
+
   const value: StoredRecord = {
     kind: 'value',
     key: filled(32, 7),
@@ -50,9 +51,12 @@ describe('compareRecords()', () => {
         const best = (list: readonly SignedRecord[]) =>
           list.reduce((a, b) => (compareRecords(a, b) < 0 ? b : a))
         expect(compareRecords(best(records), best(records.toReversed()))).toBe(0)
-        for (const a of records)
-          for (const b of records)
+
+        for (const a of records) {
+          for (const b of records) {
             expect(Math.sign(compareRecords(a, b)) + Math.sign(compareRecords(b, a))).toBe(0)
+          }
+        }
       }),
     )
   })

@@ -16,10 +16,12 @@ export async function puts(
   return page.evaluate(async (length) => {
     const bytes = new Uint8Array(length)
     let state = length
+
     for (let i = 0; i < length; i++) {
       state = (Math.imul(state, 1_103_515_245) + 12_345) >>> 0
       bytes[i] = state >>> 24
     }
+
     const digest = new Uint8Array(await crypto.subtle.digest('SHA-256', bytes))
     return { cid: await (await sdk.openDht(tab.waypost)).put(bytes), digest: [...digest].join() }
   }, bytes)
@@ -33,16 +35,19 @@ export function gets({ page }: PageClient, cid: string, provide = false): Promis
   return page.evaluate(
     async ([cid, provide]) => {
       globalThis.stopping = new AbortController()
+
       const onProgress = (
         _: number,
         { bytes, total }: { bytes: number; total: number | undefined },
       ) => tab.events.push(`${bytes} of ${total}`)
+
       try {
         const bytes = await (await sdk.openDht(tab.waypost)).get(cid, {
           onProgress,
           provide,
           signal: stopping.signal,
         })
+
         return [...new Uint8Array(await crypto.subtle.digest('SHA-256', bytes))].join()
       } catch (error) {
         return (error as { code?: string }).code ?? String(error)

@@ -23,7 +23,10 @@ afterAll(async () => {
 
 it('rejects get() with `peer-unreachable` if the only provider closes during the transfer', async () => {
   const [alice, bob] = [await PageClient.open(browser), await PageClient.open(browser)]
-  for (const peer of [alice, bob]) await peer.joins(edge.url, 'gone')
+  for (const peer of [alice, bob]) {
+    await peer.joins(edge.url, 'gone')
+  }
+
   const { cid } = await puts(alice)
   const got = gets(bob, cid)
   await hasGot(bob, 0.1)

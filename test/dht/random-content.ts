@@ -5,10 +5,12 @@ import { BLOCK_CHUNK_BYTES, NODE_LINKS } from '../../client/dht/unixfs.ts'
 export function noise(length: number, seed = 1): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(length)
   let state = seed
+
   for (let i = 0; i < length; i++) {
     state = (Math.imul(state, 1_103_515_245) + 12_345) >>> 0
     bytes[i] = state >>> 24
   }
+
   return bytes
 }
 

@@ -26,7 +26,10 @@ describe('record cache', () => {
 
   it('evicts the least recently read record when it is full', () => {
     const hot = new RecordCache(3_500, 10)
-    for (const name of ['a', 'b', 'c']) hot.keep(name, record(1_000, 100), 0)
+    for (const name of ['a', 'b', 'c']) {
+      hot.keep(name, record(1_000, 100), 0)
+    }
+
     expect(hot.get('a', 1)).toBeDefined()
     hot.keep('d', record(1_000, 100), 1)
     expect(['a', 'b', 'c', 'd'].filter((name) => hot.get(name, 2) !== undefined)).toEqual([
@@ -41,7 +44,11 @@ describe('record cache', () => {
     const [a, b] = [Uint8Array.of(1), Uint8Array.of(2)].map((key) =>
       cacheKeyOf('net', { key }),
     ) as [string, string]
-    for (let i = 0; i < 10; i++) hot.keep(a, record(1_000, 100), 0)
+
+    for (let i = 0; i < 10; i++) {
+      hot.keep(a, record(1_000, 100), 0)
+    }
+
     hot.keep(b, record(1_000, 100), 0)
     expect(hot.get(a, 1)).toBeDefined()
     hot.forget('net', Uint8Array.of(1))
@@ -55,7 +62,11 @@ describe('record cache', () => {
       cacheKeyOf('net', { key, of }),
     )
     expect(new Set([...names, cacheKeyOf('other', { key })]).size).toBe(4)
-    for (const name of names) hot.keep(name, record(10, 100), 0)
+
+    for (const name of names) {
+      hot.keep(name, record(10, 100), 0)
+    }
+
     hot.forget('net', key)
     expect(names.filter((name) => hot.get(name, 1) !== undefined)).toEqual([])
   })

@@ -164,8 +164,14 @@ const FORMS: Readonly<
 
 function againOfRecord(bytes: Uint8Array): Uint8Array | undefined {
   const read = readRecord(bytes)
-  if (read?.kind === 'value') return encodeValue(read)
-  if (read?.kind === 'ipns') return encodeIpns(read)
+  if (read?.kind === 'value') {
+    return encodeValue(read)
+  }
+
+  if (read?.kind === 'ipns') {
+    return encodeIpns(read)
+  }
+
   return read && signedOf(read, read.publicKey, read.signature)
 }
 
@@ -176,7 +182,10 @@ function againOfHead(read: ReturnType<typeof readProvidedHead>): Uint8Array | un
 describe.each(Object.entries(FORMS))('%s', (_, { bytes, again }) => {
   const expectRefusedOrCanonical = (given: Uint8Array) => {
     const written = again(given)
-    if (written !== undefined) expect(hex(written)).toBe(hex(given))
+    if (written !== undefined) {
+      expect(hex(written)).toBe(hex(given))
+    }
+
     return written !== undefined
   }
 

@@ -17,8 +17,10 @@ describe('DHT regions', () => {
       { region: '', hint: 'weur' },
       { region: 'apac', hint: 'apac' },
     ])
-    for (const DHT_REGIONS of ['mars', 'weur,weur', 'weur,', ','])
+
+    for (const DHT_REGIONS of ['mars', 'weur,weur', 'weur,', ',']) {
       expect(() => sitesOf({ DHT_REGIONS })).toThrow(/DHT_REGIONS/)
+    }
   })
 
   it("are queried nearest first, or in the listed order if the client's region is unknown", () => {
@@ -30,24 +32,30 @@ describe('DHT regions', () => {
     expect(from('')).toBe('weur enam apac')
     expect(from('wnam')).toBe('enam weur apac')
     expect(from('oc')).toBe('apac enam weur')
-    for (const region of ['weur', 'enam', 'apac'] as const)
+
+    for (const region of ['weur', 'enam', 'apac'] as const) {
       expect(from(region)).toMatch(`${region} `)
+    }
   })
 
   it('are part of the names of their shards', () => {
-    for (const region of ['', ...REGIONS] as const)
+    for (const region of ['', ...REGIONS] as const) {
       for (const prefix of [...ROOTS, '010101']) {
         const place = { network: 'demo', region, prefix }
         expect(shardAddressOf(shardObjectName('demo', prefix, region))).toEqual(place)
       }
+    }
+
     expect(shardObjectName('demo', '0101')).toBe('demo/dht/0101')
+
     for (const name of [
       'demo/dht/mars/0101',
       'demo/dht//0101',
       'demo/dht/weur/apac/0101',
       'demo/dht/weur',
-    ])
+    ]) {
       expect(shardAddressOf(name)).toBeUndefined()
+    }
   })
 })
 
@@ -73,17 +81,22 @@ describe('requests to several regions', () => {
       [request],
     )
     const sites = new Set<number>()
+
     for (let answers = inquiry.answers(); ; answers = inquiry.answers()) {
-      if (answers !== undefined)
+      if (answers !== undefined) {
         return {
           answer: answers[0],
           sites: [...sites],
           behind: inquiry.behind().map(({ site }) => site),
         }
+      }
+
       sites.add(inquiry.site)
       const answer = says[inquiry.site]
-      for (const call of inquiry.calls())
+
+      for (const call of inquiry.calls()) {
         inquiry.answered(call, answer === undefined ? undefined : call.requests.map(() => answer))
+      }
     }
   }
 
@@ -101,8 +114,10 @@ describe('requests to several regions', () => {
       [nothing, undefined],
       [undefined, nothing],
       [busy, nothing, busy],
-    ])
+    ]) {
       expect(asked(get, ...says).answer).toEqual(nothing)
+    }
+
     expect(asked(get, undefined, undefined).answer).toMatchObject({ reason: 'internal' })
   })
 
@@ -112,11 +127,13 @@ describe('requests to several regions', () => {
       sites: [0],
       behind: [1, 2],
     })
+
     expect(asked(put, undefined, stored, stored)).toEqual({
       answer: stored,
       sites: [0, 1],
       behind: [0, 2],
     })
+
     expect(asked(put, busy, busy)).toEqual({ answer: busy, sites: [0, 1], behind: [] })
   })
 

@@ -24,7 +24,10 @@ function without(...cut: readonly Site[]): ShardNamespace {
   return {
     getByName(name, options) {
       const region = shardAddressOf(name)?.region ?? ''
-      if (cut.some((site) => site === region)) throw new Error('the region is down')
+      if (cut.some((site) => site === region)) {
+        throw new Error('the region is down')
+      }
+
       return shards.getByName(name, options)
     },
   }
@@ -56,6 +59,7 @@ async function ask(network: string, path: string, asking: Terms = {}): Promise<R
     body,
     cf: { continent, longitude: `${longitude}` },
   }
+
   const url = `${ORIGIN}/v1/dht/${path}?network=${network}`
   return askWith({ SHARDS: through, DHT_REGIONS: regions }, url, init)
 }
@@ -75,6 +79,7 @@ async function keptIn(site: Site, network: string, key: Key): Promise<Uint8Array
   const [answer] = await shards
     .getByName(shardObjectName(network, rootOf(key), site))
     .execute([request])
+
   return answer?.kind === 'record' ? answer.bytes : undefined
 }
 
@@ -88,10 +93,13 @@ describe('DHT in three regions', () => {
     const [network, peer] = [newNetwork(), await newPeer()]
     const name = await signs(peer)
     expect((await put(network, name, peer, { near: 'enam' })).status).toBe(201)
+
     // The region that received the request stores the record before it answers.
     expect(await keptIn('enam', network, name.key)).toEqual(name.bytes)
-    for (const site of EVERYWHERE)
+
+    for (const site of EVERYWHERE) {
       await expect.poll(() => keptIn(site, network, name.key)).toEqual(name.bytes)
+    }
   })
 
   it('finds a record in another region if the nearest one lacks it', async () => {
@@ -115,7 +123,9 @@ describe('DHT in three regions', () => {
     ).json()) as {
       peers: { id: string }[]
     }
+
     expect(peers.map(({ id }) => id)).toEqual([peerIdText(peer.id)])
+
     // The other regions answer that there is no such record.
     expect((await get(network, randomBytes(32), { through })).status).toBe(404)
     const all = without(...EVERYWHERE)
@@ -126,17 +136,23 @@ describe('DHT in three regions', () => {
     const [network, peer] = [newNetwork(), await newPeer()]
     const [first, second] = [await signs(peer), await signs(peer, { sequence: 2n })]
     await put(network, first, peer)
-    for (const site of EVERYWHERE)
+
+    for (const site of EVERYWHERE) {
       await expect.poll(() => keptIn(site, network, first.key)).toEqual(first.bytes)
+    }
+
     expect((await put(network, second, peer, { through: without('enam') })).status).toBe(201)
     expect(await sequenceOf(await get(network, first.key, { near: 'enam' }))).toBe(1n)
+
     // Sending the old record to the lagging region does not replace the newer record in the other
     // regions.
     expect((await put(network, first, peer, { near: 'enam' })).status).toBe(200)
     expect((await put(network, first, peer)).status).toBe(409)
     expect((await put(network, second, peer)).status).toBe(200)
-    for (const site of EVERYWHERE)
+
+    for (const site of EVERYWHERE) {
       await expect.poll(() => keptIn(site, network, first.key)).toEqual(second.bytes)
+    }
   })
 
   it('accepts an empty DHT_REGIONS setting, and rejects an invalid one', async () => {
@@ -144,7 +160,9 @@ describe('DHT in three regions', () => {
     const name = await signs(peer)
     expect((await put(network, name, peer, { regions: '' })).status).toBe(201)
     expect(await keptIn('', network, name.key)).toEqual(name.bytes)
-    for (const regions of ['weur,nowhere', 'weur,weur', ','])
+
+    for (const regions of ['weur,nowhere', 'weur,weur', ',']) {
       expect((await get(network, name.key, { regions })).status).toBe(500)
+    }
   })
 })

@@ -33,6 +33,7 @@ describe('content of a peer that shares no room with the reader', () => {
     await alice.waypost.join(room)
     const bytes = noise(1_500_000, 21)
     const cid = await alice.dht.put(bytes)
+
     // The first room is reserved for the mesh and the second is empty, so the client must try the
     // third.
     await alice.dht.announce({ rooms: ['waypost/mesh', newRoom(), room] })
@@ -56,6 +57,7 @@ describe('content of a peer that shares no room with the reader', () => {
     await expect.poll(() => peersIn(alice)).toEqual([1])
     const ours = await bob.waypost.join(room, { presence: { name: 'a reader' } })
     await got
+
     // After this delay, the client leaves any room that only the DHT was using.
     await new Promise((resolve) => setTimeout(resolve, PROVIDER_ROOM_LINGER_MS + 500))
     expect(ours.state).toBe('connected')
@@ -76,11 +78,17 @@ describe('content of a peer that shares no room with the reader', () => {
       await openPeer(edge.url),
       await openPeer(edge.url),
     ]
+
     await alice.waypost.join(rooms.at(-1) as string)
-    for (const room of rooms) await host.waypost.join(room)
+
+    for (const room of rooms) {
+      await host.waypost.join(room)
+    }
+
     const cid = await alice.dht.put(noise(300_000, 25))
     await alice.dht.announce({ rooms })
     const code = codeOf(bob.dht.get(cid))
+
     // Alice is only in the last room, which is beyond the limit.
     const visited = rooms.map(() => 1)
     await expect.poll(() => peersIn(host)).toEqual(visited)
@@ -94,9 +102,13 @@ describe('announcement', () => {
     const real = globalThis.fetch
     globalThis.fetch = async (input, init) => {
       const response = await real(input, init)
-      if (!String(input).includes('/v1/bootstrap')) return response
+      if (!String(input).includes('/v1/bootstrap')) {
+        return response
+      }
+
       return Response.json({ ...((await response.json()) as object), region: 'weur' })
     }
+
     const alice = await openPeer(edge.url)
     await alice.dht.announce({ capabilities: ['chat'] }).finally(() => {
       globalThis.fetch = real
@@ -111,9 +123,11 @@ describe('announcement', () => {
     const cid = 'bafkreigh2akiscaildcqabsyg3dfr6chu3fgpregiymsck7e7aqa4s52zy'
     await alice.dht.provide(cid)
     expect(await bob.dht.providers(cid)).toMatchObject([{ peer: alice.id, region: 'weur' }])
+
     // A region that the application specifies takes precedence.
     const rooms = Array.from({ length: 15 }, (_, i) => `${i}`.padStart(124, 'x'))
     await alice.dht.announce({ rooms, region: 'apac' })
+
     // The edge's Worker isolate caches the record for a few seconds.
     await expect.poll(() => bob.dht.findPeer(alice.id)).toMatchObject({ rooms, region: 'apac' })
   })
@@ -122,7 +136,9 @@ describe('announcement', () => {
 async function recordOf(url: string, peer: string) {
   const response = await fetch(`${url}/v1/dht/records/${peer}`)
   const signed = readSigned(new Uint8Array(await response.arrayBuffer()))
-  if (signed === undefined)
+  if (signed === undefined) {
     throw new Error(`the edge returned no valid record (status ${response.status})`)
+  }
+
   return { signed }
 }

@@ -21,9 +21,14 @@ describe('republisher', () => {
     let fails = true
     renewals.set('a', atMs, async () => {
       said.push(`a ${Date.now() - startMs}`)
-      if (fails) throw new Error('no network')
+
+      if (fails) {
+        throw new Error('no network')
+      }
+
       return Date.now() + day
     })
+
     renewals.set('b', atMs - 1, async () => void said.push('b'))
 
     await vi.advanceTimersByTimeAsync(atMs - startMs)

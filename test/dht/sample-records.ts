@@ -24,12 +24,16 @@ export function verified<T>(record: T): Verified<T> {
 export function noise(seed: number | string, length: number): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(length)
   let state = 0x9e37_79b1
-  for (const letter of String(seed))
+
+  for (const letter of String(seed)) {
     state = Math.imul(state ^ letter.charCodeAt(0), 0x85eb_ca6b) ^ (state >>> 13)
+  }
+
   for (let at = 0; at < length; at++) {
     state = Math.imul(state ^ (state >>> 15), 0x2c1b_3c6d) + 0x6d2b_79f5
     bytes[at] = state >>> 21
   }
+
   return bytes
 }
 
@@ -40,6 +44,7 @@ export function keyOf(seed: number | string, prefix = ''): Key {
     const byte = key[at >>> 3] ?? 0
     key[at >>> 3] = prefix[at] === '1' ? byte | bit : byte & ~bit
   }
+
   return key
 }
 
@@ -57,6 +62,7 @@ export function valueRecord(
     ttlSeconds: fields.ttlSeconds ?? 3_600,
     bytes: fields.bytes ?? noise(`value ${key}`, 200),
   }
+
   return verified<StoredRecord>(record)
 }
 
@@ -79,6 +85,7 @@ export function signedOf(key: Key, terms: SignedTerms) {
     createdMs,
     ttlSeconds = 3_600,
   } = terms
+
   const sequence = BigInt(terms.sequence ?? 1)
   const value = new TextEncoder().encode(says)
   const before = 1 + 4 + 3 + 8 + 8 + 4 + 1 + 2
@@ -95,6 +102,7 @@ export function signedOf(key: Key, terms: SignedTerms) {
     noise(`${sequence} ${createdMs} ${ttlSeconds} ${says}`, SIGNATURE_BYTES),
     bytes.length - SIGNATURE_BYTES,
   )
+
   const digest = noise(`digest of ${key} ${sequence} ${createdMs} ${ttlSeconds} ${says}`, 32)
   const record: SignedRecord = { kind, key, peer, sequence, digest, createdMs, ttlSeconds, bytes }
   return verified<StoredRecord>(record)
@@ -111,6 +119,7 @@ export function ipnsOf(key: Key, sequence: number, expiresAtMs: number, says = '
     expiresAtMs,
     bytes,
   }
+
   return verified<StoredRecord>(record)
 }
 
@@ -126,6 +135,7 @@ export function headOf(peer: Uint8Array, terms: HeadTerms) {
   const bytes = noise(`head ${peer} ${createdMs} ${ttlSeconds} ${region} ${seed}`, 5_312)
   const id = noise(`id of ${peer} ${createdMs} ${ttlSeconds} ${region} ${seed}`, 32)
   const head: ProvidedHead = { peer, id, createdMs, ttlSeconds, region, bytes }
+
   return verified(head)
 }
 

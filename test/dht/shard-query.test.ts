@@ -40,7 +40,10 @@ class Trie {
   }
 
   leavesBelow(prefix: string): string[] {
-    if (!this.splits.has(prefix)) return [prefix]
+    if (!this.splits.has(prefix)) {
+      return [prefix]
+    }
+
     return [...this.leavesBelow(`${prefix}0`), ...this.leavesBelow(`${prefix}1`)]
   }
 
@@ -60,16 +63,20 @@ class Trie {
     if (version !== undefined) {
       return { kind: 'moved', prefix: shard, version, leaves: this.leavesBelow(shard) }
     }
+
     if (request.kind === 'closest') {
       const here = this.peers.filter((peer) => bitsOf(peer).startsWith(shard))
       const nearest = here.sort((a, b) => compareDistance(a, b, request.target))
       const records = nearest.slice(0, request.limit).map((peer) => ({ key: peer, bytes: peer }))
+
       return { kind: 'closest', records }
     }
+
     if (request.kind === 'provide') {
       expect(request.keys.every(({ key }) => bitsOf(key).startsWith(shard))).toBe(true)
       return { kind: 'stored', expiresAtMs: request.keys.length, isNew: false }
     }
+
     return { kind: 'record', bytes: new TextEncoder().encode(shard), expiresAtMs: 0 }
   }
 }
@@ -81,10 +88,16 @@ function askAll(
 ): readonly ShardAnswer[] {
   const inquiry = new ShardQuery(leaves, requests)
   for (let answers = inquiry.answers(); ; answers = inquiry.answers()) {
-    if (answers !== undefined) return answers
+    if (answers !== undefined) {
+      return answers
+    }
+
     const calls = inquiry.calls()
     expect(calls.length).toBeGreaterThan(0)
-    for (const call of calls) inquiry.answered(call, trie.answers(call))
+
+    for (const call of calls) {
+      inquiry.answered(call, trie.answers(call))
+    }
   }
 }
 
@@ -96,7 +109,9 @@ const anySplits = fc.array(fc.nat({ max: 2 ** 8 - 1 }), { maxLength: 12 })
 
 /** Splits the leaves that contain these keys. */
 function grow(trie: Trie, splits: readonly number[]): void {
-  for (const at of splits) trie.split(trie.leafOf(key(at)))
+  for (const at of splits) {
+    trie.split(trie.leafOf(key(at)))
+  }
 }
 
 describe('shard query', () => {
@@ -121,7 +136,10 @@ describe('shard query', () => {
 
   it('corrects an outdated cache with a single redirect', () => {
     const [trie, leaves] = [new Trie(), new ShardTreeCache()]
-    for (const prefix of ['0000', '00000', '000000']) trie.split(prefix)
+    for (const prefix of ['0000', '00000', '000000']) {
+      trie.split(prefix)
+    }
+
     expect(askAll(trie, leaves, [get(key(0))]).map(textOf)).toEqual(['0000000'])
     expect(trie.calls).toBe(2)
     askAll(trie, leaves, [get(key(0))])
@@ -135,6 +153,7 @@ describe('shard query', () => {
       new ShardTreeCache(),
       Array.from({ length: 64 }, (_, i) => get(key(i))),
     )
+
     expect(trie.calls).toBe(4)
   })
 
@@ -143,12 +162,16 @@ describe('shard query', () => {
       let left = times
       const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(1))])
       const trie = new Trie()
+
       for (let calls = inquiry.calls(); calls.length > 0; calls = inquiry.calls()) {
-        for (const call of calls)
+        for (const call of calls) {
           inquiry.answered(call, left-- > 0 ? undefined : trie.answers(call))
+        }
       }
+
       return inquiry.answers()
     }
+
     expect(fails(1)?.map(textOf)).toEqual(['0000'])
     expect(fails(2)).toEqual([{ kind: 'refused', reason: 'internal', retryAfterMs: 1_000 }])
   })
@@ -156,12 +179,16 @@ describe('shard query', () => {
   it('terminates even if a shard always answers `moved`', () => {
     const inquiry = new ShardQuery(new ShardTreeCache(), [get(key(0))])
     let version = 0
+
     for (let calls = inquiry.calls(); calls.length > 0; calls = inquiry.calls()) {
       expect(++version).toBeLessThan(10)
       const leaves = ['00000', '00001']
-      for (const call of calls)
+
+      for (const call of calls) {
         inquiry.answered(call, [{ kind: 'moved', prefix: '0000', version, leaves }])
+      }
     }
+
     expect(inquiry.answers()).toEqual([{ kind: 'refused', reason: 'busy', retryAfterMs: 1_000 }])
   })
 
@@ -194,6 +221,7 @@ describe('shard query', () => {
       index: i,
       path: new Uint8Array(),
     }))
+
     const head = {} as Verified<ProvidedHead>
     const [answer] = askAll(trie, new ShardTreeCache(), [{ kind: 'provide', head, keys }])
     expect(answer?.kind).toBe('stored')

@@ -31,11 +31,18 @@ class EdgeCaller {
       const leaf = this.leaves.leafOf(keyIn(request))
       this.asked.add(leaf)
       const [answer] = await askShard(this.#network, leaf, request)
-      if (answer === undefined) throw new Error('the shard returned no answer')
-      if (answer.kind !== 'moved') return answer
+      if (answer === undefined) {
+        throw new Error('the shard returned no answer')
+      }
+
+      if (answer.kind !== 'moved') {
+        return answer
+      }
+
       this.mostMoves = Math.max(this.mostMoves, moves + 1)
       this.leaves.note(answer)
     }
+
     throw new Error('the request was redirected too many times')
   }
 }
@@ -53,7 +60,7 @@ async function writer(
   acknowledged: Map<string, number>,
   mine: readonly number[],
 ) {
-  for (const sequence of [1, 2])
+  for (const sequence of [1, 2]) {
     for (const at of mine) {
       const key = KEYS[at] as Uint8Array
       const terms = { sequence, says: `${sequence}`, createdMs: Date.now(), peer: peerOf(at) }
@@ -63,6 +70,7 @@ async function writer(
       })
       acknowledged.set(key.join(), sequence)
     }
+  }
 }
 
 async function reader(
@@ -72,15 +80,25 @@ async function reader(
 ) {
   const random = seeded(network.length)
   let [reads, caller] = [0, new EdgeCaller(network)]
+
   while (!isOver()) {
     const key = KEYS[Math.floor(random() * KEYS.length)] as Uint8Array
     const least = acknowledged.get(key.join()) ?? 0
-    if (random() < 0.1) caller = new EdgeCaller(network)
+
+    if (random() < 0.1) {
+      caller = new EdgeCaller(network)
+    }
+
     const answer = sequenceIn(await caller.ask({ kind: 'get', key, of: 'signed' }))
-    if (least > 0) expect(answer).toBeGreaterThanOrEqual(least)
-    else expect(['nothing', 1, 2]).toContain(answer)
+    if (least > 0) {
+      expect(answer).toBeGreaterThanOrEqual(least)
+    } else {
+      expect(['nothing', 1, 2]).toContain(answer)
+    }
+
     reads++
   }
+
   return reads
 }
 
@@ -98,8 +116,10 @@ describe('shards that split under load', () => {
     expect(Math.min(...reads)).toBeGreaterThan(20)
 
     const fresh = new EdgeCaller(network)
-    for (const key of KEYS)
+    for (const key of KEYS) {
       expect(sequenceIn(await fresh.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
+    }
+
     // Some shards must have split more than once, and the root shard must know all its leaves.
     const leaves = fresh.leaves.below('0110')
     expect(leaves.length).toBeGreaterThan(8)
@@ -113,9 +133,12 @@ describe('shards that split under load', () => {
       await runInDurableObject(shardObject(network, prefix), () => {})
       await evictDurableObject(shardObject(network, prefix))
     }
+
     const another = new EdgeCaller(network)
-    for (const key of KEYS)
+    for (const key of KEYS) {
       expect(sequenceIn(await another.ask({ kind: 'get', key, of: 'signed' }))).toBe(2)
+    }
+
     expect(another.leaves.below('0110')).toEqual(leaves)
   })
 
@@ -128,18 +151,28 @@ describe('shards that split under load', () => {
     await caller.ask({ kind: 'provide', head, keys: providedOf(keys) })
     const announcement = (at: number) =>
       signedOf(keyOf(`peer ${at}`, '111100'), { kind: 'announcement', createdMs: Date.now() })
-    for (let at = 0; at < 30; at++)
+
+    for (let at = 0; at < 30; at++) {
       await caller.ask({ kind: 'put', record: announcement(at), owner: peerOf(at) })
+    }
+
     expect(caller.leaves.below('1111').length).toBeGreaterThan(2)
-    for (const key of keys)
+
+    for (const key of keys) {
       expect(await caller.ask({ kind: 'providers', key, limit: 9, near: '' })).toMatchObject({
         heads: [head.bytes],
         providers: [{ peer: peerOf(1), head: 0 }],
       })
+    }
+
     const target = keyOf('peer 3', '111100')
     const answer = await caller.ask({ kind: 'closest', target, limit: 20 })
     expect(answer).toMatchObject({ kind: 'closest' })
-    if (answer.kind === 'closest') expect(answer.records.length).toBeGreaterThan(5)
+
+    if (answer.kind === 'closest') {
+      expect(answer.records.length).toBeGreaterThan(5)
+    }
+
     const again = headOf(peerOf(1), { createdMs: Date.now() + 1 })
     expect(
       await caller.ask({ kind: 'provide', head: again, keys: providedOf(keys.slice(0, 1)) }),
@@ -153,6 +186,7 @@ describe('shards that split under load', () => {
       record: signedOf(keyOf(1, prefix), { createdMs: Date.now(), ttlSeconds: 7_200 }),
       owner: peerOf(1),
     })
+
     const atMs = await runInDurableObject(shardObject('alarms', prefix), (_, { storage }) =>
       storage.getAlarm(),
     )

@@ -40,6 +40,7 @@ function rowsOf(storage: DurableObjectStorage, work: () => void): number {
       return cursor
     },
   })
+
   work()
   Reflect.deleteProperty(sql, 'exec')
   return cursors.reduce((total, { rowsWritten }) => total + rowsWritten, 0)
@@ -54,6 +55,7 @@ describe('the shard store', () => {
         readSettings(SHARD_SETTINGS, {}),
         Math.random,
       )
+
       const nowMs = Date.now()
       const put = (record: ReturnType<typeof valueRecord>, atMs = nowMs) =>
         rowsOf(storage, () =>
@@ -66,6 +68,7 @@ describe('the shard store', () => {
             atMs,
           ),
         )
+
       put(valueRecord(keyOf(0, '0000')))
       expect(put(valueRecord(keyOf(1, '0000')))).toBe(2)
       expect(put(signedOf(keyOf(2, '0000'), { createdMs: nowMs }))).toBe(2)
@@ -80,6 +83,7 @@ describe('the shard store', () => {
         head: headOf(peerOf(2), { createdMs: last }),
         keys: providedOf(keys),
       } as const
+
       const provided = rowsOf(storage, () => {
         const effects = machine.receive(
           { kind: 'requests', origin: undefined, requests: [request] },
@@ -87,6 +91,7 @@ describe('the shard store', () => {
         )
         expect(effects).toMatchObject([{ answers: [{ kind: 'stored', accepted: 100 }] }])
       })
+
       expect(provided).toBe(100 + 1 + 1)
     })
   })
@@ -97,6 +102,7 @@ describe('shard store migrations', () => {
     await inStorage((storage) => {
       const store = new SqliteShardStore(storage)
       store.setState({ records: 0, isParentDrained: false, isDrained: false })
+
       for (const table of Object.values(schema)) {
         const { name, columns, primaryKeys } = getTableConfig(table)
         const keys = primaryKeys.flatMap((key) => key.columns.map((column) => column.name))
@@ -110,6 +116,7 @@ describe('shard store migrations', () => {
           notnull: column.notNull ? 1 : 0,
           pk: column.primary ? 1 : keys.indexOf(column.name) + 1,
         }))
+
         expect(made.toArray()).toEqual(wanted)
         const said = storage.sql.exec<{ sql: string }>(
           'SELECT sql FROM sqlite_master WHERE name = ?',
@@ -130,6 +137,7 @@ describe('unused shard', () => {
       { kind: 'providers', key: keyOf(1, '0000'), limit: 9, near: '' },
       { kind: 'closest', target: keyOf(1, '0000'), limit: 20 },
     ])
+
     await stub.probe()
     expect(
       await runInDurableObject(stub, async (_, { storage }) => [

@@ -20,6 +20,7 @@ describe('shard', () => {
       { kind: 'put', record: signed, owner: peer },
       { kind: 'get', key: name, of: 'signed' },
     )
+
     expect(answers.map(({ kind }) => kind)).toEqual([
       'nothing',
       'stored',
@@ -27,6 +28,7 @@ describe('shard', () => {
       'stored',
       'record',
     ])
+
     expect(answers[2]).toMatchObject({ bytes: value.bytes })
     expect(answers[4]).toMatchObject({ bytes: signed.bytes })
   })
@@ -39,6 +41,7 @@ describe('shard', () => {
       head,
       keys: providedOf([a, b]),
     })
+
     expect(stored).toMatchObject({ kind: 'stored', isNew: true, accepted: 2 })
     const [found] = await askShard('providers', PREFIX, {
       kind: 'providers',
@@ -46,6 +49,7 @@ describe('shard', () => {
       limit: 20,
       near: 'weur',
     })
+
     expect(found).toMatchObject({
       kind: 'providers',
       heads: [head.bytes],
@@ -63,6 +67,7 @@ describe('shard', () => {
       PREFIX,
       ...records.map((record, at) => ({ kind: 'put', record, owner: peerOf(at) }) as const),
     )
+
     const target = keyOf('target', PREFIX)
     const distance = (key: Uint8Array) => key.map((byte, at) => byte ^ (target[at] ?? 0)).join(',')
     const padded = (key: Uint8Array) =>
@@ -70,6 +75,7 @@ describe('shard', () => {
         .split(',')
         .map((part) => part.padStart(3, '0'))
         .join()
+
     const sorted = [...records].sort((a, b) => (padded(a.key) < padded(b.key) ? -1 : 1))
     const [answer] = await askShard('closest', PREFIX, { kind: 'closest', target, limit: 20 })
     const nearest = sorted.slice(0, 20).map(({ key, bytes }) => ({ key, bytes }))

@@ -30,6 +30,7 @@ async function codesOf({ id, dht }: DhtPeer, options: DhtCallOptions): Promise<s
     dht.announce({}, options),
     dht.peers(options),
   ]
+
   return [...new Set(await Promise.all(calls.map(codeOf)))]
 }
 

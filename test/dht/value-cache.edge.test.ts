@@ -22,6 +22,7 @@ async function onlyCached(network: string, aheadMs = 600_000) {
   }
   await cache.put(cacheUrlOf(network, key), new Response(record, { headers }))
   const path = `/v1/dht/records/${peerIdText(key)}`
+
   return { key, value, path }
 }
 
@@ -69,8 +70,11 @@ it('the value cache never stores signed records', async () => {
   const peer = await newPeer()
   const name = await signs(peer)
   await putRecord(peer, name.key, name.bytes)
-  for (const query of ['', '?of=signed'])
+
+  for (const query of ['', '?of=signed']) {
     expect((await ask(`/v1/dht/records/${peerIdText(name.key)}${query}`)).status).toBe(200)
+  }
+
   expect((await ask(`/v1/dht/records/${peerIdText(name.key)}?of=value`)).status).toBe(404)
   cacheValue(
     'default',
@@ -78,6 +82,7 @@ it('the value cache never stores signed records', async () => {
     { kind: 'record', bytes: name.bytes, expiresAtMs: Date.now() + 9e5 },
     Date.now(),
   )
+
   // Cache writes happen in order, so once this later value is cached, any write of the signed
   // record would have finished too.
   const { key } = await onlyCached('default')

@@ -47,6 +47,7 @@ describe('on a closed edge', () => {
         await send(accessKey)
       },
     }
+
     return [
       await codeOf(upload(waypost, photo, {}, document)),
       await codeOf(remove(waypost, target, {}, document)),
@@ -127,9 +128,11 @@ it('attachments last as long as their document, and go when an open edge deletes
   await using edge = await startCloudEdge({ cloud, vars: { DOCUMENT_IDLE_MS: 40 * DAY_MS } })
   const ada = await openClient(edge.url)
   const notes = await openDocument(ada, 'notes')
+
   for (let count = 0; count < 45; count++) {
     await notes.attach(new Blob(['a thumbnail']))
   }
+
   const storedBytes = await storedBytesAt(edge)
   await ada.close()
 

@@ -68,6 +68,7 @@ it('lets no document expire at the edge while its user is never away for over 18
     for (let hasBacklog = true; hasBacklog; ) {
       const round = planRound(documents, { ...REFRESH, dateMs })
       hasBacklog = round.hasBacklog
+
       for (const document of documents.filter(({ id }) => round.ids.includes(id))) {
         document.checkedAtMs = dateMs
       }
@@ -81,6 +82,7 @@ it('backs off after failures, paces a backlog, refreshes hourly, and stops when 
     const atMs = schedule.wakeAtMs ?? 0
     const [round] = schedule.receive({ kind: 'wake' }, atMs)
     schedule.receive({ kind: 'roundEnded', outcome }, atMs)
+
     return `${atMs / 1_000} s: ${round?.isRefresh ? 'refresh' : 'sync'}`
   }
 
@@ -94,5 +96,6 @@ it('backs off after failures, paces a backlog, refreshes hourly, and stops when 
     '153 s: sync',
     '3693 s: refresh',
   ])
+
   expect(schedule.wakeAtMs).toBeUndefined()
 })

@@ -32,6 +32,7 @@ async function setUp(settings: Partial<SimulatedDocument['edge']['settings']> = 
       body(device).insert(body(device).length, piece)
       await document.settle([device])
     }
+
     await document.pass(REMOVAL_PAUSE_MS + 2_000)
   }
 
@@ -59,6 +60,7 @@ async function setUp(settings: Partial<SimulatedDocument['edge']['settings']> = 
         .catch((error) => error),
       document.pass(5_000),
     ])
+
     if (version instanceof Error) {
       throw version
     }
@@ -187,6 +189,7 @@ describe('a false checkpoint', () => {
       void replica(ada).log.sync(new AbortController().signal)
       await document.pass(REMOVAL_PAUSE_MS)
     }
+
     expect(edge.server.log.head.total - totalBefore).toBeLessThan(5 * MIB)
     expect(replica(ada).log.problem).toBe('quota')
 
@@ -204,6 +207,7 @@ describe('a false checkpoint', () => {
     for (const row of [0, 1, -1, -1]) {
       await forge(EMPTY_STATE, { row })
     }
+
     expect(await textAt(goodAtMs, await newDevice(ada))).toBe('good')
   })
 })
@@ -220,11 +224,13 @@ describe('backups', () => {
 
     body(mallory).delete(0, 4)
     await document.settle([mallory])
+
     for (let month = 0; month < 12; month++) {
       await forge(Y.encodeStateAsUpdate(replica(mallory).doc))
       await document.pass(30 * DAY_MS)
       edge.hibernate()
     }
+
     await expect(textAt(goodAtMs, mallory)).rejects.toMatchObject({ code: 'not-allowed' })
 
     await reopen(ada)
@@ -249,6 +255,7 @@ describe('key envelopes', () => {
     await remove(mallory)
     await remove(await document.admit('carol', 'write'))
     await document.settle([ada, bob])
+
     return { ...steps, bob }
   }
 

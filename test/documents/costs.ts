@@ -37,6 +37,7 @@ async function settle(): Promise<void> {
     await edge.advance(0, { assumePings: false })
     const before = performance.eventLoopUtilization()
     await sleep(8)
+
     if (performance.eventLoopUtilization(before).utilization < 0.25) {
       return
     }
@@ -72,9 +73,11 @@ async function idle(count: number): Promise<void> {
     note.doc.getText().insert(0, 'A short note.')
     await note.sync()
     await note.close()
+
     // This keeps the client below its limit of new sockets per minute.
     await pass(1)
   }
+
   await author.close()
   await pass(7_200, 600_000)
 
@@ -82,8 +85,10 @@ async function idle(count: number): Promise<void> {
     const waypost = await logIn('ada')
     assert.equal((await listDocuments(waypost)).length, count)
     await pass(60)
+
     return waypost
   })
+
   await measure('An idle hour', () => pass(3_600, 4_000))
   await tab.close()
 }
@@ -95,6 +100,7 @@ async function typists(count: number): Promise<void> {
     const url = await copies[0]?.members.invite('write')
     copies.push(await openDocument(waypost, url ?? 'notes'))
   }
+
   await pass(20)
 
   let keystrokes = 0
@@ -104,12 +110,15 @@ async function typists(count: number): Promise<void> {
       keystrokes += 1
     }
   }
+
   await measure(`${TYPING_SECONDS} s of typing`, () => pass(TYPING_SECONDS, 1_000, type))
 
   await pass(20)
+
   for (const { doc, saved } of copies) {
     assert.deepEqual({ length: doc.getText().length, saved }, { length: keystrokes, saved: 'edge' })
   }
+
   console.log(`All ${keystrokes} keystrokes are saved.`)
 }
 

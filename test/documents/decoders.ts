@@ -40,8 +40,10 @@ function rosterAfter(bytes: Uint8Array) {
       from.u8(),
       new Uint8Array(from.u16()),
     ]
+
     const { version } = roster
     body.fill(version).set(from.bytes(from.u8()).subarray(0, body.length))
+
     const entry = {
       kind,
       signer,
@@ -51,9 +53,13 @@ function rosterAfter(bytes: Uint8Array) {
       envelopes: [] as readonly Uint8Array[],
       hash: new Uint8Array(32).fill(version),
     } as LogEntry
+
     const change = roster.check(entry)
-    if (change !== undefined) roster.apply(entry, change)
+    if (change !== undefined) {
+      roster.apply(entry, change)
+    }
   }
+
   return unlessEmpty(roster.entries.map(({ kind }) => kind))
 }
 

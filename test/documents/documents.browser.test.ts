@@ -49,21 +49,29 @@ it('tabs and linked members sync in Chromium while the edge is down, and edits s
     await browser.page(),
     await ada.evaluate("notes.members.invite('write')"),
   )
-  for (const page of [ada, bob]) await expect.poll(() => hasDirectLink(page), SOON).toBe(true)
+  for (const page of [ada, bob]) {
+    await expect.poll(() => hasDirectLink(page), SOON).toBe(true)
+  }
+
   await edge.kill()
   await ada.evaluate("text.insert(0, 'one'), notes.awareness.setLocalStateField('user', 'Ada')")
   await expect.poll(() => stateOf(bob), SOON).toEqual(['one', 'device'])
   await expect.poll(() => usersOf(bob)).toEqual(['Ada'])
   const second = await openIn(await browser.tabBeside(ada))
   await second.evaluate("text.insert(3, ' two')")
-  for (const page of [ada, bob])
+
+  for (const page of [ada, bob]) {
     await expect.poll(() => stateOf(page)).toEqual(['one two', 'device'])
+  }
+
   await second.close()
   await ada.evaluate('notes.close()')
   await expect.poll(() => usersOf(bob)).toEqual([])
   await ada.reload()
   expect(await stateOf(await openIn(ada))).toEqual(['one two', 'device'])
   await edge.up()
-  for (const page of [ada, bob])
+
+  for (const page of [ada, bob]) {
     await expect.poll(() => stateOf(page), SOON).toEqual(['one two', 'edge'])
+  }
 })

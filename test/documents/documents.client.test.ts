@@ -162,7 +162,11 @@ it('offline edits survive a reload, reach other tabs, and merge when the edge re
   body(await open('ada', options)).delete(1, 1)
   await shows(reloaded, 'Atitle')
   await edge.up()
-  for (const each of [reloaded, bob]) await shows(each, 'Atitle B')
+
+  for (const each of [reloaded, bob]) {
+    await shows(each, 'Atitle B')
+  }
+
   await expect(bob.members.invite('read')).rejects.toThrow(
     'a password-protected document has no members',
   )
@@ -180,8 +184,11 @@ it('a large edit survives an edge crash, and a member uploads it again if the ed
   const bob = await openDocument(await client('bob'), links[0])
   await shows(bob, long)
   await edge.kill()
-  for (const folder of readdirSync(edge.objects))
+
+  for (const folder of readdirSync(edge.objects)) {
     rmSync(join(edge.objects, folder), { recursive: true })
+  }
+
   await expect.poll(() => bob.synced).toBe(false)
   await edge.up()
   await synced(bob)
@@ -193,13 +200,19 @@ it('one writer compacts the log, and a new member loads the checkpoint', async (
   const ada = await openDocument(owner, name)
   const links = [await ada.members.invite('read'), await ada.members.invite('read')] as const
   await (await openDocument(guest, links[0])).close()
-  for (const letter of 'abcd') await appendEntry(owner, ada.url, letter)
+
+  for (const letter of 'abcd') {
+    await appendEntry(owner, ada.url, letter)
+  }
+
   const stored = async () => {
     const reader = await raw(owner, ada.url)
     const { checkpoint, entries } = await reader.firstPage()
     reader.socket.close()
+
     return { hasCheckpoint: checkpoint.length > 0, entries: entries.length }
   }
+
   await ada.close()
   await openDocument(owner, name)
   await expect.poll(stored).toEqual({ hasCheckpoint: true, entries: 0 })
@@ -210,10 +223,12 @@ it('one writer compacts the log, and a new member loads the checkpoint', async (
 it('background sync uploads the edits of closed documents, and downloads them to a device that imports the identity', async () => {
   const first = await client('ada')
   await edge.kill()
+
   for (const options of [{}, { password }]) {
     const document = await openDocument(first, name, options)
     body(document).insert(0, 'offline')
   }
+
   await first.close()
   await edge.up()
   const sync = (waypost: Waypost) =>
@@ -225,11 +240,15 @@ it('background sync uploads the edits of closed documents, and downloads them to
     await identities.export(`ada-${name}`, password),
     password,
   )
+
   const phone = await client('phone')
   const listed = await listDocuments(phone)
   expect(listed.map((each) => each.name)).toEqual([name, name])
   await sync(phone)
-  for (const { url } of listed) expect(text(await openDocument(phone, url))).toBe('offline')
+
+  for (const { url } of listed) {
+    expect(text(await openDocument(phone, url))).toBe('offline')
+  }
 })
 
 it('a document that is opened with `listed: false` stays off the list', async () => {
@@ -253,10 +272,13 @@ it('a device that is out of space deletes fully synced closed documents, but nev
     const isFull =
       isAlwaysFull ||
       (await storage.list('log/')).some(([, row]) => Buffer.from(row).includes('at the edge'))
-    if (isFull && [...changes.keys()].some((key) => key.startsWith('pending/')))
+    if (isFull && [...changes.keys()].some((key) => key.startsWith('pending/'))) {
       throw new Error('full')
+    }
+
     await commit(changes)
   }
+
   const ada = await openDocument(waypost, name)
   body(ada).insert(0, 'a')
   await expect.poll(() => ada.saved).not.toBe('memory')
@@ -319,6 +341,7 @@ it('a closed edge enforces the rights in tokens, and closes sockets that do not 
   await expect.poll(() => eve.error?.code).toBe('read-only')
   eve.awareness.setLocalStateField('user', 'Eve')
   await expect.poll(() => users(ada)).toEqual(['Eve'])
+
   // The object closes the socket at its first event after the lease has ended.
   const framesAfterEvent = () => {
     ada.awareness.setLocalStateField('at', Date.now())

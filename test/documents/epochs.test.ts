@@ -43,6 +43,7 @@ it('a new writer can read earlier epochs, but accepts no live edits in them', as
   roster.epochs.push({ since: 1, previousKey: await current.seal('previous key', old.readKey) })
   const epochs = await openEpochs(suite, roster, slot, member)
   expect(epochs.map(({ readKey }) => readKey)).toEqual([old.readKey, current.readKey])
+
   // Anyone who has the old read key can make this frame, because its write key is empty.
   const forged = await (await EpochKeys.from(suite, old.readKey, true)).sealLive(update, true)
   expect(await epochs[0]?.openLive(forged)).toBeUndefined()

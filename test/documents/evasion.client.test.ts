@@ -44,6 +44,7 @@ async function setUp(role: 'write' | 'admin', options?: UserOptions) {
   const [ada, mallory] = await Promise.all([open(newUser('ada')), open(who.userId, 1, options)])
   const spec = await openDocument(ada, 'spec')
   await spec.members.add(who, role)
+
   return { ada, mallory, who, spec, access: await accessOf(mallory, spec.url) }
 }
 
@@ -58,6 +59,7 @@ async function moveAway(
   replica.log.connect()
   await expect.poll(() => replica.membership.slot).toBeDefined()
   await replica.close()
+
   return access
 }
 
@@ -69,6 +71,7 @@ function beforeRemoval(attack: () => Promise<unknown>): void {
       spy.mockRestore()
       await attack()
     }
+
     return append.call(this, entry, ...rest)
   })
 }
@@ -128,15 +131,20 @@ it('replaceIdentity lists a document whose rotation the edge has refused, and no
     body(document).insert(0, 'text')
     await saved(document)
   }
+
   let refused: LogConnection | undefined
   vi.spyOn(LogConnection.prototype, 'append').mockImplementation(async function (
     this: LogConnection,
     entry,
     ...rest
   ) {
-    if (entry.kind === 'remove') refused ??= this
+    if (entry.kind === 'remove') {
+      refused ??= this
+    }
+
     return this === refused ? 'not-allowed' : append.call(this, entry, ...rest)
   })
+
   const urls = documents.map(({ url }) => url)
   expect(await replace(ada)).toMatchObject({ lost: [], unrotated: [expect.toBeOneOf(urls)] })
 })
@@ -150,6 +158,7 @@ it('a share that cannot be moved does not block replaceIdentity', async () => {
   ) {
     return entry.kind === 'replace' ? 'quota' : append.call(this, entry, ...rest)
   })
+
   expect((await replace(mallory)).lost).toEqual([spec.url])
 })
 

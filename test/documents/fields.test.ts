@@ -15,10 +15,12 @@ function conflicting(options?: FieldsOptions<number>) {
     Y.applyUpdate(other, Y.encodeStateAsUpdate(one))
     return [ada.get('a/b'), bob.get('a/b')]
   }
+
   vi.setSystemTime(1_000)
   ada.set('a/b', 1)
   vi.setSystemTime(2_000)
   bob.set('a/b', 2)
+
   return { ada, bob, sync }
 }
 
@@ -44,7 +46,10 @@ it('the `ask` strategy reports a conflict, even to a listener that is added late
   sync()
   bob.on('conflict', late)
   await Promise.resolve()
-  for (const listener of [early, late]) expect(listener.mock.calls).toEqual([['a/b', [2, 1]]])
+
+  for (const listener of [early, late]) {
+    expect(listener.mock.calls).toEqual([['a/b', [2, 1]]])
+  }
 })
 
 it('values keep their types, and unsupported values throw', () => {

@@ -34,6 +34,7 @@ async function editDuringCheck() {
     const connection = await rawSocket(edge.url, access, { token })
     onTestFinished(() => connection.socket.close())
     await connection.firstPage()
+
     return connection
   }
 

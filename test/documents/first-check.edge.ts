@@ -17,6 +17,7 @@ EdgeObject.features.unshift({
     while (answer === 'held') {
       await sleep(POLL_MS)
     }
+
     return answer
   },
 })

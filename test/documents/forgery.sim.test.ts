@@ -29,20 +29,27 @@ async function create(role: DocumentRole) {
   await document.settle([ada, bob])
   const admin = replicaOf(ada)
   const relay = async (frame: Uint8Array) => {
-    for (const client of edge.server.clients) client.send(documentFrame('edit', 0, frame))
+    for (const client of edge.server.clients) {
+      client.send(documentFrame('edit', 0, frame))
+    }
+
     await document.pass(1_000)
   }
+
   const changeRole = ({ access }: SimulatedDevice, to: DocumentRole) =>
     document.changeRoster(admin, () =>
       admin.membership.addMember(admin.membership.roster.find(access.self.id) as RosterSlot, to, 0),
     )
+
   return { document, edge, admin, ada, bob, eve, relay, changeRole }
 }
 
 it("ignores a reader's live edits, with or without a signature", async () => {
   const { ada, bob, eve, relay } = await create('read')
-  for (const isSigned of [false, true])
+  for (const isSigned of [false, true]) {
     await relay(await keysOf(eve).sealLive(forbiddenUpdate(), isSigned))
+  }
+
   expect([ada, bob].map(isFooled)).toEqual([false, false])
 })
 
@@ -67,10 +74,19 @@ it.each(['demoted', 'removed'])(
       'edit',
       await old.seal('edit', forbiddenUpdate()),
     )
-    if (how === 'demoted') changeRole(eve, 'read')
-    else document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
+
+    if (how === 'demoted') {
+      changeRole(eve, 'read')
+    } else {
+      document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
+    }
+
     await document.pass(5_000)
-    for (const keys of [old, keysOf(eve)]) await relay(await keys.sealLive(forbiddenUpdate(), true))
+
+    for (const keys of [old, keysOf(eve)]) {
+      await relay(await keys.sealLive(forbiddenUpdate(), true))
+    }
+
     const { log } = edge.server
     const signatures = new EntrySignatures(document.suite, ada.access.id, log.roster)
     log.append(backdated, await signatures.advance(log.head, backdated), [], 0)

@@ -53,12 +53,16 @@ export async function rawSocket(
     PASS_SUBPROTOCOL_PREFIX + pass + (token ? `.${toBase64url(utf8(token))}` : ''),
     READ_SUBPROTOCOL_PREFIX + toBase64url(read),
   ])
+
   const received: Uint8Array[] = []
   socket.binaryType = 'arraybuffer'
   socket.onmessage = ({ data }) => typeof data !== 'string' && received.push(new Uint8Array(data))
   socket.onopen = () => {
-    for (const message of messages) socket.send(message.slice())
+    for (const message of messages) {
+      socket.send(message.slice())
+    }
   }
+
   const closed = new Promise((resolve) =>
     socket.addEventListener('close', ({ reason }) => resolve(reason)),
   )
@@ -70,5 +74,6 @@ export async function rawSocket(
     await expect.poll(() => frames('page').length).toBeGreaterThan(0)
     return parsePage((frames('page')[0] as DocumentFrame).payload)
   }
+
   return { socket, received, closed, frames, firstPage }
 }

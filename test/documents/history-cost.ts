@@ -45,6 +45,7 @@ function loadTrace(seed: number): Burst[] {
       bursts.push({ atMs: Date.parse(time), patches })
     }
   }
+
   return bursts
 }
 
@@ -87,6 +88,7 @@ export const trace: LongRun = {
     const open = () => tab.run((waypost) => team.sdk.openDocument(waypost, 'post'))
     let notes = await open()
     await tab.run(() => notes.members.add({ userId: 'bob' }, 'write'))
+
     const [, object] = [...team.edge.objects].find(([key]) => key.endsWith(notes.id)) ?? []
 
     const bursts = loadTrace(seed)
@@ -129,6 +131,7 @@ export const trace: LongRun = {
     if (`${notes.doc.getText()}` !== `${expected.getText()}`) {
       faults.push('a new device got a different text')
     }
+
     return { faults, counts }
   },
 }
@@ -137,6 +140,7 @@ async function cpuMs(work: () => unknown): Promise<number> {
   const before = process.cpuUsage()
   await work()
   const { user, system } = process.cpuUsage(before)
+
   return (user + system) / 1_000
 }
 
@@ -157,10 +161,12 @@ export const opening: LongRun = {
     const bursts = loadTrace(seed)
     const finished = new Y.Doc()
     type(finished, bursts)
+
     const tailEntries = longestTail(Y.encodeStateAsUpdate(finished).length)
 
     type(notes.doc, bursts.slice(0, -tailEntries))
     await notes.sync()
+
     for (const burst of bursts.slice(-tailEntries)) {
       type(notes.doc, [burst])
       await notes.sync()
@@ -218,6 +224,7 @@ function longestTail(checkpointBytes: number): number {
   ) {
     tailEntries++
   }
+
   return tailEntries - 1
 }
 
@@ -244,6 +251,7 @@ async function downloadAfter(replacements: number, method: 'add' | 'invite'): Pr
     const userId = `user${index}`
     const newcomer = await team.device(userId).open()
     await team.advance(BURST_MS)
+
     if (index >= others) {
       await ada.run(() => notes.members.remove({ userId: `user${index - others}` }))
     }
@@ -254,12 +262,14 @@ async function downloadAfter(replacements: number, method: 'add' | 'invite'): Pr
       const url = await ada.run(() => notes.members.invite('write'))
       await newcomer.run((waypost) => team.sdk.openDocument(waypost, url))
     }
+
     await newcomer.close()
     await team.advance(MINUTE)
   }
 
   const phone = await team.device('ada', 'phone').open()
   await team.advance(BURST_MS)
+
   const before = phone.page.downlink.totalBytes
   await phone.run(async (waypost) => (await team.sdk.openDocument(waypost, notes.url)).sync())
   return phone.page.downlink.totalBytes - before

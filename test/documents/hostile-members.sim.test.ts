@@ -27,6 +27,7 @@ async function create(role: 'read' | 'write' | 'admin') {
   await document.settle([document.owner])
   const eve = await document.admit('eve', role)
   await document.settle([document.owner])
+
   return { document, edge: document.edge, ada: document.owner, eve }
 }
 
@@ -43,6 +44,7 @@ function sendByLink(
     denied: () => denied,
     send: () => {},
   }
+
   const roster = [encodeLogEntry(entry as LogEntry)]
   replicaOf(to).peers.add(peer)
   replicaOf(to).receiveFromPeer(
@@ -72,6 +74,7 @@ it.each(['stays open', 'is opened again'])(
         encodeLogEntry(await membership.sign('leave', NO_BYTES, { schema: 1 })),
       ),
     )
+
     await (how === 'stays open' ? document.pass(1_000) : reopen(document, ada))
     edge.unreachable.clear()
     bodyOf(ada).insert(0, 'a')
@@ -94,10 +97,12 @@ it('a member that keeps resending a conflicting roster entry cannot stop others 
   await document.pass(1_000)
   edge.unreachable.clear()
   bodyOf(ada).insert(0, 'a')
+
   for (let round = 0; round < 150; round++) {
     sendByLink(eve, ada, forPeers)
     await document.pass(200)
   }
+
   const { device, membership: adas } = replicaOf(ada)
   expect({ unsaved: device.pending.size, epoch: adas.roster.epoch }).toEqual({
     unsaved: 0,
@@ -120,7 +125,11 @@ it('a member never discards an entry that the edge has confirmed, so a used invi
   const bob = await document.admit('bob', invitation)
   await document.settle([ada])
   await document.pass(1_000)
-  for (const device of [ada, bob]) device.kill(...device.tabs)
+
+  for (const device of [ada, bob]) {
+    device.kill(...device.tabs)
+  }
+
   edge.restart(backup)
   await document.admit('mallory', invitation)
   await ada.openTab()
@@ -145,9 +154,17 @@ it('a peer cannot join with an expired invitation', async () => {
   const invitation = await document.invite('admin')
   await document.settle([eve])
   await document.pass(1_000)
-  for (const device of [ada, eve]) device.kill(...device.tabs)
+
+  for (const device of [ada, eve]) {
+    device.kill(...device.tabs)
+  }
+
   await document.pass(8 * DAY_MS)
-  for (const device of [ada, eve]) await device.openTab()
+
+  for (const device of [ada, eve]) {
+    await device.openTab()
+  }
+
   await document.settle([ada, eve])
   const { membership } = replicaOf(eve)
   membership.invitation = invitation
@@ -179,11 +196,17 @@ function freeloader(eve: SimulatedDevice) {
 it("a writer uploads only about 4 MiB of another writer's unsaved live edits, and still receives that writer's saved edits", async () => {
   const { document, edge, ada, eve } = await create('write')
   const sendLive = freeloader(eve)
+
   for (let step = 0; step < 120; step++) {
     await sendLive(60_000)
-    if (step % 10 === 0) bodyOf(ada).insert(0, 'a')
+
+    if (step % 10 === 0) {
+      bodyOf(ada).insert(0, 'a')
+    }
+
     await document.pass(500)
   }
+
   bodyOf(eve).insert(0, 'e')
   await document.settle([eve, ada])
   expect(edge.server.log.bytes).toBeGreaterThan(3 * MIB)
@@ -194,10 +217,12 @@ it("a writer uploads only about 4 MiB of another writer's unsaved live edits, an
 it('an hour of small live edits makes another writer append only a few entries, and no edit is lost', async () => {
   const { document, edge, ada, eve } = await create('write')
   const sendLive = freeloader(eve)
+
   for (let step = 0; step < 720; step++) {
     await sendLive(1)
     await document.pass(5_000)
   }
+
   await document.pass(300_000)
   await document.settle([ada])
   expect(edge.server.log.head.seq).toBeLessThan(150)
@@ -228,6 +253,7 @@ it('a member cannot fake the success of its removal with a `leave` that the edge
     await membership.sign('leave', NO_BYTES),
     await membership.sign('replace', body),
   ]
+
   // The edge's announcement of the replacement is slow to reach the admin.
   const socket = [...edge.server.clients].find(({ record }) => record.slot === 0) as LogClient
   const { send } = socket

@@ -25,6 +25,7 @@ function storageAtEdge(team: Team, { document }: DocumentCopy) {
   if (object === undefined) {
     throw new Error('the document has never connected')
   }
+
   return object.storage
 }
 
@@ -40,6 +41,7 @@ describe('sync()', () => {
         doc.getText().insert(feed.text.length, 'second')
       })
     })
+
     feed.tab.crash()
 
     expect(await readFeed(team)).toBe('first second')
@@ -89,6 +91,7 @@ describe('a checkpoint that takes long to upload', () => {
     feed.tab.page.uplink.bytesPerSecond = bytes / uploadSeconds
     const storage = storageAtEdge(team, feed)
     const checkpointSeq = () => (storage.kv.get('checkpoint') as LogPosition | undefined)?.seq
+
     return { team, feed, checkpointSeq }
   }
 
@@ -213,6 +216,7 @@ describe('failing storage', () => {
     const tab = await team.device('ada').open()
     await team.advance(MINUTE)
     tab.device.goOffline()
+
     return { team, tab, disk: tab.device.disk }
   }
 
@@ -241,10 +245,12 @@ describe('failing storage', () => {
     tab.device.goOffline()
 
     await write(notes, 'x')
+
     for (let loss = 0; loss < 3; loss++) {
       tab.device.disk.loseConnections()
       await team.advance(1)
     }
+
     await team.advance(MINUTE)
 
     expect(notes.document.saved).toBe('device')
@@ -254,11 +260,13 @@ describe('failing storage', () => {
   it('lists all documents on a full new device, and does not keep downloading them', async () => {
     const team = await startTeam()
     const laptop = await team.device('ada').open()
+
     for (let index = 0; index < 45; index++) {
       const note = await openCopy(laptop, `note ${index}`)
       await sync(note)
       await note.close()
     }
+
     await listNames(laptop)
     await laptop.close()
 

@@ -27,6 +27,7 @@ it('opens an envelope only for the member, the role and the place in the roster 
     { id: ada.self.id },
     { envelope: elsewhere },
   ].map(opens)
+
   expect(await Promise.all(results)).toEqual([true, false, false, false])
 })
 
@@ -45,23 +46,27 @@ it('refuses a replacement in which another member has exchanged the envelope, or
     await suite.hash.sha256(envelope),
     proof,
   ])
+
   const entries = [
     entry,
     await bob.sign('replace', exchanged),
     await eve.sign('replace', entry.body),
     { ...entry, envelopes: [envelope] },
   ]
+
   const changes = await Promise.all(entries.map((each) => ada.signatures.verifyChange(each)))
   expect(changes.map(Boolean)).toEqual([true, false, false, false])
 })
 
 it("a reader opens a writer's signed live edit, and nobody opens one from a reader", async () => {
   const results: unknown[] = []
-  for (const sender of [adasKeys, bobsKeys])
+  for (const sender of [adasKeys, bobsKeys]) {
     for (const isSigned of [true, false]) {
       const frame = await sender.sealLive(update, isSigned)
       results.push([await adasKeys.openLive(frame), await bobsKeys.openLive(frame)])
     }
+  }
+
   const nothing = [undefined, undefined]
   expect(results).toEqual([[update, update], [update, undefined], nothing, nothing])
 })
@@ -75,15 +80,19 @@ it("a reader cannot reuse a writer's signature and MAC for other text", async ()
       await bobsKeys.seal('live', text, nonce),
       frame.subarray(-SIZES.tag),
     ])
+
     return [await adasKeys.openLive(forged), await bobsKeys.openLive(forged)]
   }
+
   expect(await reuse(update)).toEqual([update, update])
   expect(await reuse(utf8('forged text'))).toEqual([undefined, undefined])
 })
 
 it('refuses truncated live edits without throwing', async () => {
   const frame = await adasKeys.sealLive(update, true)
-  for (const length of [0, 1, 64, 65, 81, frame.length - 1])
-    for (const keys of [adasKeys, bobsKeys])
+  for (const length of [0, 1, 64, 65, 81, frame.length - 1]) {
+    for (const keys of [adasKeys, bobsKeys]) {
       expect(await keys.openLive(frame.subarray(0, length))).toBeUndefined()
+    }
+  }
 })

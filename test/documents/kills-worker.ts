@@ -26,9 +26,13 @@ async function open(edge: string, name: string, password: string): Promise<void>
   const notes = await openDocument(await connect(edge, { identity: 'me' }), name, { password })
   const list = notes.doc.getArray<string>()
   postMessage(list.toArray())
+
   const claim = () => {
-    if (notes.saved !== 'memory') console.info(JSON.stringify({ saved: notes.saved, edits: list }))
+    if (notes.saved !== 'memory') {
+      console.info(JSON.stringify({ saved: notes.saved, edits: list }))
+    }
   }
+
   notes.on('status', claim)
   self.onmessage = async ({ data: { pausesMs, hides } }: MessageEvent<Typing>) => {
     for (const pauseMs of pausesMs) {
@@ -36,8 +40,10 @@ async function open(edge: string, name: string, password: string): Promise<void>
       list.push([crypto.randomUUID().slice(0, 13)])
       claim()
     }
-    for (const hidden of hides ? [true, false] : [])
+
+    for (const hidden of hides ? [true, false] : []) {
       Object.assign(page, { hidden }).dispatchEvent(new Event('visibilitychange'))
+    }
   }
 }
 

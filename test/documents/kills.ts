@@ -78,7 +78,11 @@ class KilledDocument {
       worker.onmessage = ({ data }) => resolve(data)
       worker.postMessage(${JSON.stringify([this.#stage.line.url, this.#name, PASSWORD])})
     })`)
-    if (typeof loaded === 'string') throw new Error(`the document failed to open: ${loaded}`)
+
+    if (typeof loaded === 'string') {
+      throw new Error(`the document failed to open: ${loaded}`)
+    }
+
     this.#compare('device', expected, loaded)
   }
 
@@ -93,9 +97,14 @@ class KilledDocument {
       const typing: Typing = { pausesMs, hides: random() < 0.7 }
       await tab.evaluate(`worker.postMessage(${JSON.stringify(typing)})`)
     }
+
     const signal = AbortSignal.timeout(CLAIM_TIMEOUT_MS)
-    if (random() < 0.5) await sleep(random() * TYPING_MS)
-    else await once(this.#claims, victim === 'edge' ? 'edge' : 'device', { signal }).catch(() => {})
+    if (random() < 0.5) {
+      await sleep(random() * TYPING_MS)
+    } else {
+      await once(this.#claims, victim === 'edge' ? 'edge' : 'device', { signal }).catch(() => {})
+    }
+
     if (victim === 'edge') {
       const killed = edge.kill()
       line.goSilent()
@@ -121,20 +130,29 @@ class KilledDocument {
     const expected = [...this.claimed.edge]
     await using waypost = await connect(this.#stage.edge.url)
     const notes = await openDocument(waypost, this.#name, { password: PASSWORD })
-    for (let waitedMs = 0; !notes.synced && waitedMs < 60_000; waitedMs += 20) await sleep(20)
+    for (let waitedMs = 0; !notes.synced && waitedMs < 60_000; waitedMs += 20) {
+      await sleep(20)
+    }
+
     this.#compare('edge', expected, notes.doc.getArray<string>().toArray())
   }
 
   #record({ saved, edits }: Claim): void {
     const before = this.claimed[saved].size
-    for (const edit of edits) this.claimed[saved].add(edit)
-    if (this.claimed[saved].size > before) this.#claims.emit(saved)
+    for (const edit of edits) {
+      this.claimed[saved].add(edit)
+    }
+
+    if (this.claimed[saved].size > before) {
+      this.#claims.emit(saved)
+    }
   }
 
   #compare(place: Claim['saved'], expected: readonly string[], found: readonly string[]): void {
     const lost = expected.filter((edit) => !found.includes(edit)).length
-    if (lost > 0)
+    if (lost > 0) {
       this.#stage.faults.push(`the ${place} lacks ${lost} of ${expected.length} saved edits`)
+    }
   }
 }
 
@@ -157,12 +175,14 @@ export const kills: LongRun = {
       'saved on the device': 0,
       'saved at the edge': 0,
     }
+
     let started = 0
     const runLane = async (random: () => number) => {
       // Frequent checkpoints make some kills happen during compaction.
       const vars = { DOCUMENT_CHECKPOINT_ENTRIES: 8 }
       const edge = stack.adopt(await LocalEdge.start({ vars }), (each) => each.stop())
       const line = stack.adopt(await FlakyProxy.before(edge.port), (each) => each.close())
+
       while (started < size) {
         const first = await browser.emptyPage()
         const device = first.context()
@@ -175,14 +195,17 @@ export const kills: LongRun = {
           random,
           faults,
         })
+
         await document.openTab(first)
         await document.openTab()
+
         for (let kill = 0; kill < KILLS_PER_DOCUMENT && started < size; kill++) {
           started++
           const victim = VICTIMS[Math.floor(random() * VICTIMS.length)] as (typeof VICTIMS)[number]
           await document.typeAndKill(victim)
           counts[victim]++
         }
+
         await device.close()
         await document.checkEdge()
         counts['crashed processes'] += document.crashes
@@ -191,6 +214,7 @@ export const kills: LongRun = {
         print(`${JSON.stringify(counts)}, ${faults.length} faults`)
       }
     }
+
     await Promise.all(Array.from({ length: LANES }, (_, lane) => runLane(seeded(seed + lane))))
     return { faults, counts }
   },

@@ -90,9 +90,11 @@ it.each(['read-only', 'removed'])(
 
     await copy.run((document) => document.discardUnsent())
     await second.until(({ saved }) => saved === 'memory')
+
     for (const each of [copy, second]) {
       await each.expectClosed(code === 'removed' ? code : 'discarded')
     }
+
     expect((await openCopy(bob, board.url)).text).toBe('plan')
     await bob.run((waypost) => waypost.signOut())
   },
@@ -121,10 +123,12 @@ it('a deletion reaches open and closed copies, shares and invitations, and the n
   for (const { waypost } of [cy, dee]) {
     await board.run(({ members }) => members.add(waypost.id, 'write'))
   }
+
   for (const tab of [phone, cy]) {
     const visited = await openCopy(tab, board.url)
     await visited.close()
   }
+
   const invitation = await board.run(({ members }) => members.invite('read'))
 
   await copy.append(' B', 'device')
@@ -142,12 +146,14 @@ it('a deletion reaches open and closed copies, shares and invitations, and the n
     expect(await listNames(tab), tab.page.name).toEqual([])
     expect(await storedKeys(tab, board), tab.page.name).toEqual([])
   }
+
   expect(await errorCode(openCopy(bob, board.url))).toBe('deleted')
   expect(await errorCode(openCopy(await open('eve'), invitation))).toBe('deleted')
 
   const tablet = await open('ada', 'tablet')
   const unaware = await openCopy(tablet, 'board')
   await unaware.expectClosed('deleted')
+
   for (const tab of [ada, phone, tablet]) {
     expect(await errorCode(openCopy(tab, 'board'))).toBe('deleted')
   }
@@ -216,6 +222,7 @@ it.each([false, true])(
     bob.device.goOffline()
     await copy.append(' B', 'device')
     await copy.close()
+
     if (isDeleted) {
       await board.run((document) => document.delete())
     }
@@ -226,6 +233,7 @@ it.each([false, true])(
 
     bob.device.goOnline()
     await syncClosed(bob)
+
     if (isDeleted) {
       expect(await storedKeys(bob, board)).toEqual([])
     } else {
@@ -269,6 +277,7 @@ it('a reply to another tab does not throw if the document has closed meanwhile',
 
   // Slow cryptography leaves time to close between the other tab's greeting and the reply.
   ada.page.cryptoMs = 10
+
   for (let delayMs = 0; delayMs < 40; delayMs += 4) {
     const closing = await openCopy(ada, 'board')
     await closing.run((document) => document.sync())

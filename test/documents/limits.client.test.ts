@@ -29,6 +29,7 @@ async function visit(id: Uint8Array) {
     { id, self },
     { messages: [documentFrame('left')] },
   )
+
   return { reason: await closed, rosterVersion: frames('denied')[0]?.number }
 }
 
@@ -61,6 +62,7 @@ it('the log server verifies entries against the document id even if the id is pe
     NO_BYTES,
     new DocumentRoster(),
   )
+
   const entry = await signatures.sign(access.self.key, {
     ...fields,
     previous: (await firstPage()).rosterHash,

@@ -14,6 +14,7 @@ async function open(userId: string, device = 'laptop') {
   const history = await tab.run((waypost) => team.sdk.openMailHistory<string>(waypost, 'dm'))
   const send = (text: string, userId: string) =>
     tab.run(() => history.send(text, { to: { userId } }))
+
   return { tab, history, send }
 }
 
@@ -39,6 +40,7 @@ it('lists both sides once on each device, even on one that logs in later', async
   for (const { history } of [laptop, phone, tablet]) {
     expect(linesOf(history)).toEqual(['from bob: Lunch? (read)', 'to bob: Yes (delivered)'])
   }
+
   expect(await tablet.tab.run((waypost) => team.sdk.listDocuments(waypost))).toEqual([])
 })
 

@@ -37,10 +37,12 @@ export class Members {
       tab: '',
       freeStorage: async () => false,
     })
+
     const membership = new Membership(this.suite, { id: this.#id, self, ...access }, device)
     await membership.load(this.#all[0]?.roster.entries.map(encodeLogEntry) ?? [], access.creation)
     await membership.openKeys()
     this.#all.push(membership)
+
     return membership
   }
 
@@ -49,13 +51,16 @@ export class Members {
     await this.publish(await admin.invite(invitation, role, 0))
     const guest = await this.open({ invitation })
     await this.publish(await guest.join())
+
     return guest
   }
 
   async publish(entry: LogEntry | undefined): Promise<void> {
-    for (const member of this.#all)
-      if (!entry || !(await member.add([encodeLogEntry(entry)])))
+    for (const member of this.#all) {
+      if (!entry || !(await member.add([encodeLogEntry(entry)]))) {
         throw new Error('the entry was refused')
+      }
+    }
   }
 
   #newKeys() {

@@ -39,11 +39,13 @@ async function classroom<const Users extends NodeOptions[]>(edge: LocalEdge, ...
     await proxy.close()
     await Promise.all(peers.map(closeDiscarding))
   })
+
   for (const options of users) {
     const peer = await connect(proxy.url, { iceServers: [], webrtc: false, ...options })
     peers.push(peer)
     await peer.join(name)
   }
+
   const direct = (peer: Waypost) => peer.status().links.filter(({ via }) => via === 'direct').length
   await expect.poll(() => peers.map(direct)).toEqual(peers.map(() => peers.length - 1))
   return { proxy, name, peers: peers as { [Index in keyof Users]: Waypost } }
@@ -94,8 +96,10 @@ it('peers ignore edits sent without the `send` right, and awareness sent without
     withAccess({ rights: ['join', 'presence'] }),
     withAccess({ rights: ['join', 'send'] }),
   )
+
   const met = meeting(...peers)
   const open = (peer: Waypost) => openDocument(peer, name, { password })
+
   // The pupil is not allowed to create the document. If the pupil reached the edge first, it would
   // wait 30 seconds before retrying.
   const teacher = await open(peers[0])
@@ -119,6 +123,7 @@ it('on a closed edge, peers ignore a writer that hides its token rights by not j
     withAccess({}),
     withAccess({ rights: ['join'] }),
   )
+
   const met = meeting(peers[0], peers[1])
   const host = hostOf(peers[2], 'documents')
   vi.spyOn(host.links, 'canConnect', 'get').mockReturnValue(false)
@@ -154,6 +159,7 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
       expiresAt: new Date(Date.now() + 2_000),
     })),
   )
+
   const met = meeting(...peers)
   const open = (peer: Waypost) => openDocument(peer, name, { password })
   const teacher = await open(peers[0])
@@ -163,6 +169,7 @@ it('peers enforce a token that makes one document read-only, and stop syncing wi
     open(peers[2]),
     open(peers[3]),
   ])
+
   await met
   isRevoked = true
   await expect.poll(() => revoked.error?.code).toBe('not-allowed')

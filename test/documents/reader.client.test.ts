@@ -31,6 +31,7 @@ async function runReader(...args: string[]) {
     edge.url,
     ...args,
   ])
+
   return JSON.parse(stdout)
 }
 
@@ -68,6 +69,7 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   await ada.members.add(guest.id, 'admin')
   await ada.members.remove(guest.id)
   await append(ada, ', by Ada')
+
   // Without a checkpoint, the large edit stays in the log.
   using _ = vi.spyOn(LogContent.prototype, 'appendCheckpoint').mockResolvedValue('stale')
   await append(ada, '.'.repeat(200_000))
@@ -86,8 +88,11 @@ it('the independent reader joins by invitation, reads across a key rotation, and
   const { roster, log, blobs } = stored
   expect(reading({})()).toHaveLength(3)
   expect(log[1]?.signature, 'the next signature covers this entry').toHaveLength(0)
-  for (const index of log.keys())
+
+  for (const index of log.keys()) {
     expect(reading({ log: forged(log, index) })).toThrow('wrong signature')
+  }
+
   expect(reading({ log: log.toReversed() })).toThrow(/out of order|wrong signature/)
   expect(reading({ log: [...log, log[0] as Entry] })).toThrow('out of order')
   expect(reading({ roster: forged(roster, 2) })).toThrow('wrong signature')

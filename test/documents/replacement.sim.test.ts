@@ -33,6 +33,7 @@ async function create(role: DocumentRole) {
   await document.settle([document.owner])
   const bob = await document.admit('bob', role)
   await document.settle([document.owner])
+
   return { document, roster: document.edge.server.log.roster, ada: document.owner, bob }
 }
 
@@ -43,9 +44,11 @@ async function replace(document: SimulatedDocument, old: SimulatedDevice, self?:
     self: self ?? (await newKeys(document)),
     former: [old.access.self],
   }
+
   const device = new SimulatedDevice(document, `${old.name}+`, access)
   await device.openTab()
   await document.pass(10_000)
+
   return device
 }
 
@@ -54,7 +57,11 @@ it.each(['read', 'write', 'admin'] as const)(
   async (role) => {
     const { document, roster, ada, bob } = await create(role)
     bodyOf(ada).insert(0, 'a')
-    if (role !== 'read') bodyOf(bob).insert(0, 'a')
+
+    if (role !== 'read') {
+      bodyOf(bob).insert(0, 'a')
+    }
+
     await document.settle([ada, bob])
     const before = bodyOf(ada).toString()
     const oldSlot = roster.find(bob.access.self.id) as RosterSlot
@@ -85,16 +92,25 @@ it.each(['refuses', 'ignores'])(
     const { server } = document.edge
     const receive = server.receive.bind(server)
     server.receive = (client, frame) => {
-      if (frame.kind !== 'append' || parseLogEntry(frame.payload).kind !== 'remove')
+      if (frame.kind !== 'append' || parseLogEntry(frame.payload).kind !== 'remove') {
         return receive(client, frame)
-      if (how === 'refuses') client.send(documentFrame('result', RESULTS.indexOf('not-allowed')))
+      }
+
+      if (how === 'refuses') {
+        client.send(documentFrame('result', RESULTS.indexOf('not-allowed')))
+      }
+
       return undefined
     }
+
     const next = await replace(document, bob)
     bodyOf(next).insert(0, 'a')
     await document.pass(10_000)
     expect([roster.epoch, server.log.head.seq, bodyOf(ada).toString()]).toEqual([0, 0, ''])
-    if (how === 'refuses') expect(replicaOf(next).log.problem).toBe('read-only')
+
+    if (how === 'refuses') {
+      expect(replicaOf(next).log.problem).toBe('read-only')
+    }
 
     // A linked member would append the edit under the same keys.
     document.edge.unreachable.add(next.name)
@@ -180,8 +196,10 @@ it('a replacement needs the consent of the new key, and cannot take the place of
     const envelope = new Uint8Array(KEY_ENVELOPE_BYTES)
     const slot = membership.slot?.number ?? 0
     const body = await membership.signatures.joinBody(prover.key, kind, slot, record, envelope)
+
     return membership.signatures.verifyChange((await membership.sign('replace', body)) as LogEntry)
   }
+
   const other = await newKeys(document)
   expect(await verify(other, other, 'replace')).toMatchObject({ added: { role: 'read' } })
   expect(await verify(other, bob.access.self, 'replace')).toBeUndefined()
@@ -192,7 +210,11 @@ it('a replacement needs the consent of the new key, and cannot take the place of
 it('a reader can neither fill the roster nor evade its removal by replacing its key', async () => {
   const { document, roster, ada, bob } = await create('read')
   let current = bob
-  for (let count = 0; count < REPLACEMENTS_MAX; count++) current = await replace(document, current)
+
+  for (let count = 0; count < REPLACEMENTS_MAX; count++) {
+    current = await replace(document, current)
+  }
+
   expect(replicaOf(current).membership.slot?.role).toBe('read')
   expect(replicaOf(await replace(document, current)).membership.slot).toBeUndefined()
   const admin = replicaOf(ada)

@@ -60,6 +60,7 @@ it('an admin previews and restores a version from before a writer erased it', as
       text.delete(0, text.length)
       text.insert(0, 'spam')
     })
+
     await team.advance(MINUTE / 4)
   }
 

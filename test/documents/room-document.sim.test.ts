@@ -37,6 +37,7 @@ it.each([1, 2, 3])(
       lines(bob).push([`round ${round}`])
       await room.rotate()
     }
+
     document.edge.unreachable.clear()
     await dave.openTab()
     await document.settle([bob, carol, dave, reader])
@@ -45,6 +46,7 @@ it.each([1, 2, 3])(
     for (const device of [bob, carol, dave, reader, newcomer]) {
       expect(read(device)).toEqual(['closed', 'offline', 'round 0', 'round 1', 'round 2'])
     }
+
     expect(document.edge.errors).toEqual([])
   },
 )
@@ -65,6 +67,7 @@ it.each([1, 2, 3, 4, 7])(
     })
 
     await room.rotate()
+
     for (let count = 0; count < outdatedKeys; count++) {
       await room.rotate()
       arrival.resolve()
@@ -154,9 +157,11 @@ it("takes a writer's edit over a link, but not a reader's, whatever rights the e
   const update = Y.encodeStateAsUpdate(forgery)
   const { keys, self } = replicaOf(mallory).membership
   const attempts = [await keys?.seal('peer', update), await keys?.sealLive(update, true)]
+
   for (const victim of [bob, reader].map(replicaOf)) {
     const peer = { name: 'mallory', id: self.id, denied: () => 0, send: () => {} }
     victim.peers.add(peer)
+
     for (const sealed of attempts) {
       const message = { kind: 'update', epoch: 0, roster: [], sealed }
       victim.receiveFromPeer(peer, encodeCbor([message], 'message'))
@@ -175,9 +180,11 @@ it('changes the role when the token does, without a rotation', async () => {
 
   for (const role of ['write', 'read'] as const) {
     room.roles.set('bob', role)
+
     for (const client of document.edge.server.clients) {
       document.edge.server.reviewRole(client)
     }
+
     await document.pass(10_000)
     expect(replicaOf(bob).membership.slot?.role).toBe(role)
     expect(replicaOf(bob).log.isSynced).toBe(true)
@@ -273,6 +280,7 @@ it('sends a new device less than 500 kB of roster after a year of weekly rotatio
   while (sent.length < log.roster.version) {
     sent.push(...log.rosterAfter(sent.length))
   }
+
   const bytes = sent.reduce((sum, entry) => sum + entry.length, 0)
   expect(bytes).toBeLessThan(500_000)
   expect(read(await room.enter('erin', 'read'))).toHaveLength(52)

@@ -62,6 +62,7 @@ class Roster extends DocumentRoster {
       previous: this.hashAt(version),
       body: concat(body),
     }
+
     return {
       ...fields,
       content: NO_BYTES,
@@ -78,14 +79,20 @@ class Roster extends DocumentRoster {
   append(signer: number, draft: Draft): this {
     const entry = this.entry(signer, draft)
     const change = this.check(entry)
-    if (change === undefined) throw new Error(`the roster refused this ${entry.kind} entry`)
+    if (change === undefined) {
+      throw new Error(`the roster refused this ${entry.kind} entry`)
+    }
+
     this.apply(entry, change)
     return this
   }
 
   removal(slots: readonly number[], retained: readonly Uint8Array[] = []): Draft {
     const writer = new Writer().u16(slots.length)
-    for (const slot of slots) writer.u16(slot)
+    for (const slot of slots) {
+      writer.u16(slot)
+    }
+
     return ['remove', writer.u16(retained.length).done(), ...retained, PREVIOUS_KEY, ENVELOPES_HASH]
   }
 
@@ -116,6 +123,7 @@ describe('who may change the roster', () => {
     ['edit'],
     ['checkpoint'],
   ]
+
   const allowed = (roster: Roster, signer: number) =>
     drafts(roster).flatMap((draft) => (roster.accepts(signer, draft) ? [draft[0]] : []))
 
@@ -175,8 +183,9 @@ describe('invitations and additions', () => {
   })
 
   it('an admin cannot invite a member, change its own role, or add an invitation as a member', () => {
-    for (const draft of [invite(READER, 'write'), add(ADMIN, 'read'), add(INVITATION, 'read')])
+    for (const draft of [invite(READER, 'write'), add(ADMIN, 'read'), add(INVITATION, 'read')]) {
       expect(team().accepts(ADMIN, draft)).toBe(false)
+    }
   })
 
   it.each(ROLES)(
@@ -198,7 +207,11 @@ describe('invitations and additions', () => {
       accessHash: idOf(99),
       until,
     }
-    while (roster.slots.length < length) roster.slots.push(filler)
+
+    while (roster.slots.length < length) {
+      roster.slots.push(filler)
+    }
+
     const drafts = [invite(9, 'read'), add(9, 'read'), add(WRITER, 'read'), replace(9)]
     return drafts.map((draft) => roster.accepts(ADMIN, draft))
   }
@@ -222,6 +235,7 @@ describe('replacing a key', () => {
       role: 'write',
       id: idOf(9),
     })
+
     expect([roster.slots[READER], undefined].map((slot) => roster.successorOf(slot))).toEqual([
       undefined,
       undefined,
@@ -232,7 +246,10 @@ describe('replacing a key', () => {
 
   it.each([ADMIN, WRITER])('is limited for everyone but admins (slot %i)', (first) => {
     const roster = team().append(first, replace(4))
-    for (let slot = 4; slot < 3 + REPLACEMENTS_MAX; slot++) roster.append(slot, replace(slot + 1))
+    for (let slot = 4; slot < 3 + REPLACEMENTS_MAX; slot++) {
+      roster.append(slot, replace(slot + 1))
+    }
+
     expect(roster.accepts(3 + REPLACEMENTS_MAX, replace(99))).toBe(first === ADMIN)
   })
 
@@ -263,8 +280,9 @@ describe('removals', () => {
 
   it('cannot remove their signer, or nobody without a reason', () => {
     const roster = team()
-    for (const slots of [[ADMIN], []])
+    for (const slots of [[ADMIN], []]) {
       expect(roster.accepts(ADMIN, roster.removal(slots))).toBe(false)
+    }
   })
 
   it.each([
@@ -287,6 +305,7 @@ describe('removals', () => {
       true,
       false,
     ])
+
     expect(isVoid(WRITER, idOf(7))).toBe(false)
   })
 })
@@ -327,7 +346,10 @@ describe('rewinding', () => {
 
   it('stops at the creation or at the last removal', () => {
     const rosters = [team(), team().rotate(READER).rotate(WRITER).append(INVITATION, join(9))]
-    for (const roster of rosters) roster.rewind(0)
+    for (const roster of rosters) {
+      roster.rewind(0)
+    }
+
     expect(rosters.map(({ version }) => version)).toEqual([1, 6])
   })
 })

@@ -23,7 +23,9 @@ import { HostileDevice, harmfulUpdate } from './simulation/hostile-device.ts'
 const replicaOf = ({ replica }: SimulatedDevice) => replica as Replica
 const bodyOf = (device: SimulatedDevice) => replicaOf(device).doc.getText('body')
 const close = (...devices: SimulatedDevice[]) => {
-  for (const device of devices) device.kill(...device.tabs)
+  for (const device of devices) {
+    device.kill(...device.tabs)
+  }
 }
 
 async function create(checkpointEntries = 500): Promise<SimulatedDocument> {
@@ -31,6 +33,7 @@ async function create(checkpointEntries = 500): Promise<SimulatedDocument> {
   document.edge.settings.checkpointEntries = checkpointEntries
   document.edge.hibernate()
   await document.settle([document.owner])
+
   return document
 }
 
@@ -44,6 +47,7 @@ async function type(
     bodyOf(device).insert(bodyOf(device).length, letter)
     await document.settle([device])
   }
+
   await document.pass(2_000)
 }
 
@@ -56,6 +60,7 @@ async function isAccepted(
   const before = document.edge.server.log.roster.version
   replicaOf(from).log.send(documentFrame('append', 0, encodeLogEntry(entry as LogEntry)))
   await document.pass(2_000)
+
   return document.edge.server.log.roster.version > before
 }
 
@@ -92,8 +97,10 @@ it("the roster refuses a join with another peer's key, a copied access hash, and
     const envelope = new Uint8Array(KEY_ENVELOPE_BYTES)
     const slot = membership.roster.find(invitation.id)?.number ?? 0
     const body = await membership.signatures.joinBody(own.key, 'join', slot, record, envelope)
+
     return membership.sign('join', body, { signer: invitation })
   }
+
   const removal = await replicaOf(owner).membership.remove(invitation.id, 0)
   expect(
     await isAccepted(document, bob, await membership.sign('remove', (removal as LogEntry).body)),
@@ -129,6 +136,7 @@ it('stores an honest removal without a budget, but not a padded one', async () =
 it('removals with and without envelopes release no storage that nobody has paid for', async () => {
   const document = await create()
   const { owner, edge } = document
+
   for (let count = 0; count < 12; count++) {
     await document.invite('read')
   }
@@ -191,9 +199,13 @@ async function crossRemoval(document: SimulatedDocument, bob: SimulatedDevice, l
   const attempts = { count: 0 }
   document.changeRoster(admin, async () => {
     const entry = await admin.membership.remove(bob.access.self.id, 0)
-    if (entry !== undefined) attempts.count++
+    if (entry !== undefined) {
+      attempts.count++
+    }
+
     return typed.promise.then(() => entry)
   })
+
   await type(document, bob, letters)
   typed.resolve()
   return attempts
@@ -208,6 +220,7 @@ it('removing a member preserves the edits that the edge acknowledged while the a
   await document.pass(2_000)
   close(document.owner, bob)
   const { log } = document.edge.server
+
   // The log has only three entries, so no other writer had to upload the letters again.
   expect([log.roster.epoch, log.head.seq, attempts.count]).toEqual([1, 3, 2])
   expect(bodyOf(await document.admit('carol', invitation)).toString()).toBe('abc')
@@ -218,6 +231,7 @@ it('a writer that appends constantly cannot delay its removal', async () => {
   const admin = replicaOf(document.owner)
   const mallory = await document.admit('mallory', 'write')
   const { membership, log } = replicaOf(mallory)
+
   for (let step = 0; step < 200; step++) {
     log.send(
       documentFrame(
@@ -226,10 +240,14 @@ it('a writer that appends constantly cannot delay its removal', async () => {
         encodeLogEntry(await membership.sign('edit', Uint8Array.of(step))),
       ),
     )
-    if (step === 50)
+
+    if (step === 50) {
       document.changeRoster(admin, () => admin.membership.remove(mallory.access.self.id, 0))
+    }
+
     await document.pass(10)
   }
+
   expect(document.edge.server.log.roster.epoch).toBe(1)
 })
 
@@ -261,6 +279,7 @@ it('an update with an empty struct is ignored', async () => {
     log.send(documentFrame('append', 0, encodeLogEntry(entry)))
     await document.pass(2_000)
   }
+
   await append(Uint8Array.of(1, 1, 2, 0, 0x21, 1, 1, 0x6d, 1, 0x7a, 0, 0))
   await type(document, owner, 'a')
   expect([replicaOf(owner).isDamaged, document.edge.server.log.head.seq]).toEqual([false, 2])
@@ -278,6 +297,7 @@ it("a document reopens after an edit that breaks Yjs, and removing the edit's au
   await document.pass(2_000)
   close(mallory)
   const damaged = replicaOf(owner)
+
   // The damaged tab stays open, and must not sync its damaged content to the new tab.
   const second = (await owner.openTab()).replica
   document.changeRoster(second, () => second.membership.remove(mallory.access.self.id, 0))
@@ -289,6 +309,7 @@ it("a document reopens after an edit that breaks Yjs, and removing the edit's au
     false,
     false,
   ])
+
   expect(bodyOf(carol).toString()).toBe('abc')
 })
 
@@ -335,12 +356,19 @@ it('a device reloads the log after a stored row is damaged, and keeps its unsent
   await type(document, owner, 'abc')
   edge.isDown = true
   edge.cut()
-  for (let i = 0; i < 600; i++) bodyOf(owner).insert(3, 'x')
+
+  for (let i = 0; i < 600; i++) {
+    bodyOf(owner).insert(3, 'x')
+  }
+
   await document.pass(1_000)
   close(owner)
   expect(owner.values.size).toBeLessThan(200)
   const rows = [...owner.values.keys()].filter((key) => /^(log\/.*\/2\/|roster)/.test(key))
-  for (const key of rows) owner.values.delete(key)
+  for (const key of rows) {
+    owner.values.delete(key)
+  }
+
   edge.isDown = false
   await owner.openTab()
   await document.settle([owner])
@@ -353,7 +381,11 @@ it('a member that is cut off from the edge learns of a removal from a peer, and 
   const [bob, eve] = [await document.admit('bob', 'write'), await document.admit('eve', 'write')]
   const tabOf = ({ tabs }: SimulatedDevice) => [...tabs][0] as SimulatedTab
   await document.settle([bob])
-  for (const { name } of [bob, eve]) edge.unreachable.add(name)
+
+  for (const { name } of [bob, eve]) {
+    edge.unreachable.add(name)
+  }
+
   edge.cut()
   link(document, [tabOf(bob), tabOf(eve)])
   link(document, [tabOf(bob), tabOf(owner)])
@@ -384,17 +416,22 @@ it('a deleted document accepts no edits, and the edge erases its content after a
   edge.unreachable.clear()
   edge.restart()
   await document.pass(60_000)
-  for (const device of [owner, bob, mallory]) expect(replicaOf(device).log.problem).toBe('deleted')
+
+  for (const device of [owner, bob, mallory]) {
+    expect(replicaOf(device).log.problem).toBe('deleted')
+  }
 
   const results: unknown[] = []
   const send = (frame: Uint8Array) => results.push(RESULTS[parseDocumentFrame(frame)?.number ?? 0])
   const record = { id: owner.access.id, address: 0, slot: 0 }
   const client = { record, send, denied: () => 0, save() {}, close() {} }
   edge.server.clients.add(client)
+
   for (const kind of ['edit', 'checkpoint', 'delete'] as const) {
     const payload = encodeLogEntry(await admin.sign(kind, NO_BYTES))
     await edge.server.receive(client, { kind: 'append', number: 0, payload })
   }
+
   expect(results).toEqual(['not-allowed', 'not-allowed', 'not-allowed'])
 
   const contentKeys = () => [...edge.rows.values.keys()].filter((key) => !key.startsWith('roster/'))
@@ -440,7 +477,11 @@ it("Yjs's own cleanup of formatting does not count as a reader's edit", async ()
   let cleanups = 0
   bodyOf(carol).observe((_, { local }) => local && cleanups++)
   await type(document, document.owner, 'abc')
-  for (const device of [document.owner, bob]) bodyOf(device).format(0, 2, { bold: true })
+
+  for (const device of [document.owner, bob]) {
+    bodyOf(device).format(0, 2, { bold: true })
+  }
+
   await document.pass(20_000)
   expect([cleanups > 0, replicaOf(carol).hasDiverged]).toEqual([true, false])
 })

@@ -14,13 +14,16 @@ async function start(options?: TabOptions) {
       team.sdk.openDocument(waypost, 'feed', { password: 'secret' }),
     )
     const write = (text: string) => tab.run(() => feed.doc.getText().insert(0, text))
+
     return { tab, feed, write }
   }
+
   const readEdge = async () => {
     const { tab, feed } = await openFeed('reader', TEMPORARY)
     await tab.run(() => feed.sync())
     return feed.doc.getText().toString()
   }
+
   return { team, openFeed, readEdge, ...(await openFeed('ada', options)) }
 }
 
@@ -144,6 +147,7 @@ it('an idle tab polls few documents, but notices its removal from an old one', a
       await document.close()
     }
   })
+
   await firstVisit.close()
   await ada.run(() => plan.members.remove(firstVisit.waypost.id))
   await ada.close()

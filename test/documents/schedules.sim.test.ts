@@ -7,8 +7,10 @@ import { failingSeeds } from './simulation/schedules.ts'
 
 it('all members converge, and no saved edit is lost', async () => {
   let checkpoints = 0
-  for (const seed of [...failingSeeds(), ...Array(12).keys()])
+  for (const seed of [...failingSeeds(), ...Array(12).keys()]) {
     checkpoints += (await playDocumentSchedule(seed)).checkpoints
+  }
+
   expect(checkpoints).toBeGreaterThan(0)
 })
 

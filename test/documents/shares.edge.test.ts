@@ -19,12 +19,17 @@ it('one sender gets 100 shares, more than 15 senders are needed to fill an inbox
           undefined,
         )
       }
+
       const taken: number[] = []
       while (taken.at(-1) !== 0) {
         let count = 0
-        while (await put(`sender ${taken.length}`)) count++
+        while (await put(`sender ${taken.length}`)) {
+          count++
+        }
+
         taken.push(count)
       }
+
       expect(taken[0]).toBe(100)
       expect(taken.length - 1).toBeGreaterThan(15)
       expect([...storage.kv.list({ prefix: 'share/' })]).toHaveLength(

@@ -71,6 +71,7 @@ it('a user who was offline opens a shared document on a new device, after a key 
     bytes: 0,
     openedAt: undefined,
   })
+
   expect(listedOwn).toMatchObject({ id: own.id, name: 'spec', sharedBy: undefined })
   expect(await hostOf(phone, 'documents').storage.list(`roster/${spec.id}`)).toEqual([])
   const copy = await openDocument(phone, spec.url)
@@ -81,6 +82,7 @@ it('a user who was offline opens a shared document on a new device, after a key 
       [ada.userId, 'admin'],
       [bob.userId, 'write'],
     ])
+
   body(copy).insert(0, 'our ')
   await saved(copy)
   expect(text(own)).toBe('')
@@ -128,6 +130,7 @@ it('a watched list follows shares, dismissals, other devices, removals and a sec
       [ada.userId, 'admin'],
       [bob.userId, 'write'],
     ])
+
   const changed = vi.fn()
   copy.on('members', changed)
   await spec.members.remove({ userId: bob.userId })
@@ -200,6 +203,7 @@ it("the edge takes a share only from an admin and for a member, and lets nobody 
       )
     ).status
   }
+
   expect([await send('PUT', spec), await send('PUT', trap), await send('DELETE', spec)]).toEqual([
     403, 403, 200,
   ])
@@ -220,14 +224,30 @@ it.each(['at once', 'offline'])(
   async (when) => {
     const ada = newUser('ada')
     const devices = [await open(ada), await open(ada, 2)]
-    if (when === 'offline') await edge.kill()
+
+    if (when === 'offline') {
+      await edge.kill()
+    }
+
     const copies = await Promise.all(
       devices.map((device) => openDocument(device, 'spec', { initial })),
     )
-    for (const copy of copies) body(copy).insert(4, '!')
-    if (when === 'offline') await edge.up()
-    for (const copy of copies) await shows(copy, 'plan!!')
-    for (const copy of copies) body(copy).delete(0, text(copy).startsWith('plan') ? 4 : 0)
+    for (const copy of copies) {
+      body(copy).insert(4, '!')
+    }
+
+    if (when === 'offline') {
+      await edge.up()
+    }
+
+    for (const copy of copies) {
+      await shows(copy, 'plan!!')
+    }
+
+    for (const copy of copies) {
+      body(copy).delete(0, text(copy).startsWith('plan') ? 4 : 0)
+    }
+
     await Promise.all(copies.map((copy) => saved(copy)))
     await shows(await openDocument(await open(ada, 3), 'spec', { initial }), '!!')
   },

@@ -47,6 +47,7 @@ function document(documentId = id) {
     const fields = { kind, schema: 0, version, signer, body: concat(body) }
     return signatures.sign(key, { ...fields, previous: previous ?? roster.hashAt(version) })
   }
+
   const accepts = async (entry: LogEntry) => (await signatures.verifyChange(entry)) !== undefined
   const append = async (entry: LogEntry) =>
     roster.apply(entry, (await signatures.verifyChange(entry))!)
@@ -98,9 +99,12 @@ it('adds an identity only with a sealing key that it has signed, or has had as a
     team.accepts(await team.sign(ada, 0, 'add', addition(READ, record, proof)))
   expect(await adds(bob.record)).toBe(true)
   expect(await adds(newcomer.record)).toBe(false)
-  for (const victim of [bob, newcomer])
-    for (const proof of [undefined, ada.proof, victim.proof])
+
+  for (const victim of [bob, newcomer]) {
+    for (const proof of [undefined, ada.proof, victim.proof]) {
       expect(await adds({ ...victim.record, sealingKey: ada.record.sealingKey }, proof)).toBe(false)
+    }
+  }
 })
 
 it("does not take a cancelled invitation as evidence of an identity's sealing key", async () => {
@@ -124,6 +128,7 @@ it("needs a new key's own proof, made for this kind of entry", async () => {
         await signatures.joinBody(key, kind, 1, newcomer.record, ENVELOPE),
       ]),
     )
+
   expect(await replaces(newcomer, 'replace')).toBe(true)
   expect(await replaces(newcomer, 'join')).toBe(false)
   expect(await replaces(bob, 'replace')).toBe(false)
@@ -140,8 +145,9 @@ it('refuses edits that are forged, come from a reader or a stranger, or belong t
     await sign(eve, 2, 'edit'),
     await sign(eve, 3, 'edit'),
     foreign,
-  ])
+  ]) {
     expect(await signatures.verify([edit, bad])).toBe(false)
+  }
 })
 
 it('lets a signature cover only the earlier entries of the same signer', async () => {

@@ -34,6 +34,7 @@ export function slowUpdate(count: number): Uint8Array {
     RIVALS,
     clocks.map((clock) => item(RIVALS, clock, first, last)),
   )
+
   return Y.encodeStateAsUpdate(doc)
 }
 

@@ -82,8 +82,10 @@ async function newDevice(login?: Browser): Promise<Page> {
     const request = route.request()
     const init = { method: 'POST', headers: request.headers(), body: request.postData() }
     const response = await login.auth(init)
+
     return route.fulfill({ status: response.status, body: await response.text() })
   })
+
   return page
 }
 
@@ -113,6 +115,7 @@ function shows(page: Page, expected: object): Promise<void> {
       state: notes.state, role: notes.role, saved: notes.saved, error: notes.error?.code,
     }),
   })`
+
   return expect.poll(() => page.evaluate(read), SOON).toMatchObject(expected)
 }
 
@@ -131,6 +134,7 @@ async function firstVisit(options = {}) {
   await shows(page, { state: 'connected' })
   await type(page, 'one')
   await page.evaluate('notes.sync()')
+
   return { userId, login, visit, page }
 }
 
@@ -171,9 +175,11 @@ it('shares one Y.Doc among early and later handles, and merges the edits of two 
   const { visit, page } = await firstVisit()
   const second = await page.context().newPage()
   const releases = [await loadWithoutCore(page, visit), await loadWithoutCore(second, visit)]
+
   for (const tab of [page, second]) {
     await shows(tab, { text: 'one' })
   }
+
   await Promise.all([type(page, '!'), type(second, '!')])
 
   const reopen = (client: string) =>
@@ -182,13 +188,16 @@ it('shares one Y.Doc among early and later handles, and merges the edits of two 
       await other.close()
       return other.doc === notes.doc
     })()`)
+
   expect(await reopen('connecting')).toBe(true)
   const later = reopen('await connecting')
+
   for (const release of releases) {
     release()
   }
 
   expect(await later).toBe(true)
+
   for (const tab of [page, second]) {
     await shows(tab, { text: 'one!!', state: 'connected', saved: 'edge' })
   }
@@ -264,6 +273,7 @@ it('keeps storing edits if another handle opens and closes before the first atta
       return digest.call(this, algorithm, bytes)
     }
   }`)
+
   release()
   await page.evaluate('(async () => (await openDocument(await connecting, notes.url)).close())()')
   await type(page, ' two')

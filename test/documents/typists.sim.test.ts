@@ -16,6 +16,7 @@ async function startCrowd(size: number) {
   while (writers.length < size) {
     writers.push(await document.admit(`writer ${writers.length}`, 'write'))
   }
+
   await document.pass(10_000)
 
   const type = async (typists: SimulatedDevice[], seconds: number) => {
@@ -23,9 +24,11 @@ async function startCrowd(size: number) {
       for (const typist of typists) {
         body(typist).insert(0, 'x')
       }
+
       await document.pass(1_000)
     }
   }
+
   const readLog = async () => body(await document.admit('newcomer', 'read')).toString()
   return { document, writers, type, readLog }
 }
@@ -66,18 +69,22 @@ it.each(['writer', 'reader', 'removed writer'])(
     const { document, writers, type, readLog } = await startCrowd(4)
     const eve = await document.admit('eve', who === 'reader' ? 'read' : 'write')
     const { keys } = replica(eve).membership
+
     if (who === 'removed writer') {
       const admin = replica(document.owner)
       document.changeRoster(admin, () => admin.membership.remove(eve.access.self.id, 0))
     }
+
     await document.pass(5_000)
 
     const draft = new Y.Doc()
     draft.getText().insert(0, 'E')
     const sealed = await keys?.sealLive(Y.encodeStateAsUpdate(draft), true)
+
     for (const client of document.edge.server.clients) {
       client.send(documentFrame('edit', 1, sealed))
     }
+
     await type(writers, 2)
     await document.settle(writers)
 

@@ -20,6 +20,7 @@ export const typists: LongRun = {
       const notes = await tab.run((waypost) => team.sdk.openDocument(waypost, url ?? 'notes'))
       members.push({ tab, notes })
     }
+
     await team.advance(20 * SECOND)
 
     const random = team.world.random('typing')
@@ -31,6 +32,7 @@ export const typists: LongRun = {
 
     const rowsBefore = team.edge.total('rowsWritten')
     await team.advance(TYPING_SECONDS * SECOND)
+
     const keystrokes = size * KEYSTROKES_EACH
     await team.until(() =>
       members.every(

@@ -29,6 +29,7 @@ async function deleteBoard(days: number, text = 'plan') {
 
   await board.run((document) => document.delete())
   await copy.expectClosed('deleted')
+
   for (const tab of [ada, bob]) {
     expect(await deletedNames(tab)).toEqual(['board'])
     await tab.close()
@@ -92,6 +93,7 @@ it("the edge refuses to delete a user's list of documents", async () => {
     const { id } = await team.sdk.privateAccess(host, 'catalogue')
     return team.sdk.formatUrl({ id })
   })
+
   const catalogue = await openCopy(ada, url)
   expect(await errorCode(catalogue.run((document) => document.delete()))).toBe('not-allowed')
 })

@@ -14,16 +14,22 @@ const AXE = readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.mi
  */
 export async function expectAccessible(page: Page, name?: string): Promise<void> {
   await page.evaluate(AXE)
+
   for (const colorScheme of ['dark', 'light'] as const) {
     // An element that is fading in has too little contrast.
     await page.emulateMedia({ colorScheme, reducedMotion: 'reduce' })
+
     const folder = process.env.WAYPOST_SCREENSHOTS
-    if (folder && name) await page.screenshot({ path: join(folder, `${name}-${colorScheme}.png`) })
+    if (folder && name) {
+      await page.screenshot({ path: join(folder, `${name}-${colorScheme}.png`) })
+    }
+
     // Only the colors differ between the themes.
     const rules = colorScheme === 'dark' ? "runOnly: ['color-contrast']" : ''
     const violations = `axe.run({ resultTypes: ['violations'], ${rules} })
       .then(({ violations }) => violations.map(({ id, nodes }) => id + ' ' + nodes[0].html))`
     expect.soft(await page.evaluate(violations)).toEqual([])
   }
+
   expect(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth)).toBe(true)
 }

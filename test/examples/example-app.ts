@@ -40,7 +40,10 @@ export class ExampleApp {
 
   constructor(example: string) {
     const files = filesOf(example)
-    for (const [name, text] of files) this.write(name, text)
+    for (const [name, text] of files) {
+      this.write(name, text)
+    }
+
     this.write('package.json', JSON.stringify({ name: example, type: 'module' }))
     const modules = join(this.folder, 'node_modules')
     mkdirSync(modules)
@@ -89,6 +92,7 @@ export class ExampleApp {
       cwd: this.folder,
       env: { PATH: process.env.PATH, HOME: this.folder, ...variables },
     }
+
     return new Promise((resolve) =>
       execFile(process.execPath, [CLI, ...args], options, (error, stdout, stderr) =>
         resolve({ ok: error === null, output: stdout + stderr }),
@@ -118,6 +122,7 @@ export class ExampleApp {
       env,
       stdio: ['ignore', 'pipe', 'pipe'],
     })
+
     logStreams(child.stderr)
     const ended = new Promise((resolve) => child.once('exit', resolve))
     const stop = () => {
@@ -125,13 +130,19 @@ export class ExampleApp {
       return ended
     }
     let output = ''
+
     return new Promise((resolve, reject) => {
       child.stdout.on('data', (chunk: Buffer) => {
         output += chunk.toString()
+
         const url = /your app +(\S+)\/\s/.exec(output)?.[1]
-        if (url?.endsWith(`:${port}`)) resolve({ url, stop })
-        else if (url !== undefined) void stop()
+        if (url?.endsWith(`:${port}`)) {
+          resolve({ url, stop })
+        } else if (url !== undefined) {
+          void stop()
+        }
       })
+
       void ended.then(() => reject(new Error(`waypost ${args[0]} exited:\n${output}`)))
     })
   }

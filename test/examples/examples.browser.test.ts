@@ -31,6 +31,7 @@ beforeAll(async () => {
       },
     },
   })
+
   await server.listen()
 }, 90_000)
 afterEach(() => browser?.closePages())
@@ -56,7 +57,10 @@ it.each(['chat', 'chat-react'])(
   'the %s example shows typing and messages in the other tab',
   async (example) => {
     const [one, other] = [await open(`${example}/`), await open(`${example}/`)]
-    for (const page of [one, other]) await shows(page, '#people', '2 here')
+    for (const page of [one, other]) {
+      await shows(page, '#people', '2 here')
+    }
+
     await one.getByRole('textbox', { name: 'Message' }).fill('<b>hello</b>')
     await shows(other, '.typing', 'is typing')
     await one.keyboard.press('Enter')
@@ -68,7 +72,10 @@ it.each(['chat', 'chat-react'])(
 
 it('the chat example shows a new name, a reaction and an outage', async () => {
   const [one, other] = [await open('chat/'), await open('chat/')]
-  for (const page of [one, other]) await shows(page, '#people', '2 here')
+  for (const page of [one, other]) {
+    await shows(page, '#people', '2 here')
+  }
+
   await one.getByLabel('Your name').fill('Ada')
   await other.getByRole('img', { name: 'Ada' }).waitFor()
   await Promise.all([shows(other, '.reaction', '🎉'), button(one, '🎉').click()])
@@ -95,11 +102,13 @@ it('the cursors example shows a pointer over the same choice on a screen of anot
       .locator('.cursor')
       .evaluate((element) => element.getBoundingClientRect().toJSON())
     const choice = (await phone.getByRole('button', { name }).boundingBox())!
+
     return Math.hypot(
       choice.x + choice.width / 2 - cursor.x,
       choice.y + choice.height / 2 - cursor.y,
     )
   }
+
   await desktop.getByRole('button', { name: /Sushi/ }).hover()
   await expect.poll(() => distanceTo(/Sushi/)).toBeLessThan(2)
   await shows(phone, 'button', /Sushi 1 pointing/)
@@ -120,6 +129,7 @@ it('the cursors example shows a late joiner the scores, and goes on when its hos
     await player.getByRole('button', { name: dish ?? '' }).hover()
     return ownPoints()
   }
+
   await expect.poll(followOrder).toBeGreaterThan(0)
 
   const late = await open('cursors/')
@@ -153,7 +163,11 @@ it("the video-call example shows a caller's camera and name, mutes her, and remo
   await ada.waitForURL(/#/)
   const bob = await open(`video-call/${hashOf(ada)}`)
   await ada.getByLabel('Your name').fill('Ada')
-  for (const page of [ada, bob]) await button(page, 'Join the call').click()
+
+  for (const page of [ada, bob]) {
+    await button(page, 'Join the call').click()
+  }
+
   const tile = bob.locator('figure', { hasText: 'Ada' })
   await expect
     .poll(() => tile.locator('video').evaluate((video: HTMLVideoElement) => video.currentTime))
@@ -176,6 +190,7 @@ it('the file-drop example delivers a file to someone who opens its link later', 
     mimeType: 'text/plain',
     buffer: Buffer.from('hello'),
   })
+
   const link = await one.getByLabel('Link', { exact: true }).inputValue()
   expect(decodeURIComponent((await one.locator('#qr').getAttribute('src'))!)).toContain(
     renderSVG(link, { border: 3 }),

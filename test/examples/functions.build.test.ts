@@ -58,8 +58,9 @@ describe('waypost dev', () => {
       '/.dev.vars?raw',
       `/@fs${app.folder}/.dev.vars`,
       '/.waypost/dev/wrangler.json',
-    ])
+    ]) {
       expect(await (await ask(path)).text(), path).not.toMatch(/PASS_SECRET|durable_objects/)
+    }
   })
 })
 
@@ -76,6 +77,7 @@ describe('waypost dev dist', () => {
 
   it('serves responses to Chromium with Brotli, early hints and the correct Cache-Control header', async () => {
     const page = await browser.emptyPage()
+
     // The local runtime uses the first encoding that the browser lists, whereas Cloudflare picks
     // the best one.
     await page.setExtraHTTPHeaders({ 'Accept-Encoding': 'br' })
@@ -101,13 +103,16 @@ describe('waypost dev dist', () => {
       'content-encoding': 'br',
       'x-frame-options': 'SAMEORIGIN',
     })
+
     for (const path of [
       '/api/me',
       '/auth/login',
       '/edge/v1/bootstrap',
       '/assets/missing-Ab3dEf9h.js',
-    ])
+    ]) {
       expect((await ask(path)).headers.get('Cache-Control'), path).toBe('no-store')
+    }
+
     expect((await ask('/edge/openapi.json')).headers.get('Cloudflare-CDN-Cache-Control')).toBe(
       'no-store',
     )
@@ -159,8 +164,10 @@ describe('waypost dev dist', () => {
 
   it('a dry-run deploy includes the bindings of the edge and the functions, and leaves dist unchanged', async () => {
     const output = await app.run('waypost', 'deploy', 'dist', '--dry-run')
-    for (const binding of ['ROOMS', 'ASSETS', 'IMAGES', 'LOGINS'])
+    for (const binding of ['ROOMS', 'ASSETS', 'IMAGES', 'LOGINS']) {
       expect(output).toContain(`env.${binding}`)
+    }
+
     expect(output).toContain('the Worker "functions"')
     expect(readdirSync(join(app.folder, 'dist'))).toEqual(['404.html', 'assets', 'index.html'])
   })

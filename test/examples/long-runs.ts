@@ -11,6 +11,7 @@ import { ExampleApp } from './example-app.ts'
 async function deployAll(): Promise<LongRunResult> {
   const faults: string[] = []
   const counts: Record<string, string> = {}
+
   for (const example of EXAMPLES) {
     const app = new ExampleApp(example)
     try {
@@ -20,8 +21,10 @@ async function deployAll(): Promise<LongRunResult> {
     } catch (error) {
       faults.push(`${example}: ${error}`)
     }
+
     app.remove()
   }
+
   return { faults, counts }
 }
 
@@ -29,6 +32,7 @@ function sendLargeFile(megabytes: number): LongRunResult {
   const args = [join(root, 'node_modules/vitest/vitest.mjs'), 'run', 'test/examples/workspace']
   const env = { ...process.env, FILE_MB: `${megabytes}` }
   const { status } = spawnSync(process.execPath, args, { cwd: root, env, stdio: 'inherit' })
+
   return {
     faults: status === 0 ? [] : ['the tests of the workspace failed'],
     counts: { megabytes },

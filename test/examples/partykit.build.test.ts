@@ -22,8 +22,13 @@ it('lets the PartyKit server decide and store the bids, while the bidders chat o
   const browser = await TestBrowser.launch()
   onTestFinished(() => browser.close())
   const [ada, bob] = [await browser.emptyPage(), await browser.emptyPage()]
-  for (const page of [ada, bob]) await page.goto(server.url)
-  for (const page of [ada, bob]) await page.getByText('2 here').waitFor()
+  for (const page of [ada, bob]) {
+    await page.goto(server.url)
+  }
+
+  for (const page of [ada, bob]) {
+    await page.getByText('2 here').waitFor()
+  }
 
   await submit(ada, 'bid', '50')
   await bob.getByText('$50').waitFor()

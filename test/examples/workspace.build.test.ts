@@ -79,12 +79,15 @@ async function signIn(name: string, width: number): Promise<Device> {
   await device.page.goto(device.network.url)
   await button(device, `Continue as ${name}`).click()
   await hasStatus(device, 'Online')
+
   return device
 }
 
 async function openMenu({ page }: Device): Promise<void> {
   const menu = page.getByRole('button', { name: 'Menu', expanded: false })
-  if (await menu.isVisible()) await menu.click()
+  if (await menu.isVisible()) {
+    await menu.click()
+  }
 }
 
 async function goTo(device: Device, name: string): Promise<void> {
@@ -192,9 +195,17 @@ describe('two people with two devices each', () => {
     await goTo(bobLaptop, 'Team chat')
     await write(bobLaptop, 'Message the team', 'Glad to be here')
     bobPhone = await signIn('Bob', 390)
-    for (const device of [adaPhone, bobPhone]) await goTo(device, 'Team chat')
-    for (const device of devices)
-      for (const text of ['Welcome, everyone', 'Glad to be here']) await shows(device, text)
+
+    for (const device of [adaPhone, bobPhone]) {
+      await goTo(device, 'Team chat')
+    }
+
+    for (const device of devices) {
+      for (const text of ['Welcome, everyone', 'Glad to be here']) {
+        await shows(device, text)
+      }
+    }
+
     expect(await bobPhone.page.locator('.post p').allTextContents()).toEqual([
       'Welcome, everyone',
       'Glad to be here',
@@ -212,6 +223,7 @@ describe('two people with two devices each', () => {
   it("delivers a direct message to each of Bob's devices once, although one is offline, and shows the receipt", async () => {
     await goOffline(bobPhone)
     await goTo(adaLaptop, 'Bob')
+
     // The message appears while Bob is still being looked up.
     adaLaptop.network.slowDown({ delayMs: 1_000 })
     await write(adaLaptop, 'Message Bob', 'Lunch at noon?')
@@ -219,8 +231,15 @@ describe('two people with two devices each', () => {
     adaLaptop.network.recover()
     await goTo(bobLaptop, 'Ada')
     await goTo(adaPhone, 'Bob')
-    for (const device of [bobLaptop, adaPhone]) await shows(device, 'Lunch at noon?')
-    for (const device of [adaLaptop, adaPhone]) await shows(device, /· Delivered/)
+
+    for (const device of [bobLaptop, adaPhone]) {
+      await shows(device, 'Lunch at noon?')
+    }
+
+    for (const device of [adaLaptop, adaPhone]) {
+      await shows(device, /· Delivered/)
+    }
+
     await goOnline(bobPhone)
     await goTo(bobPhone, 'Ada')
     await shows(bobPhone, 'Lunch at noon?')
@@ -238,7 +257,11 @@ describe('two people with two devices each', () => {
     await shows(adaLaptop, 'Glad to be here')
     await write(adaLaptop, 'Message the team', 'Still on the train')
     await goOnline(adaLaptop)
-    for (const device of [bobLaptop, bobPhone]) await shows(device, 'Written on the train')
+
+    for (const device of [bobLaptop, bobPhone]) {
+      await shows(device, 'Written on the train')
+    }
+
     await expect.poll(() => adaPhone.page.getByText(/· Delivered/).count()).toBe(2)
     await goTo(bobLaptop, 'Team chat')
     await shows(bobLaptop, 'Still on the train')
@@ -250,21 +273,26 @@ describe('two people with two devices each', () => {
     await goTo(adaPhone, 'Launch plan')
     await shows(adaPhone, 'Ship on Monday.')
     await button(adaLaptop, 'Share').click()
+
     for (const device of [bobLaptop, bobPhone]) {
       await goTo(device, 'Launch plan')
       await shows(device, 'Ship on Monday.')
     }
+
     await editor(bobLaptop).press('End')
     await editor(bobLaptop).pressSequentially(' Bob agrees.')
     await shows(adaPhone, 'Bob agrees.')
     await looksRight(adaLaptop, 'document')
     await looksRight(adaPhone, 'document-phone')
     await button(adaPhone, 'Remove Bob').click()
-    for (const { page } of [bobLaptop, bobPhone])
+
+    for (const { page } of [bobLaptop, bobPhone]) {
       await page
         .getByRole('alert')
         .getByText(/removed|no longer/)
         .waitFor()
+    }
+
     await editor(adaLaptop).pressSequentially('Secret.')
     await shows(adaPhone, 'Secret.')
     expect(await editor(bobLaptop).textContent()).not.toContain('Secret')
@@ -325,8 +353,13 @@ describe('two people with two devices each', () => {
       bobLaptop.page.getByRole('progressbar').evaluate((bar: HTMLProgressElement) => bar.value)
     const reaches = (fraction: number) =>
       expect.poll(progress, { timeout: 200_000, interval: 250 }).toBeGreaterThan(fraction)
-    for (const device of [adaLaptop, bobLaptop]) await goTo(device, 'Files')
+
+    for (const device of [adaLaptop, bobLaptop]) {
+      await goTo(device, 'Files')
+    }
+
     await adaLaptop.page.getByLabel('File', { exact: true }).setInputFiles(path)
+
     // The phones have closed their pages, but they have the same label as the laptop until they
     // have left the room.
     await expect.poll(() => adaLaptop.page.getByRole('option').count(), { timeout: 60_000 }).toBe(1)
@@ -336,6 +369,7 @@ describe('two people with two devices each', () => {
     await reaches(0.2)
     await goOffline(bobLaptop)
     await looksRight(bobLaptop, 'files-offline')
+
     // The room has given up on Bob.
     await adaLaptop.page
       .getByRole('option', { name: 'Bob’s computer' })
@@ -343,6 +377,7 @@ describe('two people with two devices each', () => {
     await goOnline(bobLaptop)
     await reaches(0.5)
     await bobLaptop.page.reload()
+
     // The first progress that the new page shows is what it had stored, less the part that it was
     // still writing.
     const first = await bobLaptop.page.waitForFunction(

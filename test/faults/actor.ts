@@ -83,9 +83,12 @@ export class Actor {
     this.#runtime ??= await (transport === 'browser'
       ? BrowserRuntime.start(history)
       : NodeRuntime.start(history, name, this.edges))
+
     const running = this.clients.length
-    while (this.clients.length < clients)
+    while (this.clients.length < clients) {
       await this.#startClient(this.#runtime, `${name}.${++this.#started}`)
+    }
+
     return this.clients.slice(running)
   }
 
@@ -113,9 +116,14 @@ export class Actor {
     const clients = this.clients
     this.clients = []
     await this.#runtime!.kill()
-    for (const client of clients)
+
+    for (const client of clients) {
       record(this.#surroundings.history, { type: 'ended', client, how: 'killed' })
-    if (this.#runtime instanceof NodeRuntime) this.#runtime = undefined
+    }
+
+    if (this.#runtime instanceof NodeRuntime) {
+      this.#runtime = undefined
+    }
   }
 
   async close(client: ClientName): Promise<void> {
@@ -146,6 +154,7 @@ export class Actor {
       device,
       hasLogin,
     })
+
     await runtime.call(name, 'setConditions', this.#conditions)
     const options = {
       name,
@@ -158,8 +167,10 @@ export class Actor {
       identity,
       tokenSecret,
     }
+
     await runtime.call(name, 'start', options)
     this.clients = [...this.clients, name]
+
     // A fault may have begun or ended while the client was starting.
     await runtime.call(name, 'setConditions', this.#conditions)
   }

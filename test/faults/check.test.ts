@@ -69,6 +69,7 @@ function brokenRules(steps: readonly Step[]): string[] {
     sees(0, 'bob', 'present', 'ada'),
     ...steps,
   ]
+
   const events = all
     .map(([at, event]) => ({ atMs: at * 1_000, ...event }))
     .sort((one, other) => one.atMs - other.atMs)

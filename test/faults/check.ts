@@ -37,9 +37,11 @@ const hasReached = ({ deliveries }: Call, client: ClientName) =>
 // ---- 1. Success means delivery
 
 function* lostMessage(timeline: Timeline) {
-  for (const call of timeline.successes('unicast', 'request', 'stream', 'file'))
-    if (!hasReached(call, call.to!) && timeline.endMsOf(call.to!) > call.outcome.atMs + SLACK_MS)
+  for (const call of timeline.successes('unicast', 'request', 'stream', 'file')) {
+    if (!hasReached(call, call.to!) && timeline.endMsOf(call.to!) > call.outcome.atMs + SLACK_MS) {
       yield timeline.describe(call)
+    }
+  }
 }
 
 /** Mail must reach every device of its recipient, regardless of crashes. */
@@ -50,12 +52,18 @@ function* lostMail(timeline: Timeline) {
     const endsSoon = (client: ClientName, ms: number) =>
       timeline.endMsOf(client) > call.atMs && timeline.endMsOf(client) < call.outcome.atMs + ms
     const isByLink = call.outcome.via !== 'mailbox'
+
     // A link's acknowledgement can come before the other devices' mailboxes have their copies,
     // which then wait in the sender's outbox.
-    if (isByLink && call.deliveries.length > 0 && endsSoon(call.client, RECOVERY_MS)) continue
-    for (const [device, tabs] of Map.groupBy(recipients, ({ device }) => device))
-      if (!tabs.some(({ client }) => hasReached(call, client)))
+    if (isByLink && call.deliveries.length > 0 && endsSoon(call.client, RECOVERY_MS)) {
+      continue
+    }
+
+    for (const [device, tabs] of Map.groupBy(recipients, ({ device }) => device)) {
+      if (!tabs.some(({ client }) => hasReached(call, client))) {
         yield `${timeline.describe(call)} by ${call.outcome.via} never reached the device ${device}`
+      }
+    }
   }
 }
 
@@ -68,15 +76,21 @@ function* lostCopy(timeline: Timeline) {
   const copies = new Set(
     timeline.all('copy').map(({ client, key, to }) => `${deviceOf(client)} ${key} ${to}`),
   )
+
   for (const call of timeline.successes('mail')) {
-    if (!call.isToUser || timeline.endMsOf(call.client) < call.outcome.atMs + SLACK_MS) continue
+    if (!call.isToUser || timeline.endMsOf(call.client) < call.outcome.atMs + SLACK_MS) {
+      continue
+    }
+
     const sender = timeline.clients.get(call.client)!
     const own = [...timeline.clients.values()].filter(
       ({ identity }) => identity === sender.identity,
     )
-    for (const device of new Set(own.map(({ device }) => device)))
-      if (device !== sender.device && !copies.has(`${device} ${call.key} ${call.to}`))
+    for (const device of new Set(own.map(({ device }) => device))) {
+      if (device !== sender.device && !copies.has(`${device} ${call.key} ${call.to}`)) {
         yield `the copy of ${timeline.describe(call)} never reached the device ${device}`
+      }
+    }
   }
 }
 
@@ -87,17 +101,22 @@ const receiptsByMessage = (timeline: Timeline) =>
 function* lostReceipt(timeline: Timeline) {
   const receipts = receiptsByMessage(timeline)
   for (const call of timeline.successes('mail')) {
-    if (call.outcome.id === undefined || timeline.endOf(call.client) !== undefined) continue
-    if (!receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'read'))
+    if (call.outcome.id === undefined || timeline.endOf(call.client) !== undefined) {
+      continue
+    }
+
+    if (!receipts.get(`${call.client} ${call.outcome.id}`)?.some(({ state }) => state === 'read')) {
       yield `${timeline.describe(call)} got no 'read' receipt`
+    }
   }
 }
 
 function* receiptOrder(timeline: Timeline) {
   for (const [message, receipts] of receiptsByMessage(timeline)) {
     const states = receipts.map(({ state }) => state).join()
-    if (!/^(delivered(,read)?|failed|expired)$/.test(states))
+    if (!/^(delivered(,read)?|failed|expired)$/.test(states)) {
       yield `${message} got the receipts ${states}`
+    }
   }
 }
 
@@ -106,6 +125,7 @@ function* corruptMessage(timeline: Timeline) {
     const { client, key, kind, isIntact } = delivery
     const call = timeline.calls.get(key)
     const recipient = kind === 'mail' ? timeline.clients.get(client)?.identity : client
+
     // A pending file is offered again to the page that replaces its receiver
     // (docs/guides/files.md).
     const isSuccessor = (to: ClientName) =>
@@ -113,15 +133,20 @@ function* corruptMessage(timeline: Timeline) {
       timeline.endMsOf(to) < delivery.atMs &&
       timeline.clients.get(to)?.identity !== undefined &&
       timeline.clients.get(to)?.identity === timeline.clients.get(client)?.identity
+
     // The record of the call may have been lost when the sender's page crashed.
-    if (!isIntact || (call?.kind ?? kind) !== kind)
+    if (!isIntact || (call?.kind ?? kind) !== kind) {
       yield `${client} received a damaged ${kind} ${key}`
-    else if (call?.to !== undefined && call.to !== recipient && !isSuccessor(call.to))
+    } else if (call?.to !== undefined && call.to !== recipient && !isSuccessor(call.to)) {
       yield `${client} received ${timeline.describe(call)}`
+    }
   }
-  for (const call of timeline.successes('request'))
-    if (call.outcome.reply !== call.key)
+
+  for (const call of timeline.successes('request')) {
+    if (call.outcome.reply !== call.key) {
       yield `${timeline.describe(call)} got the reply to ${call.outcome.reply}`
+    }
+  }
 }
 
 /**
@@ -130,22 +155,27 @@ function* corruptMessage(timeline: Timeline) {
  */
 function* duplicateMessage(timeline: Timeline) {
   const deviceOf = ({ client }: Recorded<'received'>) => timeline.clients.get(client)?.device
-  for (const call of timeline.calls.values())
+  for (const call of timeline.calls.values()) {
     for (const [index, later] of call.deliveries.entries()) {
       const isRepeatOf = (first: Recorded<'received'>) => {
         const endMs = timeline.endMsOf(first.client)
-        if (call.kind !== 'mail' || deviceOf(first) !== deviceOf(later))
+        if (call.kind !== 'mail' || deviceOf(first) !== deviceOf(later)) {
           return first.client === later.client
+        }
+
         const isAfterRestart = endMs < timeline.clients.get(later.client)!.atMs
         return (
           first.client === later.client ||
           (isAfterRestart && timeline.runningMs(first.client, first.atMs, endMs) > 2 * SLACK_MS)
         )
       }
+
       const first = call.deliveries.slice(0, index).find(isRepeatOf)
-      if (first !== undefined)
+      if (first !== undefined) {
         yield `${timeline.describe(call)} reached ${first.client} at ${timeline.time(first)}, and ${later.client} at ${timeline.time(later)}`
+      }
     }
+  }
 }
 
 // ---- 2. A room-wide send never succeeds in a vacuum
@@ -158,8 +188,9 @@ function* broadcastInVacuum(timeline: Timeline) {
     const wasCutOff = last?.state === 'reconnecting' && last.atMs < call.atMs
     const hasEnded = (id: string) =>
       timeline.endMsOf(timeline.nameOf(id) ?? '') < call.outcome.atMs + SLACK_MS
-    if (wasCutOff && call.deliveries.length === 0 && !call.members!.some(hasEnded))
+    if (wasCutOff && call.deliveries.length === 0 && !call.members!.some(hasEnded)) {
       yield `${timeline.describe(call)} reached nobody, while the room was reconnecting`
+    }
   }
 }
 
@@ -184,11 +215,17 @@ function gapEndMs(
  * leave.
  */
 function* lostBroadcast(timeline: Timeline) {
-  for (const call of timeline.successes('broadcast'))
+  for (const call of timeline.successes('broadcast')) {
     for (const member of call.members!.flatMap((id) => timeline.nameOf(id) ?? [])) {
-      if (hasReached(call, member)) continue
+      if (hasReached(call, member)) {
+        continue
+      }
+
       const untilMs = gapEndMs(timeline, call, member, ['broadcast']) + SLACK_MS
-      if (timeline.endOf(member) !== undefined && timeline.endMsOf(member) < untilMs) continue
+      if (timeline.endOf(member) !== undefined && timeline.endMsOf(member) < untilMs) {
+        continue
+      }
+
       const sightings = timeline.sightings(member, call.client)
       const before = sightings.findLast(
         ({ atMs, event }) => atMs <= call.atMs && event !== 'missed',
@@ -197,13 +234,16 @@ function* lostBroadcast(timeline: Timeline) {
         ({ event, atMs }) =>
           (event === 'missed' || event === 'leave') && atMs >= call.atMs && atMs <= untilMs,
       )
+
       // A `missed` event without a peer means that a part of the room's log was lost.
       const wasNotifiedOfGap = timeline
         .all('missed-log')
         .some(({ client, atMs }) => client === member && atMs >= call.atMs && atMs <= untilMs)
-      if (!wasNotified && !wasNotifiedOfGap && before?.event !== 'leave')
+      if (!wasNotified && !wasNotifiedOfGap && before?.event !== 'leave') {
         yield `${timeline.describe(call)} never reached ${member}`
+      }
     }
+  }
 }
 
 // ---- 3. Order
@@ -214,22 +254,32 @@ function* lostBroadcast(timeline: Timeline) {
  */
 function* reorderedMessage(timeline: Timeline) {
   const isLater = (key: Key, other: Key, isMail: boolean) => {
-    if (senderOf(key) === senderOf(other)) return numberOf(key) > numberOf(other)
+    if (senderOf(key) === senderOf(other)) {
+      return numberOf(key) > numberOf(other)
+    }
+
     const [run, otherRun] = [key, other].map((each) => timeline.clients.get(senderOf(each))!)
     return (
       isMail && run!.device === otherRun!.device && run!.atMs > timeline.endMsOf(otherRun!.client)
     )
   }
+
   const received = new Map<string, Key[]>()
   for (const delivery of timeline.all('received')) {
     const { client, key, kind } = delivery
-    if (!ROOM_MESSAGES.includes(kind) && kind !== 'mail') continue
+    if (!ROOM_MESSAGES.includes(kind) && kind !== 'mail') {
+      continue
+    }
+
     const lane = `${client} ${kind === 'mail'}`
     const earlier = received.get(lane) ?? []
     const previous = earlier.findLast((other) => isLater(other, key, kind === 'mail'))
-    if (previous !== undefined)
+    if (previous !== undefined) {
       yield `${client} received ${kind} ${key} after ${previous}, at ${timeline.time(delivery)}`
-    else earlier.push(key)
+    } else {
+      earlier.push(key)
+    }
+
     received.set(lane, earlier)
   }
 }
@@ -242,18 +292,25 @@ function* reorderedMessage(timeline: Timeline) {
  */
 function* slowCall(timeline: Timeline) {
   for (const call of timeline.calls.values()) {
-    if (call.outcome === undefined || /stream|file|agreement/.test(call.kind)) continue
+    if (call.outcome === undefined || /stream|file|agreement/.test(call.kind)) {
+      continue
+    }
+
     if (
       timeline.runningMs(call.client, call.atMs, call.outcome.atMs) >
       DEFAULT_TIMEOUT_MS + SLACK_MS
-    )
+    ) {
       yield timeline.describe(call)
+    }
   }
 }
 
 function* foreignError(timeline: Timeline) {
-  for (const { key, code, message } of timeline.all('rejected'))
-    if (code === undefined) yield `${timeline.describe(timeline.calls.get(key)!)}: ${message}`
+  for (const { key, code, message } of timeline.all('rejected')) {
+    if (code === undefined) {
+      yield `${timeline.describe(timeline.calls.get(key)!)}: ${message}`
+    }
+  }
 }
 
 // ---- 5. A reconnect is not a leave
@@ -270,16 +327,24 @@ function* peerEventOrder(timeline: Timeline) {
   const present = new Map<string, number>()
   for (const sighting of timeline.all('peer')) {
     const { client, connectionId, event, version = -1 } = sighting
-    if (event === 'missed') continue
+    if (event === 'missed') {
+      continue
+    }
+
     const pair = `${client} ${connectionId}`
     const text = `${client} got ${event} for ${timeline.nameOf(connectionId)} at ${timeline.time(sighting)}`
     const isArrival = event === 'present' || event === 'join'
-    if (isArrival === present.has(pair))
+    if (isArrival === present.has(pair)) {
       yield `${text}, which ${isArrival ? 'was already' : 'was not'} in the room`
-    else if (event === 'update' && version < present.get(pair)!)
+    } else if (event === 'update' && version < present.get(pair)!) {
       yield `${text}, with an older presence`
-    if (event === 'leave') present.delete(pair)
-    else if (isArrival || present.has(pair)) present.set(pair, version)
+    }
+
+    if (event === 'leave') {
+      present.delete(pair)
+    } else if (isArrival || present.has(pair)) {
+      present.set(pair, version)
+    }
   }
 }
 
@@ -294,14 +359,21 @@ function* earlyLeave(timeline: Timeline) {
       leave.event !== 'leave' ||
       peer === undefined ||
       timeline.endMsOf(leave.client) <= leave.atMs
-    )
+    ) {
       continue
-    if (timeline.endMsOf(peer) <= leave.atMs + SLACK_MS) continue
+    }
+
+    if (timeline.endMsOf(peer) <= leave.atMs + SLACK_MS) {
+      continue
+    }
+
     const text = `${leave.client} saw ${peer} leave at ${timeline.time(leave)}`
     const graceStartMs = leave.atMs - RECONNECT_GRACE_MS + 1_000
+
     // Peers at different edges cannot reach each other.
-    if (timeline.wereAtDifferentEdges(peer, leave.client, graceStartMs, graceStartMs + SLACK_MS))
+    if (timeline.wereAtDifferentEdges(peer, leave.client, graceStartMs, graceStartMs + SLACK_MS)) {
       continue
+    }
 
     // An observer that was cut off learns of a leave only when it is back.
     const ownFaults = timeline.faultsOf(leave.client, leave.atMs - RECOVERY_MS, leave.atMs)
@@ -320,27 +392,34 @@ function* earlyLeave(timeline: Timeline) {
 function* lateLeave(timeline: Timeline) {
   for (const leave of timeline.all('peer')) {
     const end = timeline.endOf(timeline.nameOf(leave.connectionId) ?? '')
-    if (leave.event !== 'leave' || end === undefined) continue
+    if (leave.event !== 'leave' || end === undefined) {
+      continue
+    }
+
     const faults = [end.client, leave.client].flatMap((each) =>
       timeline.faultsOf(each, end.atMs - RECOVERY_MS, leave.atMs),
     )
+
     // `close()` waits up to two seconds for its last messages. The edge may notice the end of a
     // grace period only at the next sweep.
     const allowedMs = 2 * SLACK_MS + (end.how === 'killed' ? RECONNECT_GRACE_MS + 10_000 : 0)
     if (
       faults.every(({ kind }) => kind === 'crash') &&
       timeline.runningMs(leave.client, end.atMs, leave.atMs) > allowedMs
-    )
+    ) {
       yield `${end.client} was ${end.how} at ${timeline.time(end)}, and left ${leave.client} at ${timeline.time(leave)}`
+    }
   }
 }
 
 // ---- 6. The client never gives up on a temporary failure, and 8. clocks may be wrong
 
 function* gaveUp(timeline: Timeline) {
-  for (const event of timeline.all('state'))
-    if (event.state === 'closed' && event.atMs < timeline.endMsOf(event.client))
+  for (const event of timeline.all('state')) {
+    if (event.state === 'closed' && event.atMs < timeline.endMsOf(event.client)) {
       yield `the ${event.of} of ${event.client} closed at ${timeline.time(event)}: ${event.error}`
+    }
+  }
 }
 
 /**
@@ -351,11 +430,14 @@ function* failureWithoutFault(timeline: Timeline) {
   for (const rejection of timeline.all('rejected')) {
     const call = timeline.calls.get(rejection.key)!
     const calm = timeline.all('converged').findLast(({ atMs }) => atMs <= call.atMs)
-    if (calm === undefined || rejection.code === 'aborted' || /\bclock\b/.test(rejection.message))
+    if (calm === undefined || rejection.code === 'aborted' || /\bclock\b/.test(rejection.message)) {
       continue
+    }
+
     const disturbances = [...timeline.faults, ...timeline.all('ended')]
-    if (!disturbances.some(({ atMs }) => atMs >= calm.atMs && atMs <= rejection.atMs))
+    if (!disturbances.some(({ atMs }) => atMs >= calm.atMs && atMs <= rejection.atMs)) {
       yield `${timeline.describe(call)}: ${rejection.message}`
+    }
   }
 }
 
@@ -364,17 +446,28 @@ function* failureWithoutFault(timeline: Timeline) {
 /** The contract does not cover messages whose publisher and subscriber use different edges. */
 function* lostTopicMessage(timeline: Timeline) {
   const subscriptions = timeline.successes('open-topic')
-  for (const call of timeline.successes('topic'))
+  for (const call of timeline.successes('topic')) {
     for (const { client, outcome: opened } of subscriptions) {
-      if (client === call.client || opened.atMs >= call.atMs || hasReached(call, client)) continue
-      if (timeline.wereAtDifferentEdges(call.client, client, call.atMs, call.outcome.atMs)) continue
+      if (client === call.client || opened.atMs >= call.atMs || hasReached(call, client)) {
+        continue
+      }
+
+      if (timeline.wereAtDifferentEdges(call.client, client, call.atMs, call.outcome.atMs)) {
+        continue
+      }
+
       // A subscriber tries to repair a gap before it reports it.
       const untilMs = gapEndMs(timeline, call, client, ['topic']) + RECOVERY_MS
-      if (timeline.endOf(client) !== undefined && timeline.endMsOf(client) < untilMs) continue
+      if (timeline.endOf(client) !== undefined && timeline.endMsOf(client) < untilMs) {
+        continue
+      }
+
       const notices = timeline.all('topic-missed').filter((notice) => notice.client === client)
-      if (!notices.some(({ atMs }) => atMs >= call.atMs && atMs <= untilMs))
+      if (!notices.some(({ atMs }) => atMs >= call.atMs && atMs <= untilMs)) {
         yield `${timeline.describe(call)} never reached ${client}`
+      }
     }
+  }
 }
 
 // ---- Documents, agreements and the DHT
@@ -388,19 +481,32 @@ function* lostEdit(timeline: Timeline) {
   for (const content of timeline.all('content')) {
     const { client, source, edits } = content
     const counts = timeline.all('saved').filter((saved) => {
-      if (source === 'edge') return saved.level === 'edge' && saved.atMs < content.atMs
-      if (saved.level === 'memory') return false
+      if (source === 'edge') {
+        return saved.level === 'edge' && saved.atMs < content.atMs
+      }
+
+      if (saved.level === 'memory') {
+        return false
+      }
+
       const isEarlierRun =
         deviceOf(saved.client) === deviceOf(client) &&
         saved.atMs < timeline.clients.get(client)!.atMs
       return source === 'end' || isEarlierRun
     })
+
     const present = new Set<string>(edits)
-    if (present.size < edits.length) yield `${client} has an edit twice`
-    for (const [author, count] of new Map(counts.map((saved) => [saved.client, saved.edits])))
-      for (let number = 1; number <= count; number++)
-        if (!present.has(`${author}:${number}`))
+    if (present.size < edits.length) {
+      yield `${client} has an edit twice`
+    }
+
+    for (const [author, count] of new Map(counts.map((saved) => [saved.client, saved.edits]))) {
+      for (let number = 1; number <= count; number++) {
+        if (!present.has(`${author}:${number}`)) {
           yield `${client} lacks the edit ${author}:${number} at ${timeline.time(content)} (source: ${source})`
+        }
+      }
+    }
   }
 }
 
@@ -409,9 +515,12 @@ function* conflictingDecision(timeline: Timeline) {
     .successes('vote')
     .map(({ client, key, outcome }) => ({ client, key, number: outcome.decision! }))
   const decided = new Map<number, Key>()
+
   for (const { client, key, number } of [...timeline.all('decision'), ...votes]) {
-    if ((decided.get(number) ?? key) !== key)
+    if ((decided.get(number) ?? key) !== key) {
       yield `decision ${number} is ${key} for ${client}, but ${decided.get(number)} for another`
+    }
+
     decided.set(number, key)
   }
 }
@@ -423,8 +532,9 @@ function* nameWentBack(timeline: Timeline) {
       ({ client, to, outcome }) =>
         client === call.client && to === call.to && outcome.atMs < call.atMs,
     )
-    if (earlier.some(({ outcome }) => BigInt(outcome.sequence!) > BigInt(call.outcome.sequence!)))
+    if (earlier.some(({ outcome }) => BigInt(outcome.sequence!) > BigInt(call.outcome.sequence!))) {
       yield `${timeline.describe(call)} returned an older record than before`
+    }
   }
 }
 

@@ -88,6 +88,7 @@ export class Cluster implements AsyncDisposable {
   ): Promise<Cluster> {
     const cluster = new Cluster(name, seed, vars)
     const onLog = (text: string) => appendFileSync(join(cluster.folder, 'edge.log'), text)
+
     for (let count = 0; count < edges; count++) {
       // Separate deployments do not accept each other's passes.
       const own = count === 0 ? {} : { PASS_SECRET: `${count}`.repeat(42).concat('A') }
@@ -96,6 +97,7 @@ export class Cluster implements AsyncDisposable {
         entry: 'test/faults/worker.edge.ts',
         onLog,
       }
+
       const cloud = { evictionsPerSecond, seed, plan: 'paid' } as const
       cluster.edges.push(
         nodes === undefined
@@ -103,6 +105,7 @@ export class Cluster implements AsyncDisposable {
           : await SelfHostedEdge.start(nodes, options.vars, cluster.folder),
       )
     }
+
     return cluster
   }
 
@@ -125,17 +128,28 @@ export class Cluster implements AsyncDisposable {
       seed: this.#seed,
       tokenSecret,
     })
+
     this.actors.push(actor)
-    if (!options.hasLogin) await this.#copyIdentity(actor)
+
+    if (!options.hasLogin) {
+      await this.#copyIdentity(actor)
+    }
+
     const [client] = await actor.start()
-    if (actor.identity !== undefined) this.#ids[actor.identity] = await actor.command(client!, 'id')
+    if (actor.identity !== undefined) {
+      this.#ids[actor.identity] = await actor.command(client!, 'id')
+    }
+
     return actor
   }
 
   /** If the actors have logins, the first of them shares a document with the other users. */
   async shareDocument(): Promise<void> {
     const [owner] = this.actors
-    if (!owner?.options.hasLogin) return
+    if (!owner?.options.hasLogin) {
+      return
+    }
+
     const others = Object.keys(this.#ids).filter((name) => name !== owner.identity)
     this.#documentUrl = await owner.command(owner.clients[0]!, 'shareDocument', others)
   }
@@ -148,6 +162,7 @@ export class Cluster implements AsyncDisposable {
       voters: voting.map(({ identity }) => this.#ids[identity!]!),
       documentUrl: this.#documentUrl,
     }
+
     await Promise.all(clients.map((client) => actor.command(client, 'open', roster)))
   }
 
@@ -162,7 +177,10 @@ export class Cluster implements AsyncDisposable {
     return Promise.all(
       this.clients.map(async ([actor, client]) => {
         const snapshot = await within(ANSWER_MS, actor.command(client, 'snapshot'))
-        if (snapshot === 'late') throw new Error(`the event loop of ${client} is blocked`)
+        if (snapshot === 'late') {
+          throw new Error(`the event loop of ${client} is blocked`)
+        }
+
         return snapshot
       }),
     )
@@ -184,8 +202,10 @@ export class Cluster implements AsyncDisposable {
       identity === undefined ||
       owners.length === 0 ||
       owners.some((other) => other.device === device)
-    )
+    ) {
       return
+    }
+
     const passphrase = 'five random words or more'
     const backup = await identitiesIn(owners[0]!.directory).export(identity, passphrase)
     await identitiesIn(directory).import(identity, backup, passphrase)

@@ -13,12 +13,14 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
   return all.flatMap((client) => {
     const found: Violation[] = []
     const expect = (what: string, actual: unknown, expected: unknown) => {
-      if (actual !== expected)
+      if (actual !== expected) {
         found.push({
           rule: `stuck-${what}`,
           text: `${client.name} has ${actual}, expected ${expected}`,
         })
+      }
     }
+
     const expectPeers = (what: string, actual: readonly string[], expected: readonly string[]) =>
       expect(what, `[${actual.toSorted().join(', ')}]`, `[${expected.toSorted().join(', ')}]`)
     const others = all.filter((other) => other !== client)
@@ -27,6 +29,7 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
     expect('online', client.isOnline, true)
     expectPeers('calls', client.pendingCalls.slice(0, 5), [])
     expect('unsent', client.unsent, 0)
+
     if (room) {
       const members = others.flatMap(({ name, room }) =>
         room ? `${name} v${room.version} connected` : [],
@@ -34,22 +37,39 @@ export function divergences(all: readonly Snapshot[]): Violation[] {
       expect('room', room.state, 'connected')
       expectPeers('presence', room.peers, members)
     }
-    if (sideRoom)
+
+    if (sideRoom) {
       expectPeers(
         'presence',
         sideRoom,
         others.flatMap(({ name, sideRoom }) => (sideRoom ? name : [])),
       )
-    if (topic) expect('topic', topic.state, 'connected')
-    if (topic && subscribers <= EXACT_TOPIC_SIZE_MAX) expect('topic-size', topic.size, subscribers)
-    if (document) expect('document', document.state, 'synced, saved at edge')
-    if (document)
+    }
+
+    if (topic) {
+      expect('topic', topic.state, 'connected')
+    }
+
+    if (topic && subscribers <= EXACT_TOPIC_SIZE_MAX) {
+      expect('topic-size', topic.size, subscribers)
+    }
+
+    if (document) {
+      expect('document', document.state, 'synced, saved at edge')
+    }
+
+    if (document) {
       expect(
         'document',
         document.content === content ? 'the same edits' : 'other edits',
         'the same edits',
       )
-    if (agreement) expect('agreement', agreement, 'connected')
+    }
+
+    if (agreement) {
+      expect('agreement', agreement, 'connected')
+    }
+
     return found
   })
 }

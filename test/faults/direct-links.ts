@@ -15,9 +15,21 @@ export class DirectLinkGate {
 
   set(state: DirectLinkState): void {
     this.#state = state
-    if (state === 'open') for (const action of this.#held.splice(0)) action()
-    if (state !== 'cut') return
-    for (const close of this.#closers) close()
+
+    if (state === 'open') {
+      for (const action of this.#held.splice(0)) {
+        action()
+      }
+    }
+
+    if (state !== 'cut') {
+      return
+    }
+
+    for (const close of this.#closers) {
+      close()
+    }
+
     this.#closers.clear()
   }
 
@@ -26,8 +38,11 @@ export class DirectLinkGate {
    * connection has closed in the meantime.
    */
   pass(action: () => void): void {
-    if (this.#state === 'open') action()
-    else this.#held.push(action)
+    if (this.#state === 'open') {
+      action()
+    } else {
+      this.#held.push(action)
+    }
   }
 
   /** Registers a connection to be closed the next time that links are cut. */

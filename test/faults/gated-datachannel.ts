@@ -21,8 +21,11 @@ export class PeerConnection extends library.PeerConnection {
       },
       onMessage: (listener) => listen((message) => directLinks.pass(() => listener(message))),
     }
-    for (const [name, value] of Object.entries(gated))
+
+    for (const [name, value] of Object.entries(gated)) {
       Object.defineProperty(channel, name, { value })
+    }
+
     directLinks.onCut(() => channel.close())
     return channel
   }

@@ -56,6 +56,7 @@ export class Host {
     this.#connect = connect
     this.#record = record
     this.#watchLag()
+
     // Only the wall clock is wrong. Timers and `performance.now()` are unaffected, as when a user
     // sets the clock.
     Date.now = () => realNow() + this.#conditions.clockOffsetMs
@@ -74,13 +75,16 @@ export class Host {
     const { name, tokenSecret, identity, hasLogin } = options
     const userId = identity?.name ?? name
     const token = async () => {
-      if (this.#conditions.isTokenServerDown)
+      if (this.#conditions.isTokenServerDown) {
         throw new Error('the token server answered with status 502')
+      }
+
       return createToken(tokenSecret!, {
         userId,
         expiresAt: new Date(realNow() + TOKEN_LIFETIME_MS),
       })
     }
+
     const secret = () => createIdentitySecret(`${tokenSecret} for identities`, { userId })
     const waypost = await this.#connect(options, {
       ...(tokenSecret !== undefined && { token }),
@@ -103,9 +107,14 @@ export class Host {
     const timer = setInterval(() => {
       const ms = Math.round(performance.now() - lastMs - LAG_CHECK_MS)
       lastMs = performance.now()
-      if (ms > LAG_CHECK_MS)
-        for (const client of this.#clients.keys()) this.#record({ type: 'lag', client, ms })
+
+      if (ms > LAG_CHECK_MS) {
+        for (const client of this.#clients.keys()) {
+          this.#record({ type: 'lag', client, ms })
+        }
+      }
     }, LAG_CHECK_MS)
+
     // In a page, a timer is just a number and has no `unref` method.
     timer.unref?.()
   }

@@ -55,6 +55,7 @@ async function runJobs(
   // Each edge and client process adds an exit listener to this process.
   setMaxListeners(20 * JOBS_AT_ONCE, process)
   process.once('SIGINT', () => process.exit(130)).once('SIGTERM', () => process.exit(143))
+
   const waiting = [...jobs]
   const faults: string[] = []
   const totals: Record<string, number> = { runs: 0 }
@@ -64,23 +65,34 @@ async function runJobs(
       const { problems, counts = {} } = await job
         .run()
         .catch((error) => ({ problems: [`${error}`.replaceAll(/\s+/g, ' ')], counts: {} }))
+
       // Waits cannot be added up, so the total shows the worst run.
-      for (const [what, count] of Object.entries({ runs: 1, ...counts }))
+      for (const [what, count] of Object.entries({ runs: 1, ...counts })) {
         totals[what] = what.endsWith('wait')
           ? Math.max(totals[what] ?? 0, count)
           : (totals[what] ?? 0) + count
+      }
+
       const details = [
         `${Math.round((performance.now() - startedMs) / 1_000)} s`,
         `load ${loadavg()[0]?.toFixed(1)}`,
         ...Object.entries(counts).map(([what, count]) => `${count} ${what}`),
       ]
+
       print(
         `[${totals.runs}/${jobs.length}] ${problems.length === 0 ? 'passed' : 'FAILED'} ${job.name} (${details.join(', ')})`,
       )
-      for (const problem of problems) print(`    ${problem}`)
-      if (problems.length > 0) faults.push(`${job.name}: ${problems[0]}`)
+
+      for (const problem of problems) {
+        print(`    ${problem}`)
+      }
+
+      if (problems.length > 0) {
+        faults.push(`${job.name}: ${problems[0]}`)
+      }
     }
   }
+
   await Promise.all(Array.from({ length: atOnce }, work))
   return { faults, counts: totals }
 }
@@ -97,6 +109,7 @@ function scenarios(names: readonly string[], atOnce?: number): LongRun['run'] {
       }
     },
   })
+
   return (size, { seed, print }) => {
     const seeds = Array.from({ length: size }, (_, index) => seed + index)
     return runJobs(
@@ -112,6 +125,7 @@ function reproductions(names: readonly string[]): LongRun['run'] {
     name: `--${name}`,
     run: () => reproduce(name).then(() => ({ problems: [] })),
   }))
+
   return (_size, { print }) => runJobs(jobs, print)
 }
 

@@ -65,10 +65,17 @@ export class Nemesis {
   network(actor: Actor, kind: NetworkFault, seconds: number, edge?: number): Promise<void> {
     const proxies = actor.proxies.filter((_, index) => edge === undefined || edge === index)
     return this.#fault(kind, [actor], async () => {
-      for (const proxy of proxies) NETWORK_FAULTS[kind](proxy)
-      await this.wait(seconds)
       for (const proxy of proxies) {
-        if (kind === 'blackhole') proxy.loseConnections()
+        NETWORK_FAULTS[kind](proxy)
+      }
+
+      await this.wait(seconds)
+
+      for (const proxy of proxies) {
+        if (kind === 'blackhole') {
+          proxy.loseConnections()
+        }
+
         proxy.recover()
       }
     })
@@ -175,7 +182,10 @@ export class Nemesis {
     const node = (this.#cluster.edges[0] as SelfHostedEdge).nodes[index]!
     return this.#fault('restart-node', this.actors, async () => {
       const code = await node.down('terminate')
-      if (code !== 0) throw new Error(`node ${index} exited with code ${code} after SIGTERM`)
+      if (code !== 0) {
+        throw new Error(`node ${index} exited with code ${code} after SIGTERM`)
+      }
+
       await node.up()
     })
   }
@@ -202,10 +212,16 @@ export class Nemesis {
       identity: false,
       activities: ['edit'],
     })
+
     const client = reader.clients[0]!
     await this.#cluster.open(reader)
-    for (let attempt = 0; attempt < 150; attempt++, await sleep(200))
-      if ((await reader.command(client, 'snapshot')).document?.state.startsWith('synced')) break
+
+    for (let attempt = 0; attempt < 150; attempt++, await sleep(200)) {
+      if ((await reader.command(client, 'snapshot')).document?.state.startsWith('synced')) {
+        break
+      }
+    }
+
     await reader.command(client, 'recordContent', 'edge')
     await reader.kill()
     await reader.dispose()
@@ -230,6 +246,7 @@ export class Nemesis {
       kind,
       clients: victims.flatMap(({ clients }) => clients),
     })
+
     await inject()
     this.#cluster.record({ type: 'healed', id })
   }

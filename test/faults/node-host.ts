@@ -29,19 +29,25 @@ function gate(socket: net.Socket): net.Socket {
     socket.write.bind(socket),
     socket.destroy.bind(socket),
   ]
+
   socket.write = (bytes: Uint8Array) => {
     directLinks.pass(() => socket.destroyed || write(bytes))
     return !socket.writableNeedDrain
   }
   socket.emit = (event: string, ...args: unknown[]) => {
-    if (event !== 'data' && event !== 'close') return emit(event, ...args)
+    if (event !== 'data' && event !== 'close') {
+      return emit(event, ...args)
+    }
+
     directLinks.pass(() => emit(event, ...args))
     return true
   }
+
   directLinks.onCut(() => {
     socket.emit = emit
     destroy()
   })
+
   return socket
 }
 
@@ -58,7 +64,10 @@ syncBuiltinESMExports()
 const host = new Host(
   ({ edges, transport, identity }, login) => {
     const options = { ...login, ...(identity && { directory: identity.directory }) }
-    if (transport === 'relay') return connectByRelay(edges, options)
+    if (transport === 'relay') {
+      return connectByRelay(edges, options)
+    }
+
     return connectInNode(edges, {
       ...options,
       tcp: transport === 'tcp',
@@ -70,7 +79,10 @@ const host = new Host(
 
 process.on('message', async ([id, method, args]: [number, keyof Host | 'release', unknown[]]) => {
   // From now on, only a leak in Waypost can keep the process alive.
-  if (method === 'release') return process.channel?.unref()
+  if (method === 'release') {
+    return process.channel?.unref()
+  }
+
   try {
     process.send?.({ id, result: await Reflect.apply(host[method], host, args) })
   } catch (error) {

@@ -23,6 +23,7 @@ RTCPeerConnection.prototype.createDataChannel = function (...args) {
     directLinks.pass(() => channel.onmessage?.(event))
   })
   directLinks.onCut(() => channel.close())
+
   return channel
 }
 

@@ -34,7 +34,10 @@ export class Random {
 export function bytesOf(key: Key, size: number): Uint8Array<ArrayBuffer> {
   const { next } = new Random(key)
   const words = new Uint32Array(Math.ceil(size / 4))
-  for (let at = 0; at < words.length; at++) words[at] = next() * 2 ** 32
+  for (let at = 0; at < words.length; at++) {
+    words[at] = next() * 2 ** 32
+  }
+
   return new Uint8Array(words.buffer, 0, size)
 }
 

@@ -42,7 +42,10 @@ interface Subscriber extends Client {
 async function until(what: string, condition: () => unknown, ms = 45_000): Promise<void> {
   const deadlineMs = performance.now() + ms
   while (!(await condition())) {
-    if (performance.now() > deadlineMs) assert.fail(`expected that ${what} within ${ms / 1_000} s`)
+    if (performance.now() > deadlineMs) {
+      assert.fail(`expected that ${what} within ${ms / 1_000} s`)
+    }
+
     await sleep(100)
   }
 }
@@ -57,13 +60,20 @@ async function outcomeOf(call: Promise<unknown>): Promise<string> {
     (error) => (error instanceof WaypostError ? error.code : `${error}`),
   )
   const outcome = await within(DEFAULT_TIMEOUT_MS + 10_000, settled)
+
   return outcome === 'late' ? 'still pending' : outcome
 }
 
 async function cutFor(ms: number, ...clients: readonly Client[]): Promise<void> {
-  for (const { proxy } of clients) proxy.refuse()
+  for (const { proxy } of clients) {
+    proxy.refuse()
+  }
+
   await sleep(ms)
-  for (const { proxy } of clients) proxy.recover()
+
+  for (const { proxy } of clients) {
+    proxy.recover()
+  }
 }
 
 /** A separate edge for one reproduction, together with its clients. */
@@ -77,7 +87,10 @@ class Stage {
 
   async client({ isDirect = false, identity = '', isOffline = false } = {}): Promise<Client> {
     const proxy = await FlakyProxy.before(this.cluster.edges[0]!.port)
-    if (isOffline) proxy.refuse()
+    if (isOffline) {
+      proxy.refuse()
+    }
+
     const [url, options] = [
       `${proxy.url}/edge`,
       identity ? { identity, directory: this.cluster.folder } : {},
@@ -86,6 +99,7 @@ class Stage {
       ? connectInNode(url, { ...options, webrtc: false })
       : connectByRelay(url, options))
     this.#clients.push({ waypost, proxy })
+
     return { waypost, proxy }
   }
 
@@ -99,16 +113,20 @@ class Stage {
       })
       all.push({ ...client, room, chat: room.channel('chat'), received: [], events: [] })
     }
+
     const isReady = ({ presence, via }: Member['room']['peers'][number]) =>
       presence.name && (!isDirect || via === 'direct')
     await until('all members see each other', () =>
       all.every(({ room }) => room.peers.filter(isReady).length === count - 1),
     )
+
     for (const { room, chat, received, events } of all) {
       chat.on('message', (message) => void received.push(message))
-      for (const event of ['join', 'update', 'leave'] as const)
+      for (const event of ['join', 'update', 'leave'] as const) {
         room.on(event, () => events.push(event))
+      }
     }
+
     return all as [Member, Member, ...Member[]]
   }
 
@@ -117,6 +135,7 @@ class Stage {
     const [topic, received] = [await openTopic(client.waypost, 'news'), [] as unknown[]]
     topic.on('message', (message) => received.push(message))
     topic.on('missed', () => received.push('missed'))
+
     return { ...client, topic, received }
   }
 
@@ -150,14 +169,20 @@ async function sleepWithDocument(
     actors.push(await stage.actor(name, 'tcp', activities))
     await sleep(2_000)
   }
+
   await until(
     'the last peer has two direct links',
     async () => (await stage.cluster.snapshots())[2]!.directLinks >= 2,
   )
   await sleep(2_000)
+
   const thaws = await Promise.all(sleepers.map((index) => actors[index]!.freeze()))
   await sleep(20_000)
-  for (const thaw of thaws) thaw()
+
+  for (const thaw of thaws) {
+    thaw()
+  }
+
   await sleep(5_000)
   await stage.cluster.snapshots()
 }
@@ -225,8 +250,11 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const [ada, bob] = await stage.members(2, { isDirect: true })
     const seconds = Array.from({ length: RECONNECT_GRACE_MS / 1_000 - 10 }, (_, second) => second)
     ada.proxy.refuse()
-    for (const second of seconds)
+
+    for (const second of seconds) {
       await Promise.all([ada.chat.send(second, { to: ada.room.peers[0]! }), sleep(1_000)])
+    }
+
     assert.deepEqual(bob.received, seconds)
     await until('Ada has left', () => bob.room.peers.length === 0)
   },
@@ -238,6 +266,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     )
     ada.proxy.refuse()
     await sleep(1_000)
+
     const { writable } = await ada.chat.open({ to: ada.room.peers[0]! })
     await new Blob(['hello']).stream().pipeTo(writable)
     await until('Bob has read the stream', () => bob.received.includes('hello'), 15_000)
@@ -268,8 +297,10 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
   async 'large-room-order'(stage) {
     const [ada, bob] = await stage.members(11)
     const numbers = Array.from({ length: 40 }, (_, number) => number)
-    for (const number of numbers)
+    for (const number of numbers) {
       await ada.chat.send(number, number % 2 === 0 ? {} : { to: bob.waypost.id })
+    }
+
     await until('all messages arrive', () => bob.received.length >= numbers.length)
     assert.deepEqual(bob.received, numbers)
   },
@@ -282,23 +313,28 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const [ada, bob] = await stage.members(2)
     ada.proxy.refuse()
     await sleep(1_000)
+
     const early = outcomeOf(ada.chat.send('early'))
     await until('Ada has left', () => bob.room.peers.length === 0, 60_000)
     assert.equal(ada.room.peers.length, 1)
+
     const late = outcomeOf(ada.chat.send('late', { timeoutMs: 3_000 }))
-    for (const outcome of [await early, await late])
+    for (const outcome of [await early, await late]) {
       assert.match(outcome, /^(timeout|peer-unreachable)$/)
+    }
   },
 
   async 'large-room-send'(stage) {
     const [ada, ...others] = await stage.members(11)
     ada.proxy.refuse()
+
     const sending = outcomeOf(ada.chat.send('hello'))
     assert.equal(
       await within(1_000, sending),
       'late',
       'the send settled while the sender was offline',
     )
+
     ada.proxy.recover()
     assert.equal(await sending, 'resolved')
     await until('everyone has the message', () =>
@@ -322,7 +358,10 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
    */
   async 'direct-peers'(stage) {
     const [ada, bob] = await stage.members(2, { isDirect: true })
-    for (const { proxy } of [ada, bob]) proxy.refuse()
+    for (const { proxy } of [ada, bob]) {
+      proxy.refuse()
+    }
+
     await sleep(2 * RECONNECT_GRACE_MS)
     assert.deepEqual([withoutUpdates(ada), withoutUpdates(bob)], [[], []])
     await ada.chat.send('to all')
@@ -340,6 +379,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     eve!.chat.on('file', (file) =>
       outcomeOf(file.accept({ onProgress: () => eve!.proxy.refuse() })),
     )
+
     const results = await ada.chat.sendFile(new Blob([new Uint8Array(4_000_000)]), {
       timeoutMs: 10_000,
     })
@@ -363,6 +403,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
       await member.chat.sendFile(new Blob([bytes]), { to: member.room.peers[0]! })
       assert.ok(bytes.equals(new Uint8Array(await (await receiving).arrayBuffer())))
     })
+
     assert.equal(await within(3 * RECONNECT_GRACE_MS, Promise.race(transfers)), 'late')
     assert.deepEqual(ada.room.peers, [])
     bob.proxy.recover()
@@ -377,14 +418,19 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const bob = spawn(process.execPath, [script, `${proxy.url}/edge`], {
       stdio: ['ignore', 'pipe', 'ignore'],
     })
+
     try {
       const printed = once(bob.stdout, 'data')
       await until('Bob is linked directly', () => room.peers[0]?.via === 'direct')
+
       const bytes = randomBytes(20_000_000)
       let isFrozen = false
       const onProgress = (fraction: number) => {
-        if (fraction > 0.3 && !isFrozen) isFrozen = bob.kill('SIGSTOP')
+        if (fraction > 0.3 && !isFrozen) {
+          isFrozen = bob.kill('SIGSTOP')
+        }
       }
+
       const sending = room
         .channel('chat')
         .sendFile(new Blob([bytes]), { to: room.peers[0]!, onProgress })
@@ -409,6 +455,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const sending = Promise.all(Array.from({ length: 150 }, (_, number) => send(number)))
     await within(3_000, sending)
     bob.room.channel('late').on('message', (number) => void bob.received.push(number))
+
     const acknowledged = (await sending).flatMap((outcome, number) =>
       outcome === 'resolved' ? number : [],
     )
@@ -417,6 +464,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
       () => bob.received.length >= acknowledged.length,
       5_000,
     )
+
     assert.deepEqual(bob.received, acknowledged)
     assert.ok(acknowledged.length >= 100)
   },
@@ -442,6 +490,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
     const ada = await stage.subscriber()
     await ada.topic.send('before Bob')
     await sleep(11_000)
+
     const bob = await stage.subscriber()
     bob.proxy.slowDown({ delayMs: 250 })
     await ada.topic.send('first')
@@ -460,18 +509,31 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
    */
   async 'topic-confirmations'(stage) {
     const all: Subscriber[] = []
-    for (const isDirect of [true, true, false, false])
+    for (const isDirect of [true, true, false, false]) {
       all.push(await stage.subscriber({ isDirect }))
+    }
+
     const [ada, ...others] = all as [Subscriber, ...Subscriber[]]
     await ada.topic.send('hello')
     await until('Ada has a direct link', () =>
       ada.waypost.status().links.some(({ via }) => via === 'direct'),
     )
     await sleep(5_000)
-    for (const { proxy } of all) proxy.refuse()
+
+    for (const { proxy } of all) {
+      proxy.refuse()
+    }
+
     await sleep(3_000)
-    if ((await outcomeOf(ada.topic.send('offline', { timeoutMs: 8_000 }))) !== 'resolved') return
-    for (const { proxy } of all) proxy.recover()
+
+    if ((await outcomeOf(ada.topic.send('offline', { timeoutMs: 8_000 }))) !== 'resolved') {
+      return
+    }
+
+    for (const { proxy } of all) {
+      proxy.recover()
+    }
+
     await until('all have the message, or are notified', () =>
       others.every(({ received }) => received.length > 1),
     )
@@ -495,6 +557,7 @@ const REPRODUCTIONS: Readonly<Record<string, (stage: Stage) => Promise<void>>> =
       )
       await sleep(2_000)
     }
+
     await until(
       'Bob has each message once',
       () => bob.received.length === 5 && !bob.received.includes('missed'),
@@ -516,6 +579,7 @@ export const REPRODUCTION_NAMES = Object.keys(REPRODUCTIONS)
 export async function reproduce(name: string): Promise<void> {
   await using cluster = await Cluster.start(name, 0)
   const stage = new Stage(cluster)
+
   try {
     assert.notEqual(
       await within(150_000, REPRODUCTIONS[name]!(stage)),

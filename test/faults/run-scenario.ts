@@ -55,32 +55,48 @@ export async function runScenario(
   } catch (error) {
     cluster.record({ type: 'violation', rule: 'run-aborted', text: String((error as Error).stack) })
   }
+
   const events = readHistory(cluster.history)
   const found = violations(events)
   const evictions = cluster.edges.reduce((sum, edge) => sum + edge.evictions, 0)
   const own = scenario.nodes === undefined ? { evictions } : waitsOf(events)
+
   return { violations: found, counts: { ...countsOf(events), ...own }, history: cluster.history }
 }
 
 async function play(cluster: Cluster, scenario: Scenario, nemesis: Nemesis): Promise<void> {
-  for (const options of scenario.actors) await cluster.add(options)
+  for (const options of scenario.actors) {
+    await cluster.add(options)
+  }
+
   await cluster.shareDocument()
   await Promise.all(cluster.actors.map((actor) => cluster.open(actor)))
-  if (!(await converge(cluster, (snapshots) => withoutDirectLinks(cluster, snapshots)))) return
+
+  if (!(await converge(cluster, (snapshots) => withoutDirectLinks(cluster, snapshots)))) {
+    return
+  }
 
   await cluster.commandAll('resume')
   await sleep(3_000)
   await scenario.inject(nemesis)
   await sleep(3_000)
   await cluster.commandAll('pause')
-  if (!(await converge(cluster, (snapshots) => atOtherEdges(cluster, snapshots)))) return
+
+  if (!(await converge(cluster, (snapshots) => atOtherEdges(cluster, snapshots)))) {
+    return
+  }
 
   await cluster.commandAll('probe')
+
   // Make only one proposal, because each proposal involves all members. Several would queue up, and
   // could time out on a busy machine.
   const [firstActor, firstClient] = cluster.clients[0]!
   await within(CONVERGENCE_MS, firstActor.command(firstClient, 'perform', 'vote'))
-  if (!(await converge(cluster))) return
+
+  if (!(await converge(cluster))) {
+    return
+  }
+
   await Promise.all(
     cluster.clients.map(([actor, client]) => actor.command(client, 'recordContent', 'end')),
   )
@@ -100,11 +116,22 @@ async function converge(
     const snapshots = await cluster.snapshots()
     const isLate = performance.now() > deadlineMs
     const wrong = [...divergences(snapshots), ...more(snapshots)]
-    if (wrong.length === 0 || isLate) wrong.push(...undelivered(readHistory(cluster.history)))
-    if (wrong.length === 0) cluster.record({ type: 'converged' })
-    else if (isLate)
-      for (const violation of wrong) cluster.record({ type: 'violation', ...violation })
-    if (wrong.length === 0 || isLate) return wrong.length === 0
+    if (wrong.length === 0 || isLate) {
+      wrong.push(...undelivered(readHistory(cluster.history)))
+    }
+
+    if (wrong.length === 0) {
+      cluster.record({ type: 'converged' })
+    } else if (isLate) {
+      for (const violation of wrong) {
+        cluster.record({ type: 'violation', ...violation })
+      }
+    }
+
+    if (wrong.length === 0 || isLate) {
+      return wrong.length === 0
+    }
+
     await sleep(pauseMs)
   }
 }
@@ -138,13 +165,15 @@ async function closeAll(cluster: Cluster): Promise<void> {
     const exit = Promise.all(actor.clients.map((client) => actor.close(client))).then(() =>
       actor.release(),
     )
-    if ((await within(EXIT_MS, exit)) === 'late')
+    if ((await within(EXIT_MS, exit)) === 'late') {
       cluster.record({
         type: 'violation',
         rule: 'no-exit',
         text: `${actor.options.name} still runs after close()`,
       })
+    }
   })
+
   await Promise.all(closing)
 }
 
@@ -175,6 +204,7 @@ function waitsOf(events: readonly Recorded[]): Record<string, number> {
     .flatMap(({ atMs, outcome }) => (outcome === undefined ? [] : Math.round(outcome.atMs - atMs)))
     .sort((one, other) => one - other)
   const at = (share: number) => waits[Math.ceil(share * waits.length) - 1] ?? 0
+
   return { 'ms p50 wait': at(0.5), 'ms p95 wait': at(0.95), 'ms longest wait': at(1) }
 }
 

@@ -51,16 +51,22 @@ async function buildProgram(): Promise<string> {
     alias: { 'node-datachannel': join(root, 'test/faults/gated-datachannel.ts') },
     plugins: [cheapNodeIdsBundled],
   })
+
   const code = [...files.values()].join('')
   const path = join(
     dist,
     'faults',
     `host-${createHash('sha256').update(code).digest('hex').slice(0, 12)}.mjs`,
   )
-  if (existsSync(path)) return path
+
+  if (existsSync(path)) {
+    return path
+  }
+
   mkdirSync(join(dist, 'faults'), { recursive: true })
   writeFileSync(`${path}.${process.pid}`, code)
   renameSync(`${path}.${process.pid}`, path)
+
   return path
 }
 
@@ -76,14 +82,20 @@ export class NodeRuntime implements Runtime {
     this.#child = child
     this.#exited = new Promise((resolve) => child.once('exit', resolve)).then(() => {
       process.off('exit', killChild)
-      for (const { reject } of this.#answers.values())
+      for (const { reject } of this.#answers.values()) {
         reject(new Error('the client process has ended'))
+      }
     })
+
     child.on(
       'message',
       ({ id, result, error }: { id: number; result?: unknown; error?: string }) => {
-        if (error === undefined) this.#answers.get(id)?.resolve(result)
-        else this.#answers.get(id)?.reject(new Error(error))
+        if (error === undefined) {
+          this.#answers.get(id)?.resolve(result)
+        } else {
+          this.#answers.get(id)?.reject(new Error(error))
+        }
+
         this.#answers.delete(id)
       },
     )
@@ -98,6 +110,7 @@ export class NodeRuntime implements Runtime {
     const args = [history, label, ...edges.map((edge) => new URL(edge).port)]
     const child = fork(await program, args, { execArgv: ['--no-warnings'], silent: true })
     logStreams(child.stdout, child.stderr)
+
     return new NodeRuntime(child)
   }
 
@@ -105,6 +118,7 @@ export class NodeRuntime implements Runtime {
     const answer = Promise.withResolvers()
     this.#answers.set(++this.#lastId, answer)
     this.#child.send([this.#lastId, method, args], (error) => error && answer.reject(error))
+
     return answer.promise
   }
 
@@ -119,7 +133,10 @@ export class NodeRuntime implements Runtime {
   }
 
   async release(): Promise<void> {
-    if (this.#child.connected) this.#child.send([0, 'release'])
+    if (this.#child.connected) {
+      this.#child.send([0, 'release'])
+    }
+
     await this.#exited
   }
 
@@ -151,7 +168,10 @@ export class BrowserRuntime implements Runtime {
   }
 
   async call(client: ClientName, method: keyof Host, ...args: unknown[]): Promise<unknown> {
-    if (!this.#tabs.has(client)) this.#tabs.set(client, this.#openTab(client))
+    if (!this.#tabs.has(client)) {
+      this.#tabs.set(client, this.#openTab(client))
+    }
+
     const tab = await this.#tabs.get(client)!
     return tab.evaluate(`faults.host.${method}(...${JSON.stringify(args)})`)
   }
@@ -167,7 +187,10 @@ export class BrowserRuntime implements Runtime {
   }
 
   async release(): Promise<void> {
-    for (const tab of this.#tabs.values()) await (await tab).close()
+    for (const tab of this.#tabs.values()) {
+      await (await tab).close()
+    }
+
     this.#tabs.clear()
   }
 
@@ -184,6 +207,7 @@ export class BrowserRuntime implements Runtime {
         text: `${client}: ${stack}`,
       }),
     )
+
     const dateToMachineMs = machineMs() - Date.now()
     await tab.exposeFunction('recordEvent', (event: Event, dateMs: number) =>
       record(this.#history, event, dateMs + dateToMachineMs),
@@ -191,6 +215,7 @@ export class BrowserRuntime implements Runtime {
     await tab.evaluate(
       await pageScript('faults', `export { host } from './test/faults/page-host.ts'`),
     )
+
     return tab
   }
 }

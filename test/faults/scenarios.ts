@@ -64,6 +64,7 @@ function directLinkFaults(transport: 'tcp' | 'webrtc'): Scenario {
           random.pick(['stalled', 'cut'] as const),
           random.between(0.5, secondsMax),
         )
+
       await Promise.all([
         nemesis.network(offline, random.pick(OUTAGES), 55),
         nemesis.wait(42).then(() => breakLinks(offline, 8)),
@@ -109,10 +110,12 @@ export const SHORT_SCENARIO: Scenario = {
         nemesis.crash(hermit, 2),
         nemesis.reload(bob),
       ])
+
       await Promise.all([nemesis.freeze(dan, 6), nemesis.network(bob, 'stall', 4)])
       await nemesis.wait(4)
       await nemesis.killEdge(1)
     }
+
     await Promise.all([nemesis.network(ada, 'refuse', 36), others()])
   },
 }
@@ -133,7 +136,10 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
     actors: mixed(['unicast', 'broadcast', 'request', 'stream']).slice(0, 4),
     inject: (nemesis) =>
       forEach(nemesis.random.shuffled(nemesis.actors), async (actor, index) => {
-        if (index < 2) await nemesis.isolate(actor, nemesis.random.between(27, 38))
+        if (index < 2) {
+          await nemesis.isolate(actor, nemesis.random.between(27, 38))
+        }
+
         await nemesis.repeat(index < 2 ? 15 : 50, 10, () =>
           nemesis.network(actor, 'refuse', nemesis.random.between(0.2, 4)),
         )
@@ -211,7 +217,9 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
       forEach(nemesis.actors, (actor) =>
         nemesis.repeat(45, 20, async () => {
           await nemesis.setClock(actor, nemesis.random.pick(CLOCK_OFFSETS_MS))
-          if (nemesis.random.next() < 0.4) await nemesis.network(actor, 'refuse', 2)
+          if (nemesis.random.next() < 0.4) {
+            await nemesis.network(actor, 'refuse', 2)
+          }
         }),
       ),
   },
@@ -234,6 +242,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
           ]),
         (actor: Actor) => nemesis.wait(10).then(() => nemesis.failTokenServer(actor, 8)),
       ])
+
       await forEach(nemesis.actors, (actor, index) => faults[index]!(actor))
       await nemesis.wait(12)
       await nemesis.killEdge(22)
@@ -250,6 +259,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
           nemesis.random.pick(OUTAGES),
           seconds,
         )
+
         await nemesis.wait(2)
         await Promise.all([outage, nemesis.idle(seconds)])
         await nemesis.wait(8)
@@ -321,13 +331,17 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         () => nemesis.isolate(laptop, 8),
         () => nemesis.freeze(laptop, 6),
       ])
+
       const disturbLaptop = async () => {
-        for (const inject of onLaptop)
+        for (const inject of onLaptop) {
           await inject().then(() => nemesis.wait(nemesis.random.between(3, 9)))
+        }
+
         // After a reload, the Node process becomes the leader for the device's mail and keeps that
         // role until it exits, so crash it last.
         await nemesis.crash(script, 1)
       }
+
       await Promise.all([
         disturbLaptop(),
         nemesis
@@ -349,6 +363,7 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         (actor: Actor) => nemesis.failTokenServer(actor, 30),
         (actor: Actor) => nemesis.repeat(35, 10, () => briefFault(nemesis, actor)),
       ])
+
       await forEach(nemesis.actors, (actor, index) => faults[index]!(actor))
       await nemesis.wait(8)
       await nemesis.killEdge(random.pick([0, 3, 12]))
@@ -410,8 +425,10 @@ export const SCENARIOS: Readonly<Record<string, Scenario>> = {
         () => nemesis.reload(browser),
         () => nemesis.crash(browser, 0),
       ])
-      for (const inject of faults)
+
+      for (const inject of faults) {
         await inject().then(() => nemesis.wait(nemesis.random.between(2, 6)))
+      }
     },
   },
 }
@@ -436,6 +453,7 @@ export function onCluster(scenario: Scenario): Scenario {
           await nemesis.wait(TAKEOVER_SECONDS)
         }
       }
+
       const injected = scenario.inject(nemesis).finally(() => {
         isOver = true
       })

@@ -33,12 +33,14 @@ let built: Promise<void> | undefined
 async function writeApplication(folder: string): Promise<void> {
   built ??= import('../../scripts/build-edge.ts').then(({ buildEdge }) => buildEdge())
   await built
+
   const contents = `export * from './workers/index.ts'\nexport { default } from './test/faults/worker.edge.ts'`
   const files = await bundled({
     ...workerBundle,
     stdin: { contents, resolveDir: root },
     plugins: [cheapNodeIdsBundled],
   })
+
   writeFileSync(join(folder, 'worker.js'), files.get('stdin.js') ?? '')
   const config = sourceConfig()
   const exports = Object.fromEntries(
@@ -47,6 +49,7 @@ async function writeApplication(folder: string): Promise<void> {
       { type: 'durable-object', storage: 'sqlite' },
     ]),
   )
+
   writeFileSync(
     join(folder, 'wrangler.json'),
     JSON.stringify({ main: 'worker.js', ...config, exports }),
@@ -80,22 +83,33 @@ class Node {
     return this.#enqueue(async () => {
       this.#shouldRun = false
       await (how === 'terminate' ? this.server.terminate() : this.server.kill())
-      if (how === 'destroy') this.server.deleteDisk()
+
+      if (how === 'destroy') {
+        this.server.deleteDisk()
+      }
+
       return this.server.exited
     })
   }
 
   async #start(attempt = 1): Promise<void> {
-    if (!this.#shouldRun || this.server.isRunning) return
+    if (!this.#shouldRun || this.server.isRunning) {
+      return
+    }
+
     try {
       await this.server.up()
     } catch (error) {
       // A node exits if the bucket fails its first request. A single server depends on nothing, so
       // it has no such excuse.
-      if (attempt === STARTS_MAX || !this.#isInCluster) throw error
+      if (attempt === STARTS_MAX || !this.#isInCluster) {
+        throw error
+      }
+
       this.#log('The supervisor restarts this node, because it failed to start.\n')
       return sleep(RESTART_MS).then(() => this.#start(attempt + 1))
     }
+
     // A node exits by itself if it has lost its lease, for example because it was frozen.
     this.server.exited
       .then(() => this.#enqueue(() => this.#start()))
@@ -161,9 +175,11 @@ export class SelfHostedEdge {
     await writeApplication(this.#folder)
     const bucket = count > 1 ? await startBucket(join(logFolder, 'bucket.log')) : undefined
     this.#bucket = bucket
+
     // All clients share the loopback address, which the other runs do not limit either.
     const settings = { ...TEST_VARS, ADMIN_TOKEN, RATE_LIMIT_LOCAL: 'off', ...vars }
     const env = { ...settings, ...bucket?.env, WORKERD_CLUSTER_KEY: 'k'.repeat(64) }
+
     for (let index = 0; index < count; index++) {
       const args = bucket
         ? ['--cluster', bucket.url, '--node', `127.0.0.1:${await freePort()}`]
@@ -177,20 +193,33 @@ export class SelfHostedEdge {
         ),
       )
     }
+
     await this.up()
     await once(this.#balancer.listen(0, '127.0.0.1'), 'listening')
   }
 
   /** Gives each connection to the next node in turn, and skips nodes that refuse it. */
   #balance(near: Socket, first = this.#connections++, attempt = 0): void {
-    if (attempt === 0) near.on('error', () => near.destroy())
-    if (attempt === this.nodes.length) return void near.resetAndDestroy()
+    if (attempt === 0) {
+      near.on('error', () => near.destroy())
+    }
+
+    if (attempt === this.nodes.length) {
+      near.resetAndDestroy()
+      return
+    }
+
     const { port } = this.nodes[(first + attempt) % this.nodes.length]!.server
     const far = connect({ port, host: '127.0.0.1', noDelay: true })
     const tryNext = () => near.destroyed || this.#balance(near, first, attempt + 1)
     far.once('error', tryNext).once('connect', () => {
       far.off('error', tryNext).on('error', () => near.destroy())
-      if (near.destroyed) return void far.destroy()
+
+      if (near.destroyed) {
+        far.destroy()
+        return
+      }
+
       near.on('close', () => far.destroy())
       near.pipe(far).pipe(near)
     })

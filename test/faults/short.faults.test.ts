@@ -12,6 +12,7 @@ it('upholds the delivery guarantees through outages, frozen and crashed clients,
     { ...SHORT_SCENARIO, evictionsPerSecond: 5 },
     1,
   )
+
   expect(summarize(violations)).toEqual([])
   expect(counts.deliveries).toBeGreaterThan(100)
   expect(counts.evictions).toBeGreaterThan(0)

@@ -23,18 +23,30 @@ export class Timeline {
     this.#byType = Map.groupBy(events, ({ type }) => type)
     this.clients = new Map(this.all('started').map((event) => [event.client, event]))
     this.#ends = new Map(this.all('ended').map((event) => [event.client, event]))
+
     const healed = new Map(this.all('healed').map(({ id, atMs }) => [id, atMs]))
     this.faults = this.all('fault').map((fault) => ({
       ...fault,
       healedAtMs: healed.get(fault.id) ?? Infinity,
     }))
-    for (const { connectionId, name } of this.all('peer'))
-      if (name) this.#names.set(connectionId, name)
-    for (const call of this.all('call')) this.calls.set(call.key, { ...call, deliveries: [] })
-    for (const outcome of [...this.all('resolved'), ...this.all('rejected')])
+
+    for (const { connectionId, name } of this.all('peer')) {
+      if (name) {
+        this.#names.set(connectionId, name)
+      }
+    }
+
+    for (const call of this.all('call')) {
+      this.calls.set(call.key, { ...call, deliveries: [] })
+    }
+
+    for (const outcome of [...this.all('resolved'), ...this.all('rejected')]) {
       this.calls.get(outcome.key)!.outcome = outcome
-    for (const delivery of this.all('received'))
+    }
+
+    for (const delivery of this.all('received')) {
       this.calls.get(delivery.key)?.deliveries.push(delivery)
+    }
   }
 
   all<Type extends Event['type']>(type: Type): readonly Recorded<Type>[] {
@@ -77,6 +89,7 @@ export class Timeline {
     const overlaps = lags.map(({ atMs, ms }) =>
       Math.max(0, Math.min(toMs, atMs) - Math.max(fromMs, atMs - ms)),
     )
+
     return overlaps.reduce((rest, ms) => rest - ms, toMs - fromMs)
   }
 
@@ -89,6 +102,7 @@ export class Timeline {
       fromMs,
       ...switches.map(({ atMs }) => atMs).filter((atMs) => atMs > fromMs && atMs <= toMs),
     ]
+
     return times.some((timeMs) => edgeOf(one, timeMs) !== edgeOf(other, timeMs))
   }
 

@@ -11,7 +11,10 @@ const PATH = '/edge'
 export default {
   async fetch(request, ...rest) {
     const url = new URL(request.url)
-    if (!url.pathname.startsWith(`${PATH}/`)) return new Response('Not found', { status: 404 })
+    if (!url.pathname.startsWith(`${PATH}/`)) {
+      return new Response('Not found', { status: 404 })
+    }
+
     url.pathname = url.pathname.slice(PATH.length)
     return edge.fetch(new Request(url, request) as typeof request, ...rest)
   },

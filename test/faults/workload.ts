@@ -125,7 +125,10 @@ const sleep = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms))
  */
 async function readAll({ readable }: ByteStream): Promise<Uint8Array> {
   const chunks: Uint8Array<ArrayBuffer>[] = []
-  for await (const chunk of readable) chunks.push(chunk)
+  for await (const chunk of readable) {
+    chunks.push(chunk)
+  }
+
   return new Uint8Array(await new Blob(chunks).arrayBuffer())
 }
 
@@ -151,8 +154,14 @@ export class Workload {
     this.#options = options
     this.#record = record
     this.#random = new Random(`${options.seed} ${options.name}`)
-    if (options.edges.length > 1) this.#watchEdge()
-    if (this.#uses('mail')) this.#listenToMail()
+
+    if (options.edges.length > 1) {
+      this.#watchEdge()
+    }
+
+    if (this.#uses('mail')) {
+      this.#listenToMail()
+    }
   }
 
   id(): string {
@@ -170,9 +179,11 @@ export class Workload {
         let attempt = 0;
         attempt < OPEN_ATTEMPTS_MAX && !(await this.#call(kind, {}, open));
         attempt++
-      )
+      ) {
         await sleep(1_000)
+      }
     }
+
     await Promise.all([
       this.#uses(...ROOM_ACTIVITIES) && insist('open-room', () => this.#openRoom()),
       this.#uses('topic') && insist('open-topic', () => this.#openTopic()),
@@ -184,7 +195,10 @@ export class Workload {
   /** Creates a document, makes these users its members, and returns its URL. */
   async shareDocument(userIds: readonly string[]): Promise<string> {
     const document = await openDocument(this.#waypost, 'plan')
-    for (const userId of userIds) await document.members.add({ userId }, 'write')
+    for (const userId of userIds) {
+      await document.members.add({ userId }, 'write')
+    }
+
     await document.close()
     return document.url
   }
@@ -197,8 +211,11 @@ export class Workload {
     )
     const tick = () => {
       this.#timer = setTimeout(tick, this.#random.between(0, 2_000 / callsPerSecond))
-      if (this.#pending.size < PENDING_CALLS_MAX) void this.perform(this.#random.pick(choices))
+      if (this.#pending.size < PENDING_CALLS_MAX) {
+        void this.perform(this.#random.pick(choices))
+      }
     }
+
     this.pause()
     tick()
   }
@@ -231,7 +248,9 @@ export class Workload {
       case 'broadcast':
         return this.#room && this.#broadcast(this.#room)
       case 'presence':
-        if (this.#room?.state === 'closed') return
+        if (this.#room?.state === 'closed') {
+          return
+        }
         return this.#room?.updatePresence({ version: ++this.#presenceVersion })
       case 'mail':
         return this.#mail()
@@ -253,8 +272,9 @@ export class Workload {
   }
 
   recordContent(source: 'device' | 'edge' | 'end'): void {
-    if (this.#document)
+    if (this.#document) {
       this.#record({ type: 'content', source, edits: editsIn(this.#document).toArray() })
+    }
   }
 
   snapshot(): Snapshot {
@@ -288,6 +308,7 @@ export class Workload {
 
   async close(): Promise<void> {
     this.pause()
+
     // A guest that closes during an outage loses edits, none of which was reported as saved.
     await this.#waypost.close().catch((error) => {
       if (error.code !== 'unsent-work') {
@@ -311,6 +332,7 @@ export class Workload {
     const key: Key = `${this.#options.name}:${++this.#calls}`
     this.#pending.set(key, kind)
     this.#record({ type: 'call', key, kind, ...details })
+
     try {
       this.#record({ ...(await run(key)), type: 'resolved', key })
       return true
@@ -319,6 +341,7 @@ export class Workload {
       const message =
         error instanceof WaypostError ? error.message : String((error as Error)?.stack ?? error)
       this.#record({ type: 'rejected', key, code, message })
+
       return false
     } finally {
       this.#pending.delete(key)
@@ -350,7 +373,10 @@ export class Workload {
   #watchEdge(): void {
     let current = this.#options.edges[0]
     this.#waypost.on('status', ({ edge }) => {
-      if (edge !== current) this.#record({ type: 'edge', index: this.#options.edges.indexOf(edge) })
+      if (edge !== current) {
+        this.#record({ type: 'edge', index: this.#options.edges.indexOf(edge) })
+      }
+
       current = edge
     })
   }
@@ -361,15 +387,23 @@ export class Workload {
     const presence = { name: this.#options.name, version: this.#presenceVersion }
     const room = await this.#waypost.join<Presence>('main', { presence })
     this.#room = room
+
     const sighting = ({ connectionId, presence: { name, version } }: Peer<Presence>) =>
       ({ type: 'peer', connectionId, name, version }) as const
-    for (const peer of room.peers) this.#record({ ...sighting(peer), event: 'present' })
-    for (const event of ['join', 'update', 'leave'] as const)
+
+    for (const peer of room.peers) {
+      this.#record({ ...sighting(peer), event: 'present' })
+    }
+
+    for (const event of ['join', 'update', 'leave'] as const) {
       room.on(event, (peer) => this.#record({ ...sighting(peer), event }))
+    }
+
     room.on('missed', (peer) =>
       this.#record(peer ? { ...sighting(peer), event: 'missed' } : { type: 'missed-log' }),
     )
     room.on('state', this.#recordState('room'))
+
     // Unicasts, broadcasts and requests share one channel, because their order is guaranteed across
     // all three.
     const chat = room.channel<Message, Key>('chat')
@@ -392,11 +426,20 @@ export class Workload {
   #toPeer(kind: 'unicast' | 'request' | 'stream' | 'file', to: Peer<Presence>): Promise<boolean> {
     const chat = this.#room!.channel('chat')
     return this.#call(kind, { to: to.presence.name! }, async (key) => {
-      if (kind === 'unicast') return chat.send(this.#message(kind, key), { to })
-      if (kind === 'request') return { reply: await chat.request(this.#message(kind, key), { to }) }
+      if (kind === 'unicast') {
+        return chat.send(this.#message(kind, key), { to })
+      }
+
+      if (kind === 'request') {
+        return { reply: await chat.request(this.#message(kind, key), { to }) }
+      }
+
       const bytes = bytesOf(key, Math.floor(this.#random.next() ** 3 * TRANSFER_BYTES_MAX))
-      if (kind === 'file') await chat.sendFile(new File([bytes], key), { to, ...FILE_LIMIT })
-      else await this.#writeStream(await chat.open({ to }), key, bytes)
+      if (kind === 'file') {
+        await chat.sendFile(new File([bytes], key), { to, ...FILE_LIMIT })
+      } else {
+        await this.#writeStream(await chat.open({ to }), key, bytes)
+      }
     })
   }
 
@@ -404,16 +447,23 @@ export class Workload {
     const parts = [
       new TextEncoder().encode(`${key} ${bytes.length}`.padEnd(STREAM_HEADER_BYTES)) as Uint8Array,
     ]
-    for (let at = 0; at < bytes.length; at += parts.at(-1)!.length)
+
+    for (let at = 0; at < bytes.length; at += parts.at(-1)!.length) {
       parts.push(bytes.subarray(at, at + Math.ceil(this.#random.between(1, 50_000))))
+    }
+
     // Pause between chunks, so that faults can occur in the middle of a stream.
     const source = new ReadableStream<Uint8Array>({
       async pull(controller) {
         await sleep(50)
-        if (parts.length > 0) controller.enqueue(parts.shift()!)
-        else controller.close()
+        if (parts.length > 0) {
+          controller.enqueue(parts.shift()!)
+        } else {
+          controller.close()
+        }
       },
     })
+
     await source.pipeTo(writable)
   }
 
@@ -426,6 +476,7 @@ export class Workload {
       size: Number(size),
       bytes: all.subarray(STREAM_HEADER_BYTES),
     })
+
     // Closing a failed writable throws a generic TypeError, whereas a pipe rejects with the real
     // reason.
     await new Blob([]).stream().pipeTo(stream.writable)
@@ -442,10 +493,15 @@ export class Workload {
     const mail = this.#waypost.channel<Message>('mail')
     mail.on('receipt', ({ id, state }) => this.#record({ type: 'receipt', id, state }))
     mail.on('message', (message, { from, to, via }) => {
-      if (this.#options.hasLogin && from.userId !== message.userId)
+      if (this.#options.hasLogin && from.userId !== message.userId) {
         console.error(`${message.key} of ${message.userId} was attributed to ${from.userId}`)
-      if (to === undefined) this.#received(message, via)
-      else this.#record({ type: 'copy', key: message.key, to: to.userId })
+      }
+
+      if (to === undefined) {
+        this.#received(message, via)
+      } else {
+        this.#record({ type: 'copy', key: message.key, to: to.userId })
+      }
     })
   }
 
@@ -457,6 +513,7 @@ export class Workload {
     const isToUser = this.#options.hasLogin
     const options = isToUser ? { to: { userId: to }, copyToSelf: true } : { to: this.#ids[to]! }
     const { userId } = this.#waypost
+
     return this.#call('mail', { to, isToUser }, (key) =>
       mail.send({ ...this.#message('mail', key), userId }, options),
     )
@@ -483,6 +540,7 @@ export class Workload {
       url ?? 'plan',
       url ? {} : { password: 'correct horse' },
     )
+
     this.#document = document
     this.recordContent('device')
     document.on('status', () =>
@@ -497,16 +555,21 @@ export class Workload {
 
   #publishOrResolve(): Promise<boolean> {
     const dht = dhtOf(this.#waypost)
-    if (this.#random.next() < 0.5)
+    if (this.#random.next() < 0.5) {
       return this.#call('publish', {}, async (key) => ({
         sequence: `${(await dht.publish('latest', key)).sequence}`,
       }))
+    }
+
     const to = this.#random.pick(Object.keys(this.#ids))
     return this.#call('resolve', { to }, async () => {
       try {
         return { sequence: `${(await dht.resolve(this.#ids[to]!, 'latest')).sequence}` }
       } catch (error) {
-        if (error instanceof WaypostError && error.code === 'not-found') return { sequence: '-1' }
+        if (error instanceof WaypostError && error.code === 'not-found') {
+          return { sequence: '-1' }
+        }
+
         throw error
       }
     })
@@ -538,6 +601,7 @@ export class Workload {
       () => openTopic(this.#waypost, 'side', { signal }),
       () => openDocument(this.#waypost, 'side', { signal }),
     ])
+
     const opened = await open()
     await sleep(this.#random.pick([0, 50, 1_500]))
     await opened.close()

@@ -18,14 +18,18 @@ describe('the fuzzing corpus', () => {
   it.each(FEATURES)('passes the checks for every decoder of %s', async (feature) => {
     const decoders = byName(await loadDecoders(feature))
     const withoutValidInput = new Set(decoders.keys())
+
     for (const entry of readCorpus(feature)) {
       const [name, input] = entry
       expect([...decoders.keys()], 'The corpus names a decoder that does not exist').toContain(name)
       const value = await checkDecoder(decoders.get(name)!, input).catch((cause) => {
         throw new Error(`This input fails: ${lineOf(entry)}`, { cause })
       })
-      if (value !== undefined) withoutValidInput.delete(name)
+      if (value !== undefined) {
+        withoutValidInput.delete(name)
+      }
     }
+
     // A change of format makes the old inputs invalid, and the fuzzer may never find a valid one by
     // itself.
     expect([...withoutValidInput], 'Add an input that these decoders accept').toEqual([])
@@ -35,9 +39,12 @@ describe('the fuzzing corpus', () => {
 describe('the list of decoders', () => {
   it('includes all code that reads bytes, unless there is a reason not to fuzz it', async () => {
     const listedIn = new Map<string, string>()
-    for (const feature of FEATURES)
-      for (const file of Object.keys(await loadDecoders(feature)))
+    for (const feature of FEATURES) {
+      for (const file of Object.keys(await loadDecoders(feature))) {
         listedIn.set(file, read(`test/${feature}/decoders.ts`))
+      }
+    }
+
     const exempt = new Set(Object.values(NOT_FUZZED).flat())
     const forgotten = trackedFiles()
       .filter(
@@ -52,10 +59,12 @@ describe('the list of decoders', () => {
         const missing = names
           .filter((name) => !new RegExp(`\\b${name}\\b`).test(list))
           .map((name) => `${path}#${name}`)
+
         return list === '' && READS_BYTES.test(source)
           ? [path]
           : missing.filter((name) => !exempt.has(name))
       })
+
     expect(
       forgotten,
       "Add these to the decoders.ts of their feature's tests, or to test/fuzz/not-fuzzed.ts",

@@ -29,7 +29,10 @@ export const byName = (decoders: Decoders): ReadonlyMap<string, Decoder> =>
 export function readCorpus(feature: string): readonly Entry[] {
   const text = existsSync(corpusPath(feature)) ? readFileSync(corpusPath(feature), 'utf8') : ''
   return [...text.matchAll(/^(\w+) ?(.*)$/gm)].map(([, name = '', input = '']) => {
-    if (input.startsWith('"')) return [name, Buffer.from(JSON.parse(input))]
+    if (input.startsWith('"')) {
+      return [name, Buffer.from(JSON.parse(input))]
+    }
+
     const hex = input.replaceAll(/(\w\w)\*(\d+)/g, (_, byte, count) => byte.repeat(Number(count)))
     return [name, Buffer.from(hex.replaceAll(' ', ''), 'hex')]
   })
@@ -37,13 +40,16 @@ export function readCorpus(feature: string): readonly Entry[] {
 
 export function lineOf([name, input]: Entry): string {
   const bytes = Buffer.from(input)
-  if (/^[ -~\r\n]{8,}$/.test(bytes.toString('latin1')))
+  if (/^[ -~\r\n]{8,}$/.test(bytes.toString('latin1'))) {
     return `${name} ${JSON.stringify(bytes.toString())}`
+  }
+
   const hex = bytes
     .toString('hex')
     .replaceAll(/(\w\w)\1*/g, (run, byte) =>
       run.length < 12 ? run : ` ${byte}*${run.length / 2} `,
     )
+
   return `${name} ${hex}`.replaceAll(/ +/g, ' ').trim()
 }
 

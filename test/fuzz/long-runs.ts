@@ -57,6 +57,7 @@ function runJazzer(feature: string, folder: string, seconds: number, seed: numbe
   const outfile = join(folder, 'bundle.mjs')
   const stdin = { contents, resolveDir: import.meta.dirname }
   buildSync({ stdin, outfile, bundle: true, format: 'esm', platform: 'node', packages: 'external' })
+
   const jazzer = [
     outfile,
     'inputs',
@@ -67,12 +68,14 @@ function runJazzer(feature: string, folder: string, seconds: number, seed: numbe
     '--timeout',
     '10000',
   ]
+
   const engine = [
     `-max_total_time=${seconds}`,
     `-seed=${seed}`,
     `-max_len=${INPUT_BYTES_MAX}`,
     '-use_value_profile=1',
   ]
+
   const args = [
     jazzerCommand(),
     ...jazzer,
@@ -81,6 +84,7 @@ function runJazzer(feature: string, folder: string, seconds: number, seed: numbe
     '-print_final_stats=1',
     '-exact_artifact_path=finding',
   ]
+
   // libFuzzer discards output when a pipe is full, so it writes to a file.
   const logPath = join(folder, 'jazzer.log')
   const file = openSync(logPath, 'w')
@@ -89,6 +93,7 @@ function runJazzer(feature: string, folder: string, seconds: number, seed: numbe
     stdio: ['ignore', file, file],
   })
   closeSync(file)
+
   const log = readFileSync(logPath, 'utf8')
   return { status, log, executions: Number(/number_of_executed_units: (\d+)/.exec(log)?.[1]) }
 }
@@ -104,11 +109,17 @@ async function lineCoverage(session: Session, files: readonly string[]) {
     const { functions = [] } =
       result.find(({ url }) => url === pathToFileURL(join(root, file)).href) ?? {}
     const counts = new Int8Array(source.length).fill(-1)
+
     for (const { ranges } of functions) {
-      if (ranges[0]?.count === 0 || ranges[0]?.startOffset === 0) continue
-      for (const { startOffset, endOffset, count } of ranges)
+      if (ranges[0]?.count === 0 || ranges[0]?.startOffset === 0) {
+        continue
+      }
+
+      for (const { startOffset, endOffset, count } of ranges) {
         counts.fill(Math.sign(count), startOffset, endOffset)
+      }
     }
+
     // A line counts as covered only if all of its code ran.
     const lines = [...source.matchAll(/^( *)(?![ /*}]).+$/gm)].flatMap(
       ({ 0: line, 1: indent = '', index }) => {
@@ -118,6 +129,7 @@ async function lineCoverage(session: Session, files: readonly string[]) {
           : [{ line: line.trim(), isCovered: !parts.includes(0) }]
       },
     )
+
     return {
       file,
       lines: lines.length,
@@ -136,12 +148,19 @@ async function simplified(
   shape: string,
 ): Promise<Uint8Array> {
   let input = original
-  for (let size = 1_024; size >= 8; size /= 2)
+  for (let size = 1_024; size >= 8; size /= 2) {
     for (let at = 0; at < input.length; at += size) {
-      if (input.subarray(at, at + size).every((byte) => byte === 0)) continue
+      if (input.subarray(at, at + size).every((byte) => byte === 0)) {
+        continue
+      }
+
       const simpler = new Uint8Array(input).fill(0, at, at + size)
-      if (shapeOf(await checkDecoder(decoder, simpler)) === shape) input = simpler
+      if (shapeOf(await checkDecoder(decoder, simpler)) === shape) {
+        input = simpler
+      }
     }
+  }
+
   return input
 }
 
@@ -153,10 +172,14 @@ async function examplesOf(decoders: ReadonlyMap<string, Decoder>, entries: reado
   const examples = new Map(
     [...decoders.keys()].map((name) => [name, new Map<string, Uint8Array>()]),
   )
+
   for (const [name, input] of entries.toSorted(([, one], [, other]) => one.length - other.length)) {
     const shape = shapeOf(await checkDecoder(decoders.get(name)!, input))
-    if (!examples.get(name)?.has(shape)) examples.get(name)?.set(shape, input)
+    if (!examples.get(name)?.has(shape)) {
+      examples.get(name)?.set(shape, input)
+    }
   }
+
   return examples
 }
 
@@ -167,13 +190,16 @@ async function saveExamples(
 ) {
   const saved = readCorpus(feature).filter(([name]) => decoders.has(name))
   const known = await examplesOf(decoders, saved)
+
   for (const [name, examples] of await examplesOf(decoders, found)) {
     const room = Math.max(0, SAVED_MAX - saved.filter(([other]) => other === name).length)
     for (const [shape, input] of [...examples]
       .filter(([shape]) => !known.get(name)?.has(shape))
-      .slice(0, room))
+      .slice(0, room)) {
       saved.push([name, await simplified(decoders.get(name)!, input, shape)])
+    }
   }
+
   writeCorpus(feature, saved)
 }
 
@@ -190,6 +216,7 @@ async function fuzz(
     await coverage.post('Profiler.enable')
     await coverage.post('Profiler.startPreciseCoverage', { callCount: true, detailed: true })
   }
+
   const files = await loadDecoders(feature)
   const decoders = byName(files)
   const names = [...decoders.keys()]
@@ -201,9 +228,12 @@ async function fuzz(
   }
   mkdirSync(inputs, { recursive: true })
   rmSync(join(folder, 'finding'), { force: true })
-  for (const [at, [name, input]] of readCorpus(feature).entries())
-    if (decoders.has(name))
+
+  for (const [at, [name, input]] of readCorpus(feature).entries()) {
+    if (decoders.has(name)) {
       writeFileSync(join(inputs, `seed-${at}`), Buffer.from([names.indexOf(name), ...input]))
+    }
+  }
 
   const { status, log, executions } = runJazzer(feature, folder, seconds, seed)
   if (status !== 0) {
@@ -211,17 +241,23 @@ async function fuzz(
     const fault = existsSync(join(folder, 'finding'))
       ? `This input fails. Add it to test/${feature}/decoders.corpus: ${lineOf(entryAt(join(folder, 'finding')))}`
       : 'Jazzer.js failed without a finding. Its output is above.'
+
     return { faults: [fault], counts: { executions } }
   }
 
   const found = readdirSync(inputs).map((file) => entryAt(join(inputs, file)))
   await coverage.post('Profiler.takePreciseCoverage') // Resets the counts.
+
   const examples = await examplesOf(decoders, found)
   const covered = await lineCoverage(coverage, Object.keys(files))
   const missed = covered.flatMap(({ file, missed }) => missed.map((line) => `${file}: ${line}\n`))
   writeFileSync(join(folder, 'missed.txt'), missed.join(''))
+
   const lines = covered.reduce((sum, file) => sum + file.lines, 0)
-  if (process.env.FUZZ_SAVE) await saveExamples(feature, decoders, found)
+  if (process.env.FUZZ_SAVE) {
+    await saveExamples(feature, decoders, found)
+  }
+
   const stuck = names.filter((name) =>
     [...examples.get(name)!.keys()].every((shape) => shape === 'undefined'),
   )

@@ -37,7 +37,10 @@ async function proven(owner: MailOwner, envelope: Uint8Array) {
     origin: ORIGIN,
     network: owner.network,
   })
-  if (proof.kind !== 'proofOfWork') throw new Error('expected a proof of work')
+  if (proof.kind !== 'proofOfWork') {
+    throw new Error('expected a proof of work')
+  }
+
   return { priority: 'normal', ttlS: 3_600, proof, envelope } as const
 }
 
@@ -65,10 +68,17 @@ it('senders at one IP address can fill only a share of a mailbox, even across hi
         await fetchEdge(pathOf(owner, '/messages'), { method: 'POST', headers: from(host), body })
       ).status
     }
-    for (let n = 0; n < 16; n++) await send(100)
+
+    for (let n = 0; n < 16; n++) {
+      await send(100)
+    }
+
     await evictDurableObject(mailboxObject(owner.id))
     expect(await send(100)).toBe(507)
-    for (let host = 1; host <= 10; host++) expect(await send(host)).toBe(201)
+
+    for (let host = 1; host <= 10; host++) {
+      expect(await send(host)).toBe(201)
+    }
   }))
 
 it('senders at one IP address can claim only a share of the prekeys, even with proofs of work, which leaves some for other senders', () =>
@@ -76,26 +86,38 @@ it('senders at one IP address can claim only a share of the prekeys, even with p
     const owner = await fixedOwner(2)
     const count = MAILBOX_SOURCE_DRAWS_MAX + 10
     await publishes(owner, await publicationOf(owner, count))
+
     for (let n = 0; n < count; n++) {
       await getsOneTime(owner, from(101), await newProofOfWork(owner))
-      if (n % 6 === 0) await evictDurableObject(mailboxObject(owner.id))
+      if (n % 6 === 0) {
+        await evictDurableObject(mailboxObject(owner.id))
+      }
     }
-    for (let host = 1; host <= 10; host++)
+
+    for (let host = 1; host <= 10; host++) {
       expect(await getsOneTime(owner, from(host), await newProofOfWork(owner))).toBe(true)
+    }
   }))
 
 it('once the free prekeys are used up, each prekey requires a new proof of work until the owner publishes again', () =>
   deployedWith({ PROOF_OF_WORK_BITS: '4' }, async () => {
     const owner = await newOwner()
     await publishes(owner, await publicationOf(owner, 24))
-    for (let n = 0; n < MAILBOX_FREE_DRAWS; n++) expect(await getsOneTime(owner, {})).toBe(true)
+
+    for (let n = 0; n < MAILBOX_FREE_DRAWS; n++) {
+      expect(await getsOneTime(owner, {})).toBe(true)
+    }
+
     const [valid, wrong] = [
       await newProofOfWork(owner),
       await newProofOfWork(owner, Uint8Array.of(1)),
     ]
     const results: boolean[] = []
-    for (const proofOfWork of ['', wrong, valid, valid])
+
+    for (const proofOfWork of ['', wrong, valid, valid]) {
       results.push(await getsOneTime(owner, {}, proofOfWork))
+    }
+
     expect(results).toEqual([false, false, true, false])
     await publishes(owner, await publicationOf(owner, 2))
     expect(await getsOneTime(owner, {})).toBe(true)
@@ -104,6 +126,10 @@ it('once the free prekeys are used up, each prekey requires a new proof of work 
 it('a mailbox closes its socket if the owner floods it with frames that delete nothing', async () => {
   freezeClock()
   const socket = await MailSocket.owner(await newOwner())
-  for (let n = 0; n < 2 * TOKENS_BURST; n++) socket.send({ kind: 'ack', ids: [] })
+
+  for (let n = 0; n < 2 * TOKENS_BURST; n++) {
+    socket.send({ kind: 'ack', ids: [] })
+  }
+
   expect((await socket.closing()).reason).toBe('flooding')
 })

@@ -54,6 +54,7 @@ it('delivers mail from old and new contacts to a user who was offline for eleven
   await Promise.all([ada.waypost.close(), bob.waypost.close()])
 
   await advance(335)
+
   for (const name of ['ada', 'eve']) {
     const sender = await open(name)
     await sender.mail.send(`from ${name}`, { to: bob.id })

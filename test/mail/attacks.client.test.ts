@@ -38,7 +38,10 @@ const WINDOW_ENVELOPES = DEFAULT_WINDOW.bytes / MAIL_ENVELOPE_BYTES_MAX
 
 const timers = new Set<ReturnType<typeof setInterval>>()
 afterEach(() => {
-  for (const timer of timers) clearInterval(timer)
+  for (const timer of timers) {
+    clearInterval(timer)
+  }
+
   timers.clear()
 })
 
@@ -55,7 +58,10 @@ async function takes(box: Box, count: number): Promise<void> {
 describe('a client with a malicious mailbox', () => {
   it('delivers each message once when envelopes are replayed under old or new ids', async () => {
     const [alice, bob] = [await opens(), await opens()]
-    for (const text of ['one', 'two', 'three']) await alice.mail.send(text, { to: bob.id })
+    for (const text of ['one', 'two', 'three']) {
+      await alice.mail.send(text, { to: bob.id })
+    }
+
     await expect.poll(bob.messages).toEqual(['one', 'two', 'three'])
     const envelopes = edge.put.filter(({ mailbox }) => mailbox === bob.id)
     expect(envelopes).toHaveLength(3)
@@ -63,6 +69,7 @@ describe('a client with a malicious mailbox', () => {
     const renamed = envelopes.map((item, i) => ({ ...item, id: idOf(i + 1) }))
     bob.box.ownerSocket?.envelopes(renamed)
     await takes(bob.box, 6)
+
     // Replays the envelopes again on a new socket.
     bob.box.envelopes = [
       ...envelopes,
@@ -81,7 +88,11 @@ describe('a client with a malicious mailbox', () => {
     await expect.poll(bob.messages).toEqual(['first'])
     bob.box.ownerSocket?.drop()
     edge.lies.ownerSocket = () => true // The next socket stays silent.
-    for (const text of ['a', 'b', 'c', 'd']) await alice.mail.send(text, { to: bob.id })
+
+    for (const text of ['a', 'b', 'c', 'd']) {
+      await alice.mail.send(text, { to: bob.id })
+    }
+
     edge.lies = {}
     const envelopes = edge.put.filter(({ mailbox }) => mailbox === bob.id).slice(1)
     bob.box.envelopes = envelopes.toReversed()
@@ -105,13 +116,16 @@ describe('a client with a malicious mailbox', () => {
     const seals = await attacker(bob)
     const item = await seals(said(1))
     const touched: HostileEnvelope[] = []
+
     for (const at of [0, 20, 1_500, item.envelope.length - 1]) {
       const envelope = item.envelope.slice()
       envelope[at] = (envelope[at] as number) ^ 1
       touched.push(await storedEnvelopeOf(envelope))
     }
+
     bob.box.ownerSocket?.envelopes([...touched, item])
     await takes(bob.box, 5)
+
     // The client acknowledges an envelope once it has stored the message, and delivers it
     // afterwards.
     await expect.poll(bob.messages).toEqual(['said 1'])
@@ -148,18 +162,27 @@ describe('a client with a malicious mailbox', () => {
     bob.stopListening()
     const seals = await attacker(bob)
     const envelopes: HostileEnvelope[] = []
-    for (let n = 0; n < 160; n++) envelopes.push(await seals(saidInOrder(n, 240 * KIB)))
+
+    for (let n = 0; n < 160; n++) {
+      envelopes.push(await seals(saidInOrder(n, 240 * KIB)))
+    }
+
     // The junk below may displace an envelope, which then comes after later ones. One always does.
     envelopes.push(...envelopes.splice(-12, 1))
     const full = Math.ceil(MAIL_INBOX_BYTES_MAX / (240 * KIB))
     const most = full + WINDOW_ENVELOPES * MAILBOX_HELD_WINDOWS
     expect(envelopes.length).toBeGreaterThan(most)
     pushesInWindow(bob.box, envelopes)
+
     // The inbox is full, and more envelopes are waiting in the mailbox.
     await expect.poll(() => bob.status()?.inbox, onBusyDisk).toBeGreaterThanOrEqual(full)
-    for (let i = 0; i < 20; i++)
+
+    for (let i = 0; i < 20; i++) {
       bob.box.ownerSocket?.envelopes([await storedEnvelopeOf(newEnvelope(256 * KIB))])
+    }
+
     await expect.poll(() => dropsOf(bob)['over-window'] ?? 0).toBeGreaterThan(0)
+
     // Waits long enough for the client to read all remaining envelopes, if it were still reading.
     await new Promise((resolve) => setTimeout(resolve, 800))
     expect(bob.status()?.inbox).toBeLessThan(most)
@@ -172,7 +195,11 @@ describe('a client with a malicious mailbox', () => {
     const bob = await opens()
     expect(bob.box.publications).toBe(1)
     const item = await (await attacker(bob))(said(1))
-    for (let i = 0; i < 500; i++) bob.box.ownerSocket?.says({ kind: 'prekeysLeft', left: 0 })
+
+    for (let i = 0; i < 500; i++) {
+      bob.box.ownerSocket?.says({ kind: 'prekeysLeft', left: 0 })
+    }
+
     bob.box.ownerSocket?.envelopes([item])
     await expect.poll(bob.messages).toEqual(['said 1'])
     bob.box.oneTime = [] // Repeats the claim on a new socket.
@@ -193,8 +220,15 @@ describe('a client with a malicious mailbox', () => {
       newEnvelope(300 * KIB),
       newEnvelope(257 * KIB),
     ]
-    for (const bytes of noise) bytes[0] = 0xff // No frame begins with this byte.
-    for (const bytes of noise) bob.box.ownerSocket?.sends(bytes)
+
+    for (const bytes of noise) {
+      bytes[0] = 0xff // No frame begins with this byte.
+    }
+
+    for (const bytes of noise) {
+      bob.box.ownerSocket?.sends(bytes)
+    }
+
     bob.box.ownerSocket?.ready(1, 64) // This second `ready` frame is unexpected.
     bob.box.ownerSocket?.says({ kind: 'ack', ids: [] })
     bob.box.ownerSocket?.envelopes([item])
@@ -221,6 +255,7 @@ describe('a client with a malicious mailbox', () => {
     const waypost = await openClient(edge.url, anIdentity())
     await expect.poll(() => edge.homes).toBeGreaterThan(0)
     await new Promise((resolve) => setTimeout(resolve, 1_500))
+
     // The backoff starts at half a second and doubles. With jitter, the attempts come after 0.25,
     // 0.75 and 1.75 s on average.
     expect(edge.homes).toBeLessThan(10)
@@ -235,9 +270,13 @@ describe('a client that gets mail from a malicious peer', () => {
     const [alice, bob] = [await opens(), await opens()]
     const kinds: string[] = []
     edge.lies.put = (mailbox, { proof }) => {
-      if (mailbox === bob.id) kinds.push(proof.kind)
+      if (mailbox === bob.id) {
+        kinds.push(proof.kind)
+      }
+
       return undefined
     }
+
     await alice.mail.send('one', { to: bob.id })
     await expect.poll(() => alice.receipts.some(({ state }) => state === 'read')).toBe(true)
     await alice.mail.send('two', { to: bob.id })
@@ -256,11 +295,15 @@ it("the client sends receipts to the sender's real mailbox even if the sender na
     await opens(),
     await newOwner(),
   ]
+
   const seals = await attacker(bob, { as: mallory, mailbox: parsePeerId(carol.id) })
   const targets = new Set<string>()
   edge.lies.put = (mailbox) => void targets.add(mailbox)
-  for (let n = 0; n < 6; n++)
+
+  for (let n = 0; n < 6; n++) {
     bob.box.ownerSocket?.envelopes([await seals({ ...said(n), accessKey: mallory.accessKey })])
+  }
+
   await alice.mail.send('honest', { to: bob.id })
   await expect.poll(() => alice.receipts.length).toBeGreaterThan(0)
   await expect.poll(() => targets).toEqual(new Set([bob.id, alice.id, mallory.text]))
@@ -270,7 +313,10 @@ it('the inbox retains all mail until the first listener is added', async () => {
   const [alice, bob] = [await opens(), await opens()]
   bob.stopListening()
   const sent = Array.from({ length: 20 }, (_, i) => i)
-  for (const i of sent) await alice.mail.send([i, new Uint8Array(890 * KIB)], { to: bob.id })
+  for (const i of sent) {
+    await alice.mail.send([i, new Uint8Array(890 * KIB)], { to: bob.id })
+  }
+
   await expect.poll(() => bob.status()?.inbox).toBe(sent.length)
   bob.listen()
   await expect.poll(() => bob.messages().map((message) => (message as [number])[0])).toEqual(sent)
@@ -285,11 +331,13 @@ describe('a client with ten thousand unknown senders', () => {
     const friend = peerIdText(suite.random(32))
     const changes: Changes = new Map()
     state.setPeer(friend, { ...state.peer(friend), isContact: true }, changes)
+
     for (let n = 0; n < MAIL_PEERS_MAX + 10; n++) {
       const stranger = peerIdText(suite.random(32))
       expect(state.makeRoom(changes)).toBe(true)
       state.setPeer(stranger, state.peer(stranger), changes)
     }
+
     expect([state.sessionRecords.length, state.has(friend)]).toEqual([MAIL_PEERS_MAX, true])
   })
 })
@@ -299,13 +347,20 @@ function pushesInWindow(box: Box, envelopes: readonly HostileEnvelope[]): void {
   let next = 0
   const timer = setInterval(() => {
     const ownerSocket = box.ownerSocket
-    if (ownerSocket === undefined) return
+    if (ownerSocket === undefined) {
+      return
+    }
+
     for (; next < envelopes.length && next - box.taken < WINDOW_ENVELOPES; next++) {
       const item = envelopes[next] as HostileEnvelope
       box.envelopes.push(item)
       ownerSocket.envelopes([item])
     }
-    if (next === envelopes.length) clearInterval(timer)
+
+    if (next === envelopes.length) {
+      clearInterval(timer)
+    }
   }, 5)
+
   timers.add(timer)
 }

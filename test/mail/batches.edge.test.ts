@@ -30,6 +30,7 @@ async function mailboxAndPuts(count: number) {
   const puts = await Promise.all(
     Array.from({ length: count }, () => contactPut(owner, { priority: 'critical' })),
   )
+
   return { owner, puts }
 }
 
@@ -68,7 +69,11 @@ it.for([
     deployedWith(vars, async () => {
       freezeClock()
       const { owner, puts } = await mailboxAndPuts(6)
-      if (envelope !== undefined) puts[accepted] = { ...puts[accepted]!, envelope: envelope() }
+
+      if (envelope !== undefined) {
+        puts[accepted] = { ...puts[accepted]!, envelope: envelope() }
+      }
+
       const expected = await idsOf(puts.slice(0, accepted))
       expect(confirmedBy(await put(owner, ...puts))).toEqual(expected)
       expect((await put(owner, ...puts.slice(accepted))).body.error.code).toBe(code)
@@ -87,6 +92,7 @@ it('verifies only one proof of work per request, even if it is a replay', () =>
       puts[0]!.envelope,
       place,
     )
+
     const replays = Array.from({ length: 5 }, () => ({ ...puts[0]!, proof }))
     expect(confirmedBy(await put(owner, ...replays))).toHaveLength(1)
     expect(confirmedBy(await put(owner, ...replays))).toHaveLength(1)
@@ -99,13 +105,16 @@ it('draws exactly the cost of a batch from the budget, and refunds the envelopes
     const [first, second] = [await mailboxAndPuts(7), await mailboxAndPuts(3)]
     const before = (await ledger.status()).today.bytes
     const headers = { 'CF-Connecting-IP': '203.0.113.69' }
+
     for (const { owner, puts } of [first, second]) {
       await fetchEdge(pathOf(owner, '/messages'), {
         method: 'POST',
         headers,
         body: encodePutBatch(puts),
       })
+
       expect(await storedFor(owner)).toEqual(await idsOf(puts.slice(0, 4)))
+
       // Separate draws would have added advances. The refund for the first batch pays for the
       // second.
       expect((await ledger.status()).today.bytes - before).toBe(

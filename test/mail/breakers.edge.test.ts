@@ -24,10 +24,15 @@ const reads = (owner: Awaited<ReturnType<typeof newOwner>>) => asOwner(owner, '/
 async function mailbox(broken = false) {
   const owner = await newOwner()
   await allows(owner)
-  if (!broken) return owner
+
+  if (!broken) {
+    return owner
+  }
+
   await runInDurableObject(mailboxObject(owner.id), (_, { storage }) =>
     storage.sql.exec('ALTER TABLE envelopes RENAME TO lost'),
   )
+
   // The object must be evicted, because a running mailbox knows that it is empty and would not read
   // the missing table.
   await evictDurableObject(mailboxObject(owner.id))
@@ -38,15 +43,22 @@ describe('the circuit breaker for mailboxes', () => {
   it('pauses calls to the failing mailbox only, and probes it until it recovers', async () => {
     const clock = freezeClock()
     const [bad, good] = [await mailbox(true), await mailbox()]
-    for (let i = 0; i < OBJECT_CALLS_MIN; i++)
+
+    for (let i = 0; i < OBJECT_CALLS_MIN; i++) {
       expect((await reads(bad)).body.error.code).toBe('internal')
+    }
+
     const { status, headers, body } = await reads(bad)
     expect([status, body.error.code]).toEqual([503, 'unavailable'])
     expect(body.error.retryAfterMs).toBeGreaterThan(0)
     expect(Number(headers.get('Retry-After'))).toBe(
       Math.ceil((body.error.retryAfterMs ?? 0) / 1_000),
     )
-    for (let i = 0; i < 30; i++) expect((await reads(good)).status).toBe(200)
+
+    for (let i = 0; i < 30; i++) {
+      expect((await reads(good)).status).toBe(200)
+    }
+
     const metrics = await Metrics.read()
     expect(metrics.value('waypost_failing_objects', { class: 'RelayMailbox', state: 'open' })).toBe(
       1,
@@ -61,6 +73,7 @@ describe('the circuit breaker for mailboxes', () => {
       1,
       0,
     ])
+
     await runInDurableObject(mailboxObject(bad.id), (_, { storage }) =>
       storage.sql.exec('ALTER TABLE lost RENAME TO envelopes'),
     )
@@ -92,8 +105,11 @@ describe('the circuit breaker for mailboxes', () => {
     const refusing = vi.spyOn(RelayMailbox.prototype, 'page').mockImplementation(() => {
       throw new RangeError('what was asked is out of range')
     })
-    for (let i = 0; i < 3 * OBJECT_CALLS_MIN; i++)
+
+    for (let i = 0; i < 3 * OBJECT_CALLS_MIN; i++) {
       expect((await reads(owner)).body.error.code).toBe('internal')
+    }
+
     refusing.mockRestore()
     expect((await reads(owner)).status).toBe(200)
   })
@@ -112,6 +128,7 @@ describe('load shedding', () => {
       .mockImplementation(
         () => held.then(() => ({ envelopes: [], cursor: new Uint8Array(), more: false })) as never,
       )
+
     // Lowers the limit of requests in flight from 1,024 to 15.
     const enter = shedder.enter.bind(shedder)
     const lowered = vi
@@ -124,13 +141,16 @@ describe('load shedding', () => {
       { code: 'overloaded', retryAfterMs: 5_000 },
     ])
     expect((await fetchEdge('/v1/bootstrap')).body.error.code).toBe('overloaded')
+
     // Part of the capacity is reserved for writes, and critical requests have no limit.
     expect((await fetchEdge('/v1/passes', { method: 'POST' })).body.error.code).not.toBe(
       'overloaded',
     )
+
     for (let i = 0; i < 20; i++) {
       expect((await fetchEdge('/health')).body.status).toBe('overloaded')
     }
+
     release()
     const ends = (await Promise.all(reading)).map(({ status }) => status)
     expect(ends.filter((status) => status === 200).length).toBeGreaterThanOrEqual(7)

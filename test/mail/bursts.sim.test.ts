@@ -13,6 +13,7 @@ async function startPair({ isContact = true, vars = {} } = {}) {
   const team = await startTeam({ vars })
   const ada = await openCorrespondent(team.device('ada'))
   const bob = await openCorrespondent(team.device('bob'))
+
   if (isContact) {
     await bob.send('hello', { to: ada.id })
     await team.advance(10 * SECOND)
@@ -22,6 +23,7 @@ async function startPair({ isContact = true, vars = {} } = {}) {
     ada.tab.run(() =>
       Promise.all(messages.map((each) => errorCode(ada.channel.send(each, { to: bob.id })))),
     )
+
   return { team, ada, bob, sendAll }
 }
 
@@ -85,11 +87,13 @@ it.for([
 
     const messages = numbers(200)
     const results: Receipt[] = []
+
     for (const number of messages) {
       ada.tab.start(async () => {
         results[number] = await ada.channel.send(number, { to: bob.id })
       }, number * 100)
     }
+
     bob.tab.start((waypost) => waypost.join('lobby'), 7 * SECOND)
     await team.advance(MINUTE)
 

@@ -35,8 +35,10 @@ export async function openMailPeer(edge: string, options: NodeOptions): Promise<
       'message',
       (message, { from, id, via }) => void received.push({ message, from: from.id, id, via }),
     )
+
   const stopListening = listen()
   mail.on('receipt', (receipt) => receipts.push(receipt))
+
   const messages = () => received.map(({ message }) => message)
   const status = () => reportOf(waypost).mail
   return {

@@ -47,6 +47,7 @@ it('still delivers a message when two tokens in a row expire in flight', async (
       const expired = await team.token({ userId: 'ada', ...expiresIn(-HOUR) })
       request.headers.set('Authorization', `${pass}.${Buffer.from(expired).toString('base64url')}`)
     }
+
     return forward()
   }
 

@@ -25,6 +25,7 @@ it('all cryptography backends in Chromium are compatible with each other', {
 export { everySuite } from './test/core/crypto/suites.ts'
 export { MAIL_COMPARISONS } from './test/mail/crypto/comparison.ts'`,
   )
+
   browser = await TestBrowser.launch()
   const page = await browser.page()
   await page.evaluate(script)

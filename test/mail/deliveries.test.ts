@@ -19,9 +19,11 @@ it('queues a message once, however many others pass while it waits for a listene
     })
 
   offer('waiting')
+
   for (let other = 0; other < 5_000; other++) {
     offer(String(other))
   }
+
   deliver.mockClear()
   offer('waiting')
 

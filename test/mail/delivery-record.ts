@@ -45,23 +45,33 @@ export class MailRecord {
         this.counts.sending++
         this.#of(person, said.peer).sending.add(said.n)
         return
+
       case 'sent':
         this.counts.sent++
-        if (said.via !== 'mailbox')
+
+        if (said.via !== 'mailbox') {
           this.faults.push(`message ${said.n} was sent via ${said.via} instead of the mailbox`)
+        }
+
         this.#of(person, said.peer).sent.set(said.n, said.id)
         return
+
       case 'failed':
         this.faults.push(`sending ${said.n} failed: ${said.code}`)
         return
+
       case 'read':
         this.#of(person, said.peer).read.add(said.id)
         return
+
       case 'heard':
         return this.#hear(person, life, said)
+
       case 'handled': {
         const heard = this.#of(said.peer, person).heard.get(said.n)
-        if (heard !== undefined) heard.handledAtMs = said.atMs
+        if (heard !== undefined) {
+          heard.handledAtMs = said.atMs
+        }
       }
     }
   }
@@ -83,15 +93,20 @@ export class MailRecord {
   }
 
   close(): void {
-    for (const [who, { sent, heard }] of this.#conversations)
-      for (const n of sent.keys())
-        if (!heard.has(n)) this.faults.push(`${n} of ${who} was sent but never received`)
+    for (const [who, { sent, heard }] of this.#conversations) {
+      for (const n of sent.keys()) {
+        if (!heard.has(n)) {
+          this.faults.push(`${n} of ${who} was sent but never received`)
+        }
+      }
+    }
   }
 
   #of(from: string, to: string): Conversation {
     const key = `${from.slice(0, 6)} to ${to.slice(0, 6)}`
     const known = this.#conversations.get(key) ?? new Conversation()
     this.#conversations.set(key, known)
+
     return known
   }
 
@@ -103,19 +118,32 @@ export class MailRecord {
     const { peer, n } = said
     const talk = this.#of(peer, person)
     const what = `${n} of ${peer.slice(0, 6)} to ${person.slice(0, 6)}, received in run ${life},`
-    if (!talk.sending.has(n)) this.faults.push(`${what} was never sent`)
+
+    if (!talk.sending.has(n)) {
+      this.faults.push(`${what} was never sent`)
+    }
+
     const before = talk.heard.get(n)
     if (before === undefined) {
       this.counts.heard++
-      if (n <= talk.last) this.faults.push(`${what} came after ${talk.last}`)
+
+      if (n <= talk.last) {
+        this.faults.push(`${what} came after ${talk.last}`)
+      }
+
       talk.last = Math.max(talk.last, n)
     } else {
       this.#again(talk, before, life, said, `${what} and earlier in run ${before.life},`)
-      if (before.handledAtMs !== undefined)
+      if (before.handledAtMs !== undefined) {
         this.#againThoughHandled(person, before.life, before.handledAtMs)
+      }
     }
+
     const last = talk.lastIn.get(life) ?? -1
-    if (n <= last) this.faults.push(`${what} came after ${last} in the same run`)
+    if (n <= last) {
+      this.faults.push(`${what} came after ${last} in the same run`)
+    }
+
     talk.lastIn.set(life, n)
     talk.heard.set(n, { life, handledAtMs: undefined })
   }
@@ -128,11 +156,20 @@ export class MailRecord {
     what: string,
   ): void {
     this.counts.again++
-    if (before.life === life) this.faults.push(`${what} arrived twice in the same run`)
-    for (const [between, last] of lastIn)
-      if (between > before.life && between < life && last > n)
+
+    if (before.life === life) {
+      this.faults.push(`${what} arrived twice in the same run`)
+    }
+
+    for (const [between, last] of lastIn) {
+      if (between > before.life && between < life && last > n) {
         this.faults.push(`${what} was skipped in run ${between}`)
-    if (read.has(id)) this.faults.push(`${what} had already been reported as read`)
+      }
+    }
+
+    if (read.has(id)) {
+      this.faults.push(`${what} had already been reported as read`)
+    }
   }
 
   #againThoughHandled(person: string, life: number, handledAtMs: number): void {

@@ -107,6 +107,7 @@ it('announces to a device only the replacements since it first enrolled', () => 
   const user = new User()
   const announcedTo = (id: string) =>
     replacementsFor(user.roster, user.ids.indexOf(id)).map(({ device }) => device.id)
+
   for (const id of 'efa') {
     user.connect(id)
   }

@@ -54,6 +54,7 @@ async function link(one: MailPeer, other: MailPeer) {
   const name = newRoom()
   const [room] = await Promise.all([one.waypost.join(name), other.waypost.join(name)])
   await expect.poll(() => room.peers.length).toBe(1)
+
   return room
 }
 
@@ -81,7 +82,10 @@ it('a device that joins a conversation gets later mail, and both devices can ans
   await expect.poll(phone.messages).toEqual(['before', inParts, 'after'])
   await expect.poll(desk.messages).toEqual([inParts, 'after'])
   await expect.poll(() => desk.receipts).toContainEqual({ id, to: alice.id, state: 'read' })
-  for (const { waypost } of [alice, phone, desk]) expect(reportOf(waypost).drops).toEqual({})
+
+  for (const { waypost } of [alice, phone, desk]) {
+    expect(reportOf(waypost).drops).toEqual({})
+  }
 })
 
 it('the full mailbox of an abandoned device does not block mail to the other devices of the same identity', async () => {
@@ -89,8 +93,11 @@ it('the full mailbox of an abandoned device does not block mail to the other dev
   await phone.waypost.close()
   const send = (text: string) => alice.mail.send(text, { to: phone.id, priority: 'low' })
   const fill = async () => {
-    for (let i = 0; i <= ENVELOPES_MAX; i++) await send('filling')
+    for (let i = 0; i <= ENVELOPES_MAX; i++) {
+      await send('filling')
+    }
   }
+
   expect(await codeOf(fill())).toBe('mailbox-full')
   const desk = await addDevice('desk')
   await send('hello')
@@ -103,8 +110,10 @@ it('a message reaches each device once, over the link to one and through the mai
   expect((await alice.mail.send('by link', { to: phone.id })).via).toBe('relay')
   await expect.poll(() => desk.received).toMatchObject([{ message: 'by link', via: 'mailbox' }])
   await (await open('carol')).mail.send('the last', { to: phone.id })
-  for (const device of [phone, desk])
+
+  for (const device of [phone, desk]) {
     await expect.poll(device.messages).toEqual(['by link', 'the last'])
+  }
 })
 
 it('a reply by mail needs no proof of work if the recipient has written over a link, whichever tabs the link connected', async () => {
@@ -117,13 +126,18 @@ it('a reply by mail needs no proof of work if the recipient has written over a l
     await link(from, to)
     expect((await from.mail.send('hi', { to: to.id })).via).toBe('relay')
   }
+
   await expect.poll(() => leader.received.length).toBe(2)
   await Promise.all([alice.waypost.close(), leader.waypost.close()])
   const reloaded = await open('alice')
   const put = vi.spyOn(MailboxApi.prototype, 'put')
   onTestFinished(() => put.mockRestore())
   await reloaded.mail.send('answer', { to: phone.id })
-  for (const device of [phone, desk]) await expect.poll(device.messages).toEqual(['answer'])
+
+  for (const device of [phone, desk]) {
+    await expect.poll(device.messages).toEqual(['answer'])
+  }
+
   const answers = put.mock.calls.filter(([, [first]]) => first?.priority === 'normal')
   expect(answers.map(([, [first]]) => first?.proof.kind)).toEqual(['access', 'access'])
 })
@@ -132,18 +146,27 @@ it.for(['mailbox', 'link'])(
   'no listener runs after close(), and the remaining messages arrive after reopening (via %s)',
   async (path) => {
     const [alice, phone] = [await open('alice'), await open('phone')]
-    if (path === 'link') await link(alice, phone)
+    if (path === 'link') {
+      await link(alice, phone)
+    }
+
     const send = () =>
       Promise.all(['a', 'b', 'c'].map((text) => alice.mail.send(text, { to: phone.id })))
     phone.stopListening()
+
     if (path === 'mailbox') {
       await send()
       await expect.poll(() => phone.status()?.inbox).toBe(3)
     }
+
     const closed = Promise.withResolvers<void>()
     phone.listen()
     phone.mail.on('message', () => closed.resolve(phone.waypost.close()))
-    if (path === 'link') await send()
+
+    if (path === 'link') {
+      await send()
+    }
+
     await closed.promise
     expect(phone.messages()).toEqual(['a'])
     const again = await open('phone')
@@ -159,8 +182,10 @@ it('each device gets messages in order even if the link to one of the devices cl
   await first[0]
   await room.close()
   await Promise.all([...first, alice.mail.send('d', { to: phone.id })])
-  for (const device of [phone, desk])
+
+  for (const device of [phone, desk]) {
     await expect.poll(device.messages).toEqual(['a', 'b', 'c', 'd'])
+  }
 })
 
 it('a fifth device replaces the first, which gets mail again after it reconnects', {
@@ -170,11 +195,18 @@ it('a fifth device replaces the first, which gets mail again after it reconnects
   await sendUntilRead(alice, 'before', phone.id)
   await expect.poll(() => phone.status()?.inbox).toBe(0)
   await phone.waypost.close()
-  for (const name of ['second', 'third', 'fourth']) await (await addDevice(name)).waypost.close()
+
+  for (const name of ['second', 'third', 'fourth']) {
+    await (await addDevice(name)).waypost.close()
+  }
+
   const fifth = await addDevice('fifth')
   const again = await open('phone')
   await alice.mail.send('hello', { to: phone.id })
-  for (const device of [again, fifth]) await expect.poll(device.messages).toEqual(['hello'])
+
+  for (const device of [again, fifth]) {
+    await expect.poll(device.messages).toEqual(['hello'])
+  }
 })
 
 it('a message is removed from the inbox once it is handled by a tab that does not hold the mailbox socket', async () => {
@@ -203,7 +235,11 @@ it('mail from a peer that one tab blocked reaches no tab and gets no receipt', a
   await expect.poll(() => reportOf(first.waypost).drops).toEqual({ stranger: 1 })
   await second.waypost.block(alice.id, false)
   const { id } = await alice.mail.send('unblocked', { to: first.id })
-  for (const tab of [first, second]) await expect.poll(tab.messages).toEqual(['unblocked'])
+
+  for (const tab of [first, second]) {
+    await expect.poll(tab.messages).toEqual(['unblocked'])
+  }
+
   await expect.poll(() => alice.receipts.at(-1)?.id).toBe(id)
   expect(alice.receipts.filter((receipt) => receipt.id !== id)).toEqual([])
 })
@@ -240,18 +276,23 @@ it('an identity has a separate inbox and outbox in each network', async () => {
 
 it('the sender pays for a one-time prekey with a proof of work after an attacker has used up the free ones', async () => {
   const [alice, bob] = [await open('alice'), await open('bob')]
-  for (let n = 0; n < MAILBOX_FREE_DRAWS; n++)
+  for (let n = 0; n < MAILBOX_FREE_DRAWS; n++) {
     await (await fetch(`${edge.url}/v1/mailboxes/${bob.id}/prekeys`)).text()
+  }
+
   const proofsNeeded: boolean[] = []
   const realFetch = fetch
   const observer = vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
     const response = await realFetch(url, init)
-    if (String(url).includes(`${bob.id}/prekeys`))
+    if (String(url).includes(`${bob.id}/prekeys`)) {
       proofsNeeded.push(
         ((await response.clone().json()) as { proofOfWorkNeeded: boolean }).proofOfWorkNeeded,
       )
+    }
+
     return response
   })
+
   onTestFinished(() => observer.mockRestore())
   await alice.mail.send('hello', { to: bob.id })
   await expect.poll(bob.messages).toEqual(['hello'])
@@ -269,6 +310,7 @@ it('a reconnecting owner restores its access rules after an attacker has changed
     },
     body: JSON.stringify({ keys: [], strangers: false }),
   })
+
   expect(await codeOf(alice.mail.send('refused', { to: bob.id }))).toBe('not-allowed')
   const again = await open('bob')
   await alice.mail.send('hello', { to: bob.id })

@@ -55,6 +55,7 @@ interface Sent {
 
 export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms) {
   const first = await LocalEdge.start({ vars: CROWDED })
+
   // Edges share nothing, not even secrets.
   const PASS_SECRET = toBase64url(crypto.getRandomValues(new Uint8Array(32)))
   const second = await LocalEdge.start({ vars: { ...CROWDED, PASS_SECRET } })
@@ -62,53 +63,78 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
   const directory = mkdtempSync(join(tmpdir(), 'waypost-kills-'))
   const people = await arrive([first.url, second.url], clients, directory)
   print(`${clients} clients are exchanging messages in ${Math.ceil(clients / PER_ROOM)} rooms`)
+
   const talk = new Talk(people)
   const expectMail = async (when: string) => {
-    if (!(await talk.confirmsMail())) faults.push(`not all clients could send mail ${when}`)
+    if (!(await talk.confirmsMail())) {
+      faults.push(`not all clients could send mail ${when}`)
+    }
   }
+
   await expectMail('to a stranger')
   await expectMail('before the first kill')
+
   const backMs: number[] = []
   const returnMs: number[] = []
+
   for (let kill = 0; kill < kills; kill++) {
     const killedMs = performance.now()
     talk.sinceMs = Number.POSITIVE_INFINITY
     await first.kill()
-    for (const person of people) person.talksAtMs = 0
+
+    for (const person of people) {
+      person.talksAtMs = 0
+    }
+
     talk.sinceMs = performance.now()
+
     const isBack = ({ waypost, room, talksAtMs }: Person) =>
       talksAtMs > 0 && room.state === 'connected' && waypost.status().edge === `${second.url}/`
-    if (!(await until(() => people.every(isBack), BACK_MS_MAX)))
+    if (!(await until(() => people.every(isBack), BACK_MS_MAX))) {
       faults.push(
         `${people.filter((person) => !isBack(person)).length} clients did not switch to the second edge in time`,
       )
+    }
+
     backMs.push(...people.map(({ talksAtMs }) => talksAtMs - killedMs))
     await expectMail('while the first edge was down')
     await first.up()
+
     const upMs = performance.now()
     const hasReturned = ({ waypost, room }: Person) =>
       room.state === 'connected' && waypost.status().edge === `${first.url}/`
-    if (!(await until(() => people.every(hasReturned), RETURN_MS_MAX)))
+    if (!(await until(() => people.every(hasReturned), RETURN_MS_MAX))) {
       faults.push(
         `${people.filter((person) => !hasReturned(person)).length} clients did not return to the first edge in time`,
       )
+    }
+
     returnMs.push(performance.now() - upMs)
     print(`killed ${kill + 1} times; back within ${Math.round(Math.max(...backMs))} ms`)
     await expectMail('after the first edge returned')
-    if (!(await talk.confirmsLinks()))
+
+    if (!(await talk.confirmsLinks())) {
       faults.push('not all clients returned to their links after the first edge returned')
+    }
   }
+
   await talk.end()
+
   const { lost, twice } = await talk.verify()
-  if (lost.length > 0)
+  if (lost.length > 0) {
     faults.push(`${lost.length} acknowledged messages were lost, such as ${lost[0]}`)
-  if (twice.length > 0)
+  }
+
+  if (twice.length > 0) {
     faults.push(`${twice.length} messages were received twice, such as ${twice[0]}`)
+  }
+
   await Promise.all(people.map(({ waypost }) => waypost.close()))
   rmSync(directory, { recursive: true, force: true })
   await first.stop()
   await second.stop()
   backMs.sort((one, other) => one - other)
+
   const at = (share: number) =>
     Math.round(backMs[Math.min(backMs.length - 1, Math.floor(backMs.length * share))] ?? 0)
   const counts = {
@@ -122,6 +148,7 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
     'talking again, last ms': at(1),
     'all returned, ms': Math.round(Math.max(...returnMs)),
   }
+
   return { faults, counts }
 }
 
@@ -150,6 +177,7 @@ class Talk {
       const size = Math.min(PER_ROOM, people.length - room)
       const neighbour = people[room + ((i - room + 1) % size)] as Person
       const stranger = people[(i + PER_ROOM) % people.length] as Person
+
       return [
         this.#speak(person, neighbour, 'm', messageMs(people.length)),
         this.#speak(person, stranger, 'l', mailMs(people.length), UNCONFIRMED_MAIL_MAX),
@@ -165,11 +193,13 @@ class Talk {
     unconfirmedMax?: number,
   ): Promise<void> {
     await sleep(Math.random() * pauseMs)
+
     const under: Promise<void>[] = []
     for (let n = 0; !this.#over; n++) {
       under.push(this.#say(from, to, `${kind}${n}`))
       await Promise.all([sleep(pauseMs), unconfirmedMax && under.at(-unconfirmedMax)])
     }
+
     await Promise.all(under)
   }
 
@@ -178,6 +208,7 @@ class Talk {
     try {
       const { via } = await from.waypost.channel('chat').send(what, { to: to.waypost.id })
       this.#sent.push({ to, name: `${from.waypost.id} ${what}` })
+
       if (via === 'mailbox') {
         this.byMailbox++
         this.#mailedAtMs.set(from, beganMs)
@@ -185,7 +216,10 @@ class Talk {
         this.byLink++
         this.#linkedAtMs.set(from, beganMs)
       }
-      if (via !== 'mailbox' && beganMs > this.sinceMs) from.talksAtMs ||= performance.now()
+
+      if (via !== 'mailbox' && beganMs > this.sinceMs) {
+        from.talksAtMs ||= performance.now()
+      }
     } catch {
       this.failed++
     }
@@ -221,6 +255,7 @@ class Talk {
   async verify(): Promise<{ lost: string[]; twice: string[] }> {
     const isLost = ({ to, name }: Sent) => !to.heard.has(name)
     await until(() => !this.#sent.some(isLost), REST_MS_MAX)
+
     const twice = this.#people.flatMap(({ heard }) =>
       [...heard].flatMap(([name, n]) => (n > 1 ? [name] : [])),
     )
@@ -243,25 +278,34 @@ async function arrive(
         const name = `${from.id} ${what}`
         heard.set(name, (heard.get(name) ?? 0) + 1)
       })
+
       const name = `room ${Math.floor((from + i) / PER_ROOM)}`
       const room = await waypost.join(name, { timeoutMs: 300_000 })
       return { waypost, room, heard, talksAtMs: 0 }
     })
+
     people.push(...(await Promise.all(some)))
   }
+
   const isOpen = ({ waypost }: Person) =>
     reportOf(waypost).mail?.state === 'open' &&
     reportOf(waypost).edges?.every(({ state }) => state === 'healthy')
-  if (!(await until(() => people.every(isOpen), OPEN_MS_MAX)))
+  if (!(await until(() => people.every(isOpen), OPEN_MS_MAX))) {
     throw new Error('not all mailboxes are open')
+  }
+
   return people
 }
 
 async function until(done: () => boolean | undefined, withinMs: number): Promise<boolean> {
   const endMs = performance.now() + withinMs
   while (!done()) {
-    if (performance.now() > endMs) return false
+    if (performance.now() > endMs) {
+      return false
+    }
+
     await sleep(50)
   }
+
   return true
 }

@@ -12,6 +12,7 @@ it('clients with two edges survive the loss of one edge, and lose no message', {
   expect(faults).toEqual([])
   expect(counts['acknowledged by link']).toBeGreaterThan(100)
   expect(counts['acknowledged by mailbox']).toBeGreaterThan(50)
+
   // Reconnecting takes three seconds on an idle machine, but up to a minute on a busy one, because
   // all clients generate new keys in one process.
   expect(counts['talking again, last ms']).toBeLessThan(60_000)

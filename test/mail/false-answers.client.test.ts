@@ -36,6 +36,7 @@ describe('a sender that gets a false response to a put', () => {
     ['is empty', { status: 200 }],
     ['never comes', 'never'],
   ]
+
   it.each(answers)('does not treat the message as stored if the response %s', async (_, answer) => {
     const [alice, bob] = [await opens(), await opens()]
     edge.lies.put = () => answer
@@ -50,7 +51,11 @@ describe('a sender that gets a false response to a put', () => {
     ])
     expect(outcome).not.toBe('mailbox')
     expect(edge.puts).toBeLessThan(3)
-    if (outcome !== undefined) return // A refusal is final.
+
+    if (outcome !== undefined) {
+      return // A refusal is final.
+    }
+
     edge.lies = {}
     await alice.waypost.close()
     expect(await sending).toBe('closed')
@@ -74,8 +79,10 @@ describe('a sender that gets forged prekeys', () => {
     edge.box(owner.text).devices = [(await newOwner()).text]
     edge.lies.draw = () => answer
     const outcome = await codeOf(alice.mail.send('hello', { to: owner.text }))
+
     return [outcome, edge.puts]
   }
+
   const madeBy = async (owner: MailOwner, nowMs = Date.now()) => {
     const { publication } = await makePrekeys(await openSuite(), owner, nowMs, undefined, 2)
     return splitPublication(publication) as Split

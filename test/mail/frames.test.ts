@@ -62,6 +62,7 @@ function framesOf(kind: MailFrameKind): fc.Arbitrary<MailFrame> {
     { kind: fc.constant(kind), ...FIELDS[kind] },
     { noNullPrototype: true },
   )
+
   return record as fc.Arbitrary<MailFrame>
 }
 const anyFrame = fc.oneof(...KINDS.map(framesOf))
@@ -80,7 +81,10 @@ function read(bytes: Uint8Array): MailFrame | string {
   try {
     return decodeMail(bytes)
   } catch (error) {
-    if (error instanceof WireError) return error.problem
+    if (error instanceof WireError) {
+      return error.problem
+    }
+
     throw error
   }
 }
@@ -88,8 +92,12 @@ function read(bytes: Uint8Array): MailFrame | string {
 function expectRefusedOrCanonical(bytes: Uint8Array): void {
   const frame = read(bytes)
   expect(tryDecodeMail(bytes)).toEqual(typeof frame === 'string' ? undefined : frame)
+
   // A `ready` frame may have unknown trailing bytes.
-  if (typeof frame === 'string' || frame.kind === 'ready') return
+  if (typeof frame === 'string' || frame.kind === 'ready') {
+    return
+  }
+
   expect(toHex(encodeMail(frame))).toBe(toHex(bytes))
 }
 
@@ -113,6 +121,7 @@ describe.each(KINDS)('mail frame: %s', (kind) => {
       bytes[at % bytes.length] = (bytes[at % bytes.length] ?? 0) ^ by
       expectRefusedOrCanonical(bytes)
     }
+
     const flip = fc.integer({ min: 1, max: 255 })
     fc.assert(fc.property(frames, fc.nat(), rest, fc.nat(), flip, spoil), { numRuns: cases(300) })
   })
@@ -149,8 +158,12 @@ describe('decodeMail()', () => {
 
   it('refuses unknown types and empty input', () => {
     const known = new Set<number>(Object.values(MAIL_FRAME))
-    for (let type = 0; type <= 0xff; type++)
-      if (!known.has(type)) expect(read(Uint8Array.of(type, 0, 0, 0))).toBe('unknown-type')
+    for (let type = 0; type <= 0xff; type++) {
+      if (!known.has(type)) {
+        expect(read(Uint8Array.of(type, 0, 0, 0))).toBe('unknown-type')
+      }
+    }
+
     expect(read(new Uint8Array(0))).toBe('truncated')
   })
 
@@ -185,7 +198,9 @@ describe('a put request over HTTP', () => {
         const likely = Uint8Array.from([priority % 5, 0, 0, 0, 1, kind % 3, ...bytes])
         for (const each of [bytes, likely]) {
           const request = tryDecodePutRequest(each)
-          if (request !== undefined) expect(toHex(encodePutRequest(request))).toBe(toHex(each))
+          if (request !== undefined) {
+            expect(toHex(encodePutRequest(request))).toBe(toHex(each))
+          }
         }
       }),
       { numRuns: cases(2_000) },

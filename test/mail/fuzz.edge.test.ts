@@ -33,6 +33,7 @@ async function goodFrames(): Promise<Uint8Array[]> {
     { kind: 'ready', version: 1, keepAliveMs: 1, stored: 1, oneTimeLeft: 1 },
     { kind: 'prekeysLeft', left: 1 },
   ]
+
   const batch = encode({ kind: 'batch', frames: frames.map(encodeMail) })
   return [...frames.map(encodeMail), batch, encode({ kind: 'passWanted' })]
 }
@@ -42,6 +43,7 @@ describe('a mailbox that receives random socket messages', () => {
     const random = new Random('waypost mailbox 2026-11')
     const good = await goodFrames()
     const refused = new Set<string>()
+
     // Each round uses a new owner, because an owner would be banned for sending more than one round
     // of garbage.
     for (let round = 0; round < 25; round++) {
@@ -50,21 +52,28 @@ describe('a mailbox that receives random socket messages', () => {
       const kept = await contactPut(owner)
       await put(owner, kept)
       const socket = await MailSocket.owner(owner)
+
       for (let i = 0; i < 15; i++) {
-        if (random.chance(0.02))
+        if (random.chance(0.02)) {
           socket.sendBytes(random.pick(['', 'ping ', '\u0000', 'x'.repeat(2_000)]))
-        else
+        } else {
           socket.sendBytes(
             random.chance(0.2)
               ? random.bytes(random.below(400))
               : mutated(random, random.pick(good)),
           )
+        }
       }
+
       await socket.settled()
       const { messages } = (await asOwner(owner, '/messages')).body
       expect(messages.map(({ envelope }) => envelope)).toEqual([toBase64url(kept.envelope)])
-      for (const { code } of socket.of('refusal')) refused.add(code)
+
+      for (const { code } of socket.of('refusal')) {
+        refused.add(code)
+      }
     }
+
     expect([...refused].sort()).toEqual(['malformed', 'unexpected'])
   })
 
@@ -86,6 +95,7 @@ describe('a mailbox that receives random requests', () => {
     const pass = await passFor(owner.id)
     const codes = new Set<string>()
     const envelopes = () => toBase64url(random.bytes(random.below(60)))
+
     for (let i = 0; i < 250; i++) {
       const authorization = random.pick([
         `Bearer ${pass}`,
@@ -93,6 +103,7 @@ describe('a mailbox that receives random requests', () => {
         envelopes(),
         `Bearer ${pass}x`,
       ])
+
       const headers = { ...OCTETS, Authorization: authorization }
       const body = Uint8Array.from(
         random.chance(0.5) ? mutated(random, good) : random.bytes(random.below(500)),
@@ -120,14 +131,19 @@ describe('a mailbox that receives random requests', () => {
             headers,
           }),
       ])()
+
       // Some mutated requests are still valid.
-      if (status < 300) continue
+      if (status < 300) {
+        continue
+      }
+
       const { code } = answered.error
       expect(status).toBeLessThan(500)
       expect(code).not.toBe('internal')
       expect(JSON.stringify(answered)).not.toMatch(/\.ts|\.js|Error/)
       codes.add(code)
     }
+
     expect([...codes]).toEqual(
       expect.arrayContaining([
         'malformed',
@@ -137,12 +153,14 @@ describe('a mailbox that receives random requests', () => {
         'bad-name',
       ]),
     )
+
     expect((await put(owner, await contactPut(owner))).status).toBe(201)
   })
 
   it('refuses random upgrade headers by sending a refusal frame on the socket', async () => {
     const random = new Random('waypost mailbox upgrade 2026-11')
     const owner = await newOwner()
+
     for (let i = 0; i < 40; i++) {
       const junk = toBase64url(random.bytes(random.below(60)))
       const socket = await MailSocket.offering(pathOf(owner), [
@@ -150,6 +168,7 @@ describe('a mailbox that receives random requests', () => {
         `waypost.mail.${junk || 'A'}`,
         `waypost.pass.${junk || 'A'}`,
       ])
+
       const { code } = await socket.next('refusal')
       expect(['version-mismatch', 'bad-request', 'pass-malformed']).toContain(code)
       await socket.closing()

@@ -52,9 +52,13 @@ describe('mail and links', () => {
       lane,
       ...rest
     ) {
-      if (lane === 'control' || lane === 'service') await promise
+      if (lane === 'control' || lane === 'service') {
+        await promise
+      }
+
       return send.call(this, lane, ...rest)
     })
+
     onTestFinished(() => resolve())
     return resolve
   }
@@ -65,6 +69,7 @@ describe('mail and links', () => {
       const identity = anIdentity()
       const bob = await open()
       let alice = await open(identity)
+
       // Bob's mailbox is slow: the test decides when its envelopes reach him.
       const { promise: arrived, resolve: arrive } = Promise.withResolvers<void>()
       const { read } = EnvelopeReader.prototype
@@ -74,11 +79,14 @@ describe('mail and links', () => {
       ) {
         void arrived.then(() => read.call(this, envelopes))
       })
+
       expect((await alice.mail.send('first', { to: bob.id })).via).toBe('mailbox')
+
       if (when === 'before a reload') {
         await alice.waypost.close()
         alice = await open(identity)
       }
+
       await meet(alice, bob)
       expect((await alice.mail.send('second', { to: bob.id })).via).toBe('relay')
       arrive()
@@ -94,6 +102,7 @@ describe('mail and links', () => {
     await meet(alice, crashed)
     await alice.mail.send('greeting', { to: crashed.id })
     await expect.poll(() => alice.receipts.at(-1)?.state).toBe('read')
+
     // The link to a crashed tab stays open for the grace period, but delivers nothing.
     const dead = Promise.withResolvers<void>()
     const { send } = PeerLink.prototype
@@ -102,10 +111,14 @@ describe('mail and links', () => {
       lane,
       ...rest
     ) {
-      if (lane !== 'service' || this.id !== crashed.id) return send.call(this, lane, ...rest)
+      if (lane !== 'service' || this.id !== crashed.id) {
+        return send.call(this, lane, ...rest)
+      }
+
       dead.resolve()
       return new Promise(() => {})
     })
+
     const first = alice.mail.send('first', { to: crashed.id })
     await dead.promise
     spy.mockRestore()

@@ -108,7 +108,10 @@ export class HostileEdge {
   }
 
   stop(): void {
-    for (const { ownerSocket } of this.boxes.values()) ownerSocket?.drop()
+    for (const { ownerSocket } of this.boxes.values()) {
+      ownerSocket?.drop()
+    }
+
     this.#server.closeAllConnections()
     this.#server.close()
   }
@@ -121,16 +124,26 @@ export class HostileEdge {
 
   async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const chunks: Buffer[] = []
-    for await (const chunk of request) chunks.push(chunk as Buffer)
+    for await (const chunk of request) {
+      chunks.push(chunk as Buffer)
+    }
+
     const url = new URL(request.url ?? '/', 'http://edge')
     const answer = await this.#handle(
       request.method ?? 'GET',
       url,
       new Uint8Array(Buffer.concat(chunks)),
     )
-    if (answer === 'never') return
+
+    if (answer === 'never') {
+      return
+    }
+
     const { status, body } = answer
-    if (body === ENDLESS) return this.#talks(response)
+    if (body === ENDLESS) {
+      return this.#talks(response)
+    }
+
     response
       .writeHead(status)
       .end(body === undefined || typeof body === 'string' ? body : JSON.stringify(body))
@@ -138,23 +151,42 @@ export class HostileEdge {
 
   async #handle(method: string, url: URL, body: Uint8Array): Promise<Answer | 'never'> {
     const [, , what, id = '', rest] = url.pathname.split('/')
-    if (what === 'bootstrap') return { status: 200, body: this.#bootstrap() }
+    if (what === 'bootstrap') {
+      return { status: 200, body: this.#bootstrap() }
+    }
+
     if (what === 'passes') {
       return { status: 200, body: { pass: await passFor(await subjectOfRequest(body)) } }
     }
-    if (what !== 'mailboxes') return { status: 404 }
+
+    if (what !== 'mailboxes') {
+      return { status: 404 }
+    }
+
     const box = this.box(id)
-    if (method === 'POST' && rest === 'messages') return this.#putBatch(box, body)
-    if (method === 'PUT' && rest === 'prekeys') return this.lies.publish?.(id) ?? publish(box, body)
-    if (method === 'PUT') return { status: 204 }
-    if (rest === 'devices') return { status: 200, body: { devices: box.devices, version: 'first' } }
+    if (method === 'POST' && rest === 'messages') {
+      return this.#putBatch(box, body)
+    }
+
+    if (method === 'PUT' && rest === 'prekeys') {
+      return this.lies.publish?.(id) ?? publish(box, body)
+    }
+
+    if (method === 'PUT') {
+      return { status: 204 }
+    }
+
+    if (rest === 'devices') {
+      return { status: 200, body: { devices: box.devices, version: 'first' } }
+    }
+
     return this.#draw(box, url.searchParams)
   }
 
   #talks(response: ServerResponse): void {
     response.writeHead(200)
     const more = () => {
-      while (!response.destroyed && response.write('x'.repeat(65_536)));
+      while (!response.destroyed && response.write('x'.repeat(65_536))) {}
     }
     response.on('drain', more)
     response.on('close', () => this.brokenOff++)
@@ -175,34 +207,54 @@ export class HostileEdge {
     const stored: { id: string }[] = []
     for (const request of trySplitPutBatch(body) ?? []) {
       const answer = await this.#put(box, request)
-      if (answer instanceof Uint8Array) stored.push({ id: toBase64url(answer) })
-      else if (stored.length === 0 || answer === 'never') return answer
-      else break
+      if (answer instanceof Uint8Array) {
+        stored.push({ id: toBase64url(answer) })
+      } else if (stored.length === 0 || answer === 'never') {
+        return answer
+      } else {
+        break
+      }
     }
+
     return { status: 201, body: { stored } }
   }
 
   /** Returns the envelope's id if it was stored. */
   async #put(box: Box, body: Uint8Array): Promise<Uint8Array | Answer | 'never'> {
     this.puts++
+
     const request = tryDecodePutRequest(body)
-    if (request === undefined) return { status: 400, body: { error: { code: 'malformed' } } }
+    if (request === undefined) {
+      return { status: 400, body: { error: { code: 'malformed' } } }
+    }
+
     const lie = this.lies.put?.(box.id, request)
-    if (lie !== undefined) return lie
+    if (lie !== undefined) {
+      return lie
+    }
+
     const item = await storedEnvelopeOf(request.envelope, request.priority)
     if (this.lies.forgets !== true) {
       this.put.push({ ...item, mailbox: box.id })
       box.envelopes.push(item)
       box.ownerSocket?.envelopes([item])
     }
+
     return item.id
   }
 
   #draw(box: Box, query: URLSearchParams): Answer | 'never' {
     box.draws++
+
     const lie = this.lies.draw?.(box.id, query)
-    if (lie !== undefined) return lie
-    if (box.head === undefined) return { status: 404, body: { error: { code: 'no-such-mailbox' } } }
+    if (lie !== undefined) {
+      return lie
+    }
+
+    if (box.head === undefined) {
+      return { status: 404, body: { error: { code: 'no-such-mailbox' } } }
+    }
+
     return this.drawn(
       query.has('challenge') ? undefined : joinBundle(box.head, box.oneTime.shift()),
     )
@@ -220,20 +272,27 @@ export class HostileEdge {
     const url = new URL(request.url ?? '/', 'http://edge')
     const id = url.pathname.split('/')[3] ?? ''
     this.homes++
+
     const box = this.box(id)
     const ownerSocket = new MailboxSocket(request, socket, (ids) => {
       box.taken += ids.length
       const gone = new Set(ids)
       box.envelopes = box.envelopes.filter((item) => !gone.has(toBase64url(item.id)))
     })
+
     box.ownerSocket = ownerSocket
     box.devices = url.searchParams.getAll('device')
-    if (this.lies.ownerSocket?.(ownerSocket, box) === true) return
+
+    if (this.lies.ownerSocket?.(ownerSocket, box) === true) {
+      return
+    }
+
     ownerSocket.ready(
       box.envelopes.length,
       box.oneTime.length,
       box.head && readHead(box.head)?.publicKey,
     )
+
     ownerSocket.envelopes(box.envelopes)
   }
 }
@@ -256,16 +315,21 @@ export class MailboxSocket {
         `Sec-WebSocket-Accept: ${createHash('sha1').update(key).digest('base64')}\r\n` +
         `Sec-WebSocket-Protocol: ${SUBPROTOCOL}\r\n\r\n`,
     )
+
     socket.on('data', (chunk: Buffer) => {
       this.#received = Buffer.concat([this.#received, chunk])
       for (const message of this.#messages()) {
         const frame = tryDecodeMail(message)
-        if (frame?.kind !== 'ack') continue
+        if (frame?.kind !== 'ack') {
+          continue
+        }
+
         const ids = frame.ids.map(toBase64url)
         this.acked.push(...ids)
         ack(ids)
       }
     })
+
     socket.on('close', () => {
       this.closed = true
     })
@@ -282,6 +346,7 @@ export class MailboxSocket {
         oneTimeLeft,
       }),
     ]
+
     if (signedPrekey !== undefined) {
       frames.push(encodeMail({ kind: 'signedPrekey', publicKey: signedPrekey }))
     }
@@ -292,7 +357,7 @@ export class MailboxSocket {
   }
 
   envelopes(envelopes: readonly HostileEnvelope[]): void {
-    for (const { id, priority, envelope } of envelopes)
+    for (const { id, priority, envelope } of envelopes) {
       this.says({
         kind: 'envelope',
         id,
@@ -301,6 +366,7 @@ export class MailboxSocket {
         cursor: new Uint8Array(CURSOR_BYTES),
         envelope,
       })
+    }
   }
 
   says(frame: MailFrame): void {
@@ -310,15 +376,20 @@ export class MailboxSocket {
   sends(bytes: Uint8Array): void {
     const head = Buffer.alloc(bytes.length < 126 ? 2 : bytes.length < 65_536 ? 4 : 10)
     head[0] = 0x82
-    if (head.length === 2) head[1] = bytes.length
-    else if (head.length === 4) {
+
+    if (head.length === 2) {
+      head[1] = bytes.length
+    } else if (head.length === 4) {
       head[1] = 126
       head.writeUInt16BE(bytes.length, 2)
     } else {
       head[1] = 127
       head.writeBigUInt64BE(BigInt(bytes.length), 2)
     }
-    if (!this.closed) this.#socket.write(Buffer.concat([head, bytes]))
+
+    if (!this.closed) {
+      this.#socket.write(Buffer.concat([head, bytes]))
+    }
   }
 
   closes(code: number): void {
@@ -338,19 +409,35 @@ export class MailboxSocket {
   *#messages(): Generator<Uint8Array> {
     for (;;) {
       const data = this.#received
-      if (data.length < 2) return
+      if (data.length < 2) {
+        return
+      }
+
       const short = (data[1] as number) & 0x7f
       const at = short < 126 ? 2 : short === 126 ? 4 : 10
-      if (data.length < at) return
+      if (data.length < at) {
+        return
+      }
+
       const length =
         short < 126 ? short : short === 126 ? data.readUInt16BE(2) : Number(data.readBigUInt64BE(2))
-      if (data.length < at + 4 + length) return
+      if (data.length < at + 4 + length) {
+        return
+      }
+
       const mask = data.subarray(at, at + 4)
       this.#received = data.subarray(at + 4 + length)
+
       const opcode = (data[0] as number) & 0x0f
       const body = data.subarray(at + 4, at + 4 + length)
-      if (opcode === 8) this.#socket.end()
-      if (opcode === 2) yield Uint8Array.from(body, (byte, i) => byte ^ (mask[i % 4] as number))
+
+      if (opcode === 8) {
+        this.#socket.end()
+      }
+
+      if (opcode === 2) {
+        yield Uint8Array.from(body, (byte, i) => byte ^ (mask[i % 4] as number))
+      }
     }
   }
 }
@@ -364,10 +451,14 @@ export async function storedEnvelopeOf(
 
 function publish(box: Box, body: Uint8Array): Answer {
   const split = splitPublication(body)
-  if (split === undefined) return { status: 400 }
+  if (split === undefined) {
+    return { status: 400 }
+  }
+
   box.publications++
   box.head = split.head
   box.oneTime = [...split.oneTime]
+
   return { status: 200, body: { oneTime: box.oneTime.length } }
 }
 
@@ -375,5 +466,6 @@ function challengeOf(scope: number, bits: number): Uint8Array {
   const challenge = new Uint8Array(CHALLENGE_BYTES)
   challenge.set([scope, bits, PROOF_OF_WORK_PUZZLES], 4)
   new DataView(challenge.buffer).setUint32(0, Date.now() / 1_000)
+
   return challenge
 }

@@ -25,13 +25,17 @@ export async function attacker(
   const identity = as ?? (await newOwner())
   const peer = parsePeerId(victim.id)
   const bundle = await readBundle(suite, victim.box.head as Uint8Array, peer, Date.now())
-  if (bundle.kind !== 'bundle') throw new Error(`the prekey bundle was rejected: ${bundle.reason}`)
+  if (bundle.kind !== 'bundle') {
+    throw new Error(`the prekey bundle was rejected: ${bundle.reason}`)
+  }
+
   let sessionRecord = newSessionRecord(peer, Date.now())
   const me = { identity: { id: identity.id, key: identity.key }, mailbox: mailbox ?? identity.id }
   return async (content: Content): Promise<HostileEnvelope> => {
     const how = { nowMs: Date.now(), bundle }
     const sealed = await seal(suite, me, sessionRecord, encodeContent(content), how)
     sessionRecord = sealed.sessionRecord
+
     return storedEnvelopeOf(sealed.envelope)
   }
 }
@@ -61,6 +65,7 @@ export const said = (n: number, bytes = 0, after: Heading['after'] = []): Conten
     after,
     ackKey: toBase64url(new Uint8Array(32)),
   }
+
   return {
     accessKey: undefined,
     proof: undefined,

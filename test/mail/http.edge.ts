@@ -32,6 +32,7 @@ export async function asOwner(
   const text = await passFor(owner.id, { network: owner.network, ...pass })
   const [path, query] = rest.split('?')
   const whole = pathOf(owner, path) + (query === undefined ? '' : `&${query}`)
+
   return fetchEdge(whole, {
     ...init,
     headers: { Authorization: `Bearer ${text}`, ...init.headers },

@@ -34,6 +34,7 @@ function arrival(from: PeerId, fields: Partial<Heading>, { index = 0, count = 1 
     ackKey: 'key',
     ...fields,
   }
+
   const part = { heading, index, count, bytes: new Uint8Array(1) }
   return { from, device: from, accessKey: undefined, via: 'mailbox', part, isBlocked: false }
 }
@@ -111,6 +112,7 @@ it("does not let many peers' streams push out the record of what another has del
     isAckOwed: false,
     runs: [{ through: 1, fate: 'read' }],
   })
+
   const flood = Array.from({ length: 4 * MAIL_PEERS_MAX }, (_, index) =>
     stream(`peer ${Math.floor(index / STREAMS_PER_PEER_MAX)}`, String(index)),
   )
@@ -137,12 +139,14 @@ it('mails few acknowledgements for what came over a link, but answers every enve
 
   function sendOften(via: Arrival['via']): number {
     mailed = 0
+
     for (let round = 0; round < 100; round++) {
       const repeated = { ...arrival(MALLORY, { stream: String(round % 10) }), via }
       dispatch({ kind: 'arrived', arrivals: [repeated] })
       nowMs += MAIL_ACK_DELAY_MS
       dispatch({ kind: 'wake' })
     }
+
     return mailed
   }
 

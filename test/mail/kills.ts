@@ -60,9 +60,11 @@ class Person {
       stdio: ['pipe', 'pipe', 'pipe'],
     })
     logStreams(child.stderr)
+
     const life = ++this.#life
     this.isOpen = false
     this.#child = child
+
     const lines = createInterface({ input: child.stdout })
     this.#ended = Promise.all([
       new Promise((resolve) => lines.once('close', resolve)),
@@ -86,15 +88,21 @@ class Person {
 
   #said(life: number, line: string): void {
     // A kill may truncate the last line.
-    if (!line.endsWith('}')) return
+    if (!line.endsWith('}')) {
+      return
+    }
+
     const said = JSON.parse(line) as PersonSays
-    if (said.kind === 'status') this.status = said
-    else {
+    if (said.kind === 'status') {
+      this.status = said
+    } else {
       this.events++
+
       if (said.kind === 'open') {
         this.id = said.id
         this.isOpen = true
       }
+
       this.#record.note(this.id, life, said)
     }
   }
@@ -102,7 +110,9 @@ class Person {
 
 async function until(isSo: () => boolean, mostMs: number): Promise<void> {
   const endMs = performance.now() + mostMs
-  while (!isSo() && performance.now() < endMs) await sleep(20)
+  while (!isSo() && performance.now() < endMs) {
+    await sleep(20)
+  }
 }
 
 export async function killPeople({ kills, edgeShare, cutShare, seed, print }: PeopleTerms) {
@@ -112,48 +122,76 @@ export async function killPeople({ kills, edgeShare, cutShare, seed, print }: Pe
   const proxy = await FlakyProxy.before(edge.port)
   const record = new MailRecord()
   const people = NAMES.map((name) => new Person(name, record))
+
   try {
     const up = (person: Person, counting = true) =>
       person.up(proxy.url, directory, counting ? people.filter((each) => each !== person) : [])
-    for (const person of people) up(person, false)
+
+    for (const person of people) {
+      up(person, false)
+    }
+
     await until(() => people.every(({ isOpen }) => isOpen), OPEN_MS_MAX)
+
     for (const person of people) {
       await person.kill()
       up(person)
     }
+
     let [edgeKills, cuts] = [0, 0]
     const calm = async () => {
       const [byTime, target] = [random() < 0.3, events() + 1 + random() * CALM_EVENTS]
-      if (byTime) await sleep(random() * CALM_MS)
-      else await until(() => events() >= target, CALM_MS_MAX)
+      if (byTime) {
+        await sleep(random() * CALM_MS)
+      } else {
+        await until(() => events() >= target, CALM_MS_MAX)
+      }
     }
+
     const events = () => people.reduce((sum, person) => sum + person.events, 0)
     for (let kill = 1; kill <= kills; kill++) {
       await calm()
+
       if (random() < cutShare) {
         cuts++
         proxy.cutMidway()
         await calm()
       }
+
       const person = people[Math.floor(random() * people.length)] as Person
       const edgeToo = random() < edgeShare
       const alone = edgeToo && random() < 0.5
       await Promise.all([alone ? undefined : person.kill(), edgeToo ? edge.kill() : undefined])
-      if (edgeToo) edgeKills++
-      if (edgeToo) await edge.up()
+
+      if (edgeToo) {
+        edgeKills++
+      }
+
+      if (edgeToo) {
+        await edge.up()
+      }
+
       if (alone) {
         await calm()
         await person.kill()
       }
+
       up(person)
-      if (kill % 10 === 0)
+
+      if (kill % 10 === 0) {
         print?.(`${kill} kills: ${JSON.stringify(record.counts)}, ${record.faults.length} faults`)
+      }
     }
-    for (const person of people) person.rest()
+
+    for (const person of people) {
+      person.rest()
+    }
+
     const isDone = () =>
       record.isAllHeard && people.every(({ status }) => status.outbox === 0 && status.inbox === 0)
     await until(isDone, REST_MS_MAX)
     record.close()
+
     return { faults: record.faults, counts: { kills, edgeKills, cuts, ...record.counts } }
   } finally {
     await Promise.all(people.map((person) => person.kill()))

@@ -42,7 +42,11 @@ function arrives(page: Page, room = ''): Promise<string> {
       mail.on('message', (message, { via }) => {
         mailed.heard.push([message instanceof Uint8Array ? message.length : message, via])
       })
-      if (room !== '') await waypost.join(room)
+
+      if (room !== '') {
+        await waypost.join(room)
+      }
+
       return waypost.id
     },
     [edge.url, room] as const,
@@ -73,6 +77,7 @@ async function reopened(tab: Page): Promise<Page> {
   const again = await context.newPage()
   await again.goto(browser.url)
   await again.waitForFunction('globalThis.ready === true')
+
   return again
 }
 
@@ -99,6 +104,7 @@ async function withMailbox(): Promise<{ page: Page; id: string }> {
   const id = await arrives(page)
   await isOpen(page)
   await leaves(page)
+
   return { page, id }
 }
 
@@ -146,18 +152,27 @@ describe('mail in three tabs of one identity', () => {
     const tabs = [first, await browser.tabBeside(first), await browser.tabBeside(first)]
     await arrives(alice)
     let id = ''
-    for (const tab of tabs) id = await arrives(tab)
+
+    for (const tab of tabs) {
+      id = await arrives(tab)
+    }
+
     await isOpen(first)
-    for (const tab of tabs.slice(1))
+
+    for (const tab of tabs.slice(1)) {
       await expect.poll(async () => (await statusOf(tab))?.state).toBe('waiting')
+    }
+
     const texts = Array.from({ length: 20 }, (_, i) => `message ${i}`)
     const sending = texts.map((text) => sends(alice, id, text))
     await sending[5]
     await browser.killPage(tabs[killed] as Page)
     await Promise.all(sending)
     await sends(alice, id, 'the last')
-    for (const tab of tabs.filter((_, i) => i !== killed))
+
+    for (const tab of tabs.filter((_, i) => i !== killed)) {
       await expect.poll(() => textsOf(tab)).toEqual([...texts, 'the last'])
+    }
   })
 })
 
@@ -178,6 +193,7 @@ describe('mail while the leading tab is suspended', () => {
           (type) => dispatchEvent(new PageTransitionEvent(type, { persisted: true })),
           type,
         )
+
       await dispatch('pagehide')
       const resume = await pauses(page)
       return () => resume().then(() => dispatch('pageshow'))
@@ -191,6 +207,7 @@ describe('mail while the leading tab is suspended', () => {
     const paused = new Promise((resolve) => session.once('Debugger.paused', resolve))
     const evaluated = session.send('Runtime.evaluate', { expression: 'debugger' })
     await paused
+
     return () => session.send('Debugger.resume').then(() => evaluated)
   }
 
@@ -203,6 +220,7 @@ describe('mail while the leading tab is suspended', () => {
       await Promise.all([isOpen(first), isOpen(bob)])
       await arrives(second)
       const texts: string[] = []
+
       // Each exchange advances the ratchet, which makes the earlier keys stale.
       const exchange = async (tab: Page, text: string) => {
         texts.push(text)
@@ -211,6 +229,7 @@ describe('mail while the leading tab is suspended', () => {
         await sends(bob, adaId, text)
         await expect.poll(async () => (await textsOf(tab)).at(-1)).toBe(text)
       }
+
       await exchange(first, 'before')
 
       // A tab that is suspended before it has deleted a handled message leaves a duplicate behind.
@@ -225,10 +244,12 @@ describe('mail while the leading tab is suspended', () => {
       await exchange(first, 'leading again')
       const heard = await textsOf(first)
       expect(heard).toEqual(texts.filter((text) => heard.includes(text)))
-      for (const page of [first, bob])
+
+      for (const page of [first, bob]) {
         expect(await page.evaluate(() => (mailed.waypost.status().report as Report).drops)).toEqual(
           {},
         )
+      }
     },
   )
 })
@@ -280,6 +301,7 @@ describe('mail from a page that starts offline', () => {
     expect(await arrives(alice.page)).toBe(alice.id)
     await begins(alice.page, bob.id, text)
     await expect.poll(async () => (await statusOf(alice.page))?.outbox).toBe(1)
+
     return { tab: alice.page, bob }
   }
 
@@ -306,6 +328,7 @@ describe('mail for a page that reloads', () => {
     await arrives(alice)
     const texts = Array.from({ length: 50 }, (_, i) => `number ${i}`)
     await Promise.all(texts.map((text) => sends(alice, bob.id, text)))
+
     // The test's process records the messages, because a reload clears the page.
     const heard: unknown[] = []
     await bob.page.exposeFunction('tell', (text: unknown) => void heard.push(text))
@@ -314,6 +337,7 @@ describe('mail for a page that reloads', () => {
         const waypost = await sdk.connect(url, { identity: 'me' })
         const { tell } = globalThis as unknown as { tell(text: unknown): Promise<void> }
         let last: Promise<void> = Promise.resolve()
+
         // Messages are handled one at a time, and each counts as handled once the test has recorded
         // it.
         waypost.channel('mail').on('message', (text) => {
@@ -321,11 +345,13 @@ describe('mail for a page that reloads', () => {
           return last
         })
       }, edge.url)
+
     await arrivesTelling()
     await expect.poll(() => heard.length, { interval: 1 }).toBeGreaterThan(0)
     await reloads(bob.page)
     await arrivesTelling()
     await expect.poll(() => heard.at(-1)).toBe('number 49')
+
     // Only unhandled messages are redelivered, and no message is missing.
     const again = heard.filter((text, i) => heard.indexOf(text) < i)
     expect(heard.filter((text, i) => heard.indexOf(text) === i)).toEqual(texts)
@@ -372,6 +398,7 @@ describe('mail for a peer with a link', () => {
     await arrives(bob.page, 'direct')
     await has(alice, 'direct', bob.id)
     await browser.killPage(bob.page)
+
     // The sender has not detected the crash yet, so these two messages go to the dead link. Later
     // messages must not overtake them.
     await begins(alice, bob.id, 'to a dead tab')
@@ -393,7 +420,9 @@ describe('mail on a second device', () => {
     await isOpen(desk)
     await arrives(alice)
     await sends(alice, id, 'to both')
-    for (const device of [phone, desk])
+
+    for (const device of [phone, desk]) {
       await expect.poll(() => textsOf(device)).toEqual(['to both'])
+    }
   })
 })

@@ -34,6 +34,7 @@ async function awayPeer(name: string): Promise<string> {
   const peer = await open(name)
   await hasMailbox(peer)
   await peer.waypost.close()
+
   return peer.id
 }
 
@@ -63,6 +64,7 @@ describe('mail', () => {
   it('lets peers hold a conversation although they are never online at the same time', async () => {
     let to = await awayPeer('bob')
     const heard: unknown[] = []
+
     for (const [turn, name] of ['alice', 'bob', 'alice', 'bob', 'alice'].entries()) {
       const peer = await open(name)
       await expect.poll(() => peer.received.length).toBe(turn === 0 ? 0 : 1)
@@ -71,6 +73,7 @@ describe('mail', () => {
       await peer.waypost.close()
       to = peer.id
     }
+
     expect(heard).toEqual(['alice 0', 'bob 1', 'alice 2', 'bob 3'])
   })
 
@@ -79,8 +82,15 @@ describe('mail', () => {
     const alice = await open('alice')
     const low = ['low 1', 'low 2', 'low 3']
     const critical = ['critical 1', 'critical 2', 'critical 3']
-    for (const text of low) await alice.mail.send(text, { to, priority: 'low' })
-    for (const text of critical) await alice.mail.send(text, { to, priority: 'critical' })
+
+    for (const text of low) {
+      await alice.mail.send(text, { to, priority: 'low' })
+    }
+
+    for (const text of critical) {
+      await alice.mail.send(text, { to, priority: 'critical' })
+    }
+
     const bob = await open('bob')
     await expect.poll(() => bob.received.length).toBe(6)
     expect(bob.messages()[0]).toBe('critical 1')
@@ -196,6 +206,7 @@ describe('mail', () => {
         return new Promise(() => {}) // The handler never finishes.
       })
     })
+
     await busy.close()
     const again = await open('bob')
     await expect.poll(again.messages).toEqual(['important'])
@@ -233,7 +244,11 @@ describe('mail', () => {
     const bob = await open('bob')
     await expect.poll(bob.messages).toEqual(['from the second tab'])
     await bob.mail.send('to both', { to: first.id })
-    for (const tab of [first, second]) await expect.poll(tab.messages).toEqual(['to both'])
+
+    for (const tab of [first, second]) {
+      await expect.poll(tab.messages).toEqual(['to both'])
+    }
+
     await first.waypost.close()
     await bob.mail.send('to the other', { to: first.id })
     await expect.poll(second.messages).toEqual(['to both', 'to the other'])
@@ -244,7 +259,10 @@ describe('mail', () => {
     const [alice, first] = [await open('alice'), await open('bob')]
     await hasMailbox(first)
     const second = await open('bob')
-    for (const tab of [first, second]) tab.stopListening()
+    for (const tab of [first, second]) {
+      tab.stopListening()
+    }
+
     await alice.mail.send('for later', { to: first.id })
     await expect.poll(() => first.status()?.inbox).toBe(1)
     await first.waypost.close()

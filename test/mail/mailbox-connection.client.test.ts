@@ -25,7 +25,9 @@ afterAll(() => edge.stop())
 
 const owners: Owner[] = []
 afterEach(() => {
-  for (const ownerSocket of owners.splice(0)) ownerSocket.socket.close()
+  for (const ownerSocket of owners.splice(0)) {
+    ownerSocket.socket.close()
+  }
 })
 
 class Owner {
@@ -45,6 +47,7 @@ class Owner {
       storage: memoryStorage(),
       failures: new Failures(),
     })
+
     const record = (what: string) => void this.events.push(what)
     const { configured } = edgeDirectory(this.edges)
     this.socket = (configured[0] as EdgeAccess).createSocket({
@@ -54,6 +57,7 @@ class Owner {
       lost: () => record('interrupted'),
       ended: (_, reason) => record(`ended ${reason}`),
     })
+
     this.client = new MailboxClient(this.socket, {
       ready: (stored, prekeysLeft) => record(`ready ${stored} ${prekeysLeft}`),
       received: (envelopes) => this.envelopes.push(...envelopes),
@@ -61,6 +65,7 @@ class Owner {
 
       dropped: (reason) => record(`drop ${reason}`),
     })
+
     owners.push(this)
     this.socket.start()
   }
@@ -75,6 +80,7 @@ async function setAccess(owner: MailOwner, ownerSocket: Owner): Promise<void> {
     },
     body: JSON.stringify({ keys: [toBase64url(owner.accessKey)], strangers: false }),
   })
+
   expect(response.status).toBe(204)
 }
 
@@ -84,6 +90,7 @@ async function put(owner: MailOwner): Promise<Uint8Array> {
   const headers = { 'Content-Type': 'application/octet-stream' }
   const response = await fetch(mailboxUrl(owner, '/messages'), { method: 'POST', headers, body })
   expect(response.status).toBe(201)
+
   return envelope
 }
 

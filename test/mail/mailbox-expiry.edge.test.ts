@@ -36,6 +36,7 @@ async function opened(): Promise<MailOwner> {
   const owner = await newOwner()
   await allows(owner)
   await expect.poll(() => entries(owner), WAIT).toBe(1)
+
   return owner
 }
 
@@ -69,8 +70,10 @@ it('mailbox expiry is postponed if the owner is connected or has read over HTTP'
   await age(mailboxObject(reading.id))
   await asOwner(reading, '/messages')
   await runDurableObjectAlarm(mailboxObject(reading.id))
-  for (const { id } of [connected, reading])
+
+  for (const { id } of [connected, reading]) {
     expect((await onDisk(id)).alarmMs).toBeGreaterThan(Date.now() + MAILBOX_ABANDONED_MS)
+  }
 })
 
 it('an abandoned mailbox retains the device list while another device of the same identity has a mailbox', async () => {
@@ -80,8 +83,11 @@ it('an abandoned mailbox retains the device list while another device of the sam
     body: '{"keys":[],"strangers":true}',
     headers: { 'Content-Type': 'application/json' },
   }
-  for (const { text } of [await newOwner(), await newOwner()])
+
+  for (const { text } of [await newOwner(), await newOwner()]) {
     await asOwner(owner, `/access?device=${text}`, init)
+  }
+
   await abandon(owner)
   expect((await asOwner(owner, '/devices')).body.devices).toHaveLength(2)
   await abandon(owner, 1)

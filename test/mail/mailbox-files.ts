@@ -34,15 +34,20 @@ export function readMailboxFiles(objects: string): MailboxFiles {
   const found = new Map<string, EnvelopeOnDisk>()
   const faults: string[] = []
   const from = join(objects, 'waypost-RelayMailbox')
-  if (!existsSync(from)) return { envelopes: found, faults }
+  if (!existsSync(from)) {
+    return { envelopes: found, faults }
+  }
+
   const copy = mkdtempSync(join(tmpdir(), 'waypost-files-'))
   try {
     cpSync(from, copy, { recursive: true })
-    for (const name of readdirSync(copy).filter((each) => each.endsWith('.sqlite')))
+    for (const name of readdirSync(copy).filter((each) => each.endsWith('.sqlite'))) {
       readOne(join(copy, name), name, found, faults)
+    }
   } finally {
     rmSync(copy, { recursive: true, force: true })
   }
+
   return { envelopes: found, faults }
 }
 
@@ -58,11 +63,16 @@ function readOne(
       readonly integrity_check: string
     }[]
     const said = check.map((row) => row.integrity_check).join('; ')
-    if (said !== 'ok') faults.push(`${mailbox}: ${said}`)
+    if (said !== 'ok') {
+      faults.push(`${mailbox}: ${said}`)
+    }
+
     if (
       database.prepare("SELECT 1 FROM sqlite_master WHERE name = 'envelopes'").get() === undefined
-    )
+    ) {
       return
+    }
+
     const rows = database
       .prepare("SELECT row_id AS rowId, id, head, envelope FROM envelopes WHERE head != ''")
       .all()
@@ -70,9 +80,14 @@ function readOne(
       const { seq, priority, bytes } = JSON.parse(head) as EnvelopeOnDisk
       const text = toBase64url(id)
       const digest = createHash('sha256').update(envelope).digest().subarray(0, ENVELOPE_ID_BYTES)
-      if (!digest.equals(id) || bytes !== envelope.length)
+      if (!digest.equals(id) || bytes !== envelope.length) {
         faults.push(`${mailbox}: envelope ${seq} in row ${rowId} does not match its metadata`)
-      if (found.has(text)) faults.push(`${mailbox}: envelope ${text} is stored twice`)
+      }
+
+      if (found.has(text)) {
+        faults.push(`${mailbox}: envelope ${text} is stored twice`)
+      }
+
       found.set(text, { mailbox, seq, priority, bytes })
     }
   } finally {

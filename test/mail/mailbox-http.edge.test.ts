@@ -51,6 +51,7 @@ describe('a mailbox over HTTP', () => {
       { id, priority: 'high', storedAtMs: before, envelope: toBase64url(envelope) },
     ])
     expect(page.body.more).toBe(false)
+
     // reading deletes nothing
     expect((await asOwner(owner, '/messages')).body.messages.length).toBe(1)
     expect((await onDisk(owner.id)).envelopes).toBe(1)
@@ -78,7 +79,10 @@ describe('a mailbox over HTTP', () => {
   it('returns envelopes in pages by weighted priority, and deletes several at once', async () => {
     const owner = await openOwner()
     const priorities = ['low', 'normal', 'critical', 'high', 'critical'] as const
-    for (const priority of priorities) await put(owner, await contactPut(owner, { priority }))
+    for (const priority of priorities) {
+      await put(owner, await contactPut(owner, { priority }))
+    }
+
     const first = await asOwner(owner, '/messages?limit=2')
     const cursor = first.body.cursor
     const second = await asOwner(owner, `/messages?limit=100&cursor=${cursor}`)
@@ -110,6 +114,7 @@ describe('a mailbox over HTTP', () => {
         difficulty: 4,
         proofOfWorkNeeded: false,
       })
+
       const envelope = newEnvelope()
       const place = { origin: ORIGIN, network: 'default' }
       const proof = await workProof(owner.id, bytesIn(body.challenge), envelope, place)
@@ -143,8 +148,11 @@ describe('a mailbox that gets an unauthorized request', () => {
         proof: await accessProof(owner.id, owner.accessKey, envelope, 3),
       }),
     ]
-    for (const { status, body } of bad)
+
+    for (const { status, body } of bad) {
       expect([status, body.error.code]).toEqual([403, 'bad-access'])
+    }
+
     expect((await onDisk(owner.id)).envelopes + (await onDisk(other.id)).envelopes).toBe(0)
   })
 
@@ -173,12 +181,14 @@ describe('a mailbox that gets an unauthorized request', () => {
       [`Bearer ${await passFor(owner.id, { network: 'elsewhere' })}`, 403, 'pass-foreign'],
       [`Bearer ${await passFor(other.id)}`, 403, 'pass-foreign'],
     ]
+
     const requests: readonly [string, string][] = [
       ['GET', '/messages'],
       ['DELETE', `/messages/${id}`],
       ['PUT', '/prekeys'],
       ['PUT', '/access'],
     ]
+
     for (const [authorization, wanted, code] of passes) {
       for (const [method, rest] of requests) {
         const headers: HeadersInit =
@@ -187,6 +197,7 @@ describe('a mailbox that gets an unauthorized request', () => {
         expect([method, rest, status, body.error.code]).toEqual([method, rest, wanted, code])
       }
     }
+
     expect((await asOwner(owner, '/messages')).body.messages.length).toBe(1)
   })
 
@@ -233,6 +244,7 @@ describe('the mailbox API', () => {
         400,
         'malformed',
       ] as const
+
     type Case = readonly [string, string, HeadersInit, BodyInit | null, number, string]
     const cases: readonly Case[] = [
       ['POST', '/v1/mailboxes/abc/messages', OCTETS, good, 400, 'bad-name'],
@@ -274,12 +286,14 @@ describe('the mailbox API', () => {
       ['POST', at, {}, null, 405, 'method-not-allowed'],
       ['PUT', `${at}/messages`, pass, null, 405, 'method-not-allowed'],
     ]
+
     for (const [method, path, headers, body, wanted, code] of cases) {
       const answered = await fetchEdge(path, { method, headers, body })
       const said = [method, path, answered.status, answered.body.error.code]
       expect(said).toEqual([method, path, wanted, code])
       expect(JSON.stringify(answered.body)).not.toMatch(/\bat .*\.(?:ts|js)/)
     }
+
     expect((await post(owner, good)).status).toBe(201)
   })
 
@@ -290,6 +304,7 @@ describe('the mailbox API', () => {
       'Access-Control-Request-Method': 'DELETE',
       'Access-Control-Request-Headers': 'authorization,content-type',
     }
+
     const asked = await exports.default.fetch(`${ORIGIN}/v1/mailboxes/${text}/messages/x`, {
       method: 'OPTIONS',
       headers,
@@ -363,16 +378,19 @@ describe('prekeys over HTTP', () => {
       bytes[at] = (bytes[at] as number) ^ 1
       return bytes
     }
+
     const cases: readonly [Uint8Array, number, string][] = [
       [await publicationOf(other, 2), 403, 'wrong-key'],
       [touched(HEAD_BYTES - 1), 403, 'wrong-signature'],
       [touched(HEAD_BYTES + 20), 403, 'wrong-signature'],
       [publication.subarray(1), 400, 'malformed'],
     ]
+
     for (const [body, wanted, code] of cases) {
       const answered = await publishes(owner, body)
       expect([answered.status, answered.body.error.code]).toEqual([wanted, code])
     }
+
     expect((await fetchEdge(pathOf(owner, '/prekeys'))).status).toBe(404)
   })
 })

@@ -59,6 +59,7 @@ export async function killAgainAndAgain({
   const random = seeded(seed)
   const edge = await LocalEdge.start({ vars: CROWDED })
   const proxy = await FlakyProxy.before(edge.port)
+
   try {
     const way = overNetwork(cutsPerKill > 0 ? proxy.url : edge.url)
     const traffic = await Traffic.begin({
@@ -68,6 +69,7 @@ export async function killAgainAndAgain({
       seed,
       pauseMs: PAUSE_MS,
     })
+
     const { ledger } = traffic
     let [envelopesOnDisk, cuts, kill] = [0, 0, 0]
     const look = () => {
@@ -75,44 +77,62 @@ export async function killAgainAndAgain({
       ledger.faults.push(...faults)
       ledger.compare(envelopes)
       envelopesOnDisk += envelopes.size
+
       return envelopes
     }
+
     while (kill < kills + (ledger.counts.answeredKnown === 0 ? EXTRA_KILLS_MAX : 0)) {
       kill++
+
       for (let cut = 0; cut < cutsPerKill; cut++, cuts++) {
         await calm(ledger, random)
         proxy.cutMidway()
       }
+
       await calm(ledger, random)
+
       if (random() < LULLS) {
         traffic.pause(true)
         await sleep(random() * LULL_MS)
       }
+
       ledger.run++
       await edge.kill()
       look()
       traffic.pause(false)
+
       if (random() < 1 / KILLS_AT_START) {
         edge.spawn()
         await sleep(random() * 200)
         ledger.run++
         await edge.kill()
       }
+
       await edge.up()
-      if (kill % 20 === 0)
+
+      if (kill % 20 === 0) {
         print?.(`${kill} kills: ${JSON.stringify(ledger.counts)}, ${ledger.faults.length} faults`)
+      }
     }
+
     await traffic.rest()
     const metrics = await statsOf(edge.url)
     ledger.run++
     await edge.kill()
+
     const left = look()
-    for (const fault of faultsOf(metrics, ledger, left.size)) ledger.fault(fault)
+    for (const fault of faultsOf(metrics, ledger, left.size)) {
+      ledger.fault(fault)
+    }
+
     // A put whose connection broke may be stored late, after its envelope was resent and
     // acknowledged. The ledger tracks these cases.
-    for (const id of left.keys())
-      if (ledger.envelopes.get(id)?.taken !== true)
+    for (const id of left.keys()) {
+      if (ledger.envelopes.get(id)?.taken !== true) {
         ledger.fault(`${id} is still on disk after everything was acknowledged`)
+      }
+    }
+
     return {
       faults: ledger.faults,
       counts: { kills: kill, cuts, ...ledger.counts, envelopesOnDisk },
@@ -134,7 +154,10 @@ async function statsOf(url: string): Promise<Stats> {
   for (let before = ''; ; await sleep(3 * CROWDED.REPORT_EVERY_MS)) {
     const response = await fetch(`${url}/network/queue/stats`)
     const { mail: metrics } = (await response.json()) as { readonly mail: Stats }
-    if (JSON.stringify(metrics.total) === before || performance.now() > untilMs) return metrics
+    if (JSON.stringify(metrics.total) === before || performance.now() > untilMs) {
+      return metrics
+    }
+
     before = JSON.stringify(metrics.total)
   }
 }
@@ -159,6 +182,7 @@ function faultsOf(
     total.accepted > counts.attempts &&
       `${total.accepted} envelopes are counted for only ${counts.attempts} puts`,
   ]
+
   return wrong.filter((each) => each !== false)
 }
 
@@ -169,6 +193,12 @@ function faultsOf(
 async function calm({ counts }: Ledger, random: () => number): Promise<void> {
   const [byTime, untilMs] = [random() < 0.3, performance.now() + CALM_ENVELOPES_MS_MAX]
   const until = counts.answered + random() * CALM_ENVELOPES
-  if (byTime) await sleep(random() * CALM_MS)
-  else while (counts.answered < until && performance.now() < untilMs) await sleep(5)
+
+  if (byTime) {
+    await sleep(random() * CALM_MS)
+  } else {
+    while (counts.answered < until && performance.now() < untilMs) {
+      await sleep(5)
+    }
+  }
 }

@@ -36,6 +36,7 @@ export function onDisk(id: Uint8Array | PeerId, network?: string): Promise<OnDis
     const count = () =>
       storage.sql.exec<{ n: number }>("SELECT count(*) AS n FROM envelopes WHERE head != ''").one()
         .n
+
     return {
       bytes: storage.sql.databaseSize,
       tables: tables.filter((name) => !name.startsWith('_')),
@@ -58,11 +59,13 @@ export function letEnd(
     const query = "SELECT row_id AS rowId, head FROM envelopes WHERE head != ''"
     for (const { rowId, head } of storage.sql
       .exec<{ rowId: number; head: string }>(query)
-      .toArray())
-      if (which(JSON.parse(head)))
+      .toArray()) {
+      if (which(JSON.parse(head))) {
         storage.sql.exec(
           "UPDATE envelopes SET head = json_set(head, '$.expiresAtMs', 1000) WHERE row_id = ?",
           rowId,
         )
+      }
+    }
   })
 }

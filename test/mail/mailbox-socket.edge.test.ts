@@ -67,7 +67,11 @@ describe('a mailbox owner', () => {
   it('receives at most one window of envelopes until it acknowledges some', async () => {
     const owner = await openOwner()
     const ownerSocket = await MailSocket.owner(owner, { envelopes: 3 })
-    for (const request of await putRequests(owner, 7)) await put(owner, request)
+
+    for (const request of await putRequests(owner, 7)) {
+      await put(owner, request)
+    }
+
     await ownerSocket.settled()
     expect(ownerSocket.of('envelope').length).toBe(3)
     ownerSocket.send({
@@ -77,6 +81,7 @@ describe('a mailbox owner', () => {
         .slice(0, 2)
         .map(({ id }) => id),
     })
+
     await ownerSocket.settled()
     expect(ownerSocket.of('envelope').length).toBe(5)
     const bytes = await MailSocket.owner(owner, { bytes: 9 * KIB })
@@ -87,7 +92,11 @@ describe('a mailbox owner', () => {
   it('resumes after its cursor, and receives all envelopes if it has no cursor', async () => {
     const owner = await openOwner()
     const first = await MailSocket.owner(owner)
-    for (const frame of await putRequests(owner, 4)) await put(owner, frame)
+
+    for (const frame of await putRequests(owner, 4)) {
+      await put(owner, frame)
+    }
+
     const envelopes = await first.all('envelope', 4)
     const cursor = envelopes[2]!.cursor
     first.close()
@@ -99,6 +108,7 @@ describe('a mailbox owner', () => {
     expect((await afresh.all('envelope', 4)).map(({ id }) => id)).toEqual(
       envelopes.map(({ id }) => id),
     )
+
     // After the object has restarted, it ignores an old cursor and sends everything.
     afresh.close()
     await evictDurableObject(mailboxObject(owner.id), { webSockets: 'close' })
@@ -122,7 +132,11 @@ describe('a mailbox owner', () => {
   it('reads and acknowledges the same envelopes over the socket and over HTTP', async () => {
     const owner = await openOwner()
     const ownerSocket = await MailSocket.owner(owner, { envelopes: 1 })
-    for (const frame of await putRequests(owner, 2)) await put(owner, frame)
+
+    for (const frame of await putRequests(owner, 2)) {
+      await put(owner, frame)
+    }
+
     await ownerSocket.next('envelope')
     const { messages } = (await asOwner(owner, '/messages')).body
     expect(messages.length).toBe(2)
@@ -215,11 +229,13 @@ describe('a hibernating mailbox', () => {
     await ownerSocket.next('ready')
     const frames = await putRequests(owner, 6)
     const got: Uint8Array[] = []
+
     for (const frame of frames) {
       expect((await put(owner, frame)).status).toBe(201)
       await evictDurableObject(object)
       expect((await put(owner, frame)).status).toBe(200)
     }
+
     for (let i = 0; i < 3; i++) {
       const envelopes = await ownerSocket.all('envelope', 2)
       got.push(...envelopes.map(({ id }) => id))
@@ -227,6 +243,7 @@ describe('a hibernating mailbox', () => {
       ownerSocket.send({ kind: 'ack', ids: envelopes.map(({ id }) => id) })
       await ownerSocket.settled()
     }
+
     expect(got).toEqual(await Promise.all(frames.map(({ envelope }) => idOf(envelope))))
     expect((await onDisk(owner.id)).envelopes).toBe(0)
     ownerSocket.sendBytes('ping')
@@ -238,9 +255,11 @@ describe('a hibernating mailbox', () => {
     const owner = await openOwner()
     const object = mailboxObject(owner.id)
     let ownerSocket = await MailSocket.owner(owner)
+
     for (let time = 0; time < 8; time++) {
       await ownerSocket.next('ready')
       await evictDurableObject(object)
+
       // When a page reloads, the last frame and the close of its old socket may arrive after the
       // new socket opened.
       ownerSocket.send({ kind: 'ack', ids: [] })
@@ -282,6 +301,7 @@ describe('a hibernating mailbox', () => {
     expect((await onDisk(owner.id)).alarmMs).toBeLessThan(alarmMs ?? 0)
     expect((await onDisk(owner.id)).alarmMs).toBeGreaterThan(Date.now() + 200_000)
   })
+
   it('does not postpone an alarm that is earlier than necessary, because that would cost a row write', async () => {
     const owner = await openOwner()
     const early = await contactPut(owner, { ttlS: 600 })

@@ -12,9 +12,11 @@ async function survives(terms: Omit<KillTerms, 'seed'>): Promise<void> {
   const seed = Math.floor(Math.random() * 2 ** 31)
   const { faults, counts } = await killAgainAndAgain({ ...terms, seed })
   console.log(`mailboxes (seed ${seed}): ${JSON.stringify(counts)}`)
+
   // One bug usually affects many envelopes, so showing the first ten faults is enough.
   expect([faults.length, ...faults.slice(0, 10)]).toEqual([0])
   expect(counts.delivered).toBe(counts.answered)
+
   // Checks that the run was meaningful: many puts were confirmed, and some of them only after a
   // retry.
   expect(counts.answered).toBeGreaterThan(50)

@@ -42,6 +42,7 @@ class Correspondent {
       mail.on('message', (message) => void this.received.push(message))
       mail.on('receipt', ({ id, state }) => this.#sent.get(id)?.push(state))
     })
+
     await this.device.team.advance(10 * SECOND)
     return this
   }
@@ -67,6 +68,7 @@ class Correspondent {
         return code
       }
     }
+
     return this.tab.run(() => Promise.all(messages.map(sendOne)))
   }
 }
@@ -164,6 +166,7 @@ it('sends a copy to a device that has been idle for forty days', async () => {
   for (const { tab } of [ada, bob, phone]) {
     await tab.close()
   }
+
   await team.advance(40 * DAY)
 
   await bob.open()
@@ -214,9 +217,11 @@ it('delivers over a direct link while the edge is down, and to the other device 
   const ada = await new Correspondent(team.device('ada')).open({ relayOnly: false })
   const bob = await new Correspondent(team.device('bob')).open({ relayOnly: false })
   const phone = await new Correspondent(team.device('bob', 'phone')).open()
+
   for (const { tab } of [ada, bob]) {
     await tab.run((waypost) => waypost.join('office'))
   }
+
   await team.advance(10 * SECOND)
 
   ada.device.goOffline()
@@ -345,6 +350,7 @@ it('acknowledges to a replaced device that has come back in another slot', async
   const { team, ada } = await start()
   await ada.tab.close()
   await replaceFirstDevice(team, 'ada')
+
   // The window in the first slot stays online, so another one has to make room.
   await team.device('ada', 'window 3').open()
   await team.advance(10 * SECOND)
@@ -359,6 +365,7 @@ it('acknowledges to a replaced device that has come back in another slot', async
 it('does not deliver a message that has expired, although the mailbox still has it', async () => {
   const { team, ada, bob } = await start()
   await bob.tab.close()
+
   // A mailbox rounds a long lifetime up to the hour.
   const untilFullHourMs = HOUR - Math.floor(team.world.nowMs % HOUR)
   const ttlMs = DAY + untilFullHourMs + MINUTE
@@ -459,6 +466,7 @@ it("repeats a stranger's large message, which a mailbox keeps for only a week", 
 it('makes one request for a message, and one for the acknowledgement of several', async () => {
   const { team, ada, bob } = await start()
   const requests: string[] = []
+
   for (const { tab, device } of [ada, bob]) {
     tab.page.intercept = (request, forward) => {
       requests.push(`${device.userId} ${request.method}`)
@@ -469,6 +477,7 @@ it('makes one request for a message, and one for the acknowledgement of several'
   for (const message of numbers(3)) {
     await ada.send([message])
   }
+
   await team.advance(30 * SECOND)
 
   expect(requests).toEqual(['ada POST', 'ada POST', 'ada POST', 'bob POST'])
@@ -504,9 +513,11 @@ it('lets mail pass a flood for a channel without a listener, and fails its exces
   const { team, ada, bob } = await start()
   const mallory = await team.device('mallory').open()
   const receipts: string[] = []
+
   for (const tab of [bob.tab, mallory]) {
     await tab.run((waypost) => waypost.join('lobby'))
   }
+
   await team.advance(5 * SECOND)
 
   const flood = (count: number) =>
@@ -515,6 +526,7 @@ it('lets mail pass a flood for a channel without a listener, and fails its exces
         await waypost.channel('junk').send(number, { to: { userId: 'bob' } })
       }
     }, HOUR)
+
   await mallory.run((waypost) =>
     waypost.channel('junk').on('receipt', ({ state }) => void receipts.push(state)),
   )

@@ -56,8 +56,10 @@ export async function newOwner(
 /** Returns random bytes whose length is one of the four envelope sizes. */
 export function newEnvelope(bytes = 4 * KIB): Uint8Array {
   const envelope = new Uint8Array(bytes)
-  for (let at = 0; at < bytes; at += 65_536)
+  for (let at = 0; at < bytes; at += 65_536) {
     crypto.getRandomValues(envelope.subarray(at, at + 65_536))
+  }
+
   return envelope
 }
 
@@ -83,11 +85,15 @@ export async function workProof(
   { origin, network }: { readonly origin: string; readonly network: string },
 ): Promise<Proof> {
   const read = readChallenge(challenge)
-  if (read === undefined) throw new Error('the challenge is malformed')
+  if (read === undefined) {
+    throw new Error('the challenge is malformed')
+  }
+
   const resource = await mailResource(hash, await audienceOf(hash, origin, network), mailbox)
   const place = await proofOfWorkBinding(hash, resource, await envelopeHash(hash, envelope))
   const searcher = nonceSearcher(sha256Block(), challenge, place, read.bits, PROOF_OF_WORK_PUZZLES)
-  while (!searcher.step(10_000));
+  while (!searcher.step(10_000)) {}
+
   return { kind: 'proofOfWork', challenge, proofOfWork: searcher.proofOfWork() }
 }
 
@@ -118,5 +124,6 @@ export async function publicationOf({ key, id }: MailOwner, count: number): Prom
   const covered = coveredHead({ ...terms, root: tree.root })
   const signature = await key.sign(SIGN_PREKEYS, signedHead(id, covered))
   const parts = oneTime.map((one, index) => writeOneTime({ ...one, index, path: tree.path(index) }))
+
   return concat([covered, key.publicKey, signature, ...parts])
 }

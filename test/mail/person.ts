@@ -74,31 +74,45 @@ mail.on('message', async ({ n }, { from, id }) => {
   say({ kind: 'handled', ...message, atMs: Date.now() })
 })
 mail.on('receipt', ({ to: peer = '', id, state }) => {
-  if (state === 'read') say({ kind: 'read', peer, id })
-  if (state === 'failed') say({ kind: 'failed', peer, n: -1 })
+  if (state === 'read') {
+    say({ kind: 'read', peer, id })
+  }
+
+  if (state === 'failed') {
+    say({ kind: 'failed', peer, n: -1 })
+  }
 })
 
 async function count(peer: string, from: number): Promise<void> {
   for (let n = from; going; n++) {
     say({ kind: 'sending', peer, n })
+
     try {
       const { id, via } = await mail.send({ n, padding: padding() }, { to: peer })
       say({ kind: 'sent', peer, n, id, via })
     } catch (error) {
       say({ kind: 'failed', peer, n, code: String(error) })
     }
+
     await pause(PAUSE_MS)
   }
 }
 
-for (const [peer, from] of Object.entries(JSON.parse(peers) as Record<string, number>))
+for (const [peer, from] of Object.entries(JSON.parse(peers) as Record<string, number>)) {
   void count(peer, from)
+}
 
 let opened = false
 setInterval(() => {
   const status = reportOf(waypost).mail
-  if (status === undefined) return
-  if (!opened && status.state === 'open') say({ kind: 'open', id: waypost.id })
+  if (status === undefined) {
+    return
+  }
+
+  if (!opened && status.state === 'open') {
+    say({ kind: 'open', id: waypost.id })
+  }
+
   opened ||= status.state === 'open'
   say({ kind: 'status', outbox: status.outbox, inbox: status.inbox })
 }, STATUS_MS)

@@ -104,6 +104,7 @@ class Conversation {
       bytes: 1,
       ...fields,
     }
+
     this.toSender({ kind: 'add', message })
   }
 
@@ -130,12 +131,15 @@ class Conversation {
         other.atMs < one.atMs ? other : one,
       )
       this.nowMs = Math.max(this.nowMs, Math.min(next.atMs, untilMs))
+
       if (next.atMs > untilMs) {
         return
       }
+
       this.#events = this.#events.filter((event) => event !== next)
       next.run()
     }
+
     throw new Error('the machines never come to rest')
   }
 
@@ -212,6 +216,7 @@ class Conversation {
             via: 'mailbox',
           }),
         )
+
         answers.push(
           { kind: 'ackSettled', from: ADA, ...acknowledgement },
           { kind: 'ackEnded', from: ADA, ...acknowledgement },
@@ -228,6 +233,7 @@ class Conversation {
     if (this.random() >= this.lossRate) {
       this.#later(run)
     }
+
     if (this.random() < this.lossRate * (1 - this.lossRate)) {
       this.#later(run)
     }
@@ -263,6 +269,7 @@ it.for(Array.from({ length: cases(100) }, (_, index) => index + 1))(
           }),
         () => {},
       ])()
+
       conversation.advance(pick([0, 100, 3_000]))
     }
 
@@ -280,11 +287,13 @@ it.for(Array.from({ length: cases(100) }, (_, index) => index + 1))(
       expect(received).toEqual(expect.arrayContaining(longLived))
       expect(disk.savePart.size + disk.saveMessage.size).toBe(0)
     }
+
     for (const [id, states] of conversation.receipts) {
       const hasArrived = all.some(({ received }) => received.includes(id))
       const allowed = [hasArrived && 'delivered,read', !longLived.includes(id) && 'expired']
       expect(allowed).toContain(states.join())
     }
+
     expect(conversation.disk.messages.size + conversation.disk.streams.size).toBe(0)
   },
 )
@@ -316,6 +325,7 @@ it('lets the keys that a removed device may know acknowledge only earlier mail',
   conversation.advance(12 * HOUR_MS)
   conversation.send('after')
   conversation.toSender({ kind: 'linked', to: BOB, device: LAPTOP })
+
   for (const { stream, ackKey } of stolen) {
     const runs = [{ through: Number.MAX_SAFE_INTEGER, fate: 'delivered' }] as const
     conversation.toSender({
@@ -346,9 +356,11 @@ function withBacklog() {
   const conversation = new Conversation()
   conversation.receivers.delete(PHONE)
   conversation.isArriving = false
+
   for (let number = 0; number < 100; number++) {
     conversation.send(String(number))
   }
+
   conversation.advance(HOUR_MS)
   return conversation
 }
@@ -378,6 +390,7 @@ it.for(['gap', 'lost', 'new device', 'greeting'] as const)(
         'new device': { kind: 'seen', to: BOB, device: invented },
         greeting: { kind: 'linked', to: BOB, device: LAPTOP },
       } as const
+
       conversation.toSender(inputs[claim])
       conversation.advance(claim === 'greeting' ? 10 : 6 * MINUTE_MS)
     }

@@ -41,6 +41,7 @@ function registration(endpoint: string): ServiceWorkerRegistration {
     applicationKey = options.applicationServerKey
     return { endpoint }
   }
+
   return {
     pushManager: { getSubscription: async () => null, subscribe },
   } as unknown as ServiceWorkerRegistration
@@ -50,6 +51,7 @@ async function subscribed(name: string) {
   const peer = await person(name)
   await enablePush(peer.waypost, registration(`${service.url}/${name}`))
   await hasMailbox(peer)
+
   return peer
 }
 
@@ -60,7 +62,11 @@ it("the edge sends an offline owner a single empty push, which is signed with th
   expect(pushes('bob')).toEqual([])
   await disablePush(eve.waypost)
   await Promise.all([bob.waypost.close(), eve.waypost.close()])
-  for (const to of [eve.id, bob.id, bob.id, bob.id]) await ada.mail.send('a secret', { to })
+
+  for (const to of [eve.id, bob.id, bob.id, bob.id]) {
+    await ada.mail.send('a secret', { to })
+  }
+
   await expect.poll(() => pushes('bob')).toHaveLength(1)
 
   const { headers, body } = pushes('bob')[0] ?? {}
@@ -74,6 +80,7 @@ it("the edge sends an offline owner a single empty push, which is signed with th
     false,
     ['verify'],
   )
+
   await jwtVerify(token, publicKey, { audience: service.url, subject: edge.url })
 
   // Once the owner has reconnected and left again, the next message triggers a push immediately.
@@ -90,9 +97,11 @@ it('a replaced device gets its subscription back when it returns', async () => {
   for (const [visit, device] of [...'abcdea'].entries()) {
     const cy = await openMailPeer(edge.url, { identity, directory: join(directory, device) })
     await hasMailbox(cy)
+
     if (visit === 0) {
       await enablePush(cy.waypost, registration(`${service.url}/cy`))
     }
+
     await cy.waypost.close()
 
     if (visit === 5) {
@@ -110,6 +119,7 @@ it('enablePush() refuses an unlisted push service, the mailbox of another peer, 
   ).rejects.toMatchObject({
     hint: expect.stringContaining('PUSH_SERVICES'),
   })
+
   const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }
   expect(
     (await hostOf(mallory.waypost, 'test').edge.fetch(`v1/mailboxes/${bob.id}/push`, init)).status,
@@ -127,6 +137,7 @@ it('a wildcard in the list of push services matches only subdomains', () => {
     'http://a.push.example',
     'https://a.push.example:8',
   ]
+
   expect(origins.filter((origin) => isPushService(['https://*.push.example'], origin))).toEqual([
     'https://a.push.example',
   ])
@@ -147,7 +158,11 @@ it('changing the endpoint does not reset the quiet period between pushes', async
   await expect.poll(() => pushes('dan')).toHaveLength(1)
   await change('DELETE')
   await change('PUT', JSON.stringify({ endpoint: `${service.url}/dan2` }))
-  for (const to of [dan.id, fay.id]) await ada.mail.send('second', { to })
+
+  for (const to of [dan.id, fay.id]) {
+    await ada.mail.send('second', { to })
+  }
+
   await expect.poll(() => pushes('fay')).toHaveLength(1)
   expect(pushes('dan2')).toEqual([])
 })

@@ -46,6 +46,7 @@ describe('GET /network/queue/stats', () => {
       total: { depth: 0, bytes: 0, oldestAgeMs: null, accepted: 0, refused: 0 },
       priorities: { critical: { depth: 0 }, low: { expired: 0 } },
     })
+
     const tables = await runInDurableObject(metricsObject(), (_, { storage }) =>
       storage.sql.exec("SELECT name FROM sqlite_master WHERE name = 'sources'").toArray(),
     )
@@ -57,7 +58,11 @@ describe('GET /network/queue/stats', () => {
     const network = 'counted'
     const owners = await Promise.all([1, 2, 3].map(() => newOwner(network)))
     const [one, two, three] = owners as [MailOwner, MailOwner, MailOwner]
-    for (const owner of owners) await allows(owner)
+
+    for (const owner of owners) {
+      await allows(owner)
+    }
+
     await put(one, await contactPut(one, { priority: 'critical' }))
     await put(one, await contactPut(one, { priority: 'low' }))
     await put(one, await contactPut(two))
@@ -89,6 +94,7 @@ describe('GET /network/queue/stats', () => {
       refused: { 'bad-access': 1, 'over-quota': 0 },
       staleMsMax: 15_000,
     })
+
     // The messages are seconds old. Mailboxes report only the hour of arrival, which must not make
     // them look older.
     const { oldestAgeMs, oldestAgeMsMax } = body.total as {
@@ -124,16 +130,21 @@ describe('GET /network/queue/stats', () => {
     const random = seeded(1)
     const network = 'sleepless'
     const owners = await Promise.all([1, 2].map(() => newOwner(network)))
-    for (const owner of owners) await allows(owner)
+    for (const owner of owners) {
+      await allows(owner)
+    }
+
     const waiting: { owner: MailOwner; priority: string; envelope: Uint8Array }[] = []
     const counts = Object.fromEntries(
       PRIORITIES.map((each) => [each, { depth: 0, accepted: 0, acknowledged: 0 }]),
     )
+
     for (let step = 0; step < 40; step++) {
       const owner = owners[Math.floor(random() * owners.length)] as MailOwner
       const priority = PRIORITIES[
         Math.floor(random() * PRIORITIES.length)
       ] as (typeof PRIORITIES)[number]
+
       if (waiting.length > 0 && random() < 0.5) {
         const at = Math.floor(random() * waiting.length)
         const [item] = waiting.splice(at, 1) as [(typeof waiting)[number]]
@@ -149,10 +160,20 @@ describe('GET /network/queue/stats', () => {
         of.depth++
         of.accepted++
       }
-      if (random() < 0.5) await evict(mailboxOf(owner))
-      if (random() < 0.3) await evict(metricsObject())
-      if (random() < 0.2) await stats(network)
+
+      if (random() < 0.5) {
+        await evict(mailboxOf(owner))
+      }
+
+      if (random() < 0.3) {
+        await evict(metricsObject())
+      }
+
+      if (random() < 0.2) {
+        await stats(network)
+      }
     }
+
     await reaches(network, { mailboxes: 2, priorities: counts })
   })
 })
@@ -186,12 +207,17 @@ describe('cost of mailbox statistics', () => {
     const network = 'many'
     const open = (name: number) =>
       service.report({ kind: 'mailbox', network, name: `${name}` }, { gauges: { 'depth low': 2 } })
-    for (let name = 0; name < 150; name++) await open(name)
+
+    for (let name = 0; name < 150; name++) {
+      await open(name)
+    }
+
     expect(await current(network)).toMatchObject({
       mailboxes: 150,
       total: { depth: 300 },
       staleMsMax: 30_000,
     })
+
     await open(150)
     await evictDurableObject(metricsObject())
     expect((await current(network)).mailboxes).toBe(150)

@@ -40,10 +40,12 @@ it.for(['in the same run', 'after a reload'])(
     let bob = await open(`bob ${when}`)
     await expect.poll(bob.messages).toEqual(['first'])
     await expect.poll(() => put.mock.settledResults[0]?.value).toMatchObject({ reason: 'quota' })
+
     if (when === 'after a reload') {
       await bob.waypost.close()
       bob = await open(`bob ${when}`)
     }
+
     const name = newRoom()
     const [room] = await Promise.all([ada.waypost.join(name), bob.waypost.join(name)])
     await expect.poll(() => room.peers.length).toBe(1)

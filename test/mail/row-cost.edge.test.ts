@@ -68,16 +68,22 @@ describe('mailbox rows: envelopes', () => {
     const owner = await opened()
     await aged(owner)
     const mailbox = mailboxObject(owner.id)
+
     for (const looks of [false, true, true]) {
       let written = 0
       const counting = async (work: () => Promise<unknown>) => {
         const rows = await meter(owner)
         await work()
-        if (looks) expect((await fetchEdge('/network/queue/stats')).status).toBe(200)
+
+        if (looks) {
+          expect((await fetchEdge('/network/queue/stats')).status).toBe(200)
+        }
+
         const { statements, alarms } = await rows()
         written += statements + alarms
         await evictDurableObject(mailbox)
       }
+
       const request = await contactPut(owner, { ttlS: 2_592_000 })
       await counting(() => put(owner, request))
       await counting(() => put(owner, request))
@@ -105,7 +111,11 @@ describe('mailbox rows: setup', () => {
     const { bytes: without } = await onDisk(owner.id)
     expect(without).toBeLessThanOrEqual(MAILBOX_BYTES)
     expect(without).toBeGreaterThan(MAILBOX_BYTES * 0.95)
-    for (let n = 0; n < 100; n++) await put(owner, await contactPut(owner))
+
+    for (let n = 0; n < 100; n++) {
+      await put(owner, await contactPut(owner))
+    }
+
     const { bytes, envelopes } = await onDisk(owner.id)
     const each = (bytes - without) / envelopes
     expect(each).toBeLessThanOrEqual(ENVELOPE_BYTES)
@@ -118,20 +128,25 @@ describe('the mailbox alarm', () => {
     const owner = await opened()
     const rows = await meter(owner)
     const ownerSocket = await MailSocket.owner(owner)
+
     for (const ttlS of [3_600, 7_200, 86_400, 2_592_000, 2_592_000]) {
       const request = await contactPut(owner, { ttlS })
       await put(owner, request)
       ownerSocket.send({ kind: 'ack', ids: [await idOf(request.envelope)] })
       await ownerSocket.settled()
     }
+
     expect(await rows()).toEqual({ statements: 10, alarms: 1 })
   })
 
   it('is set again for each envelope that expires before the pending alarm', async () => {
     const owner = await opened()
     const rows = await meter(owner)
-    for (const ttlS of [2_592_000, 86_400 * 2, 3_600])
+
+    for (const ttlS of [2_592_000, 86_400 * 2, 3_600]) {
       await put(owner, await contactPut(owner, { ttlS }))
+    }
+
     expect(await rows()).toEqual({ statements: 3, alarms: 3 })
   })
 

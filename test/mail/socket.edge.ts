@@ -45,14 +45,18 @@ export class MailSocket {
   constructor(socket: WebSocket) {
     this.#socket = socket
     socket.addEventListener('message', ({ data }) => {
-      if (typeof data === 'string') this.pongs++
-      else {
+      if (typeof data === 'string') {
+        this.pongs++
+      } else {
         this.messages++
-        for (const bytes of framesOf(new Uint8Array(data as ArrayBuffer)))
+        for (const bytes of framesOf(new Uint8Array(data as ArrayBuffer))) {
           this.frames.push(frameOf(bytes))
+        }
       }
+
       this.#changed()
     })
+
     socket.addEventListener('close', ({ code, reason, wasClean }) => {
       this.closed = { code, reason, wasClean }
       this.#changed()
@@ -63,7 +67,10 @@ export class MailSocket {
 
   static async offering(path: string, offered: readonly string[]): Promise<MailSocket> {
     const { webSocket, status } = await upgrade(path, offered)
-    if (webSocket === null) throw new Error(`the WebSocket upgrade failed with status ${status}`)
+    if (webSocket === null) {
+      throw new Error(`the WebSocket upgrade failed with status ${status}`)
+    }
+
     return new MailSocket(webSocket)
   }
 
@@ -73,7 +80,9 @@ export class MailSocket {
   }
 
   send(...frames: readonly MailFrame[]): void {
-    for (const frame of frames) this.sendBytes(encodeMail(frame))
+    for (const frame of frames) {
+      this.sendBytes(encodeMail(frame))
+    }
   }
 
   sendBytes(bytes: Uint8Array | string): void {
@@ -89,10 +98,15 @@ export class MailSocket {
     for (;;) {
       while (this.#read < this.frames.length) {
         const frame = this.frames[this.#read++] as Heard
-        if (frame.kind === kind) return frame as Extract<Heard, { kind: Kind }>
+        if (frame.kind === kind) {
+          return frame as Extract<Heard, { kind: Kind }>
+        }
       }
-      if (this.closed !== undefined)
+
+      if (this.closed !== undefined) {
         throw new Error(`the socket closed (${this.closed.reason}) before a ${kind} frame arrived`)
+      }
+
       await this.#change()
     }
   }
@@ -102,7 +116,10 @@ export class MailSocket {
     count: number,
   ): Promise<Extract<Heard, { kind: Kind }>[]> {
     const frames: Extract<Heard, { kind: Kind }>[] = []
-    while (frames.length < count) frames.push(await this.next(kind))
+    while (frames.length < count) {
+      frames.push(await this.next(kind))
+    }
+
     return frames
   }
 
@@ -111,7 +128,10 @@ export class MailSocket {
   }
 
   async closing(): Promise<CloseSeen> {
-    while (this.closed === undefined) await this.#change()
+    while (this.closed === undefined) {
+      await this.#change()
+    }
+
     return this.closed
   }
 
@@ -122,13 +142,19 @@ export class MailSocket {
   async settled(): Promise<void> {
     const wanted = this.of('refusal').length + 1
     this.sendBytes(Uint8Array.of(MAIL_FRAME.ready))
-    while (this.of('refusal').length < wanted && this.closed === undefined) await this.#change()
+
+    while (this.of('refusal').length < wanted && this.closed === undefined) {
+      await this.#change()
+    }
   }
 
   #changed(): void {
     const waiting = this.#waiting
     this.#waiting = []
-    for (const resolve of waiting) resolve()
+
+    for (const resolve of waiting) {
+      resolve()
+    }
   }
 
   #change(): Promise<void> {

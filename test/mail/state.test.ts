@@ -27,6 +27,7 @@ it('erases expired prekeys and the keys of missing messages, even if the peer ne
       changes,
     )
   })
+
   const storedKeysAfter = async (days: number) => {
     vi.setSystemTime(NOW + days * DAY)
     await state.eraseExpiredKeys()
@@ -34,11 +35,13 @@ it('erases expired prekeys and the keys of missing messages, even if the peer ne
     const chains = sessionRecords.flatMap(({ sessions }) =>
       sessions.flatMap(({ receiving }) => receiving),
     )
+
     return {
       signed: prekeys.signed.length,
       skipped: chains.flatMap(({ skipped }) => skipped).length,
     }
   }
+
   expect(await storedKeysAfter(29)).toEqual({ signed: 1, skipped: 1 })
   expect(await storedKeysAfter(31)).toEqual({ signed: 1, skipped: 0 })
   expect(await storedKeysAfter(410)).toEqual({ signed: 0, skipped: 0 })
@@ -55,6 +58,7 @@ it('erases the sessions of a device a month after it has left the list', async (
     bob.mailbox,
     () => dateMs,
   )
+
   const peer = peerIdText(alice.id)
   await state.update((changes) => {
     state.setPeer(peer, { sessionRecord: bob.with(alice) as SessionRecord }, changes)
@@ -67,5 +71,6 @@ it('erases the sessions of a device a month after it has left the list', async (
     await state.eraseExpiredKeys()
     counts.push((await state.storage.list('peer/')).length)
   }
+
   expect(counts).toEqual([1, 0])
 })

@@ -37,10 +37,18 @@ function remnants(statements: readonly (readonly unknown[])[]): Uint8Array[] {
   const live = new Map(statements.map(([rowKey, bytes]) => [rowKey, bytes]))
   const files = readdirSync(directory).filter((file) => /^alice\.sqlite(-wal)?$/.test(file))
   const disk = Buffer.concat(files.map((file) => readFileSync(join(directory, file))))
+
   return statements.flatMap(([rowKey, bytes]) => {
-    if (!(bytes instanceof Uint8Array) || live.get(rowKey) === bytes) return []
-    for (let at = 0; at + 32 <= bytes.length; at += 512)
-      if (disk.includes(Buffer.from(bytes.subarray(at, at + 32)))) return [bytes]
+    if (!(bytes instanceof Uint8Array) || live.get(rowKey) === bytes) {
+      return []
+    }
+
+    for (let at = 0; at + 32 <= bytes.length; at += 512) {
+      if (disk.includes(Buffer.from(bytes.subarray(at, at + 32)))) {
+        return [bytes]
+      }
+    }
+
     return []
   })
 }
@@ -57,14 +65,16 @@ it("a thief of the sender's files reads none of its expired, unanswered mail, fr
     watched = { thief, state: await openState(thief.suite, ...rest) }
     return watched.state
   })
+
   const leader = await open('alice')
   await hasMailbox(leader)
   const follower = await open('alice')
   const puts = vi.spyOn(MailboxApi.prototype, 'put')
   const statements = vi.spyOn(StatementSync.prototype, 'run')
   const texts = ['the first secret', 'the second secret', 'a long secret'.repeat(2_000)]
-  for (const [i, text] of texts.entries())
+  for (const [i, text] of texts.entries()) {
     await (i === 1 ? follower : leader).mail.send(text, { to: offline.id, ttlMs: 600_000 })
+  }
 
   const { thief, state } = watched!
   expect(await state.storage.list(PLAINTEXT)).toHaveLength(texts.length)
@@ -80,6 +90,7 @@ it("a thief of the sender's files reads none of its expired, unanswered mail, fr
   await expect.poll(() => state.storage.list(PLAINTEXT)).toEqual([])
   const stolen = (await state.storage.list('')).map(([, bytes]) => bytes)
   expect(Buffer.concat(stolen).includes('secret')).toBe(false)
+
   // The key to the rows is in the same file, so a deleted row would give away an old chain key or
   // the outbox's plaintext.
   expect(statements.mock.calls.length).toBeGreaterThan(texts.length)

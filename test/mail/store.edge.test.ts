@@ -30,6 +30,7 @@ function storesOver(storage: DurableObjectStorage): Stores {
   const tables = mailboxTables(storage)
   const envelopes = new SqliteEnvelopeStore(tables)
   envelopes.heads() // Loads the store, as the machine does.
+
   return {
     envelopes,
     owner: new SqliteOwnerStore(tables, storage.kv),
@@ -51,7 +52,10 @@ function rowsOf(storage: DurableObjectStorage, work: (storage: DurableObjectStor
   const counting = new Proxy(storage, {
     get(target, name) {
       const value: unknown = Reflect.get(target, name)
-      if (name !== 'sql') return typeof value === 'function' ? value.bind(target) : value
+      if (name !== 'sql') {
+        return typeof value === 'function' ? value.bind(target) : value
+      }
+
       return {
         exec: (query: string, ...bindings: SqlStorageValue[]) => {
           const cursor = target.sql.exec(query, ...bindings)
@@ -61,6 +65,7 @@ function rowsOf(storage: DurableObjectStorage, work: (storage: DurableObjectStor
       }
     },
   })
+
   work(counting)
   const sum = (of: 'rowsWritten' | 'rowsRead') =>
     cursors.reduce((total, cursor) => total + cursor[of], 0)
@@ -78,13 +83,18 @@ describe('the SQLite mailbox store', () => {
       const { envelopes } = storesOver(storage)
       const all = Array.from({ length: 8 }, (_, at) => storedEnvelopeOf(at + 1))
       insertAll(envelopes, all)
+
       for (const item of [all[3], all[0], all[7]] as StoredEnvelope[]) {
         expect(isOnDisk(storage, item)).toBe(true)
         envelopes.remove([item], {})
         expect(isOnDisk(storage, item)).toBe(false)
       }
+
       envelopes.remove(all, {})
-      for (const item of all) expect(isOnDisk(storage, item)).toBe(false)
+
+      for (const item of all) {
+        expect(isOnDisk(storage, item)).toBe(false)
+      }
     })
   })
 
@@ -105,12 +115,14 @@ describe('the SQLite mailbox store', () => {
             storesOver(counted).envelopes.remove([item], { known: ++known }),
           ),
         )
+
         expect([put, ...taken].map(({ written }) => written)).toEqual([
           count,
           ...taken.map(() => 1),
         ])
         expect(storesOver(storage).envelopes.counts()?.known).toBe(known)
       }
+
       expect(storage.sql.exec('SELECT row_id FROM envelopes').toArray().length).toBe(
         Math.max(...together),
       )
@@ -151,30 +163,45 @@ describe('a mailbox store that restarts', () => {
       let { envelopes } = storesOver(storage)
       let [seq, known] = [0, 0]
       const there = new Map<number, StoredEnvelope>()
+
       for (let step = 0; step < 60; step++) {
         const come = Array.from({ length: random() < 0.5 ? upTo(40) : 0 }, () => {
           const fields = {
             priority: PRIORITIES[upTo(3)] as Priority,
             sender: upTo(1) ? 'stranger' : 'contact',
           } as const
+
           return storedEnvelopeOf(++seq, { ...fields, envelope: noise(seq, 1 << (4 + upTo(14))) })
         })
+
         const share = random() ** 2
         const go = [...there.values()].filter(() => random() < share)
         const counts = { known: ++known }
+
         for (const store of [memory, envelopes]) {
           insertAll(store, come)
           store.remove(go, counts)
         }
-        for (const item of come) there.set(item.seq, item)
-        for (const gone of go) there.delete(gone.seq)
-        if (random() < 0.3) envelopes = storesOver(storage).envelopes
+
+        for (const item of come) {
+          there.set(item.seq, item)
+        }
+
+        for (const gone of go) {
+          there.delete(gone.seq)
+        }
+
+        if (random() < 0.3) {
+          envelopes = storesOver(storage).envelopes
+        }
+
         const some = [...there.values(), ...go].filter(() => random() < 0.2)
         for (const item of some) {
           const [found, wanted] = [envelopes.envelope(item), memory.envelope(item)]
           const isSame = found === wanted || (found && wanted && equalBytes(found, wanted))
           expect(isSame, `seed ${seed}, step ${step}, envelope ${item.seq}`).toBe(true)
         }
+
         expect([...storesOver(storage).envelopes.heads()], `seed ${seed}`).toEqual([
           ...memory.heads(),
         ])
@@ -188,6 +215,7 @@ describe('mailbox store migrations', () => {
   it('create tables that match the schema', async () => {
     await inStorage((storage) => {
       storesOver(storage).owner.open()
+
       for (const table of Object.values(schema)) {
         const { name, columns } = getTableConfig(table)
         const made = storage.sql.exec(
@@ -200,8 +228,10 @@ describe('mailbox store migrations', () => {
           notnull: column.notNull ? 1 : 0,
           pk: column.primary ? 1 : 0,
         }))
+
         expect(made.toArray()).toEqual(wanted)
       }
+
       const tables = storage.sql.exec(
         "SELECT count(*) AS n FROM sqlite_master WHERE type = 'table'",
       )
@@ -239,6 +269,7 @@ describe('an unused mailbox', () => {
         owner.drawOneTime(DRAW),
         owner.oneTimeLeft,
       ]
+
       envelopes.remove([storedEnvelopeOf(1)], {})
       expect(asked.length).toBe(7)
       expect(storage.sql.databaseSize).toBe(size)

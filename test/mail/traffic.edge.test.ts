@@ -23,20 +23,29 @@ const here: Transport = {
   },
   async open(path, protocols, receiving) {
     const { webSocket } = await upgrade(path, protocols)
-    if (webSocket === null) throw new Error('the socket did not open')
+    if (webSocket === null) {
+      throw new Error('the socket did not open')
+    }
+
     let closed = false
     webSocket.addEventListener('message', ({ data }) => {
-      if (data instanceof ArrayBuffer) receiving.message(new Uint8Array(data))
+      if (data instanceof ArrayBuffer) {
+        receiving.message(new Uint8Array(data))
+      }
     })
+
     webSocket.addEventListener('close', () => {
       closed = true
       receiving.closed()
     })
     Object.assign(webSocket, { binaryType: 'arraybuffer' })
     webSocket.accept()
+
     return {
       send: (bytes) => {
-        if (!closed) webSocket.send(bytes)
+        if (!closed) {
+          webSocket.send(bytes)
+        }
       },
       close: () => webSocket.close(),
     }
@@ -57,19 +66,27 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
   const traffic = await Traffic.begin({ way: here, senders: 8, owners: 3, seed: 1, pauseMs: 60 })
   const { ledger, mailboxes } = traffic
   let [evictions, found] = [0, 0]
+
   // The test continues until at least one eviction has happened while envelopes were on disk.
   const wasMuch = () => found > 0 && ledger.counts.answered > 100
   for (let time = 0; time < times || (!wasMuch() && time < 10 * times); time++) {
     const until = ledger.counts.answered + random() * 40
-    while (ledger.counts.answered < until) await sleep(2)
+    while (ledger.counts.answered < until) {
+      await sleep(2)
+    }
+
     // Sometimes waits until the mailbox is empty, because that resets the sequence numbers.
     if (random() < 0.5) {
       traffic.pause(true)
-      while (ledger.open.length > 0) await sleep(2)
+      while (ledger.open.length > 0) {
+        await sleep(2)
+      }
     }
+
     const at = Math.floor(random() * mailboxes.length)
     const owner = mailboxes[at] as MailOwner
     ledger.run++
+
     // The eviction fails if the object is not currently running.
     const evicted = evictDurableObject(mailboxObject(owner.id), { webSockets })
     evictions += await evicted.then(
@@ -81,19 +98,28 @@ async function survives(webSockets: 'hibernate' | 'close', times: number): Promi
       (item) => item.owner === at && item.answered,
     )
     const onDisk = await idsOnDisk(owner)
-    for (const { id, line, sequence, ackedInRun } of answered)
-      if (ackedInRun === undefined && !onDisk.has(id))
+
+    for (const { id, line, sequence, ackedInRun } of answered) {
+      if (ackedInRun === undefined && !onDisk.has(id)) {
         ledger.fault(`envelope ${sequence} of line ${line} is not on disk`)
+      }
+    }
+
     found += onDisk.size
   }
+
   await traffic.rest()
   expect(ledger.faults).toEqual([])
   expect(ledger.counts.delivered).toBe(ledger.counts.answered)
+
   // Checks that the run was meaningful: there was enough traffic, and most evictions hit a running
   // object.
   expect(wasMuch()).toBe(true)
   expect(evictions).toBeGreaterThan(ledger.run / 2)
-  for (const owner of mailboxes) expect((await idsOnDisk(owner)).size).toBe(0)
+
+  for (const owner of mailboxes) {
+    expect((await idsOnDisk(owner)).size).toBe(0)
+  }
 }
 
 // Each test takes five seconds, and several times as long on a busy machine.

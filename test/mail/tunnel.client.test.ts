@@ -18,6 +18,7 @@ it('mail arrives through a proxy that blocks WebSockets', async () => {
     await edge.stop()
     rmSync(directory, { recursive: true, force: true })
   })
+
   const open = (identity: string) => openClient(proxy.url, { identity, directory })
   const [alice, bob] = [await open('alice'), await open('bob')]
   await expect.poll(() => reportOf(bob).mail?.state).toBe('open')

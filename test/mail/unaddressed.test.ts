@@ -36,6 +36,7 @@ function openDuringOutage() {
     outbox as unknown as Outbox,
     receipts as unknown as Receipts,
   )
+
   onTestFinished(() => unaddressed.close())
 
   async function send(id: string, userId: string, bytes = 1): Promise<void> {
@@ -43,6 +44,7 @@ function openDuringOutage() {
     unaddressed.add(message as UnaddressedMessage)
     await vi.advanceTimersByTimeAsync(0)
   }
+
   return { unaddressed, find, outbox, receipts, send }
 }
 

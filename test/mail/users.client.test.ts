@@ -31,6 +31,7 @@ async function openTab(userId: string, device = 1, url = edge.url) {
   dm.on('receipt', (receipt) => receipts.push(receipt))
   const texts = () => received.map(({ text }) => text)
   const states = (id: string) => receipts.filter((one) => one.id === id).map(({ state }) => state)
+
   return {
     waypost,
     dm,
@@ -52,8 +53,15 @@ async function open(userId: string, device = 1, url = edge.url) {
 async function meet(...tabs: { readonly waypost: Waypost }[]) {
   const name = newRoom()
   const rooms: Room[] = []
-  for (const { waypost } of tabs) rooms.push(await waypost.join(name))
-  for (const room of rooms) await expect.poll(() => room.peers.length).toBe(tabs.length - 1)
+
+  for (const { waypost } of tabs) {
+    rooms.push(await waypost.join(name))
+  }
+
+  for (const room of rooms) {
+    await expect.poll(() => room.peers.length).toBe(tabs.length - 1)
+  }
+
   return rooms
 }
 
@@ -65,6 +73,7 @@ function breakDirectory(): () => void {
     .mockImplementation(async (url, init) =>
       String(url).includes('/v1/users') ? new Response('', { status: 503 }) : realFetch(url, init),
     )
+
   return () => spy.mockRestore()
 }
 
@@ -73,7 +82,11 @@ it.for(['relay', 'mailbox'])(
   async (via) => {
     const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
     const second = await openTab(bob.user.userId)
-    if (via === 'relay') await meet(ada, bob, second)
+
+    if (via === 'relay') {
+      await meet(ada, bob, second)
+    }
+
     const beforeMs = Date.now()
     const sending = ada.dm.send('Hi', { to: bob.user })
     const afterMs = Date.now()
@@ -89,6 +102,7 @@ it.for(['relay', 'mailbox'])(
         signal: expect.any(AbortSignal),
       },
     ]
+
     await expect.poll(() => [bob.received, second.received]).toEqual([expected, expected])
     expect(bob.received[0]!.sentAt.getTime()).toBeGreaterThanOrEqual(beforeMs)
     expect(bob.received[0]!.sentAt.getTime()).toBeLessThanOrEqual(afterMs)
@@ -192,14 +206,18 @@ it('all devices of both users see a conversation, and receipts reach the device 
     signal: expect.any(AbortSignal),
     to: bob.contact,
   }))
+
   await expect.poll(() => [phone.received, tab.received]).toEqual([copies, copies])
   await expect.poll((await open(bobId, 2)).texts).toEqual(texts)
   await phone.dm.send('four', { to: bob.waypost.id, copyToSelf: true })
   await expect
     .poll(() => laptop.received)
     .toMatchObject([{ text: 'four', from: laptop.contact, to: bob.contact }])
-  for (const { id } of sent)
+
+  for (const { id } of sent) {
     await expect.poll(() => laptop.states(id)).toEqual(['delivered', 'read'])
+  }
+
   expect(laptop.receipts.every(({ to }) => to === bob.waypost.id)).toBe(true)
 })
 
@@ -237,7 +255,11 @@ it.for(['still listed', 'signed out'])(
     const [ada, old] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
     const { id: first } = await ada.dm.send('before', { to: old.user })
     await expect.poll(() => ada.states(first)).toContain('read')
-    if (device === 'signed out') await old.waypost.signOut()
+
+    if (device === 'signed out') {
+      await old.waypost.signOut()
+    }
+
     const bob = await openUser(edge.url, old.user.userId, 2, {
       version: 2,
       replace: { identity: true },
@@ -262,9 +284,11 @@ it('rooms, requests and streams find the connected peers of a user, even without
     connect(bobId),
     connect(newUser()),
   ])
+
   const rooms = await meet(...tabs)
   const to = { userId: bobId }
   const heard: string[] = []
+
   for (const [index, room] of rooms.entries()) {
     room
       .channel('chat')
@@ -272,8 +296,10 @@ it('rooms, requests and streams find the connected peers of a user, even without
         'message',
         (text, { sentAt }) => void heard.push(`${index} ${text} ${sentAt > new Date(0)}`),
       )
+
     tabs[index]!.waypost.channel('who').on('message', () => index)
   }
+
   const chat = rooms[0]!.channel('chat')
   await chat.send('Hi', { to })
   await expect.poll(() => heard.toSorted()).toEqual(['1 Hi true', '2 Hi true'])
@@ -299,8 +325,9 @@ it('a first message gets no 401 from a closed edge', async () => {
 
 it('mail to yourself is refused with a code', async () => {
   const { dm, user, waypost } = await openTab(newUser('ada'))
-  for (const to of [user, waypost.id])
+  for (const to of [user, waypost.id]) {
     expect(await codeOf(dm.send('Hi', { to }))).toBe('not-allowed')
+  }
 })
 
 it('mail to a mailbox that does not list its device yet waits, and is then encrypted for that device', async () => {
@@ -332,12 +359,17 @@ describe('when a user signs out', () => {
     const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
     const phone = await open(bob.user.userId, 2)
     await ada.dm.send('before', { to: bob.user })
-    for (const { waypost } of [bob, phone]) await waypost.signOut()
+
+    for (const { waypost } of [bob, phone]) {
+      await waypost.signOut()
+    }
+
     await expect(ada.dm.send('refused', { to: bob.user })).rejects.toMatchObject({
       code: 'peer-unreachable',
       message: expect.stringContaining(`'${bob.user.userId}' have signed out`),
       hint: expect.stringContaining('keepForNextLogin'),
     })
+
     const texts = ['one', 'x'.repeat(300_000), 'three']
     await Promise.all(
       texts.map((text) => ada.dm.send(text, { to: bob.user, keepForNextLogin: true })),
@@ -384,13 +416,17 @@ describe('when a user signs out', () => {
     expect(opened.map(({ kind }) => kind)).toEqual(
       envelopes.map((_, i) => (i === 0 ? 'opened' : 'drop')),
     )
+
     // Neither side may continue the session that began with the long-term key.
     const [weak] = opened.flatMap((each) =>
       each.kind === 'opened' ? each.sessionRecord.sessions : [],
     )
-    for (const { waypost } of [ada, bob])
-      for (const [, bytes] of await hostOf(waypost, 'mail').storage.list('peer/'))
+
+    for (const { waypost } of [ada, bob]) {
+      for (const [, bytes] of await hostOf(waypost, 'mail').storage.list('peer/')) {
         expect(Buffer.from(bytes).includes(Buffer.from(weak!.id))).toBe(false)
+      }
+    }
   })
 })
 
@@ -420,10 +456,15 @@ describe('when the directory fails', () => {
       open(newUser('bob')),
       open(newUser('cyd')),
     ])
+
     await cyd.dm.send('known', { to: bob.user })
     await expect.poll(bob.texts).toEqual(['known'])
     const repair = breakDirectory()
-    for (const text of ['one', 'two']) await ada.dm.send(text, { to: bob.waypost.id })
+
+    for (const text of ['one', 'two']) {
+      await ada.dm.send(text, { to: bob.waypost.id })
+    }
+
     await cyd.dm.send('passes', { to: bob.user })
     await expect.poll(bob.texts).toEqual(['known', 'passes'])
     await bob.waypost.close()

@@ -42,6 +42,7 @@ it('reports each long outage once, and no short one', async () => {
       watch.start()
       vi.advanceTimersByTime(CONNECT_MS_MAX)
     }
+
     expect(onBlocked).toHaveBeenCalledTimes(outages)
 
     const cleared = watch.current?.cleared

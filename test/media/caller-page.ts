@@ -25,7 +25,10 @@ globalThis.RTCPeerConnection = class extends RTCPeerConnection {
     type,
     sdp = '',
   }: RTCSessionDescriptionInit): Promise<void> {
-    if (candidateDelayMs === 0) return super.setRemoteDescription({ type, sdp })
+    if (candidateDelayMs === 0) {
+      return super.setRemoteDescription({ type, sdp })
+    }
+
     await new Promise((resolve) => setTimeout(resolve, candidateDelayMs / 4))
     return super.setRemoteDescription({
       type,
@@ -34,7 +37,10 @@ globalThis.RTCPeerConnection = class extends RTCPeerConnection {
   }
 
   override async addIceCandidate(candidate?: RTCIceCandidateInit | null): Promise<void> {
-    if (candidateDelayMs === 0) return super.addIceCandidate(candidate)
+    if (candidateDelayMs === 0) {
+      return super.addIceCandidate(candidate)
+    }
+
     // By then, the candidate may belong to an earlier restart or to a closed connection.
     setTimeout(() => super.addIceCandidate(candidate).catch(() => {}), candidateDelayMs)
   }
@@ -48,6 +54,7 @@ async function statsOf(connection: RTCPeerConnection) {
   const inbound = (kind: string) =>
     all.find((entry) => entry.type === 'inbound-rtp' && entry.kind === kind)
   const [video, audio] = [inbound('video'), inbound('audio')]
+
   return {
     atMs: performance.now(),
     pictures: Number(video?.framesDecoded ?? 0),
@@ -68,6 +75,7 @@ export const actions = {
       await cleared
       blockages.pop()
     })
+
     room.on('media', async (stream, { ended }) => {
       const video = document.createElement('video')
       document.body.append(Object.assign(video, { srcObject: stream, autoplay: true, width: 80 }))

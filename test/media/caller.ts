@@ -21,7 +21,10 @@ export async function callerIn(page: ScriptedPage): Promise<Caller> {
 export async function eventually(what: string, isTrue: () => Promise<boolean>): Promise<void> {
   const untilMs = performance.now() + 45_000
   while (!(await isTrue())) {
-    if (performance.now() > untilMs) throw new Error(`timeout while waiting for ${what}`)
+    if (performance.now() > untilMs) {
+      throw new Error(`timeout while waiting for ${what}`)
+    }
+
     await sleep(200)
   }
 }
@@ -32,6 +35,7 @@ export async function eventually(what: string, isTrue: () => Promise<boolean>): 
  */
 export async function flowsTo(caller: Caller, senders = 1): Promise<void> {
   await eventually('the calls', async () => (await caller('received')).length === senders)
+
   const before = await caller('received')
   for (const [total, more] of [
     ['pictures', 10],
@@ -40,9 +44,12 @@ export async function flowsTo(caller: Caller, senders = 1): Promise<void> {
   ] as const) {
     await eventually(total, async () => {
       const now = await caller('received')
+
       // Firefox resets its counters after each offer.
-      for (const [i, call] of before.entries())
+      for (const [i, call] of before.entries()) {
         call[total] = Math.min(call[total], now[i]?.[total] ?? call[total])
+      }
+
       return before.every((call, i) => (now[i]?.[total] ?? 0) >= call[total] + more)
     })
   }
@@ -65,13 +72,19 @@ export async function videoAt(caller: Caller) {
 
 /** Sends a chat message in each direction, and checks that both take the path given by `via`. */
 export async function chatsBy(via: 'direct' | 'relay', pair: readonly Caller[]): Promise<void> {
-  for (const caller of pair)
+  for (const caller of pair) {
     await eventually(`a ${via} link`, async () => (await caller('vias')).join() === via)
-  for (const caller of pair) await caller('send', 'hello')
-  for (const caller of pair)
+  }
+
+  for (const caller of pair) {
+    await caller('send', 'hello')
+  }
+
+  for (const caller of pair) {
     await eventually(`a message over the ${via} link`, async () =>
       (await caller('takeMessages')).includes(`hello by ${via}`),
     )
+  }
 }
 
 export const reportsBlocked = (caller: Caller, reason: string) =>

@@ -46,6 +46,7 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
         const video = document.createElement('video')
         document.body.append(Object.assign(video, { srcObject: stream, autoplay: true }))
         const sound = audio.createAnalyser()
+
         // The analyser holds two thirds of a second of audio. The fake microphone beeps once per
         // second.
         sound.fftSize = 32_768
@@ -58,6 +59,7 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
           pictures: 0,
           hasEnded: false,
         }
+
         received.push(entry)
         const count = () => {
           entry.pictures++
@@ -67,10 +69,12 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
         await ended
         entry.hasEnded = true
       })
+
       globalThis.call = { waypost, room, received, end: () => {} }
     },
     [edge.url, name, room, relayOnly] as const,
   )
+
   return page
 }
 
@@ -78,6 +82,7 @@ async function join(name: string, room: string, relayOnly = false): Promise<Page
 const share = (page: Page, to?: string) =>
   page.evaluate(async (name) => {
     const { room } = globalThis.call
+
     // The resolution is low, because other tests share the CPU.
     const stream = await navigator.mediaDevices.getUserMedia({
       audio: true,
@@ -134,8 +139,12 @@ describe('a call', () => {
       await sees(page, ['Ada'])
       await flows(page)
     }
+
     await ada.evaluate(() => globalThis.call.room.close())
-    for (const page of [bob, eve]) await sees(page, ['Ada ended'])
+
+    for (const page of [bob, eve]) {
+      await sees(page, ['Ada ended'])
+    }
   })
 
   it('follows the tracks of a shared stream, and delivers the metadata of each stream', async () => {
@@ -146,16 +155,24 @@ describe('a call', () => {
       globalThis.call.room.addMedia(stream)
       return stream
     })
+
     /** Replaces the video with a picture in one colour, or removes it. */
     const show = (colour?: string) =>
       stream.evaluate((stream, colour) => {
-        for (const track of stream.getVideoTracks()) stream.removeTrack(track)
-        if (colour === undefined) return
+        for (const track of stream.getVideoTracks()) {
+          stream.removeTrack(track)
+        }
+
+        if (colour === undefined) {
+          return
+        }
+
         const context = document.createElement('canvas').getContext('2d')!
         context.fillStyle = colour
         setInterval(() => context.fillRect(0, 0, 300, 150), 100)
         stream.addTrack(context.canvas.captureStream().getTracks()[0]!)
       }, colour)
+
     const seen = () =>
       bob.evaluate(() =>
         globalThis.call.received.map(({ video, metadata }) => {
@@ -163,9 +180,11 @@ describe('a call', () => {
           context.drawImage(video, 0, 0)
           const brightest = context.getImageData(0, 0, 1, 1).data.findIndex((value) => value > 200)
           const tracks = (video.srcObject as MediaStream).getVideoTracks().map(({ id }) => id)
+
           return { colour: ['red', 'lime', 'blue'][brightest], tracks, metadata }
         }),
       )
+
     await sees(bob, ['Ada'])
     await show('red')
     await expect.poll(seen).toMatchObject([{ colour: 'red' }])
@@ -184,10 +203,14 @@ describe('a call', () => {
         void globalThis.call.room.addMedia(new MediaStream(stream), { metadata }),
       metadata,
     )
+
     await expect.poll(seen).toMatchObject([{ metadata: undefined }, { colour: 'blue', metadata }])
     await stream.evaluate((stream) => {
-      for (const track of stream.getTracks()) stream.removeTrack(track)
+      for (const track of stream.getTracks()) {
+        stream.removeTrack(track)
+      }
     })
+
     await sees(bob, ['Ada', 'Ada ended'])
     await stream.evaluate(async (stream) =>
       stream.addTrack((await navigator.mediaDevices.getUserMedia({ audio: true })).getTracks()[0]!),
@@ -202,6 +225,7 @@ describe('a call', () => {
       await join('Bob', room),
       await join('Eve', room),
     ]
+
     await ada.waitForFunction(() => globalThis.call.room.peers.length === 2)
     await share(ada, 'Bob')
     await sees(bob, ['Ada'])
@@ -221,12 +245,17 @@ describe('a call', () => {
       const host = sdk.hostOf(globalThis.call.waypost, 'media')
       const linked = new Promise<Endpoint>((resolve) => host.onPeer(resolve))
       await sdk.meet(host, name).wait()
-      for (const { endpoint } of host.links.all) host.links.connect(endpoint)
+
+      for (const { endpoint } of host.links.all) {
+        host.links.connect(endpoint)
+      }
+
       const pc = new RTCPeerConnection()
       pc.addTransceiver('audio')
       const offer = JSON.stringify({ from: 1, description: await pc.createOffer() })
       await host.send(await linked, new TextEncoder().encode(offer))
     }, hidden)
+
     // The status exists as soon as the code for calls has loaded and received the offer.
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
 
@@ -234,6 +263,7 @@ describe('a call', () => {
       globalThis.call.room = await globalThis.call.waypost.join(name)
     }, room)
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [{ peer: expect.any(String) }] })
+
     // The offer named no room, but the call still ends with the membership.
     await eve.evaluate(() => globalThis.call.room.close())
     await expect.poll(() => reportOf(bob)).toMatchObject({ media: [] })
@@ -251,10 +281,12 @@ describe('a call', () => {
             await cleared
             reasons.pop()
           })
+
           return reasons
         }),
       ),
     )
+
     const shown = () => Promise.all(notices.map((reasons) => reasons.jsonValue()))
 
     // The second attempt uses the same connection, and must be reported too.

@@ -15,13 +15,16 @@ it('does not compare all held signals with each other when a signal arrives or t
     calls.close()
   })
   const signals = 300
-  for (let count = 0; count < signals; count++)
+  for (let count = 0; count < signals; count++) {
     calls.receive(
       { id: `${count % 3}`, connectionId: `${count % 3}` } as Endpoint,
       new Uint8Array(1),
     )
+  }
+
   calls.membersChanged()
   expect(host.dropped).not.toHaveBeenCalled()
+
   // Each check of a signal's age reads the clock.
   expect(now.mock.calls.length).toBeLessThan(5 * signals)
 })
@@ -41,6 +44,7 @@ it("does not treat a stranger's signals as those of a member whose connection id
     links: { rtcConfiguration: () => new Promise(() => {}) },
     rooms: { all: [{ members }] },
   } as unknown as FeatureHost)
+
   const receive = vi.spyOn(Call.prototype, 'receive')
   onTestFinished(() => {
     receive.mockRestore()

@@ -33,6 +33,7 @@ async function start() {
   const browser = stack.adopt(await TestBrowser.launch({ asPublished: true }), (browser) =>
     browser.close(),
   )
+
   return { stack, edge, browser }
 }
 
@@ -40,12 +41,17 @@ async function start() {
 async function keepsFlowing(pair: readonly Caller[]): Promise<void> {
   const flows = () => Promise.all(pair.map((caller) => flowsTo(caller)))
   await flows()
+
   for (const caller of pair) {
     const before = await caller('iceUser')
     await caller('reportNetworkChange')
     await flows()
-    if ((await caller('iceUser')) !== before) throw new Error('a working call restarted ICE')
+
+    if ((await caller('iceUser')) !== before) {
+      throw new Error('a working call restarted ICE')
+    }
   }
+
   await chatsBy('direct', pair)
 }
 
@@ -55,6 +61,7 @@ const firefox: LongRun = {
     const { stack, edge, browser } = await start()
     const newFirefox = async () =>
       stack.adopt(await firefoxPage(browser.url), (page) => page.close())
+
     try {
       const ada = await callerIn(await newFirefox())
       for (const other of ['Chromium', 'Firefox']) {
@@ -62,10 +69,13 @@ const firefox: LongRun = {
           ada,
           await callerIn(await (other === 'Firefox' ? newFirefox() : browser.page())),
         ]
+
         for (const via of ['direct', 'relay'] as const) {
           const relayOnly = via === 'relay'
-          for (const caller of pair)
+          for (const caller of pair) {
             await caller('join', edge.url, `${other}-${via}`, { relayOnly })
+          }
+
           await chatsBy(via, pair)
           print(`Firefox with ${other}, ${via}: chat works`)
           await Promise.all(pair.map((caller) => caller('share')))
@@ -75,11 +85,17 @@ const firefox: LongRun = {
               ? '  the call asks for TURN'
               : '  sound and pictures flow both ways, also after network events',
           )
+
           print(`  Firefox's fingerprint lines: ${JSON.stringify(await ada('fingerprints'))}`)
-          for (const caller of pair) await caller('leave')
+
+          for (const caller of pair) {
+            await caller('leave')
+          }
         }
+
         await browser.closePages()
       }
+
       return { faults: [], counts: {} }
     } finally {
       await stack.disposeAsync()
@@ -97,8 +113,11 @@ const SMALL_VIDEO = { width: 160, height: 120, frameRate: 10 }
 async function survivesRestart(pair: readonly Caller[], restarting: Caller): Promise<void> {
   const before = await Promise.all(pair.map((caller) => caller('iceUser')))
   await restarting('restartIce')
-  for (const [i, caller] of pair.entries())
+
+  for (const [i, caller] of pair.entries()) {
     await eventually('new ICE credentials', async () => (await caller('iceUser')) !== before[i])
+  }
+
   // The old path carries media until the new one is chosen, so an earlier measurement would prove
   // nothing.
   await sleep(2 * CANDIDATE_DELAY_MS)
@@ -117,26 +136,33 @@ const restarts: LongRun = {
     const { stack, edge, browser } = await start()
     const faults: string[] = []
     const counts: Record<string, number> = {}
+
     try {
       const Firefox = await callerIn(
         stack.adopt(await firefoxPage(browser.url), (page) => page.close()),
       )
       const page = await browser.page()
+
       // Without a real permission, Chromium hides its addresses behind mDNS names. Firefox's checks
       // then never overtake its candidates.
       await page.context().grantPermissions(['camera', 'microphone'])
+
       const Chromium = await callerIn(page)
       for (const [name, first, second] of [
         ['Chromium', Chromium, Firefox],
         ['Firefox', Firefox, Chromium],
       ] as const) {
         const pair = [first, second]
-        for (const caller of pair) await caller('join', edge.url, `restarts-${name}`)
+        for (const caller of pair) {
+          await caller('join', edge.url, `restarts-${name}`)
+        }
+
         await first('share', SMALL_VIDEO)
         await flowsTo(second)
         await second('share', SMALL_VIDEO)
         await flowsTo(first)
         await Chromium('delayCandidates', CANDIDATE_DELAY_MS)
+
         let survived = 0
         try {
           for (; survived < size; survived++) {
@@ -146,10 +172,15 @@ const restarts: LongRun = {
         } catch (error) {
           faults.push(`the call that ${name} started stalled at restart ${survived + 1}: ${error}`)
         }
+
         print(`${name} started the call, which survived ${survived} of ${size} restarts`)
         counts[`survived, ${name} first`] = survived
-        for (const caller of pair) await caller('delayCandidates', 0).then(() => caller('leave'))
+
+        for (const caller of pair) {
+          await caller('delayCandidates', 0).then(() => caller('leave'))
+        }
       }
+
       return { faults, counts }
     } finally {
       await stack.disposeAsync()
@@ -167,13 +198,18 @@ const people: LongRun = {
       'load before': loadavg()[0],
       'fluent people': 0,
     }
+
     const callers: Caller[] = []
     try {
       while (callers.length < size) {
         const caller = await callerIn(await browser.page())
         await caller('join', edge.url, 'call')
         await caller('share')
-        if (callers.push(caller) === 1) continue
+
+        if (callers.push(caller) === 1) {
+          continue
+        }
+
         await Promise.all(callers.map((each) => flowsTo(each, callers.length - 1)))
         const videos = (await Promise.all(callers.map(videoAt))).flat()
         const range = (field: keyof (typeof videos)[number]) =>
@@ -181,9 +217,14 @@ const people: LongRun = {
         print(
           `${callers.length} people: ${range('perSecond')} pictures/s, ${range('width')} px wide, ${range('kbits')} kbit/s, load ${loadavg()[0]}`,
         )
-        if (videos.some(({ perSecond }) => perSecond < FLUENT_PER_SECOND)) break
+
+        if (videos.some(({ perSecond }) => perSecond < FLUENT_PER_SECOND)) {
+          break
+        }
+
         counts['fluent people'] = callers.length
       }
+
       return {
         faults: counts['fluent people'] === 0 ? ['a call of two people is jerky'] : [],
         counts,

@@ -21,6 +21,7 @@ async function enter(lab: Lab, client: string): Promise<Caller> {
   await page.context().grantPermissions(['camera', 'microphone'])
   const caller = await callerIn(page)
   await caller('join', edge, 'call')
+
   return caller
 }
 
@@ -44,6 +45,7 @@ async function callAndMove(lab: Lab, print: Print): Promise<Caller[]> {
   await timeFlow('the call begins', pair, print)
   await move('ada', 'symmetric')
   await timeFlow('Ada moves to another symmetric NAT', pair, print)
+
   return pair
 }
 
@@ -70,13 +72,16 @@ export async function callWithoutTurn(lab: Lab, print: Print): Promise<string[]>
   print('Bob moves to a port-restricted NAT: an event asks for TURN, and chat takes the relay')
   await move('bob', 'full-cone')
   await timeFlow('Bob moves to a full-cone NAT', pair, print)
-  for (const caller of pair)
+
+  for (const caller of pair) {
     await eventually(
       'a connected call',
       async () =>
         (await caller('calls'))[0]?.state === 'connected' &&
         (await caller('blockages')).length === 0,
     )
+  }
+
   return []
 }
 
@@ -91,10 +96,12 @@ export async function callOnSlowLine(lab: Lab, print: Print): Promise<string[]> 
     enter(lab, 'bob'),
     enter(lab, 'eve'),
   ])
+
   await natlab('netem', 'eve', `rate=${SLOW_KBITS}`)
   await ada('share')
   await Promise.all([flowsTo(bob), flowsTo(eve)])
   await sleep(ADAPT_MS)
+
   const [[fast], [slow]] = await Promise.all([videoAt(bob), videoAt(eve)])
   print(`no limit: ${JSON.stringify(fast)}\n${SLOW_KBITS} kbit/s: ${JSON.stringify(slow)}`)
   return [

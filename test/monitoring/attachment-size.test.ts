@@ -39,6 +39,7 @@ function largestNote(): string {
     bandwidthKbps: LARGE,
     reliability: 0.995,
   }
+
   const times = [
     'watchedMs',
     'offlineMs',
@@ -47,6 +48,7 @@ function largestNote(): string {
     'relayEnded',
     'relaySeconds',
   ]
+
   const names = [...times, ...COUNTED_ERRORS, ...TRAFFIC_COUNTS, ...CONSENSUS_COUNTS]
   const report = {
     native: false,
@@ -61,9 +63,11 @@ function largestNote(): string {
   const outsideLinks = Array.from({ length: REPORT_LINKS_MAX }, () => outsideLink)
   const queueDepth = { critical: LARGE, high: LARGE, normal: LARGE, low: LARGE }
   monitor.receiveCondition(0, { status: 'unhealthy', queueDepth }, NOW_MS)
+
   for (const [address, region] of [...REGIONS, 'unknown' as const].entries()) {
     monitor.receive(address, region, report, NOW_MS, outsideLinks)
   }
+
   for (let address = 100; address < 200; address++) {
     monitor.removed({ address, peer: idOf(address) }, true, NOW_MS)
   }
@@ -73,6 +77,7 @@ function largestNote(): string {
   for (const name of [...Object.keys(counts), ...refusals, 'messages', 'bytes', 'dropped']) {
     counts[name] = LARGE
   }
+
   return encodeNote({
     own: monitor.members.get(0),
     condition: monitor.conditions.get(0),
@@ -92,6 +97,7 @@ it('the largest record, note and lease fit into one attachment', () => {
     metadata: new Uint8Array(ORIGIN_BYTES + METADATA_BYTES_MAX),
     share: new Uint8Array(SHARE_BYTES_MAX),
   })
+
   // One character beyond Latin-1 makes V8 store two bytes for each.
   const user = '€'.padEnd(USER_BYTES_MAX)
   const lease = { peer: peerIdText(idOf(1)), denied: 15, user, lifetimeMs: LARGE, untilMs: NOW_MS }

@@ -52,12 +52,15 @@ async function meet(
     await peer.isAt(`10.3.${at}.1`)
     peer.page.on('response', (response) => {
       const request = response.request()
-      if (request.method() === 'POST' && request.url().includes('/v1/attempts'))
+      if (request.method() === 'POST' && request.url().includes('/v1/attempts')) {
         reports.push([response.status(), request.postDataJSON().opened])
+      }
     })
+
     await peer.page.evaluate((chance) => {
       const { random } = Math
       Math.random = () => chance + random() / 100
+
       // Delay the ICE candidates, so that each peer learns the other's network details before the
       // connection opens.
       const { addIceCandidate } = RTCPeerConnection.prototype
@@ -71,19 +74,26 @@ async function meet(
         )
       }
     }, chance)
+
     await peer.joins(edge.url, room)
   }
+
   return peers
 }
 
 it('pages skip direct connection attempts that have rarely succeeded, but still make and report one in twenty', async () => {
-  for (let i = 0; i < 24; i++) await reportFailure(i)
+  for (let i = 0; i < 24; i++) {
+    await reportFailure(i)
+  }
+
   await expect.poll(async () => (await attemptInfo('10.4.0.1')).rarelyWorking).toHaveLength(1)
 
-  for (const { page } of await meet(0.5))
+  for (const { page } of await meet(0.5)) {
     await expect
       .poll(() => page.evaluate(() => tab.waypost.status().links), { timeout: 12_000 })
       .toMatchObject([{ via: 'relay', notDirect: 'rarely-works' }])
+  }
+
   await browser.closePages()
 
   const reports: unknown[] = []

@@ -35,6 +35,7 @@ async function report({ asn, address }: Caller, peer: object, opened = false): P
     peer: { tab: 'peer', nat: 'symmetric', ...peer },
     opened,
   })
+
   const init = { method: 'POST', headers, body, cf: { asn } }
   return (await askWith(SETTINGS, 'https://edge.example/v1/attempts', init)).status
 }
@@ -49,8 +50,14 @@ const rarelyWorkingFor = async (asn: number) =>
 
 describe('direct connection attempts', () => {
   it('marks a pair of providers as rarely working only after failures from many IP prefixes, until attempts succeed', async () => {
-    for (let i = 0; i < 24; i++) await attempt(caller(3, 0, i), caller(2, i))
-    for (let i = 0; i < 24; i++) await attempt(caller(1, i), caller(2, i))
+    for (let i = 0; i < 24; i++) {
+      await attempt(caller(3, 0, i), caller(2, i))
+    }
+
+    for (let i = 0; i < 24; i++) {
+      await attempt(caller(1, i), caller(2, i))
+    }
+
     await expect.poll(() => rarelyWorkingFor(1)).toEqual(['cone 2 symmetric'])
     expect(await rarelyWorkingFor(2)).toEqual(['symmetric 1 cone'])
     expect(await rarelyWorkingFor(3)).toEqual([])
@@ -58,7 +65,10 @@ describe('direct connection attempts', () => {
     await evictDurableObject(metricsObject())
     expect(await service.reportIsolate({}, [])).toEqual(['1 cone 2 symmetric'])
 
-    for (const i of [100, 101]) await attempt(caller(1, i), caller(2, i), true)
+    for (const i of [100, 101]) {
+      await attempt(caller(1, i), caller(2, i), true)
+    }
+
     await expect.poll(() => rarelyWorkingFor(1)).toEqual([])
   })
 
@@ -70,7 +80,11 @@ describe('direct connection attempts', () => {
       { ticket, tab: 'other' },
       { ticket, nat: 'x' },
     ]
-    for (const peer of invalid) expect(await report(caller(4, 1), peer)).toBe(400)
+
+    for (const peer of invalid) {
+      expect(await report(caller(4, 1), peer)).toBe(400)
+    }
+
     expect(await report(caller(4, 1), { ticket })).toBe(204)
   })
 

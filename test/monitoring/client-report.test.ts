@@ -46,6 +46,7 @@ describe('client report', () => {
       failed: 1,
       links: Array(REPORT_LINKS_MAX).fill(full),
     }
+
     expect(encodeReport(said)).toHaveLength(369)
     expect(() => encodeReport({ ...said, links: [...said.links, full] })).toThrow(RangeError)
   })
@@ -57,10 +58,12 @@ describe('client report', () => {
       failed: 2,
       links: Array(REPORT_LINKS_MAX).fill({ address: 1, direct: false, roundTripMs: undefined }),
     })
+
     for (let length = 0; length < bytes.length; length++) {
       const whole = length >= 9 && (length - 9) % 15 === 0
       expect(tryDecodeReport(bytes.subarray(0, length)) !== undefined).toBe(whole)
     }
+
     expect(tryDecodeReport(Uint8Array.of(...bytes, ...bytes.subarray(-15)))).toBe(undefined)
     expect(tryDecodeReport(Uint8Array.of(8, ...bytes.subarray(1)))).toBe(undefined)
   })
@@ -80,6 +83,7 @@ describe('client report', () => {
       failed: 0,
       links: [{ address: 1, direct: false, roundTripMs: 1e9 }],
     }
+
     expect(tryDecodeReport(encodeReport(said))).toMatchObject({
       delivered: 0xffff_ffff,
       links: [{ roundTripMs: REPORT_RTT_MAX_MS }],
@@ -95,10 +99,12 @@ describe('a client with more links than fit in a report', () => {
       const rank = (at: number) => pairRank(own, peers[at] as Uint8Array)
       return new Set(others.sort((a, b) => rank(a) - rank(b)).slice(0, REPORT_LINKS_MAX))
     })
+
     const pairs = chosen.flatMap((others, self) =>
       [...others].map((other) => [self, other] as const),
     )
     const agreed = pairs.filter(([self, other]) => chosen[other]?.has(self))
+
     // If each end chose its links at random, both ends would select only 24 of every 99 reported
     // links.
     expect(agreed.length / pairs.length).toBeGreaterThan(0.75)

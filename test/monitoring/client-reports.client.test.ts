@@ -42,6 +42,7 @@ describe('clients that send reports', () => {
     const network = 'reported'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
+
     // Join the rooms one at a time. Peers that meet in both rooms at once start two handshakes, and
     // the frames of the redundant handshake are counted as drops.
     for (const name of ['lobby', 'annex']) {
@@ -49,6 +50,7 @@ describe('clients that send reports', () => {
       await expect.poll(() => room.peers.length).toBe(1)
       await one.channel('chat').send('hello', { to: other.id })
     }
+
     await eventually(async () => {
       const shown = await ask(`topology?network=${network}`)
       expect(shown.peers.map(({ id }) => id).sort()).toEqual([one.id, other.id].sort())
@@ -59,6 +61,7 @@ describe('clients that send reports', () => {
       ])
       expect(shown.links).toMatchObject([{ a: 0, b: 1, path: 'relay', rttMs: expect.any(Number) }])
     })
+
     await eventually(async () => {
       expect(await ask(`health?network=${network}`)).toMatchObject({
         status: 'healthy',
@@ -67,6 +70,7 @@ describe('clients that send reports', () => {
         links: { direct: 0, relay: 1, oneSided: 0 },
       })
     })
+
     expect(reportOf(one).drops).toEqual({})
   })
 
@@ -74,7 +78,10 @@ describe('clients that send reports', () => {
     const network = 'left'
     const one = await openClient(edge.url, { network })
     const other = await openClient(edge.url, { network })
-    for (const each of [one, other]) await each.join('lobby')
+    for (const each of [one, other]) {
+      await each.join('lobby')
+    }
+
     await eventually(async () =>
       expect((await ask(`topology?network=${network}`)).peers).toHaveLength(2),
     )
@@ -82,6 +89,7 @@ describe('clients that send reports', () => {
     await eventually(async () =>
       expect((await ask(`topology?network=${network}`)).peers).toEqual([]),
     )
+
     // The status of an empty network is `healthy`, not `unknown`.
     expect((await ask(`health?network=${network}`)).status).toBe('healthy')
   })
@@ -98,8 +106,10 @@ it('counts only the application’s messages as failed once their recipient has 
     const sending = link.send(lane, new Uint8Array(1))
     link.abandon()
     expect(await codeOf(sending)).toBe('peer-unreachable')
+
     return counts.failed - before
   }
+
   expect(await failuresOn('service')).toBe(0)
   expect(await failuresOn('control')).toBe(1)
   link.hasLeft = false // This is the state of a peer that has lost its connection.

@@ -47,11 +47,13 @@ it('sends a backlog when it begins, changes by a quarter and ends', () => {
 it('a client whose condition flaps sends six updates in each period', () => {
   const updates = new ConditionUpdates()
   let sent = 0
+
   for (let step = 0; step < (10 * EVERY_MS) / 2_000; step++) {
     const condition = step % 2 === 0 ? withBacklog(100) : NORMAL
     if (updates.next(condition, false, EVERY_MS, step * 2_000) === 'send') {
       sent++
     }
   }
+
   expect(sent).toBeLessThanOrEqual(6 + 10 * 6)
 })

@@ -37,8 +37,13 @@ async function costOf40(edge: TestEdge, path: string): Promise<number> {
     await reader?.read()
     await reader?.cancel()
   }
+
   await Promise.all(Array.from({ length: 20 }, request))
-  for (let sent = 0; sent < 20; sent++) await request()
+
+  for (let sent = 0; sent < 20; sent++) {
+    await request()
+  }
+
   await edge.advance(60_000)
   return (await edge.meters()).objectRequests
 }
@@ -48,12 +53,18 @@ describe('anonymous requests', () => {
     await using edge = await startCloudEdge()
     const paths = await networkPaths(edge)
     expect(paths).toContain('/network/events')
-    for (const path of paths) expect(await costOf40(edge, path), path).toBeLessThanOrEqual(8)
+
+    for (const path of paths) {
+      expect(await costOf40(edge, path), path).toBeLessThanOrEqual(8)
+    }
   })
 
   it('cause no Durable Object requests on an edge that requires tokens, where only an administrator can read the health', async () => {
     await using edge = await startCloudEdge({ vars: { TOKEN_SECRET: 'T'.repeat(43) } })
-    for (const path of await networkPaths(edge)) expect(await costOf40(edge, path), path).toBe(0)
+    for (const path of await networkPaths(edge)) {
+      expect(await costOf40(edge, path), path).toBe(0)
+    }
+
     expect(await read(edge, 'health')).toMatchObject({ error: { code: 'admin-missing' } })
     expect(await read(edge, 'health', AS_ADMIN)).toMatchObject({ peers: 0 })
   })
@@ -64,6 +75,7 @@ it('the peer count reflects each change within 60 s and survives hibernation, an
   const clients = await Promise.all(Array.from({ length: 10 }, () => openClient(edge.url)))
   await Promise.all(clients.map((client) => client.join('lobby')))
   expect((await read(edge, 'health')).peers).toBeLessThanOrEqual(10)
+
   // The clients' clocks do not advance, so the edge's clock must advance by less than the timeout
   // after which a room drops silent members.
   await edge.advance(16_000)
@@ -77,6 +89,7 @@ it('the peer count reflects each change within 60 s and survives hibernation, an
     rooms: 0,
     history: expect.arrayContaining([expect.anything()]),
   })
+
   await edge.advance(60_000)
   await edge.resetMeters()
   await edge.advance(24 * HOUR_MS)
@@ -87,14 +100,19 @@ it('a Worker isolate reports its metrics even after a single request, and batche
   await using edge = await startCloudEdge({ cloud: { isolates: 1, requestsPerIsolate: 100 } })
   const reported = async (requests: number) => {
     await edge.resetMeters()
-    for (let sent = 0; sent < requests; sent++)
+
+    for (let sent = 0; sent < requests; sent++) {
       await (await fetch(`${edge.url}/nothing-here`)).text()
+    }
+
     await edge.advance(30_000)
     const { objectRequests } = await edge.meters()
     await edge.replaceIsolates()
     const { refusals } = await read(edge, 'metrics', AS_ADMIN)
+
     return [objectRequests, refusals]
   }
+
   expect(await reported(1)).toEqual([1, [{ name: 'not-found', count: 1 }]])
   expect(await reported(30)).toEqual([1, [{ name: 'not-found', count: 31 }]])
 })

@@ -22,6 +22,7 @@ it("an administrator's dashboard tab causes at most 500 Durable Object requests 
   onTestFinished(() => browser.close())
   const tab = await OperatorPage.open(browser, '', 'about:blank')
   const { page } = tab
+
   // The Worker's source has no assets, so the test serves the dashboard's files.
   const files = await dashboardFiles()
   const nameOf = ({ pathname }: URL) => pathname.split('/').at(-1) || 'index.html'
@@ -35,6 +36,7 @@ it("an administrator's dashboard tab causes at most 500 Durable Object requests 
       })
     },
   )
+
   // Every response reports a different number of peers, so that the page also reloads the topology
   // each time.
   let peers = 0
@@ -47,10 +49,12 @@ it("an administrator's dashboard tab causes at most 500 Durable Object requests 
   const topologyLoaded = () => page.waitForResponse('**/network/topology?*')
   await Promise.all([topologyLoaded(), tab.find('nav a[href^="#network"]').click()])
   await edge.resetMeters()
+
   for (let step = 0; step < STEPS; step++) {
     await edge.advance(STEP_MS)
     await Promise.all([topologyLoaded(), page.clock.fastForward(STEP_MS)])
   }
+
   const { objectRequests, workerRequests, awakeMs } = await edge.meters()
   console.info(
     `per hour: ${objectRequests / HOURS} object requests, ${workerRequests / HOURS} Worker requests`,

@@ -10,6 +10,7 @@ it('the deployment metrics show the links, errors and offline time of real clien
   const edge = await LocalEdge.start({ vars: { REPORT_EVERY_MS: 400, NETWORK_VIEW: 'open' } })
   const metrics = async () => (await fetch(`${edge.url}/network/metrics`)).json()
   const soon = <T>(read: () => Promise<T>) => expect.poll(read, { timeout: 60_000, interval: 300 })
+
   try {
     const { rooms, clients } = await openRoom(edge.url, [{}, {}])
     await rooms[0]?.channel('chat').send('hello', { to: clients[1]?.id as string })
@@ -40,6 +41,7 @@ it('stops counting peers whose sockets were closed when access control was turne
     const headers = { Authorization: `Bearer ${ADMIN_TOKEN}` }
     return (await (await fetch(`${edge.url}/network/health`, { headers })).json()).peers
   }
+
   const { rooms } = await openRoom(edge.url, [{}, {}])
   await expect.poll(peers).toBe(2)
   await edge.evict()

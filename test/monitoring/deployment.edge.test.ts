@@ -24,11 +24,14 @@ it('GET /network/metrics: requires the admin token, and matches its OpenAPI desc
 it('history: retains per-minute data for a day, hourly data for 90 days and daily data for longer, across restarts', async () => {
   vi.useFakeTimers({ toFake: ['Date'] })
   const startMs = Date.UTC(2040, 0, 1)
-  for (let day = 0; day < 100; day++)
+
+  for (let day = 0; day < 100; day++) {
     for (const atMs of [0, 60_000, 5 * HOUR_MS]) {
       vi.setSystemTime(startMs + day * DAY_MS + atMs)
       await service.reportIsolate({ 'requests weur': day + 1 }, [])
     }
+  }
+
   await evictDurableObject(metricsObject())
   const requests = async (range: 'hour' | 'day' | 'month' | 'year', untilMs?: number) =>
     (await service.deployment(range, untilMs)).points.map((point) => point.requests).filter(Boolean)
@@ -55,6 +58,7 @@ it('history: repeats a roll-up that failed halfway, and counts its minutes exact
   await expect(async () => await service.reportIsolate({}, [])).rejects.toThrow('planted')
   await sql('DROP TRIGGER fault')
   await service.reportIsolate({}, [])
+
   // The minute, its hour and its day all start at this time.
   expect(await sql(`SELECT counts FROM history WHERE at_ms = ${startMs}`)).toEqual(
     Array(3).fill({ counts: '{"requests weur":7}' }),
@@ -68,7 +72,10 @@ it('history: ends with the current number of peers in all networks, instead of a
   await tell('one', summaryOf({ room: 'annex', members: [2, 3] }))
   await tell('other', summaryOf({ members: [4] }))
   expect((await service.status('one')).health.peers).toBe(3)
-  for (const range of ['hour', 'year'] as const)
+
+  for (const range of ['hour', 'year'] as const) {
     expect((await service.deployment(range)).points.at(-1)?.clients).toBe(4)
+  }
+
   expect((await service.deployment('hour', nowMs - HOUR_MS)).points.at(-1)?.clients).toBe(0)
 })

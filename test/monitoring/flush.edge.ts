@@ -11,8 +11,13 @@ const wait = scheduler.wait.bind(scheduler)
 let isOver = false
 
 scheduler.wait = async (ms, options) => {
-  if (ms !== FLUSH_AFTER_MS) return wait(ms, options)
-  for (let waitedMs = 0; waitedMs < ms && !isOver; waitedMs += STEP_MS) await wait(STEP_MS)
+  if (ms !== FLUSH_AFTER_MS) {
+    return wait(ms, options)
+  }
+
+  for (let waitedMs = 0; waitedMs < ms && !isOver; waitedMs += STEP_MS) {
+    await wait(STEP_MS)
+  }
 }
 
 afterAll(async () => {

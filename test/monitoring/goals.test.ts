@@ -15,8 +15,10 @@ const REPORT = { native: true, delivered: 0, failed: 0, links: [] }
 const alertsOf = (metrics: Metrics) => thresholdAlerts(metrics, [metrics]).map(({ name }) => name)
 
 function reported(times: number, report: object, metrics: Metrics = {}): Metrics {
-  for (let time = 0; time < times; time++)
+  for (let time = 0; time < times; time++) {
     addClientCounts(metrics, { ...REPORT, ...report }, 'weur')
+  }
+
   return metrics
 }
 
@@ -27,6 +29,7 @@ describe('metrics', () => {
       counts: { watchedMs: 60_000, timeout: 2 },
       links: [{ address: 1, direct: true, roundTripMs: 5 }],
     }
+
     expect(tryDecodeReport(encodeReport(report))).toEqual(report)
   })
 
@@ -41,6 +44,7 @@ describe('metrics', () => {
       'offlineMs weur': 900_000,
       'clientError timeout': 20,
     })
+
     expect(alertsOf(metrics)).toEqual([])
   })
 
@@ -68,8 +72,14 @@ describe('metrics', () => {
 
   it('identifies a slow region that would be hidden in the overall metrics', () => {
     const metrics: Metrics = {}
-    for (let sample = 0; sample < 10_000; sample++) addRoundTrip(metrics, 'edgeRtt', 'weur', 20)
-    for (let sample = 0; sample < 100; sample++) addRoundTrip(metrics, 'edgeRtt', 'sam', 200)
+    for (let sample = 0; sample < 10_000; sample++) {
+      addRoundTrip(metrics, 'edgeRtt', 'weur', 20)
+    }
+
+    for (let sample = 0; sample < 100; sample++) {
+      addRoundTrip(metrics, 'edgeRtt', 'sam', 200)
+    }
+
     addRoundTrip(metrics, 'edgeRtt', 'oc', 900)
     expect(goalsOf(metrics)[1]).toMatchObject({
       state: 'missed',
@@ -89,6 +99,7 @@ describe('metrics', () => {
         ],
       }).detail,
     )
+
     expect(metrics['rooms split']).toBe(1)
     expect(
       detailsOf(metrics).pairs.map(({ regions, rttMs }) => [
@@ -110,17 +121,25 @@ describe('alerts', () => {
   const RAISED = { name: 'errors', text: 'Requests fail.', forMs: 120_000 }
   const send = (alerts: Alerts, nowMs: number, isAccepted = true) =>
     alerts.takeDue(nowMs).map(({ notice, accepted }) => {
-      if (isAccepted) accepted()
+      if (isAccepted) {
+        accepted()
+      }
+
       return notice.state
     })
 
   it('notifies when an alert starts, once an hour while it lasts, and when it ends', () => {
     const alerts = new Alerts()
     const sent: string[] = []
+
     for (let minute = 1; minute < 200; minute++) {
-      if (minute <= 130) alerts.raise(RAISED, minute * 60_000)
+      if (minute <= 130) {
+        alerts.raise(RAISED, minute * 60_000)
+      }
+
       sent.push(...send(alerts, minute * 60_000).map((state) => `${minute} ${state}`))
     }
+
     expect(sent).toEqual(['1 started', '61 continues', '121 continues', '132 ended'])
     expect(alerts.wakeAtMs(200 * 60_000)).toBe(Number.POSITIVE_INFINITY)
   })
@@ -142,6 +161,7 @@ describe('alerts', () => {
       [],
       20_001,
     ])
+
     expect([send(alerts, 20_001), send(alerts, 120_001, false), send(alerts, 4_000_000)]).toEqual([
       ['started'],
       ['ended'],

@@ -31,7 +31,11 @@ describe('health of a network', () => {
   ] as const)('network health: is %s with %o', (status, evidence) => {
     const health = evaluateHealth({ ...GOOD, ...evidence })
     expect(health.status).toBe(status)
-    for (const reason of health.reasons) expect(reason).toMatch(/^[A-Z0-9].*\.$/)
+
+    for (const reason of health.reasons) {
+      expect(reason).toMatch(/^[A-Z0-9].*\.$/)
+    }
+
     expect(health.reasons.length).toBeGreaterThan(0)
   })
 
@@ -46,10 +50,14 @@ it('estimates round-trip percentiles to within 20 %', () => {
   fc.assert(
     fc.property(fc.integer({ min: 3, max: 4_000 }), (ms) => {
       const metrics = {}
-      for (const each of [0, ms, 9_000]) addRoundTrip(metrics, 'linkRtt', 'oc/oc', each)
+      for (const each of [0, ms, 9_000]) {
+        addRoundTrip(metrics, 'linkRtt', 'oc/oc', each)
+      }
+
       expect(Math.abs(Number(percentileOf(metrics, 'linkRtt', 0.5).ms) / ms - 1)).toBeLessThan(0.2)
     }),
   )
+
   expect(percentileOf({}, 'linkRtt', 0.5).ms).toBe(null)
 })
 

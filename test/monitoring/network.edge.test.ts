@@ -44,6 +44,7 @@ async function pair(network: string, room = 'lobby') {
     report(a, { delivered: 30, links: [linkTo(second, true, 40)] })
     report(b, { delivered: 30, links: [linkTo(first, true, 50)] })
   }
+
   return { a, b, one, other, say, first, second }
 }
 
@@ -66,6 +67,7 @@ describe('a network with reports', () => {
           mail: { mailboxes: 0, messages: 0, bytes: 0 },
         })
       })
+
       expect((await health(network)).traffic).toMatchObject({ messages: expect.any(Number) })
       const shown = await topology(network, '', asAdmin)
       expect(shown.peers.map(({ id }) => id).sort()).toEqual(
@@ -80,6 +82,7 @@ describe('a network with reports', () => {
         links: [{ peer: peerIdText(other), path: 'direct', rttMs: 40, oneSided: false }],
         blacklisted: null,
       })
+
       expect(
         (await fetchEdge(`/network/peer/${peerIdText(newPeer())}?network=${network}`, asAdmin))
           .status,
@@ -100,6 +103,7 @@ describe('a network with reports', () => {
           rooms: 0,
           history: [],
         })
+
         expect((await fetchEdge(`/v1/bootstrap?network=${network}`)).body.reportEveryMs).toBe(0)
       },
       { REPORT_EVERY_MS: 0 },
@@ -144,6 +148,7 @@ describe('a network with reports', () => {
           rooms: [{ region: 'weur' }],
         })
       })
+
       expect(await health(network)).toMatchObject({ regions: { weur: 1 } })
     })
   })
@@ -170,7 +175,11 @@ describe('hibernation, with the default reporting interval', () => {
       await evictDurableObject(metricsObject())
       expect(await status(network)).toMatchObject({ peers, status: 'healthy' })
       expect((await status(network)).history).not.toEqual([])
-      if (leaver !== undefined) await evictDurableObject(roomObject('lobby', network))
+
+      if (leaver !== undefined) {
+        await evictDurableObject(roomObject('lobby', network))
+      }
+
       leaver?.close()
     }
   })
@@ -194,13 +203,17 @@ describe('hibernation, with the default reporting interval', () => {
     const { a, b, first, second } = await pair(network)
     const sleep = () => evictDurableObject(roomObject('lobby', network))
     report(a, { delivered: 30, links: [linkTo(second, true, 40)] })
-    for (let sent = 0; sent < 3; sent++)
+
+    for (let sent = 0; sent < 3; sent++) {
       a.send({ kind: 'relay', address: second, payload: new Uint8Array(9) })
+    }
+
     // `settled()` sends one more message, which brings the total to four.
     await a.settled()
     await sleep()
     report(b, { failed: 10, links: [linkTo(first, true, 50)] })
     await expect.poll(() => status(network)).toMatchObject({ links: { direct: 1, oneSided: 0 } })
+
     // The room stores its counts with the first member's socket, so they must survive when that
     // member leaves.
     for (const member of [a, b]) {
@@ -208,6 +221,7 @@ describe('hibernation, with the default reporting interval', () => {
       member.close()
       await member.closing()
     }
+
     await expect
       .poll(() => status(network))
       .toMatchObject({ traffic: { messages: 4, successRate: 0.75 } })
@@ -236,7 +250,10 @@ describe('hibernation, with the default reporting interval', () => {
     const members = await Promise.all(
       Array.from({ length: 30 }, () => RoomSocket.join('lobby', newPeer(), { network })),
     )
-    for (const member of members) await member.welcomed()
+    for (const member of members) {
+      await member.welcomed()
+    }
+
     await expect.poll(async () => (await status(network)).peers, { timeout: 40_000 }).toBe(30)
     expect((await rows()).statements).toBeLessThan(12)
   })
@@ -250,7 +267,10 @@ describe('a room with a hostile member', () => {
       a.sendBytes(encodeFeatureMessage({ feature: 'network', bytes: Uint8Array.of(9, 9) }))
 
       const clock = freezeClock()
-      for (let times = 0; times < 10; times++) report(a)
+      for (let times = 0; times < 10; times++) {
+        report(a)
+      }
+
       await a.settled()
       clock.release()
 
@@ -260,6 +280,7 @@ describe('a room with a hostile member', () => {
         expect(refusals.malformed).toBe(1)
         expect(refusals['rate-limited']).toBeGreaterThanOrEqual(9)
       })
+
       expect(a.closed).toBe(undefined)
     })
   })
@@ -279,6 +300,7 @@ describe('a room with a hostile member', () => {
         const { links } = await topology(network, '', asAdmin)
         expect(links).toMatchObject([{ path: 'direct', oneSided: true }])
       })
+
       expect(await health(network)).toMatchObject({ links: { direct: 0, relay: 0, oneSided: 1 } })
     })
   })
@@ -290,7 +312,11 @@ describe('a room with a hostile member', () => {
         const network = 'flood'
         const { a } = await pair(network)
         const bytes = reportFrame({ native: true, delivered: 1, failed: 1, links: [] })
-        for (let times = 0; times < 3_000; times++) a.sendBytes(bytes.slice())
+
+        for (let times = 0; times < 3_000; times++) {
+          a.sendBytes(bytes.slice())
+        }
+
         expect((await a.closing()).reason).toBe('flooding')
       },
       { ROOM_TOKENS_PER_SECOND: 20 },

@@ -39,6 +39,7 @@ it('the Operations page and the webhook name the route, object class and region 
       headers: OCEANIA,
     })
   }
+
   const page = await browser.emptyPage()
   await page.goto(`${edge.url}/#operations`)
   await page.getByRole('link', { name: 'Go to Administration' }).click()
@@ -52,6 +53,7 @@ it('the Operations page and the webhook name the route, object class and region 
   await expect
     .poll(() => webhook.notices)
     .toMatchObject([{ alert: 'errors', text: expect.stringContaining(cause) }])
+
   for (const range of ['day', 'month', 'hour']) {
     await page.getByRole('link', { name: `Last ${range}` }).click()
     await page.getByText(`The last ${range}, as of`).waitFor()
@@ -64,6 +66,7 @@ it('the Operations page and the webhook name the route, object class and region 
       `Refusals${total} in total`,
     )
   }
+
   for (const [colorScheme, width] of [
     ['light', 1_280],
     ['dark', 360],

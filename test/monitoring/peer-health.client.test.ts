@@ -35,8 +35,10 @@ interface Span {
 const spans: Span[] = []
 const collector = createServer(async (request, response) => {
   const body = (await json(request)) as { resourceSpans: { scopeSpans: { spans: Span[] }[] }[] }
-  for (const { scopeSpans } of body.resourceSpans)
+  for (const { scopeSpans } of body.resourceSpans) {
     spans.push(...scopeSpans.flatMap((scope) => scope.spans))
+  }
+
   response.end('{}')
 })
 let edge: LocalEdge
@@ -171,8 +173,10 @@ it('shows a link between two groups', async () => {
     reportLinks(host, { endpoints }, host.signal)
     overlay.setGroups(home, temporary)
     overlay.setSize(200)
+
     return waypost
   }
+
   const resident = await subscribe(east)
   const visitor = await subscribe(west, east)
 
@@ -187,12 +191,14 @@ it('shows a link between two groups', async () => {
 it('shows the links of a topic mesh in the health, the topology and each peer', async () => {
   const network = 'mesh'
   const ids: string[] = []
+
   for (let count = 0; count < 3; count++) {
     const waypost = await connect(edge.url, { network, iceServers: [] })
     onTestFinished(() => waypost.close())
     await openTopic(waypost, 'news')
     ids.push(waypost.id)
   }
+
   await eventually(async () => {
     expect(await read<NetworkHealth>('health', network)).toMatchObject({
       meshes: { groups: 1, members: 3 },
@@ -200,8 +206,10 @@ it('shows the links of a topic mesh in the health, the topology and each peer', 
     })
     const measured = { path: 'direct', jitterMs: expect.any(Number), loss: expect.any(Number) }
     expect((await read<Topology>('topology', network)).links).toMatchObject(Array(3).fill(measured))
-    for (const id of ids)
+
+    for (const id of ids) {
       expect((await peerOf(id, network)).links).toMatchObject([measured, measured])
+    }
   })
 }, 90_000)
 
@@ -224,6 +232,7 @@ it('counts a peer’s traffic, measures its link, and traces its message to the 
     expect(receiver.traffic?.receivedBytes).toBeGreaterThan(100_000)
     expect(sender.links).toMatchObject([{ reliability: 1, bandwidthKbps: expect.any(Number) }])
   })
+
   const traceId = Buffer.from(id, 'base64url').toString('hex')
   const trace = () => spans.filter((span) => span.traceId === traceId)
   await eventually(() => expect(trace()).toHaveLength(2))
@@ -233,8 +242,10 @@ it('counts a peer’s traffic, measures its link, and traces its message to the 
   expect(trace().map(sizeOf)).toEqual(
     Array(2).fill(expect.toSatisfy((size: number) => size > 100_000)),
   )
-  for (const secret of [ada.id, bob.id, 'photos', 'lobby'])
+
+  for (const secret of [ada.id, bob.id, 'photos', 'lobby']) {
     expect(JSON.stringify(trace())).not.toContain(secret)
+  }
 }, 90_000)
 
 it('counts a peer that lost its connection as disconnected, but not one that left', async () => {
@@ -242,9 +253,13 @@ it('counts a peer that lost its connection as disconnected, but not one that lef
   const sockets: Socket[] = []
   const proxy = createProxy((near) => {
     const far = connectTo(Number(new URL(edge.url).port), '127.0.0.1')
-    for (const socket of [near, far]) sockets.push(socket.on('error', () => {}))
+    for (const socket of [near, far]) {
+      sockets.push(socket.on('error', () => {}))
+    }
+
     near.pipe(far).pipe(near)
   })
+
   await once(proxy.listen(0, '127.0.0.1'), 'listening')
   const lost = await openClient(`http://127.0.0.1:${(proxy.address() as AddressInfo).port}`, {
     network,
@@ -253,10 +268,17 @@ it('counts a peer that lost its connection as disconnected, but not one that lef
     await openClient(edge.url, { network }),
     await openClient(edge.url, { network }),
   ]
-  for (const waypost of [stays, leaves, lost]) await waypost.join('lobby')
+  for (const waypost of [stays, leaves, lost]) {
+    await waypost.join('lobby')
+  }
+
   await leaves.close()
   proxy.close()
-  for (const socket of sockets) socket.destroy()
+
+  for (const socket of sockets) {
+    socket.destroy()
+  }
+
   await eventually(async () => {
     expect(await read('health', network)).toMatchObject({
       peers: 1,

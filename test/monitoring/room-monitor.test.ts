@@ -52,6 +52,7 @@ function room(count: number) {
         oneSided,
       }),
     )
+
   return { watch, members, says, links }
 }
 
@@ -83,6 +84,7 @@ describe('reports to the metrics service', () => {
       undefined,
       2,
     ])
+
     expect(countsAt(2 * EVERY_MS + 1, [])).toBe(1)
     expect(watch.report([], 3 * EVERY_MS).gauges).toBeUndefined()
   })
@@ -176,15 +178,20 @@ describe('the status of peers', () => {
 
   it('is disconnected for five periods after a lost connection, unless the peer has returned', () => {
     const lobby = room(1)
-    for (const [number, wasLost] of [true, true, false].entries())
+    for (const [number, wasLost] of [true, true, false].entries()) {
       lobby.watch.removed(member(number), wasLost, 0)
+    }
+
     expect(statusesOf(lobby, 1)).toEqual(['healthy', 'disconnected'])
     expect(statusesOf(lobby, 5 * EVERY_MS)).toEqual(['healthy'])
   })
 
   it('takes bounded space however many peers disconnect', () => {
     const { watch } = room(1)
-    for (let number = 1; number < 500; number++) watch.removed(member(number), true, 0)
+    for (let number = 1; number < 500; number++) {
+      watch.removed(member(number), true, 0)
+    }
+
     expect(JSON.stringify(watch.state).length).toBeLessThan(2_500)
   })
 })
@@ -204,8 +211,10 @@ it('joins the two ends of a link between groups, and marks one that only one end
     const outside = neighbours.map((each) => ({ peer: idText(each), direct: true, roundTripMs }))
     monitor.receive(100 + number, 'weur', SILENT, 1_000, outside)
     const detail = monitor.report([member(number)], 1_000).detail as RoomDetail
+
     return { name: `group ${number}`, reportedAtMs: 1_000, detail }
   }
+
   const groups = [groupOf(0, [1], 30), groupOf(1, [0], 20), groupOf(2, [0, 0, 2], 10)]
 
   expect(topologyOf(() => groups, 10).links).toHaveLength(2)
@@ -233,6 +242,7 @@ describe('reports from a member', () => {
       { ...SILENT, delivered: 3 * REPORT_MESSAGES_MAX, failed: REPORT_MESSAGES_MAX },
       1,
     )
+
     const { counts } = watch.report(members, EVERY_MS)
     expect(counts?.['undelivered weur']).toBeCloseTo(1.25 * REPORT_MESSAGES_MAX)
     expect(counts?.['delivered weur']).toBeCloseTo(0.75 * REPORT_MESSAGES_MAX)
@@ -246,6 +256,7 @@ it('lists a UUID as the user id of every member, but bounds the size that long u
       members.map((each) => ({ ...each, userId })),
       0,
     ).detail as RoomDetail
+
   const bytesWith = (userId?: string) =>
     new TextEncoder().encode(JSON.stringify(detailWith(userId))).length
   const userId = crypto.randomUUID()

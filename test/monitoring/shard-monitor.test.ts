@@ -45,6 +45,7 @@ describe('a shard', () => {
       head: headOf(peerOf(1), { createdMs: 0 }),
       keys: providedOf([key]),
     }
+
     const one = { peer: peerOf(1), head: 0, index: 0, path: new Uint8Array(), expiresAtMs: 1 }
     watch.answered(
       [get, get, get, providers, closest, put, put, provide, get],
@@ -60,6 +61,7 @@ describe('a shard', () => {
         moved,
       ],
     )
+
     const counts = {
       dhtGets: 5,
       dhtFound: 2,
@@ -67,11 +69,13 @@ describe('a shard', () => {
       'dhtRefused busy': 2,
       'dhtRefused stale': 1,
     }
+
     const gauges = { records: 1, bytes: 100, isSplit: false }
     expect(watch.report(gauges, false)).toEqual({
       gauges: { shards: 1, records: 1, bytes: 100 },
       counts,
     })
+
     // A replica holds the same records as the primary shard, so only its bytes are counted.
     expect(watch.report({ ...gauges, isSplit: true }, true)).toEqual({
       gauges: { splits: 1, records: 0, bytes: 100 },

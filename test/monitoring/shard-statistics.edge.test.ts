@@ -30,6 +30,7 @@ describe('DHT statistics', () => {
         dht: { shards: 1, splits: 0, records: 2, gets: 0, found: 0, puts: 2, refusals: {} },
       }),
     )
+
     const now = Date.now.bind(Date)
     const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + 61_000)
     const get = (at: number) => ({ kind: 'get', key: keyOf(at, '0101') }) as const
@@ -37,6 +38,7 @@ describe('DHT statistics', () => {
     const moved = get(5)
     moved.key[0] = 0xff
     await askShard(network, '0101', get(1), get(3), ended, moved, put(3, '0101'))
+
     try {
       await eventually(async () =>
         expect((await health(network)).dht).toMatchObject({
@@ -99,6 +101,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
         ...Array.from({ length: count }, (_, i) => put(at + i, prefix, peer)),
       )
     }
+
     return peer
   }
 
@@ -112,6 +115,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
           source: 'automatic',
         }),
       )
+
       expect(await listingOf(spared, 'dht-nearly')).toBeUndefined()
     }))
 
@@ -119,14 +123,17 @@ describe('a peer that keeps writing to a shard above its quota', () => {
     deployedWith({ DHT_PEER_RECORDS: 1 }, async () => {
       const [network, prefix] = ['dht-replayed', '0110']
       const [victim, attacker] = [peerOf('who signed'), peerOf('who puts what others signed')]
+
       for (let call = 0; call < 5; call++) {
         const replayed = Array.from({ length: SHARD_CALL_REQUESTS_MAX }, (_, at) => {
           const key = keyOf(`${call} ${at}`, prefix)
           const record = signedOf(key, { createdMs: Date.now(), peer: victim })
           return { kind: 'put', record, owner: attacker } as const
         })
+
         await askShard(network, prefix, ...replayed)
       }
+
       await eventually(async () => expect(await listingOf(attacker, network)).toBeDefined())
       expect(await listingOf(victim, network)).toBeUndefined()
     }))

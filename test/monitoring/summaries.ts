@@ -10,11 +10,14 @@ import type { Path, RegionName, ReportedRoom } from '../../protocol/monitoring/t
 export function idOf(number: number): Uint8Array {
   const id = new Uint8Array(32)
   const view = new DataView(id.buffer)
-  for (let at = 0; at < 32; at += 4)
+
+  for (let at = 0; at < 32; at += 4) {
     view.setUint32(
       at,
       Math.imul(number * 32 + at + 1, 0x9e37_79b1) ^ Math.imul(number + at, 0x85eb_ca6b),
     )
+  }
+
   view.setUint32(28, number)
   return id
 }
@@ -51,5 +54,6 @@ export function summaryOf(of: TestRoom = {}): ReportedRoom & { readonly counts: 
       state?.oneSided ?? false,
     ]),
   }
+
   return { name, reportedAtMs: 9, detail, counts }
 }

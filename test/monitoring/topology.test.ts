@@ -42,6 +42,7 @@ describe('topology', () => {
         { ends: new Set([id(1), id(3)]), path: 'direct', rttMs: 20 },
       ]),
     )
+
     expect(truncated).toBe(false)
   })
 
@@ -53,7 +54,10 @@ describe('topology', () => {
         const shown = topology([{ members, links }], limit)
         expect(shown.peers.map((peer) => peer.id)).toEqual(members.map(id).sort().slice(0, limit))
         expect(shown.truncated).toBe(members.length > limit)
-        for (const { b } of shown.links) expect(b).toBeLessThan(limit)
+
+        for (const { b } of shown.links) {
+          expect(b).toBeLessThan(limit)
+        }
       }),
     )
   })
@@ -80,6 +84,7 @@ describe('topology', () => {
       rooms: [{ name: 'b' }, { name: 'c' }],
       links: [{ peer: id(1) }],
     })
+
     expect(findPeer(ROOMS.map(summaryOf), id(4)).seenAtMs).toBeNull()
   })
 })

@@ -21,10 +21,14 @@ const { SERVICE_OBJECTS } = env as unknown as ServiceEnv
 function edgeWith(before: () => void) {
   const getByName = (name: string) => ({
     async run(method: string, args: readonly unknown[]) {
-      if (name === '#metrics') before()
+      if (name === '#metrics') {
+        before()
+      }
+
       return await SERVICE_OBJECTS.getByName(name).run(method, args)
     },
   })
+
   return (path: string, settings = {}) =>
     askWith({ SERVICE_OBJECTS: { getByName }, ...settings }, `${ORIGIN}${path}`)
 }
@@ -35,7 +39,11 @@ describe('without the admin token', () => {
       const network = 'private'
       await tell(network, summaryOf({ room: 'our secret room', members: [1, 2], links: [[0, 1]] }))
       const text = JSON.stringify([await topology(network), await health(network)])
-      for (const number of [1, 2]) expect(text).not.toContain(peerIdText(idOf(number)))
+
+      for (const number of [1, 2]) {
+        expect(text).not.toContain(peerIdText(idOf(number)))
+      }
+
       expect(text).not.toContain('secret')
       expect(await topology(network)).toMatchObject({
         peers: [],
@@ -43,6 +51,7 @@ describe('without the admin token', () => {
         links: [],
         restricted: true,
       })
+
       expect(await health(network)).toMatchObject({ peers: 2, rooms: 1 })
       const { peers, rooms, links } = await topology(network, '', asAdmin)
       expect([peers.length, rooms[0]?.name, links.length]).toEqual([2, 'our secret room', 1])
@@ -50,12 +59,14 @@ describe('without the admin token', () => {
       expect((await fetchEdge(path)).body.error.code).toBe('admin-missing')
       expect((await fetchEdge(path, asAdmin)).status).toBe(200)
       const wrong = { headers: { Authorization: `Bearer ${'B'.repeat(43)}` } }
+
       for (const each of [
         path,
         `/network/topology?network=${network}`,
         `/network/events?network=${network}`,
-      ])
+      ]) {
         expect((await fetchEdge(each, wrong)).body.error.code).toBe('admin-wrong')
+      }
     })
   })
 
@@ -80,6 +91,7 @@ describe('the topology of a large network', () => {
   it('limits the response size, and responds within 10 s for 1,000 peers', async () => {
     await watched(async () => {
       const network = 'large'
+
       // A thousand peers in ten rooms, each linked to the next 12 peers. An additional room
       // contains all of them.
       const members = Array.from({ length: 100 }, (_, at) => at)
@@ -89,6 +101,7 @@ describe('the topology of a large network', () => {
           return a < b ? [a, b] : [b, a]
         }),
       )
+
       const rooms = Array.from({ length: 10 }, (_, room) =>
         summaryOf({ room: `room ${room}`, members: members.map((at) => room * 100 + at), links }),
       )
@@ -108,6 +121,7 @@ describe('the topology of a large network', () => {
         11,
         false,
       ])
+
       expect(text.length).toBeLessThan(1_000_000)
       expect(tookMs).toBeLessThan(10_000)
       expect(await health(network)).toMatchObject({
@@ -115,6 +129,7 @@ describe('the topology of a large network', () => {
         rooms: 11,
         links: { direct: 12_000 },
       })
+
       const less = await topology(network, '&limit=50', asAdmin)
       expect([less.peers.length, less.truncated]).toEqual([50, true])
       expect(less.links.every(({ a, b }) => a < 50 && b < 50)).toBe(true)
@@ -169,13 +184,28 @@ class Events {
     for (;;) {
       const end = this.#text.indexOf('\n\n')
       const block = this.#text.slice(0, Math.max(0, end))
-      if (end >= 0) this.#text = this.#text.slice(end + 2)
-      for (const [, each = ''] of block.matchAll(/^event: (.*)$/gm)) this.names.add(each)
-      if (block.includes(`event: ${name}\n`))
+
+      if (end >= 0) {
+        this.#text = this.#text.slice(end + 2)
+      }
+
+      for (const [, each = ''] of block.matchAll(/^event: (.*)$/gm)) {
+        this.names.add(each)
+      }
+
+      if (block.includes(`event: ${name}\n`)) {
         return JSON.parse(/^data: (.*)$/m.exec(block)?.[1] ?? '')
-      if (end >= 0) continue
+      }
+
+      if (end >= 0) {
+        continue
+      }
+
       const { value, done } = await this.#reader.read()
-      if (done) throw new Error(`the stream ended before a ${name} event arrived`)
+      if (done) {
+        throw new Error(`the stream ended before a ${name} event arrived`)
+      }
+
       this.#text += this.#decoder.decode(value, { stream: true })
     }
   }
@@ -207,6 +237,7 @@ describe('GET /network/events', () => {
           regions: ['weur', 'apac'],
           counts: { 'refused flooding': 3 },
         })
+
         await tell(network, more)
         expect(await events.next('peer-joined')).toEqual({
           id: peerIdText(idOf(2)),
@@ -218,6 +249,7 @@ describe('GET /network/events', () => {
           headers: { ...asAdmin.headers, 'Content-Type': 'application/json' },
           body: JSON.stringify({ network, id: peerIdText(idOf(2)), reason: 'admin' }),
         })
+
         expect(await events.next('blacklisted')).toMatchObject({
           id: peerIdText(idOf(2)),
           source: 'admin',
@@ -240,6 +272,7 @@ describe('GET /network/events', () => {
         await events.next('health')
         const annex = summaryOf({ room: 'annex', members: [2], counts: { 'refused flooding': 3 } })
         await tell(network, annex)
+
         // The `refusals` event is always the last one sent for a change.
         await events.next('refusals')
         expect([...events.names]).toEqual(['health', 'refusals'])
@@ -258,7 +291,11 @@ describe('GET /network/events', () => {
     const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     onTestFinished(() => clock.mockRestore())
     const advance = (ms: number) => clock.mockReturnValue(Date.now() + ms)
-    for (const closed of [await attack(), await attack()]) await closed.body?.cancel()
+
+    for (const closed of [await attack(), await attack()]) {
+      await closed.body?.cancel()
+    }
+
     expect((await attack()).status).toBe(429)
     advance(61_000)
     const held = [await attack(), await attack()]
@@ -280,6 +317,7 @@ describe('GET /network/events', () => {
     const once = asked
     expect(once).toBe(1)
     vi.useFakeTimers()
+
     try {
       const waiting = events.next('health').catch(() => 'over')
       await vi.waitFor(() => expect(vi.getTimerCount()).toBe(1))
@@ -291,6 +329,7 @@ describe('GET /network/events', () => {
     } finally {
       vi.useRealTimers()
     }
+
     expect(asked).toBe(once)
   })
 })
@@ -298,9 +337,10 @@ describe('GET /network/events', () => {
 it('rejects anything but the exact admin token', async () => {
   await watched(async () => {
     const path = `/network/peer/${peerIdText(idOf(1))}`
-    for (const token of [ADMIN_TOKEN.slice(1), `${ADMIN_TOKEN}A`, ''])
+    for (const token of [ADMIN_TOKEN.slice(1), `${ADMIN_TOKEN}A`, '']) {
       expect(
         (await fetchEdge(path, { headers: { Authorization: `Bearer ${token}` } })).status,
       ).not.toBe(200)
+    }
   })
 })

@@ -130,10 +130,17 @@ export function rangesOf(entry: string): string[] {
   const [path = '', ...names] = entry.split(' ')
   const source = readFileSync(join(root, path), 'utf8')
   const lineAt = (index: number) => source.slice(0, index).split('\n').length
-  if (names.length === 0) return [path]
+
+  if (names.length === 0) {
+    return [path]
+  }
+
   return names.map((name) => {
     const found = new RegExp(`^( {0,2})(?:[a-z]+ )*${name}[(<].*\\n[^]*?^\\1}$`, 'm').exec(source)
-    if (found === null) throw new Error(`${path} has no function ${name}`)
+    if (found === null) {
+      throw new Error(`${path} has no function ${name}`)
+    }
+
     return `${path}:${lineAt(found.index)}-${lineAt(found.index + found[0].length)}`
   })
 }

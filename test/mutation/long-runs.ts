@@ -56,10 +56,15 @@ function configOf({ mutate, tests, skip = [] }: Area, folder: string) {
  * it reuse only the kills.
  */
 function keepOnlyKills(path: string): void {
-  if (!existsSync(path)) return
+  if (!existsSync(path)) {
+    return
+  }
+
   const report: Report = JSON.parse(readFileSync(path, 'utf8'))
-  for (const file of Object.values(report.files))
+  for (const file of Object.values(report.files)) {
     file.mutants = file.mutants.filter(({ status }) => status === 'Killed')
+  }
+
   writeFileSync(path, JSON.stringify(report))
 }
 
@@ -71,19 +76,29 @@ function judge(name: string, { files }: Report) {
   const unused = readExplained(name)
   const faults: string[] = []
   const counts = { mutants: 0, killed: 0, explained: 0 }
-  for (const [file, { source, mutants }] of Object.entries(files))
+
+  for (const [file, { source, mutants }] of Object.entries(files)) {
     for (const each of mutants.filter(({ status }) => status !== 'Ignored')) {
       const mutant = describeMutant(source, each)
       const at = unused.findIndex((other) => other.file === file && other.mutant === mutant)
       counts.mutants++
-      if (each.status === 'Killed') counts.killed++
-      else if (at >= 0) counts.explained += unused.splice(at, 1).length
-      else faults.push(`${file}:${each.location.start.line} (${each.status}) ${mutant}`)
+
+      if (each.status === 'Killed') {
+        counts.killed++
+      } else if (at >= 0) {
+        counts.explained += unused.splice(at, 1).length
+      } else {
+        faults.push(`${file}:${each.location.start.line} (${each.status}) ${mutant}`)
+      }
     }
-  for (const { file, mutant } of unused)
+  }
+
+  for (const { file, mutant } of unused) {
     faults.push(
       `survivors/${name}.md explains a mutant of ${file} that is killed or gone: ${mutant}`,
     )
+  }
+
   return { faults, counts }
 }
 
@@ -94,13 +109,18 @@ function testArea(name: string, area: Area): LongRunResult {
   rmSync(join(folder, 'report.json'), { force: true })
   keepOnlyKills(join(folder, 'incremental.json'))
   writeFileSync(join(folder, 'stryker.json'), JSON.stringify(config))
+
   const args = [strykerCommand(), 'run', join(folder, 'stryker.json')]
   const { status } = spawnSync(process.execPath, args, { cwd: root, stdio: 'inherit' })
-  if (status !== 0) return { faults: ['Stryker failed. Its output is above.'], counts: {} }
+  if (status !== 0) {
+    return { faults: ['Stryker failed. Its output is above.'], counts: {} }
+  }
+
   const { faults, counts } = judge(
     name,
     JSON.parse(readFileSync(join(folder, 'report.json'), 'utf8')),
   )
+
   return { faults, counts: { ...counts, report: config.htmlReporter.fileName } }
 }
 

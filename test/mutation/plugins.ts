@@ -18,12 +18,16 @@ interface NodePath {
  * Protocol labels are not messages.
  */
 function shouldIgnore({ type, node, parent }: NodePath): string | undefined {
-  if (type !== 'StringLiteral' && type !== 'TemplateLiteral') return undefined
+  if (type !== 'StringLiteral' && type !== 'TemplateLiteral') {
+    return undefined
+  }
+
   const text = node.value ?? node.quasis?.map(({ value }) => value.raw).join('x') ?? ''
   const callee = parent.callee?.name ?? ''
   const isMessage =
     !text.startsWith('waypost/') &&
     (/\S \S+ \S/.test(text) || /^(?:Range|Type|Crypto)?Error$/.test(callee))
+
   return isMessage ? 'This is a message for people.' : undefined
 }
 

@@ -81,6 +81,7 @@ export class Runner {
         next(name === 'vitest' && context.parentURL !== API ? API : name, context),
     })
     process.on('unhandledRejection', (error) => this.#strayErrors.push(error))
+
     const { default: fc } = await import('fast-check')
     fc.configureGlobal({ seed: 1, numRuns: PROPERTY_RUNS, endOnFailure: true })
   }
@@ -91,60 +92,93 @@ export class Runner {
    */
   async dryRun() {
     const tests: object[] = []
-    for (const file of this.#files)
+    for (const file of this.#files) {
       for (const id of [...(await this.#testsIn(file)).keys()].reverse()) {
         this.#state.currentTestId = id
         const failureMessage = await this.#failureOf(id)
         this.#state.currentTestId = undefined
+
         const status = failureMessage === undefined ? 0 : 1
         const timeSpentMs = this.#durationsMs.get(id)
         tests.push({ id, name: id, fileName: resolve(file), status, failureMessage, timeSpentMs })
       }
+    }
+
     // Stryker would start a new process for each mutant that ran while a file loaded. That is
     // needed only if no test reaches the mutant.
     const { mutantCoverage } = this.#state
-    for (const hits of Object.values(mutantCoverage?.perTest ?? {}))
-      for (const mutant of Object.keys(hits)) delete mutantCoverage?.static[mutant]
+    for (const hits of Object.values(mutantCoverage?.perTest ?? {})) {
+      for (const mutant of Object.keys(hits)) {
+        delete mutantCoverage?.static[mutant]
+      }
+    }
+
     return { status: 'complete', tests, mutantCoverage }
   }
 
   async mutantRun({ activeMutant, testFilter, hitLimit }: MutantRun) {
-    if (this.#health === 'damaged') throw new Error('The previous mutant damaged this process.')
+    if (this.#health === 'damaged') {
+      throw new Error('The previous mutant damaged this process.')
+    }
+
     const isNew = this.#health === 'new'
     this.#health = 'used'
+
     // Stryker allows 100 times the usual count, to leave room for shrinking a property's
     // counterexample. We do not shrink.
     this.#state.hitLimit = hitLimit && Math.max(hitLimit / 10, 10_000)
-    if (testFilter === undefined) return this.#runStatic(activeMutant.id)
+
+    if (testFilter === undefined) {
+      return this.#runStatic(activeMutant.id)
+    }
+
     for (const id of this.#inOrder(testFilter)) {
       await this.#testsIn(fileOf(id))
-      if (isNew && (await this.#failureOf(id)) !== undefined)
+
+      if (isNew && (await this.#failureOf(id)) !== undefined) {
         throw new Error(`${id} fails without a mutant.`)
+      }
+
       this.#state.activeMutant = activeMutant.id
       const failure = await this.#failureOf(id)
       this.#state.activeMutant = undefined
-      if (failure === undefined) continue
+
+      if (failure === undefined) {
+        continue
+      }
+
       if ((await this.#failureOf(id)) !== undefined) {
         this.#health = 'damaged'
-        if (!isNew) throw new Error(`${id} also fails without the mutant.`)
+        if (!isNew) {
+          throw new Error(`${id} also fails without the mutant.`)
+        }
       }
+
       this.#killers = [...new Set([id, ...this.#killers])].slice(0, RECENT_KILLERS_MAX)
       return killed([id], failure)
     }
+
     return { status: 'survived', nrOfTests: testFilter.length }
   }
 
   async #runStatic(mutant: string) {
     this.#state.activeMutant = mutant
     this.#state.hitLimit = undefined
+
     for (const file of this.#files) {
       const tests = await this.#testsIn(file).catch(String)
-      if (typeof tests === 'string') return killed([], tests)
+      if (typeof tests === 'string') {
+        return killed([], tests)
+      }
+
       for (const id of tests.keys()) {
         const failure = await this.#failureOf(id)
-        if (failure !== undefined) return killed([id], failure)
+        if (failure !== undefined) {
+          return killed([id], failure)
+        }
       }
     }
+
     return { status: 'survived', nrOfTests: this.#durationsMs.size }
   }
 
@@ -156,23 +190,34 @@ export class Runner {
 
   async #testsIn(file: string): Promise<Map<string, Test>> {
     const known = this.#loaded.get(file)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     const { collect } = await import('./test-api.ts')
     const tests = new Map<string, Test>()
     const { href } = pathToFileURL(file)
     const loaded = (await collect(href)).filter(
       ({ title }) => !this.#skip.some((part) => title.includes(part)),
     )
+
     // Golden tests compute their transcripts while they load, so each such file is one test that
     // loads the file again.
     const reload = async () => {
-      for (const test of await collect(`${href}?${this.#reloads++}`)) await test.run()
+      for (const test of await collect(`${href}?${this.#reloads++}`)) {
+        await test.run()
+      }
     }
+
     for (const test of file.endsWith('golden.test.ts') ? [{ title: 'all', run: reload }] : loaded) {
       let id = `${file}: ${test.title}`
-      while (tests.has(id)) id += '+'
+      while (tests.has(id)) {
+        id += '+'
+      }
+
       tests.set(id, test)
     }
+
     this.#loaded.set(file, tests)
     return tests
   }
@@ -183,14 +228,22 @@ export class Runner {
    */
   async #failureOf(id: string): Promise<string | undefined> {
     const test = (await this.#testsIn(fileOf(id))).get(id)
-    if (test === undefined) throw new Error(`There is no test "${id}". Its title may be random.`)
+    if (test === undefined) {
+      throw new Error(`There is no test "${id}". Its title may be random.`)
+    }
+
     const startedMs = Number(process.hrtime.bigint()) / 1e6
     this.#state.hitCount = 0
     this.#strayErrors = []
+
     try {
       await test.run()
       await nextTurn()
-      if (this.#strayErrors.length > 0) throw this.#strayErrors[0]
+
+      if (this.#strayErrors.length > 0) {
+        throw this.#strayErrors[0]
+      }
+
       this.#durationsMs.set(id, Number(process.hrtime.bigint()) / 1e6 - startedMs)
       return undefined
     } catch (error) {

@@ -32,6 +32,7 @@ export function describeMutant(
   const text = lines.join('\n')
   const endAt = text.length - lines.at(-1)!.length + end.column - 1
   const change = `${shortened(text.slice(start.column - 1, endAt))} → ${shortened(replacement)}`
+
   return `${text.slice(0, start.column - 1)}⟦${change}⟧${text.slice(endAt).replace(/ \/\/ .*/, '')}`.trim()
 }
 
@@ -46,14 +47,22 @@ export interface Explained {
  */
 export function readExplained(area: string): Explained[] {
   const path = join(import.meta.dirname, 'survivors', `${area}.md`)
-  if (!existsSync(path)) return []
+  if (!existsSync(path)) {
+    return []
+  }
+
   const sections = readFileSync(path, 'utf8').split(/^## /m).slice(1)
   return sections.flatMap((section) => {
     const [file = '', ...blocks] = section.trim().split(/\n{2,}/)
     return blocks.flatMap((block, at) => {
-      if (!block.startsWith('    ')) return []
-      if (blocks[at - 1]?.startsWith('    ') !== false)
+      if (!block.startsWith('    ')) {
+        return []
+      }
+
+      if (blocks[at - 1]?.startsWith('    ') !== false) {
         throw new Error(`${path} does not explain ${block.trim()}`)
+      }
+
       return block.split('\n').map((line) => ({ file, mutant: line.trim() }))
     })
   })

@@ -67,6 +67,7 @@ function declaration(kind: Suite['kind']) {
         declare(format(title, ...shown), rest, row)
       }
     }
+
   return Object.assign((title: string, ...rest: unknown[]) => declare(title, rest), { each })
 }
 
@@ -80,10 +81,15 @@ export const onTestFinished = (hook: Body) => cleanups.unshift(hook)
 async function runTest(body: Body, suites: readonly Suite[]): Promise<void> {
   cleanups = suites.flatMap((suite) => suite.afterEach).reverse()
   try {
-    for (const hook of suites.flatMap((suite) => suite.beforeEach)) await hook()
+    for (const hook of suites.flatMap((suite) => suite.beforeEach)) {
+      await hook()
+    }
+
     await body()
   } finally {
-    for (const hook of cleanups) await hook()
+    for (const hook of cleanups) {
+      await hook()
+    }
   }
 }
 
@@ -93,11 +99,19 @@ async function testsOf(suite: Suite, parents: readonly Suite[]): Promise<Test[]>
     const titles = [...parents.slice(1), suite].map((each) => each.title)
     return [{ title: titles.join(' > '), run: () => runTest(body, parents) }]
   }
+
   current = suite
   await body()
-  for (const hook of suite.beforeAll) await hook()
+
+  for (const hook of suite.beforeAll) {
+    await hook()
+  }
+
   const tests: Test[] = []
-  for (const child of suite.children) tests.push(...(await testsOf(child, [...parents, suite])))
+  for (const child of suite.children) {
+    tests.push(...(await testsOf(child, [...parents, suite])))
+  }
+
   return tests
 }
 

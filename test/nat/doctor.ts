@@ -20,23 +20,32 @@ export async function diagnoses(lab: Lab, print: (line: string) => void): Promis
   const problems: string[] = []
   print('| NAT | UDP | NAT, as the doctor says | TURN |')
   print('| --- | --- | --- | --- |')
+
   for (const type of TYPES) {
     const page = await lab.page(`${type}-a`)
     await page.goto(`${edge}/#doctor`)
     await page.locator('#findings[aria-busy="false"]').waitFor({ timeout: 60_000 })
+
     const row = (id: string) => page.locator(`.finding[data-id="${id}"]`)
     const [udp, nat, turn] = await Promise.all([
       row('udp').getAttribute('data-state'),
       row('nat').locator('.what').textContent(),
       row('turn').locator('.what').textContent(),
     ])
+
     print(`| ${type} | ${udp} | ${nat} | ${turn} |`)
+
     const [state, words] = EXPECTED[type]
-    if (udp !== state || !words.test(nat ?? ''))
+    if (udp !== state || !words.test(nat ?? '')) {
       problems.push(`the doctor misidentified the NAT type ${type}`)
-    if (!/^Works/.test(turn ?? ''))
+    }
+
+    if (!/^Works/.test(turn ?? '')) {
       problems.push(`no message arrived through TURN behind the NAT type ${type}`)
+    }
+
     await page.context().close()
   }
+
   return problems
 }

@@ -44,6 +44,7 @@ async function speak(alice: Page, bob: Page, to: string, during: () => Promise<v
           .send(String(count++), { to })
           .catch(() => {})
       }, beatMs)
+
       const stop = () => {
         clearInterval(timer)
         return count
@@ -52,23 +53,28 @@ async function speak(alice: Page, bob: Page, to: string, during: () => Promise<v
     },
     [to, BEAT_MS] as const,
   )
+
   await sleep(1_000)
   await bob.evaluate(() => {
     Object.assign(here, { fromMs: performance.now() })
   })
   await during()
   await sleep(5_000)
+
   const said = await alice.evaluate(() => (here as unknown as { stop(): number }).stop())
   await bob
     .waitForFunction((said) => here.heard.length >= said, said, { timeout: 60_000 })
     .catch(() => {})
+
   return bob.evaluate((said) => {
     const { heard, fromMs } = here as typeof here & { fromMs: number }
     let silenceMs = 0
+
     for (let i = 1; i < heard.length; i++) {
       const gap = (heard[i]?.at ?? 0) - Math.max(fromMs, heard[i - 1]?.at ?? 0)
       silenceMs = Math.max(silenceMs, gap)
     }
+
     const right = heard.length === said && heard.every(({ text }, i) => text === String(i))
     return {
       said,
@@ -85,6 +91,7 @@ export async function failover(lab: Lab, print: (line: string) => void): Promise
   await natlab('nat', 'elsewhere', 'full-cone')
   print('| event | longest silence | messages heard of those said | way at the end |')
   print('| --- | --- | --- | --- |')
+
   for (const { event, steps, silenceMs } of SCENARIOS) {
     for (const [nat, client] of [
       ['a', 'alice'],
@@ -93,6 +100,7 @@ export async function failover(lab: Lab, print: (line: string) => void): Promise
       await natlab('nat', nat, 'port-restricted')
       await natlab('client', client, nat)
     }
+
     const [alice, bob] = [await lab.page('alice'), await lab.page('bob')]
     try {
       await enter(alice, event)
@@ -103,26 +111,40 @@ export async function failover(lab: Lab, print: (line: string) => void): Promise
         to,
         { timeout: 30_000 },
       )
+
       const result = await speak(alice, bob, to, async () => {
         for (const step of steps) {
-          if (typeof step === 'number') await sleep(step * 1_000)
-          else await natlab(...step.split(' '))
+          if (typeof step === 'number') {
+            await sleep(step * 1_000)
+          } else {
+            await natlab(...step.split(' '))
+          }
         }
       })
+
       print(
         `| ${event} | ${result.silenceMs} ms | ${result.heard} of ${result.said} | ${result.via} |`,
       )
-      if (!result.right) problems.push(`${event}: messages were lost, duplicated or reordered`)
-      if (result.silenceMs > silenceMs)
+
+      if (!result.right) {
+        problems.push(`${event}: messages were lost, duplicated or reordered`)
+      }
+
+      if (result.silenceMs > silenceMs) {
         problems.push(`${event}: delivery was interrupted for ${result.silenceMs} ms`)
+      }
     } catch (error) {
       print(`| ${event} | — | — | — |`)
       problems.push(`${event}: ${String(error).split('\n')[0]}`)
     } finally {
       await Promise.all([alice, bob].map((page) => page.context().close()))
       await natlab('restore')
-      for (const name of ['alice', 'bob', 'a', 'b']) await natlab('remove', name)
+
+      for (const name of ['alice', 'bob', 'a', 'b']) {
+        await natlab('remove', name)
+      }
     }
   }
+
   return problems
 }

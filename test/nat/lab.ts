@@ -65,20 +65,31 @@ export const isInstalled = (program: string) =>
 
 /** Describes what this machine lacks, or resolves to undefined if the lab can run. */
 export async function missing(): Promise<string | undefined> {
-  if (process.platform !== 'linux') return 'the NAT emulator needs Linux'
-  if (process.getuid?.() !== 0)
+  if (process.platform !== 'linux') {
+    return 'the NAT emulator needs Linux'
+  }
+
+  if (process.getuid?.() !== 0) {
     return 'the NAT emulator needs root, because it creates network namespaces'
+  }
+
   const absent = Object.entries(PACKAGES).filter(([program]) => !isInstalled(program))
-  if (absent.length > 0)
+  if (absent.length > 0) {
     return (
       `the NAT emulator needs ${absent.map(([program]) => program).join(', ')}. ` +
       `On Debian and Ubuntu, run: apt-get install ${absent.map(([, name]) => name).join(' ')}`
     )
+  }
+
   const { status, stderr, error } = spawnSync('unshare', ['--net', 'sh', '-c', KERNEL_CHECK])
-  if (status !== 0)
+  if (status !== 0) {
     return `the NAT emulator needs network namespaces, veth, bridges and nftables NAT, which a container has only if it is privileged: ${String(error ?? stderr).trim()}`
-  if ((await findBrowser()) === undefined)
+  }
+
+  if ((await findBrowser()) === undefined) {
     return 'the NAT runs need Chromium, which `npm test` installs'
+  }
+
   return undefined
 }
 
@@ -113,6 +124,7 @@ export class Lab {
    */
   static async up(nats: readonly string[], vars: Readonly<Record<string, string>>): Promise<Lab> {
     await natlab('up', ...nats)
+
     const lab = new Lab()
     try {
       await lab.#serve({ ...VARS, ...vars })
@@ -120,12 +132,19 @@ export class Lab {
       await lab.down()
       throw error
     }
+
     return lab
   }
 
   async down(): Promise<void> {
     await Promise.allSettled([...this.#contexts].map((context) => context.close()))
-    for (const child of this.#children) if (child.pid !== undefined) end(child.pid)
+
+    for (const child of this.#children) {
+      if (child.pid !== undefined) {
+        end(child.pid)
+      }
+    }
+
     await natlab('down')
     rmSync(this.#folder, { recursive: true, force: true })
   }
@@ -133,7 +152,9 @@ export class Lab {
   /** Kills the edge with SIGKILL, so that no connection is closed cleanly. */
   killEdge(): void {
     const pid = this.#children.at(-1)?.pid
-    if (pid !== undefined) end(pid)
+    if (pid !== undefined) {
+      end(pid)
+    }
   }
 
   /**
@@ -162,17 +183,21 @@ export class Lab {
         `--unsafely-treat-insecure-origin-as-secure=${EDGE}`,
       ],
     })
+
     this.#contexts.add(context)
     context.once('close', () => this.#contexts.delete(context))
+
     const page = context.pages()[0] ?? (await context.newPage())
     await page.goto(PAGES)
     await page.waitForFunction('globalThis.ready === true')
+
     return page
   }
 
   async #serve(settings: Readonly<Record<string, string>>): Promise<void> {
     writeFileSync(join(this.#folder, 'sdk.js'), await pageSdk())
     this.#inServer(process.execPath, '-e', PAGE_SERVER, this.#folder, '8788')
+
     const vars = Object.entries({ FEATURES: '*', NETWORKS: '*', ...settings }).flatMap(
       ([name, value]) => ['--var', `${name}:${value}`],
     )
@@ -183,11 +208,15 @@ export class Lab {
       join(this.#folder, 'edge'),
       '--show-interactive-dev-session=false',
     ]
+
     this.#inServer(process.execPath, wrangler, 'dev', ...flags, ...state, ...vars)
     const untilMs = Date.now() + EDGE_START_MS_MAX
     const probe = `fetch('${EDGE}/health').then((r) => process.exit(r.ok ? 0 : 1), () => process.exit(1))`
     while (!(await this.#succeeds(process.execPath, '-e', probe))) {
-      if (Date.now() > untilMs) throw new Error('the edge did not start in the lab')
+      if (Date.now() > untilMs) {
+        throw new Error('the edge did not start in the lab')
+      }
+
       await sleep(500)
     }
   }
@@ -206,6 +235,7 @@ export class Lab {
       stdio: 'ignore',
       detached: true,
     })
+
     this.#children.push(child)
   }
 }

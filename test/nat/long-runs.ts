@@ -17,7 +17,10 @@ export const behind = (
 ): LongRun => ({
   async run(_size, { print }) {
     const lacking = await missing()
-    if (lacking !== undefined) return { faults: [`not run: ${lacking}`], counts: {} }
+    if (lacking !== undefined) {
+      return { faults: [`not run: ${lacking}`], counts: {} }
+    }
+
     const lab = await Lab.up(nats, vars)
     try {
       return { faults: await work(lab, print), counts: {} }

@@ -46,7 +46,10 @@ const VERDICT_WITHIN_MS = 14_000
  * must be able to predict the other's port.
  */
 export function canBeDirect(a: Type, b: Type): boolean {
-  if (a === 'udp-blocked' || b === 'udp-blocked') return false
+  if (a === 'udp-blocked' || b === 'udp-blocked') {
+    return false
+  }
+
   const hard = (x: Type, y: Type) =>
     x === 'symmetric' && (y === 'symmetric' || y === 'port-restricted')
   return !hard(a, b) && !hard(b, a)
@@ -68,6 +71,7 @@ export async function enter(page: Page, room: string, relayOnly = false): Promis
         heard.push({ at: performance.now(), text, via })
       })
       globalThis.here = { waypost, room: joined, heard }
+
       return waypost.id
     },
     [edge, room, relayOnly] as const,
@@ -76,7 +80,10 @@ export async function enter(page: Page, room: string, relayOnly = false): Promis
 
 /** Returns the reason why this pair must skip its direct attempt, or undefined if it should try. */
 function relayReason(a: Type, b: Type): string | undefined {
-  if (a === 'udp-blocked' || b === 'udp-blocked') return 'udp-blocked'
+  if (a === 'udp-blocked' || b === 'udp-blocked') {
+    return 'udp-blocked'
+  }
+
   return a === 'symmetric' && b === 'symmetric' ? 'symmetric-nats' : undefined
 }
 
@@ -89,6 +96,7 @@ function verdictOf(page: Page, timeout: number): Promise<string | undefined> {
     const [link] = here.waypost.status().links
     return link?.via === 'direct' ? 'direct' : link?.notDirect
   }
+
   return page.waitForFunction(verdict, undefined, { timeout, polling: 20 }).then(
     (handle) => handle.jsonValue(),
     () => undefined,
@@ -101,6 +109,7 @@ async function meet(a: Page, b: Page, room: string, waitMs = VERDICT_WITHIN_MS):
   const startedAtMs = Date.now()
   await enter(b, room)
   await b.evaluate((to) => here.room.channel('chat').send('hello', { to }), idA)
+
   const talksAfterMs = Date.now() - startedAtMs
   const verdict = await verdictOf(b, waitMs)
   return { talksAfterMs, verdict, verdictAfterMs: Date.now() - startedAtMs }
@@ -113,7 +122,11 @@ async function meet(a: Page, b: Page, room: string, waitMs = VERDICT_WITHIN_MS):
 async function checksWithNewcomer(a: Page, b: Page, room: string): Promise<number> {
   await b.evaluate(() => here.waypost.close())
   await a.waitForFunction(() => here.room.peers.length === 0)
-  for (const page of [a, b]) await page.evaluate('accepted = 0')
+
+  for (const page of [a, b]) {
+    await page.evaluate('accepted = 0')
+  }
+
   await enter(b, room)
   await verdictOf(b, VERDICT_WITHIN_MS)
   return (await a.evaluate<number>('accepted')) + (await b.evaluate<number>('accepted'))
@@ -146,18 +159,27 @@ async function checkPair(
     room,
     expected ? undefined : 5_000,
   )
+
   const cell = `${talksAfterMs} ms; ${verdict === undefined ? 'tries' : `${verdict} ${verdictAfterMs} ms`}`
-  if (verdict !== expected) return [cell, `ended as ${verdict}, not as ${expected}`]
+  if (verdict !== expected) {
+    return [cell, `ended as ${verdict}, not as ${expected}`]
+  }
+
   const nat = await (await a.waitForFunction(() => here.waypost.status().nat)).jsonValue()
+
   // A browser hides its own address from the page, so having no NAT can look like a cone NAT.
-  if (nat !== DETECTED_AS[typeA] && !(typeA === 'public' && nat === 'cone'))
+  if (nat !== DETECTED_AS[typeA] && !(typeA === 'public' && nat === 'cone')) {
     return [cell, `detected the first NAT as ${nat}`]
+  }
+
   // A client that knows that its UDP is blocked can refuse an offer without knowing anything about
   // the peer.
   if (typeA === 'udp-blocked') {
-    if ((await checksWithNewcomer(a, b, room)) > 0)
+    if ((await checksWithNewcomer(a, b, room)) > 0) {
       return [cell, 'attempted a direct connection to a new peer although UDP is blocked']
+    }
   }
+
   return [cell]
 }
 
@@ -167,13 +189,16 @@ const leave = (pages: readonly Page[]) =>
 export async function pairs(lab: Lab, print: (line: string) => void): Promise<string[]> {
   const problems: string[] = []
   const pages = new Map<string, Page>()
+
   for (const client of TYPES.flatMap((type) => [`${type}-a`, `${type}-b`])) {
     const page = await lab.page(client)
     await page.evaluate(countAcceptedDescriptions)
     pages.set(client, page)
   }
+
   print(`| joins second ↓ was there → | ${TYPES.join(' | ')} |`)
   print(`|${' --- |'.repeat(TYPES.length + 1)}`)
+
   for (const typeB of TYPES) {
     const cells: string[] = []
     for (const typeA of TYPES) {
@@ -183,11 +208,17 @@ export async function pairs(lab: Lab, print: (line: string) => void): Promise<st
         `could not exchange messages: ${String(error).split('\n')[0]}`,
       ])
       cells.push(cell ?? '')
-      if (problem !== undefined) problems.push(`${typeA} with ${typeB} ${problem}`)
+
+      if (problem !== undefined) {
+        problems.push(`${typeA} with ${typeB} ${problem}`)
+      }
+
       await leave([a, b])
     }
+
     print(`| **${typeB}** | ${cells.join(' | ')} |`)
   }
+
   return problems
 }
 
@@ -199,17 +230,26 @@ export async function neighbours(lab: Lab, print: (line: string) => void): Promi
   const problems: string[] = []
   for (const type of ['symmetric', 'udp-blocked'] as const) {
     await natlab('nat', type, type)
-    for (const end of ['a', 'b']) await natlab('client', `${type}-${end}`, type)
+
+    for (const end of ['a', 'b']) {
+      await natlab('client', `${type}-${end}`, type)
+    }
+
     const [a, b] = [await lab.page(`${type}-a`), await lab.page(`${type}-b`)]
     const first = await meet(a, b, type)
     await a.waitForFunction((type) => here.waypost.status().nat === type, type)
     await leave([b])
     await enter(b, type)
+
     const second = await verdictOf(b, VERDICT_WITHIN_MS)
     print(`${type}: ${first.verdict} at first, ${second} with the NAT known`)
-    if (first.verdict !== 'direct' || second !== 'direct')
+
+    if (first.verdict !== 'direct' || second !== 'direct') {
       problems.push(`two clients behind the same ${type} NAT stayed on the relay`)
+    }
+
     await Promise.all([a, b].map((page) => page.context().close()))
   }
+
   return problems
 }

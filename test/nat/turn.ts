@@ -41,18 +41,23 @@ async function talk(a: Page, b: Page, room: string) {
     idA,
     { timeout: 20_000 },
   )
+
   const directAfterMs = Date.now() - startedAtMs
   const said = await a.evaluate(
     async ([to, forMs]) => {
       const untilMs = performance.now() + forMs
       const sends: Promise<unknown>[] = []
-      for (; performance.now() < untilMs; await new Promise((resolve) => setTimeout(resolve, 50)))
+
+      for (; performance.now() < untilMs; await new Promise((resolve) => setTimeout(resolve, 50))) {
         sends.push(here.room.channel('chat').send(String(sends.length), { to }))
+      }
+
       await Promise.all(sends)
       return sends.length
     },
     [idB, 2.5 * LIFETIME_MS] as const,
   )
+
   const { heard, ways, silenceMs } = await b.evaluate(() => {
     const gaps = here.heard.slice(1).map(({ at }, i) => at - (here.heard[i]?.at ?? 0))
     const ways = [...new Set(here.heard.map(({ via }) => via))]
@@ -62,10 +67,15 @@ async function talk(a: Page, b: Page, room: string) {
       silenceMs: Math.round(Math.max(...gaps)),
     }
   })
+
   const given = await a.evaluate(
     () => (here.waypost.status().report as Report).turn?.successes ?? 0,
   )
-  for (const page of [a, b]) await page.evaluate(() => here.waypost.close())
+
+  for (const page of [a, b]) {
+    await page.evaluate(() => here.waypost.close())
+  }
+
   const right = heard.length === said && heard.every((text, i) => text === String(i))
   return { directAfterMs, said, heard: heard.length, right, ways, silenceMs, given }
 }
@@ -76,9 +86,11 @@ export async function throughTurn(lab: Lab, print: (line: string) => void): Prom
     '| pair | direct after | messages heard of those said | ways | longest silence | credentials given |',
   )
   print('| --- | --- | --- | --- | --- | --- |')
+
   for (const [at, names] of PAIRS.entries()) {
     const name = names.join(' with ')
     const pages = await Promise.all([lab.page(`a${at}`), lab.page(`b${at}`)])
+
     try {
       const { directAfterMs, said, heard, right, ways, silenceMs, given } = await talk(
         ...pages,
@@ -88,11 +100,18 @@ export async function throughTurn(lab: Lab, print: (line: string) => void): Prom
       print(
         `| ${name} | ${directAfterMs} ms | ${heard} of ${said} | ${way} | ${silenceMs} ms | ${given} |`,
       )
-      if (!right) problems.push(`${name}: messages were lost, duplicated or reordered`)
-      if (given < 3) problems.push(`${name}: credentials were issued only ${given} times`)
+
+      if (!right) {
+        problems.push(`${name}: messages were lost, duplicated or reordered`)
+      }
+
+      if (given < 3) {
+        problems.push(`${name}: credentials were issued only ${given} times`)
+      }
     } catch (error) {
       problems.push(`${name} did not connect: ${String(error).split('\n')[0]}`)
     }
   }
+
   return problems
 }

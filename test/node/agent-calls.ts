@@ -21,13 +21,18 @@ function counter(bytes: number): (length: number) => void {
   return (length) => {
     beganMs ||= performance.now()
     left -= length
-    if (left <= 0) arrival.resolve(performance.now() - beganMs)
+
+    if (left <= 0) {
+      arrival.resolve(performance.now() - beganMs)
+    }
   }
 }
 
 async function poll<Value>(read: () => Value, timeoutMs: number): Promise<Value> {
-  for (const endMs = performance.now() + timeoutMs; !read() && performance.now() < endMs; )
+  for (const endMs = performance.now() + timeoutMs; !read() && performance.now() < endMs; ) {
     await sleep(10)
+  }
+
   return read()
 }
 
@@ -60,6 +65,7 @@ export const calls = {
     const isDone = (mapping = read()) =>
       mapping?.state === 'mapped' ? mapping.renewals >= renewals : mapping?.state === 'failed'
     await poll(isDone, 20_000)
+
     return read()
   },
   close: () => waypost.close(),
@@ -86,14 +92,20 @@ export const calls = {
   async expectStream(room: string, bytes: number) {
     const count = counter(bytes)
     ;(await waypost.join(room)).channel('bytes').on('stream', async ({ readable }) => {
-      for await (const chunk of readable) count(chunk.length)
+      for await (const chunk of readable) {
+        count(chunk.length)
+      }
     })
   },
   async sendStream(room: string, to: string, bytes: number) {
     const writer = (
       await (await waypost.join(room)).channel('bytes').open({ to })
     ).writable.getWriter()
-    for (let sent = 0; sent < bytes; sent += CHUNK.length) await writer.write(CHUNK)
+
+    for (let sent = 0; sent < bytes; sent += CHUNK.length) {
+      await writer.write(CHUNK)
+    }
+
     await writer.close()
   },
   arrived: () => arrival.promise,
@@ -105,11 +117,17 @@ export const calls = {
   async bareDescribe(bytes: number, offer?: string) {
     const pc = new PeerConnection('bare', { iceServers: [], disableAutoNegotiation: true })
     bare = { pc, channel: pc.createDataChannel('bare', { negotiated: true, id: 0 }) }
+
     const count = counter(bytes)
     bare.channel.onMessage((message) => count((message as Buffer).length))
-    if (offer !== undefined) pc.setRemoteDescription(offer, 'offer')
+
+    if (offer !== undefined) {
+      pc.setRemoteDescription(offer, 'offer')
+    }
+
     pc.setLocalDescription(offer === undefined ? 'offer' : 'answer')
     await poll(() => pc.gatheringState() === 'complete', 5_000)
+
     const sdp = pc.localDescription()?.sdp ?? ''
     return sdp
   },
@@ -117,12 +135,16 @@ export const calls = {
   async bareSend(bytes: number) {
     const { channel } = bare
     await poll(() => channel.isOpen(), 20_000)
+
     let drained = () => {}
     channel.setBufferedAmountLowThreshold(262_144)
     channel.onBufferedAmountLow(() => drained())
+
     for (let sent = 0; sent < bytes; sent += CHUNK.length) {
-      if (channel.bufferedAmount() > 1_048_576)
+      if (channel.bufferedAmount() > 1_048_576) {
         await new Promise<void>((resolve) => (drained = resolve))
+      }
+
       channel.sendMessageBinary(CHUNK)
     }
   },

@@ -27,7 +27,7 @@ let isBuilt = false
 export function startAgent(prefix: readonly string[] = []): Agent {
   // A bundle starts five times faster than the sources.
   const entryPoints = [join(import.meta.dirname, 'agent-calls.ts')]
-  if (!isBuilt)
+  if (!isBuilt) {
     buildSync({
       entryPoints,
       outfile: PROGRAM,
@@ -36,6 +36,8 @@ export function startAgent(prefix: readonly string[] = []): Agent {
       packages: 'external',
       platform: 'node',
     })
+  }
+
   isBuilt = true
   const [command = '', ...words] = [...prefix, process.execPath, '--no-warnings', PROGRAM]
   const child = spawn(command, words, {
@@ -43,18 +45,22 @@ export function startAgent(prefix: readonly string[] = []): Agent {
     serialization: 'advanced',
   })
   logStreams(child.stdout, child.stderr)
+
   const waiting: PromiseWithResolvers<unknown>[] = []
   child.on('message', ([id, result, error]: [number, unknown, string?]) =>
     error === undefined ? waiting[id]?.resolve(result) : waiting[id]?.reject(new Error(error)),
   )
   child.on('exit', (code, signal) => {
-    for (const { reject } of waiting)
+    for (const { reject } of waiting) {
       reject(new Error(`the agent process exited with ${code ?? signal}`))
+    }
   })
+
   const call = (name: string, ...args: unknown[]) => {
     const answer = Promise.withResolvers()
     child.send([waiting.push(answer) - 1, name, args])
     return answer.promise
   }
+
   return Object.assign(call, { [Symbol.dispose]: () => void child.kill() }) as Agent
 }

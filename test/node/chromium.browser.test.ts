@@ -23,7 +23,10 @@ it.each(['Node', 'the page'])(
   'connects Node and Chromium over WebRTC when %s joins first',
   async (first) => {
     const [node, page, name] = [await openNode(edge.url), await PageClient.open(browser), newRoom()]
-    if (first === 'Node') await node.join(name)
+    if (first === 'Node') {
+      await node.join(name)
+    }
+
     await page.joins(edge.url, name)
     const chat = (await node.join(name)).channel('chat')
     await areDirect('webrtc', node)
@@ -43,6 +46,7 @@ it('reaches Chromium through the relay when WebRTC is off, and reports why', asy
     await PageClient.open(browser),
     newRoom(),
   ]
+
   await page.joins(edge.url, name)
   expect(await (await node.join(name)).channel('chat').send('hello')).toMatchObject({
     via: 'relay',

@@ -40,8 +40,11 @@ async function member(
   const waypost = await openNode(edge, { webrtc: false, port })
   const finder = findPeers(waypost, name, { mdns: false, edge: false, ...options })
   const events: string[] = []
-  for (const event of ['join', 'leave'] as const)
+
+  for (const event of ['join', 'leave'] as const) {
     finder.on(event, ({ id }) => events.push(`${event} ${id}`))
+  }
+
   finder.on('problem', ({ message }, { source }) => events.push(`${source}: ${message}`))
   return { waypost, finder, events }
 }
@@ -69,6 +72,7 @@ it('dials a listed address until its peer starts, and again after that peer rest
   const [name, port] = [randomUUID(), await freePort()]
   const alice = await member(name, { list: [`127.0.0.1:${port}`] })
   await expect.poll(() => alice.events[0]).toMatch(/^list: .*ECONNREFUSED/)
+
   for (const _run of [1, 2]) {
     const bob = await member(name, {}, NO_EDGE, port)
     await expect.poll(() => sourcesOf(alice)).toEqual({ [bob.waypost.id]: 'list' })
@@ -113,6 +117,7 @@ it('finds peers through DNS TXT and SRV records', async () => {
       data: { target: 'localhost', port: nodeStatus(carol.waypost).port ?? 0 },
     },
   ] as const
+
   server.on('query', ({ id, questions = [] }, from) => {
     const answers = records.filter(({ name }) => name === questions[0]?.name.toLowerCase())
     server.respond({ id, questions, answers }, from)
@@ -161,6 +166,7 @@ it('finds peers through the edge and through the DHT, and keeps its links after 
     await member(other, { dht: true }, edge.url),
     await member(other, { dht: true }, edge.url),
   ]
+
   // Carol and Dave can find each other only through the DHT. Their sources are not checked, because
   // both report `incoming` if they dial at the same time.
   const found = () => [...carol.finder.peers, ...dave.finder.peers].map(({ id }) => id)
@@ -195,17 +201,20 @@ async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
     isFound: () => true,
     introduced: (tab: Endpoint) => host.links.connect(tab),
   }
+
   const key = new GroupKey('default', name)
   const introductions = new Introductions(
     { host: liar, dialled: new Map(), listener: undefined },
     key.tag,
     owner,
   )
+
   onTestFinished(() => introductions.close())
   const tab = await introductions.dial(
     { host: '127.0.0.1', port: nodeStatus(victim).port ?? 0 },
     'attack',
   )
+
   return { host, tab, key }
 }
 
@@ -255,10 +264,15 @@ it('reports only a few addresses, and no system ports, when one host floods it o
       { type: 'TXT', name: 'x', data: `tag=${tag}` },
       { type: 'SRV', name: 'x', data: { target: 'x', port } },
     ])
+
   const flood = () => {
-    for (const port of [...Array.from({ length: 50 }, (_, i) => 20_000 + i), 22]) answer(port)
+    for (const port of [...Array.from({ length: 50 }, (_, i) => 20_000 + i), 22]) {
+      answer(port)
+    }
+
     return reports.length
   }
+
   await expect.poll(flood).toBeGreaterThan(0)
   expect(reports[0]?.length).toBeGreaterThan(1)
   expect(reports.flat().filter((address) => address.endsWith(':22'))).toEqual([])

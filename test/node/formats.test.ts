@@ -23,24 +23,32 @@ it('reads the same frames wherever the stream is split', () => {
       all.flatMap((payload) => [frameHeader('bulk', payload.length), payload]),
     )
     const [reader, read] = [new FrameReader(300), [] as unknown[]]
-    for (let at = 0; at < stream.length; at += size)
+
+    for (let at = 0; at < stream.length; at += size) {
       read.push(...reader.read(stream.subarray(at, at + size)))
+    }
+
     expect(read).toEqual(all.map((payload) => ['bulk', payload]))
   })
+
   fc.assert(property)
 })
 
 it('rejects an unknown frame kind or an excessive length as soon as it reads the header', () => {
   expect([...frameHeader('hello', 0x01_02_03)]).toEqual([3, 1, 2, 3])
-  for (const header of [Uint8Array.of(8, 0, 0, 0), frameHeader('control', 65)])
+  for (const header of [Uint8Array.of(8, 0, 0, 0), frameHeader('control', 65)]) {
     expect(() => [...new FrameReader(64).read(header)]).toThrow(WireError)
+  }
 })
 
 it('parses and formats addresses, and rejects invalid ones', () => {
-  for (const text of ['10.0.0.1:4000', '[2001:db8::1]:443', 'peer.example.com:1'])
+  for (const text of ['10.0.0.1:4000', '[2001:db8::1]:443', 'peer.example.com:1']) {
     expect(addressText(parseAddress(text) ?? { host: '', port: 0 })).toBe(text)
-  for (const text of ['host', 'host:0', 'host:65536', 'noid@host:1', '::1:80', 'a b:1', 7])
+  }
+
+  for (const text of ['host', 'host:0', 'host:65536', 'noid@host:1', '::1:80', 'a b:1', 7]) {
     expect(parseAddress(text)).toBeUndefined()
+  }
 })
 
 it('reads only a limited number of TCP addresses from an SDP offer', () => {
@@ -62,8 +70,10 @@ it('refuses to dial loopback addresses, metadata services, host names and system
     '::',
     '169.254.169.254',
     'localhost',
-  ])
+  ]) {
     expect(mayDial({ host, port: 6_379 }), host).toBe(false)
+  }
+
   expect([22, 443, 4_000].map((port) => mayDial({ host: '192.168.1.2', port }))).toEqual([
     false,
     true,

@@ -55,8 +55,10 @@ const PROTOCOLS = {
 const nft = (command: string) => natlab('exec', 'home-gw', 'nft', command)
 
 export async function homeNetwork(lab: Lab, print: Print): Promise<string[]> {
-  if (!isInstalled('miniupnpd'))
+  if (!isInstalled('miniupnpd')) {
     return ['not run: this run needs miniupnpd (on Debian: apt-get install miniupnpd)']
+  }
+
   return [...(await mapping(print)), ...(await offline(lab, print))]
 }
 
@@ -64,6 +66,7 @@ async function mapping(print: Print): Promise<string[]> {
   using folder = mkdtempDisposableSync(join(tmpdir(), 'waypost-router-'))
   writeFileSync(join(folder.path, 'config'), ROUTER_CONFIG)
   await nft(ROUTER_TABLE)
+
   const [command = '', ...words] = [
     ...within('home-gw'),
     'miniupnpd',
@@ -73,19 +76,30 @@ async function mapping(print: Print): Promise<string[]> {
     '-P',
     'pid',
   ]
+
   using router = spawn(command, words, { cwd: folder.path, stdio: ['ignore', 'ignore', 'pipe'] })
   await once(router.stderr, 'data')
   router.stderr.resume()
+
   using far = startAgent(within('far'))
   const isMapped = async () => (await nft('list chain inet router in')).includes(`${PORT}`)
   const faults: string[] = []
+
   for (const [protocol, rule] of [['none'], ...Object.entries(PROTOCOLS)]) {
-    if (rule !== undefined) await nft(`add rule inet router blocked ${rule}`)
+    if (rule !== undefined) {
+      await nft(`add rule inet router blocked ${rule}`)
+    }
+
     using home = startAgent(within('home'))
     await home('installClock')
+
     const portMapping = protocol !== 'none'
     const id = await home('connect', edge, { port: PORT, portMapping })
-    if (portMapping) await home('mapping', 0)
+
+    if (portMapping) {
+      await home('mapping', 0)
+    }
+
     // Move the clock forward to fire the renewal timer. Then move it back, because the edge would
     // reject requests with the wrong date.
     await home('jump', LEASE_SECONDS * 500)
@@ -94,18 +108,25 @@ async function mapping(print: Print): Promise<string[]> {
     await home('join', `mapping ${protocol}`)
     await far('connect', edge)
     await far('say', id, `mapping ${protocol}`)
+
     const transport = await far('transport', portMapping ? 14_000 : 5_000)
     const during = await isMapped()
     await Promise.all([home('close'), far('close')])
+
     const after = await isMapped()
     print(
       `${protocol}: ${transport}; rule during ${during}, after ${after}; ${JSON.stringify(lease)}`,
     )
+
     const isRenewed =
       lease?.state === 'mapped' && lease.protocol === protocol && lease.renewals === 1
-    if (portMapping ? !isRenewed || transport !== 'tcp' || !during || after : transport !== 'relay')
+    if (
+      portMapping ? !isRenewed || transport !== 'tcp' || !during || after : transport !== 'relay'
+    ) {
       faults.push(`mapping by ${protocol} did not work as expected`)
+    }
   }
+
   return faults
 }
 
@@ -113,24 +134,36 @@ async function offline(lab: Lab, print: Print): Promise<string[]> {
   await natlab('client', 'laptop', 'home')
   lab.killEdge()
   await natlab('cut', 'home')
+
   const faults: string[] = []
   for (const state of ['the internet cut', 'no default route']) {
-    if (state === 'no default route')
-      for (const name of ['home', 'laptop'])
+    if (state === 'no default route') {
+      for (const name of ['home', 'laptop']) {
         await natlab('exec', name, 'ip', 'route', 'del', 'default')
+      }
+    }
+
     using one = startAgent(within('home'))
     using other = startAgent(within('laptop'))
     const ids = await Promise.all([one('connect', edge), other('connect', edge)])
     const waiting = one('find', state)
     await sleep(1_500)
+
     const startMs = Date.now()
     const found = await Promise.all([other('find', state), waiting])
-    if (found.join() !== ids.join()) return [`with ${state}, the peers did not find each other`]
+    if (found.join() !== ids.join()) {
+      return [`with ${state}, the peers did not find each other`]
+    }
+
     await other('say', ids[0])
     const talkMs = Date.now() - startMs
     const transport = await other('transport', 14_000)
     print(`${state}: talk after ${talkMs} ms, ${transport} after ${Date.now() - startMs} ms`)
-    if (transport !== 'tcp') faults.push(`with ${state}, the link was not direct`)
+
+    if (transport !== 'tcp') {
+      faults.push(`with ${state}, the link was not direct`)
+    }
   }
+
   return faults
 }

@@ -15,12 +15,15 @@ it('a persistent identity has the same id in the same directory, and a different
     await using waypost = await connect(edge.url, { identity: 'robot', directory })
     return waypost.id
   }
+
   try {
     const id = await idIn(first)
     expect(await idIn(first)).toBe(id)
     expect(await idIn(second)).not.toBe(id)
   } finally {
     await edge.stop()
-    for (const folder of folders) rmSync(folder, { recursive: true })
+    for (const folder of folders) {
+      rmSync(folder, { recursive: true })
+    }
   }
 })

@@ -34,8 +34,14 @@ const WATCHED_MS = 4_000
  * only from addresses to which the host has already sent packets.
  */
 function betweenNodes(one: Type, other: Type): Transport {
-  if (one === 'public' || other === 'public') return 'tcp'
-  if (one !== 'symmetric' && other !== 'symmetric') return 'tcp-punched'
+  if (one === 'public' || other === 'public') {
+    return 'tcp'
+  }
+
+  if (one !== 'symmetric' && other !== 'symmetric') {
+    return 'tcp-punched'
+  }
+
   return withBrowser(one, other)
 }
 
@@ -47,13 +53,16 @@ export async function nodePairs(lab: Lab, print: Print): Promise<string[]> {
       ['a', 'b'].map((end) => [`${type}-${end}`, startAgent(within(`${type}-${end}`))]),
     ),
   )
+
   const agent = (type: Type, end: string) => agents.get(`${type}-${end}`) as Agent
+
   // The measured times must not include process startup.
   await Promise.all(
     [...agents.values()].map((each) =>
       enterNode(each, crypto.randomUUID()).then(() => each('close')),
     ),
   )
+
   const detected = new Map<Type, string | undefined>()
   const faults = await play(print, {
     title: 'Node joins Node',
@@ -66,26 +75,37 @@ export async function nodePairs(lab: Lab, print: Print): Promise<string[]> {
       )
       detected.set(first, (await there('nat')).type)
       await Promise.all([there('close'), joiner('close')])
+
       return outcome
     },
   })
+
   for (const [type, nat] of detected) {
     print(`Node behind ${type} reports ${nat}`)
-    if (nat !== DETECTED_AS[type]) faults.push(`Node behind ${type} reports ${nat}`)
+    if (nat !== DETECTED_AS[type]) {
+      faults.push(`Node behind ${type} reports ${nat}`)
+    }
   }
+
   const pages = new Map<Type, Page>()
-  for (const type of TYPES) pages.set(type, await lab.page(`${type}-b`))
+  for (const type of TYPES) {
+    pages.set(type, await lab.page(`${type}-b`))
+  }
+
   for (const isNodeFirst of [true, false]) {
     const meet: Matrix['meet'] = (first, second, room, waitMs) => {
       const [node, page] = [
         agent(isNodeFirst ? first : second, 'a'),
         pages.get(isNodeFirst ? second : first) as Page,
       ]
+
       return meetPage(node, page, isNodeFirst, room, waitMs)
     }
+
     const title = isNodeFirst ? 'Chromium joins Node' : 'Node joins Chromium'
     faults.push(...(await play(print, { title, expected: withBrowser, meet })))
   }
+
   return faults
 }
 
@@ -104,10 +124,14 @@ async function meetPage(
 ): Promise<Outcome> {
   const to = await (isNodeFirst ? enterNode(node, room) : enter(page, room))
   const outcome = await timed(node, waitMs, async () => {
-    if (!isNodeFirst) return enterNode(node, room).then(() => node('say', to, room))
+    if (!isNodeFirst) {
+      return enterNode(node, room).then(() => node('say', to, room))
+    }
+
     await enter(page, room)
     return page.evaluate((to) => here.room.channel('chat').send('hello', { to }), to)
   })
+
   await Promise.all([node('close'), page.evaluate(() => here.waypost.close())])
   return outcome
 }
@@ -116,12 +140,14 @@ async function timed(agent: Agent, waitMs: number, talk: () => Promise<unknown>)
   const startMs = Date.now()
   await talk()
   const talkMs = Date.now() - startMs
+
   return { talkMs, transport: await agent('transport', waitMs), directMs: Date.now() - startMs }
 }
 
 async function play(print: Print, { title, expected, meet }: Matrix): Promise<string[]> {
   const faults: string[] = []
   const cells = new Map<string, string>()
+
   for (const round of TYPES.keys()) {
     const meetings = TYPES.map(async (first, i) => {
       const second = TYPES[(i + round) % TYPES.length] as Type
@@ -133,19 +159,26 @@ async function play(print: Print, { title, expected, meet }: Matrix): Promise<st
         `${first} ${second}`,
         transport === 'relay' ? `${talk}; relay` : `${talk}; ${transport} ${direct}`,
       )
+
       // A TCP simultaneous open can finish before the ordinary connection to a public peer does, so
       // accept either transport.
-      if (transport !== wanted && !(wanted === 'tcp' && transport === 'tcp-punched'))
+      if (transport !== wanted && !(wanted === 'tcp' && transport === 'tcp-punched')) {
         faults.push(`${room}: ${transport}, not ${wanted}`)
+      }
     })
+
     await Promise.all(meetings)
   }
+
   print(
     `\n${title}\n\n| joins ↓ was there → | ${TYPES.join(' | ')} |\n|${' --- |'.repeat(TYPES.length + 1)}`,
   )
-  for (const second of TYPES)
+
+  for (const second of TYPES) {
     print(
       `| **${second}** | ${TYPES.map((first) => cells.get(`${first} ${second}`)).join(' | ')} |`,
     )
+  }
+
   return faults
 }

@@ -23,7 +23,10 @@ const unlessIpv6 = (nat: string) =>
 
 async function stunUrlsFor(mappings: readonly (Mapping | 'silent')[]): Promise<string[]> {
   const servers = await Promise.all(mappings.map((mapping) => StunServer.start(mapping)))
-  for (const server of servers) onTestFinished(() => server.stop())
+  for (const server of servers) {
+    onTestFinished(() => server.stop())
+  }
+
   return servers.map(({ url }) => url)
 }
 
@@ -51,14 +54,21 @@ it('shows the type of NAT and its step in the status, even if the edge names its
   const linked = Promise.withResolvers<void>()
   const { fetch } = globalThis
   const spy = vi.spyOn(globalThis, 'fetch').mockImplementation(async (url, init) => {
-    if (String(url).includes('v1/bootstrap')) await linked.promise
+    if (String(url).includes('v1/bootstrap')) {
+      await linked.promise
+    }
+
     return fetch(url, init)
   })
+
   onTestFinished(() => spy.mockRestore())
   const alice = await connect(edge.url, { webrtc: false })
   onTestFinished(() => alice.close())
   const bob = await openNode(edge.url)
-  for (const waypost of [alice, bob]) await waypost.join('lobby')
+  for (const waypost of [alice, bob]) {
+    await waypost.join('lobby')
+  }
+
   await areDirect('tcp', alice, bob)
   linked.resolve()
   await expect.poll(() => alice.status().nat).toBe(unlessIpv6('symmetric'))
@@ -67,11 +77,13 @@ it('shows the type of NAT and its step in the status, even if the edge names its
 
 it('checks at most 16 ports of an address that a peer claims, however the peer spells it', () => {
   const checked: string[] = []
+
   // This connection only records the candidates, so that no packet is sent.
   function RecordingConnection(...args: ConstructorParameters<typeof PeerConnection>) {
     const value = (candidate: string) => checked.push(candidate)
     return Object.defineProperty(new PeerConnection(...args), 'addRemoteCandidate', { value })
   }
+
   const listener = { candidate() {}, opened() {}, received() {}, closed() {} }
   const attacker = new RtcConnection(PeerConnection, [], listener)
   const peer = new RtcConnection(
@@ -79,15 +91,19 @@ it('checks at most 16 ports of an address that a peer claims, however the peer s
     [],
     listener,
   )
+
   onTestFinished(() => [attacker, peer].forEach((each) => void each.close()))
   peer.accept('offer', attacker.describe('offer'))
   const candidate = (host: string, port: number) => `candidate:1 1 UDP 1 ${host} ${port} typ srflx`
-  for (let port = 2_000; port < 2_100; port++)
+
+  for (let port = 2_000; port < 2_100; port++) {
     peer.addCandidates(
       ['203.0.113.1', '::ffff:203.0.113.1', '::FFFF:cb00:7101'].map((host) =>
         candidate(host, port),
       ),
     )
+  }
+
   expect(checked).toHaveLength(16)
   peer.addCandidates([candidate('203.0.113.2', 2_000)])
   expect(checked).toHaveLength(17)

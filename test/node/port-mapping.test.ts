@@ -13,7 +13,9 @@ beforeEach(
 afterEach(() => void vi.useRealTimers())
 
 async function renewalsReach(mapping: PortMapping, renewals: number): Promise<void> {
-  while (mapping.status.state !== 'mapped' || mapping.status.renewals < renewals) await sleep(1)
+  while (mapping.status.state !== 'mapped' || mapping.status.renewals < renewals) {
+    await sleep(1)
+  }
 }
 
 it.each(['pcp', 'nat-pmp'] as const)(
@@ -22,15 +24,18 @@ it.each(['pcp', 'nat-pmp'] as const)(
     using router = await TestRouter.start(protocol, 5_000)
     const mapping = new PortMapping(4_000, router.gateway)
     await renewalsReach(mapping, 0)
+
     for (let renewals = 1; renewals <= 48; renewals++) {
       vi.advanceTimersByTime(1_800_000)
       await renewalsReach(mapping, renewals)
     }
+
     expect(mapping.status).toMatchObject({
       protocol,
       publicPort: 5_000,
       expiresAt: Date.now() + 3_600_000,
     })
+
     await mapping.close()
     expect(router.requests.map(({ seconds }) => seconds)).toEqual([...Array(49).fill(3_600), 0])
     expect(vi.getTimerCount()).toBe(0)
@@ -51,15 +56,19 @@ it('ignores short datagrams, echoes of our own request, and responses with anoth
     seconds: 60,
     nonce: new Uint8Array(12),
   }
+
   const answer = PCP.encode(request).with(1, 0x81)
   expect(PCP.decode(answer, request)).toEqual({ publicPort: 4_000, seconds: 60 })
+
   for (const datagram of [
     answer.with(24, 1),
     answer.subarray(0, 59),
     PCP.encode(request),
     new Uint8Array(),
-  ])
+  ]) {
     expect(PCP.decode(datagram, request)).toBeUndefined()
+  }
+
   expect(NAT_PMP.decode(Uint8Array.of(0, 130, 0, 0), request)).toBeUndefined()
   expect(NAT_PMP.decode(Uint8Array.of(0, 130, 0, 2), request)).toBe('refused')
 })

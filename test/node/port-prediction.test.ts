@@ -31,7 +31,7 @@ it('predicts no port beyond the last one', () => {
 
 it('makes the checks of two peers meet when other flows have used up five of their ports', () => {
   const [offered, answered] = [portsAfter([4_000, 4_001], true), portsAfter([9_000, 8_998], false)]
-  for (let a = 0; a <= 5; a++)
+  for (let a = 0; a <= 5; a++) {
     for (let b = 0; a + b <= 5; b++) {
       // Each check is written as the offerer's public port and the answerer's.
       const fromOfferer = answered.map((to, i) => `${4_002 + a + i} ${to}`)
@@ -41,4 +41,5 @@ it('makes the checks of two peers meet when other flows have used up five of the
         `${a} and ${b}`,
       ).not.toEqual([])
     }
+  }
 })

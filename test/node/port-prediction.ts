@@ -51,7 +51,11 @@ export async function portPrediction(
     '| Node peer behind | other peer | direct without prediction | with prediction | median time to direct |',
   )
   print('| --- | --- | --- | --- | --- |')
-  for (const { row } of results) print(row)
+
+  for (const { row } of results) {
+    print(row)
+  }
+
   return results.flatMap(({ faults }) => faults)
 }
 
@@ -64,7 +68,11 @@ async function measure(
   using node = startAgent(within(`a${i}`))
   using other = startAgent(within(`b${i}`))
   const page = isBrowser && (await lab.page(`b${i}`))
-  if (noise) await node('makeNoise', NOWHERE, noise)
+
+  if (noise) {
+    await node('makeNoise', NOWHERE, noise)
+  }
+
   const name = `${first}${noise ? `, ${noise} other flows per second` : ''} | ${page ? 'Chromium' : 'Node'} behind ${second}`
   const faults: string[] = []
 
@@ -78,30 +86,41 @@ async function measure(
       const room = crypto.randomUUID()
       await node('connect', edge, options)
       await node('join', room)
+
       const startMs = Date.now()
       await (page
         ? enter(page, room)
         : other('connect', edge, options).then(() => other('join', room)))
-      if ((await node('transport', DIRECT_WITHIN_MS)) !== 'relay')
+
+      if ((await node('transport', DIRECT_WITHIN_MS)) !== 'relay') {
         timesMs.push(Date.now() - startMs)
+      }
+
       const { type, step } = await node('nat')
-      if (type !== 'symmetric' || (STEPS[first] && !noise && step !== STEPS[first]))
+      if (type !== 'symmetric' || (STEPS[first] && !noise && step !== STEPS[first])) {
         faults.push(
           `${name}: the NAT was detected as ${type} with step ${step} in round ${round} of ${JSON.stringify(options)}`,
         )
+      }
+
       await Promise.all([
         node('close'),
         page ? page.evaluate(() => here.waypost.close()) : other('close'),
       ])
     }
+
     return timesMs.sort((one, other) => one - other)
   }
 
   const [without, predicted] = [await meet({ portPrediction: false }), await meet({})]
-  if (without.length > 0)
+  if (without.length > 0) {
     faults.push(`${name}: the peers connected without prediction, so the case shows nothing`)
-  if (direct !== 'sometimes' && predicted.length !== (direct === 'always' ? rounds : 0))
+  }
+
+  if (direct !== 'sometimes' && predicted.length !== (direct === 'always' ? rounds : 0)) {
     faults.push(`${name}: ${predicted.length} of ${rounds} links were direct`)
+  }
+
   const medianMs = predicted[Math.floor(predicted.length / 2)]
   const median = medianMs === undefined ? '' : `${(medianMs / 1_000).toFixed(1)} s`
   return {

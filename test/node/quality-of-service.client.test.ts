@@ -23,8 +23,10 @@ it('resolves a topic message once three subscribers have confirmed it, and times
   const waypost = await open()
   const publisher = await openTopic(waypost, name)
   const inboxes: unknown[][] = [[], [], []]
-  for (const inbox of inboxes)
-    (await openTopic(await open(), name)).on('message', (text) => inbox.push(text))
+  for (const inbox of inboxes) {
+    ;(await openTopic(await open(), name)).on('message', (text) => inbox.push(text))
+  }
+
   // Only neighbours can confirm. On a loaded machine, a first attempt to link can fail, and the
   // next one follows a backoff.
   const neighbours = () => waypost.status().links.filter(({ via }) => via === 'direct').length
@@ -36,6 +38,7 @@ it('resolves a topic message once three subscribers have confirmed it, and times
   ).rejects.toMatchObject({
     code: 'timeout',
   })
+
   await publisher.send('block 3', { confirmations: 3 })
   expect(inboxes).toEqual(Array(3).fill(['block 1', 'block 2', 'block 3']))
   await expect(publisher.send('', { confirmations: 1.5 })).rejects.toThrow('must be a whole number')

@@ -15,6 +15,7 @@ export class TestRouter {
       router.#socket.send(router.#answer(request, protocol, publicPort), port, address)
     })
     await once(router.#socket.bind(0, '127.0.0.1').unref(), 'listening')
+
     return router
   }
 
@@ -28,14 +29,19 @@ export class TestRouter {
 
   #answer(request: Buffer, protocol: 'pcp' | 'nat-pmp', publicPort: number): Buffer {
     const isPcp = protocol === 'pcp'
-    if (request[0] !== (isPcp ? 2 : 0)) return Buffer.of(isPcp ? 2 : 0, 0x81, 0, 1, 0, 0, 0, 0)
+    if (request[0] !== (isPcp ? 2 : 0)) {
+      return Buffer.of(isPcp ? 2 : 0, 0x81, 0, 1, 0, 0, 0, 0)
+    }
+
     const seconds = request.readUInt32BE(isPcp ? 4 : 8)
     this.requests.push({ seconds, atMs: Date.now() })
+
     const answer = isPcp
       ? Buffer.from(request).fill(0, 8, 24)
       : Buffer.concat([Buffer.alloc(4), request])
     answer[1] = 0x80 + (request[1] as number)
     answer.writeUInt16BE(publicPort, isPcp ? 42 : 10)
+
     return answer
   }
 }

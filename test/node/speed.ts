@@ -38,6 +38,7 @@ export const speed: LongRun['run'] = async (megabytes, { print }) => {
       await page.evaluate(
         `bare.setRemoteDescription(${JSON.stringify({ type: 'answer', sdp: answer })})`,
       )
+
       return sendBare(
         from,
         bytes,
@@ -46,18 +47,27 @@ export const speed: LongRun['run'] = async (megabytes, { print }) => {
     },
     'Chromium, WebRTC': () => toPage(from, page, edge.url, bytes),
   }
+
   const faults: string[] = []
   let bareRate = 0
+
   try {
     for (const [name, run] of Object.entries(sides)) {
       const rate = bytes / 1_000 / (await run())
-      if (name.endsWith('bare')) bareRate = rate
+      if (name.endsWith('bare')) {
+        bareRate = rate
+      }
+
       print(`to ${name}: ${rate.toFixed(1)} MB/s, ${(rate / bareRate).toFixed(2)} of bare`)
-      if (rate < RATIO_MIN * bareRate) faults.push(`to ${name}: less than ${RATIO_MIN} of bare`)
+
+      if (rate < RATIO_MIN * bareRate) {
+        faults.push(`to ${name}: less than ${RATIO_MIN} of bare`)
+      }
     }
   } finally {
     await Promise.all([edge.stop(), browser.close()])
   }
+
   return { faults, counts: {} }
 }
 
@@ -75,7 +85,11 @@ async function send(
 ): Promise<void> {
   await from('connect', edge)
   await from('join', room)
-  if ((await from('transport', 20_000)) === 'relay') throw new Error('the link is not direct')
+
+  if ((await from('transport', 20_000)) === 'relay') {
+    throw new Error('the link is not direct')
+  }
+
   await from('sendStream', room, to, bytes)
   await from('close')
 }
@@ -90,6 +104,7 @@ async function toNode(
   const id = await to('connect', edge, options)
   await to('expectStream', id, bytes)
   await send(from, edge, id, id, bytes)
+
   return to('arrived').finally(() => to('close'))
 }
 
@@ -100,13 +115,19 @@ async function toPage(from: Agent, page: Page, edge: string, bytes: number): Pro
     globalThis.arrived = new Promise((resolve) => {
       room.channel('bytes').on('stream', async ({ readable }) => {
         let beganMs = 0
-        for await (const _ of readable) beganMs ||= performance.now()
+        for await (const _ of readable) {
+          beganMs ||= performance.now()
+        }
+
         resolve(performance.now() - beganMs)
       })
+
       room.on('leave', () => waypost.close())
     })
+
     return waypost.id
   }, edge)
+
   await send(from, edge, id, id, bytes)
   return page.evaluate(() => arrived)
 }
@@ -116,15 +137,21 @@ async function offerInPage(bytes: number): Promise<string> {
   const channel = bare.createDataChannel('bare', { negotiated: true, id: 0 })
   let [left, beganMs] = [bytes, 0]
   channel.binaryType = 'arraybuffer'
+
   const arrived = new Promise((resolve) => {
     channel.onmessage = ({ data }) => {
       beganMs ||= performance.now()
       left -= data.byteLength
-      if (left <= 0) resolve(performance.now() - beganMs)
+
+      if (left <= 0) {
+        resolve(performance.now() - beganMs)
+      }
     }
   })
+
   Object.assign(globalThis, { bare, arrived })
   const offer = await bare.createOffer()
   await bare.setLocalDescription(offer)
+
   return offer.sdp ?? ''
 }

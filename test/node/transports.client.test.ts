@@ -32,6 +32,7 @@ async function meet(
     await waypost.join(name)
     return waypost
   }
+
   return [await open(first), await open(second)]
 }
 
@@ -47,9 +48,13 @@ function watchAccepted(refuses = false): Socket[] {
     ...args: unknown[]
   ) {
     const [event, socket] = args as [string, Socket]
-    if (event === 'connection') sockets.push(socket)
+    if (event === 'connection') {
+      sockets.push(socket)
+    }
+
     return event === 'connection' && refuses ? socket.destroy().destroyed : emit.apply(this, args)
   })
+
   onTestFinished(() => spy.mockRestore())
   return sockets
 }
@@ -57,6 +62,7 @@ function watchAccepted(refuses = false): Socket[] {
 it('keeps a held link quiet for pingIntervalMs, and applies a shorter interval at once', async () => {
   const [ada, bob] = await meet({}, {})
   await areDirect('tcp', ada, bob)
+
   // These are the values of the PolyTorus design.
   const settings = {
     pingIntervalMs: 30_000,
@@ -64,7 +70,11 @@ it('keeps a held link quiet for pingIntervalMs, and applies a shorter interval a
     failMs: 120_000,
     connectTimeoutMs: 30_000,
   }
-  for (const waypost of [ada, bob]) await configure(waypost, settings)
+
+  for (const waypost of [ada, bob]) {
+    await configure(waypost, settings)
+  }
+
   const { links } = hostOf(ada, 'test')
   links.holdWhile(() => true)
   const silentMs = () => nowMs() - (links.all[0]?.receivedAtMs ?? Number.NaN)
@@ -131,10 +141,16 @@ it('encrypts TCP traffic, loses nothing when the socket is reset, and reconnects
   const [alice, bob] = await meet({ webrtc: false }, { webrtc: false })
   await areDirect('tcp', alice, bob)
   const wire: Buffer[] = []
-  for (const socket of sockets) socket.on('data', (chunk: Buffer) => wire.push(chunk))
+
+  for (const socket of sockets) {
+    socket.on('data', (chunk: Buffer) => wire.push(chunk))
+  }
+
   const onAddresses: unknown[] = []
-  for (const each of [alice, bob])
+  for (const each of [alice, bob]) {
     each.channel('chat').on('message', (text) => void onAddresses.push(text))
+  }
+
   const secret = 'a secret '.repeat(100)
   await alice.channel('chat').send(secret, { to: bob.id })
   await bob.channel('chat').send(secret, { to: alice.id })
@@ -143,7 +159,13 @@ it('encrypts TCP traffic, loses nothing when the socket is reset, and reconnects
 
   const numbers = Array.from({ length: 100 }, (_, i) => i)
   const sending = numbers.map((number) => alice.channel('chat').send(number, { to: bob.id }))
-  for (const socket of sockets.splice(0)) if (!socket.destroyed) socket.resetAndDestroy()
+
+  for (const socket of sockets.splice(0)) {
+    if (!socket.destroyed) {
+      socket.resetAndDestroy()
+    }
+  }
+
   await Promise.all(sending)
   await expect.poll(() => onAddresses.slice(2)).toEqual(numbers)
   await expect.poll(() => sockets.length).toBeGreaterThan(0)
@@ -157,6 +179,7 @@ it('sends nothing to unauthenticated sockets on its TCP port, and still connects
     onTestFinished(() => void socket.destroy())
     return socket.resume()
   }
+
   const hello = Buffer.concat([frameHeader('hello', 16), randomBytes(16)])
   for (const bytes of ['GET / HTTP/1.1\r\n\r\n', hello, frameHeader('bulk', 1_000)]) {
     const socket = open()
@@ -164,6 +187,7 @@ it('sends nothing to unauthenticated sockets on its TCP port, and still connects
     await once(socket, 'close')
     expect(socket.bytesRead).toBe(0)
   }
+
   Array.from({ length: SILENT_SOCKETS_MAX + 20 }, open)
   await expect.poll(() => alice.status().report).toMatchObject({ drops: { overloaded: 20 } })
   await meet(alice, { webrtc: false })

@@ -35,6 +35,7 @@ it('learns of another edge over a direct link after its own edge fails', async (
     await PageClient.open(browser),
     await PageClient.open(browser),
   ]
+
   // Alice and Bob connect before either knows of a second edge. Carol then meets Bob in another
   // room.
   await Promise.all([alice.joins(first.url, 'both'), bob.joins(first.url, 'both')])
@@ -46,10 +47,13 @@ it('learns of another edge over a direct link after its own edge fails', async (
   expect(await told(alice)).toEqual([])
 
   await first.kill()
-  for (const peer of [bob, alice])
+
+  for (const peer of [bob, alice]) {
     await expect
       .poll(async () => (await peer.report()).edge, { timeout: 80_000 })
       .toBe(`${second.url}/`)
+  }
+
   expect(await told(alice)).toEqual([`${second.url}/`])
   await expect
     .poll(() => alice.page.evaluate(() => tab.room.state), { timeout: 30_000 })

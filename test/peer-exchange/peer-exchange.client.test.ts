@@ -53,6 +53,7 @@ describe('a client that is configured with one edge', () => {
     await expect.poll(() => toldOf(alice)).toEqual([{ url: `${second.url}/`, inUse: false }])
     await alice.close()
     await first.kill()
+
     try {
       const again = await openClient(first.url, as('alice'))
       expect(again.id).toBe(alice.id)
@@ -65,6 +66,7 @@ describe('a client that is configured with one edge', () => {
       bob.channel('chat').on('message', (text) => heard.push(text))
       await again.channel('chat').send('by the other edge', { to: bob.id })
       expect(heard).toEqual(['by the other edge'])
+
       // A new client does not know about the second edge, so it cannot join.
       const stranger = await openClient(first.url)
       expect(await codeOf(stranger.join(room, { timeoutMs: 1_500 }))).toBe('edge-unreachable')
@@ -81,6 +83,7 @@ describe('a client that is configured with one edge', () => {
     const [here] = await Promise.all([alice.join(room), bob.join(room)])
     await expect.poll(() => toldOf(alice).length).toBe(1)
     await first.kill()
+
     try {
       await Promise.all([uses(alice, second), uses(bob, second)])
       expect((await here.channel('chat').send('under way')).via).toBe('relay')
@@ -88,6 +91,7 @@ describe('a client that is configured with one edge', () => {
     } finally {
       await first.up()
     }
+
     await expect.poll(() => alice.status().edge, { timeout: 90_000 }).toBe(`${first.url}/`)
   })
 })
@@ -100,6 +104,7 @@ describe('peers()', () => {
     await carol.dht.announce({ rooms: [room], region: 'apac', mailbox: true })
     await bob.dht.announce({ rooms: [room], region: 'weur' })
     await Promise.all([bob.waypost.join(room), carol.waypost.join(room)])
+
     // Carol sends Bob her own announcement.
     await expect
       .poll(async () => (await bob.dht.peers()).map(({ peer }) => peer), {
@@ -107,11 +112,13 @@ describe('peers()', () => {
         interval: 1_000,
       })
       .toContain(carol.id)
+
     const real = globalThis.fetch
     globalThis.fetch = (input, init) =>
       String(input instanceof Request ? input.url : input).includes('peers=1')
         ? Promise.reject(new TypeError('no network'))
         : real(input, init)
+
     try {
       await alice.waypost.join(room)
       await expect
@@ -122,9 +129,11 @@ describe('peers()', () => {
     } finally {
       globalThis.fetch = real
     }
+
     const found = (await alice.dht.peers()).find(({ peer }) => peer === bob.id)
     expect(found).toMatchObject({ region: 'weur', rooms: [room], mailbox: false })
     expect(found?.edges).toEqual([`${first.url}/`, `${second.url}/`])
+
     // Dave is in no room, so he gets the peers from the edge.
     const dave = await openPeer(first.url)
     const known = (await dave.dht.peers({ limit: 64 })).map(({ peer }) => peer)

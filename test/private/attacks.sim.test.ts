@@ -72,6 +72,7 @@ async function attacksWithout([file, defence, replacement]: Removal): Promise<ty
       },
     ],
   })
+
   return (
     await import(
       `data:text/javascript;base64,${Buffer.from(outputFiles[0]?.text ?? '').toString('base64')}`

@@ -47,6 +47,7 @@ export async function hopPercent(cells: number): Promise<{ native: number; noble
     await page.addScriptTag({ content: await pageScript('work', HOP_WORK) })
     const percent = async (isNative: boolean) =>
       Math.round(((await page.evaluate(`work.tickMs(${cells}, ${isNative})`)) as number) / 5) / 10
+
     return { native: await percent(true), noble: await percent(false) }
   } finally {
     await browser.close()
@@ -67,5 +68,6 @@ export async function userBytes(): Promise<number> {
     format: 'esm',
     write: false,
   })
+
   return gzipSync((outputFiles[0]?.text ?? '').replace(/import\{[^}]*\}from"[^"]*";/g, '')).length
 }

@@ -10,10 +10,12 @@ it('shows the number of hops and users of private routes, and nothing else', asy
   const vars = { NETWORK_VIEW: 'open', PRIVATE_TICK_MS: 400, REPORT_EVERY_MS: 1_000 }
   const [edge, browser] = await Promise.all([startEdgeWithDashboard(vars), TestBrowser.launch()])
   onTestFinished(async () => void (await Promise.all([browser.close(), edge.stop()])))
+
   for (const hop of ['entry', 'middle', false] as const) {
     const { waypost } = await openPeer(edge.url, { hop })
     onTestFinished(() => waypost.close())
   }
+
   const tab = await OperatorPage.open(browser, edge.url, '#network')
   await expect
     .poll(() => tab.find('#private-panel > *').allTextContents(), { timeout: 90_000 })

@@ -35,6 +35,7 @@ async function peerOf(number: number) {
     prekey: pair.publicKey,
     endSeconds: 1_800_000_000,
   }
+
   return { id, key, pair, address }
 }
 const [ada, bob, middle, delivery] = [
@@ -79,6 +80,7 @@ it('matches the golden bytes of cells, boxes, envelopes, hop records and address
     record,
     address: encodeAddress(ada.address),
   }
+
   expect(
     Object.entries(all).map(([name, bytes]) => `${name} ${digest(bytes)}`),
   ).toMatchInlineSnapshot(`
@@ -102,6 +104,7 @@ it('seals cover traffic, messages and mail into boxes of the same size, which th
     payload,
     { kind: 'mailbox', mailbox: payload.mailbox, put },
   ]
+
   for (const each of payloads) {
     const sealed = (await sealBoxes(suite, route, each)) as Uint8Array
     expect(sealed.length).toBe(18_747)
@@ -117,10 +120,12 @@ it('seals cover traffic, messages and mail into boxes of the same size, which th
 it('does not open a box with a flipped bit, or with the wrong tick, layer or key', async () => {
   // The five offsets fall in the ML-KEM ciphertext, the top byte of the X25519 key, the id of the
   // next hop, the inner box and the authentication tag.
-  for (const at of [0, 1_119, 1_120, 9_000, box.length - 1])
+  for (const at of [0, 1_119, 1_120, 9_000, box.length - 1]) {
     expect(
       await openBox(suite, middle.pair, 'middle', { tick, box: flipped(box, at) }),
     ).toBeUndefined()
+  }
+
   expect(await openBox(suite, middle.pair, 'middle', { tick: tick + 1, box })).toBeUndefined()
   expect(await openBox(suite, middle.pair, 'delivery', { tick, box })).toBeUndefined()
   expect(await openBox(suite, delivery.pair, 'middle', { tick, box })).toBeUndefined()
@@ -139,6 +144,7 @@ it('opens an envelope with any retained prekey, and authenticates its sender to 
     { ...bob.address, id: middle.id },
     body,
   )
+
   expect(await open(signedForAnother)).toBeUndefined()
   expect(
     await open(
@@ -153,8 +159,11 @@ it('accepts a hop record only if the hop signed it and its key is valid', async 
     period: 500_000,
   })
   expect(await readHopRecord(suite, delivery.id, record)).toBeUndefined()
-  for (const at of [5, 1_219, 4_000])
+
+  for (const at of [5, 1_219, 4_000]) {
     expect(await readHopRecord(suite, middle.id, flipped(record, at))).toBeUndefined()
+  }
+
   const invalid = await signHopRecord(middle.key, { key: filled(255, 1_216), period: 1 })
   expect(await readHopRecord(suite, middle.id, invalid)).toBeUndefined()
 })
@@ -168,7 +177,11 @@ it('decodes frames and addresses to what was encoded', () => {
     { kind: 'end', tick },
     { kind: 'address', address: encodeAddress(ada.address) },
   ]
-  for (const frame of frames) expect(tryDecodeRouteFrame(encodeRouteFrame(frame))).toEqual(frame)
+
+  for (const frame of frames) {
+    expect(tryDecodeRouteFrame(encodeRouteFrame(frame))).toEqual(frame)
+  }
+
   expect(tryDecodeAddress(encodeAddress(ada.address))).toEqual(ada.address)
 })
 

@@ -27,8 +27,13 @@ function choose(
     ranking: ids('a', 'b', 'c'),
     ...ports,
   })
+
   choice.see(hops, 0)
-  for (const id of ids(...avoided)) choice.avoid(id, 10)
+
+  for (const id of ids(...avoided)) {
+    choice.avoid(id, 10)
+  }
+
   return choice.choose('delivery', hops, entry)?.id
 }
 
@@ -39,6 +44,7 @@ it('prefers a trusted hop, then the hop that has been known longest, and otherwi
     choose(hops),
     choose(hops, {}, undefined, ['b']),
   ]).toEqual(['new', 'b', 'c'])
+
   expect(new Set(Array.from({ length: 200 }, () => choose(hops, { ranking: [] }))).size).toBe(3)
 })
 

@@ -41,6 +41,7 @@ export const runs: LongRuns = {
     run(size, { seed }) {
       const found = correlationAttack({ ...CROWD, seed }, size)
       const withoutCover = correlationAttack({ ...CROWD, seed }, Math.min(size, 100), true)
+
       // Over 50 pairs, random guessing finds 0.5 senders on average. Its mean rank is 0.5, with a
       // standard deviation of 0.04.
       const isChance = [found.atRecipient, found.atHop].every(
@@ -69,6 +70,7 @@ export const runs: LongRuns = {
       const calm = deliveries({ users: 100, seed }, size / 2)
       const churn = deliveries(setup, size, { churn: CHURN })
       const droppers = deliveries(setup, size, { churn: CHURN, droppers: 0.1 })
+
       return resultOf(
         { calm, churn, 'and 10 % droppers': droppers },
         {
@@ -89,6 +91,7 @@ export const runs: LongRuns = {
         '5 % with noble': percent.noble <= 5,
         '8 KB': bytes <= 8_192,
       }
+
       return resultOf({ 'percent of a core': percent, 'gzip bytes': bytes }, goals)
     },
   },

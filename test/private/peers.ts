@@ -39,6 +39,7 @@ export async function openPeer(
     peer.received.push({ text, from: from.id, via, atMs: Date.now() })
     return text.toUpperCase()
   })
+
   return peer
 }
 
@@ -56,5 +57,6 @@ export async function replaceEncryption(): Promise<() => void> {
   const real = { ...suite }
   const { aead, kem } = toySuite(suite.random)
   Object.assign(suite, { hash: pureHash, aead, kem })
+
   return () => void Object.assign(suite, real)
 }

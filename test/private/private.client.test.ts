@@ -30,11 +30,15 @@ async function open(options: PrivateRoutesOptions = { hop: false }, how?: Connec
 
 beforeAll(async () => {
   restoreEncryption = await replaceEncryption()
+
   // The key lifetime is short, so that keys are rotated during the tests.
   edge = await LocalEdge.start({
     vars: { PRIVATE_TICK_MS: 800, PRIVATE_KEY_TICKS: 30, NETWORK_VIEW: 'open' },
   })
-  for (let i = 0; i < 9; i++) await open({})
+
+  for (let i = 0; i < 9; i++) {
+    await open({})
+  }
 })
 afterAll(async () => {
   await Promise.all(peers.map(({ waypost }) => waypost.close()))
@@ -58,6 +62,7 @@ it('refuses to send when there are too few users, instead of taking a less priva
     ),
     hint: 'Set `hop: true` on computers that stay online.',
   })
+
   expect(bob.received).toEqual([])
   expect(
     peers
@@ -65,6 +70,7 @@ it('refuses to send when there are too few users, instead of taking a less priva
       .sort()
       .join(),
   ).toMatch(/^(delivery,){3}(entry,){3}(middle,?){3}$/)
+
   expect(await (await fetch(`${edge.url}/network/private`)).json()).toEqual({
     hops: 9,
     users: expect.any(Number),
@@ -74,7 +80,9 @@ it('refuses to send when there are too few users, instead of taking a less priva
 describe('private routes with enough peers', { concurrent: true, timeout: 400_000 }, () => {
   const user = (number: number) => peers[9 + number] as PrivatePeer
   beforeAll(async () => {
-    for (let i = 0; i < 13; i++) await open({ hop: false, shareAddress: true })
+    for (let i = 0; i < 13; i++) {
+      await open({ hop: false, shareAddress: true })
+    }
   })
 
   it('deliver a message of the maximum size once, and let the recipient reply by peer id', async () => {
@@ -111,6 +119,7 @@ describe('private routes with enough peers', { concurrent: true, timeout: 400_00
         'none',
       ),
     )
+
     await until(() => expect(bob.received).toMatchObject([{ text: 'by id' }]))
     const accessKey = async () =>
       Buffer.from(await bob.routes.address(PATIENT), 'base64url').toString('hex', 64, 96)

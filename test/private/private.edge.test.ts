@@ -37,8 +37,10 @@ const list = async (network: string, since = 0) =>
 
 it('fills the layers evenly, and lists at most 24 hops', async () => {
   const layers: unknown[] = []
-  for (let i = 0; i < 25; i++)
+  for (let i = 0; i < 25; i++) {
     layers.push((await post('even', 'hops', newPeer(), APPLICATION)).body.layer)
+  }
+
   expect(layers).toEqual([...Array(8).fill(['entry', 'middle', 'delivery']).flat(), undefined])
 })
 
@@ -52,6 +54,7 @@ it("looks up a hop's autonomous system at the edge, and lets each system hold at
     await layerOf(second, 64_500),
     await layerOf(second, 64_501),
   ]).toEqual(['entry', undefined, 'entry'])
+
   // A listed hop cannot move into an autonomous system that has already reached its limit.
   expect(await layerOf(second, 64_500)).toBeUndefined()
   expect((await list('asn')).hops[0]).toMatchObject({
@@ -109,8 +112,11 @@ it('refuses callers without a pass, and invalid bodies', async () => {
     { records: ['AAAA'] },
     { layer: 'exit' },
   ]
-  for (const change of invalid)
+
+  for (const change of invalid) {
     expect((await post('bad', 'hops', newPeer(), { ...APPLICATION, ...change })).status).toBe(400)
+  }
+
   const visit = { salt: toBase64url(new Uint8Array(16)), handled: [] }
   for (const change of [
     { salt: 'AA' },
@@ -118,8 +124,10 @@ it('refuses callers without a pass, and invalid bodies', async () => {
     { handled: 7 },
     { accessKey: 7 },
     { cursor: 'AA' },
-  ])
+  ]) {
     expect((await post('bad', 'mailbox', newPeer(), { ...visit, ...change })).status).toBe(400)
+  }
+
   expect(
     (await post('bad', `mailboxes/${peerIdText(newPeer())}`, newPeer(), new Uint8Array(9))).status,
   ).toBe(400)
@@ -134,6 +142,7 @@ it("accepts envelopes only with the mailbox's current access key, and shows them
     newPeer(),
     newPeer().slice(16),
   ]
+
   const mailbox = await privateMailboxId(hash, owner, salt)
   const visit = async (more: object, peer = owner) =>
     (await post('mail', 'mailbox', peer, { salt: toBase64url(salt), handled: [], ...more })).body
@@ -151,14 +160,17 @@ it("accepts envelopes only with the mailbox's current access key, and shows them
       day,
       await envelopeHash(hash, envelope),
     )
+
     const body = encodePutRequest({
       priority: 'normal',
       ttlS,
       proof: { kind: 'access', day, mac },
       envelope,
     })
+
     return (await post('mail', `mailboxes/${mailbox}`, hop, body)).body.isStored
   }
+
   await post('mail', 'hops', hop, { ...APPLICATION, layer: 'delivery' })
   expect(await put(oldKey)).toBe(false)
   await visit({ accessKey: toBase64url(oldKey) })
@@ -173,6 +185,7 @@ it("accepts envelopes only with the mailbox's current access key, and shows them
   expect([ids.length, (await list('mail')).stored]).toEqual([2, confirmed])
   expect(await visit({ handled: ids }, hop)).toEqual([])
   expect(await visit({ handled: ids.slice(1) })).toMatchObject([{ id: ids[0] }])
+
   // A hop that shortens an envelope's time to live gets no confirmation, even if it repeats the
   // request with the correct value.
   const envelope = new Uint8Array(16_384).fill(7)

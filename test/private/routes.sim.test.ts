@@ -19,9 +19,13 @@ it("shows an observer the same traffic on every user's link, whether or not the 
     for (const key of [
       network.users.has(from) && `${tick} from ${from}`,
       network.users.has(to) && `${tick} to ${to}`,
-    ])
-      if (key) cells.set(key, (cells.get(key) ?? 0) + 1)
+    ]) {
+      if (key) {
+        cells.set(key, (cells.get(key) ?? 0) + 1)
+      }
+    }
   }
+
   network.run(50, () => network.send(ada, bob))
   expect([cells.size, new Set(cells.values())]).toEqual([2 * 24 * 50, new Set([1])])
 })
@@ -39,6 +43,7 @@ it('makes traffic correlation no better than guessing, although the same attack 
     expect(hits).toBeLessThanOrEqual(2)
     expect(meanRank).toBeGreaterThan(0.35)
   }
+
   expect(correlationAttack(setup, 50, true).atRecipient.hits).toBe(20)
 })
 
@@ -65,9 +70,15 @@ it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer
   const users = usersOf(network)
   const sendAll = () =>
     users.map((from, at) => network.send(from, users[(at + 1) % users.length] as SimUser))
-  for (let i = 0; i < 3; i++) network.run(1, sendAll)
-  for (const layer of LAYERS)
+
+  for (let i = 0; i < 3; i++) {
+    network.run(1, sendAll)
+  }
+
+  for (const layer of LAYERS) {
     network.closeHop(network.living(layer)[0] as SimHop, how === 'crashes')
+  }
+
   network.run(50)
   expect(
     network.messages.filter(
@@ -76,12 +87,14 @@ it.each(['closes', 'crashes'])('delivers all messages when one hop of each layer
   ).toHaveLength(0)
 
   network.run(30)
+
   for (const user of users) {
     expectReleased(user.machine, [{ '#outbox': ['#items'] }])
     user.isOffline = true
   }
 
   network.run(60)
+
   for (const hop of LAYERS.flatMap((layer) => network.living(layer))) {
     expectReleased(hop.machine, ['#users'])
   }
@@ -94,9 +107,11 @@ it('tries twice to reach an offline peer, and sends the message to its mailbox a
   const message = network.send(ada, bob)
   const attempts: { tick: number; way: string; middle: string }[] = []
   network.onCell = (from, _, tick, cell) => {
-    if (from === ada.id && typeof cell?.load === 'object')
+    if (from === ada.id && typeof cell?.load === 'object') {
       attempts.push({ tick, way: cell.load.way, middle: cell.middle })
+    }
   }
+
   network.run(50)
   expect(
     attempts.map(({ tick, way }) => [((tick - (attempts[0]?.tick ?? 0)) * TICK_MS) / 1_000, way]),
@@ -105,6 +120,7 @@ it('tries twice to reach an offline peer, and sends the message to its mailbox a
     [60, 'user'],
     [120, 'mailbox'],
   ])
+
   expect([attempts[0]?.middle === attempts[1]?.middle, message.outcome]).toEqual([false, 'mailbox'])
 })
 
@@ -134,14 +150,20 @@ it('holds messages while a layer has only two hops, and sends them once a third 
 
 it('spreads users over all hops, even if the hops of a new network joined one by one', () => {
   const network = new SimNetwork({ seed: 1, users: 30, hopsOfLayer: 1 })
-  for (const layer of [...LAYERS, ...LAYERS])
+  for (const layer of [...LAYERS, ...LAYERS]) {
     network.run(10, () => void (network.tick % 10 === 0 && network.addHop(layer)))
+  }
+
   network.warmUp()
-  for (const end of ['entry', 'delivery'] as const)
+
+  for (const end of ['entry', 'delivery'] as const) {
     expect(new Set(usersOf(network).map(({ machine }) => machine.hopAt(end))).size).toBe(3)
+  }
 })
 
 it('leaves no users on an entry hop that has too few users to forward their cells', () => {
   const network = new SimNetwork({ seed: 1, users: 22, hopsOfLayer: 8 }).warmUp()
-  for (const { machine } of network.living('entry')) expect([1, 2]).not.toContain(machine.users)
+  for (const { machine } of network.living('entry')) {
+    expect([1, 2]).not.toContain(machine.users)
+  }
 })

@@ -16,11 +16,15 @@ declare global {
 
 async function openHops(browser: TestBrowser, edge: string): Promise<Page[]> {
   const pages = [await browser.page()]
-  while (pages.length < 12) pages.push(await browser.tabBeside(pages[0] as Page))
+  while (pages.length < 12) {
+    pages.push(await browser.tabBeside(pages[0] as Page))
+  }
+
   const open = async (edge: string) => {
     globalThis.hopRoutes = await sdk.openPrivateRoutes(await sdk.connect(edge), { hop: true })
   }
   await Promise.all(pages.map((page) => page.evaluate(open, edge)))
+
   return pages
 }
 
@@ -39,6 +43,7 @@ function writeAround(
         ({ via }) => via,
         () => 'rejected',
       )
+
       return {
         text,
         via,
@@ -61,6 +66,7 @@ function summaryOf(sent: Sent): string {
   }
   const oneWay = sent.flatMap((each) => copiesOf(each).map(({ atMs }) => atMs - each.sentAtMs))
   const mailed = sent.filter(({ via }) => via === 'mailbox').length
+
   return `${sent.length} sent, ${mailed} by mailbox; one way ${seconds(oneWay)}; resolved ${seconds(sent.map(({ resolvedMs }) => resolvedMs))}`
 }
 
@@ -74,11 +80,17 @@ export async function tabsAsHops(
   ])
   const users: PrivatePeer[] = []
   const until = async (isDone: () => boolean, ticks: number) => {
-    for (let left = ticks; left > 0 && !isDone(); left--) await pause(tickMs)
+    for (let left = ticks; left > 0 && !isDone(); left--) {
+      await pause(tickMs)
+    }
   }
+
   try {
     const pages = await openHops(browser, edge.url)
-    while (users.length < 20) users.push(await openPeer(edge.url, { hop: false }))
+    while (users.length < 20) {
+      users.push(await openPeer(edge.url, { hop: false }))
+    }
+
     await until(
       () => users.every(({ routes }) => routes.status().isReady && routes.status().hops === 12),
       60,
@@ -87,20 +99,25 @@ export async function tabsAsHops(
       pages.map((page) => page.evaluate(() => hopRoutes.status().layer)),
     )
     print(`layers: ${layers.toSorted().join(' ')}; ${JSON.stringify(users[0]?.routes.status())}`)
+
     const addresses = await Promise.all(users.map(({ routes }) => routes.address()))
     const calm = await writeAround(users, addresses, 'calm', 3 * tickMs)
     print(`all hops up: ${summaryOf(calm)}`)
+
     const sending = writeAround(users, addresses, 'closing', 5 * tickMs)
     await pause(3 * tickMs)
     await Promise.all(LAYERS.map((layer) => pages[layers.indexOf(layer)]?.close()))
+
     const closing = await sending
     const all = [...calm, ...closing]
     await until(() => all.every((each) => copiesOf(each).length > 0), 12)
+
     const faults = all.flatMap((each) =>
       each.via === 'rejected' || copiesOf(each).length !== 1
         ? [`'${each.text}' had the outcome ${each.via}, and arrived ${copiesOf(each).length} times`]
         : [],
     )
+
     return {
       faults,
       counts: { 'all hops up': summaryOf(calm), 'three hops closed': summaryOf(closing) },

@@ -50,7 +50,8 @@ describe('the benchmarks', () => {
   })
 
   it('have a results page and a chart that match the recorded results', () => {
-    for (const [path, text] of renderPage(read(PAGE), readJson(RESULTS)).files)
+    for (const [path, text] of renderPage(read(PAGE), readJson(RESULTS)).files) {
       expect(read(path), `Run \`node bench/publish.ts\` to regenerate ${path}`).toBe(text)
+    }
   })
 })

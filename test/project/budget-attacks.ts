@@ -43,13 +43,17 @@ export async function request(
     headers,
     body: isBytes ? body.slice() : JSON.stringify(body),
   })
+
   const text = await response.text()
   return { status: response.status, body: text === '' ? {} : JSON.parse(text) }
 }
 
 async function isStored(...args: Parameters<typeof request>): Promise<boolean> {
   const { status, body } = await request(...args)
-  if (status >= 300) expect(body.error.code).toBe('quota')
+  if (status >= 300) {
+    expect(body.error.code).toBe('quota')
+  }
+
   return status < 300
 }
 
@@ -79,6 +83,7 @@ const providers =
       region: 'weur',
       createdMs: Date.now(),
     })
+
     return isStored(`${url}/v1/dht/providers`, peer, 'POST', list)
   }
 
@@ -90,8 +95,10 @@ const envelopes =
   async (url) => {
     const owner = await newOwner()
     let isOpen = await openMailbox(url, owner)
-    for (let index = 0; isOpen && index < 10; index++)
+    for (let index = 0; isOpen && index < 10; index++) {
       isOpen = await putEnvelope(url, owner, bytes, 3_600 - 60 * index)
+    }
+
     return isOpen
   }
 
@@ -100,11 +107,13 @@ const yWebsocket =
   (url) => {
     const doc = new Doc()
     doc.getText().insert(0, 'a'.repeat(length))
+
     const socket = new WebSocket(
       `${url.replace('http', 'ws')}/compat/y-websocket/${crypto.randomUUID()}`,
     )
     socket.binaryType = 'arraybuffer'
     socket.onopen = () => socket.send(syncFrame('update', encodeStateAsUpdate(doc)).slice())
+
     return new Promise<boolean>((resolve, reject) => {
       socket.onmessage = ({ data }) =>
         parseYjsFrame(new Uint8Array(data))?.kind === 'update' && resolve(true)
@@ -150,6 +159,7 @@ export const ATTACKS = {
     await expect
       .poll(() => document.saved === 'edge' || document.error?.code === 'quota')
       .toBe(true)
+
     return (await codeOf(document.close())) === 'none'
   },
   agreements: async (url) => {
@@ -159,6 +169,7 @@ export const ATTACKS = {
       openAgreement(room).then((agreement) => agreement.propose('key', 'value')),
     )
     expect(['none', 'quota']).toContain(code)
+
     return code === 'none'
   },
 } satisfies Record<string, Attack>
@@ -174,6 +185,7 @@ export async function openSocket(url: string, path: string): Promise<WebSocket> 
     hello: none,
     metadata: none,
   })
+
   const socket = new WebSocket(url.replace('http', 'ws') + path, offer)
   await once(socket, 'message')
   return socket
@@ -195,11 +207,14 @@ export const NUISANCES = {
   'joining rooms': connectOnce('rooms'),
   'subscribing to topics': connectOnce('topics'),
   'getting banned': connectOnce('rooms', (socket) => {
-    for (let sent = 0; sent < 60; sent++) socket.send(Uint8Array.of(0xee))
+    for (let sent = 0; sent < 60; sent++) {
+      socket.send(Uint8Array.of(0xee))
+    }
   }),
   'refused requests': async (url) => {
-    for (const path of ['/nothing-here', '/network/blacklist', '/v1/rooms/lobby'])
+    for (const path of ['/nothing-here', '/network/blacklist', '/v1/rooms/lobby']) {
       await (await fetch(url + path)).text()
+    }
   },
   'reporting attempts': async (url) => {
     const { attempts } = await (await fetch(`${url}/v1/bootstrap?tab=other`)).json()
@@ -209,6 +224,7 @@ export const NUISANCES = {
       peer,
       opened: false,
     })
+
     expect(answer.status).toBe(204)
   },
 } satisfies Record<string, (url: string) => Promise<void>>

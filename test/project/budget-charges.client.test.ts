@@ -34,13 +34,25 @@ it('charges nothing for republishing the same prekeys, and no additional bytes f
       (await request(`${url}/v1/mailboxes/${owner.text}/prekeys`, owner, 'PUT', publication))
         .status,
     ).toBe(200)
+
   const [first, second] = [await publicationOf(owner, 64), await publicationOf(owner, 64)]
-  for (const publication of [first, second]) await publish(publication)
+  for (const publication of [first, second]) {
+    await publish(publication)
+  }
+
   const before = await ledger()
-  for (let round = 0; round < 10; round++) await publish(second)
+  for (let round = 0; round < 10; round++) {
+    await publish(second)
+  }
+
   expect(await ledger()).toEqual(before)
-  for (let round = 0; round < 5; round++)
-    for (const publication of [first, second]) await publish(publication)
+
+  for (let round = 0; round < 5; round++) {
+    for (const publication of [first, second]) {
+      await publish(publication)
+    }
+  }
+
   expect((await ledger()).storedBytes - before.storedBytes).toBeLessThan(2 * first.length)
 })
 
@@ -64,13 +76,18 @@ it('charges for each envelope of a batch, and confirms those that were stored be
   await openMailbox(edge.url, owner)
   const path = `/v1/mailboxes/${owner.text}/messages`
   let acceptedAlone = 0
-  while (await putEnvelope(edge.urlFrom('203.0.113.1'), owner)) acceptedAlone++
+
+  while (await putEnvelope(edge.urlFrom('203.0.113.1'), owner)) {
+    acceptedAlone++
+  }
+
   expect(acceptedAlone).toBeGreaterThan(1)
 
   const post = (puts: readonly PutRequest[]) =>
     request(edge.urlFrom('203.0.113.2') + path, owner, 'POST', encodePutBatch(puts))
   const puts = await Promise.all(Array.from({ length: 20 }, () => contactPut(owner)))
   const { stored } = (await post(puts)).body
+
   // The ledger grants each address 60 rows, and an envelope costs 6.
   expect(stored.length).toBeGreaterThanOrEqual(acceptedAlone)
   expect(stored.length).toBeLessThanOrEqual(10)
@@ -97,10 +114,14 @@ it('charges for a replayed list of provider records, because it wakes many shard
     region: 'weur',
     createdMs: Date.now(),
   })
+
   const before = await ledger()
   await edge.resetMeters()
-  for (let round = 0; round < 30; round++)
+
+  for (let round = 0; round < 30; round++) {
     await request(`${url}/v1/dht/providers`, peer, 'POST', list)
+  }
+
   const { objectRequests } = await edge.meters()
   expect((await ledger()).rowsToday - before.rowsToday).toBeGreaterThan(5 * objectRequests)
 })
@@ -126,6 +147,7 @@ it('does not write a row per refused message once the metrics allowance of an IP
       await scarce.advance(1_000)
     }
   }
+
   // Usage of the allowance is estimated by sampling one in every sixteen metrics reports.
   await refuse(160)
   await scarce.resetMeters()
@@ -143,6 +165,7 @@ it('charges infrequent DHT writes for every row that they cause, including the m
       (await request(`${url}/v1/dht/records/${key}?ttl=${ttlS}`, peer, 'PUT', value)).status,
     ).toBeLessThan(300)
   }
+
   // Warm up, so that the shards create their tables.
   const keys = Array.from({ length: 128 }, () => random(32))
   const list = await signProvided(peer, keys, {
@@ -150,8 +173,10 @@ it('charges infrequent DHT writes for every row that they cause, including the m
     region: 'weur',
     createdMs: Date.now(),
   })
+
   await request(`${url}/v1/dht/providers`, peer, 'POST', list)
   await quiet.advance(60_000)
+
   // The clock advances by more than two hours and may cross midnight UTC, which resets `rowsToday`.
   // So we add up the increases.
   let [charged, last] = [0, (await ledger(quiet)).rowsToday]
@@ -160,7 +185,9 @@ it('charges infrequent DHT writes for every row that they cause, including the m
     charged += rowsToday < last ? rowsToday : rowsToday - last
     last = rowsToday
   }
+
   await quiet.resetMeters()
+
   for (let round = 0; round < count; round++) {
     await quiet.replaceIsolates()
     await put(60)
@@ -168,9 +195,11 @@ it('charges infrequent DHT writes for every row that they cause, including the m
     await quiet.advance(300_000)
     await addCharges()
   }
+
   await quiet.advance(7_200_000)
   await addCharges()
   const written = (await quiet.meters()).by.rowsWritten
+
   // Other metrics rows, such as the history, are bounded separately. The audit and status rows come
   // from this test's own ledger reads.
   const own = Object.entries(written).filter(

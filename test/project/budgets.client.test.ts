@@ -55,8 +55,10 @@ function joinErrorOf(waypost: Waypost) {
 /** Repeats the attacks in turn, until the edge has refused all of them. */
 async function exhaust(url: string, attacks: readonly Attack[]): Promise<void> {
   const left = new Set(attacks)
-  for (let round = 0; round < 2_000 && left.size > 0; round++)
+  for (let round = 0; round < 2_000 && left.size > 0; round++) {
     await Promise.all([...left].map(async (attack) => (await attack(url)) || left.delete(attack)))
+  }
+
   expect(left.size).toBe(0)
 }
 
@@ -68,8 +70,9 @@ describe('cost estimates for each kind of write', () => {
   })
   afterAll(() => edge.close())
 
-  for (const [name, attack] of Object.entries(ATTACKS))
+  for (const [name, attack] of Object.entries(ATTACKS)) {
     it(`cover at least what is actually written: ${name}`, () => expectPaid(attack))
+  }
 
   // Metrics are saved on timers, so their rows can be written during any later attack. They are
   // therefore checked in the total.
@@ -84,6 +87,7 @@ describe('cost estimates for each kind of write', () => {
     const metricsRows = Object.entries(meters.by.rowsWritten)
       .filter(([method]) => method.startsWith('ServiceObject#metrics.'))
       .reduce((sum, [, rows]) => sum + rows, 0)
+
     return { ...budget, ...meters, metricsRows }
   }
 
@@ -93,7 +97,11 @@ describe('cost estimates for each kind of write', () => {
     await attack(edge.url)
     const before = await used()
     const url = edge.url
-    for (let round = 0; round < 2; round++) expect(await attack(url)).toBe(true)
+
+    for (let round = 0; round < 2; round++) {
+      expect(await attack(url)).toBe(true)
+    }
+
     const after = await used()
     const growth = (
       meter: 'rowsToday' | 'rowsWritten' | 'metricsRows' | 'bytesToday' | 'storedBytes',
@@ -109,7 +117,10 @@ describe('cost estimates for each kind of write', () => {
  */
 async function avoidMidnight(edge: TestEdge): Promise<void> {
   const untilMidnightMs = DAY_MS - (Date.now() % DAY_MS)
-  if (untilMidnightMs > 70 * 60_000) return
+  if (untilMidnightMs > 70 * 60_000) {
+    return
+  }
+
   await edge.advance(untilMidnightMs)
   const { now } = Date
   const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + untilMidnightMs)
@@ -128,10 +139,13 @@ async function pester(
 ): Promise<number> {
   const before = (await edge.meters()).rowsWritten
   for (let minute = 0; minute < minutes; minute++) {
-    for (let time = 0; time < times; time++)
+    for (let time = 0; time < times; time++) {
       await Promise.all(Object.values(NUISANCES).map((each) => each(url)))
+    }
+
     await edge.advance(60_000)
   }
+
   return (await edge.meters()).rowsWritten - before
 }
 
@@ -145,6 +159,7 @@ it('limits the writes from one IP address to 10,000 rows and 100 MB per day, inc
   await pester(edge, url, 8, 20)
   await exhaust(url, [agreements, documents, ...Object.values(withoutClients)])
   await exhaust(edge.urlFrom('2001:db8::2'), [ATTACKS['lists of provider records']])
+
   // Simulate half an hour, and extrapolate to the rest of the day.
   const restOfDay = 47 * (await pester(edge, url, 30, 1))
   const { storedBytes } = await edge.meters()
@@ -166,10 +181,13 @@ it('writes about one row per minute while a client keeps joining rooms, and stil
     await edge.advance(60_000)
     await edge.evict()
     await edge.replaceIsolates()
+
     return (await (await fetch(`${edge.url}/network/health`)).json()).peers
   }
+
   const early = await openSocket(url, '/v1/rooms/early')
   await pester(edge, url, 1, 20)
+
   // Within three minutes, the edge may save its metrics four times, add two rows of history, and
   // write one hourly rollup.
   expect(await pester(edge, url, 3, 5)).toBeLessThanOrEqual(8)
@@ -178,10 +196,12 @@ it('writes about one row per minute while a client keeps joining rooms, and stil
     await openSocket(edge.url, '/v1/rooms/honest'),
   ]
   expect(await peers()).toBe(3)
+
   for (const socket of [early, ...late]) {
     socket.close()
     await once(socket, 'close')
   }
+
   expect(await peers()).toBe(0)
 })
 
@@ -204,7 +224,7 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
   await shows(reader, 'stored')
 
   await exhaust(url, [ATTACKS['single provider records']])
-  while (await putEnvelope(url, owner));
+  while (await putEnvelope(url, owner)) {}
   await edge.evict()
   await edge.replaceIsolates()
   expect(await codeOf((await openDht(ada.waypost)).put(new Uint8Array(10)))).toBe('quota')
@@ -214,6 +234,7 @@ it('refuses writes from an IP address that has exhausted its budget, but still a
     ATTACKS['small y-websocket documents'],
     ATTACKS['private mailboxes'],
   ])
+
   body(document).insert(0, 'x'.repeat(3_100_000))
   await expect.poll(() => document.error?.code).toBe('quota')
   expect(text(reader)).toBe('stored')
@@ -256,8 +277,9 @@ it("lets a light user join and write after one home's IPv6 range has written all
 
 it('reports an exhausted deployment budget in /health and in the doctor until the next day', async () => {
   await using edge = await startCloudEdge({ vars: { BUDGET_SCALE: '0.002' }, cloud: FAST })
-  for (let address = 0; address < 6; address++)
+  for (let address = 0; address < 6; address++) {
     await ATTACKS['DHT values'](edge.url).then(() => ATTACKS['single provider records'](edge.url))
+  }
 
   // A few addresses cannot use up the budget, so we lower it to what they have taken.
   await edge.deploy({ vars: { BUDGET_SCALE: '0.001' } })

@@ -26,8 +26,10 @@ await Promise.all([ada.close(), bob.close()])
 it('builds the package and carries a message with all features removed', async () => {
   const copy = copyWithout(featuresOf(LAYERS), LAYERS)
   onTestFinished(() => rmSync(copy, { recursive: true, force: true }))
-  for (const name of ['dashboard', 'examples/shared', 'scripts', 'tsconfig.build.json'])
+
+  for (const name of ['dashboard', 'examples/shared', 'scripts', 'tsconfig.build.json']) {
     cpSync(join(root, name), join(copy, name), { recursive: true })
+  }
 
   // The playground's users run an application with documents, mail and the DHT.
   writeFileSync(join(copy, 'dashboard/playground/device/main.ts'), '')
@@ -35,8 +37,10 @@ it('builds the package and carries a message with all features removed', async (
   const options = { cwd: copy, encoding: 'utf8', timeout: 100_000 } as const
   const { status, stdout, stderr } = spawnSync(process.execPath, ['scripts/build.ts'], options)
   expect(status, stdout + stderr).toBe(0)
-  for (const file of ['client/index.js', 'client/index.d.ts', 'cli/index.js', 'edge/index.js'])
+
+  for (const file of ['client/index.js', 'client/index.d.ts', 'cli/index.js', 'edge/index.js']) {
     expect(existsSync(join(copy, 'dist', file)), file).toBe(true)
+  }
 
   const edge = await LocalEdge.start({ repository: copy })
   onTestFinished(() => edge.stop())

@@ -18,10 +18,12 @@ it('rebuilds a cached bundle after one of its source files has changed', async (
       return [...files].map(([name, text]) => [name, /"(.*)"/.exec(text)?.[1]])
     }
     write('said.ts', "import { word } from './word.ts'\nconsole.log(word)")
+
     for (const word of ['one', 'one', 'other', 'one']) {
       write('word.ts', `export const word: string = '${word}'`)
       expect(await said()).toEqual([['said.js', word]])
     }
+
     expect(await said({ minify: true })).toEqual([['said.js', 'one']])
     rmSync(join(folder, 'word.ts'))
     await expect(said()).rejects.toThrow('word.ts')

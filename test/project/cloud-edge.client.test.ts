@@ -31,6 +31,7 @@ async function openSocket(edge: TestEdge) {
     socket.send(text)
     return (await next('message')).data
   }
+
   return { socket, roundTrip }
 }
 
@@ -41,7 +42,11 @@ it('assigns addresses to clients, and spreads their requests over short-lived is
   )
   expect(await get(edge, 'who')).toBe('198.18.2.1 DE')
   const counts: number[] = []
-  for (let request = 0; request < 12; request++) counts.push(Number(await get(edge, 'count')))
+
+  for (let request = 0; request < 12; request++) {
+    counts.push(Number(await get(edge, 'count')))
+  }
+
   expect(Math.max(...counts)).toBe(3)
   await edge.replaceIsolates()
   expect(await get(edge, 'count')).toBe('1')
@@ -53,8 +58,11 @@ it('meters calls, messages, pings, rows, stored bytes, alarms and awake time', a
   await edge.resetMeters()
   await get(edge, 'write')
   const { roundTrip } = await openSocket(edge)
-  for (const text of ['ping', 'x'.repeat(200), 'ping', 'x'.repeat(70_000), 'ping'])
+
+  for (const text of ['ping', 'x'.repeat(200), 'ping', 'x'.repeat(70_000), 'ping']) {
     await roundTrip(text)
+  }
+
   await get(edge, 'remind')
   await get(edge, 'linger')
   await edge.advance(DAY_MS)
@@ -67,6 +75,7 @@ it('meters calls, messages, pings, rows, stored bytes, alarms and awake time', a
     pings: 3,
     objectRequests: 5.25,
   })
+
   expect(meters.by.rowsWritten).toEqual({ 'Notes.write': 3, 'Notes.remind': 1, 'Notes.alarm': 1 })
   expect(meters.storedBytes).toBeGreaterThan(100_000)
   expect(Math.round(meters.awakeMs / 100_000)).toBe(6)
@@ -140,6 +149,7 @@ it('enforces the fixed limits that only Cloudflare has', async () => {
     expect(await get(edge, `${route}?${refused}`), route).toContain(error)
     expect(await get(edge, `${route}?${allowed}`), route).toBe('done')
   }
+
   expect(await get(edge, 'address')).toBe('error code: 1003')
 })
 

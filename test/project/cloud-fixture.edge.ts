@@ -14,6 +14,7 @@ export class Notes extends DurableObject<Env> {
     const { 0: client, 1: server } = new WebSocketPair()
     this.ctx.acceptWebSocket(server)
     this.ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair('ping', 'pong'))
+
     return new Response(null, {
       status: 101,
       webSocket: client,
@@ -72,9 +73,11 @@ const LIMITED: Readonly<Record<string, (amount: number, env: Env) => Promise<unk
   async subrequests(count) {
     const url = 'https://example.com/'
     const named = await caches.open('named')
+
     for (let made = 0; made < count - 2; made++) {
       await named.match(url)
     }
+
     await caches.default.match(url)
     await fetch('data:,')
   },
@@ -96,10 +99,22 @@ async function answer(request: Request, env: Env, route: string): Promise<unknow
   }
 
   const notes = env.NOTES.getByName('notes')
-  if (route === 'address') return (await fetch('http://127.0.0.2/')).text()
-  if (route === 'count') return ++requests
-  if (route === 'who') return `${request.headers.get('CF-Connecting-IP')} ${request.cf?.country}`
-  if (route !== 'chain') return notes[route as 'write' | 'read' | 'remind' | 'linger']()
+  if (route === 'address') {
+    return (await fetch('http://127.0.0.2/')).text()
+  }
+
+  if (route === 'count') {
+    return ++requests
+  }
+
+  if (route === 'who') {
+    return `${request.headers.get('CF-Connecting-IP')} ${request.cf?.country}`
+  }
+
+  if (route !== 'chain') {
+    return notes[route as 'write' | 'read' | 'remind' | 'linger']()
+  }
+
   await Promise.all([notes.hello(), notes.hello()])
   return notes.forward()
 }
@@ -107,7 +122,10 @@ async function answer(request: Request, env: Env, route: string): Promise<unknow
 export default {
   async fetch(request: Request, env: Env): Promise<Response> {
     const route = new URL(request.url).pathname.slice(1)
-    if (route === 'socket') return env.NOTES.getByName('notes').fetch(request)
+    if (route === 'socket') {
+      return env.NOTES.getByName('notes').fetch(request)
+    }
+
     return new Response(`${await answer(request, env, route).catch(String)}`)
   },
 }

@@ -64,6 +64,7 @@ function orphanRefusal(classes: readonly string[]): Reply {
     scenario: 'orphaned_provisioned_namespace',
     message: 'The class has a namespace, but is missing from exports',
   }))
+
   return { status: 400, code: 100_402, message: 'Exports reconciliation failed', meta: { details } }
 }
 
@@ -117,38 +118,66 @@ export class CloudflareApi implements Disposable {
   async #reply(request: IncomingMessage): Promise<Reply> {
     const [path = ''] = request.url?.split('?') ?? []
     const body = await buffer(request)
-    if (this.refused?.test(path))
+
+    if (this.refused?.test(path)) {
       return { status: 409, code: 100_117, message: 'The stand-in refuses this' }
-    if (path.startsWith('/user')) return { result: { status: 'active', email: 'ada@example.test' } }
-    if (path === '/accounts') return { result: this.accounts }
-    if (path === '/memberships') return { result: this.accounts.map((account) => ({ account })) }
-    if (path.endsWith('/workers/subdomain')) return { result: { subdomain: 'ada' } }
-    if (path.endsWith('/domains/changeset'))
+    }
+
+    if (path.startsWith('/user')) {
+      return { result: { status: 'active', email: 'ada@example.test' } }
+    }
+
+    if (path === '/accounts') {
+      return { result: this.accounts }
+    }
+
+    if (path === '/memberships') {
+      return { result: this.accounts.map((account) => ({ account })) }
+    }
+
+    if (path.endsWith('/workers/subdomain')) {
+      return { result: { subdomain: 'ada' } }
+    }
+
+    if (path.endsWith('/domains/changeset')) {
       return { result: { added: [], removed: [], updated: [], conflicting: [] } }
+    }
+
     if (request.method === 'POST' && path.endsWith('/calls/turn_keys')) {
       const { name } = JSON.parse(body.toString())
       this.turnKeys.push({ account: path.split('/')[2] ?? '', name })
       return { result: { uid: TURN_KEY.uid, [this.turnTokenField]: TURN_KEY.key, name } }
     }
-    if (path.startsWith('/provisioning/')) return provisioningReply(path)
+
+    if (path.startsWith('/provisioning/')) {
+      return provisioningReply(path)
+    }
+
     if (path.endsWith('/assets-upload-session')) {
       this.assets = Object.keys(JSON.parse(body.toString()).manifest)
       // An empty list of buckets says that we have all of these files already.
       return { result: { jwt: 'e30.e30.invented', buckets: [] } }
     }
+
     if (request.method === 'PUT' && /\/scripts\/[^/]+$/.test(path)) {
       const headers = { 'Content-Type': request.headers['content-type'] ?? '' }
       return this.#store(path.split('/')[2] ?? '', await new Response(body, { headers }).formData())
     }
+
     if (request.method === 'PUT' && path.endsWith('/secrets') && this.uploads.length > 0) {
       const { name, text } = JSON.parse(body.toString())
       this.secrets[name] = text
       return { result: { name } }
     }
-    if (this.uploads.length === 0)
+
+    if (this.uploads.length === 0) {
       return { status: 404, code: 10_007, message: 'This Worker does not exist' }
-    if (path.endsWith('/secrets'))
+    }
+
+    if (path.endsWith('/secrets')) {
       return { result: Object.keys(this.secrets).map((name) => ({ name })) }
+    }
+
     const script = { tag: 'tag', tags: [], last_deployed_from: 'wrangler' }
     const subdomain = { enabled: true, previews_enabled: false, url: 'https://app.ada.workers.dev' }
     return { result: { default_environment: { script }, deployments: [], subdomain, ...subdomain } }
@@ -163,8 +192,12 @@ export class CloudflareApi implements Disposable {
       return orphanRefusal(orphans)
     }
 
-    for (const { type, name, text = '' } of bindings)
-      if (type === 'secret_text') this.secrets[name] = text
+    for (const { type, name, text = '' } of bindings) {
+      if (type === 'secret_text') {
+        this.secrets[name] = text
+      }
+    }
+
     const script = await (form.get(metadata.main_module) as File).text()
     const modules = [...form.values()].filter((part) => typeof part !== 'string')
     const classes = Object.keys(exports).filter((name) => exports[name]?.state !== 'deleted')

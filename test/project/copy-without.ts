@@ -25,6 +25,7 @@ export function featuresOf(layers: readonly string[]): readonly string[] {
       GROUPS.includes(name) ? foldersIn(layer, name).map((member) => `${name}/${member}`) : [name],
     ),
   )
+
   return [...new Set(names)].filter((name) => !['core', 'testing'].includes(name))
 }
 
@@ -34,18 +35,27 @@ export function featuresOf(layers: readonly string[]): readonly string[] {
  */
 export function copyWithout(features: readonly string[], layers: readonly string[]): string {
   const copy = mkdtempSync(join(tmpdir(), 'waypost-without-'))
-  for (const name of [...layers, 'protocol', 'package.json', 'tsconfig.json', 'wrangler.toml'])
+  for (const name of [...layers, 'protocol', 'package.json', 'tsconfig.json', 'wrangler.toml']) {
     cpSync(join(root, name), join(copy, name), { recursive: true })
+  }
+
   symlinkSync(join(root, 'node_modules'), join(copy, 'node_modules'), 'junction')
-  for (const feature of features.flatMap((each) => withDependents(each)))
+
+  for (const feature of features.flatMap((each) => withDependents(each))) {
     for (const layer of [...layers, 'protocol']) {
       rmSync(join(copy, layer, feature), { recursive: true, force: true })
       // The feature's own entry point, if it has one.
       rmSync(join(copy, layer, `${feature}.ts`), { force: true })
       removeExports(join(copy, layer), feature)
     }
+  }
+
   removeEntryPoints(copy)
-  if (layers.includes('workers')) removeObjectClasses(copy)
+
+  if (layers.includes('workers')) {
+    removeObjectClasses(copy)
+  }
+
   return copy
 }
 
@@ -55,8 +65,13 @@ function removeEntryPoints(copy: string): void {
   const deleted = featuresOf(['client']).filter(
     (feature) => !existsSync(join(copy, 'client', feature)),
   )
-  for (const [entry, target] of Object.entries<{ default?: string }>(manifest.exports))
-    if (deleted.includes(target.default?.split(/[/.]+/)[3] ?? '')) delete manifest.exports[entry]
+
+  for (const [entry, target] of Object.entries<{ default?: string }>(manifest.exports)) {
+    if (deleted.includes(target.default?.split(/[/.]+/)[3] ?? '')) {
+      delete manifest.exports[entry]
+    }
+  }
+
   writeFileSync(path, JSON.stringify(manifest))
 }
 
@@ -79,11 +94,15 @@ function removeExports(folder: string, feature: string): void {
     `^export (?:type )?\\{[^}]*\\} from '\\.[^']*/${feature}/[^']*'\\n`,
     'gm',
   )
+
   for (const name of readdirSync(folder).filter((file) => file.endsWith('.ts'))) {
     const path = join(folder, name)
     const source = readFileSync(path, 'utf8')
     const left = source.replace(exports, '')
-    if (left === source) continue
+    if (left === source) {
+      continue
+    }
+
     // TypeScript does not treat a file without imports or exports as a module.
     writeFileSync(path, /^(?:import|export) /m.test(left) ? left : `${left}export {}\n`)
   }

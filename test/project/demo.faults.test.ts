@@ -31,14 +31,18 @@ it(
         env: { ...process.env, TMPDIR: temporary },
       },
     )
+
     const exited = once(demo, 'exit')
     onTestFinished(async () => {
       demo.kill()
       await exited
       rmSync(temporary, { recursive: true, force: true })
     })
+
     let output = ''
-    for (const stream of [demo.stdout, demo.stderr]) stream.on('data', (chunk) => (output += chunk))
+    for (const stream of [demo.stdout, demo.stderr]) {
+      stream.on('data', (chunk) => (output += chunk))
+    }
 
     const hasEnded = () =>
       output.includes('Stop with Ctrl-C') || demo.exitCode !== null || demo.signalCode !== null

@@ -31,6 +31,7 @@ async function setUp(api: CloudflareApi) {
   onTestFinished(() => app.remove())
   rmSync(join(app.folder, 'index.html'))
   const variables = await api.listen()
+
   return { app, variables, deploy: (more = {}) => app.runWith({ ...variables, ...more }, 'deploy') }
 }
 
@@ -55,8 +56,10 @@ it('prints the admin token even if the deploy fails after the upload, and keeps 
   const { ok, output } = await deploy()
   expect(ok, output).toBe(true)
   expect(api.secrets).toEqual(secrets)
-  for (const text of ['spend-management', 'rate-limiting-rules', 'this edge is open'])
+
+  for (const text of ['spend-management', 'rate-limiting-rules', 'this edge is open']) {
     expect(output).toContain(text)
+  }
 
   const [plain, full] = api.uploads as [Upload, Upload]
   expect(featuresIn(plain)).toEqual([])
@@ -67,13 +70,15 @@ it('prints the admin token even if the deploy fails after the upload, and keeps 
   expect(boundClasses.length).toBeLessThanOrEqual(8)
   expect(featuresIn(full)).toEqual(Object.keys(TRACES))
   expect(full.classes).toEqual(Object.keys(readJson('dist/edge/all-features.json').exports))
-  for (const { observability } of api.uploads)
+
+  for (const { observability } of api.uploads) {
     expect(observability).toMatchObject({
       enabled: true,
       head_sampling_rate: 1,
       redact_query_string: true,
       logs: { invocation_logs: false },
     })
+  }
 })
 
 it('requires `account_id` if the user has two accounts, and creates no admin token in CI', async () => {
@@ -83,8 +88,11 @@ it('requires `account_id` if the user has two accounts, and creates no admin tok
   const { app, deploy } = await setUp(api)
   const undecided = await deploy()
   expect(undecided.ok).toBe(false)
-  for (const text of ['several Cloudflare accounts', 'Work', work.id, 'account_id = '])
+
+  for (const text of ['several Cloudflare accounts', 'Work', work.id, 'account_id = ']) {
     expect(undecided.output).toContain(text)
+  }
+
   expect(api.uploads).toEqual([])
 
   app.write('wrangler.toml', `account_id = "${work.id}"\n[vars]\nFEATURES = "peerjs"\n`)
@@ -171,10 +179,12 @@ it('sets up TURN on an open edge only if told to, and keeps it and the old scrip
   using api = new CloudflareApi()
   const { app, variables } = await setUp(api)
   app.write('wrangler.toml', `[vars]\nTURN_API_BASE = "${variables.CLOUDFLARE_API_BASE_URL}"\n`)
+
   for (const site of ['one', 'two']) {
     mkdirSync(join(app.folder, site, 'assets'), { recursive: true })
     app.write(`${site}/index.html`, '')
   }
+
   app.write('one/assets/files-B4x_9Qz1.js', 'one')
   app.write('two/assets/files-k7Lp2_Zq.js', 'two')
 

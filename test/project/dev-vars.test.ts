@@ -25,7 +25,9 @@ const path = () => join(folder, DEV_VARS)
 const text = () => readFileSync(path(), 'utf8')
 const secretIn = (lines: string) => parseSecret(/^PASS_SECRET=(.*)$/m.exec(lines)?.[1] ?? '')
 const expectPrivate = () => {
-  if (process.platform !== 'win32') expect(statSync(path()).mode & 0o777).toBe(0o600)
+  if (process.platform !== 'win32') {
+    expect(statSync(path()).mode & 0o777).toBe(0o600)
+  }
 }
 
 beforeEach(() => {
@@ -73,6 +75,7 @@ it('generates settings that the edge accepts', () => {
     'PASS_SECRET',
     'REPORT_EVERY_MS',
   ])
+
   expect(problemsIn(SETTINGS, vars)).toEqual([])
 })
 
@@ -111,7 +114,10 @@ it.each([
   ['.dev.vars.old', '.dev.vars.old\n.dev.vars\n'],
   ['.dev.vars*\r\n', '.dev.vars*\r\n'],
 ])('makes sure that an application’s .gitignore of %j lists the file', (before, after) => {
-  if (before !== undefined) writeFileSync(join(folder, '.gitignore'), before)
+  if (before !== undefined) {
+    writeFileSync(join(folder, '.gitignore'), before)
+  }
+
   ensureDevVars(folder)
   expect(readFileSync(join(folder, '.gitignore'), 'utf8')).toBe(after)
 })

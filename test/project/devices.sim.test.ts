@@ -40,6 +40,7 @@ async function open(device: Device, options?: TabOptions) {
     })
     team.sdk.onDeviceReplaced(waypost, (replacement) => visit.replacements.push(replacement))
   })
+
   await team.advance(5 * SECOND)
   return visit
 }
@@ -90,6 +91,7 @@ describe('a fifth device', () => {
         { device: { id: oldestOffline?.id }, by: { id: newcomer?.id } },
       ])
     }
+
     expect((await open(phone)).replacements).toEqual([])
   })
 
@@ -125,6 +127,7 @@ describe('a replaced device', () => {
       ada = await open(phone)
       await ada.openNotes()
     }
+
     phone.goOnline()
 
     const copy = await laptop.openNotes()
@@ -153,6 +156,7 @@ describe('a replaced device', () => {
       tab.crash()
       await team.advance(DAY)
     }
+
     await team.advance(730 * DAY)
 
     expect((await open(phone)).closeCode).toBe('device-removed')
@@ -172,6 +176,7 @@ describe('a refused mailbox', () => {
         ? team.sdk.createToken(TOKEN_SECRET, { userId: 'ada' })
         : (new FakeResponse('', { status: 401 }) as unknown as Response)
     }
+
     const ada = await open(team.device('ada'), { token })
     expect(ada.mailState()).toBe('failed')
     return { team, ada, login }
@@ -182,6 +187,7 @@ describe('a refused mailbox', () => {
     await team.advance(20 * SECOND)
 
     login.isValid = true
+
     if (how === 'joins a room') {
       await ada.tab.run((waypost) => waypost.join('lobby'))
     } else {
@@ -245,6 +251,7 @@ describe('storage', () => {
       laptop.evict()
       return notes.sync()
     })
+
     await expect(syncing).rejects.toMatchObject({ code: 'storage-evicted' })
 
     await team.advance(10 * SECOND)

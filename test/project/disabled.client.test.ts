@@ -35,6 +35,7 @@ it('refuses an unlisted network, and shows the setting that would allow it', asy
     .soft(waypost.channel('mail').send('hello', { to: other.id }))
     .rejects.toMatchObject(refusal)
   await expect.soft(openTopic(waypost, 'news')).rejects.toMatchObject(refusal)
+
   // A document opens without the edge, and reports the refusal later.
   const document = await openDocument(waypost, 'notes', { password: 'a long password' })
   await expect.poll(() => document.error).toMatchObject(refusal)

@@ -65,6 +65,7 @@ function codeOf(page: string): [name: string, code: string][] {
     'http://localhost:8787/waypost.js',
     'waypost',
   )
+
   return [...text.matchAll(/^```(?:jsx?|tsx?)\n([\s\S]*?)^```$/gm)].map(
     ({ 1: code = '', index }) => {
       const line = text.slice(0, index).split('\n').length
@@ -82,24 +83,34 @@ function withFilesAssembled(blocks: readonly [string, string][]): [name: string,
   const files = new Map<string, string>()
   const versions = blocks.map(([name, code]): [string, string] => {
     const [, file, continued] = /^\/\/ (\w+\.ts)(, continued)?\n/.exec(code) ?? []
-    if (file === undefined) return [name, code]
+    if (file === undefined) {
+      return [name, code]
+    }
+
     const whole = continued ? files.get(file) + code : code
     files.set(file, whole)
     return [name, whole]
   })
+
   return [...versions, ...files]
 }
 
 /** Returns the `@example`s of the public API, each with imports for the exports that it uses. */
 function examples(): [name: string, code: string][] {
   const imports = new Map<string, string>()
-  for (const entryPoint of Object.keys(ENTRY_POINTS))
-    for (const name of exportsOf(entryPoint).keys())
-      if (!imports.has(name)) imports.set(name, `import { ${name} } from '${entryPoint}'\n`)
+  for (const entryPoint of Object.keys(ENTRY_POINTS)) {
+    for (const name of exportsOf(entryPoint).keys()) {
+      if (!imports.has(name)) {
+        imports.set(name, `import { ${name} } from '${entryPoint}'\n`)
+      }
+    }
+  }
+
   const documented = [...publicApi()].flatMap((it) => [
     it,
     ...it.members.map((member) => ({ ...member, name: `${it.name}_${member.name}` })),
   ])
+
   return documented
     .flatMap(({ name, comment }) => comment.examples.map((code) => ({ name, code })))
     .map(({ name, code }, index) => {
@@ -107,12 +118,18 @@ function examples(): [name: string, code: string][] {
       // `waypost/edge`.
       const hasEdge = /^(?:TestEdge|Controls)_/.test(name)
       const lines = new Map(imports)
-      if (hasEdge) lines.set('edge', "declare const edge: import('waypost/test').TestEdge\n")
+
+      if (hasEdge) {
+        lines.set('edge', "declare const edge: import('waypost/test').TestEdge\n")
+      }
+
       const used = [...new Set(code.match(/\w+/g))].map((word) => lines.get(word) ?? '')
+
       // A function lets the example return, and hide the imported names with its own.
       const isModule = /^(?:import|export|declare) /m.test(code)
       const head = code.includes('import ') ? '' : used.join('')
       const body = isModule ? code : `async function example() {\n${code}\n}`
+
       return [`${name}_line_${index}.tsx`, `${head}${body}\nexport {}\n`]
     })
 }
@@ -129,10 +146,16 @@ function problemsIn(
   const parent = join(root, 'test', 'documents', 'editors', 'dist')
   mkdirSync(parent, { recursive: true })
   const folder = mkdtempSync(join(parent, 'docs-'))
+
   try {
-    for (const [name, code] of blocks) writeFileSync(join(folder, name), code)
-    for (const [index, code] of known.entries())
+    for (const [name, code] of blocks) {
+      writeFileSync(join(folder, name), code)
+    }
+
+    for (const [index, code] of known.entries()) {
       writeFileSync(join(folder, `known_line_${index}.ts`), code)
+    }
+
     const compilerOptions = {
       target: 'ES2024',
       lib: ['ES2024', 'ESNext.Disposable', 'DOM', 'DOM.Iterable', 'DOM.AsyncIterable'],
@@ -149,11 +172,13 @@ function problemsIn(
         Object.entries(ENTRY_POINTS).map(([name, path]) => [name, [join(root, path)]]),
       ),
     }
+
     writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions }))
     const tsc = join(root, 'node_modules', 'typescript', 'bin', 'tsc')
     const { stdout } = spawnSync(process.execPath, [tsc, '-p', folder, '--pretty', 'false'], {
       encoding: 'utf8',
     })
+
     return stdout.split('\n').filter((line) => line.includes('_line_'))
   } finally {
     rmSync(folder, { recursive: true, force: true })

@@ -28,6 +28,7 @@ function pathsNamedIn(path: string): readonly string[] {
     : [...text.matchAll(/(?:^\s*(?:\/\/|\/?\*+|#)|\s\/\/ )(.*)$/gm)]
         .map(([, comment]) => comment)
         .join('\n')
+
   const names = prose.matchAll(
     /(?<![\w:/.*<@-])(?:[\w-][\w./-]*\.(?:tsx?|mjs|md|toml)\b|(?:bench|client|durable-objects|protocol|test|workers)\/[\w/-]*\/(?!\w))/g,
   )
@@ -81,7 +82,10 @@ describe('documents', () => {
     const names = [...vars.matchAll(/^([A-Z_]+) *=/gm)].map((match) => match[1])
     expect(names.length).toBeGreaterThan(0)
     const settings = Object.entries(SETTINGS).filter(([, { isSecret }]) => !isSecret)
-    for (const name of names) expect(settings.map(([one]) => one)).toContain(name)
+
+    for (const name of names) {
+      expect(settings.map(([one]) => one)).toContain(name)
+    }
   })
 
   it('binds the Durable Object classes of all features in wrangler.toml', () => {
@@ -96,8 +100,9 @@ describe('documents', () => {
   })
 
   it('has a full-sentence hint for every error code', () => {
-    for (const hint of Object.values({ ...HINTS, ...IDENTITY_HINTS }))
+    for (const hint of Object.values({ ...HINTS, ...IDENTITY_HINTS })) {
       expect(hint).toMatch(/^[A-Z].+[.?]$/)
+    }
   })
 })
 
@@ -131,6 +136,7 @@ describe('the documentation site', () => {
 
 describe('the security pages', () => {
   const PAGES = ['SECURITY.md', 'docs/threat-model.md']
+
   /**
    * The local links that lead from or to these pages, with their targets relative to the
    * repository.
@@ -156,6 +162,7 @@ describe('the security pages', () => {
           .replaceAll(/[^\w -]/g, '')
           .replaceAll(' ', '-'),
       )
+
     expect(links.filter(({ to, anchor }) => anchor && !anchorsOf(to).includes(anchor))).toEqual([])
   })
 
@@ -163,12 +170,16 @@ describe('the security pages', () => {
   it('cite only queries and variants that exist, in the form `model: name`', () => {
     const unknown = links.filter(({ text, to }) => {
       const [, model, kind] = /^(.+)\.(pv|variants)$/.exec(basename(to)) ?? []
-      if (model === undefined) return false
+      if (model === undefined) {
+        return false
+      }
+
       const [original, ...variants] = readModel(model).cases
       const names =
         kind === 'pv' ? Object.keys(original?.expected ?? {}) : variants.map(({ name }) => name)
       return !names.some((name) => text === `\`${model}: ${name}\``)
     })
+
     expect(unknown).toEqual([])
   })
 

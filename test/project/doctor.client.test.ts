@@ -34,6 +34,7 @@ async function examine(url: string, venue?: Venue): Promise<string> {
     return true
   })
   await doctor(url, venue).finally(() => write.mockRestore())
+
   return output
 }
 

@@ -41,6 +41,7 @@ it('limits the number of releases, but does not count a repeated one', () => {
   const deploy = deployer()
   let nowMs = 1
   deploy(1, nowMs++)
+
   for (let count = 0; count < 2 * RELEASES_MAX; count++) {
     expect(deploy(2, nowMs++)).toEqual([1, 2])
   }

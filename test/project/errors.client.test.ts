@@ -38,6 +38,7 @@ async function expectCause(
     mail: () => waypost.channel('mail').send('hello', { to, ...limit }),
     dht: async () => (await openDht(waypost)).put(new Uint8Array(10), limit),
   }
+
   await Promise.all(
     Object.entries(calls).map(async ([name, call]) => {
       let error!: WaypostError
@@ -45,11 +46,15 @@ async function expectCause(
         error = (await call().catch((error: unknown) => error)) as WaypostError
         return `${name}: ${error.message}`
       }
+
       // On a slow machine, a call can time out before the edge has answered.
       await expect.poll(attempt, { timeout: 40_000 }).toMatch(name === 'mail' ? mailCause : cause)
       expect(error, name).toBeInstanceOf(WaypostError)
       expect(error.message, name).not.toMatch(/`|[A-Z]+_[A-Z]+|[Tt]ry again/)
-      if (name !== 'mail') expect(error.hint, name).toMatch(hint)
+
+      if (name !== 'mail') {
+        expect(error.hint, name).toMatch(hint)
+      }
     }),
   )
 }
@@ -70,6 +75,7 @@ it('names a missing token', slow, async () => {
 it('names a refused origin', slow, async () => {
   await using edge = await startCloudEdge({ vars: { ORIGINS: 'https://app.example' } })
   const port = Number(new URL(edge.url).port)
+
   // Node sends no Origin header, so a proxy adds one to each request.
   const proxy = createServer((near) => {
     const far = connect(port, '127.0.0.1')
@@ -79,10 +85,12 @@ it('names a refused origin', slow, async () => {
         'latin1',
       ),
     )
+
     far.pipe(near)
     near.on('error', () => {}).on('close', () => far.destroy())
     far.on('error', () => near.destroy())
   }).listen(0, '127.0.0.1')
+
   onTestFinished(() => void proxy.close())
   await once(proxy, 'listening')
   await expectCause(
@@ -102,6 +110,7 @@ it('names a full network', slow, async () => {
       .toString()
       .includes('network is full')
   }
+
   await expect.poll(isFull, { timeout: 60_000 }).toBe(true)
   await expectCause(edge.url, /network is full/, /later/, NO_MAILBOX)
 })

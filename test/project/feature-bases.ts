@@ -31,8 +31,10 @@ export const GROUPS: readonly string[] = ['admin', 'compat']
 
 /** Returns a feature and all features that are built on it. Throws if `BASES` contains a cycle. */
 export function withDependents(feature: string, below: readonly string[] = []): readonly string[] {
-  if (below.includes(feature))
+  if (below.includes(feature)) {
     throw new Error(`these features depend on each other in a cycle: ${below.join(', ')}`)
+  }
+
   const dependents = Object.keys(BASES).filter((other) => BASES[other]?.includes(feature))
   return [
     feature,

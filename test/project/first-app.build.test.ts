@@ -41,8 +41,12 @@ const run = (command: string, ...args: string[]) =>
  * Installation takes most of a test's time.
  */
 function init(...options: string[]): void {
-  for (const example of EXAMPLES)
-    for (const name of filesOf(example).keys()) rmSync(join(app, name), { force: true })
+  for (const example of EXAMPLES) {
+    for (const name of filesOf(example).keys()) {
+      rmSync(join(app, name), { force: true })
+    }
+  }
+
   run('npx', 'waypost', 'init', ...options)
 }
 
@@ -55,7 +59,9 @@ beforeAll(async () => {
 }, TIMEOUT_MS)
 afterAll(async () => {
   await browser?.close()
-  for (const folder of [app, cache]) rmSync(folder, { recursive: true, force: true })
+  for (const folder of [app, cache]) {
+    rmSync(folder, { recursive: true, force: true })
+  }
 })
 
 it(
@@ -71,6 +77,7 @@ it(
       const dashboard = await newPage()
       await dashboard.goto(`${url}edge/`)
       await dashboard.locator('.playground[data-phase=ready]').waitFor()
+
       // A page without a bundler loads the client from the edge. The code is a string, because
       // vitest would rewrite the import.
       const joined = `import('/edge/waypost.js').then(async ({ connect }) => {
@@ -79,6 +86,7 @@ it(
     })`
       expect(await dashboard.evaluate(joined)).toBe('lobby')
     })
+
     expect(() => run('npx', 'waypost', 'init'), 'a second init would replace files').toThrow()
     expect(run('npx', 'waypost', 'deploy', '--dry-run')).toContain('--dry-run: exiting now')
   },
@@ -116,9 +124,14 @@ it(
     await withApp(async (url) => {
       const pages = [await newPage(), await newPage()]
       await Promise.all(pages.map((page) => page.goto(url)))
-      for (const page of pages) await page.getByText('2 people are here').waitFor()
+
+      for (const page of pages) {
+        await page.getByText('2 people are here').waitFor()
+      }
+
       expect(await pages[0]!.locator('#room').textContent()).toMatch(/^visitors-\w+$/)
     })
+
     expect(run('npx', 'waypost', 'deploy', '--dry-run')).toContain('env.ROOMS')
   },
   TIMEOUT_MS,
@@ -132,7 +145,11 @@ it(
     const options = { cwd, env, encoding: 'utf8' } as const
     writeFileSync(join(cwd, 'package.json'), '{ "name": "existing", "type": "module" }')
     execFileSync('npm', ['install', 'vite@5.4.21', inject('packed').tarball], options)
-    for (const [name, text] of filesOf('chat')) writeFileSync(join(cwd, name), text)
+
+    for (const [name, text] of filesOf('chat')) {
+      writeFileSync(join(cwd, name), text)
+    }
+
     // The example uses top-level await, which Vite 5 does not allow by default.
     writeFileSync(join(cwd, 'vite.config.js'), "export default { build: { target: 'es2022' } }")
     const before = readFileSync(join(cwd, 'package.json'), 'utf8')
@@ -162,6 +179,7 @@ async function withApp(use: (url: string) => Promise<void>, cwd = app): Promise<
   const dev = spawn('npx', ['waypost', 'dev'], { cwd, env, stdio: ['ignore', 'pipe', 'pipe'] })
   logStreams(dev.stderr)
   const ended = new Promise((resolve) => dev.once('exit', resolve))
+
   try {
     await use(await printedUrl(dev))
   } finally {
@@ -175,7 +193,11 @@ async function withApp(use: (url: string) => Promise<void>, cwd = app): Promise<
 async function chat(url: string): Promise<void> {
   const [alice, bob] = [await newPage(), await newPage()]
   await Promise.all([alice.goto(url), bob.goto(url)])
-  for (const page of [alice, bob]) await page.getByText('2 here').waitFor()
+
+  for (const page of [alice, bob]) {
+    await page.getByText('2 here').waitFor()
+  }
+
   await alice.getByRole('textbox', { name: 'Message' }).fill('hello')
   await alice.getByRole('button', { name: 'Send' }).click()
   await bob.getByText('hello', { exact: true }).waitFor()
@@ -187,8 +209,11 @@ function printedUrl(dev: ChildProcess): Promise<string> {
     dev.stdout?.on('data', (chunk: Buffer) => {
       output += chunk.toString()
       const url = /your app +(\S+)/.exec(output)?.[1]
-      if (url !== undefined) resolve(url)
+      if (url !== undefined) {
+        resolve(url)
+      }
     })
+
     dev.once('exit', () => reject(new Error(`npx waypost dev ended:\n${output}`)))
   })
 }

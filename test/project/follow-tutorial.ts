@@ -28,7 +28,10 @@ function blocks(step: number, language: string): [string, ...string[]] {
   const section = sections.find((text) => text.startsWith(`${step}. `)) ?? ''
   const matches = section.matchAll(new RegExp(`^\`\`\`${language}\n([\\s\\S]*?)^\`\`\`$`, 'gm'))
   const [first, ...others] = [...matches].map(([, code = '']) => code)
-  if (first === undefined) throw new Error(`step ${step} of the tutorial has no ${language} block`)
+  if (first === undefined) {
+    throw new Error(`step ${step} of the tutorial has no ${language} block`)
+  }
+
   return [first, ...others]
 }
 
@@ -39,12 +42,15 @@ async function open(context: BrowserContext, url: string): Promise<Page> {
   const page = await context.newPage()
   page.setDefaultTimeout(PAGE_TIMEOUT_MS)
   await page.goto(url)
+
   return page
 }
 
 async function submit(page: Page, form: string, fields: Record<string, string>): Promise<void> {
-  for (const [name, value] of Object.entries(fields))
+  for (const [name, value] of Object.entries(fields)) {
     await page.fill(`#${form} [name=${name}]`, value)
+  }
+
   await page.click(`#${form} button`)
 }
 
@@ -69,18 +75,23 @@ async function withDev<Result>(
     env,
     stdio: ['ignore', 'pipe', 'inherit'],
   })
+
   const closed = once(dev, 'close')
   try {
     const url = await new Promise<string>((resolve, reject) => {
       createInterface(dev.stdout).on('line', (line) => {
         const [, url] = /your app +(\S+)/.exec(line) ?? []
-        if (url !== undefined) resolve(url)
+        if (url !== undefined) {
+          resolve(url)
+        }
       })
+
       closed.then(
         () => reject(new Error('npx waypost dev ended before it printed an address')),
         reject,
       )
     })
+
     return await use(url)
   } finally {
     await Promise.all(browser.contexts().map((context) => context.close()))
@@ -112,6 +123,7 @@ async function asUsers(app: string, browser: Browser, url: string): Promise<void
   await see(ada, 'The user name or password is wrong.')
   await logIn(ada, 'ada')
   await see(ada, 'ada (you)')
+
   const bob = await open(await browser.newContext(), url)
   await logIn(bob, 'bob')
   await see(ada, 'ada (you), bob')
@@ -128,6 +140,7 @@ async function asUsers(app: string, browser: Browser, url: string): Promise<void
     [ada, bob],
     (code) => code.replace(/^onSubmit\('chat'.*?^\}\)$/ms, '') + blocks(7, 'ts')[0],
   )
+
   await see(bob, 'Buy milk')
   await submit(bob, 'chat', { text: '@cy Welcome to the team' })
   await see(bob, 'You: @cy Welcome to the team')
@@ -135,6 +148,7 @@ async function asUsers(app: string, browser: Browser, url: string): Promise<void
   const otherTab = await open(bob.context(), url)
   await see(otherTab, 'Buy milk')
   await bob.click('#logout')
+
   for (const tab of [bob, otherTab]) {
     await tab.locator('dialog[open]').waitFor()
   }
@@ -162,6 +176,7 @@ export async function followTutorial(): Promise<void> {
     executablePath: (await findBrowser()) ?? '',
     args: ['--no-sandbox'],
   })
+
   try {
     run(blocks(1, 'sh')[0].replace(/path\/to\/\S+/, tarball), folder)
     write('index.html', blocks(1, 'html')[0])

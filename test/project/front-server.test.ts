@@ -33,6 +33,7 @@ async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
     socket.on('error', () => socket.destroy())
     socket.once('data', (bytes) => socket.write(ANSWERS[String(bytes).split(' ')[1] ?? ''] ?? ''))
   })
+
   await once(workerd.listen(0, '127.0.0.1'), 'listening')
 
   const front = new FrontServer((workerd.address() as AddressInfo).port, proxies, limits)
@@ -50,6 +51,7 @@ async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
     })
     socket.on('error', () => socket.destroy())
     socket.write(text)
+
     return client
   }
 
@@ -64,6 +66,7 @@ async function start(limits: Partial<FrontServerLimits> = {}, proxies = '') {
     const forwarded = upstream.length
     const { socket } = send(head('GET /held', ...headers))
     await until(() => upstream.length > forwarded)
+
     return socket
   }
 
@@ -181,6 +184,7 @@ it.each([
 ])('closes the oldest request of %s', async (_, proxies, addresses, expected) => {
   const { send, hold } = await start({ httpConnectionsMax: 3 }, proxies)
   const busy: Socket[] = []
+
   for (const address of ['192.0.2.1', ...addresses]) {
     busy.push(await hold(`X-Forwarded-For: ${address}`))
   }

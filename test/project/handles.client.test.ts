@@ -78,7 +78,9 @@ const KINDS = {
 }
 
 function unlessRangeError(error: unknown): void {
-  if (!(error instanceof RangeError)) throw error
+  if (!(error instanceof RangeError)) {
+    throw error
+  }
 }
 
 describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, conflicting }) => {
@@ -86,6 +88,7 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
     const [waypost, name] = [await openClient(edge.url), newRoom()]
     const [first, second] = await Promise.all([open(waypost, name), open(waypost, name)])
     await expect.poll(() => [first.state, second.state]).toEqual(['connected', 'connected'])
+
     return { waypost, name, first, second }
   }
 
@@ -113,16 +116,18 @@ describe.each(Object.entries(KINDS))('a handle on a %s', (_, { open, use, confli
     await closing
     await use(again)
     await again.close()
+
     // Options can only differ from the earlier ones if nothing is shared any more.
     await use(await open(waypost, name, conflicting))
   })
 
-  if (conflicting)
+  if (conflicting) {
     it('rejects conflicting options, and leaves the open handles working', async () => {
       const { waypost, name, first } = await openTwo()
       await expect(open(waypost, name, conflicting)).rejects.toThrow(Object.keys(conflicting)[0])
       await use(first)
     })
+  }
 
   it('can be aborted while it opens, without affecting another caller', async () => {
     const [waypost, name, abort] = [await openClient(edge.url), newRoom(), new AbortController()]
@@ -157,7 +162,11 @@ describe('handles on a room', () => {
   it('have their own listeners, even for the same function, and leave with the last close', async () => {
     const { first, second, bob } = await meet()
     const listener = vi.fn()
-    for (const room of [first, second]) room.channel('chat').on('message', listener)
+
+    for (const room of [first, second]) {
+      room.channel('chat').on('message', listener)
+    }
+
     await bob.channel('chat').send(1)
     await expect.poll(() => listener.mock.calls.length).toBe(2)
     await first.close()
@@ -266,7 +275,11 @@ describe('handles on a document', () => {
     onTestFinished(() => void vi.unstubAllGlobals())
     const document = await openDocument(await openClient(edge.url), 'notes')
     await document.close()
-    for (const text of 'ab') document.doc.getText().insert(0, text)
+
+    for (const text of 'ab') {
+      document.doc.getText().insert(0, text)
+    }
+
     expect([document.saved, reportError.mock.calls]).toMatchObject([
       'memory',
       [[{ code: 'closed' }]],
@@ -308,6 +321,7 @@ it('all handles with a connection report an outage and the recovery, and peers r
     handle.on('state', listener)
     return listener
   })
+
   const [before] = room.peers
   const updated = vi.fn()
   room.on('update', updated)
@@ -318,6 +332,8 @@ it('all handles with a connection report an outage and the recovery, and peers r
   await edge.up()
   await areAll('connected')
   await expect.poll(() => updated.mock.lastCall?.[0]).toMatchObject({ via: 'relay' })
-  for (const { mock } of listeners)
+
+  for (const { mock } of listeners) {
     expect(mock.calls.map(([state]) => state)).toEqual(['reconnecting', 'connected'])
+  }
 })

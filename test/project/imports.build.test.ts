@@ -26,6 +26,7 @@ async function contentsOf(source?: string) {
   const features = new Set(sources.map(featureOf))
   features.delete(undefined)
   features.delete('core')
+
   return { sources, features: [...features].sort() }
 }
 

@@ -43,12 +43,16 @@ it.each([
     }
     await (await openDht(victim)).put(new Uint8Array(1))
     await openPrivateRoutes(victim)
-    for (const waypost of [victim, senders.dht, senders.mail]) await join(waypost, name)
+
+    for (const waypost of [victim, senders.dht, senders.mail]) {
+      await join(waypost, name)
+    }
 
     for (const [feature, right] of Object.entries(RIGHT_OF_FEATURE)) {
       const received = new Set<string>()
       hostOf(victim, feature).onMessage((from) => received.add(`message of ${from.id}`))
       hostOf(victim, feature).onStream((_, from) => received.add(`stream of ${from.id}`))
+
       for (const sender of [senders[right === 'dht' ? 'mail' : 'dht'], senders[right]]) {
         const host = hostOf(sender, feature)
         await host.send(hostOf(victim, feature).self.id, Uint8Array.of(255), { mayHandshake: true })
@@ -57,6 +61,7 @@ it.each([
           .write(Uint8Array.of(255))
           .catch(() => {})
       }
+
       const { id } = senders[right]
       await expect.poll(() => received.has(`stream of ${id}`)).toBe(true)
       expect([feature, ...received]).toEqual([feature, `message of ${id}`, `stream of ${id}`])

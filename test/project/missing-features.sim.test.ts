@@ -26,6 +26,7 @@ describe('a call that needs a feature', () => {
         } catch (error) {
           return (error as { hint?: string }).hint
         }
+
         return 'no error'
       })
 
@@ -47,6 +48,7 @@ describe('without mail', () => {
   it('exchanges messages with an online peer that has mail', async () => {
     const tabs = [await team.device('ada').open(), await team.device('bob').open(BARE)] as const
     const received: unknown[] = []
+
     for (const tab of tabs) {
       await tab.run((waypost) => waypost.channel('dm').on('message', (text) => received.push(text)))
       await join(tab)
@@ -110,6 +112,7 @@ describe('without any feature', () => {
     const closed: unknown[] = []
     await phone.run((waypost) => waypost.on('close', (error) => closed.push(error?.code)))
     await join(phone)
+
     if (state === 'offline') {
       phone.device.goOffline()
     }

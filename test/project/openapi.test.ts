@@ -32,7 +32,10 @@ describe('/openapi.json', () => {
       paths: Record<string, { get: { responses: unknown } }>
     }
     const health = broken.paths['/health']
-    if (health !== undefined) health.get.responses = { ok: 'yes' }
+    if (health !== undefined) {
+      health.get.responses = { ok: 'yes' }
+    }
+
     expect((await new Validator().validate(broken as never)).valid).toBe(false)
   })
 
@@ -48,6 +51,7 @@ describe('/openapi.json', () => {
   it('gives each operation a unique name, and describes its path parameters', () => {
     const ids = operations.map(({ operationId }) => operationId)
     expect(new Set(ids).size).toBe(ids.length)
+
     for (const { path, parameters = [], summary } of operations) {
       const inPath = parameters
         .filter((parameter) => parameter.in === 'path')

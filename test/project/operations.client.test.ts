@@ -47,11 +47,16 @@ function run(command: string): Promise<string> {
   const line = command.replace('npx waypost', `"${process.execPath}" "${CLI}"`)
   const child = spawn('bash', ['-c', line], { env, cwd: folder })
   let output = ''
-  for (const stream of [child.stdout, child.stderr])
+
+  for (const stream of [child.stdout, child.stderr]) {
     stream.on('data', (chunk) => {
       output += chunk
-      if (output.includes('event: ')) child.kill()
+      if (output.includes('event: ')) {
+        child.kill()
+      }
     })
+  }
+
   return new Promise((resolve) => child.on('close', () => resolve(output)))
 }
 
@@ -81,11 +86,14 @@ it('runs each command in docs/operations.md with the documented result', {
   expect(blocks.filter(({ language }) => language === '')).toEqual([])
   const commands = commandsOf(false)
   expect(commands).toHaveLength(EXPECTED.length)
+
   for (const [at, [part, output]] of EXPECTED.entries()) {
     expect(commands[at]).toContain(part)
     expect(await run(commands[at] as string)).toMatch(output)
-    if (part === 'alerts/test')
+
+    if (part === 'alerts/test') {
       await expect.poll(() => webhook.notices[0]).toMatchObject({ alert: 'test', state: 'started' })
+    }
   }
 })
 
@@ -93,8 +101,11 @@ it('generates valid secrets with the documented commands, and reports that a loc
   const commands = commandsOf(true)
   const makers = commands.filter((command) => command.startsWith('openssl rand -base64'))
   expect(makers).toHaveLength(2)
-  for (const command of makers)
+
+  for (const command of makers) {
     expect(parseSecret((await run(command.replace(/\| npx .*/, ''))).trim())).toBeDefined()
+  }
+
   // Only objects with data can be restored. The first documented command stores a blacklist entry.
   await run(commandsOf(false)[0] as string)
   const rewind = commands

@@ -42,6 +42,7 @@ describe('installFolder()', () => {
     onTestFinished(() => rmSync(folder, { recursive: true }))
     writeFileSync(join(folder, 'package.json'), '{}')
     writeFileSync(join(folder, 'package-lock.json'), '{ "lockfileVersion": 3, "packages": {} }')
+
     return folder
   }
 

@@ -41,6 +41,7 @@ function checkTypes(folder: string, file: string, own: object = {}): void {
     types: [],
     ...own,
   }
+
   writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }))
   writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions, files: [file] }))
   const tsc = join(root, 'node_modules', 'typescript', 'bin', 'tsc')
@@ -58,6 +59,7 @@ describe('the package', () => {
     const installed = join(consumer, 'node_modules', 'waypost')
     mkdirSync(installed, { recursive: true })
     execFileSync('tar', ['-xzf', tarball, '-C', installed, '--strip-components=1'])
+
     // Copy the dependencies that npm would install.
     for (const name of [...DEPENDENCIES, ...BROUGHT]) {
       const installed = join('node_modules', name)
@@ -77,6 +79,7 @@ describe('the package', () => {
     await using bundle = await rolldown({ input, platform: 'browser', external: /^node:/ })
     const { output } = await bundle.generate({ minify: true })
     expect(output[0].imports).toEqual([])
+
     return output[0].code.length
   }
 
@@ -93,7 +96,9 @@ describe('the package', () => {
       /^docs\/(?!decisions\/|index\.md)[\w/-]+\.md$/,
       /^(?:package\.json|README\.md|LICENSE|CHANGELOG\.md|SECURITY\.md)$/,
     ]
+
     expect(files.filter((path) => !expected.some((pattern) => pattern.test(path)))).toEqual([])
+
     for (const path of [
       'dist/client/index.js',
       'dist/client/index.d.ts',
@@ -108,8 +113,9 @@ describe('the package', () => {
     const targets = Object.values<string | object>(readJson('package.json').exports).flatMap(
       (target) => (typeof target === 'string' ? [target] : Object.values<string>({ ...target })),
     )
-    for (const target of targets)
+    for (const target of targets) {
       expect(files).toContain(target.replace('./', '').replace('*', 'peerjs'))
+    }
   })
 
   it('imports only its declared dependencies, and none of them in the first file that a page loads', () => {
@@ -119,11 +125,13 @@ describe('the package', () => {
         scripts.map((path) => [path.replace(/js$/, 'ts'), readFileSync(join(root, path), 'utf8')]),
       ),
     )
+
     const foreign = sources.flatMap((source) =>
       importsOf(source)
         .filter(({ specifier }) => !/^(?:\.{1,2}\/|node:)/.test(specifier))
         .map(({ specifier }) => ({ path: source.path, name: packageOf(specifier) })),
     )
+
     expect([...new Set(foreign.map(({ name }) => name))].sort()).toEqual(
       [...DEPENDENCIES, ...PEERS].sort(),
     )
@@ -152,6 +160,7 @@ describe('the package', () => {
       const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { type: 'module' })
       await openCompute(await (await connect('/edge')).join('tasks'), { worker })`,
     )
+
     expect(await app.run('vite', 'build')).toMatch(/tasks-[\w-]+\.js/)
   })
 
@@ -185,6 +194,7 @@ export default {
   },
 }
 `
+
     writeFileSync(join(consumer, 'worker.ts'), worker)
     const installed = join('node_modules', '@cloudflare', 'workers-types')
     cpSync(join(root, installed), join(consumer, installed), { recursive: true })
@@ -196,6 +206,7 @@ export default {
         { configPath: join(consumer, 'wrangler.json'), secrets: { PASS_SECRET: TEST_SECRET } },
       ],
     })
+
     try {
       await harness.listen()
       const answers = [
@@ -209,6 +220,7 @@ export default {
         const response = await harness.fetch(path)
         return [response.status, response.headers.get('Content-Type')?.split(';')[0]]
       })
+
       expect(await Promise.all(answers)).toEqual([
         [200, 'text/plain'],
         [200, 'application/json'],
@@ -217,6 +229,7 @@ export default {
         [200, 'text/javascript'],
         [200, 'text/javascript'],
       ])
+
       const etag = (await harness.fetch('/p2p/waypost.js')).headers.get('ETag') ?? ''
       expect(
         (await harness.fetch('/p2p/waypost.js', { headers: { 'If-None-Match': etag } })).status,
@@ -224,6 +237,7 @@ export default {
       expect(
         (await harness.fetch('/p2p/main.js', { headers: { 'If-None-Match': etag } })).status,
       ).toBe(200)
+
       // IPFS routing is exported above, so its handler runs and rejects this CID. PeerJS is not
       // exported.
       expect((await harness.fetch('/p2p/routing/v1/providers/no-cid')).status).toBe(422)
@@ -249,6 +263,7 @@ export default {
     async function openDashboard(assets: object | undefined) {
       app.write('wrangler.json', JSON.stringify({ ...config, assets }))
       const harness = createTestHarness({ workers: [{ configPath }] })
+
       try {
         await harness.listen()
         const response = await harness.fetch('/edge/')
@@ -266,6 +281,7 @@ export default {
 
     expect(text).toContain('<title>Waypost</title>')
     expect(text).not.toContain('data-checkout')
+
     for (const [name, value] of Object.entries(DASHBOARD_HEADERS)) {
       expect(headers.get(name)).toBe(value)
     }

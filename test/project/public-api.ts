@@ -41,7 +41,10 @@ export interface Declaration {
 export const ENTRY_POINTS: Readonly<Record<string, string>> = Object.fromEntries(
   Object.entries<{ types?: string }>(readJson('package.json').exports).flatMap(
     ([path, { types }]) => {
-      if (types === undefined || path.startsWith('./edge/')) return []
+      if (types === undefined || path.startsWith('./edge/')) {
+        return []
+      }
+
       const source =
         path === './edge' ? 'scripts/edge-api.d.ts' : types.replace(/^.\/dist\/(.+)\.d/, '$1')
       return [[posix.join('waypost', path), source]]
@@ -72,7 +75,10 @@ function bindingsOf({ path: here, tree }: Source): readonly Binding[] {
         ? node.importClause?.namedBindings
         : node.exportClause
       const isNamed = list !== undefined && (is.isNamedImports(list) || is.isNamedExports(list))
-      if (!isNamed || from?.startsWith('.') === false) return []
+      if (!isNamed || from?.startsWith('.') === false) {
+        return []
+      }
+
       return [...list.elements].map(({ name, propertyName = name }) => ({
         name: name.text,
         isExported: is.isExportDeclaration(node),
@@ -80,6 +86,7 @@ function bindingsOf({ path: here, tree }: Source): readonly Binding[] {
         original: propertyName.text,
       }))
     }
+
     const head = /^(export )?(?:declare |async )*(?:function\*?|const|class|interface|type) (\w+)/
     const [, exported, name] = head.exec(node.getText(tree)) ?? []
     return name === undefined ? [] : [{ name, isExported: exported !== undefined, node }]
@@ -95,7 +102,10 @@ function lookUp(path: string, name: string): Declaration | undefined {
   const binding = bindingsOf(source).find(
     (it) => it.name === name && ('node' in it || it.path !== path || it.original !== name),
   )
-  if (binding === undefined) return undefined
+  if (binding === undefined) {
+    return undefined
+  }
+
   return 'node' in binding
     ? declare(source, binding.node, name)
     : lookUp(binding.path, binding.original)
@@ -112,6 +122,7 @@ function commentOf(source: Source, node: Node): Comment {
     .split(/^(?=@(?:example|throws))/m)
   const tagged = (tag: string) =>
     tags.flatMap((it) => (it.startsWith(tag) ? it.slice(tag.length).trim() : []))
+
   return { text: text.trim(), throws: tagged('@throws'), examples: tagged('@example') }
 }
 
@@ -129,15 +140,28 @@ function codeOf({ text, tree }: Source, node: Node, end: number): string {
 function mentionsOf(source: Source, node: Node, end: number): Declaration[] {
   const names = new Set<string>()
   walk(node, (at) => {
-    if (at.pos >= end) return
-    if (is.isTypeReferenceNode(at)) names.add(at.typeName.getText(source.tree))
-    if (is.isExpressionWithTypeArguments(at)) names.add(at.expression.getText(source.tree))
+    if (at.pos >= end) {
+      return
+    }
+
+    if (is.isTypeReferenceNode(at)) {
+      names.add(at.typeName.getText(source.tree))
+    }
+
+    if (is.isExpressionWithTypeArguments(at)) {
+      names.add(at.expression.getText(source.tree))
+    }
   })
+
   // A type parameter hides a type of the same name.
-  for (const scope of [node, node.parent])
-    if ('typeParameters' in scope)
-      for (const { name } of (scope.typeParameters ?? []) as { name: { text: string } }[])
+  for (const scope of [node, node.parent]) {
+    if ('typeParameters' in scope) {
+      for (const { name } of (scope.typeParameters ?? []) as { name: { text: string } }[]) {
         names.delete(name.text)
+      }
+    }
+  }
+
   return [...names]
     .flatMap((name) => lookUp(source.path, name) ?? [])
     .filter((it) => !isHidden(it.comment))
@@ -145,14 +169,27 @@ function mentionsOf(source: Source, node: Node, end: number): Declaration[] {
 
 /** Returns the kind of a declaration, the position at which its signature ends, and its members. */
 function shapeOf(node: Node): [kind: Declaration['kind'], end: number, members?: readonly Node[]] {
-  if (is.isFunctionDeclaration(node)) return ['function', node.body?.pos ?? node.end]
-  if (is.isInterfaceDeclaration(node)) return ['interface', node.members.pos - 1, [...node.members]]
-  if (is.isClassDeclaration(node))
+  if (is.isFunctionDeclaration(node)) {
+    return ['function', node.body?.pos ?? node.end]
+  }
+
+  if (is.isInterfaceDeclaration(node)) {
+    return ['interface', node.members.pos - 1, [...node.members]]
+  }
+
+  if (is.isClassDeclaration(node)) {
     return ['class', node.members.pos - 1, node.members.filter(is.isPropertyDeclaration)]
-  if (!is.isVariableStatement(node)) return ['type', node.end]
+  }
+
+  if (!is.isVariableStatement(node)) {
+    return ['type', node.end]
+  }
+
   const { type, initializer } = node.declarationList.declarations[0]!
-  if (initializer && is.isArrowFunction(initializer))
+  if (initializer && is.isArrowFunction(initializer)) {
     return ['function', initializer.equalsGreaterThanToken.pos]
+  }
+
   return ['constant', type?.end ?? node.end]
 }
 
@@ -168,8 +205,11 @@ function propertiesOfTables(source: Source): readonly Node[] {
   const code = types.map((it) => it.getText(source.tree)).join('\n')
   walk(source.tree, (node, ancestors) => {
     const table = ancestors.find(is.isVariableDeclaration)?.name.getText(source.tree)
-    if (is.isPropertyAssignment(node) && code.includes(`typeof ${table}`)) properties.push(node)
+    if (is.isPropertyAssignment(node) && code.includes(`typeof ${table}`)) {
+      properties.push(node)
+    }
   })
+
   return properties
 }
 
@@ -188,9 +228,13 @@ const isHidden = ({ text }: Comment) => /@hidden|@internal/.test(text)
 
 function declare(source: Source, node: Node, name: string): Declaration {
   const known = declarations.get(node)
-  if (known) return known
+  if (known) {
+    return known
+  }
+
   const [kind, end, members = []] = shapeOf(node)
   const comment = commentOf(source, node)
+
   // The definition of a type that is derived from a value would tell a reader nothing, so its
   // comment has to describe it.
   const isDerived = kind !== 'function' && /\btypeof\b/.test(codeOf(source, node, end))
@@ -198,14 +242,19 @@ function declare(source: Source, node: Node, name: string): Declaration {
   const endOf = (part: Node) => (part === node ? end : part.end)
   const code = parts.map((part) => codeOf(source, part, endOf(part))).join('\n\n')
   const declaration: Declaration = { name, kind, code, comment, members: [], mentions: [] }
+
   // Types can refer to each other, so this one is registered before its mentions are followed.
   declarations.set(node, declaration)
   declaration.mentions.push(
     ...new Set(parts.flatMap((part) => mentionsOf(source, part, endOf(part)))),
   )
+
   const inherited = isDerived && kind === 'interface' ? propertiesOfTables(source) : []
   for (const member of isHidden(comment) ? [] : [...inherited, ...members]) {
-    if (isHidden(commentOf(source, member))) continue
+    if (isHidden(commentOf(source, member))) {
+      continue
+    }
+
     const code = codeOf(source, member, member.end)
     declaration.members.push({
       name: /^(?:readonly )?(\[.+?\]|'.+?'|\w*)/.exec(code)?.[1] ?? '',
@@ -215,6 +264,7 @@ function declare(source: Source, node: Node, name: string): Declaration {
       mentions: mentionsOf(source, member, member.end),
     })
   }
+
   return declaration
 }
 
@@ -226,10 +276,13 @@ export function exportsOf(entryPoint: string): ReadonlyMap<string, Declaration> 
   )
   const found = names.map((name) => {
     const declaration = lookUp(path, name)
-    if (declaration === undefined)
+    if (declaration === undefined) {
       throw new Error(`${entryPoint} exports ${name}, which was not found`)
+    }
+
     return [name, declaration] as const
   })
+
   return new Map(found.filter(([, { comment }]) => !isHidden(comment)))
 }
 
@@ -239,8 +292,12 @@ export function exportsOf(entryPoint: string): ReadonlyMap<string, Declaration> 
  */
 export function withMentions(roots: Iterable<Declaration>): ReadonlySet<Declaration> {
   const all = new Set(roots)
-  for (const { mentions, members } of all)
-    for (const type of [...mentions, ...members.flatMap((member) => member.mentions)]) all.add(type)
+  for (const { mentions, members } of all) {
+    for (const type of [...mentions, ...members.flatMap((member) => member.mentions)]) {
+      all.add(type)
+    }
+  }
+
   return all
 }
 

@@ -46,7 +46,10 @@ function example(path: string, heading: string): string {
   const text = readFileSync(join(root, path), 'utf8')
   const [, code] =
     new RegExp(`## ${heading}\n[\\s\\S]*?\`\`\`js\n([\\s\\S]*?)\`\`\``).exec(text) ?? []
-  if (code === undefined) throw new Error(`${path} has no example under '${heading}'`)
+  if (code === undefined) {
+    throw new Error(`${path} has no example under '${heading}'`)
+  }
+
   return code
     .replace(/^import (\{.*\}) from 'waypost(?:\/dht|\/mail)?'$/gm, 'const $1 = api')
     .replace(/connect\('[^']*'/, `connect('${edge.url}'`)
@@ -66,6 +69,7 @@ async function run(page: Page, code: string): Promise<string[]> {
   const lines: string[] = []
   page.on('console', (message) => message.type() === 'log' && lines.push(message.text()))
   await page.addScriptTag({ type: 'module', content: `${code}\nconsole.log('the end')` })
+
   return lines
 }
 
@@ -96,6 +100,7 @@ it("the files guide's example sends a file to the other page", async () => {
 it("the identities guide's example restores an identity", async () => {
   const page = await openPage()
   const output: string[] = []
+
   for (let i = 0; i < 2; i++) {
     const lines = await run(
       page,
@@ -104,6 +109,7 @@ it("the identities guide's example restores an identity", async () => {
     await logs(lines, 'the end')
     output.push(...lines.slice(0, -1))
   }
+
   expect(output).toHaveLength(2)
   expect(output[0]).toMatch(/^I am b[a-z2-7]{55}$/)
   expect(output[1]).toBe(output[0])
@@ -115,10 +121,14 @@ it("the mail guide's example reaches an offline peer, even from a page that was 
     const waypost = await api.connect(url, { identity: 'bob' })
     const isOpen = () =>
       (waypost.status().report as { mail?: { state: string } }).mail?.state === 'open'
-    while (!isOpen()) await new Promise((resolve) => setTimeout(resolve, 50))
+    while (!isOpen()) {
+      await new Promise((resolve) => setTimeout(resolve, 50))
+    }
+
     await waypost.close()
     return waypost.id
   }, edge.url)
+
   const code = example('docs/guides/mail.md', 'Send a message')
     .replace('to: bob', `to: '${id}'`)
     .replace(/^await dm\.send.*/m, "const { via } = $&\nconsole.log('sent by', via)")

@@ -41,12 +41,14 @@ async function errorsWith(endpoint: TokenEndpoint, timeoutMs: number) {
     identity: `ada-${endpoint.status}`,
     directory,
   })
+
   const to = (await openClient(edge.url)).id
   const calls = [
     openTopic(waypost, 'news', { timeoutMs }),
     openAgreement(waypost, { timeoutMs }),
     waypost.channel('mail').send('hello', { to, timeoutMs }),
   ]
+
   return {
     waypost,
     errors: await Promise.all(calls.map((call) => call.catch((error: unknown) => error))),
@@ -71,6 +73,7 @@ it('rejects topic, agreement and mail calls when the token endpoint refuses, and
   expect(errors).toMatchObject(
     Array(3).fill({ code: 'not-allowed', message: expect.stringContaining('403') }),
   )
+
   // One token is requested to enrol the device in connect(), one for the topic, and one that names
   // no room.
   expect(endpoint.requests).toBe(3)
@@ -82,6 +85,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   const waypost = await openClient(edge.url, { token, identity: 'carol', directory })
   await expect.poll(() => reportOf(waypost).mail?.state).toMatch(/closed|refused|ended|failed/)
   const host = hostOf(waypost, 'documents')
+
   /**
    * Triggers each kind of background work once, as its timer would. Resolves to the number of
    * token() calls that each kind caused.
@@ -97,8 +101,10 @@ it('stops requesting tokens in the background when the edge rejects them, and re
       await codeOf(work())
       calls.push(token.mock.calls.length - before)
     }
+
     return calls
   }
+
   expect(await attempt()).not.toContain(0)
   expect(await attempt()).toEqual([0, 0, 0])
   expect(await codeOf(waypost.join(newRoom()))).toBe('not-allowed')
@@ -145,6 +151,7 @@ it.each(['websocket', 'http'])(
     const closingAtMs = performance.now()
     process.on('exit', () => console.log(Math.round(performance.now() - closingAtMs)))
     await waypost.close()`
+
     const args = [
       '--no-warnings',
       '--input-type=module',
@@ -154,6 +161,7 @@ it.each(['websocket', 'http'])(
       directory,
       newRoom(),
     ]
+
     const child = spawn(process.execPath, args, { cwd: root, stdio: ['pipe', 'pipe', 'pipe'] })
     logStreams(child.stderr)
     onTestFinished(() => void child.kill())
@@ -162,6 +170,7 @@ it.each(['websocket', 'http'])(
     child.stdin.end()
     const [[exitMs], [code]] = await Promise.all([once(child.stdout, 'data'), once(child, 'close')])
     expect(code).toBe(0)
+
     // If close() left something pending, the process would keep running until a timeout fired,
     // which takes at least ten seconds.
     expect(Number(String(exitMs))).toBeLessThan(9_000)

@@ -136,11 +136,11 @@ interface Place {
 const isType = ({ kind }: Declaration) => kind === 'interface' || kind === 'type'
 
 const places = new Map<Declaration, Place>()
-for (const isExported of [true, false])
+for (const isExported of [true, false]) {
   for (const entryPoint of Object.keys(PAGES)) {
     const exported = exportsOf(entryPoint)
     const mentioned = [...withMentions(exported.values())].map((type) => [type.name, type] as const)
-    for (const [name, declaration] of isExported ? exported : mentioned)
+    for (const [name, declaration] of isExported ? exported : mentioned) {
       if (!places.has(declaration)) {
         // Signatures show a type under the name with which it was declared.
         const shown = isType(declaration) ? declaration.name : name
@@ -150,7 +150,9 @@ for (const isExported of [true, false])
           exportedAs: isExported ? name : undefined,
         })
       }
+    }
   }
+}
 
 /** Returns a page's declarations in the order in which it shows them. */
 function declarationsOn(entryPoint: string): readonly (readonly [Declaration, Place])[] {
@@ -159,6 +161,7 @@ function declarationsOn(entryPoint: string): readonly (readonly [Declaration, Pl
     first.includes(name)
       ? first.indexOf(name)
       : first.length + (kind === 'function' ? 0 : exportedAs ? 1 : 2)
+
   return [...places]
     .filter(([, place]) => place.entryPoint === entryPoint)
     .sort((a, b) => rank(a) - rank(b) || a[1].name.localeCompare(b[1].name, 'en'))
@@ -166,12 +169,14 @@ function declarationsOn(entryPoint: string): readonly (readonly [Declaration, Pl
 
 function linkTo(declaration: Declaration, from: string): string {
   const { entryPoint, name } = places.get(declaration)!
+
   // Names that differ only in case, such as `identities` and `Identities`, get numbered anchors.
   const namesakes = declarationsOn(entryPoint).filter(
     ([, place]) => slugOf(place.name) === slugOf(name),
   )
   const anchors = [...anchorsOf(namesakes.map(() => `# ${name}`).join('\n'))]
   const anchor = anchors[namesakes.findIndex(([it]) => it === declaration)]
+
   return `[\`${name}\`](${entryPoint === from ? '' : fileOf(entryPoint)}#${anchor})`
 }
 
@@ -212,6 +217,7 @@ function property({ code, comment, mentions }: Member, from: string, owner: Decl
     description,
     ...rest,
   ]
+
   return `- ${blocks
     .filter(Boolean)
     .join('\n\n')
@@ -232,6 +238,7 @@ function section(
     ...paragraphsOf(member.comment),
     ...seeAlso(member.mentions, entryPoint, declaration),
   ]
+
   return [
     `## ${name}`,
     ...(code ? [codeBlock('typescript', code.replace(declaration.name, name))] : []),
@@ -265,5 +272,6 @@ export function referencePage(entryPoint: string): string {
     ...(values.length > 1 ? [['| Export | Purpose |', '|---|---|', ...summaries].join('\n')] : []),
     ...declarations.flatMap(([declaration, place]) => section(declaration, place)),
   ]
+
   return formatMarkdown(blocks.join('\n\n'))
 }

@@ -27,6 +27,7 @@ describe('the public API', () => {
         .filter(({ isMethod }) => isMethod)
         .map((it) => ({ ...it, name: `${name}.${it.name}` })),
     )
+
     const bare = [...exported, ...methods].filter(({ comment }) => comment.text === '')
     expect(bare.map(({ name }) => name)).toEqual([])
   })
@@ -37,12 +38,14 @@ describe('the public API', () => {
       /^(?:(?:Room|Private)?Channel|Identities|IncomingFile|DocumentMembers|DhtCalls|TestEdge|Controls)$/.test(
         name,
       )
+
     const bare = api.flatMap(({ name, kind, code, comment, members }) => [
       ...(kind === 'function' && comment.examples.length === 0 ? [name] : []),
       ...members
         .filter((it) => isHandle(name, code) && it.isMethod && it.comment.examples.length === 0)
         .map((it) => `${name}.${it.name}`),
     ])
+
     expect(bare).toEqual([])
   })
 })
@@ -109,11 +112,13 @@ function settingsPage(): string {
     const text = mapLinks(description, (target) => `../${target}`)
     return `### \`${name}\`\n\n${text}.${isSecret ? '' : `\n\nDefault: ${value}.${range}`}`
   }
+
   const groups = Map.groupBy(
     all.filter(({ isSecret }) => !isSecret),
     ({ feature }) =>
       TITLES[feature] ?? feature.replace(/^[a-z](?!-)/, (letter) => letter.toUpperCase()),
   )
+
   const blocks = [
     '# Settings',
     generatedBy("the declarations of the edge's settings"),
@@ -123,5 +128,6 @@ function settingsPage(): string {
     SECRETS_INTRO,
     ...all.filter(({ isSecret }) => isSecret).map(entryOf),
   ]
+
   return formatMarkdown(blocks.join('\n\n'))
 }

@@ -77,6 +77,7 @@ it.each(['before', 'after'])(
     if (when === 'before') {
       thief.device.goOffline()
     }
+
     await removePhone()
     thief.device.goOffline()
     await team.advance(SOON_MS)
@@ -99,6 +100,7 @@ it('closes a socket that a Worker with an outdated cache has admitted', async ()
     await team.advance(100)
     presentMs += hall.peers.length * 100
   }
+
   expect(presentMs).toBeLessThan(SECOND)
 })
 
@@ -108,6 +110,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
     RATE_ADDRESS_PER_SECOND: 0,
     RATE_PEER_PER_SECOND: 0,
   })
+
   const rooms: Awaited<ReturnType<Waypost['join']>>[] = []
   for (let index = 0; index < OBJECTS_PER_USER_MAX + 10; index++) {
     thief.start((waypost) =>
@@ -117,6 +120,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
       ),
     )
   }
+
   const connected = () => rooms.filter(({ state }) => state === 'connected').length
   await team.until(() => connected() > OBJECTS_PER_USER_MAX - 10)
   await team.advance(2 * SECOND)
@@ -175,6 +179,7 @@ async function signRemoval(url: string) {
     })
     await replica.log.idle
     const entry = await replica.membership.remove(replica.membership.roster.slots[1]?.id, 0)
+
     return { access, entry: encodeLogEntry(entry as LogEntry) }
   })
 }
@@ -190,8 +195,10 @@ it("does not let the thief use the owner's keys from an account of its own", asy
     const documents = team.sdk.OpenDocuments.of(team.sdk.hostOf(waypost, 'documents'))
     const loaded = await documents.load(access, { doc: new team.sdk.Y.Doc(), schema: 0 })
     loaded.log.connect()
+
     return loaded
   })
+
   await team.until(() => replica.log.problem === 'refused' || replica.log.isSynced)
   expect(replica.doc.getText().toString()).toBe('')
 
@@ -207,6 +214,7 @@ it("does not let the thief use the owner's keys from an account of its own", asy
     await relay.membership.add([entry])
     relay.log.connect()
   })
+
   await team.advance(SETTLE_MS)
 
   expect(board.document.members.list()).toHaveLength(2)
@@ -223,8 +231,10 @@ it("does not let the thief keep a socket by renewing it with another account's t
     const documents = sdk.OpenDocuments.of(sdk.hostOf(waypost, 'documents'))
     const loaded = await documents.load(access, { doc: new sdk.Y.Doc(), schema: 0 })
     loaded.log.connect()
+
     return loaded
   })
+
   await team.until(() => replica.log.isSynced)
 
   userId = 'mallory'

@@ -12,6 +12,7 @@ export function trackedFiles(): readonly string[] {
   const list = ['ls-files', '--cached', '--others', '--exclude-standard', '-z']
   const git = spawnSync('git', [...trust, ...list], { cwd: root, encoding: 'utf8' })
   const paths = git.status === 0 ? git.stdout.split('\0') : filesBelow()
+
   return paths.filter((path) => path !== '' && existsSync(join(root, path)))
 }
 

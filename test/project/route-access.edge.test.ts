@@ -283,6 +283,7 @@ async function requestBy(
     : shown && { Authorization: `Bearer ${shown}` }
   const id = at.includes('documents') ? 'A'.repeat(43) : peerIdText(PEER)
   const keys = { key: id, target: id, cid: id, peer: peerIdText(PEER), name: id }
+
   return requestOf(at, {
     path: {
       ...keys,
@@ -314,12 +315,15 @@ async function expectAdmitted(
   admitted: readonly Policy[],
 ) {
   const wrong: string[] = []
-  for (const [policy, routes] of Object.entries(POLICY))
+  for (const [policy, routes] of Object.entries(POLICY)) {
     for (const at of routes) {
       const { code } = await probe(await requestBy(at, caller))
-      if (admitted.includes(policy as Policy) ? code !== 'reached' : !REFUSALS.test(code))
+      if (admitted.includes(policy as Policy) ? code !== 'reached' : !REFUSALS.test(code)) {
         wrong.push(`${at}: ${code}`)
+      }
     }
+  }
+
   expect(wrong).toEqual([])
 }
 
@@ -347,6 +351,7 @@ describe("access table, for a thief who has broken the Ed25519 key of the data's
     const challenge = makeClientChallenge(Date.now(), random).bytes
     const audience = await audienceOf(suite.hash, 'https://edge.example', 'default')
     const signature = await key.signCompact(CONTEXTS.pass, concat([challenge, audience]))
+
     return concat([challenge, new Uint8Array(PROOF_OF_WORK_BYTES), key.preimage, signature])
   }
 

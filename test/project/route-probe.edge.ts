@@ -37,6 +37,7 @@ export function probeEdge(
   options: { changes?: Partial<Route>; authorize?: Authorize } = {},
 ) {
   const handler = (c: EdgeContext) => c.json({ code: 'reached', denied: c.get('lease')?.denied })
+
   // A tunnel's key is not part of the access policy. test/core/routes/tunnel.edge.test.ts covers
   // it.
   const authenticate = async () => undefined
@@ -49,12 +50,17 @@ export function probeEdge(
       ),
     }
   })
+
   const edge = createEdge(probed, options.authorize)
   const bindings = { ...env, ...vars }
   return async (request: Request): Promise<Outcome> => {
     const response = await edge.fetch(request, bindings as never, createExecutionContext())
     response.webSocket?.accept()
-    if (response.status === 101) return { code: socketRefusalOf(response) ?? 'opened' }
+
+    if (response.status === 101) {
+      return { code: socketRefusalOf(response) ?? 'opened' }
+    }
+
     const body = await response.json<Outcome & { error?: Outcome }>()
     return body.error ?? body
   }
@@ -74,6 +80,7 @@ export function requestOf(at: string, { path, query = {}, headers = {}, body }: 
     .replace(/:(\w+)/g, (_, name) => encodeURIComponent(path[name] ?? ''))
   const upgrade = isSocket(ROUTES[at] as Route) ? { Upgrade: 'websocket' } : {}
   const [type = 'application/json'] = Object.keys(ROUTES[at]?.body?.content ?? {})
+
   return new Request(`https://edge.example${filled}?${new URLSearchParams(query)}`, {
     method,
     headers: { 'Content-Type': type, ...upgrade, ...headers },

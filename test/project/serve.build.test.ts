@@ -90,6 +90,7 @@ async function store(url: string, text: string): Promise<(url: string) => Promis
   const invite = await document.members.invite('read')
   await saved(document)
   await ada.waypost.close()
+
   return async (other) => {
     await shows(await openDocument(await openClient(other), invite), text)
     await expect.poll((await person(other, `bob-${text}`)).messages).toEqual([text])
@@ -113,6 +114,7 @@ it('serves the site, keeps its secrets and data when it is killed, and stops cle
   const isStoredAt = await store(edge.url, 'crash')
 
   await edge.kill()
+
   // Renaming the application must not hide its data.
   app.write('package.json', JSON.stringify({ name: 'renamed', type: 'module' }))
   await edge.up()
@@ -130,18 +132,21 @@ it('removes empty databases, but none that is open or has data', needs('Linux'),
   await using edge = await serve()
   const isStoredAt = await store(edge.url, 'sweep')
   await openRoom(edge.url, [{}])
+
   // After this, the data is only in write-ahead logs, beside databases that look empty.
   await edge.kill()
   const folder = join(edge.data, 'state/waypost-SignalingRoom')
   const files = () =>
     globSync(`${'?'.repeat(64)}.sqlite`, { cwd: folder }).map((name) => join(folder, name))
   const [room = ''] = files()
+
   /**
    * Opening this many rooms would take too long, so we copy the file that one has left behind.
    */
   const litter = () => {
-    for (let index = 0; index < 1_200; index++)
+    for (let index = 0; index < 1_200; index++) {
       copyFileSync(room, join(folder, `${`${index}`.padStart(64, '0')}.sqlite`))
+    }
   }
 
   litter()
@@ -152,6 +157,7 @@ it('removes empty databases, but none that is open or has data', needs('Linux'),
   await removeEmptyDatabases(join(edge.data, 'state'), holder)
   expect(files()).toContain(room)
   expect(files().length).toBeLessThan(500)
+
   // The process can exit only if it was resumed.
   holder.stdin?.end()
   await once(holder, 'exit')
@@ -180,6 +186,7 @@ it('passes the named variables to functions, and drops a refused socket that kee
     OTHER: 'c',
     EDGE_ORIGINS: 'https://app.example.org',
   }
+
   await using edge = await serve([], env)
   const me = await getJson(`${edge.origin}/api/me`, { 'CF-IPCountry': 'XX' })
   expect(me.body).toMatchObject({ country: null, vars: ['a', 'b', null] })
@@ -194,8 +201,10 @@ it('passes the named variables to functions, and drops a refused socket that kee
     'Sec-WebSocket-Version: 13',
     `Sec-WebSocket-Key: ${'A'.repeat(22)}==`,
   ]
+
   socket.write(`GET /edge/v1/rooms/a HTTP/1.1\r\n${headers.join('\r\n')}\r\n\r\n`)
   expect(`${await once(socket, 'data')}`).toMatch(/^HTTP\/1.1 101/)
+
   // This begins a message of 16 MiB, and never finishes it.
   socket.resume().write(Buffer.from(`82ff0000000001000000${'00'.repeat(100)}`, 'hex'))
   await expect.poll(() => socket.destroyed, { timeout: 30_000 }).toBe(true)
@@ -210,6 +219,7 @@ it('keeps rooms working while request bodies are unfinished, and ends those requ
     onTestFinished(() => void unfinished.destroy())
     unfinished.on('error', () => {}).flushHeaders()
     const [response] = await once(unfinished, 'response')
+
     return response.statusCode
   })
 
@@ -242,6 +252,7 @@ it('bounds the memory that unfinished messages hold', needs('Linux'), async () =
   // Each socket sends 31 MiB of a message of 32 MiB.
   const header = Buffer.from('82ff0000000001fffff000000000', 'hex')
   const payload = Buffer.alloc(31 * 2 ** 20)
+
   for (let count = 0; count < 20; count++) {
     const offered = await offerOf(newJoin(), { secret: edge.settings.PASS_SECRET as string })
     const upgrade = get(`${edge.url}/v1/rooms/room${count}`, {
@@ -272,12 +283,15 @@ it('limits clients by their real address, and believes forwarding headers only f
       'X-Forwarded-Proto': 'https',
       'CF-Connecting-IP': '192.0.2.66',
     }
+
     const { address, url } = (await getJson(`${edge.origin}/api/me`, headers)).body as Record<
       string,
       string
     >
+
     return `${address} ${url?.split(':')[0]}`
   }
+
   expect(await seenAs(direct, '192.0.2.1')).toBe('127.0.0.1 http')
   await expect.poll(() => direct.output).toContain('add --proxy 127.0.0.1')
   expect(await seenAs(proxied, '192.0.2.1')).toBe('192.0.2.1 https')
@@ -292,8 +306,10 @@ it('limits clients by their real address, and believes forwarding headers only f
         'CF-Connecting-IP': `192.0.2.${index}`,
       }),
     )
+
     return (await Promise.all(requests)).filter(({ status }) => status === 429).length
   }
+
   expect(await flood(proxied, (index) => `198.51.100.${index}`)).toBe(0)
   expect(await flood(proxied, (index) => `198.51.100.${index}, 203.0.113.1`)).toBeGreaterThan(0)
   expect(await flood(direct, (index) => `198.51.100.${index}`)).toBeGreaterThan(0)
@@ -305,9 +321,11 @@ it('restores backups in both directions between itself and the imitation of Clou
     cloud: { plan: 'paid' },
     onLog: () => {},
   })
+
   onTestFinished(() => cloud.stop())
   await using edge = await serve([], { ADMIN_TOKEN })
   const file = join(app.folder, 'backup.gz')
+
   for (const [source, target, text] of [
     [cloud.url, edge.url, 'out'],
     [edge.url, cloud.url, 'back'],
@@ -386,6 +404,7 @@ function runUntilTestEnds(program: string, ...args: string[]): void {
     env: { PATH: process.env.PATH, HOME: app.folder },
     stdio: 'ignore',
   })
+
   const exited = once(child, 'exit')
   onTestFinished(async () => {
     child.kill('SIGKILL')
@@ -409,6 +428,7 @@ it(
         .split('\n')
         .map((line) => line.split('=')),
     )
+
     await using edge = await serve(['site', '--proxy', '127.0.0.1'], {
       ...env,
       EDGE_ORIGINS: origin,
@@ -426,7 +446,9 @@ it(
       '--log-file=stdout',
       '--userdb=turn.db',
     ]
+
     runUntilTestEnds('turnserver', '-c', join(app.folder, 'turnserver.conf'), ...local)
+
     // `doctor` calls Caddy as localhost, because it cannot be told where another name leads.
     const site = blockOf('guides/self-hosting.md', 'caddyfile').replace('8787', `${edge.port}`)
     app.write(
@@ -447,6 +469,7 @@ it(
       '--resolve',
       `app.example.org:${tlsPort}:127.0.0.1`,
     ]
+
     const forged = ['-H', 'X-Forwarded-For: 192.0.2.66', '-H', 'CF-Connecting-IP: 192.0.2.66']
     await expect
       .poll(
@@ -460,6 +483,7 @@ it(
           ).stdout,
       )
       .toBe('{"address":"127.0.0.9"}')
+
     const doctor = await runCli(['doctor', `https://localhost:${tlsPort}/edge`], {
       NODE_EXTRA_CA_CERTS: authority,
     })
@@ -480,6 +504,7 @@ it('moves into a cluster behind Caddy, and out again after a node and its disk a
     PASS_SECRET: TEST_SECRET,
     WORKERD_CLUSTER_KEY: TEST_SECRET,
   }
+
   const startNode = () =>
     serve(['--cluster', bucket.url, '--node', '127.0.0.1:0', '--proxy', '127.0.0.1'], env)
   await using first = await startNode()
@@ -504,6 +529,7 @@ it('moves into a cluster behind Caddy, and out again after a node and its disk a
       timeout: 120_000,
     })
     .toMatch(/^Saved/)
+
   await openRoom(`${origin}/edge`, [{}, {}])
 
   await using last = await serve([], { ADMIN_TOKEN })

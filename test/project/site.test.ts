@@ -12,14 +12,17 @@ import { hashedFolders, prepareSite } from '../../cli/site.ts'
 function prepared(files: Readonly<Record<string, string>>): Record<string, string> {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-site-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))
+
   for (const [name, text] of Object.entries(files)) {
     mkdirSync(dirname(join(folder, 'dist', name)), { recursive: true })
     writeFileSync(join(folder, 'dist', name), text)
   }
+
   prepareSite(join(folder, 'dist'), join(folder, 'site'))
   const top = readdirSync(join(folder, 'site'), { withFileTypes: true }).filter((entry) =>
     entry.isFile(),
   )
+
   return Object.fromEntries(
     top.map(({ name }) => [name, readFileSync(join(folder, 'site', name), 'utf8')]),
   )
@@ -61,6 +64,7 @@ it("adds preload hints for each page's own styles and scripts", () => {
     'a.css': '',
     'a.js': '',
   })
+
   expect(headers).toBe(
     '/about\n  Link: </a.js>; rel=preload; as=script; crossorigin\n/docs/\n  Link: </a.css>; rel=preload; as=style\n',
   )
@@ -114,12 +118,14 @@ it.each([
           : Promise.reject(new TypeError(status)),
     },
   )
+
   for (const path of ['/', '/rooms/7', '/a.js']) {
     const request = {
       method: 'GET',
       url: origin + path,
       mode: path === '/a.js' ? 'no-cors' : 'navigate',
     }
+
     const response = await new Promise<Response>((respondWith) =>
       listeners.fetch?.({ request, respondWith }),
     )

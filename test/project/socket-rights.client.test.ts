@@ -42,6 +42,7 @@ const ACTIONS = {
       const theirs = await other.join(name)
       await user.join(name, { presence: { name: 'Eve' } })
       await expect.poll(() => theirs.peers.length).toBe(1)
+
       return theirs.peers[0]?.presence.name === 'Eve'
     },
   },
@@ -53,11 +54,13 @@ const ACTIONS = {
       const [own] = await shareDocument(user, other, name)
       body(own).insert(0, 'hello')
       await expect.poll(() => own.saved === 'edge' || own.error?.code === 'read-only').toBe(true)
+
       return own.saved === 'edge'
     },
     async showCursor(user, other, name) {
       const [own, theirs] = await shareDocument(user, other, name)
       own.awareness.setLocalStateField('name', 'Eve')
+
       // The edge stores an edit 0.3 seconds after it was made, which is long after it has relayed
       // the awareness update.
       body(theirs).insert(0, 'later')
@@ -105,10 +108,15 @@ describe('rights on open sockets', () => {
     const user = await openClient(edge.url, withAccess(access))
     const other = await openClient(edge.url, withAccess({}))
     const done: string[] = []
+
     for (const [name, act] of Object.values(ACTIONS).flatMap((actions) =>
       Object.entries<Action>(actions),
-    ))
-      if (await act(user, other, newRoom())) done.push(name)
+    )) {
+      if (await act(user, other, newRoom())) {
+        done.push(name)
+      }
+    }
+
     expect(done).toEqual(expected)
   })
 })

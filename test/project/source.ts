@@ -54,12 +54,19 @@ export function parse(texts: Readonly<Record<string, string>>): readonly Source[
   const config = `${folder}/tsconfig.json`
   const paths = Object.keys(texts)
   files.writeFile?.(config, JSON.stringify({ compilerOptions: COMPILER_OPTIONS, files: paths }))
-  for (const path of paths) files.writeFile?.(`${folder}/${path}`, texts[path] ?? '')
+
+  for (const path of paths) {
+    files.writeFile?.(`${folder}/${path}`, texts[path] ?? '')
+  }
+
   using snapshot = api.updateSnapshot({ openProjects: [config] })
   const project = snapshot.getProject(config)
   return paths.map((path) => {
     const tree = project?.program.getSourceFile(`${folder}/${path}`)
-    if (tree === undefined) throw new Error(`${path} was not parsed`)
+    if (tree === undefined) {
+      throw new Error(`${path} was not parsed`)
+    }
+
     return { path, text: texts[path] ?? '', tree }
   })
 }
@@ -72,6 +79,7 @@ export function walk(node: Node, visit: (node: Node, ancestors: readonly Node[])
     at.forEachChild((child) => enter(child))
     ancestors.pop()
   }
+
   enter(node)
 }
 
@@ -95,14 +103,17 @@ export function importsOf(source: Source): readonly Import[] {
       found.push({ specifier: specifier.text, line: lineOf(source, node) })
     }
   }
+
   walk(source.tree, (node) => {
-    if (is.isImportDeclaration(node) || is.isExportDeclaration(node))
+    if (is.isImportDeclaration(node) || is.isExportDeclaration(node)) {
       add(node, node.moduleSpecifier)
-    else if (is.isCallExpression(node) && node.expression.kind === SyntaxKind.ImportKeyword) {
+    } else if (is.isCallExpression(node) && node.expression.kind === SyntaxKind.ImportKeyword) {
       add(node, node.arguments[0])
-    } else if (is.isImportTypeNode(node) && is.isLiteralTypeNode(node.argument))
+    } else if (is.isImportTypeNode(node) && is.isLiteralTypeNode(node.argument)) {
       add(node, node.argument.literal)
+    }
   })
+
   return found
 }
 
@@ -121,6 +132,7 @@ export function commentsOf(source: Source): readonly Comment[] {
     forEachLeadingCommentRange(source.text, node.pos, add)
     forEachTrailingCommentRange(source.text, node.end, add)
   })
+
   return [...found.values()]
 }
 
@@ -151,7 +163,10 @@ export function functionsOf(source: Source): readonly FunctionSpan[] {
   const codeLines = codeLinesOf(source)
   const found: FunctionSpan[] = []
   walk(source.tree, (node, ancestors) => {
-    if (!FUNCTIONS.has(node.kind)) return
+    if (!FUNCTIONS.has(node.kind)) {
+      return
+    }
+
     const line = lineOf(source, node)
     const parent = ancestors.at(-1)
     const callee =
@@ -160,20 +175,32 @@ export function functionsOf(source: Source): readonly FunctionSpan[] {
     const lines = codeLines.slice(line - 1, lineAt(source, node.end)).filter(Boolean).length
     found.push(callee === undefined ? { name, line, lines } : { name, line, lines, callee })
   })
+
   return found
 }
 
 /** Returns `describe` for `describe(…)`, `describe.each(…)(…)` and similar calls. */
 function rootName(node: Node): string | undefined {
-  if (is.isIdentifier(node)) return node.text
-  if (is.isPropertyAccessExpression(node) || is.isCallExpression(node))
+  if (is.isIdentifier(node)) {
+    return node.text
+  }
+
+  if (is.isPropertyAccessExpression(node) || is.isCallExpression(node)) {
     return rootName(node.expression)
+  }
+
   return undefined
 }
 
 function nameOf(node: Node | undefined): string | undefined {
-  if (node === undefined) return undefined
-  if (node.kind === SyntaxKind.Constructor) return 'constructor'
+  if (node === undefined) {
+    return undefined
+  }
+
+  if (node.kind === SyntaxKind.Constructor) {
+    return 'constructor'
+  }
+
   const name = 'name' in node ? (node.name as Node | undefined) : undefined
   return name !== undefined && 'text' in name ? String(name.text) : undefined
 }
@@ -183,12 +210,30 @@ function nameOf(node: Node | undefined): string | undefined {
  * not.
  */
 export function isValueReference(node: Node, parent: Node | undefined): boolean {
-  if (!is.isIdentifier(node) || parent === undefined) return false
-  if (is.isPropertyAccessExpression(parent)) return parent.expression === node
-  if (is.isQualifiedName(parent) || is.isTypeReferenceNode(parent)) return false
-  if (is.isPropertyAssignment(parent)) return parent.initializer === node
-  if (is.isShorthandPropertyAssignment(parent)) return true
-  if (is.isImportSpecifier(parent) || is.isExportSpecifier(parent)) return false
+  if (!is.isIdentifier(node) || parent === undefined) {
+    return false
+  }
+
+  if (is.isPropertyAccessExpression(parent)) {
+    return parent.expression === node
+  }
+
+  if (is.isQualifiedName(parent) || is.isTypeReferenceNode(parent)) {
+    return false
+  }
+
+  if (is.isPropertyAssignment(parent)) {
+    return parent.initializer === node
+  }
+
+  if (is.isShorthandPropertyAssignment(parent)) {
+    return true
+  }
+
+  if (is.isImportSpecifier(parent) || is.isExportSpecifier(parent)) {
+    return false
+  }
+
   return !('name' in parent && parent.name === node)
 }
 
@@ -197,10 +242,13 @@ export function isDeclaredAround(name: string, ancestors: readonly Node[]): bool
   return ancestors.some((scope) => {
     let declared = false
     const look = (node: Node): void => {
-      if (nameOf(node) === name && BINDINGS.has(node.kind)) declared = true
-      else if (!FUNCTIONS.has(node.kind) && node.kind !== SyntaxKind.Block)
+      if (nameOf(node) === name && BINDINGS.has(node.kind)) {
+        declared = true
+      } else if (!FUNCTIONS.has(node.kind) && node.kind !== SyntaxKind.Block) {
         node.forEachChild((child) => look(child))
+      }
     }
+
     scope.forEachChild((child) => look(child))
     return declared
   })

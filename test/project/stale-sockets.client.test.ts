@@ -47,6 +47,7 @@ async function startFullEdge(vars: Record<string, string> = {}): Promise<TestEdg
     AGREEMENT_ROOMS: '*',
     ...vars,
   }
+
   return startEdge({ cloud: true, build, vars: settings })
 }
 
@@ -65,14 +66,19 @@ function recordSockets() {
       this.binaryType = 'arraybuffer'
       all.push(this)
       this.addEventListener('message', ({ data }) => {
-        if (typeof data === 'string' ? data !== 'pong' : new Uint8Array(data)[0] !== FRAME.refusal)
+        if (
+          typeof data === 'string' ? data !== 'pong' : new Uint8Array(data)[0] !== FRAME.refusal
+        ) {
           this.received++
+        }
       })
+
       this.addEventListener('close', ({ reason }) => {
         this.closeReason = reason
       })
     }
   }
+
   vi.stubGlobal('WebSocket', RecordedSocket)
   return all
 }
@@ -84,6 +90,7 @@ async function openEverything(edge: TestEdge, name: string, options: NodeOptions
     directory,
     ...options,
   })
+
   const room = await waypost.join('team')
   const [topic, agreement] = [await openTopic(waypost, 'news'), await openAgreement(room)]
   const document = await openDocument(waypost, 'notes', { password: 'correct horse' })
@@ -91,6 +98,7 @@ async function openEverything(edge: TestEdge, name: string, options: NodeOptions
   room.channel('chat').on('message', (message) => received.push(message))
   waypost.channel('mail').on('message', (message) => received.push(message))
   topic.on('message', (message) => received.push(message))
+
   return { waypost, room, topic, agreement, document, received }
 }
 
@@ -101,7 +109,10 @@ async function sendMail(edge: TestEdge, options: NodeOptions, recipients: readon
     directory,
     ...options,
   })
-  for (const to of recipients) await carol.channel('mail').send('mail', { to })
+
+  for (const to of recipients) {
+    await carol.channel('mail').send('mail', { to })
+  }
 }
 
 /**
@@ -114,14 +125,21 @@ async function openCompatSockets(edge: TestEdge, token?: string): Promise<() => 
     if (token !== undefined) {
       url.searchParams.set('token', token)
     }
+
     const socket = new WebSocket(url)
     await expect.poll(() => socket.readyState).toBe(WebSocket.OPEN)
-    if (greeting !== undefined) socket.send(greeting)
+
+    if (greeting !== undefined) {
+      socket.send(greeting)
+    }
+
     return socket
   }
+
   const document = await open('/compat/y-websocket/notes')
   const senders = [() => document.send(new Uint8Array(AWARENESS_QUERY))]
-  for (const wire of [peerjs, tracker, yWebrtc, parties])
+
+  for (const wire of [peerjs, tracker, yWebrtc, parties]) {
     for (const [from, to] of [
       ['ada', 'bob'],
       ['bob', 'ada'],
@@ -129,8 +147,12 @@ async function openCompatSockets(edge: TestEdge, token?: string): Promise<() => 
       const socket = await open(wire.path(from, 'team'), wire.greeting?.(from, 'team'))
       senders.push(() => socket.send(wire.message(from, to, 'team', 'hello')))
     }
+  }
+
   return () => {
-    for (const send of senders) send()
+    for (const send of senders) {
+      send()
+    }
   }
 }
 
@@ -153,10 +175,14 @@ async function deploy(
     before = await traffic()
     return before - last
   }
+
   await expect.poll(newTraffic, { interval: 500 }).toBe(0)
   await edge.deploy({ vars })
   const old = sockets.filter(({ readyState }) => readyState === WebSocket.OPEN)
-  for (const socket of old) socket.received = 0
+  for (const socket of old) {
+    socket.received = 0
+  }
+
   const kindOf = ({ url }: WebSocket) => /\/(?:v1|compat|parties)\/([\w-]+)/.exec(url)?.[1]
   expect(new Set(old.map(kindOf))).toEqual(
     new Set(
@@ -165,6 +191,7 @@ async function deploy(
       ),
     ),
   )
+
   return async () => {
     const working = () =>
       old.filter(
@@ -200,6 +227,7 @@ it.each([
       ada.agreement.propose('colour', 'red'),
       sendMail(edge, options, [ada.waypost.id, bob.waypost.id]),
     ])
+
     await expect.poll(() => bob.received.toSorted()).toEqual(['chat', 'mail', 'news'])
     await expect
       .poll(() => [ada.received, text(bob.document), bob.agreement.get('colour')?.value])
@@ -236,12 +264,14 @@ it('stops an already connected client without a token from sending or receiving 
     sendMail(edge, { token }, [ada.waypost.id, eve.waypost.id]),
     saved(ada.document),
   ])
+
   await expectOldSocketsClosed()
   expect([eve.received, text(eve.document), eve.agreement.get('colour')]).toEqual([
     [],
     'spam',
     undefined,
   ])
+
   expect([[...founder.received, ...ada.received].includes('spam'), text(ada.document)]).toEqual([
     false,
     'secret',
@@ -258,10 +288,13 @@ it("closes a banned peer's open topic, agreement and document", async () => {
     headers: { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' },
     body: JSON.stringify({ id: eve.waypost.id, reason: 'admin' }),
   })
+
   await edge.advance(COPY_FRESH_MS + 1_000)
+
   // A new connection makes an object refresh the blacklist, and the next message makes it enforce
   // the list.
   await (await openEverything(edge, 'ada', {})).topic.send('hello')
+
   // The ban takes effect in the room immediately, so the client closes the agreement's socket
   // itself, without a close reason.
   await expect
@@ -277,10 +310,13 @@ it('neither idle sockets nor offers to offline PeerJS peers keep an object awake
   const caller = sockets.find(({ url }) => url.includes('peerjs'))
   await edge.advance(60_000)
   await edge.resetMeters()
-  for (let n = 0; n < 32; n++)
+
+  for (let n = 0; n < 32; n++) {
     caller?.send(
       JSON.stringify({ type: 'OFFER', dst: `absent${n}`, payload: { connectionId: 'c' } }),
     )
+  }
+
   await expect.poll(async () => (await edge.meters()).socketMessages).toBeGreaterThanOrEqual(32)
   const { awakeMs } = await edge.meters()
   await edge.advance(60_000)

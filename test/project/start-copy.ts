@@ -23,9 +23,11 @@ export async function startCopy({ devVars = '', packageFolders = [] }: CopyOptio
   cpSync(root, folder, { recursive: true, filter: (path) => !NOT_COPIED.includes(basename(path)) })
 
   packageFolders.forEach(installFolder)
+
   for (const name of ['.', ...packageFolders]) {
     symlinkSync(join(root, name, 'node_modules'), join(folder, name, 'node_modules'), 'junction')
   }
+
   writeFileSync(join(folder, '.dev.vars'), devVars)
 
   const port = await freePort()

@@ -42,6 +42,7 @@ it('builds an example on its first visit and after an edit, and can retry a fail
   for (const name of EXAMPLES) {
     expect(gallery).toContain(`href="/examples/${name}/"`)
   }
+
   expect((await fetch(`${url}/examples/unknown/`)).status).toBe(404)
 
   expect(await readChat()).toContain('Preparing the chat example')

@@ -40,6 +40,7 @@ it('expires an unread message when advance() moves the clock past its lifetime',
     const { mail } = (await response.json()) as { mail: { total: { depth: number } } }
     return mail.total.depth
   }
+
   const bob = await connect(edge.url, { identity: 'bob', directory })
   await expect.poll(() => reportOf(bob).mail?.state).toBe('open')
   await bob.close()
@@ -70,12 +71,19 @@ it('serves the dashboard and rooms with `waypost dev --cloud`, and prints the bi
   const child = spawn(process.execPath, [CLI, 'dev', '--cloud', '--port', `${port}`], { cwd })
   const exited = once(child, 'exit')
   let output = ''
-  for (const stream of [child.stdout, child.stderr]) stream.on('data', (chunk) => (output += chunk))
+
+  for (const stream of [child.stdout, child.stderr]) {
+    stream.on('data', (chunk) => (output += chunk))
+  }
+
   try {
     await expect.poll(() => output).toContain('Waypost is running')
     expect(output).toContain(`connect('http://localhost:${port}/edge')`)
-    for (const path of ['/', '/edge/'])
+
+    for (const path of ['/', '/edge/']) {
       expect(await (await fetch(`http://127.0.0.1:${port}${path}`)).text()).toContain('<title>')
+    }
+
     await using waypost = await connect(`http://127.0.0.1:${port}/edge`)
     await waypost.join('lobby')
     await expect

@@ -38,6 +38,7 @@ beforeAll(async () => {
     config,
     `export default ${JSON.stringify({ test: { dir: folder, globals: true } })}`,
   )
+
   for (const [name, source] of Object.entries(FIXTURES)) {
     writeFileSync(pathOf(name), source)
   }

@@ -74,6 +74,7 @@ it.each([
     await settle()
     client.write(message)
   }
+
   await settle()
 
   expect(attackers.map(({ client }) => client.destroyed)).toEqual([true, true, false, false])
@@ -94,6 +95,7 @@ it.each([
     const { client } = connect(pool)
     nowMs = atMs
     client.emit('data', hex(`82ff0000000010000000${MASK}`, bytes))
+
     return client
   }
 
@@ -101,6 +103,7 @@ it.each([
   for (let bytes = honestBytes + attackBytes; bytes < POOL_BYTES - 2 ** 17; bytes += attackBytes) {
     begin(attackBytes, -attackAgeMs)
   }
+
   begin(2 * attackBytes, 0)
 
   expect(honest.destroyed).toBe(false)

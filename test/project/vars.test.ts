@@ -51,8 +51,10 @@ describe('the vars of a configuration file', () => {
         urls: ['turn:turn.example:3478?transport=tcp', 'turns:turn.example', 'stun:turn.example'],
         ...turn,
       },
-    ])
+    ]) {
       expect(problems(good), JSON.stringify(good)).toBe(0)
+    }
+
     for (const bad of [
       { urls: 'turn:turn.example' },
       { urls: 'turn:turn.example', username: 'name' },
@@ -61,8 +63,9 @@ describe('the vars of a configuration file', () => {
       { urls: 'turn:turn.example?transport=sctp', ...turn },
       { urls: 'stun:a:b:c' },
       { urls: 'stun:stun.example', user: 'name' },
-    ])
+    ]) {
       expect(problems({ urls: 'stun:stun.example' }, bad), JSON.stringify(bad)).toBe(1)
+    }
   })
 
   it('rejects a trace collector URL that contains a password', () => {
@@ -73,6 +76,7 @@ describe('the vars of a configuration file', () => {
   it('stops `wrangler deploy` if a setting is invalid', () => {
     expect(read('wrangler.toml')).toContain('command = "npm run --silent check:settings && ')
     const folder = mkdtempSync(join(tmpdir(), 'waypost-toml-'))
+
     try {
       const wrong = join(folder, 'wrangler.toml')
       writeFileSync(

@@ -21,10 +21,14 @@ createEdge([]) // This edge has no rooms, so its rehearsal fails.
 
 export default {
   async fetch(request: Request, env: never, context: ExecutionContext) {
-    if (!request.url.endsWith('/rehearsal')) return edge.fetch(request, env, context)
+    if (!request.url.endsWith('/rehearsal')) {
+      return edge.fetch(request, env, context)
+    }
+
     const atStartup = statuses.splice(0)
     createEdge(withCore({ observer }))
     await scheduler.wait(1) // A rehearsal does no I/O, so it would finish before any timer.
+
     return Response.json({ atStartup, inRequest: statuses, hookCalls, counts: unreported.counts })
   },
 }

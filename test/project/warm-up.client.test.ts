@@ -15,6 +15,7 @@ it('an edge rehearses a join only at startup, without calling the hook or changi
       log += text
     },
   })
+
   onTestFinished(() => edge.stop())
   expect(await (await fetch(`${edge.url}/rehearsal`)).json()).toEqual({
     atStartup: [204],
@@ -22,6 +23,7 @@ it('an edge rehearses a join only at startup, without calling the hook or changi
     hookCalls: 0,
     counts: {},
   })
+
   await expect.poll(() => log).toMatch(/rehearsing a join at startup.*refuse/)
   const metrics = await (
     await fetch(`${edge.url}/metrics`, { headers: { Authorization: `Bearer ${ADMIN_TOKEN}` } })

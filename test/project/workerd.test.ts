@@ -30,6 +30,7 @@ it.each([
       vars: {},
     },
   }
+
   const script = `
     const { launchWorker } = await import(${JSON.stringify(LAUNCHER)})
     launchWorker(${JSON.stringify(options)})

@@ -28,6 +28,7 @@ async function deployCheckout(): Promise<Upload> {
   for (const path of trackedFiles()) {
     cpSync(join(root, path), join(checkout, path))
   }
+
   symlinkSync(join(root, 'node_modules'), join(checkout, 'node_modules'), 'junction')
 
   // A user's shell has the host's Node, and none of the folders that npm has added for this test.
@@ -43,6 +44,7 @@ async function deployCheckout(): Promise<Upload> {
     npm_config_update_notifier: 'false',
     WRANGLER_HIDE_BANNER: 'true',
   }
+
   await promisify(exec)('npx wrangler deploy', { cwd: checkout, env })
 
   expect(api.secrets).toEqual({})
@@ -88,6 +90,7 @@ async function start(secrets: Record<string, string> = {}): Promise<void> {
       cf: false,
     }),
   )
+
   url = (await edge.ready).origin
 }
 
@@ -96,6 +99,7 @@ async function siteId(address: string): Promise<string> {
   const response = await fetch(`${url}/v1/bootstrap`, { headers: { 'CF-Connecting-IP': address } })
   const { paths } = (await response.json()) as { paths: { site: string } }
   expect(paths.site).toBeDefined()
+
   return paths.site
 }
 
@@ -163,6 +167,7 @@ it('takes secrets of any format later, and hides the generated one even from an 
     const headers = { Authorization: `Bearer ${secret}` }
     return (await fetch(`${url}/v1/backup/storage?${query}`, { headers })).status
   }
+
   expect(await backupStatus('default/#blacklist')).toBe(200)
   expect(await backupStatus('#pass-secret')).toBe(400)
 })

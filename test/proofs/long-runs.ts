@@ -41,7 +41,9 @@ function verify({ source, digest, expected }: Case, path: string, proverif: stri
     maxBuffer: 2 ** 28,
     timeout: Number(PROOF_SECONDS) * 1_000,
   })
+
   writeFileSync(`${path}.log`, stdout + stderr)
+
   // Lines in parentheses, such as "RESULT (but … is true.)", comment on the previous result.
   const answers = [
     ...stdout.matchAll(/^RESULT (?!\((?:but|even) ).*?(?:is (true|false)|cannot be proved)\.$/gm),
@@ -53,6 +55,7 @@ function verify({ source, digest, expected }: Case, path: string, proverif: stri
       `ProVerif gave ${answers.length} answers to ${queries.length} queries: ${cause}`,
     )
   }
+
   const verdicts = queries.map((query, at) => [query, (answers[at]?.[1] ?? 'unknown') as Verdict])
   const seconds = Math.round((performance.now() - startedMs) / 100) / 10
   return { digest, proverif, seconds, verdicts: Object.fromEntries(verdicts) }
@@ -61,26 +64,34 @@ function verify({ source, digest, expected }: Case, path: string, proverif: stri
 const runOf = (name: string): LongRun => ({
   run(_size, { print }) {
     const version = installedVersion()
-    if (version === undefined) return { faults: [NOT_INSTALLED], counts: {} }
+    if (version === undefined) {
+      return { faults: [NOT_INSTALLED], counts: {} }
+    }
+
     const model = readModel(name)
     for (const { path, digest } of model.transcripts) {
       const current = transcriptDigest(path)
-      if (digest !== current)
+      if (digest !== current) {
         print(`warning: the model is for ${digest}, but the digest of ${path} is ${current}`)
+      }
     }
+
     const results = { ...readResults(name) }
     const output = join(dist, 'proofs', name)
     mkdirSync(output, { recursive: true })
+
     const chosen = model.cases.filter((each) =>
       PROOF_CASES === 'changed'
         ? results[each.name]?.digest !== each.digest
         : PROOF_CASES === '' || PROOF_CASES.split(',').includes(each.name),
     )
+
     const record = () => {
       const current = model.cases.map((each) => [each.name, results[each.name]])
       writeFileSync(resultsPath(name), `${JSON.stringify(Object.fromEntries(current), null, 2)}\n`)
     }
     record()
+
     for (const each of chosen) {
       const path = join(output, each.name)
       try {
@@ -93,6 +104,7 @@ const runOf = (name: string): LongRun => ({
         return { faults: [`${relative(root, path)}.pv: ${(error as Error).message}`], counts: {} }
       }
     }
+
     const faults = problemsOf(model, readResults(name))
     return {
       faults,

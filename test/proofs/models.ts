@@ -64,6 +64,7 @@ export function readModel(name: string): Model {
     `${name}.pv`,
     `${name}.variants`,
   ].map((file) => readIfExists(join(folder, file)))
+
   return parseModel(library, text, variants)
 }
 
@@ -75,11 +76,17 @@ export function transcriptDigest(
   path: string,
   text = readFileSync(join(root, path), 'utf8'),
 ): string {
-  if (!path.endsWith('.test.ts')) return digestOf(text)
+  if (!path.endsWith('.test.ts')) {
+    return digestOf(text)
+  }
+
   const snapshots = [...text.matchAll(/toMatchInlineSnapshot\(\s*`([^`]*)`/g)].map(([, body]) =>
     body?.trim(),
   )
-  if (snapshots.length === 0) throw new Error(`${path} has no inline snapshots`)
+  if (snapshots.length === 0) {
+    throw new Error(`${path} has no inline snapshots`)
+  }
+
   return digestOf(snapshots.join('\n'))
 }
 
@@ -90,25 +97,32 @@ export function parseModel(library: string, text: string, variants: string): Mod
   }))
   const caseOf = (name: string, source: string, expected: Record<string, Verdict>): Case => {
     const queries = withoutComments(source).match(/\bquery\b/g)?.length ?? 0
-    if (queries === 0 || queries !== Object.keys(expected).length)
+    if (queries === 0 || queries !== Object.keys(expected).length) {
       throw new Error(
         `"${name}" needs at least one query, and each query needs an annotation with its own name`,
       )
+    }
+
     const inputs = [withoutComments(source), ...transcripts.map(({ digest }) => digest)]
     return { name, source, digest: digestOf(inputs.join(' ')), expected }
   }
+
   const whole = `${library}\n${text}`
   const claims = [...whole.matchAll(QUERY)].map(([, kind, name]) => [
     name,
     kind === 'holds' ? 'true' : 'false',
   ])
   const cases = [caseOf('model', whole, Object.fromEntries(claims))]
+
   for (const section of variants.split(/^## /m).slice(1)) {
     const [name = '', ...lines] = section.split('\n')
-    if (!/^[\w-]+$/.test(name) || cases.some((other) => other.name === name))
+    if (!/^[\w-]+$/.test(name) || cases.some((other) => other.name === name)) {
       throw new Error(`The variant name "${name}" is invalid or used twice`)
+    }
+
     cases.push(caseOf(name, ...selectQueries(name, patched(name, whole, lines), lines)))
   }
+
   return { text, transcripts, cases }
 }
 
@@ -119,8 +133,10 @@ export function parseModel(library: string, text: string, variants: string): Mod
 function patched(name: string, source: string, lines: readonly string[]): string {
   const edits = [...`${lines.join('\n')}\n`.matchAll(/^((?:- .*\n)+)((?:\+ .*\n)*)/gm)]
   const used = edits.flatMap(([edit]) => edit.trimEnd().split('\n'))
-  if (edits.length === 0 || used.length !== lines.filter((line) => /^[-+] /.test(line)).length)
+  if (edits.length === 0 || used.length !== lines.filter((line) => /^[-+] /.test(line)).length) {
     throw new Error(`The variant "${name}" needs edits, and each must begin with a "-" line`)
+  }
+
   return edits.reduce((text, [, removed = '', added = '']) => {
     const words = removed.replaceAll(/^- /gm, '').trim().split(/\s+/)
     const pattern = new RegExp(
@@ -128,8 +144,10 @@ function patched(name: string, source: string, lines: readonly string[]): string
       'g',
     )
     const count = text.match(pattern)?.length ?? 0
-    if (count !== 1)
+    if (count !== 1) {
       throw new Error(`The variant "${name}" matches ${count} places with: ${words.join(' ')}`)
+    }
+
     return text.replace(pattern, () => added.replaceAll(/^\+ /gm, '').trimEnd())
   }, source)
 }
@@ -146,19 +164,27 @@ function selectQueries(
   const wanted = new Map<string, Verdict>()
   for (const line of lines) {
     const [, kind, list] = /^(fails|holds|reachable): (.+)$/.exec(line) ?? []
-    for (const query of list?.split(',') ?? [])
+    for (const query of list?.split(',') ?? []) {
       wanted.set(query.trim(), kind === 'holds' ? 'true' : 'false')
+    }
   }
+
   const expected: Record<string, Verdict> = {}
   const selected = source.replaceAll(QUERY, (text, _kind, query: string) => {
     const verdict = wanted.get(query)
-    if (verdict === undefined) return ''
+    if (verdict === undefined) {
+      return ''
+    }
+
     expected[query] = verdict
     return text
   })
+
   const missing = [...wanted.keys()].filter((query) => !(query in expected))
-  if (missing.length > 0)
+  if (missing.length > 0) {
     throw new Error(`The variant "${name}" lists unknown queries: ${missing.join(', ')}`)
+  }
+
   return [selected, expected]
 }
 
@@ -173,7 +199,10 @@ export function problemsOf({ cases }: Model, results: Results): readonly string[
     ...obsolete.map((name) => `"${name}" has a result, but no longer exists`),
     ...cases.flatMap(({ name, digest, expected }) => {
       const result = results[name]
-      if (result?.digest !== digest) return [`"${name}" has not been checked in its current form`]
+      if (result?.digest !== digest) {
+        return [`"${name}" has not been checked in its current form`]
+      }
+
       return Object.entries(expected)
         .filter(([query, verdict]) => result.verdicts[query] !== verdict)
         .map(

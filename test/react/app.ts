@@ -47,11 +47,18 @@ export function mount({ edge, room, name }: AppOptions): void {
       setHeard([...heard, `${from.presence.name}: ${text}`])
       return `${name} heard ${text}`
     })
+
     const ask = async () => {
       const [to] = peers
-      if (to !== undefined) setHeard([...heard, String(await chat?.request('hello', { to }))])
+      if (to !== undefined) {
+        setHeard([...heard, String(await chat?.request('hello', { to }))])
+      }
     }
-    if (joined === undefined) return h('p', { id: 'joining' }, `${state} ${error?.code}`)
+
+    if (joined === undefined) {
+      return h('p', { id: 'joining' }, `${state} ${error?.code}`)
+    }
+
     return h(
       'main',
       null,
@@ -76,6 +83,7 @@ export function mount({ edge, room, name }: AppOptions): void {
     const names = usePeers(useRoom<Cursor>(waypost, room)[0], ({ presence }) => ({
       name: presence.name,
     }))
+
     return h('p', { id: 'names' }, names.map(({ name }) => name).join())
   }
 
@@ -88,6 +96,7 @@ export function mount({ edge, room, name }: AppOptions): void {
         h(Activity, { key, mode } as object as ActivityProps, h(Cursors), h(Names)),
       ),
     )
+
   rerender('first')
 }
 
@@ -104,6 +113,7 @@ export function mountWithPassword({ edge, room, name }: AppOptions): void {
     const names = usePeers(joined, (peer) => peer.presence.name)
     const onChange = ({ target }: { readonly target: HTMLInputElement }) =>
       setPassword(target.value)
+
     return h(
       'main',
       null,
@@ -127,11 +137,14 @@ export function mountWithoutName({ edge, room }: AppOptions): void {
   function Later() {
     const [name, setName] = useState<string | null>(null)
     const [, { state }] = useRoom(waypost, name)
+
     // By the time that this is joined, an invalid name would have failed.
     const [other] = useRoom(waypost, `${room}-other`)
     const [channel, { error }] = useChannel(other, name)
     const text = `${state} ${channel !== undefined} ${error}`
+
     return other && h('button', { id: 'later', type: 'button', onClick: () => setName(room) }, text)
   }
+
   createRoot(document.body).render(h(StrictMode, null, h(Later)))
 }

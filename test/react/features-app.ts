@@ -31,6 +31,7 @@ function Notes({ edge, name }: Props) {
     initial: (doc) => doc.getText().insert(0, `${name}`),
   })
   const text = hooks.useContent(notes, (doc) => doc.getText().toString())
+
   return button(notes ? `${text}: ${saved}` : state, () => notes?.doc.getText().insert(0, 'the '))
 }
 
@@ -38,6 +39,7 @@ function Board({ edge, name }: Props) {
   const [board, { role }] = hooks.useDocument(clientFor(edge), name)
   const text = hooks.useContent(board, (doc) => doc.getText().toString())
   const [others, update] = hooks.useAwareness<{ x: number; y: number }>(board)
+
   return button(`${role} ${text} [${others.map(({ state }) => state.x)}]`, () => {
     update({ x: 2 })
     update({ y: 3 })
@@ -52,6 +54,7 @@ function RoomNotes({ edge, name }: Props) {
     password: 'correct horse',
   })
   const text = hooks.useContent(named, (doc) => doc.getText().toString())
+
   return button(`${role} [${text}]`, () => joined?.doc.getText().insert(0, 'ours'))
 }
 
@@ -60,6 +63,7 @@ function News({ edge, name }: Props) {
   const [news, { size }] = hooks.useTopic<string>(clientFor(edge), name)
   const [isOnline] = hooks.useStatus(clientFor(edge), ({ online }) => online)
   hooks.useListener(news, 'message', setHeadline)
+
   return button(`${isOnline} ${size} ${headline}`, () => {})
 }
 
@@ -67,6 +71,7 @@ function Owner({ edge, name }: Props) {
   const [room] = hooks.useRoom(clientFor(edge), name)
   const [agreement, { members }] = hooks.useAgreement<string>(room)
   const owner = hooks.useValue(agreement, 'decision', (agreement) => agreement.get('winner')?.value)
+
   return button(`${members?.length} ${owner}`, () => agreement?.propose('winner', 'ada'))
 }
 
@@ -74,6 +79,7 @@ function Owner({ edge, name }: Props) {
 function Failing() {
   shared ??= connect('ftp://edge')
   shared.catch(() => {}) // It fails before the first effect can handle that.
+
   const results = [
     hooks.useRoom(shared, 'lobby'),
     hooks.useDocument(shared, 'notes'),
@@ -84,6 +90,7 @@ function Failing() {
     hooks.useDocuments(shared),
     hooks.useDevices(shared),
   ]
+
   return button([...new Set(results.map(([, { error }]) => error?.name))].join(), () => {})
 }
 
@@ -94,6 +101,7 @@ function Account({ edge, name = '' }: Props) {
   })
   const [, idle] = hooks.useWaypost(undefined, { identity: name })
   Object.assign(globalThis, { waypost, signOut, signOutWithoutEdge: idle.signOut })
+
   return button(`${state} ${error?.code}`, () => waypost?.signOut())
 }
 
@@ -104,12 +112,14 @@ function Devices({ edge, name = '' }: Props) {
     identity: { name, secret: () => fetch('/secret') },
     features: [mail],
   })
+
   const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
   const [devices, list] = hooks.useDevices(waypost)
   const text = waypost
     ? `${isOnline} ${list.error ? 'failed' : devices?.length}`
     : `${state} ${error?.code}`
   Object.assign(globalThis, { signOut })
+
   return button(text, () => signOut({ discardUnsent: true }).then(retry))
 }
 
@@ -120,6 +130,7 @@ function Login({ edge, name = '' }: Props) {
     identity: { name, secret: () => fetch('/secret') },
     features: [mail],
   })
+
   const [isOnline] = hooks.useStatus(waypost, ({ online }) => online)
   return button(`${isOnline} ${error?.code}`, retry)
 }

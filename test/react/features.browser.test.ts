@@ -28,6 +28,7 @@ describe('a component', () => {
       pageScript('app', "export * from './test/react/features-app.ts'"),
     ])
   })
+
   afterEach(() => browser?.closePages())
   afterAll(() => browser?.close().then(() => edge.stop()))
 
@@ -38,6 +39,7 @@ describe('a component', () => {
       page.evaluate(`app.render('${component}', ${JSON.stringify({ edge: url, name })}, ${count})`)
     const shows = (...texts: string[]) =>
       expect.poll(() => page.locator('button').allTextContents()).toEqual(texts)
+
     return { page, render, shows }
   }
 
@@ -45,10 +47,14 @@ describe('a component', () => {
     const { page, render, shows } = await open()
     let openSockets = 0
     page.on('websocket', (socket) => {
-      if (!socket.url().includes('/documents/')) return
+      if (!socket.url().includes('/documents/')) {
+        return
+      }
+
       openSockets++
       socket.on('close', () => openSockets--)
     })
+
     await render('Notes', undefined, 2)
     await shows('connecting', 'connecting')
     await render('Notes', 'first', 2)
@@ -137,6 +143,7 @@ describe('a component', () => {
       })
       await route.fulfill({ status, body })
     })
+
     await render('Account', 'ada')
     await shows('connecting secret-failed')
     status = 200
@@ -162,6 +169,7 @@ describe('a component', () => {
       route.fulfill({ body: await createToken(TOKEN_SECRET, { userId }) }),
     )
     await page.route('**/secret', async (route) => route.fulfill({ body: await secretOf(userId) }))
+
     // The hook does not retry a refusal, so only the end of the outage can load the list.
     await page.route(/v1\/devices/, (route) => route.fulfill({ status: 403, json: {} }))
     await render('Devices', userId)
@@ -214,11 +222,16 @@ it('waypost/react loads Yjs and the other optional features only on demand', asy
   const files = await bundleClient({ entries, chunkNames: '[name].js', use: 'package' })
   const loaded = new Set(['react.js'])
   const modules: string[] = []
+
   for (const name of loaded) {
     const file = files.find(({ fileName }) => fileName === name)
     modules.push(...(file?.moduleIds ?? []))
-    for (const imported of file?.imports ?? []) loaded.add(imported)
+
+    for (const imported of file?.imports ?? []) {
+      loaded.add(imported)
+    }
   }
+
   expect(loaded).toContain('react')
   expect(loaded).not.toContain('yjs')
   expect(modules.filter((id) => /\/client\/(?!core\/|react\/)\w+\//.test(id))).toEqual([])

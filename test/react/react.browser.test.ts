@@ -33,6 +33,7 @@ async function open(name: string, room: string, url = edge.url): Promise<Page> {
   const page = await browser.page()
   await page.addScriptTag({ content: script })
   await page.evaluate((options) => app.mount(options), { edge: url, room, name })
+
   return page
 }
 
@@ -61,6 +62,7 @@ describe('components in a room', () => {
       room: newRoom(),
       name: 'Ada',
     })
+
     await shows(page, 'later', 'connecting false undefined')
     await page.click('#later')
     await shows(page, 'later', 'connected true undefined')
@@ -75,6 +77,7 @@ describe('components in a room', () => {
       room,
       name: 'Ada',
     })
+
     await ada.getByText('connected,first').waitFor()
     await ada.fill('input', 'second')
     await ada.getByText('connected,second').waitFor()
@@ -94,7 +97,11 @@ describe('components in a room', () => {
     const name = newRoom()
     const bob = await (await openClient(edge.url)).join(name)
     const events: string[] = []
-    for (const event of ['join', 'leave'] as const) bob.on(event, () => events.push(event))
+
+    for (const event of ['join', 'leave'] as const) {
+      bob.on(event, () => events.push(event))
+    }
+
     const ada = await open('Ada', name)
     await ada.click('#move')
     await ada.evaluate(() => app.rerender('second'))
@@ -142,6 +149,7 @@ describe('components in a room', () => {
       room: newRoom(),
       name: 'Ada',
     })
+
     // The first join times out before its socket does, so a second socket shows that the hook has
     // started another join.
     await expect.poll(() => sockets).toBeGreaterThan(1)

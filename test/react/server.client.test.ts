@@ -32,6 +32,7 @@ function App({
     notesStatus,
     agreementStatus,
   ]
+
   const values = [
     hooks.usePresence(room)[0],
     hooks.usePeers(room),
@@ -42,6 +43,7 @@ function App({
     hooks.useContent(notes, (doc) => doc.toJSON()),
     hooks.useValue(agreement, 'decision', (agreement) => agreement.get('owner')),
   ]
+
   return `${[...new Set(statuses.map(({ state }) => state))]} ${JSON.stringify(values)}`
 }
 
@@ -51,6 +53,7 @@ function newUser() {
   const secret = vi.fn(() =>
     createIdentitySecret('a secret of at least 32 characters', { userId: 'ada' }),
   )
+
   return { directory, secret, options: { identity: { name: 'ada', directory, secret } } }
 }
 

@@ -32,6 +32,7 @@ async function enter(name: string, url = edge.url, options?: NodeOptions) {
   const errors: Error[] = []
   const adapter = new WaypostAdapter(room, { onError: (error) => void errors.push(error) })
   const repo = new Repo({ peerId: peerIdOf(waypost), network: [adapter] })
+
   return { waypost, room, channel: room.channel('automerge'), adapter, repo, errors }
 }
 
@@ -45,12 +46,14 @@ async function share(from: Member, to: Member) {
   }
   const merged = { title: 'Notes', first: 1, second: 2 }
   const merges = () => expect.poll(() => [handle.doc(), copy.doc()]).toEqual([merged, merged])
+
   return { handle, copy, edit, merges }
 }
 
 describe('the Automerge adapter', () => {
   runNetworkAdapterTests(async () => {
     const { clients, rooms } = await openRoom(edge.url, [{}, {}, {}])
+
     // The suite names its repos itself, and expects to see those names.
     const idOf: typeof peerIdOf = (peer) =>
       adapters[clients.findIndex(({ id }) => id === peer.id)]?.peerId ?? peerIdOf(peer)
@@ -63,7 +66,10 @@ describe('the Automerge adapter', () => {
     onTestFinished(() => closed.stop())
     const as = (userId: string) => enter('team', closed.url, withAccess({ userId }))
     const [ada, bob] = [await as('ada'), await as('bob')]
-    for (const { repo, room } of [ada, bob]) repo.shareConfig = onlyFor(room, ['ada', 'bob'])
+    for (const { repo, room } of [ada, bob]) {
+      repo.shareConfig = onlyFor(room, ['ada', 'bob'])
+    }
+
     const { handle, edit, merges } = await share(ada, bob)
     const requests: Message[] = []
     ada.adapter.on('message', (message) => message.type === 'request' && requests.push(message))
@@ -91,6 +97,7 @@ describe('the Automerge adapter', () => {
     await merges()
     const seen: unknown[] = []
     third.on('ephemeral-message', ({ senderId, message }) => seen.push([senderId, message]))
+
     // If Bob forwarded Ada's message, it would arrive before his answer.
     copy.once('ephemeral-message', () => setTimeout(() => copy.broadcast('pong')))
     handle.broadcast('ping')
@@ -111,7 +118,11 @@ describe('the Automerge adapter', () => {
     const tab = () => enter(name, edge.url, { identity: 'ada', directory })
     const [first, second, bob] = [await tab(), await tab(), await enter(name)]
     expect(first.waypost.id).toBe(second.waypost.id)
-    for (const { repo } of [first, second, bob]) await expect.poll(() => repo.peers.length).toBe(2)
+
+    for (const { repo } of [first, second, bob]) {
+      await expect.poll(() => repo.peers.length).toBe(2)
+    }
+
     await first.room.close()
     expect(first.repo.peers).toEqual([])
     await expect.poll(() => bob.repo.peers).toEqual([second.repo.peerId])
@@ -135,6 +146,7 @@ describe('the Automerge adapter', () => {
     const proxy = await FlakyProxy.before(edge.port)
     onTestFinished(() => proxy.close())
     const ada = await enter(newRoom(), proxy.url)
+
     // Both use the proxy, because Ada would otherwise learn the edge's other address from Bob, and
     // fail over to it.
     const { edit, merges } = await share(ada, await enter(ada.room.name, proxy.url))
@@ -173,8 +185,10 @@ describe('the Automerge adapter', () => {
     const bob = await enter(ada.room.name)
     const { edit, merges } = await share(ada, bob)
     const part = { type: 'part', size: 1, offset: 0, bytes: cbor.encode('too long') }
-    for (const frame of [null, part, { ...part, size: 2 ** 31 }, { ...part, bytes: 'text' }])
+    for (const frame of [null, part, { ...part, size: 2 ** 31 }, { ...part, bytes: 'text' }]) {
       await bob.channel.send(frame)
+    }
+
     await expect.poll(() => ada.errors.length).toBe(4)
     bob.adapter.send({
       type: 'sync',
@@ -182,6 +196,7 @@ describe('the Automerge adapter', () => {
       targetId: ada.repo.peerId,
       data: new Uint8Array(2 ** 26),
     })
+
     expect(bob.errors).toEqual([expect.any(RangeError)])
     edit()
     await merges()

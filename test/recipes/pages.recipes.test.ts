@@ -80,6 +80,7 @@ async function open(url: string): Promise<Page> {
   await page.addInitScript(`globalThis.edgeUrl = '${proxy.url}'`)
   await page.clock.install()
   await page.goto(url)
+
   return page
 }
 
@@ -98,6 +99,7 @@ async function roomOf(name: string, password?: string, url = edge.url) {
   room.channel('chat').on('message', (text) => void received.push(text))
   const sees = (...names: string[]) =>
     expect.poll(() => room.peers.map((peer) => peer.presence.name)).toEqual(names)
+
   return { room, received, sees }
 }
 
@@ -177,6 +179,7 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
       expect.stringContaining('no answer'),
       expect.stringContaining('no answer'),
     )
+
     // The first component unmounts between two attempts, and the third one during an attempt.
     await page.evaluate(`chat.unmount(); globalThis.third = mountChat('${eve.room.name}')`)
     await page.evaluate('third.unmount()')
@@ -207,6 +210,7 @@ describe.each(FRAMEWORKS)('the $recipe component', ({ recipe, ...scripts }) => {
       '-e',
       script,
     ])
+
     expect(stdout).toContain('>connecting<')
   })
 })
@@ -220,6 +224,7 @@ it('a Vue component waits for the login, follows a topic, and unsubscribes', asy
     import { connectUser } from './client'
     Object.assign(globalThis, { connectUser, app: createApp(Score), edgeUrl: '${closed.url}' })
     app.mount(document.body)`
+
   const app = await serveRecipe('vue', script)
   onTestFinished(app.close)
   const page = await open(app.url)
@@ -233,6 +238,7 @@ it('a Vue component waits for the login, follows a topic, and unsubscribes', asy
       headers: { 'Content-Type': 'application/json' },
       body: route.request().postData(),
     })
+
     const response = await backend.authorize(request, login)
     await route.fulfill({ status: response.status, json: await response.json() })
   })
@@ -263,15 +269,23 @@ describe('the Automerge page', () => {
     const bob = await open(url)
     await counts(bob, 1)
     await Promise.all([ada.click('button'), bob.click('button')])
-    for (const page of [ada, bob]) await counts(page, 3)
-    for (const page of [bob, ada]) await page.goto('about:blank')
+
+    for (const page of [ada, bob]) {
+      await counts(page, 3)
+    }
+
+    for (const page of [bob, ada]) {
+      await page.goto('about:blank')
+    }
 
     const eve = await open(url)
     await shows(eve, 'p', 'connected', expect.stringContaining('Waiting'))
     proxy.refuse()
+
     // The clock must not jump before the join has derived its key from the password, or the error
     // would name that step.
     await Promise.all([ada.waitForEvent('websocket'), ada.goto(url)])
+
     // Automerge delays saving, so the last clicks may not have been stored yet.
     await shows(ada, 'button', expect.stringMatching(/^Clicks: [123]$/))
     await ada.clock.fastForward(31_000)
@@ -301,10 +315,21 @@ describe('the TinyBase page', () => {
       await page.reload()
       await counts(page, 1)
     }
+
     proxy.recover()
-    for (const page of authors) await counts(page, 2)
-    for (const page of authors) await shows(page, 'p', 'Saved for everyone')
-    for (const page of authors) await page.close()
+
+    for (const page of authors) {
+      await counts(page, 2)
+    }
+
+    for (const page of authors) {
+      await shows(page, 'p', 'Saved for everyone')
+    }
+
+    for (const page of authors) {
+      await page.close()
+    }
+
     await counts(await open(url), 2)
   })
 
@@ -314,6 +339,7 @@ describe('the TinyBase page', () => {
       import ShoppingList from './ShoppingList.vue'
       globalThis.store = createStore().setCell('items', 'a', 'text', 'Milk')
       createApp(ShoppingList, { store }).mount(document.body)`
+
     const app = await serveRecipe('tinybase', script)
     onTestFinished(app.close)
     const page = await open(app.url)

@@ -29,16 +29,21 @@ const compilerOptions = {
 export default function setup(): void {
   installFolder(import.meta.dirname)
   rmSync(GENERATED, { recursive: true, force: true })
+
   for (const page of readdirSync(PAGES)) {
     const folder = join(GENERATED, basename(page, '.md'))
     mkdirSync(folder, { recursive: true })
     writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions }))
+
     const blocks = readFileSync(join(PAGES, page), 'utf8').matchAll(
       /^```(?!sh)\w+\n([\s\S]*?)^```$/gm,
     )
     for (const [, code = ''] of blocks) {
       const [, name] = /^(?:\/\/|;;|<!--) ([\w.-]+)(?: -->)?\n/.exec(code) ?? []
-      if (name === undefined) throw new Error(`a code block in ${page} does not name its file`)
+      if (name === undefined) {
+        throw new Error(`a code block in ${page} does not name its file`)
+      }
+
       writeFileSync(join(folder, name), code)
     }
   }

@@ -30,9 +30,12 @@ describe.each([
       sync(ada, bob)
       const reloaded = device(adaId, create(), ada.doc)
       reloaded.unbind()
-      for (const { store } of [ada, bob, reloaded])
+
+      for (const { store } of [ada, bob, reloaded]) {
         expect(store.getContent()).toEqual([tables, values])
+      }
     }
+
     return { ada, bob, mergeTo }
   }
 

@@ -29,6 +29,7 @@ describe('the compiler', () => {
       'tsconfig.json',
       '--fail-on-warnings',
     ]
+
     run('node_modules/svelte-check/bin/svelte-check', ...options)
   })
 

@@ -47,6 +47,7 @@ export async function serveRecipeUnbuilt(recipe: string, script: string) {
     optimizeDeps: { force: true },
     server: { host: '127.0.0.1', port, watch: null, fs: { allow: [root] } },
   })
+
   await server.listen()
   return { url: `http://127.0.0.1:${port}/`, close: () => server.close() }
 }
@@ -57,6 +58,7 @@ export async function serveRecipe(recipe: string, script: string) {
   await build({ ...configOf(recipe), build: { minify: false } })
   const port = await freePort()
   const server = await preview({ ...configOf(recipe), preview: { host: '127.0.0.1', port } })
+
   return { url: `http://127.0.0.1:${port}/`, close: () => server.close() }
 }
 

@@ -27,6 +27,7 @@ it('finds the longest sequence in a room of two pages, and refuses a hostile inp
     await page.addInitScript(`globalThis.edgeUrl = '${edge.url}'`)
     await page.goto(app.url)
   }
+
   await ada.waitForFunction('globalThis.recipe?.compute.peers.length === 1')
 
   expect(await ada.evaluate('recipe.findLongest()')).toEqual({ start: 837_799, steps: 524 })

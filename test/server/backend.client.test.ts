@@ -36,6 +36,7 @@ function inboxOf(waypost: Waypost) {
   waypost.channel('alerts').on('message', (message, { from }) => {
     received.push({ message, from: from.userId })
   })
+
   return received
 }
 
@@ -161,6 +162,7 @@ describe('users who have never logged in', () => {
     for (const id of ['', SERVER_USER_ID, 'a\ud800']) {
       expect(await add(id)).toBe(200)
     }
+
     expect(await add({ $ne: '' })).toBe(400)
     await browser.ask({ action: 'sign-out' })
     expect(await add(newUser('bob'))).toBe(401)
@@ -306,9 +308,11 @@ it('the alarm sends what was in the outbox when the edge was killed', async () =
   const ada = newUser('ada')
   await backend.addUsers([ada])
   const stuck = codeOf(backend.send('alerts', 'stuck', { to: { userId: bob } }))
+
   for (const text of ['one', 'two']) {
     await backend.send('alerts', text, { to: { userId: ada } })
   }
+
   await edge.kill()
   expect(await stuck).toBe('edge-unreachable')
 
@@ -328,9 +332,11 @@ it('a backup restores the backend, which goes on where it was', async () => {
   expect(await runCli(['backup', edge.url, file])).toMatchObject({ code: 0 })
 
   await edge.kill()
+
   for (const name of readdirSync(edge.objects)) {
     rmSync(join(edge.objects, name), { recursive: true })
   }
+
   // With another secret, only the backup can give the backend its identity.
   await edge.restart({ ...vars, IDENTITY_SECRET: `not ${IDENTITY_SECRET}` })
   expect(await runCli(['restore', edge.url, file])).toMatchObject({ code: 0 })

@@ -27,6 +27,7 @@ beforeAll(async () => {
       }
     }
   }
+
   vi.stubGlobal('WebSocket', RecordedSocket)
 }, 90_000)
 afterEach(() => vi.restoreAllMocks())
@@ -40,6 +41,7 @@ async function newLogin(access = {}) {
 /** Joins a new room, and resolves when the edge has answered. The core is still withheld then. */
 async function joinEarly(options: ConnectOptions, joinOptions = {}) {
   const core = Promise.withResolvers<void>()
+
   // `connect()` awaits the features together with the core, so a slow feature stands in for it.
   const slow = { name: 'slow', load: () => core.promise.then(() => ({})) } as unknown as Feature
   sockets = []
@@ -126,6 +128,7 @@ it.each(['is late', 'finds a full buffer'])('joins afresh if the core %s', async
       new MessageEvent('message', { data: new ArrayBuffer(EARLY_JOIN_BYTES_MAX) }),
     )
   }
+
   expect(isReleased(socket)).toBe(true)
 
   core.resolve()

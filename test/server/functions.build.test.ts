@@ -61,6 +61,7 @@ it('works under `waypost serve`', async () => {
     args: ['site'],
     env: { TOKEN_SECRET, IDENTITY_SECRET },
   })
+
   await expectWorkingBot(edge.origin)
   expect(edge.output).not.toContain('Yjs was already imported')
 })

@@ -27,6 +27,7 @@ function newPool() {
     },
     onCloseFailed: (error) => log.push(String(error)),
   })
+
   return { pool, log }
 }
 
@@ -54,6 +55,7 @@ it('a resource that has ended by itself is replaced once', async () => {
 it('wake-ups back off to an hour while mail is stuck, and end with the last receipt', () => {
   let nowMs = 0
   let schedule = scheduleWhileOpen(NO_MAIL, nowMs)
+
   for (let wakeUp = 0; wakeUp < 20; wakeUp++) {
     nowMs = schedule.wakeAtMs as number
     schedule = scheduleAfterClosing(scheduleWhileOpen(schedule, nowMs), 'unsent', nowMs)

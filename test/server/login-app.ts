@@ -58,6 +58,7 @@ export class Browser {
     const response = await this.auth({ method: 'POST', headers, body: JSON.stringify(request) })
     const isJson = response.headers.get('Content-Type')?.startsWith('application/json')
     const body = isJson ? ((await response.json()) as object) : {}
+
     return { ...body, status: response.status }
   }
 }

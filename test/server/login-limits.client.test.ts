@@ -84,6 +84,7 @@ async function drainAccount(userId: string): Promise<Browser> {
   await browser.logIn(userId)
   await browser.ask({ action: 'replace' })
   await drainReserve(client)
+
   return browser
 }
 
@@ -101,8 +102,10 @@ it('removes members without any budget or reserve', async () => {
       copy.doc.getText().insert(0, letter)
       await copy.sync()
     }
+
     await member.close()
   }
+
   await plan.sync()
   await drainReserve(admin)
 
@@ -134,6 +137,7 @@ it('replaces the identity from a new device after a thief has emptied every rese
     await stolen.ask({ action: 'replace' })
     await drainReserve(await stolen.connect())
   }
+
   await drainAccount('mallory')
   await drainAccount('trudy')
 

@@ -130,6 +130,7 @@ it('signs out everywhere without a client, when a thief keeps all four devices o
     await expect.poll(() => reportOf(thief).mail?.state).not.toMatch(/opening|waiting|connecting/)
     thieves.push(thief)
   }
+
   const closed = Promise.all(thieves.map(closeCodeOf))
   const laptop = await loggedIn(adaId)
   expect(await codeOf(laptop.connect())).toBe('too-many-devices')
@@ -192,6 +193,7 @@ it.each(['the same', 'another'])(
         throw new Error('the battery is empty')
       },
     })
+
     await expect(interrupted).rejects.toThrow('battery')
     await ada.close()
 

@@ -43,6 +43,7 @@ async function openFirstTab(browser: Browser): Promise<Page> {
     const request = route.request()
     const init = { method: request.method(), headers: request.headers(), body: request.postData() }
     const response = await browser.auth(init)
+
     return route.fulfill({ status: response.status, body: await response.text() })
   })
 

@@ -236,6 +236,7 @@ describe('ending a login', () => {
         let timeMs = Date.now()
         Object.defineProperty(browser.session, 'loggedInAt', { get: () => new Date(timeMs++) })
       }
+
       const waypost = await browser.connect()
 
       expect(await codeOf(waypost.signOut())).toBe('unsupported')
@@ -269,8 +270,10 @@ describe('ending a login', () => {
       if (JSON.parse(init.body as string).action === 'sign-out') {
         await browser.logIn(adaId)
       }
+
       return response
     }
+
     const waypost = await browser.connect({ auth })
 
     expect(await codeOf(waypost.signOut())).toBe('unsupported')

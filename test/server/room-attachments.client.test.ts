@@ -53,6 +53,7 @@ it('stay usable for the others when a revocation rotates the keys', async () => 
 
   expect(await codeOf(stolen.detach(before))).not.toBe('none')
   expect(await codeOf(stolen.attach(photo))).not.toBe('none')
+
   for (const attachment of [before, after]) {
     expect(await (await attachments.download(ada, attachment)).text()).toBe('a photo')
   }

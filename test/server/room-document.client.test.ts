@@ -72,6 +72,7 @@ it('belongs to everyone who may enter the room, with the role of their token', a
   for (const document of [ada, bob, ...readers]) {
     await shows(document, 'the agenda')
   }
+
   expect([ada, bob, ...readers].map(({ role }) => role)).toEqual(['write', 'write', 'read', 'read'])
   expect(readers.map(({ error }) => error)).toEqual([undefined, undefined])
 
@@ -262,9 +263,11 @@ it("syncs over the room's direct links while the edge is down", async () => {
       webrtc: false,
       ...withAccess(access),
     })
+
     onTestFinished(() => closeDiscarding(waypost))
     return { waypost, document: await openDocument(await waypost.join(name)) }
   }
+
   const [writer, reader] = [await open({}), await open({ readOnly: [name] })]
   onTestFinished(() => proxy.close())
   await expect.poll(() => writer.waypost.status().links.map(({ via }) => via)).toEqual(['direct'])
@@ -355,9 +358,11 @@ it('lets the server delete it, and bring it back without a user who was revoked 
   await backend().deleteDocument(room)
   await backend().deleteDocument(room)
   await expect.poll(() => board.error?.code).toBe('deleted')
+
   for (const waypost of [ada, await visitor({}), await visitor({ readOnly: ['*'] })]) {
     expect(await codeOf(openDocument(waypost, { room }))).toBe('deleted')
   }
+
   expect(await codeOf(backend().readDocument(room))).toBe('deleted')
   await backend().revoke(userId)
 

@@ -87,6 +87,7 @@ class Backend {
     connections.total += 1
     connections.open += 1
     connections.peak = Math.max(connections.peak, connections.open)
+
     return work(roster).finally(() => {
       connections.open -= 1
     })
@@ -116,9 +117,11 @@ it('forgets the holders of former keys as new users come, but not those of a cur
     for (let index = 0; index < 20; index++) {
       await backend.grant(`visitor ${1_000 + 20 * day + index}`, 'write')
     }
+
     await backend.keys.revoke(`visitor ${1_000 + 20 * day}`, 'device-removed')
     backend.nowMs += DAY_MS
   }
+
   expect(backend.rows.size).toBeLessThan(50)
 
   await backend.keys.revoke('ada', 'device-removed')
@@ -142,12 +145,14 @@ it('rotates all 500 rooms of a revoked user, a few at a time, and no other room'
   for (const room of rooms) {
     await backend.grant('mallory', 'read', room)
   }
+
   await backend.grant('mallory/2', 'write')
 
   const calls: boolean[] = []
   for (let call = 0; call < 6; call++) {
     calls.push((await backend.keys.revoke('mallory', 'device-removed')).isDone)
   }
+
   expect(calls).toEqual([false, false, false, false, true, true])
 
   expect(rooms.filter((room) => backend.epochOf(room) !== 1)).toEqual([])
@@ -207,6 +212,7 @@ it("postpones the rotations of a user who keeps switching tokens, but not anothe
     await backend.grant('mallory', 'write')
     await backend.grant('mallory', 'read')
   }
+
   expect(backend.epochOf()).toBe(NARROWINGS_BURST)
 
   await backend.ringAlarm()
@@ -240,9 +246,11 @@ it('rotates a key whose holders it has forgotten, after losing its storage or a 
   expect(await backend.grant('bob', 'write')).toMatchObject({ generation: 'board 1' })
 
   backend.rows.clear()
+
   for (const [key, value] of backup) {
     backend.rows.set(key, value)
   }
+
   backend.nowMs += DAY_MS
   const outdated = await backend.grant('carol', 'write')
   expect(await backend.grant('carol', 'write', 'board', outdated)).toMatchObject({
@@ -258,9 +266,11 @@ it('locks out a user who got keys after the backup, and rotates those rooms only
   await backend.grant('mallory', 'write', 'plan')
 
   backend.rows.clear()
+
   for (const [key, value] of backup) {
     backend.rows.set(key, value)
   }
+
   backend.restoreId = 'a restore'
   backend.keys = backend.start()
 
@@ -275,11 +285,13 @@ it('locks out a user who got keys after the backup, and rotates those rooms only
 it('rotates within a week when a device has signed out, once for all who did', async () => {
   const backend = new Backend()
   const startMs = backend.nowMs
+
   for (const userId of ['ada', 'bob', 'mallory']) {
     await backend.grant(userId, 'write')
     await backend.keys.revoke(userId, 'signed-out')
     backend.nowMs += DAY_MS
   }
+
   expect(backend.epochOf()).toBe(0)
 
   await backend.ringAlarm()
@@ -303,6 +315,7 @@ it('gives the owner keys again after a thief has used up the rotations, up to a 
       await backend.keys.revoke('ada', change)
       rounds += 1
     }
+
     return rounds
   }
 

@@ -47,6 +47,7 @@ async function localMember(): Promise<MemberAccess> {
     close: (log) => log.close(),
     onCloseFailed: (error) => expect.unreachable(String(error)),
   })
+
   onTestFinished(() => documents.closeAll())
   return { withSession: (work) => work({ waypost, documents } as Session) } as MemberAccess
 }
@@ -60,6 +61,7 @@ it('applies no content in the object, where a slow edit would stall every room',
   for (const update of updates) {
     await editDocument(member, { room, update })
   }
+
   const latest = await readDocument(member, { room })
   const dated = await readDocument(member, { room, at: new Date(Date.now() + 60_000) })
 
@@ -86,6 +88,7 @@ it('compacts a log that only the server writes, and a page reads the result', as
 it('counts malformed and harmful entries as empty, also in the checkpoint', async () => {
   const room = newRoom()
   await push(room, 'before')
+
   for (const update of [Uint8Array.of(9, 9, 9), harmfulUpdate()]) {
     await jobs().run('editDocument', { room, update })
   }

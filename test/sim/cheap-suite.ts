@@ -22,6 +22,7 @@ export function checksum(parts: readonly Uint8Array[], length: number = SIZES.ha
   let a = 1
   let b = 2
   let at = 0
+
   for (const part of parts) {
     const words = part.length > 1_000 && new DataView(part.buffer, part.byteOffset)
     for (let i = 0; i < part.length; i++, at++) {
@@ -30,18 +31,24 @@ export function checksum(parts: readonly Uint8Array[], length: number = SIZES.ha
         i += 8
         at += 8
       }
-      if (part[i] === 0) continue
+
+      if (part[i] === 0) {
+        continue
+      }
+
       const word = (at << 8) | (part[i] as number)
       a = Math.imul(a ^ (a >>> 15) ^ word, 0x85ebca6b)
       b = Math.imul((b ^ (b >>> 13)) + word, 0xc2b2ae35) + a
     }
   }
+
   const bytes = new Uint8Array(length)
   for (let i = 0; i < Math.min(length, SIZES.hash); i++) {
     a = Math.imul(a ^ (a >>> 15), 0x85ebca6b) + at
     b = Math.imul(b ^ (b >>> 13), 0xc2b2ae35) + a
     bytes[i] = b >>> 24
   }
+
   return bytes
 }
 
@@ -54,6 +61,7 @@ export function aeadKey(key: Uint8Array): AeadKey {
       const sealed = new Uint8Array(plaintext.length + SIZES.tag)
       sealed.set(plaintext)
       sealed.set(checksum([key, nonce, aad, plaintext], SIZES.tag), plaintext.length)
+
       return sealed
     },
     async open(nonce, aad, sealed) {
@@ -75,6 +83,7 @@ export function cheapSuite(random: (length: number) => Uint8Array, sizes: KeySiz
     sha256: async (...parts) => checksum(parts),
     hmac: async (...parts) => checksum(parts),
   }
+
   return {
     ...toy,
     hash,

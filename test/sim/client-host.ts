@@ -82,6 +82,7 @@ export class Client {
     this.#world = world
     this.#listener = listener
     this.#keys = keys
+
     const peer = keys?.identity.id ?? world.random(`${name} peer`).bytes(32)
     const random: Random = world.random(`${name} life ${generation}`)
     this.session = random.bytes(16)
@@ -97,6 +98,7 @@ export class Client {
       // client's reconnect grace period.
       dropsLostMembers: true,
     })
+
     this.#host = new MachineHost(world, name, this.machine, (effect) => this.#perform(effect))
   }
 
@@ -115,9 +117,18 @@ export class Client {
     this.#gone = true
     this.connection?.goesSilent()
     this.#host.stop()
-    for (const link of this.links.values()) link.stop()
-    for (const end of this.whenGone) end()
-    for (const scheduled of this.#lingering.values()) scheduled.cancel()
+
+    for (const link of this.links.values()) {
+      link.stop()
+    }
+
+    for (const end of this.whenGone) {
+      end()
+    }
+
+    for (const scheduled of this.#lingering.values()) {
+      scheduled.cancel()
+    }
   }
 
   networkChanges(): void {
@@ -131,7 +142,10 @@ export class Client {
   /** Returns false if the recipient is not in the room. */
   sends(to: string, token: number, lane: Lane, data: Uint8Array, ttlMs: number): boolean {
     const link = this.links.get(to)
-    if (link === undefined || !this.present.has(to)) return false
+    if (link === undefined || !this.present.has(to)) {
+      return false
+    }
+
     link.dispatch({ kind: 'send', token, lane, data, deadlineMs: this.#world.nowMs + ttlMs })
     return true
   }
@@ -146,9 +160,13 @@ export class Client {
 
   #dispatch(input: RoomClientInput): void {
     this.#host.dispatch(input)
+
     const collects =
       input.kind === 'relay' || input.kind === 'broadcast' || input.kind === 'describe'
-    if (!collects || this.#turnEnds) return
+    if (!collects || this.#turnEnds) {
+      return
+    }
+
     this.#turnEnds = true
     this.#world.after(0, () => {
       this.#turnEnds = false
@@ -161,43 +179,62 @@ export class Client {
       // Admission is not simulated. Every client gets a pass.
       case 'obtainPass':
         return this.#dispatch({ kind: 'pass', pass: 'a pass', renewAtMs: Number.POSITIVE_INFINITY })
+
       case 'passRefused':
       case 'passRenewed':
         throw new Error(`${this.name}: ${effect.kind}`)
+
       case 'openSocket':
         return this.#open(effect)
+
       case 'closeSocket':
         this.#socket?.end.close()
         this.#socket = undefined
         return
+
       case 'sendText':
         return this.#socket?.end.send(effect.text)
+
       case 'sendMessage':
         return this.#socket?.end.send(effect.message)
+
       case 'arrived':
         return this.#arrived(effect.member)
+
       case 'departed':
         return this.#departed(effect.member)
+
       case 'returned':
         this.#world.trace(this.name, 'returned')
         return this.links.get(effect.member.connectionId)?.reachChanged()
+
       case 'entered':
       case 'interrupted':
         this.#world.trace(this.name, effect.kind)
-        for (const link of this.links.values()) link.reachChanged()
+
+        for (const link of this.links.values()) {
+          link.reachChanged()
+        }
+
         return
+
       case 'received':
-        if (effect.as === 'broadcast')
+        if (effect.as === 'broadcast') {
           this.#listener.broadcast(this, effect.from.connectionId, effect.payload)
-        else if (effect.as === 'relay')
+        } else if (effect.as === 'relay') {
           this.links.get(effect.from.connectionId)?.receive('relay', effect.payload)
+        }
+
         return
+
       case 'ended':
         this.ended = effect.reason
         this.#world.trace(this.name, `ended ${effect.reason}`)
         return this.#host.stop()
+
       case 'described':
         return
+
       case 'drop':
         return this.#world.trace(this.name, `drop ${effect.reason}`)
     }
@@ -210,14 +247,24 @@ export class Client {
     this.#socket = { id: socket, end }
     end.events = {
       message: (data) => {
-        if (this.#gone || this.#socket?.id !== socket) return
-        if (typeof data === 'string')
+        if (this.#gone || this.#socket?.id !== socket) {
+          return
+        }
+
+        if (typeof data === 'string') {
           return this.#dispatch({ kind: 'socketText', socket, text: data })
-        for (const frame of framesOf(data)) view.receive(decode(frame))
+        }
+
+        for (const frame of framesOf(data)) {
+          view.receive(decode(frame))
+        }
+
         this.#dispatch({ kind: 'socketMessage', socket, bytes: data })
       },
       closed: (code) => {
-        if (!this.#gone) this.#dispatch({ kind: 'socketClosed', socket, code })
+        if (!this.#gone) {
+          this.#dispatch({ kind: 'socketClosed', socket, code })
+        }
       },
     }
   }
@@ -225,18 +272,25 @@ export class Client {
   #arrived(member: KnownMember): void {
     const id = member.connectionId
     this.#world.trace(this.name, `arrived ${id.slice(-8)}`)
-    if (this.present.has(id))
+
+    if (this.present.has(id)) {
       throw new Error(`${this.name}: a member that was already present arrived again`)
+    }
+
     this.present.add(id)
     this.#lingering.get(id)?.cancel()
+
     const link = this.links.get(id) ?? this.#newLink(member)
     link.reachChanged()
   }
 
   #departed({ connectionId: id }: KnownMember): void {
     this.#world.trace(this.name, `departed ${id.slice(-8)}`)
-    if (!this.present.delete(id))
+
+    if (!this.present.delete(id)) {
       throw new Error(`${this.name}: a member that was not present departed`)
+    }
+
     this.#listener.departed(this, id)
     const link = this.links.get(id)
     link?.reachChanged()
@@ -248,6 +302,7 @@ export class Client {
     if (link?.machine.path === 'webrtc') {
       return this.#lingers(id, DEPARTED_GRACE_MS, () => this.#abandons(id, link))
     }
+
     link?.dispatch({ kind: 'abandon' })
 
     // Unlike a real client, it remembers no read positions, and waits until nothing can be resent.
@@ -276,6 +331,7 @@ export class Client {
         return this.#lastEpoch
       },
     }
+
     const name = `${this.name}→${id.slice(-8)}`
     const link =
       this.#keys === undefined
@@ -285,6 +341,7 @@ export class Client {
             { world: this.#world, name, member, room: this.#room, keys: this.#keys },
             listener,
           )
+
     this.links.set(id, link)
     return link
   }

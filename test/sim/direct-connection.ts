@@ -15,8 +15,12 @@ export class DirectConnection {
   private constructor(network: Network, a: Client, b: Client, ends: readonly [LinkHost, LinkHost]) {
     this.#network = network
     this.#ends = ends
+
     const [atA, atB] = ends
-    for (const client of [a, b]) client.whenGone.push(() => this.closes())
+    for (const client of [a, b]) {
+      client.whenGone.push(() => this.closes())
+    }
+
     atA.directUp((frame) => this.#carries(a.name, b.name, atB, frame))
     atB.directUp((frame) => this.#carries(b.name, a.name, atA, frame))
   }
@@ -24,7 +28,10 @@ export class DirectConnection {
   /** Returns undefined if either client does not know the other. */
   static between(network: Network, a: Client, b: Client): DirectConnection | undefined {
     const [atA, atB] = [a.links.get(b.id), b.links.get(a.id)]
-    if (!(atA instanceof LinkHost) || !(atB instanceof LinkHost)) return undefined
+    if (!(atA instanceof LinkHost) || !(atB instanceof LinkHost)) {
+      return undefined
+    }
+
     return new DirectConnection(network, a, b, [atA, atB])
   }
 
@@ -38,15 +45,23 @@ export class DirectConnection {
   }
 
   closes(): void {
-    if (this.#over) return
+    if (this.#over) {
+      return
+    }
+
     this.#over = true
-    for (const end of this.#ends) end.directDown()
+
+    for (const end of this.#ends) {
+      end.directDown()
+    }
   }
 
   #carries(from: string, to: string, receiver: LinkHost, frame: Uint8Array): void {
     const bytes = frame.slice()
     this.#network.packet(from, to, () => {
-      if (this.#passes && !this.#over) receiver.receive('webrtc', bytes.slice())
+      if (this.#passes && !this.#over) {
+        receiver.receive('webrtc', bytes.slice())
+      }
     })
   }
 }

@@ -40,16 +40,25 @@ export class EdgeNode {
     const arrivesMs = 5 * this.network.delayMs(from, EDGE)
     world.after(arrivesMs, () => {
       // The client died before the connection was open.
-      if (connection.silent) return
-      if (this.#up && this.network.reaches(from, EDGE)) this.#accept(connection, room, join)
-      else connection.breaks()
+      if (connection.silent) {
+        return
+      }
+
+      if (this.#up && this.network.reaches(from, EDGE)) {
+        this.#accept(connection, room, join)
+      } else {
+        connection.breaks()
+      }
     })
+
     return { connection, end: connection.a }
   }
 
   /** Evicts all room objects from memory between two events. Clients must not notice. */
   evicts(): void {
-    for (const room of this.#rooms.values()) room.evict()
+    for (const room of this.#rooms.values()) {
+      room.evict()
+    }
   }
 
   /**
@@ -58,12 +67,14 @@ export class EdgeNode {
    */
   restarts(downMs: number): void {
     this.#up = false
+
     for (const room of this.#rooms.values()) {
       for (const socket of room.crash()) {
         this.#connections.get(socket)?.breaks()
         this.#connections.delete(socket)
       }
     }
+
     this.network.world.after(downMs, () => {
       this.#up = true
     })
@@ -83,14 +94,18 @@ export class EdgeNode {
         if (data === KEEP_ALIVE_PING) {
           room.ping(socket, world.nowMs)
           end.send(KEEP_ALIVE_PONG)
-        } else if (typeof data === 'string') room.text(socket, data, world.nowMs)
-        else room.message(socket, data, world.nowMs)
+        } else if (typeof data === 'string') {
+          room.text(socket, data, world.nowMs)
+        } else {
+          room.message(socket, data, world.nowMs)
+        }
       },
       closed: (_code, _reason, clean) => {
         this.#connections.delete(socket)
         room.gone(socket, clean, world.nowMs)
       },
     }
+
     room.connect(socket, join, world.nowMs)
   }
 }

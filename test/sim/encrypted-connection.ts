@@ -40,8 +40,10 @@ export class EncryptedConnection {
       this.#end(a.name, a.link, ofA, swapped ? foreign : ofB),
       this.#end(b.name, b.link, ofB, swapped ? foreign : ofA),
     ]
-    for (const end of this.#ends)
+
+    for (const end of this.#ends) {
       network.world.after(random.below(200), () => this.over || end.link.directUp(end))
+    }
   }
 
   /**
@@ -54,14 +56,21 @@ export class EncryptedConnection {
     swapped = false,
   ): EncryptedConnection | undefined {
     const [atA, atB] = [a.links.get(b.id), b.links.get(a.id)]
-    if (!(atA instanceof EncryptedLink) || !(atB instanceof EncryptedLink)) return undefined
+    if (!(atA instanceof EncryptedLink) || !(atB instanceof EncryptedLink)) {
+      return undefined
+    }
+
     const connection = EncryptedConnection.of(
       network,
       { name: a.name, link: atA },
       { name: b.name, link: atB },
       swapped,
     )
-    for (const client of [a, b]) client.whenGone.push(() => connection?.closes())
+
+    for (const client of [a, b]) {
+      client.whenGone.push(() => connection?.closes())
+    }
+
     return connection
   }
 
@@ -86,16 +95,24 @@ export class EncryptedConnection {
     this.#silent = false
     const buffered = this.#buffered
     this.#buffered = []
-    for (const arrive of buffered) arrive()
+
+    for (const arrive of buffered) {
+      arrive()
+    }
   }
 
   /** Closes the connection. Each end notices after its own delay. */
   closes(): void {
-    if (this.over) return
+    if (this.over) {
+      return
+    }
+
     this.over = true
+
     const { world } = this.#network
-    for (const end of this.#ends)
+    for (const end of this.#ends) {
       world.after(this.#network.delayMs(end.name, end.name), () => end.link.directDown(end))
+    }
   }
 
   #end(name: string, link: EncryptedLink, ours: Uint8Array, theirs: Uint8Array): End {
@@ -112,6 +129,7 @@ export class EncryptedConnection {
         this.closes()
       },
     }
+
     return end
   }
 
@@ -119,13 +137,20 @@ export class EncryptedConnection {
     const to = this.#ends[0] === from ? this.#ends[1] : this.#ends[0]
     const network = this.#network
     const arrives = () => {
-      if (!this.over) to.link.receiveDirect(to, channel, bytes.slice())
+      if (!this.over) {
+        to.link.receiveDirect(to, channel, bytes.slice())
+      }
     }
+
     if (channel === 'gossip') {
       return network.packet(from.name, to.name, () => this.#silent || arrives())
     }
+
     let delayMs = network.delayMs(from.name, to.name)
-    while (network.lost()) delayMs += RETRANSMIT_MS
+    while (network.lost()) {
+      delayMs += RETRANSMIT_MS
+    }
+
     const atMs = Math.max(from.arrivesAtMs.get(channel) ?? 0, network.world.nowMs + delayMs)
     from.arrivesAtMs.set(channel, atMs)
     network.world.at(atMs, () => (this.#silent ? this.#buffered.push(arrives) : arrives()))

@@ -57,6 +57,7 @@ export class EncryptedLink {
     this.#listener = listener
     this.machine = new LinkMachine(listener.newEpoch())
     this.#host = new MachineHost(world, name, this.machine, (effect) => this.#perform(effect))
+
     const time = simulatedTime(world, `keys of ${name}`, (error) => listener.failed(error))
     this.secure = new SecureLink(
       { ...keys, time },
@@ -77,25 +78,43 @@ export class EncryptedLink {
 
   dispatch(input: LinkInput): void {
     this.#host.dispatch(input)
-    if (input.kind === 'send' && this.machine.path === undefined) this.secure.want()
+    if (input.kind === 'send' && this.machine.path === undefined) {
+      this.secure.want()
+    }
   }
 
   reachChanged(): void {
-    if (this.#stopped) return
+    if (this.#stopped) {
+      return
+    }
+
     const seen = new Map(this.#listener.see().map((each) => [each.room, each]))
     for (const room of new Set([...seen.keys(), ...this.#relays.keys()])) {
       const now = seen.get(room)
       const known = this.#relays.get(room)
       const key = now && `${now.ours.address} ${now.theirs.address}`
-      if (key === known?.key) continue
-      if (known !== undefined) this.secure.removePath(known.path)
+      if (key === known?.key) {
+        continue
+      }
+
+      if (known !== undefined) {
+        this.secure.removePath(known.path)
+      }
+
       this.#relays.delete(room)
-      if (now === undefined || key === undefined) continue
+
+      if (now === undefined || key === undefined) {
+        continue
+      }
+
       const path = this.#relayPath(now)
       this.#relays.set(room, { key, path })
       this.secure.addPath(path)
     }
-    if (seen.size > 0 && !this.machine.idle) this.secure.want()
+
+    if (seen.size > 0 && !this.machine.idle) {
+      this.secure.want()
+    }
   }
 
   get hasDirect(): boolean {
@@ -103,26 +122,37 @@ export class EncryptedLink {
   }
 
   directUp(end: DirectEnd): void {
-    if (this.#stopped) return
+    if (this.#stopped) {
+      return
+    }
+
     this.#direct = end
     this.secure.addPath(end)
   }
 
   directDown(end: DirectEnd): void {
-    if (this.#direct !== end) return
+    if (this.#direct !== end) {
+      return
+    }
+
     this.secure.removePath(end)
     this.#direct = undefined
   }
 
   /** Ignores messages that arrive before the connection is known to be open, as a page does. */
   receiveDirect(end: DirectEnd, channel: ChannelName, bytes: Uint8Array): void {
-    if (this.#direct === end) this.secure.receive(end, channel, bytes)
+    if (this.#direct === end) {
+      this.secure.receive(end, channel, bytes)
+    }
   }
 
   /** `room` may be omitted if there is only one room. */
   receive(_path: 'relay', bytes: Uint8Array, room?: string): void {
     const relay = this.#relays.get(room ?? [...this.#relays.keys()][0] ?? '')
-    if (relay === undefined || this.#stopped) return this.#dropped('unknown-peer')
+    if (relay === undefined || this.#stopped) {
+      return this.#dropped('unknown-peer')
+    }
+
     this.secure.receive(relay.path, 'control', bytes)
   }
 
@@ -158,7 +188,9 @@ export class EncryptedLink {
         this.#world.trace(this.#name, `settled ${effect.token} ${effect.outcome}`)
         return this.#listener.settled(effect.token, effect.outcome)
       case 'pathChanged':
-        if (effect.path === 'webrtc') this.direct++
+        if (effect.path === 'webrtc') {
+          this.direct++
+        }
         return this.#world.trace(this.#name, `path ${effect.path}`)
       case 'unanswered':
         return this.secure.unanswered()

@@ -50,26 +50,39 @@ export class Keyring {
   static async of(world: World, names: readonly string[]): Promise<Keyring> {
     const suite = toySuite(world.random('suite').bytes)
     const identities = new Map<string, Identity>()
-    for (const name of names)
+
+    for (const name of names) {
       identities.set(
         name,
         await identityFromSeed(suite, world.random(`${name} identity`).bytes(32)),
       )
+    }
+
     return new Keyring(world, suite, identities)
   }
 
   readonly keysOf = (name: string): ClientKeys => {
     const identity = this.#identities.get(name)
-    if (identity === undefined) throw new Error(`no keys for ${name}`)
+    if (identity === undefined) {
+      throw new Error(`no keys for ${name}`)
+    }
+
     const random = this.#world.random(`room of ${name}`)
     const carried = (arrive: () => void) => {
       const { lossShare, duplicateShare, lateShare } = this.room
       for (let copies = random.chance(duplicateShare) ? 2 : 1; copies > 0; copies--) {
-        if (random.chance(lossShare)) continue
-        if (random.chance(lateShare)) this.#world.after(random.below(LATE_MS), arrive)
-        else arrive()
+        if (random.chance(lossShare)) {
+          continue
+        }
+
+        if (random.chance(lateShare)) {
+          this.#world.after(random.below(LATE_MS), arrive)
+        } else {
+          arrive()
+        }
       }
     }
+
     return { suite: this.#suite, identity, carried, onLink: (link) => this.links.push(link) }
   }
 }
@@ -108,6 +121,7 @@ export function keyedLink(client: Client, linked: Linked, listener: LinkListener
       failed: (error) => client.failed(error),
     },
   )
+
   keys.onLink(link)
   return link
 }
@@ -119,8 +133,10 @@ export function keyedLink(client: Client, linked: Linked, listener: LinkListener
 function see(client: Client, room: string, id: string): readonly Seen[] | undefined {
   const { address } = client.machine
   const member = client.machine.roster.of(id)
-  if (address === undefined || member === undefined || !client.machine.canReach(id))
+  if (address === undefined || member === undefined || !client.machine.canReach(id)) {
     return undefined
+  }
+
   const ours = { address, session: client.session }
   const theirs = { address: member.address, session: member.session }
   return [{ room, ours, theirs }]

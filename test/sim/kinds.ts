@@ -15,7 +15,11 @@ export const FAILING_SEEDS = new URL('failing-seeds.json', import.meta.url)
 
 /** Runs one schedule of the given kind. Rejects if a check fails. */
 export async function playSchedule(kind: Kind, seed: number): Promise<void> {
-  if (kind === 'links') await schedule(seed)
-  else if (kind === 'rooms') await roomsSchedule(seed)
-  else runSchedule(seed)
+  if (kind === 'links') {
+    await schedule(seed)
+  } else if (kind === 'rooms') {
+    await roomsSchedule(seed)
+  } else {
+    runSchedule(seed)
+  }
 }

@@ -36,12 +36,16 @@ export function seededLatency(random: Random): Latency {
   const positions = new Map<string, Position>()
   const positionOf = (name: string) => {
     const known = positions.get(name)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     // A node's position depends only on its name, not on the order of the calls.
     const position = randomPosition(random.fork(name))
     positions.set(name, position)
     return position
   }
+
   return (from, to) => oneWayMs(positionOf(from), positionOf(to))
 }
 
@@ -63,6 +67,7 @@ function drawn(random: Random): (typeof REGIONS)[number] {
     left -= weight
     return left < 0
   })
+
   return region ?? REGIONS[0]
 }
 
@@ -73,8 +78,10 @@ export function centreOf(name: Region): Position {
 }
 
 export function oneWayMs(a: Position, b: Position): number {
-  if (a.measured && b.measured)
+  if (a.measured && b.measured) {
     return Math.max(1, a.measured.roundTripsMs[b.measured.host] as number) / 2
+  }
+
   return (Math.hypot(a.x - b.x, a.y - b.y) + a.accessMs + b.accessMs) / 2
 }
 
@@ -97,7 +104,10 @@ const MEASURED = process.env.WAYPOST_PLANETLAB ?? ''
  * or only its lower triangle.
  */
 export function measuredRoundTrips(): number[][] | undefined {
-  if (!existsSync(MEASURED)) return undefined
+  if (!existsSync(MEASURED)) {
+    return undefined
+  }
+
   const rows = readFileSync(MEASURED, 'utf8')
     .trimEnd()
     .split('\n')
@@ -107,6 +117,7 @@ export function measuredRoundTrips(): number[][] | undefined {
         .filter(Boolean)
         .map(Number),
     )
+
   const from = (a: number, b: number) => rows[a]?.[b] ?? Number.POSITIVE_INFINITY
   return rows.map((_, a) =>
     rows.map((_, b) => (a === b ? 0 : Math.round(Math.min(from(a, b), from(b, a))))),
@@ -116,7 +127,10 @@ export function measuredRoundTrips(): number[][] | undefined {
 /** Returns undefined if the file with the measurements does not exist. */
 export function measuredLatency(random: Random): Latency | undefined {
   const rows = measuredRoundTrips()
-  if (rows === undefined) return undefined
+  if (rows === undefined) {
+    return undefined
+  }
+
   const hosts = rows.length
   const hostOf = new Map<string, number>()
   const host = (name: string) => {
@@ -124,6 +138,7 @@ export function measuredLatency(random: Random): Latency | undefined {
     hostOf.set(name, known)
     return known
   }
+
   return (from, to) => {
     const [a, b] = [host(from), host(to)]
     const roundTripMs = a === b ? 1 : (rows[Math.max(a, b)]?.[Math.min(a, b)] ?? 0)

@@ -44,10 +44,19 @@ export class LinkHost {
    */
   reachChanged(): void {
     const up = this.#listener.canRelay()
-    if (!this.#relayUp && !up) return
-    if (this.#relayUp) this.dispatch({ kind: 'pathDown', path: 'relay' })
+    if (!this.#relayUp && !up) {
+      return
+    }
+
+    if (this.#relayUp) {
+      this.dispatch({ kind: 'pathDown', path: 'relay' })
+    }
+
     this.#relayUp = up
-    if (up) this.dispatch({ kind: 'pathUp', path: 'relay' })
+
+    if (up) {
+      this.dispatch({ kind: 'pathUp', path: 'relay' })
+    }
   }
 
   directUp(send: (frame: Uint8Array) => void): void {
@@ -56,7 +65,10 @@ export class LinkHost {
   }
 
   directDown(): void {
-    if (this.#direct === undefined) return
+    if (this.#direct === undefined) {
+      return
+    }
+
     this.#direct = undefined
     this.dispatch({ kind: 'pathDown', path: 'webrtc' })
   }
@@ -72,19 +84,28 @@ export class LinkHost {
   #perform(effect: LinkEffect): void {
     switch (effect.kind) {
       case 'transmit':
-        if (effect.path === 'webrtc') this.#direct?.(concat(effect.frame))
-        else this.#listener.relay(concat(effect.frame))
+        if (effect.path === 'webrtc') {
+          this.#direct?.(concat(effect.frame))
+        } else {
+          this.#listener.relay(concat(effect.frame))
+        }
+
         return
+
       case 'deliver':
         this.#listener.delivered(effect.lane, effect.data)
         return this.dispatch({ kind: 'consumed', lane: effect.lane, bytes: effect.data.length })
+
       case 'settled':
         this.#world.trace(this.#name, `settled ${effect.token} ${effect.outcome}`)
         return this.#listener.settled(effect.token, effect.outcome)
+
       case 'pathChanged':
         return this.#world.trace(this.#name, `path ${effect.path}`)
+
       case 'drop':
         return this.#world.trace(this.#name, `drop ${effect.reason}`)
+
       case 'deliverDatagram':
       case 'directSilent':
       case 'directResponsive':

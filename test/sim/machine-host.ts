@@ -32,13 +32,24 @@ export class MachineHost<Input, Effect> {
   }
 
   dispatch(input: Input | { readonly kind: 'wake' }): void {
-    if (this.#stopped) return
-    this.#inputs.push(input)
-    if (this.#running) return
-    this.#running = true
-    for (let next = this.#inputs.shift(); next !== undefined; next = this.#inputs.shift()) {
-      for (const effect of this.#machine.receive(next, this.#world.nowMs)) this.#perform(effect)
+    if (this.#stopped) {
+      return
     }
+
+    this.#inputs.push(input)
+
+    if (this.#running) {
+      return
+    }
+
+    this.#running = true
+
+    for (let next = this.#inputs.shift(); next !== undefined; next = this.#inputs.shift()) {
+      for (const effect of this.#machine.receive(next, this.#world.nowMs)) {
+        this.#perform(effect)
+      }
+    }
+
     this.#running = false
     this.#rearm()
   }
@@ -52,7 +63,10 @@ export class MachineHost<Input, Effect> {
 
   #rearm(): void {
     const atMs = this.#machine.wakeAtMs
-    if (this.#stopped || this.#alarm?.atMs === atMs) return
+    if (this.#stopped || this.#alarm?.atMs === atMs) {
+      return
+    }
+
     this.#alarm?.cancel()
     this.#alarm = atMs === undefined ? undefined : this.#world.at(atMs, () => this.#wake())
   }
@@ -61,8 +75,11 @@ export class MachineHost<Input, Effect> {
     this.#alarm = undefined
     this.#wakes = this.#wokeAtMs === this.#world.nowMs ? this.#wakes + 1 : 0
     this.#wokeAtMs = this.#world.nowMs
-    if (this.#wakes > WAKES_AT_ONCE_MAX)
+
+    if (this.#wakes > WAKES_AT_ONCE_MAX) {
       throw new Error(`${this.#name} keeps waking at ${this.#wokeAtMs} without time advancing`)
+    }
+
     this.dispatch({ kind: 'wake' })
   }
 }

@@ -73,9 +73,14 @@ export class Network {
   /** Sends one packet. It may be lost, late, duplicated or out of order. */
   packet(from: string, to: string, arrives: () => void): void {
     for (let copies = this.duplicated() ? 2 : 1; copies > 0; copies--) {
-      if (this.lost()) continue
+      if (this.lost()) {
+        continue
+      }
+
       this.world.after(this.delayMs(from, to), () => {
-        if (this.reaches(from, to)) arrives()
+        if (this.reaches(from, to)) {
+          arrives()
+        }
       })
     }
   }
@@ -142,11 +147,16 @@ export class ConnectionEnd {
   send(data: Uint8Array | string): void {
     // Copy the data, because a room modifies relayed messages in place and shares one array among a
     // broadcast's recipients.
-    if (!this.#over) this.#put({ data: typeof data === 'string' ? data : data.slice() })
+    if (!this.#over) {
+      this.#put({ data: typeof data === 'string' ? data : data.slice() })
+    }
   }
 
   close(code = 1000, reason = ''): void {
-    if (this.#over) return
+    if (this.#over) {
+      return
+    }
+
     this.#over = true
     this.#put({ code, reason })
   }
@@ -169,7 +179,11 @@ export class ConnectionEnd {
   #put(parcel: Parcel): void {
     const { world } = this.#network
     let delayMs = this.#network.delayMs(this.#name, this.#peer)
-    while (this.#network.lost()) delayMs += RETRANSMIT_MS
+
+    while (this.#network.lost()) {
+      delayMs += RETRANSMIT_MS
+    }
+
     const after = this.#inFlight.at(-1)?.atMs ?? 0
     this.#inFlight.push({ atMs: Math.max(after, world.nowMs + delayMs), parcel })
     this.#pump()
@@ -178,11 +192,18 @@ export class ConnectionEnd {
   /** Delivers the next message in order. Waits while a partition separates the ends. */
   #pump(): void {
     const next = this.#inFlight[0]
-    if (this.#pumping || next === undefined) return
+    if (this.#pumping || next === undefined) {
+      return
+    }
+
     this.#pumping = true
     this.#network.world.at(next.atMs, () => {
       this.#pumping = false
-      if (this.#silent) return
+
+      if (this.#silent) {
+        return
+      }
+
       if (!this.#network.reaches(this.#name, this.#peer)) {
         this.#pumping = true
         this.#network.world.after(RETRY_MS, () => {
@@ -191,21 +212,28 @@ export class ConnectionEnd {
         })
         return
       }
+
       if (this.#inFlight[0] === next) {
         this.#inFlight.shift()
         this.other?.arrived(next.parcel)
       }
+
       this.#pump()
     })
   }
 
   arrived(parcel: Parcel): void {
     if ('data' in parcel) {
-      if (!this.#over) this.events?.message(parcel.data)
+      if (!this.#over) {
+        this.events?.message(parcel.data)
+      }
     } else {
       const goodbye = this.#over
       this.#end(parcel.code, parcel.reason, true)
-      if (!goodbye) this.#put({ code: parcel.code, reason: parcel.reason })
+
+      if (!goodbye) {
+        this.#put({ code: parcel.code, reason: parcel.reason })
+      }
     }
   }
 

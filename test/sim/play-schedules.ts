@@ -9,7 +9,10 @@ const PROGRESS_MS = 10_000
 
 function remember(kind: Kind, seed: number): void {
   const known: Record<Kind, number[]> = JSON.parse(readFileSync(FAILING_SEEDS, 'utf8'))
-  if (known[kind].includes(seed)) return
+  if (known[kind].includes(seed)) {
+    return
+  }
+
   known[kind].push(seed)
   writeFileSync(FAILING_SEEDS, `${JSON.stringify(known)}\n`)
 }
@@ -20,26 +23,35 @@ export async function playSchedules(
   { seed: first, print }: LongRunOptions,
 ): Promise<LongRunResult> {
   const faults: string[] = []
+
   // Attribute unhandled rejections to the schedule that is currently running.
   let unhandled: unknown
   const keep = (error: unknown) => {
     unhandled = error
   }
   process.on('unhandledRejection', keep)
+
   let printedMs = performance.now()
   for (let seed = first; seed < first + count; seed++) {
     try {
       await playSchedule(kind, seed)
-      if (unhandled !== undefined) throw unhandled
+      if (unhandled !== undefined) {
+        throw unhandled
+      }
     } catch (error) {
       unhandled = undefined
       remember(kind, seed)
       faults.push(`seed ${seed}: ${error instanceof Error ? error.message : error}`)
     }
-    if (performance.now() - printedMs < PROGRESS_MS) continue
+
+    if (performance.now() - printedMs < PROGRESS_MS) {
+      continue
+    }
+
     printedMs = performance.now()
     print(`${seed - first + 1} of ${count} schedules, ${faults.length} failed`)
   }
+
   process.off('unhandledRejection', keep)
   return { faults, counts: { schedules: count } }
 }

@@ -13,7 +13,10 @@ export class Random {
     this.#a = fnv1a(this.#name, 0x811c9dc5)
     this.#b = fnv1a(this.#name, this.#a ^ 0x9e3779b9)
     this.#c = fnv1a(this.#name, this.#b ^ 0x85ebca6b)
-    for (let i = 0; i < 12; i++) this.u32()
+
+    for (let i = 0; i < 12; i++) {
+      this.u32()
+    }
   }
 
   /** Returns the stream with this name. The same name always gives the same numbers. */
@@ -26,6 +29,7 @@ export class Random {
     this.#a = this.#b ^ (this.#b >>> 9)
     this.#b = (this.#c + (this.#c << 3)) | 0
     this.#c = (((this.#c << 21) | (this.#c >>> 11)) + sum) | 0
+
     return sum >>> 0
   }
 
@@ -44,7 +48,10 @@ export class Random {
   }
 
   pick<T>(list: readonly T[]): T {
-    if (list.length === 0) throw new RangeError('cannot pick from an empty list')
+    if (list.length === 0) {
+      throw new RangeError('cannot pick from an empty list')
+    }
+
     return list[this.below(list.length)] as T
   }
 
@@ -61,7 +68,10 @@ export class Random {
 
   readonly bytes = (length: number): Uint8Array<ArrayBuffer> => {
     const bytes = new Uint8Array(length)
-    for (let i = 0; i < length; i++) bytes[i] = this.u32()
+    for (let i = 0; i < length; i++) {
+      bytes[i] = this.u32()
+    }
+
     return bytes
   }
 }
@@ -72,5 +82,6 @@ export function fnv1a(text: string | Uint8Array, from = 0x811c9dc5): number {
     hash ^= typeof text === 'string' ? text.charCodeAt(i) : (text[i] as number)
     hash = Math.imul(hash, 0x01000193)
   }
+
   return hash >>> 0
 }

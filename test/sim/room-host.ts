@@ -62,18 +62,24 @@ export class RoomHost implements Members {
   /** The room takes ownership of these bytes, and modifies them in place. */
   message(socket: RoomSocketPort, bytes: Uint8Array, nowMs: number): void {
     const from = this.#connections.get(socket)?.member
-    if (from !== undefined) this.#receive({ kind: 'message', from, bytes }, nowMs)
+    if (from !== undefined) {
+      this.#receive({ kind: 'message', from, bytes }, nowMs)
+    }
   }
 
   text(socket: RoomSocketPort, text: string, nowMs: number): void {
     const from = this.#connections.get(socket)?.member
-    if (from !== undefined) this.#receive({ kind: 'text', from, length: text.length }, nowMs)
+    if (from !== undefined) {
+      this.#receive({ kind: 'text', from, length: text.length }, nowMs)
+    }
   }
 
   /** Records the time of a ping, as the platform does without waking the object. */
   ping(socket: RoomSocketPort, nowMs: number): void {
     const connection = this.#connections.get(socket)
-    if (connection !== undefined) connection.lastPingMs = nowMs
+    if (connection !== undefined) {
+      connection.lastPingMs = nowMs
+    }
   }
 
   gone(socket: RoomSocketPort, isLeaving: boolean, nowMs: number): void {
@@ -82,13 +88,16 @@ export class RoomHost implements Members {
 
   closed(socket: RoomSocketPort, code: number, nowMs: number): void {
     const member = this.#connections.get(socket)?.member
-    if (member !== undefined) this.#receive({ kind: 'disconnect', member, code }, nowMs)
+    if (member !== undefined) {
+      this.#receive({ kind: 'disconnect', member, code }, nowMs)
+    }
   }
 
   ban(peer: Uint8Array, nowMs: number): void {
     for (const member of this.ofPeer(peer)) {
       this.#receive({ kind: 'close', member, code: 'blacklisted', retryAfterMs: 0 }, nowMs)
     }
+
     this.#receive({ kind: 'ban', peer }, nowMs)
   }
 
@@ -105,9 +114,13 @@ export class RoomHost implements Members {
   evict(): void {
     for (const connection of this.#connections.values()) {
       const member = unpackMember(connection.attachment.slice())
-      if (member === undefined) throw new Error('a serialized member could not be deserialized')
+      if (member === undefined) {
+        throw new Error('a serialized member could not be deserialized')
+      }
+
       connection.member = member
     }
+
     this.#machine = new RoomMachine(this, this.#config)
   }
 
@@ -120,6 +133,7 @@ export class RoomHost implements Members {
     this.#connections.clear()
     this.#bySlot.clear()
     this.#machine = new RoomMachine(this, this.#config)
+
     return broken
   }
 
@@ -141,7 +155,9 @@ export class RoomHost implements Members {
   }
 
   *all(): Iterable<Member> {
-    for (const connection of this.#connections.values()) yield connection.member
+    for (const connection of this.#connections.values()) {
+      yield connection.member
+    }
   }
 
   lastPingMs(member: Member): number {
@@ -174,53 +190,84 @@ export class RoomHost implements Members {
   #perform(effect: RoomEffect, nowMs: number, joining: RoomSocketPort | undefined): void {
     switch (effect.kind) {
       case 'accept':
-        if (joining === undefined) throw new Error('the room accepted a member that has no socket')
+        if (joining === undefined) {
+          throw new Error('the room accepted a member that has no socket')
+        }
         return this.#add(effect.member, joining)
+
       case 'refuseJoin':
-        if (joining !== undefined) refuseAndClose(joining, effect.code)
-        return
-      case 'send':
-        return this.#send(this.#connectionOf(effect.to), effect.frame, nowMs)
-      case 'sendAll':
-        for (const connection of [...this.#connections.values()]) {
-          if (connection.member === effect.except || effect.only?.(connection.member) === false)
-            continue
-          if (effect.lossy && connection.unreadBytes + effect.frame.length > UNREAD_BYTES_MAX)
-            continue
-          this.#send(connection, effect.frame, nowMs)
+        if (joining !== undefined) {
+          refuseAndClose(joining, effect.code)
         }
         return
+
+      case 'send':
+        return this.#send(this.#connectionOf(effect.to), effect.frame, nowMs)
+
+      case 'sendAll':
+        for (const connection of [...this.#connections.values()]) {
+          if (connection.member === effect.except || effect.only?.(connection.member) === false) {
+            continue
+          }
+
+          if (effect.lossy && connection.unreadBytes + effect.frame.length > UNREAD_BYTES_MAX) {
+            continue
+          }
+
+          this.#send(connection, effect.frame, nowMs)
+        }
+
+        return
+
       case 'remove': {
         const connection = this.#connectionOf(effect.member)
-        if (connection === undefined) return
+        if (connection === undefined) {
+          return
+        }
+
         this.#remove(connection)
-        if (effect.code !== undefined) refuseAndClose(connection.socket, effect.code)
+
+        if (effect.code !== undefined) {
+          refuseAndClose(connection.socket, effect.code)
+        }
+
         return
       }
+
       case 'reduceUnread': {
         const connection = this.#connectionOf(effect.member)
-        if (connection !== undefined)
+        if (connection !== undefined) {
           connection.unreadBytes = Math.max(0, connection.unreadBytes - effect.bytes)
+        }
+
         return
       }
+
       case 'save': {
         const connection = this.#connectionOf(effect.member)
         if (connection !== undefined) {
           connection.attachment = packMember(effect.member, connection.attachment)
         }
+
         return
       }
+
       case 'drop':
         return this.drops.count(effect.reason)
     }
   }
 
   #send(connection: Connection | undefined, frame: Uint8Array, nowMs: number): void {
-    if (connection === undefined || this.#connections.get(connection.socket) !== connection) return
+    if (connection === undefined || this.#connections.get(connection.socket) !== connection) {
+      return
+    }
+
     connection.unreadBytes += frame.length
     connection.socket.send(frame)
-    if (connection.unreadBytes > UNREAD_BYTES_CEILING)
+
+    if (connection.unreadBytes > UNREAD_BYTES_CEILING) {
       this.#receive({ kind: 'slowReader', member: connection.member }, nowMs)
+    }
   }
 
   #add(member: Member, socket: RoomSocketPort): void {
@@ -229,6 +276,7 @@ export class RoomHost implements Members {
       this.#remove(before)
       refuseAndClose(before.socket, 'superseded')
     }
+
     const connection = {
       member,
       socket,
@@ -236,6 +284,7 @@ export class RoomHost implements Members {
       lastPingMs: 0,
       unreadBytes: 0,
     }
+
     this.#connections.set(socket, connection)
     this.#bySlot.set(slotOf(member.address), connection)
   }

@@ -51,6 +51,7 @@ export class RoomSimulation {
     this.world = new World(seed)
     this.#keysOf = options.keysOf
     this.random = this.world.random('scenario')
+
     const latency = options.latency ?? seededLatency(this.world.random('map'))
     this.network = new Network(this.world, options.conditions ?? GOOD_NETWORK, latency)
     this.edge = new EdgeNode(this.network)
@@ -64,6 +65,7 @@ export class RoomSimulation {
   joins(name: string): Client {
     const generation = (this.#generations.get(name) ?? 0) + 1
     this.#generations.set(name, generation)
+
     const client = new Client(
       this.edge,
       ROOM,
@@ -72,9 +74,11 @@ export class RoomSimulation {
       this.#listener,
       this.#keysOf?.(name),
     )
+
     this.#goneAtMs.delete(client.id)
     this.alive.set(name, client)
     this.world.trace(name, `starts generation ${generation}`)
+
     return client.joins()
   }
 
@@ -103,8 +107,12 @@ export class RoomSimulation {
     this.network.partition(...[...this.#cutOff.keys()].map((name) => [name]))
     this.world.after(ms, () => {
       const times = (this.#cutOff.get(client.name) ?? 1) - 1
-      if (times === 0) this.#cutOff.delete(client.name)
-      else this.#cutOff.set(client.name, times)
+      if (times === 0) {
+        this.#cutOff.delete(client.name)
+      } else {
+        this.#cutOff.set(client.name, times)
+      }
+
       this.network.partition(...[...this.#cutOff.keys()].map((name) => [name]))
       client.networkChanges()
     })
@@ -118,7 +126,10 @@ export class RoomSimulation {
   sends(from: Client, to: Client, lane: Lane, bytes = 0, ttlMs = 300_000): boolean {
     const token = this.sent.length
     const text = `${token} ${'.'.repeat(bytes)}`
-    if (!from.sends(to.id, token, lane, utf8(text), ttlMs)) return false
+    if (!from.sends(to.id, token, lane, utf8(text), ttlMs)) {
+      return false
+    }
+
     this.sent.push({ by: from, to: to.id, text, outcome: undefined, deliveries: 0 })
     return true
   }
@@ -127,11 +138,18 @@ export class RoomSimulation {
     delivered: (to, from, lane, data) => this.#delivered(to, from, lane, data),
     settled: (by, token, outcome) => {
       const sent = this.sent[token]
-      if (sent?.by !== by)
+      if (sent?.by !== by) {
         throw new Error(`message ${token} settled at ${by.name}, which never sent it`)
-      if (sent.outcome !== undefined) throw new Error(`message ${token} settled twice`)
-      if (outcome === 'acknowledged' && sent.deliveries === 0)
+      }
+
+      if (sent.outcome !== undefined) {
+        throw new Error(`message ${token} settled twice`)
+      }
+
+      if (outcome === 'acknowledged' && sent.deliveries === 0) {
         throw new Error(`message ${token} was acknowledged but never delivered`)
+      }
+
       sent.outcome = outcome
     },
     departed: () => {
@@ -149,15 +167,23 @@ export class RoomSimulation {
     const token = Number.parseInt(text, 10)
     const sent = this.sent[token]
     this.world.trace(to.name, `receives ${token} on ${lane}`)
-    if (sent === undefined || sent.text !== text)
+
+    if (sent === undefined || sent.text !== text) {
       throw new Error(`${to.name} received a message that was never sent: ${text}`)
-    if (sent.by.id !== from || sent.to !== to.id)
+    }
+
+    if (sent.by.id !== from || sent.to !== to.id) {
       throw new Error(`message ${token} reached ${to.name} with the wrong sender or recipient`)
+    }
+
     // Tokens are sequential, so they must increase on each lane of each link. That proves that
     // messages arrive once and in order.
     const lane0 = `${from} ${to.id} ${lane}`
     const before = this.#order.get(lane0) ?? -1
-    if (token <= before) throw new Error(`${to.name} received ${token} after ${before}`)
+    if (token <= before) {
+      throw new Error(`${to.name} received ${token} after ${before}`)
+    }
+
     this.#order.set(lane0, token)
     sent.deliveries++
   }
@@ -186,10 +212,13 @@ export class RoomSimulation {
   settles(withinMs: number): number {
     const sinceMs = this.world.nowMs
     while (!this.agrees) {
-      if (this.world.nowMs - sinceMs > withinMs)
+      if (this.world.nowMs - sinceMs > withinMs) {
         throw new Error(`seed ${this.world.seed}: ${this.#disagreement()}`)
+      }
+
       this.runs(500)
     }
+
     return this.world.nowMs - sinceMs
   }
 
@@ -209,10 +238,16 @@ export class RoomSimulation {
 
   #watchForGhosts(): void {
     for (const client of this.alive.values()) {
-      if (!client.isHere) continue
+      if (!client.isHere) {
+        continue
+      }
+
       for (const id of client.present) {
         const goneAtMs = this.#goneAtMs.get(id)
-        if (goneAtMs === undefined) continue
+        if (goneAtMs === undefined) {
+          continue
+        }
+
         this.#oldestGhostMs = Math.max(this.#oldestGhostMs, this.world.nowMs - goneAtMs)
       }
     }
@@ -226,7 +261,10 @@ export class RoomSimulation {
 
   #client(name: string): Client {
     const client = this.alive.get(name)
-    if (client === undefined) throw new Error(`${name} is not alive`)
+    if (client === undefined) {
+      throw new Error(`${name} is not alive`)
+    }
+
     return client
   }
 }

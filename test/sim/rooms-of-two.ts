@@ -81,8 +81,14 @@ export class RoomsOfTwo {
     this.#suite = suite
     this.rooms = ['hall', 'garden', 'cellar'].map((name) => new Room(name))
     this.people = [new Person('anna', identities[0]), new Person('bert', identities[1])]
-    for (const each of this.people) each.session = world.random(each.name).bytes(16)
-    for (const each of this.people) this.#links(each)
+
+    for (const each of this.people) {
+      each.session = world.random(each.name).bytes(16)
+    }
+
+    for (const each of this.people) {
+      this.#links(each)
+    }
   }
 
   other(person: Person): Person {
@@ -95,8 +101,16 @@ export class RoomsOfTwo {
   begins(person: Person): void {
     person.generation++
     person.session = this.world.random(`${person.name} ${person.generation}`).bytes(16)
-    for (const each of this.people) this.#links(each)
-    for (const room of this.rooms) if (room.truth.has(person.name)) this.enters(person, room)
+
+    for (const each of this.people) {
+      this.#links(each)
+    }
+
+    for (const room of this.rooms) {
+      if (room.truth.has(person.name)) {
+        this.enters(person, room)
+      }
+    }
   }
 
   #links(person: Person): void {
@@ -127,6 +141,7 @@ export class RoomsOfTwo {
         failed: (error) => void this.failures.push(error),
       },
     )
+
     person.link = link
   }
 
@@ -151,7 +166,10 @@ export class RoomsOfTwo {
       this.world.after(
         this.network.delayMs(room.name, person.name) + this.random.below(300),
         () => {
-          if (person.generation !== generation) return
+          if (person.generation !== generation) {
+            return
+          }
+
           room.known.set(person.name, new Map(room.truth))
           person.link.reachChanged()
         },
@@ -161,7 +179,10 @@ export class RoomsOfTwo {
 
   connects(swapped: boolean): void {
     const [a, b] = this.people
-    if (this.connection?.over === false) return
+    if (this.connection?.over === false) {
+      return
+    }
+
     this.connection = EncryptedConnection.of(this.network, a, b, swapped)
   }
 
@@ -188,17 +209,23 @@ export class RoomsOfTwo {
   readonly #abandoned = new WeakMap<SentMessage, 'over'>()
 
   abandonMessagesOf(person: Person): void {
-    for (const message of this.messages)
-      if (message.by === person && message.outcome === undefined)
+    for (const message of this.messages) {
+      if (message.by === person && message.outcome === undefined) {
         this.#abandoned.set(message, 'over')
+      }
+    }
   }
 
   #settled(token: number, outcome: string): void {
     const message = this.messages[token]
-    if (message === undefined || message.outcome !== undefined)
+    if (message === undefined || message.outcome !== undefined) {
       throw new Error(`message ${token} settled twice`)
-    if (outcome === 'acknowledged' && message.deliveries === 0)
+    }
+
+    if (outcome === 'acknowledged' && message.deliveries === 0) {
       throw new Error(`message ${token} was acknowledged but never delivered`)
+    }
+
     message.outcome = outcome
   }
 
@@ -206,12 +233,17 @@ export class RoomsOfTwo {
     const text = new TextDecoder().decode(data)
     const token = Number.parseInt(text, 10)
     const message = this.messages[token]
-    if (message?.text !== text || message.lane !== lane || message.by === to)
+    if (message?.text !== text || message.lane !== lane || message.by === to) {
       throw new Error(`${to.name} received a message that was never sent: ${text.slice(0, 40)}`)
+    }
+
     // Tokens are sequential, so they must increase on each lane for as long as both sessions last.
     const key = `${to.name} ${to.generation} ${message.lane}`
     const before = this.#order.get(key) ?? -1
-    if (token <= before) throw new Error(`${to.name} received ${token} after ${before}`)
+    if (token <= before) {
+      throw new Error(`${to.name} received ${token} after ${before}`)
+    }
+
     this.#order.set(key, token)
     message.deliveries++
   }
@@ -221,11 +253,20 @@ export class RoomsOfTwo {
     return this.rooms.flatMap((room): Seen[] => {
       const known = room.known.get(person.name)
       const [ours, theirs] = [known?.get(person.name), known?.get(them.name)]
-      if (ours === undefined || theirs === undefined) return []
+      if (ours === undefined || theirs === undefined) {
+        return []
+      }
+
       // The room still has an earlier session of this peer.
-      if (ours.session !== person.session) return []
+      if (ours.session !== person.session) {
+        return []
+      }
+
       // The room still has an earlier session of the other peer.
-      if (theirs.session !== them.session) return []
+      if (theirs.session !== them.session) {
+        return []
+      }
+
       const address = theirs.address + (room.lies ? 10_000 : 0)
       return [{ room: room.name, ours, theirs: { ...theirs, address } }]
     })
@@ -245,9 +286,14 @@ export class RoomsOfTwo {
         room.silent ||
         from.generation !== generation ||
         room.truth.get(to.name)?.address !== named
-      )
+      ) {
         return
-      if (room.truth.get(from.name)?.session !== from.session) return
+      }
+
+      if (room.truth.get(from.name)?.session !== from.session) {
+        return
+      }
+
       to.link.receive('relay', bytes.slice(), name)
     })
   }

@@ -41,33 +41,52 @@ async function play(seed: number | string): Promise<Outcome> {
     await identity('bert'),
   ])
   const { random } = two
-  for (const person of two.people) two.enters(person, random.pick(two.rooms))
+
+  for (const person of two.people) {
+    two.enters(person, random.pick(two.rooms))
+  }
+
   network.conditions = random.pick([GOOD_NETWORK, POOR_NETWORK, BAD_NETWORK])
   const everyMs = random.pick([500, 3_000, 9_000])
   const untilMs = world.nowMs + 5_000 + random.below(60_000)
   const sendMessages = () => {
-    if (world.nowMs >= untilMs) return
+    if (world.nowMs >= untilMs) {
+      return
+    }
+
     const bytes = random.chance(0.1) ? random.below(80_000) : random.below(200)
     two.sends(random.pick(two.people), random.pick(LANES), bytes)
     world.after(random.exponential(1_500), sendMessages)
   }
+
   const injectFaults = () => {
-    if (world.nowMs >= untilMs) return
+    if (world.nowMs >= untilMs) {
+      return
+    }
+
     injectFault(two)
     world.after(random.exponential(everyMs), injectFaults)
   }
+
   sendMessages()
   injectFaults()
   await passes(two, untilMs - world.nowMs)
   endFaults(two)
+
   const settledMs = await until(
     two,
     'all acknowledged',
     () => two.unsettled.length === 0,
     SETTLED_MS,
   )
+
   const last = two.messages.length
-  for (const person of two.people) for (const lane of LANES) two.sends(person, lane, 0)
+  for (const person of two.people) {
+    for (const lane of LANES) {
+      two.sends(person, lane, 0)
+    }
+  }
+
   const acknowledged = () =>
     two.messages.slice(last).every(({ outcome }) => outcome === 'acknowledged')
   const pathMs = await until(two, 'a path', acknowledged, PATH_MS)
@@ -108,7 +127,11 @@ function injectFault(two: RoomsOfTwo): void {
 
 function reloads(two: RoomsOfTwo, person: Person): void {
   two.connection?.closes()
-  for (const each of two.people) two.abandonMessagesOf(each)
+
+  for (const each of two.people) {
+    two.abandonMessagesOf(each)
+  }
+
   two.begins(person)
 }
 
@@ -119,15 +142,21 @@ function reloads(two: RoomsOfTwo, person: Person): void {
 function endFaults(two: RoomsOfTwo): void {
   two.network.conditions = GOOD_NETWORK
   two.connection?.resumes()
+
   const honest = two.random.pick(two.rooms)
   honest.silent = false
   honest.lies = false
-  for (const person of two.people) two.enters(person, honest)
+
+  for (const person of two.people) {
+    two.enters(person, honest)
+  }
 }
 
 async function passes(two: RoomsOfTwo, ms: number): Promise<void> {
   await two.world.runsWithPromises(ms)
-  if (two.failures.length > 0) throw two.failures[0]
+  if (two.failures.length > 0) {
+    throw two.failures[0]
+  }
 }
 
 async function until(
@@ -138,9 +167,12 @@ async function until(
 ): Promise<number> {
   const sinceMs = two.world.nowMs
   while (!condition()) {
-    if (two.world.nowMs - sinceMs >= withinMs)
+    if (two.world.nowMs - sinceMs >= withinMs) {
       throw new Error(`the condition "${what}" did not hold within ${withinMs} ms`)
+    }
+
     await passes(two, 100)
   }
+
   return two.world.nowMs - sinceMs
 }

@@ -28,40 +28,56 @@ export class RosterView {
     switch (frame.kind) {
       case 'welcome':
         return this.#begin(frame)
+
       case 'roster':
-        if (this.address === undefined || this.complete)
+        if (this.address === undefined || this.complete) {
           throw new Error(
             'a roster frame arrived before the welcome or after the last roster frame',
           )
-        for (const member of frame.members) this.#add(member)
+        }
+
+        for (const member of frame.members) {
+          this.#add(member)
+        }
+
         this.complete = frame.last
         return
+
       case 'joined':
         this.#advance(frame.member.joinPosition)
         return this.#add(frame.member)
+
       case 'left':
         this.#advance(frame.position)
         return this.#remove(frame)
+
       case 'logged':
         this.#known(frame.address)
         return this.#advance(frame.position)
+
       case 'appended':
       case 'revoked':
         return this.#advance(frame.position)
+
       case 'reconnecting':
         this.reconnecting.set(frame.address, this.#known(frame.address))
         this.members.delete(frame.address)
         return
+
       case 'returned':
         return this.#returned(frame.member)
+
       case 'metadata':
         this.members.set(frame.address, { ...this.#known(frame.address), metadata: frame.metadata })
         return
+
       case 'relay':
       case 'signal':
       case 'broadcast':
         // The room allows a member to send messages to itself.
-        if (frame.address !== this.address) this.#known(frame.address)
+        if (frame.address !== this.address) {
+          this.#known(frame.address)
+        }
         return
     }
   }
@@ -89,6 +105,7 @@ export class RosterView {
     if (position !== this.position + 1) {
       throw new Error(`entry ${position} of the log followed entry ${this.position}`)
     }
+
     this.position = position
   }
 
@@ -97,19 +114,33 @@ export class RosterView {
     if (connectionOf(known) !== connectionOf(member)) {
       throw new Error(`another connection returned to address ${member.address}`)
     }
+
     this.reconnecting.delete(member.address)
     this.members.set(member.address, member)
   }
 
   #add(member: RosterMember): void {
-    if (this.address === undefined)
+    if (this.address === undefined) {
       throw new Error('a member was announced before the welcome frame arrived')
-    if (isOwnEntry(member) && member.address === this.address) return
-    if (member.address === this.address) throw new Error('a member was announced to itself')
-    if (this.members.has(member.address) || this.reconnecting.has(member.address))
+    }
+
+    if (isOwnEntry(member) && member.address === this.address) {
+      return
+    }
+
+    if (member.address === this.address) {
+      throw new Error('a member was announced to itself')
+    }
+
+    if (this.members.has(member.address) || this.reconnecting.has(member.address)) {
       throw new Error(`address ${member.address} was announced twice`)
+    }
+
     const connection = connectionOf(member)
-    if (this.#connections.has(connection)) throw new Error('a connection was announced twice')
+    if (this.#connections.has(connection)) {
+      throw new Error('a connection was announced twice')
+    }
+
     this.#connections.add(connection)
     const list = member.connectedAtMs === 0 ? this.reconnecting : this.members
     list.set(member.address, member)
@@ -117,8 +148,10 @@ export class RosterView {
 
   #remove({ address, reason }: FrameOf<'left'>): void {
     const member = this.members.get(address) ?? this.reconnecting.get(address)
-    if (member === undefined)
+    if (member === undefined) {
       throw new Error(`address ${address} left (${reason}) but was not in the room`)
+    }
+
     this.members.delete(address)
     this.reconnecting.delete(address)
     this.#connections.delete(connectionOf(member))
@@ -126,8 +159,10 @@ export class RosterView {
 
   #known(address: number): RosterMember {
     const member = this.members.get(address)
-    if (member === undefined)
+    if (member === undefined) {
       throw new Error(`a frame refers to address ${address}, which is not in the room`)
+    }
+
     return member
   }
 }

@@ -71,17 +71,24 @@ class Scenario {
   async passes(ms: number): Promise<void> {
     const { sim } = this
     await sim.world.runsWithPromises(ms)
-    if (sim.failures.length > 0) throw sim.failures[0]
+
+    if (sim.failures.length > 0) {
+      throw sim.failures[0]
+    }
   }
 
   async until(what: string, condition: () => boolean, withinMs: number): Promise<number> {
     const { world } = this.sim
     const sinceMs = world.nowMs
+
     while (!condition()) {
-      if (world.nowMs - sinceMs >= withinMs)
+      if (world.nowMs - sinceMs >= withinMs) {
         throw new Error(`the condition "${what}" did not hold within ${withinMs} ms`)
+      }
+
       await this.passes(100)
     }
+
     return world.nowMs - sinceMs
   }
 
@@ -91,6 +98,7 @@ class Scenario {
     const all = [...alive.values()]
     const a = all.splice(random.below(all.length), 1)[0]
     const b = all.splice(random.below(all.length), 1)[0]
+
     return a === undefined || b === undefined ? undefined : [a, b]
   }
 
@@ -98,17 +106,24 @@ class Scenario {
     const { sim } = this
     const { random } = sim
     const [from, to] = this.pair() ?? []
-    if (from === undefined || to === undefined) return
+    if (from === undefined || to === undefined) {
+      return
+    }
+
     const bytes = random.chance(0.08) ? random.below(120_000) : random.below(300)
-    for (let messages = random.chance(0.1) ? 10 : 1; messages > 0; messages--)
+    for (let messages = random.chance(0.1) ? 10 : 1; messages > 0; messages--) {
       sim.sends(from, to, random.pick(LANES), bytes)
+    }
   }
 
   injectFault(): void {
     const { sim } = this
     const { random } = sim
     const [a, b] = this.pair() ?? []
-    if (a === undefined || b === undefined) return
+    if (a === undefined || b === undefined) {
+      return
+    }
+
     random.pick([
       () => this.#connects(a, b),
       () => this.#connects(a, b),
@@ -137,17 +152,24 @@ class Scenario {
     sim.network.heal()
     sim.network.conditions = GOOD_NETWORK
     Object.assign(this.#keys.room, ROOMS[0])
-    for (const connection of this.#connections) connection.resumes()
+
+    for (const connection of this.#connections) {
+      connection.resumes()
+    }
   }
 
   #connects(a: Client, b: Client, swapped = false): void {
     const connection = EncryptedConnection.between(this.sim.network, a, b, swapped)
-    if (connection !== undefined) this.#connections.push(connection)
+    if (connection !== undefined) {
+      this.#connections.push(connection)
+    }
   }
 
   #connection(then: (connection: EncryptedConnection) => void): void {
     const open = this.#connections.filter(({ over }) => !over)
-    if (open.length > 0) then(this.sim.random.pick(open))
+    if (open.length > 0) {
+      then(this.sim.random.pick(open))
+    }
   }
 
   #silences(connection: EncryptedConnection): void {
@@ -166,9 +188,14 @@ class Scenario {
    */
   #reloadsWhileReceiving(a: Client, b: Client): void {
     const { sim } = this
-    for (const lane of LANES) sim.sends(b, a, lane, 20_000 + sim.random.below(200_000))
+    for (const lane of LANES) {
+      sim.sends(b, a, lane, 20_000 + sim.random.below(200_000))
+    }
+
     sim.world.after(sim.random.below(1_500), () => {
-      if (!this.#isFaultFree && sim.alive.get(a.name) === a) this.#reloads(a)
+      if (!this.#isFaultFree && sim.alive.get(a.name) === a) {
+        this.#reloads(a)
+      }
     })
   }
 
@@ -204,9 +231,14 @@ interface Pace {
  */
 function paceOf(random: Random): Pace {
   const chance = random.unit()
-  if (chance < 0.001)
+  if (chance < 0.001) {
     return { lengthMs: 90_000_000, messageEveryMs: 600_000, faultEveryMs: 14_400_000 }
-  if (chance < 0.015) return { lengthMs: 3_600_000, messageEveryMs: 30_000, faultEveryMs: 600_000 }
+  }
+
+  if (chance < 0.015) {
+    return { lengthMs: 3_600_000, messageEveryMs: 30_000, faultEveryMs: 600_000 }
+  }
+
   const faultEveryMs = random.pick([1_000, 4_000, 10_000])
   return { lengthMs: 5_000 + random.below(60_000), messageEveryMs: 1_500, faultEveryMs }
 }
@@ -218,32 +250,51 @@ async function play(seed: number | string): Promise<ScheduleResult> {
   const names = Array.from({ length: random.chance(0.15) ? 3 : 2 }, (_, i) => `person ${i}`)
   const keys = await Keyring.of(world, names)
   lazy.keys = keys
+
   const scenario = new Scenario(sim, keys, names)
-  for (const name of names) sim.joins(name)
+  for (const name of names) {
+    sim.joins(name)
+  }
+
   await scenario.until('gathered', () => scenario.complete, 30_000)
 
   sim.network.conditions = random.pick([GOOD_NETWORK, POOR_NETWORK, BAD_NETWORK])
   Object.assign(keys.room, random.pick(ROOMS))
+
   const pace = paceOf(random)
   const untilMs = world.nowMs + pace.lengthMs
   const sendMessages = () => {
-    if (world.nowMs >= untilMs) return
+    if (world.nowMs >= untilMs) {
+      return
+    }
+
     scenario.sendRandomMessages()
     world.after(random.exponential(pace.messageEveryMs), sendMessages)
   }
+
   const injectFaults = () => {
-    if (world.nowMs >= untilMs) return
+    if (world.nowMs >= untilMs) {
+      return
+    }
+
     scenario.injectFault()
     world.after(random.exponential(pace.faultEveryMs), injectFaults)
   }
+
   sendMessages()
   injectFaults()
   await scenario.passes(untilMs - world.nowMs)
   scenario.endFaults()
+
   const { settledMs, pathMs } = await checkRecovery(scenario)
   const drops: Record<string, number> = {}
-  for (const link of keys.links)
-    for (const [reason, times] of link.drops) drops[reason] = (drops[reason] ?? 0) + times
+
+  for (const link of keys.links) {
+    for (const [reason, times] of link.drops) {
+      drops[reason] = (drops[reason] ?? 0) + times
+    }
+  }
+
   return {
     seed,
     hash: world.hash,
@@ -266,34 +317,48 @@ async function checkRecovery(scenario: Scenario): Promise<{ settledMs: number; p
   const { sim } = scenario
   const faultsEndedAtMs = sim.world.nowMs
   await scenario.until('agreed', () => scenario.complete, SETTLES_MS)
+
   const ofRunningClients = () => sim.unsettled.filter(({ by }) => sim.alive.get(by.name) === by)
   await scenario.until(
     'all acknowledged',
     () => scenario.complete && ofRunningClients().length === 0,
     ACKNOWLEDGED_MS,
   )
+
   const settledMs = sim.world.nowMs - faultsEndedAtMs
   const all = [...sim.alive.values()]
   const last = sim.sent.length
-  for (const from of all)
-    for (const to of all)
-      for (const lane of LANES)
-        if (from !== to && !sim.sends(from, to, lane))
+
+  for (const from of all) {
+    for (const to of all) {
+      for (const lane of LANES) {
+        if (from !== to && !sim.sends(from, to, lane)) {
           throw new Error(`${from.name} does not see ${to.name}`)
+        }
+      }
+    }
+  }
+
   const pathMs = await scenario.until(
     'a path',
     () => sim.sent.slice(last).every(({ outcome }) => outcome !== undefined),
     PATH_MS,
   )
+
   for (const { by, to, outcome, deliveries, text } of sim.sent) {
     const who = `${text.slice(0, 8)} of ${by.name} to ${to.slice(-8)}`
     const hasSurvived = sim.alive.get(by.name) === by
-    if (outcome === 'acknowledged' && deliveries === 0)
+
+    if (outcome === 'acknowledged' && deliveries === 0) {
       throw new Error(`${who} was acknowledged but never delivered`)
+    }
+
     const abandoned = outcome === 'abandoned' && scenario.reloaded.has(to)
-    if (hasSurvived && outcome !== 'acknowledged' && !abandoned)
+    if (hasSurvived && outcome !== 'acknowledged' && !abandoned) {
       throw new Error(`${who}: ${outcome}`)
+    }
   }
+
   await flushPromises()
   return { settledMs, pathMs }
 }

@@ -15,10 +15,14 @@ export function simulatedTime(world: World, name: string, failed: (error: unknow
       const scheduled = world.at(atMs, () => {
         firings = firedAtMs === world.nowMs ? firings + 1 : 0
         firedAtMs = world.nowMs
-        if (firings > WAKES_AT_ONCE_MAX)
+
+        if (firings > WAKES_AT_ONCE_MAX) {
           failed(new Error(`${name} keeps waking at ${world.nowMs} without time advancing`))
-        else fire()
+        } else {
+          fire()
+        }
       })
+
       return { atMs, cancel: () => scheduled.cancel() }
     },
   }

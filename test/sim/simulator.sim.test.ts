@@ -24,12 +24,14 @@ describe('virtual time', () => {
     const world = new World('many')
     const random = world.random('times')
     let lastMs = 0
+
     for (let i = 0; i < 10_000; i++) {
       world.after(random.below(1_000), () => {
         expect(world.nowMs).toBeGreaterThanOrEqual(lastMs)
         lastMs = world.nowMs
       })
     }
+
     world.runs(1_000)
     expect(world.ran).toBe(10_000)
   })
@@ -49,8 +51,14 @@ describe('random numbers', () => {
   it('are evenly distributed', () => {
     const random = new Random('even')
     const counts = Array<number>(10).fill(0)
-    for (let i = 0; i < 100_000; i++) counts[random.below(10)]!++
-    for (const count of counts) expect(Math.abs(count - 10_000)).toBeLessThan(500)
+
+    for (let i = 0; i < 100_000; i++) {
+      counts[random.below(10)]!++
+    }
+
+    for (const count of counts) {
+      expect(Math.abs(count - 10_000)).toBeLessThan(500)
+    }
   })
 })
 
@@ -61,8 +69,13 @@ describe.each([
   it('is distributed like the real latency between Internet hosts', () => {
     const latency = make(new Random('map')) ?? seededLatency(new Random('map'))
     const roundTrips: number[] = []
-    for (let a = 0; a < 300; a++)
-      for (let b = 0; b < a; b++) roundTrips.push(2 * latency(`node ${a}`, `node ${b}`))
+
+    for (let a = 0; a < 300; a++) {
+      for (let b = 0; b < a; b++) {
+        roundTrips.push(2 * latency(`node ${a}`, `node ${b}`))
+      }
+    }
+
     roundTrips.sort((x, y) => x - y)
     const at = (share: number) => roundTrips[Math.floor(share * roundTrips.length)]!
     expect(at(0.1)).toBeGreaterThan(20)
@@ -84,15 +97,20 @@ describe('a simulated connection', () => {
       closed: (code: number, reason: string, clean: boolean) =>
         void received.push(`${who} closed ${code} ${reason} ${clean}`),
     })
+
     both.a.events = events('a')
     both.b.events = events('b')
     return { world, network, both, received }
   }
+
   const numbers = (count: number) => Array.from({ length: count }, (_, i) => `b ${i}`)
 
   it('delivers everything in order over a bad network', () => {
     const { world, both, received } = connection()
-    for (let i = 0; i < 200; i++) both.a.send(`${i}`)
+    for (let i = 0; i < 200; i++) {
+      both.a.send(`${i}`)
+    }
+
     world.runs(20_000)
     expect(received).toEqual(numbers(200))
   })

@@ -70,6 +70,7 @@ export class World {
         event.run = undefined
       },
     }
+
     this.#push(event)
     return event
   }
@@ -80,7 +81,7 @@ export class World {
 
   runs(ms: number): void {
     const untilMs = this.#nowMs + ms
-    while (this.step(untilMs));
+    while (this.step(untilMs)) {}
   }
 
   /** Runs the next event. If none is due by `untilMs`, advances to that time and returns false. */
@@ -91,12 +92,18 @@ export class World {
       next = this.#heap[0]
     ) {
       this.#pop()
-      if (next.run === undefined) continue
+
+      if (next.run === undefined) {
+        continue
+      }
+
       this.#nowMs = next.atMs
       this.#ran++
       next.run()
+
       return true
     }
+
     this.#nowMs = untilMs
     return false
   }
@@ -104,7 +111,9 @@ export class World {
   /** Like `runs`, but waits after each event for the promises that it started. */
   async runsWithPromises(ms: number, wait = flushPromises): Promise<void> {
     const untilMs = this.#nowMs + ms
-    while (this.step(untilMs)) await wait()
+    while (this.step(untilMs)) {
+      await wait()
+    }
   }
 
   /** Runs until the condition is true, and returns how long that took. Throws after `withinMs`. */
@@ -116,8 +125,10 @@ export class World {
           `seed ${this.seed}: the condition "${what}" did not hold within ${withinMs} ms`,
         )
       }
+
       this.runs(everyMs)
     }
+
     return this.#nowMs - sinceMs
   }
 
@@ -126,26 +137,43 @@ export class World {
     let at = heap.push(event) - 1
     while (at > 0) {
       const parent = (at - 1) >>> 1
-      if (!before(event, heap[parent] as Event)) break
+      if (!before(event, heap[parent] as Event)) {
+        break
+      }
+
       heap[at] = heap[parent] as Event
       at = parent
     }
+
     heap[at] = event
   }
 
   #pop(): void {
     const heap = this.#heap
     const last = heap.pop()
-    if (last === undefined || heap.length === 0) return
+    if (last === undefined || heap.length === 0) {
+      return
+    }
+
     let at = 0
     for (;;) {
       let child = 2 * at + 1
-      if (child >= heap.length) break
-      if (child + 1 < heap.length && before(heap[child + 1] as Event, heap[child] as Event)) child++
-      if (!before(heap[child] as Event, last)) break
+      if (child >= heap.length) {
+        break
+      }
+
+      if (child + 1 < heap.length && before(heap[child + 1] as Event, heap[child] as Event)) {
+        child++
+      }
+
+      if (!before(heap[child] as Event, last)) {
+        break
+      }
+
       heap[at] = heap[child] as Event
       at = child
     }
+
     heap[at] = last
   }
 }

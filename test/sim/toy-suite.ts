@@ -99,10 +99,14 @@ function aeadKey(key: Uint8Array): AeadKey {
       const sealed = new Uint8Array(plaintext.length + SIZES.tag)
       sealed.set(plaintext)
       sealed.set(tag(nonce, aad, plaintext), plaintext.length)
+
       return sealed
     },
     open: async (nonce, aad, sealed) => {
-      if (sealed.length < SIZES.tag) return undefined
+      if (sealed.length < SIZES.tag) {
+        return undefined
+      }
+
       const plaintext = sealed.slice(0, sealed.length - SIZES.tag)
       return equalBytes(tag(nonce, aad, plaintext), sealed.subarray(plaintext.length))
         ? plaintext
@@ -113,8 +117,10 @@ function aeadKey(key: Uint8Array): AeadKey {
 
 function stretched(key: Uint8Array, info: Uint8Array, length: number): Uint8Array {
   const bytes = new Uint8Array(length)
-  for (let at = 0; at < length; at += SIZES.hash)
+  for (let at = 0; at < length; at += SIZES.hash) {
     bytes.set(mac(key, [info, Uint8Array.of(at / SIZES.hash)]).subarray(0, length - at), at)
+  }
+
   return bytes
 }
 

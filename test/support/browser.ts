@@ -104,11 +104,14 @@ export class TestBrowser {
 
   static async launch(options: BrowserOptions = {}): Promise<TestBrowser> {
     const { server, url } = await serveSdk(options)
+
     // Vitest kills its child processes on exit, but a benchmark would hang forever if Chromium
     // stayed open.
     const { ownProcess = process.env.VITEST === undefined } = options
-    if (ownProcess)
+    if (ownProcess) {
       return new TestBrowser(await startChromium(), server, url, { ...options, ownProcess })
+    }
+
     globalThis.chromiumOfTests ??= startChromium()
     return new TestBrowser(await globalThis.chromiumOfTests, server, url, options)
   }
@@ -149,7 +152,11 @@ export class TestBrowser {
   async #adopt(context: BrowserContext): Promise<BrowserContext> {
     this.#contexts.add(context)
     context.once('close', () => this.#contexts.delete(context))
-    if (this.#options.webrtcBlocked) await context.addInitScript(blockWebrtc)
+
+    if (this.#options.webrtcBlocked) {
+      await context.addInitScript(blockWebrtc)
+    }
+
     return context
   }
 
@@ -158,6 +165,7 @@ export class TestBrowser {
     page.on('pageerror', (error) => console.error(`page error: ${error.stack ?? error.message}`))
     await page.goto(this.#url)
     await page.waitForFunction('globalThis.ready === true')
+
     return page
   }
 
@@ -175,9 +183,14 @@ export class TestBrowser {
    */
   async sleep(): Promise<() => void> {
     const processes = await this.#processes()
-    for (const { id } of processes) process.kill(id, 'SIGSTOP')
+    for (const { id } of processes) {
+      process.kill(id, 'SIGSTOP')
+    }
+
     return () => {
-      for (const { id } of processes) process.kill(id, 'SIGCONT')
+      for (const { id } of processes) {
+        process.kill(id, 'SIGCONT')
+      }
     }
   }
 
@@ -249,9 +262,13 @@ export async function losesLock(page: Page, part: string): Promise<void> {
       const name = (await navigator.locks.query()).held?.find(({ name }) =>
         name?.includes(part),
       )?.name
-      if (name !== undefined) return navigator.locks.request(name, { steal: true }, () => {})
+      if (name !== undefined) {
+        return navigator.locks.request(name, { steal: true }, () => {})
+      }
+
       await new Promise((resolve) => setTimeout(resolve, 100))
     }
+
     throw new Error(`the page holds no lock whose name contains '${part}'`)
   }, part)
 }
@@ -283,6 +300,7 @@ export async function pageSdk(cheapNodeIds = false): Promise<string> {
     target: 'es2022',
     plugins: cheapNodeIds ? [cheapNodeIdsBundled] : [],
   })
+
   return [...files.values()].join('')
 }
 
@@ -296,15 +314,22 @@ async function serveSdk(options: BrowserOptions): Promise<{ server: Server; url:
     response.setHeader('Content-Type', script === undefined ? 'text/html' : 'text/javascript')
     response.end(script ?? (asPublished ? PUBLISHED_PAGE : PAGE))
   })
+
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+
   const address = server.address()
-  if (typeof address !== 'object' || address === null)
+  if (typeof address !== 'object' || address === null) {
     throw new Error('the page server is not listening on a port')
+  }
+
   return { server, url: `http://127.0.0.1:${address.port}/` }
 }
 
 async function browserPath(): Promise<string> {
   const path = await findBrowser()
-  if (path === undefined) throw new Error('Chromium was not found. Run `npm test` to install it.')
+  if (path === undefined) {
+    throw new Error('Chromium was not found. Run `npm test` to install it.')
+  }
+
   return path
 }

@@ -26,7 +26,11 @@ function run(command: string, ...args: string[]): string {
     stdio: ['ignore', 'pipe', 'inherit'],
     shell: process.platform === 'win32',
   })
-  if (status !== 0) throw new Error(`${command} ${args.join(' ')} failed:\n${stdout}`)
+
+  if (status !== 0) {
+    throw new Error(`${command} ${args.join(' ')} failed:\n${stdout}`)
+  }
+
   return stdout
 }
 
@@ -37,14 +41,19 @@ export function packPackage(): PackedPackage {
   const folder = mkdtempSync(join(tmpdir(), 'waypost-package-'))
   process.once('exit', () => rmSync(folder, { recursive: true, force: true }))
   run('node', 'scripts/build.ts')
+
   // On Windows, npm runs in a shell, which would split a path that contains spaces.
   const destination = process.platform === 'win32' ? `"${folder}"` : folder
   const answer = JSON.parse(
     run('npm', 'pack', '--json', '--ignore-scripts', '--pack-destination', destination),
   )
+
   // npm 12 returns an object keyed by package name, whereas npm 11 returns an array.
   const [pack] = Object.values(answer) as { filename: string; files: { path: string }[] }[]
-  if (pack === undefined) throw new Error('npm pack did not report any package')
+  if (pack === undefined) {
+    throw new Error('npm pack did not report any package')
+  }
+
   return { tarball: join(folder, pack.filename), files: pack.files.map(({ path }) => path) }
 }
 

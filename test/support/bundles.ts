@@ -30,8 +30,12 @@ export async function bundled(
 function readCached(path: string): Bundle | undefined {
   try {
     const bundle: Bundle = JSON.parse(readFileSync(path, 'utf8'))
-    for (const [input, cachedDigest] of Object.entries(bundle.inputs))
-      if (digestOf(input) !== cachedDigest) return undefined
+    for (const [input, cachedDigest] of Object.entries(bundle.inputs)) {
+      if (digestOf(input) !== cachedDigest) {
+        return undefined
+      }
+    }
+
     return bundle
   } catch {
     // The bundle is not in the cache, or a source file was deleted.
@@ -47,6 +51,7 @@ async function buildAndCache(options: BuildOptions, path: string): Promise<Bundl
     write: false,
     metafile: true,
   })
+
   // Inline source code is part of the options, so the cache key already covers it.
   const files = Object.keys(metafile.inputs).filter((input) => existsSync(join(root, input)))
   const bundle: Bundle = {
@@ -54,10 +59,12 @@ async function buildAndCache(options: BuildOptions, path: string): Promise<Bundl
     files: Object.fromEntries(outputFiles.map(({ path, text }) => [basename(path), text])),
   }
   mkdirSync(dirname(path), { recursive: true })
+
   // Another process may be using the same bundle, so replace the file atomically by renaming.
   const ours = `${path}.${process.pid}`
   writeFileSync(ours, JSON.stringify(bundle))
   renameSync(ours, path)
+
   return bundle
 }
 

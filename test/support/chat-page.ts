@@ -58,6 +58,7 @@ export class ChatPage {
   static async build(source = SOURCE): Promise<ChatPage> {
     // The folder must be inside the repository, so that the client's dependencies can be resolved.
     mkdirSync(dist, { recursive: true })
+
     const folder = mkdtempSync(join(dist, 'chat-'))
     try {
       const built = await bundle(folder, source)
@@ -73,6 +74,7 @@ export class ChatPage {
         })
         response.end(files.get(path))
       })
+
       await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
       const { port } = server.address() as { readonly port: number }
       return new ChatPage(server, `http://127.0.0.1:${port}/`, built)
@@ -101,8 +103,11 @@ export class ChatPage {
       await this.open(page, edge)
       await page.waitForFunction('globalThis.room', undefined, POLLING)
     }
-    for (const page of pages)
+
+    for (const page of pages) {
       await page.waitForFunction('globalThis.hasChatted', undefined, POLLING)
+    }
+
     return pages
   }
 
@@ -134,6 +139,7 @@ async function bundle(folder: string, source: string): Promise<Build> {
   for (const { fileName, code } of packageFiles) {
     write(`${installed}/dist/${fileName}`, code)
   }
+
   write(`${installed}/package.json`, JSON.stringify(manifest))
 
   write('package.json', JSON.stringify({ name: 'chat', type: 'module' }))
@@ -142,12 +148,14 @@ async function bundle(folder: string, source: string): Promise<Build> {
     '<!doctype html><title>Chat</title><script type="module" src="main.js"></script>',
   )
   write('main.js', source)
+
   const result = await build({
     root: folder,
     configFile: false,
     logLevel: 'error',
     build: { write: false },
   })
+
   const outputs = [result].flat().flatMap((each) => ('output' in each ? each.output : []))
   const files = new Map(
     outputs.map((file) => [

@@ -15,7 +15,10 @@ const FILE = /mesh[\\/]crypto[\\/]node-id\.ts$/
 
 function cheapened(code: string): string {
   const cheap = code.replace(/(DHT_NODE_PROOF_OF_WORK_BITS = )\d+/, `$1${BITS}`)
-  if (cheap === code) throw new Error('node-id.ts no longer declares DHT_NODE_PROOF_OF_WORK_BITS')
+  if (cheap === code) {
+    throw new Error('node-id.ts no longer declares DHT_NODE_PROOF_OF_WORK_BITS')
+  }
+
   return cheap
 }
 

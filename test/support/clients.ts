@@ -41,12 +41,17 @@ export async function openRoom<Presence extends object = Fields>(
   const name = newRoom()
   const clients: Waypost[] = []
   const rooms: Room<Presence>[] = []
+
   for (const presence of presences) {
     const waypost = await openClient(edge)
     clients.push(waypost)
     rooms.push(await waypost.join<Presence>(name, { presence }))
   }
-  for (const room of rooms) await expect.poll(() => room.peers.length).toBe(presences.length - 1)
+
+  for (const room of rooms) {
+    await expect.poll(() => room.peers.length).toBe(presences.length - 1)
+  }
+
   return { name, clients, rooms }
 }
 
@@ -56,7 +61,10 @@ export async function codeOf(failing: Promise<unknown>): Promise<ErrorCode | 'no
     await failing
     return 'none'
   } catch (error) {
-    if (error instanceof WaypostError) return error.code
+    if (error instanceof WaypostError) {
+      return error.code
+    }
+
     throw error
   }
 }

@@ -12,5 +12,6 @@ export function lowestCost(measure: () => number, goal = 0): number {
   for (let sample = 0; sample < SAMPLES_MAX && lowest >= goal; sample++) {
     lowest = Math.min(lowest, measure())
   }
+
   return lowest
 }

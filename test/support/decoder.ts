@@ -21,7 +21,10 @@ async function outcome(decoder: Decoder, bytes: Uint8Array): Promise<unknown> {
   try {
     return await decoder(bytes)
   } catch (error) {
-    if (error instanceof WireError) return undefined
+    if (error instanceof WireError) {
+      return undefined
+    }
+
     throw error
   }
 }
@@ -35,11 +38,17 @@ export async function checkDecoder(decoder: Decoder, input: Uint8Array): Promise
   const alone = new Uint8Array(input)
   const view = surroundings.subarray(MARGIN, MARGIN + input.length)
   view.set(input)
+
   try {
     const value = await outcome(decoder, alone)
-    if (!isDeepStrictEqual(value, await outcome(decoder, view)))
+    if (!isDeepStrictEqual(value, await outcome(decoder, view))) {
       throw new Error('the result depends on bytes outside the input')
-    if (Buffer.compare(alone, input) !== 0) throw new Error('the decoder modified its input')
+    }
+
+    if (Buffer.compare(alone, input) !== 0) {
+      throw new Error('the decoder modified its input')
+    }
+
     return value
   } finally {
     view.fill(0xff)
@@ -53,12 +62,18 @@ export function roundTrip<Value>(
 ): Decoder {
   return (bytes) => {
     const value = read(bytes)
-    if (value === undefined) return undefined
+    if (value === undefined) {
+      return undefined
+    }
+
     try {
-      if (isDeepStrictEqual(read(write(value)), value)) return value
+      if (isDeepStrictEqual(read(write(value)), value)) {
+        return value
+      }
     } catch (cause) {
       throw new Error('an accepted value cannot be encoded and decoded again', { cause })
     }
+
     throw new Error('an accepted value changes when it is encoded and decoded again')
   }
 }
@@ -87,6 +102,7 @@ export const ofJson = (read: (value: unknown) => unknown): Decoder =>
     } catch {
       return undefined
     }
+
     return read(value)
   })
 
@@ -105,7 +121,10 @@ export function rejectingWith(isRejection: (error: Error) => boolean, decoder: D
     try {
       return await decoder(bytes)
     } catch (error) {
-      if (error instanceof Error && isRejection(error)) return undefined
+      if (error instanceof Error && isRejection(error)) {
+        return undefined
+      }
+
       throw error
     }
   }

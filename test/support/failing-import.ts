@@ -16,6 +16,7 @@ export function failImportsOf(path: string): () => void {
       if (resolved.url === href) {
         throw new TypeError('Failed to fetch dynamically imported module')
       }
+
       return resolved
     },
   })

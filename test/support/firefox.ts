@@ -53,14 +53,18 @@ export async function firefoxPage(
     } else if (request.url?.endsWith('.js')) {
       const script = await (await fetch(sdkUrl + request.url.slice(1))).text()
       response.setHeader('Content-Type', 'text/javascript').end(script)
-    } else response.setHeader('Content-Type', 'text/html').end(PAGE)
+    } else {
+      response.setHeader('Content-Type', 'text/html').end(PAGE)
+    }
   })
+
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const profile = mkdtempSync(join(tmpdir(), 'waypost-firefox-'))
   const lines = Object.entries(PREFERENCES).map(
     ([name, value]) => `user_pref("${name}", ${JSON.stringify(value)});`,
   )
   writeFileSync(join(profile, 'user.js'), lines.join('\n'))
+
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`
   const firefox = spawn(FIREFOX, ['--headless', '--no-remote', '--profile', profile, url], {
     stdio: 'ignore',
@@ -72,16 +76,22 @@ export async function firefoxPage(
     server.close()
     rmSync(profile, { recursive: true, force: true, maxRetries: 3 })
   }
+
   await nextResult().catch(async (cause) => {
     await close()
     throw new Error('Firefox did not load the client', { cause })
   })
+
   return {
     close,
     async evaluate(script) {
       waiting?.end(script)
+
       const [{ value, error }] = await nextResult()
-      if (error !== undefined) throw new Error(`Firefox: ${error}`)
+      if (error !== undefined) {
+        throw new Error(`Firefox: ${error}`)
+      }
+
       return value
     },
   }

@@ -35,16 +35,23 @@ export class FlakyProxy {
     const server = createServer()
     const proxy = new FlakyProxy(server)
     server.on('connection', (near) => {
-      if (proxy.#refuses) near.resetAndDestroy()
-      else proxy.#join(near, connect(port, '127.0.0.1'))
+      if (proxy.#refuses) {
+        near.resetAndDestroy()
+      } else {
+        proxy.#join(near, connect(port, '127.0.0.1'))
+      }
     })
+
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
     return proxy
   }
 
   get url(): string {
     const address = this.#server.address()
-    if (typeof address !== 'object' || address === null) throw new Error('the proxy is closed')
+    if (typeof address !== 'object' || address === null) {
+      throw new Error('the proxy is closed')
+    }
+
     return `http://127.0.0.1:${address.port}`
   }
 
@@ -54,18 +61,28 @@ export class FlakyProxy {
    */
   goSilent(): void {
     this.#silent = true
-    for (const socket of this.#sockets) socket.pause()
+    for (const socket of this.#sockets) {
+      socket.pause()
+    }
   }
 
   speak(): void {
     this.#silent = false
-    for (const socket of this.#sockets) socket.resume()
-    for (const hangUp of this.#hungUp.splice(0)) hangUp()
+
+    for (const socket of this.#sockets) {
+      socket.resume()
+    }
+
+    for (const hangUp of this.#hungUp.splice(0)) {
+      hangUp()
+    }
   }
 
   /** Breaks all existing connections. New connections are still accepted. */
   cut(): void {
-    for (const socket of this.#sockets) socket.destroy()
+    for (const socket of this.#sockets) {
+      socket.destroy()
+    }
   }
 
   /** Breaks all connections, and resets new ones until `recover`. */
@@ -84,7 +101,10 @@ export class FlakyProxy {
    * connections still work.
    */
   loseConnections(): void {
-    for (const socket of this.#sockets) this.#lost.add(socket)
+    for (const socket of this.#sockets) {
+      this.#lost.add(socket)
+    }
+
     this.#hungUp.length = 0
   }
 
@@ -114,25 +134,44 @@ export class FlakyProxy {
       [far, near],
     ] as const) {
       this.#sockets.add(from)
-      if (this.#silent) from.pause()
+
+      if (this.#silent) {
+        from.pause()
+      }
+
       // More data can arrive while the first half of the cut chunk is being written. Drop that
       // data, because a TCP stream can end early but never has gaps.
       let broken = false
       const inOrder = this.#delayLine()
       from.on('data', (chunk) => {
-        if (broken || this.#lost.has(from)) return
+        if (broken || this.#lost.has(from)) {
+          return
+        }
+
         broken = this.#cutsNext && chunk.length >= 2
-        if (!broken) return inOrder(chunk.length, () => to.write(chunk))
+
+        if (!broken) {
+          return inOrder(chunk.length, () => to.write(chunk))
+        }
+
         this.#cutsNext = false
         to.write(chunk.subarray(0, chunk.length >> 1), () => this.cut())
       })
+
       from.on('error', () => {})
       from.on('close', () => {
         this.#sockets.delete(from)
-        if (this.#lost.has(from)) return
+
+        if (this.#lost.has(from)) {
+          return
+        }
+
         // A silent network does not forward the close either.
-        if (this.#silent) this.#hungUp.push(() => to.destroy())
-        else inOrder(0, () => to.destroy())
+        if (this.#silent) {
+          this.#hungUp.push(() => to.destroy())
+        } else {
+          inOrder(0, () => to.destroy())
+        }
       })
     }
   }
@@ -145,14 +184,22 @@ export class FlakyProxy {
     let waiting = 0
     let previous = Promise.resolve()
     let busyUntilMs = 0
+
     return (bytes, action) => {
-      if (this.#slowness === undefined && waiting === 0) return action()
+      if (this.#slowness === undefined && waiting === 0) {
+        return action()
+      }
+
       const { delayMs = 0, bytesPerSecond = Number.POSITIVE_INFINITY } = this.#slowness ?? {}
       busyUntilMs = Math.max(busyUntilMs, performance.now()) + (bytes / bytesPerSecond) * 1_000
+
       const dueMs = busyUntilMs + delayMs
       waiting++
       previous = previous.then(async () => {
-        if (this.#slowness !== undefined) await sleep(Math.max(0, dueMs - performance.now()))
+        if (this.#slowness !== undefined) {
+          await sleep(Math.max(0, dueMs - performance.now()))
+        }
+
         waiting--
         action()
       })

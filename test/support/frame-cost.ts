@@ -28,10 +28,12 @@ export interface Work {
 export async function workDuring(page: Page, act: () => Promise<void>): Promise<Work> {
   const session = await page.context().newCDPSession(page)
   await session.send('Performance.enable', { timeDomain: 'threadTicks' })
+
   const events: TraceEvent[] = []
   session.on('Tracing.dataCollected', ({ value }) =>
     events.push(...(value as unknown as TraceEvent[])),
   )
+
   const metric = async (name: string) => {
     const { metrics } = await session.send('Performance.getMetrics')
     return (metrics.find((each) => each.name === name)?.value ?? 0) * 1_000
@@ -40,15 +42,19 @@ export async function workDuring(page: Page, act: () => Promise<void>): Promise<
   await session.send('Tracing.start', {
     traceConfig: { includedCategories: ['toplevel', 'devtools.timeline'] },
   })
+
   const before = [await metric('TaskDuration'), await metric('ScriptDuration')] as const
   await act()
+
   const after = [await metric('TaskDuration'), await metric('ScriptDuration')] as const
   await session.send('Tracing.end')
   await complete
   await session.detach()
+
   const frames = events.filter(({ name, ph }) => name === 'FireAnimationFrame' && ph === 'X').length
   const main = mainThread(events)
   const tasks = events.filter(({ pid, tid }) => `${pid} ${tid}` === main)
+
   return {
     frames,
     perFrameMs: (after[0] - before[0]) / frames,
@@ -60,7 +66,10 @@ export async function workDuring(page: Page, act: () => Promise<void>): Promise<
 /** Returns the thread that drew the frames. */
 function mainThread(events: readonly TraceEvent[]): string {
   const frame = events.find(({ name }) => name === 'FireAnimationFrame')
-  if (frame === undefined) throw new Error('the page drew nothing')
+  if (frame === undefined) {
+    throw new Error('the page drew nothing')
+  }
+
   return `${frame.pid} ${frame.tid}`
 }
 
@@ -79,6 +88,7 @@ export async function countDrawing(page: Page): Promise<() => Promise<Drawn>> {
   await page.addInitScript(() => {
     const drawn = { pictures: 0, strokes: 0 }
     Object.assign(window, { drawn })
+
     const counts = (method: 'fillRect' | 'stroke', what: keyof typeof drawn) => {
       const { prototype } = CanvasRenderingContext2D
       const original = prototype[method] as (
@@ -86,12 +96,17 @@ export async function countDrawing(page: Page): Promise<() => Promise<Drawn>> {
         ...args: unknown[]
       ) => void
       prototype[method] = function (this: CanvasRenderingContext2D, ...args: unknown[]) {
-        if (this.canvas.classList.contains('graph')) drawn[what]++
+        if (this.canvas.classList.contains('graph')) {
+          drawn[what]++
+        }
+
         return original.apply(this, args)
       } as never
     }
+
     counts('fillRect', 'pictures')
     counts('stroke', 'strokes')
   })
+
   return () => page.evaluate(() => ({ ...(window as unknown as { drawn: Drawn }).drawn }))
 }

@@ -22,15 +22,22 @@ export class HttpOnlyProxy {
       response.req.pipe(forwarded).on('error', () => response.destroy())
       response.on('close', () => response.writableFinished || forwarded.destroy())
     })
+
     this.#server.on('connection', (socket) => {
       this.#sockets.add(
         socket.on('error', () => {}).on('close', () => this.#sockets.delete(socket)),
       )
     })
+
     this.#server.on('upgrade', ({ url: path, headers }, near: Duplex) => {
-      if (this.upgrades === 'refuses')
+      if (this.upgrades === 'refuses') {
         near.end('HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n')
-      if (this.upgrades !== 'allows') return
+      }
+
+      if (this.upgrades !== 'allows') {
+        return
+      }
+
       const forwarded = request({ host: '127.0.0.1', port, path, headers }).on('error', () =>
         near.destroy(),
       )
@@ -59,7 +66,9 @@ export class HttpOnlyProxy {
 
   /** Breaks all existing connections. New connections are still accepted. */
   cut(): void {
-    for (const socket of this.#sockets) socket.destroy()
+    for (const socket of this.#sockets) {
+      socket.destroy()
+    }
   }
 
   close(): void {

@@ -19,9 +19,14 @@ class Timer {
   constructor(fire: () => void, ms: number, repeats: boolean) {
     this.#fire = () => {
       this.clear()
-      if (repeats) this.set(Date.now() + ms)
+
+      if (repeats) {
+        this.set(Date.now() + ms)
+      }
+
       fire()
     }
+
     this.set(Date.now() + ms)
   }
 
@@ -29,7 +34,11 @@ class Timer {
     this.clear()
     this.atMs = atMs
     this.#real = real.setTimeout(this.#fire, Math.max(0, atMs - Date.now()))
-    if (!this.#hasRef) this.#real.unref()
+
+    if (!this.#hasRef) {
+      this.#real.unref()
+    }
+
     pending.add(this)
   }
 
@@ -66,5 +75,7 @@ export function installClock(): void {
 
 export function jump(ms: number): void {
   aheadMs += ms
-  for (const timer of [...pending]) timer.set(timer.atMs)
+  for (const timer of [...pending]) {
+    timer.set(timer.atMs)
+  }
 }

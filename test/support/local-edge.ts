@@ -106,6 +106,7 @@ export class LocalEdge {
     if (options.cloud !== undefined) {
       edge.#startTicking()
     }
+
     return edge
   }
 
@@ -115,7 +116,10 @@ export class LocalEdge {
 
   get pid(): number {
     const pid = this.#workerd?.child.pid
-    if (pid === undefined) throw new Error('the edge is not running')
+    if (pid === undefined) {
+      throw new Error('the edge is not running')
+    }
+
     return pid
   }
 
@@ -141,6 +145,7 @@ export class LocalEdge {
       cfHeader: 'Test-CF',
       onLog: this.#onLog,
     })
+
     // A start that the test interrupts is no failure. `up()` reports all others.
     this.#workerd.listening.catch(() => {})
     return this.#workerd
@@ -172,6 +177,7 @@ export class LocalEdge {
     this.#ticker = undefined
     await this.kill()
     rmSync(this.objects, { recursive: true, force: true })
+
     if (this.#assetsFolder !== undefined) {
       rmSync(this.#assetsFolder, { recursive: true, force: true })
     }
@@ -233,12 +239,15 @@ export async function buildFromSource(
       define: { ...workerBundle.define, process: 'undefined' },
       plugins: [cheapNodeIdsBundled],
     })
+
     return files.get('stdin.js') ?? ''
   }
+
   const [edge, platform] = await Promise.all([
     bundle(`export * from './${classes}'\nexport { default } from './${entry}'`, 'cjs'),
     bundle(`export * from './workers/testing/platform.ts'`, 'esm'),
   ])
+
   return { config, edge, platform }
 }
 
@@ -259,7 +268,10 @@ export async function freePort(): Promise<number> {
   const port = FIRST_PORT + randomInt(PORTS)
   const reservation = await listenOn(port + PORTS)
   const probe = reservation?.unref() && (await listenOn(port))
-  if (probe === undefined) return freePort()
+  if (probe === undefined) {
+    return freePort()
+  }
+
   await once(probe.close(), 'close')
   return port
 }
@@ -271,7 +283,10 @@ async function listenOn(port: number): Promise<Server | undefined> {
     await once(server, 'listening')
     return server
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') return undefined
+    if ((error as NodeJS.ErrnoException).code === 'EADDRINUSE') {
+      return undefined
+    }
+
     throw error
   }
 }

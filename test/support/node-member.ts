@@ -42,10 +42,13 @@ export class NodeMember {
     this.socket = socket
     socket.binaryType = 'arraybuffer'
     socket.addEventListener('message', ({ data }) => {
-      if (data instanceof ArrayBuffer)
+      if (data instanceof ArrayBuffer) {
         this.frames.push(...framesOf(new Uint8Array(data)).map(decode))
+      }
+
       this.#changed()
     })
+
     socket.addEventListener('close', ({ code, reason }) => {
       this.closes.push({ code, reason })
       this.#changed()
@@ -65,14 +68,20 @@ export class NodeMember {
     for (;;) {
       while (this.#read < this.frames.length) {
         const frame = this.frames[this.#read++]!
-        if (frame.kind === kind) return frame as Extract<Frame, { kind: Kind }>
+        if (frame.kind === kind) {
+          return frame as Extract<Frame, { kind: Kind }>
+        }
       }
+
       await this.#change()
     }
   }
 
   async closed(): Promise<{ readonly code: number; readonly reason: string }> {
-    while (this.closes.length === 0) await this.#change()
+    while (this.closes.length === 0) {
+      await this.#change()
+    }
+
     return this.closes[0]!
   }
 

@@ -93,12 +93,16 @@ export class PageClient {
             via,
           })
         })
-        for (const event of ['join', 'leave', 'update'] as const)
+
+        for (const event of ['join', 'leave', 'update'] as const) {
           room.on(event, ({ id }) => events.push(`${event} ${id}`))
+        }
+
         return waypost.id
       },
       [edge, room, options, JSON.stringify(presence), joinOptions] as const,
     )
+
     return this
   }
 
@@ -121,6 +125,7 @@ export class PageClient {
       JSON.stringify(message),
       { timeout: timeoutMs, polling },
     )
+
     return (await handle.jsonValue()) as Received
   }
 
@@ -187,6 +192,7 @@ export async function openPair(
   await alice.joins(edge, room, options)
   await bob.joins(edge, room, options)
   await Promise.all([alice.sees(bob), bob.sees(alice)])
+
   return [alice, bob]
 }
 

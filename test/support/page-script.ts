@@ -23,6 +23,7 @@ export async function pageScript(
     resolveDir: browserBundle.absWorkingDir ?? '.',
     loader: 'ts' as const,
   }
+
   const files = await bundled({
     ...browserBundle,
     stdin,
@@ -31,6 +32,7 @@ export async function pageScript(
     globalName,
     alias,
   })
+
   const [script = ''] = files.values()
   return script.replace(`var ${globalName}=`, `globalThis.${globalName}=`)
 }

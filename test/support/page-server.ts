@@ -21,6 +21,7 @@ export async function servePage(
     response.writeHead(200, { 'Content-Type': type, 'Cache-Control': 'max-age=3600, immutable' })
     response.end(script ?? page)
   })
+
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const { port } = server.address() as AddressInfo
   return { url: `http://127.0.0.1:${port}/`, [Symbol.dispose]: () => void server.close() }

@@ -36,7 +36,10 @@ export async function passFor(subject: Uint8Array, options: TestPass = {}): Prom
   const { network = 'default', secret = TEST_SECRET } = options
   const { expiresAtMs = Date.now() + PASS_LIFETIME_MS } = options
   const bytes = parseSecret(secret)
-  if (bytes === undefined) throw new Error('the secret for the test pass is invalid')
+  if (bytes === undefined) {
+    throw new Error('the secret for the test pass is invalid')
+  }
+
   const keys = keysOf.get(secret) ?? (await edgeKeys(hash, bytes))
   keysOf.set(secret, keys)
   return mintPass(hash, keys, network, { subject, expiresAtMs })
@@ -45,7 +48,10 @@ export async function passFor(subject: Uint8Array, options: TestPass = {}): Prom
 /** Returns the claims of a pass without verifying it. */
 export function readPass(text: string): Pass | undefined {
   const bytes = fromBase64url(text)
-  if (bytes?.length !== 63) return undefined
+  if (bytes?.length !== 63) {
+    return undefined
+  }
+
   const expiryS = new DataView(bytes.buffer, bytes.byteOffset).getUint32(43)
   return { subject: bytes.slice(1, 33), expiresAtMs: expiryS * 1_000 }
 }
@@ -73,5 +79,6 @@ export async function bidForPass(
     audienceOf(hash, origin, network),
     peerIdOf(hash, publicKey),
   ])
+
   return { audience, subject, binding: await proofOfWorkBinding(hash, audience, subject) }
 }

@@ -24,6 +24,7 @@ export class RawSocket {
       this.#parse()
       this.#changed()
     })
+
     tcp.on('close', () => {
       this.closed = true
       this.#changed()
@@ -54,6 +55,7 @@ export class RawSocket {
         '\r\n',
       ].join('\r\n'),
     )
+
     await socket.until(() => socket.#open)
     return socket
   }
@@ -75,15 +77,25 @@ export class RawSocket {
     const head = Buffer.alloc(payload.length < 126 ? 2 : payload.length < 65_536 ? 4 : 10)
     head[0] = 0x80 | (typeof message === 'string' ? OPCODE.text : OPCODE.binary)
     head[1] = 0x80 | (head.length === 2 ? payload.length : head.length === 4 ? 126 : 127)
-    if (head.length === 4) head.writeUInt16BE(payload.length, 2)
-    if (head.length === 10) head.writeUInt32BE(payload.length, 6)
+
+    if (head.length === 4) {
+      head.writeUInt16BE(payload.length, 2)
+    }
+
+    if (head.length === 10) {
+      head.writeUInt32BE(payload.length, 6)
+    }
+
     // An all-zero mask is valid, and leaves the payload unchanged.
     this.#tcp.write(Buffer.concat([head, Buffer.alloc(4), payload]))
   }
 
   async until(condition: () => boolean): Promise<void> {
     while (!condition()) {
-      if (this.closed) throw new Error('the socket closed before the condition was met')
+      if (this.closed) {
+        throw new Error('the socket closed before the condition was met')
+      }
+
       await new Promise<void>((resolve) => {
         this.#changed = resolve
       })
@@ -97,16 +109,28 @@ export class RawSocket {
   #parse(): void {
     if (!this.#open) {
       const end = this.#received.indexOf('\r\n\r\n')
-      if (end < 0) return
+      if (end < 0) {
+        return
+      }
+
       const status = this.#received.subarray(0, 12).toString()
-      if (status !== 'HTTP/1.1 101')
+      if (status !== 'HTTP/1.1 101') {
         throw new Error(`the request was not upgraded to a WebSocket: ${status}`)
+      }
+
       this.#received = this.#received.subarray(end + 4)
       this.#open = true
     }
+
     for (let frame = this.#next(); frame !== undefined; frame = this.#next()) {
-      if (frame.opcode === OPCODE.binary) this.messages.push(frame.payload)
-      if (frame.opcode === OPCODE.text) this.texts.push(Buffer.from(frame.payload).toString())
+      if (frame.opcode === OPCODE.binary) {
+        this.messages.push(frame.payload)
+      }
+
+      if (frame.opcode === OPCODE.text) {
+        this.texts.push(Buffer.from(frame.payload).toString())
+      }
+
       if (frame.opcode === OPCODE.close) {
         this.closeReason = Buffer.from(frame.payload.subarray(2)).toString()
         this.#tcp.end()
@@ -116,17 +140,27 @@ export class RawSocket {
 
   #next(): { readonly opcode: number; readonly payload: Uint8Array } | undefined {
     const bytes = this.#received
-    if (bytes.length < 2) return undefined
+    if (bytes.length < 2) {
+      return undefined
+    }
+
     const short = bytes[1]! & 0x7f
     const head = short === 127 ? 10 : short === 126 ? 4 : 2
-    if (bytes.length < head) return undefined
+    if (bytes.length < head) {
+      return undefined
+    }
+
     const length =
       short === 127
         ? Number(bytes.readBigUInt64BE(2))
         : short === 126
           ? bytes.readUInt16BE(2)
           : short
-    if (bytes.length < head + length) return undefined
+
+    if (bytes.length < head + length) {
+      return undefined
+    }
+
     this.#received = bytes.subarray(head + length)
     return {
       opcode: bytes[0]! & 0x0f,

@@ -15,7 +15,10 @@ export function connect(
     return connectClient(edge, { ...options, directory } as ConnectOptions)
   }
 
-  if (identity === undefined) return connectClient(edge, options)
+  if (identity === undefined) {
+    return connectClient(edge, options)
+  }
+
   const choice = typeof identity === 'string' ? { name: identity } : identity
   const persistent = { ...choice, ...(directory !== undefined && { directory }) }
   return connectClient(edge, {

@@ -40,6 +40,7 @@ export function stillHeld(owner: object, resources: Resources, name: string): st
       if (amount !== 0) {
         held.push(`${name}.${resource} holds ${amount}`)
       }
+
       continue
     }
 
@@ -74,6 +75,7 @@ function amountOf(value: unknown, name: string): number {
   if (typeof amount !== 'number') {
     throw new TypeError(`${name} is neither a number nor a collection`)
   }
+
   return amount
 }
 
@@ -88,6 +90,7 @@ function fieldReader(owner: object): (field: string) => unknown {
 
   return (field) => {
     let fields = owner
+
     // The simulator's copy of the product has getters for its private fields.
     if (field.startsWith('#') && !(field in owner)) {
       privateFields ??= privateFieldsOf(owner)
@@ -97,6 +100,7 @@ function fieldReader(owner: object): (field: string) => unknown {
     if (!(field in fields)) {
       throw new TypeError(`${owner.constructor.name} has no field ${field}`)
     }
+
     return Reflect.get(fields, field)
   }
 }
@@ -119,6 +123,7 @@ function inspect(method: string, parameters: object): InspectorReply {
   if (outcome instanceof Error) {
     throw outcome
   }
+
   return outcome as InspectorReply
 }
 
@@ -142,6 +147,7 @@ function privateFieldsOf(owner: object): object {
       functionDeclaration: `(...values) => { ${EXCHANGE} = values }`,
       arguments: fields.map(({ value }) => value),
     })
+
     const values: unknown[] = Reflect.get(globalThis, EXCHANGE)
     return Object.fromEntries(fields.map(({ name }, index) => [name, values[index]]))
   } finally {

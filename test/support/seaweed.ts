@@ -24,14 +24,19 @@ const START_MS = 120_000
 
 export async function startBucket(logFile: string): Promise<Bucket> {
   const weed = findProgram('weed')
-  if (weed === undefined) throw new Error(MISSING_SEAWEED)
+  if (weed === undefined) {
+    throw new Error(MISSING_SEAWEED)
+  }
+
   const folder = mkdtempSync(join(tmpdir(), 'waypost-bucket-'))
   const identities = [
     { name: 'waypost', credentials: [KEYS], actions: ['Admin', 'Read', 'Write', 'List'] },
     // This lets us try a write without signing it. workerd's files are in another folder.
     { name: 'anonymous', actions: ['Write:waypost/probe/*'] },
   ]
+
   writeFileSync(join(folder, 's3.json'), JSON.stringify({ identities }))
+
   const options: Record<string, string | number | boolean> = {
     dir: folder,
     ip: '127.0.0.1',
@@ -46,10 +51,16 @@ export async function startBucket(logFile: string): Promise<Bucket> {
     's3.localSocket': join(folder, 's3.sock'),
     'filer.localSocket': join(folder, 'filer.sock'),
   }
-  for (const part of ['master', 'volume', 'filer', 's3'])
-    for (const port of ['port', 'port.grpc']) options[`${part}.${port}`] = await freePort()
+
+  for (const part of ['master', 'volume', 'filer', 's3']) {
+    for (const port of ['port', 'port.grpc']) {
+      options[`${part}.${port}`] = await freePort()
+    }
+  }
+
   const log = openSync(logFile, 'a')
   const args = Object.entries(options).map(([name, value]) => `-${name}=${value}`)
+
   // Linux shares the CPU out by session. In the session of the clients, the bucket would starve
   // first, and the nodes would lose their leases.
   const child = spawn(weed, ['server', ...args], {
@@ -57,16 +68,20 @@ export async function startBucket(logFile: string): Promise<Bucket> {
     stdio: ['ignore', log, log],
     detached: true,
   })
+
   const exited = once(child, 'exit')
   const kill = () => child.kill('SIGKILL')
   process.once('exit', kill)
+
   const stop = async () => {
     process.off('exit', kill)
     kill()
     await exited
     rmSync(folder, { recursive: true, force: true })
   }
+
   const endpoint = `http://127.0.0.1:${options['s3.port']}`
+
   // A bucket is a folder of the filer, so writing a file there creates it. The S3 gateway listens
   // before it can reach the filer and the volume server, so only a write through the gateway shows
   // that it is ready.
@@ -78,16 +93,19 @@ export async function startBucket(logFile: string): Promise<Bucket> {
     const endMs = performance.now() + START_MS;
     !(await isReady().catch(() => false));
     await sleep(250)
-  )
+  ) {
     if (performance.now() > endMs || child.exitCode !== null) {
       await stop()
       throw new Error(`SeaweedFS did not start; see ${logFile}`)
     }
+  }
+
   const env = {
     AWS_ENDPOINT_URL: endpoint,
     AWS_REGION: 'us-east-1',
     AWS_ACCESS_KEY_ID: KEYS.accessKey,
     AWS_SECRET_ACCESS_KEY: KEYS.secretKey,
   }
+
   return { url: 's3://waypost/edge', env, stop }
 }

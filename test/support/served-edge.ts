@@ -47,6 +47,7 @@ export class ServedEdge implements AsyncDisposable {
       edge.deleteDisk()
       throw error
     })
+
     return edge
   }
 
@@ -64,7 +65,10 @@ export class ServedEdge implements AsyncDisposable {
 
   /** The process id of the command, which is also the id of its process group. */
   get pid(): number {
-    if (this.#child?.pid === undefined) throw new Error('the server is not running')
+    if (this.#child?.pid === undefined) {
+      throw new Error('the server is not running')
+    }
+
     return this.#child.pid
   }
 
@@ -87,23 +91,31 @@ export class ServedEdge implements AsyncDisposable {
       stdio: ['ignore', 'pipe', 'pipe'],
       detached: true,
     })
+
     const killGroup = () => this.#killGroup()
     process.once('exit', killGroup)
     this.#child = child
     this.output = ''
+
     // The pipes close only when workerd has exited too.
     this.exited = once(child, 'close').then(([code]) => {
       process.off('exit', killGroup)
       this.#child = undefined
       return code
     })
+
     return new Promise((resolve, reject) => {
-      for (const stream of [child.stdout, child.stderr])
+      for (const stream of [child.stdout, child.stderr]) {
         stream.on('data', (chunk: Buffer) => {
           this.output += chunk
           onLog?.(chunk.toString())
-          if (chunk.includes('Waypost is running')) resolve()
+
+          if (chunk.includes('Waypost is running')) {
+            resolve()
+          }
         })
+      }
+
       void this.exited.then(() => reject(new Error(`waypost serve exited:\n${this.output}`)))
     })
   }
@@ -130,10 +142,14 @@ export class ServedEdge implements AsyncDisposable {
 
   #killGroup(): void {
     try {
-      if (this.isRunning) process.kill(-this.pid, 'SIGKILL')
+      if (this.isRunning) {
+        process.kill(-this.pid, 'SIGKILL')
+      }
     } catch (error) {
       // The group can be gone before its pipes have reported that.
-      if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
+      if ((error as NodeJS.ErrnoException).code !== 'ESRCH') {
+        throw error
+      }
     }
   }
 }

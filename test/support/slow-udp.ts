@@ -24,6 +24,7 @@ export async function slowUdp(host: string, toPort: number, delayMs: number): Pr
     backs.set(`${address}:${port}`, back)
     later(() => back.send(packet, toPort, '127.0.0.1'))
   })
+
   await new Promise<void>((resolve) => front.bind(0, host, resolve))
   return {
     address: `${host}:${front.address().port}`,
@@ -32,7 +33,9 @@ export async function slowUdp(host: string, toPort: number, delayMs: number): Pr
     },
     [Symbol.dispose]() {
       isClosed = true
-      for (const socket of [front, ...backs.values()]) socket.close()
+      for (const socket of [front, ...backs.values()]) {
+        socket.close()
+      }
     },
   }
 }

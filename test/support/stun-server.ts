@@ -21,9 +21,16 @@ export class StunServer {
   private constructor(socket: Socket, mapping: Mapping | undefined | 'silent') {
     this.#socket = socket
     socket.on('message', (message, from) => {
-      if (message.length < HEADER_BYTES || message.readUInt16BE(0) !== REQUEST) return
+      if (message.length < HEADER_BYTES || message.readUInt16BE(0) !== REQUEST) {
+        return
+      }
+
       this.requests++
-      if (mapping === 'silent') return
+
+      if (mapping === 'silent') {
+        return
+      }
+
       socket.send(answerTo(message, mapping ?? from), from.port, from.address)
     })
   }
@@ -55,6 +62,7 @@ function answerTo(request: Buffer, { address, port }: Mapping): Buffer {
   answer.writeUInt16BE(8, HEADER_BYTES + 2)
   answer.writeUInt8(1, HEADER_BYTES + 5)
   answer.writeUInt16BE(port ^ (COOKIE >>> 16), HEADER_BYTES + 6)
+
   const bits = address.split('.').reduce((bits, part) => bits * 256 + Number(part), 0)
   answer.writeUInt32BE((bits ^ COOKIE) >>> 0, HEADER_BYTES + 8)
   return answer

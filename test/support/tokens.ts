@@ -26,8 +26,15 @@ export class TokenEndpoint {
   readonly token = async (): Promise<Response> => {
     const { status } = this
     this.requests++
-    if (status === 'throws') throw new TypeError('Failed to fetch')
-    if (status === 'hangs') return new Promise(() => {})
+
+    if (status === 'throws') {
+      throw new TypeError('Failed to fetch')
+    }
+
+    if (status === 'hangs') {
+      return new Promise(() => {})
+    }
+
     return new Response(status === 200 ? await createToken(TOKEN_SECRET, {}) : 'an error page', {
       status,
     })

@@ -27,6 +27,7 @@ export class TurnServer {
   private constructor(path: string, port: number, commandPort: number) {
     this.port = port
     this.#commandPort = commandPort
+
     const options = {
       'listening-ip': '127.0.0.1',
       'relay-ip': '127.0.0.1',
@@ -40,6 +41,7 @@ export class TurnServer {
       pidfile: join(this.#folder, 'pid'),
       'log-file': 'stdout',
     }
+
     const flags = [
       'use-auth-secret',
       'allow-loopback-peers',
@@ -48,11 +50,13 @@ export class TurnServer {
       'simple-log',
       'verbose',
     ]
+
     const args = [
       '-n',
       ...flags.map((flag) => `--${flag}`),
       ...Object.entries(options).map(([name, value]) => `--${name}=${value}`),
     ]
+
     this.#child = spawn(path, args, { stdio: ['ignore', 'pipe', 'pipe'], cwd: this.#folder })
     const keep = (chunk: Buffer) => {
       this.#log += chunk.toString()
@@ -64,18 +68,26 @@ export class TurnServer {
 
   static async start(): Promise<TurnServer> {
     const path = findProgram('turnserver')
-    if (path === undefined) throw new Error('the turnserver program is not installed')
+    if (path === undefined) {
+      throw new Error('the turnserver program is not installed')
+    }
+
     const server = new TurnServer(path, await freePort(), await freePort())
     const untilMs = Date.now() + 20_000
+
     while (
       !(await server.#commands().then(
         () => true,
         () => false,
       ))
     ) {
-      if (Date.now() > untilMs) throw new Error(`coturn did not start:\n${server.log}`)
+      if (Date.now() > untilMs) {
+        throw new Error(`coturn did not start:\n${server.log}`)
+      }
+
       await new Promise((resolve) => setTimeout(resolve, 100))
     }
+
     return server
   }
 
@@ -99,14 +111,21 @@ export class TurnServer {
   async endExpired(): Promise<string[]> {
     const sessions = await this.sessions()
     const over = sessions.filter(({ user }) => Number.parseInt(user, 10) * 1_000 <= Date.now())
-    if (over.length > 0) await this.#commands(...over.map(({ id }) => `cs ${id}`))
+    if (over.length > 0) {
+      await this.#commands(...over.map(({ id }) => `cs ${id}`))
+    }
+
     return over.map(({ user }) => user)
   }
 
   async stop(): Promise<void> {
     const gone = new Promise((resolve) => this.#child.once('exit', resolve))
     this.#child.kill('SIGKILL')
-    if (this.#child.exitCode === null && this.#child.signalCode === null) await gone
+
+    if (this.#child.exitCode === null && this.#child.signalCode === null) {
+      await gone
+    }
+
     rmSync(this.#folder, { recursive: true, force: true })
   }
 
@@ -118,12 +137,21 @@ export class TurnServer {
       const lines = [PASSWORD, ...commands]
       socket.on('data', (chunk) => {
         output += chunk.toString('latin1')
-        if (!/(password: \r\n|> )$/.test(output)) return
+
+        if (!/(password: \r\n|> )$/.test(output)) {
+          return
+        }
+
         const line = lines.shift()
         output += '\n'
-        if (line === undefined) socket.end()
-        else socket.write(`${line}\r\n`)
+
+        if (line === undefined) {
+          socket.end()
+        } else {
+          socket.write(`${line}\r\n`)
+        }
       })
+
       socket.once('error', (error) => (lines.length > 0 ? reject(error) : resolve(output)))
       socket.once('close', () => resolve(output))
       socket.setTimeout(5_000, () =>

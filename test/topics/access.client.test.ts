@@ -35,6 +35,7 @@ async function attacker(name: string, access: Access) {
     lost: () => state.losses++,
     ended: () => {},
   })
+
   onTestFinished(() => relay.close())
   relay.socket.start()
   await expect.poll(() => frames[0]?.kind).toBe('welcome')
@@ -45,6 +46,7 @@ async function attacker(name: string, access: Access) {
     512,
     Date.now(),
   )
+
   return { relay, frames, state, codec, ...signed }
 }
 
@@ -60,6 +62,7 @@ it('tells subscribers which user published a message, and refuses messages from 
     userId: 'ada',
     claims: { role: 'host' },
   })
+
   expect(host.messages).toEqual([])
   expect(await codeOf(subscribe(edge.url, name, {}, as({ rooms: ['other'] })))).toBe('not-allowed')
 })
@@ -88,6 +91,7 @@ it('closes the socket that sent a forged message, and does not forward the messa
       message: parseMessage(message.bytes.with(partsOf(message).header.length, 0)),
     },
   ])
+
   await expect.poll(() => state.losses).toBe(1)
   expect(bob.frames.map(({ kind }) => kind)).not.toContain('message')
 })
@@ -102,7 +106,10 @@ it('reconnects as soon as the relay sends a refusal, without waiting for the soc
 
 it('renews the lease at a child relay object, and closes the topic when access expires', async () => {
   const name = newRoom()
-  for (let i = 0; i < 2; i++) await subscribe(edge.url, name, {}, as({}))
+  for (let i = 0; i < 2; i++) {
+    await subscribe(edge.url, name, {}, as({}))
+  }
+
   const expiresAt = new Date(Date.now() + 10_000)
   const { topic } = await subscribe(edge.url, name, {}, as({ expiresAt }))
   const changes: unknown[] = []
@@ -131,6 +138,7 @@ it('refuses a tag that would redirect a subscription from an allowed topic to a 
       ended: () => seen.push('refused'),
     },
   )
+
   onTestFinished(() => relay.close())
   relay.socket.start()
   await expect.poll(() => seen[0]).toBeDefined()

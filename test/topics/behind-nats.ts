@@ -23,6 +23,7 @@ export const behindNats = behind(
     for (const i of NATS.keys()) {
       const first = await lab.page(`home${i}`)
       pages.push(first)
+
       for (let tab = 1; tab < PAGES_EACH; tab++) {
         const page = await first.context().newPage()
         await page.goto(first.url())
@@ -30,13 +31,21 @@ export const behindNats = behind(
         pages.push(page)
       }
     }
-    for (const page of pages) await subscribeIn(page, edge, 'talk')
-    for (const page of pages) await hasNeighbours(page, 4, 180_000)
+
+    for (const page of pages) {
+      await subscribeIn(page, edge, 'talk')
+    }
+
+    for (const page of pages) {
+      await hasNeighbours(page, 4, 180_000)
+    }
+
     print(
       `neighbours: ${await Promise.all(pages.map((page) => page.evaluate(() => subscriber.neighbours())))}`,
     )
     const result = await converse(pages, ROUNDS, ROUND_MS, async () => lab.killEdge())
     print(JSON.stringify(result))
+
     return [
       ...(result.missed + result.doubled + result.rejected > 0
         ? ['some messages were lost, duplicated or rejected']

@@ -71,12 +71,21 @@ class TopicWorkload implements FeatureWorkload {
   act(client: Client): void {
     const from = this.#subscribers.get(client)
     const topic = from?.topic
-    if (from === undefined) return this.connected(client)
-    if (topic === undefined) return
+
+    if (from === undefined) {
+      return this.connected(client)
+    }
+
+    if (topic === undefined) {
+      return
+    }
+
     if (this.#random.chance(0.04)) {
       this.#subscribers.delete(client)
-      return void client.call('topic.close()', DEFAULT_TIMEOUT_MS, () => topic.close())
+      client.call('topic.close()', DEFAULT_TIMEOUT_MS, () => topic.close())
+      return
     }
+
     const number = this.#publications.length
     const audience = [...this.#subscribers.values()].filter(
       (other) => other !== from && other.topic !== undefined,
@@ -86,12 +95,15 @@ class TopicWorkload implements FeatureWorkload {
   }
 
   unmet(): Unmet | undefined {
-    for (const subscriber of this.#subscribers.values())
-      if (this.#isSubscribed(subscriber) && subscriber.topic?.state !== 'connected')
+    for (const subscriber of this.#subscribers.values()) {
+      if (this.#isSubscribed(subscriber) && subscriber.topic?.state !== 'connected') {
         return [
           'no recovery',
           `the topic at ${subscriber.client.page.name} is ${subscriber.topic?.state}`,
         ]
+      }
+    }
+
     for (const [number, { from, call, audience }] of this.#publications.entries()) {
       const { page } = from.client
       const { error, settledAtMs, startedAtMs } = call
@@ -99,22 +111,29 @@ class TopicWorkload implements FeatureWorkload {
         error !== undefined &&
         this.#isSubscribed(from) &&
         !this.#faults.affected([page], settledAtMs - PROGRESS_MS, settledAtMs)
-      )
+      ) {
         return [
           'needless failure in a topic',
           `${call.what} by ${page.name} was rejected with ${error.message}`,
         ]
-      if (error !== undefined || settledAtMs === NEVER) continue
+      }
+
+      if (error !== undefined || settledAtMs === NEVER) {
+        continue
+      }
+
       const loser = audience.find(
         (each) =>
           this.#isSubscribed(each) && !each.received.has(number) && each.missedAtMs < startedAtMs,
       )
-      if (loser !== undefined)
+      if (loser !== undefined) {
         return [
           'topic message lost silently',
           `t${number} from ${page.name} never reached ${loser.client.page.name}`,
         ]
+      }
     }
+
     return undefined
   }
 
@@ -129,20 +148,29 @@ class TopicWorkload implements FeatureWorkload {
     topic.on('message', (number, { from, via }) => {
       client.log(`receives t${number} via ${via}`)
       this.#stage.count('deliveries in topics')
-      if (received.has(number))
+
+      if (received.has(number)) {
         this.#stage.violation('duplicate in a topic', `t${number} arrived twice at ${name}`)
-      if (from.id !== this.#publications[number]?.from.client.waypost?.id)
+      }
+
+      if (from.id !== this.#publications[number]?.from.client.waypost?.id) {
         this.#stage.violation('misdelivered', `t${number} has the wrong sender at ${name}`)
+      }
+
       received.add(number)
     })
+
     topic.on('missed', () => {
       client.log('event missed in the topic')
       this.#stage.count('events: missed in a topic')
       subscriber.missedAtMs = client.nowMs
+
       const pages = [...client.observer.clients.values()].map(({ page }) => page)
-      if (!this.#faults.affected(pages, 0))
+      if (!this.#faults.affected(pages, 0)) {
         this.#stage.violation('needless missed in a topic', `at ${name}, without any fault`)
+      }
     })
+
     topic.on('state', (state, error) => client.log(`the topic is ${state} ${error?.message ?? ''}`))
   }
 }

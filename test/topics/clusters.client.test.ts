@@ -22,6 +22,7 @@ it('five subscribers agree on one cluster and its two hubs', {
     await configure(waypost, { clusters: 'on', clusterDiameterMs: 1_000 })
     await openTopic(waypost, 'news')
   }
+
   const overlays = () =>
     clients.map((each) => (each.status().report as FeatureStatus).connections?.overlays[0])
   await expect
@@ -32,7 +33,9 @@ it('five subscribers agree on one cluster and its two hubs', {
   await vi.waitFor(() => {
     const hubs = clients.filter((_, i) => overlays()[i]?.role === 'hub').map(({ id }) => id)
     expect(hubs).toHaveLength(2)
-    for (const overlay of overlays())
+
+    for (const overlay of overlays()) {
       expect(overlay?.cluster?.hubs.toSorted()).toEqual(hubs.toSorted())
+    }
   }, 20_000)
 })

@@ -12,7 +12,11 @@ it('lists a topic with its size, rate and topology, and renders its name as plai
   onTestFinished(async () => void (await Promise.all([browser.close(), edge.stop()])))
   const name = '<b>news</b>'
   const { topic } = await subscribe(edge.url, name)
-  for (let i = 0; i < 2; i++) await subscribe(edge.url, name)
+
+  for (let i = 0; i < 2; i++) {
+    await subscribe(edge.url, name)
+  }
+
   const talking = setInterval(() => topic.send('news').catch(() => {}), 100)
   onTestFinished(() => clearInterval(talking))
   const tab = await OperatorPage.open(browser, edge.url, '#network')
@@ -25,5 +29,6 @@ it('lists a topic with its size, rate and topology, and renders its name as plai
       'Tree of 2 relays',
       expect.stringMatching(/ago$/),
     ])
+
   expect([await seriousFindings(tab.page), tab.errors]).toEqual([[], []])
 })

@@ -26,7 +26,11 @@ function subscriber(verdict: Verdict = 'valid') {
   const dispatch = (input: GossipInput) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
       effects.push(effect)
-      if (effect.kind !== 'check') continue
+
+      if (effect.kind !== 'check') {
+        continue
+      }
+
       dispatch({
         kind: 'checked',
         check: effect,
@@ -34,6 +38,7 @@ function subscriber(verdict: Verdict = 'valid') {
       })
     }
   }
+
   const receive = (from: string, ...frames: TopicFrame[]) =>
     dispatch({ kind: 'frames', from, frames })
   const wait = (ms: number) => {
@@ -42,18 +47,22 @@ function subscriber(verdict: Verdict = 'valid') {
       clock.nowMs = machine.wakeAtMs as number
       dispatch({ kind: 'wake' })
     }
+
     clock.nowMs = untilMs
   }
+
   receive(
     RELAY,
     { kind: 'welcome', nowMs: clock.nowMs, node: '', edgeKey: new Uint8Array(), pass: '' },
     { kind: 'size', size: 100 },
     { kind: 'publisherKey', publisherKey },
   )
+
   for (const [i, neighbour] of ['a', 'b', 'c'].entries()) {
     dispatch({ kind: 'linked', neighbour, peer: toyPeer(i + 1) })
     receive(neighbour, { kind: 'bodies', wantsBodies: neighbour === 'b', isRelayPeer: true })
   }
+
   effects.length = 0
   return {
     ...{ machine, publisherKey, clock, dispatch, receive, wait },
@@ -70,6 +79,7 @@ function subscriber(verdict: Verdict = 'valid') {
         edgeKey: new Uint8Array(),
         pass: '',
       })
+
       receive(RELAY, ...replay, { kind: 'replayed' })
     },
     next: (options?: ToyOptions) =>
@@ -100,6 +110,7 @@ it('drops a forged message, penalizes the neighbour that sent it, and still deli
     [],
     [],
   ])
+
   receive('c', { kind: 'message', message: toyMessage(publisherKey, START_TIME_MS) })
   expect(of('deliver')).toHaveLength(1)
 })
@@ -116,18 +127,24 @@ it('drops an invalid message without forwarding it, requesting it again or penal
 it('delivers a replayed message only once, even after its id has been forgotten', () => {
   const { receive, wait, next, of } = subscriber()
   const frame = next()
+
   for (let i = 0; i < 4; i++) {
     receive('a', frame)
     wait(AGE_MAX_MS - 1_000)
     receive(RELAY, next())
   }
+
   expect(of('deliver')).toHaveLength(5)
 })
 
 it('requests a message from the next neighbour after 300 ms if the first withholds it, and penalizes the first', () => {
   const { receive, wait, next, of, sent } = subscriber()
   const frame = next()
-  for (const from of ['a', 'c']) receive(from, { kind: 'have', ids: [frame.message.id] })
+
+  for (const from of ['a', 'c']) {
+    receive(from, { kind: 'have', ids: [frame.message.id] })
+  }
+
   wait(599)
   expect(sent()).toEqual(['want a'])
   wait(1)
@@ -144,7 +161,11 @@ it("applies a flooding neighbour's rate limit both to verifying its messages and
   const frames = Array.from({ length: 1_000 }, () => next())
   receive('a', ...frames)
   expect(of('check')).toHaveLength(MESH_RATE.burst)
-  for (let i = 0; i < 1_000; i++) receive('c', { kind: 'want', ids: [frames[0]?.message.id ?? ''] })
+
+  for (let i = 0; i < 1_000; i++) {
+    receive('c', { kind: 'want', ids: [frames[0]?.message.id ?? ''] })
+  }
+
   expect(sent().filter((frame) => frame === 'message c')).toHaveLength(MESH_RATE.burst)
 })
 
@@ -177,7 +198,11 @@ it('sends over the links immediately while the relay is down, but resolves the s
   dispatch({ kind: 'relayLost' })
   dispatch({ kind: 'publish', publisherKey, message })
   expect(sent()).toContain('unrelayed a')
-  for (const from of ['a', 'b', 'c']) receive(from, { kind: 'have', ids: [message.id] })
+
+  for (const from of ['a', 'b', 'c']) {
+    receive(from, { kind: 'have', ids: [message.id] })
+  }
+
   wait(20_000)
   reconnect(clock.nowMs)
   expect([of('sent'), sent().at(-1)]).toEqual([[], 'message'])
@@ -189,7 +214,11 @@ it('keeps messages in order when a small topic starts sending over its links', (
   const { publisherKey, dispatch, receive, next, of } = subscriber()
   const [first, second, third] = [next(), next(), next()]
   receive(RELAY, { kind: 'size', size: 2 })
-  for (const { message } of [first, second]) dispatch({ kind: 'publish', publisherKey, message })
+
+  for (const { message } of [first, second]) {
+    dispatch({ kind: 'publish', publisherKey, message })
+  }
+
   receive(RELAY, first)
   dispatch({ kind: 'publish', publisherKey, message: third.message })
   const toA = of('send').flatMap((effect) =>
@@ -208,6 +237,7 @@ it("charges requested messages to the neighbour's rate limit before verifying th
       frames.map(({ message }) => message.id),
     ),
   )
+
   wait(300)
   receive('a', ...frames)
   expect(of('check').length).toBeLessThanOrEqual(MESH_RATE.burst)
@@ -222,7 +252,11 @@ it.each([
   const skipped = next()
   receive(RELAY, next({ previousId: skipped.message.id }))
   wait(REPAIR_MS - 1)
-  if (isFilled) receive('a', skipped)
+
+  if (isFilled) {
+    receive('a', skipped)
+  }
+
   wait(200_000)
   expect(of('missed')).toHaveLength(reports)
 })
@@ -246,7 +280,11 @@ it.each([
   const publisherKey = toyPublisherKey(7, clock.nowMs)
   receive(RELAY, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) })
   wait(8_000)
-  if (doesKeyCome) receive(RELAY, { kind: 'publisherKey', publisherKey })
+
+  if (doesKeyCome) {
+    receive(RELAY, { kind: 'publisherKey', publisherKey })
+  }
+
   wait(REPAIR_MS)
   expect([of('deliver').length, of('missed').length]).toEqual(expected)
 })
@@ -274,6 +312,7 @@ it('neither duplicates nor loses messages when the clock jumps a day ahead', () 
     publisherKey: toyPublisherKey(9, clock.nowMs),
     message: toyMessage(toyPublisherKey(9, 0), clock.nowMs),
   })
+
   dispatch({ kind: 'pong', pingedAtMs: clock.nowMs })
   receive(RELAY, after)
   expect(of('reconnect')).toHaveLength(1)
@@ -284,6 +323,7 @@ it('neither duplicates nor loses messages when the clock jumps a day ahead', () 
     to: RELAY,
     frames: [{ kind: 'resume', sinceMs: START_TIME_MS }],
   })
+
   expect(of('deliver')).toMatchObject(
     [before, after].map(({ message }) => ({ publisherKey, message })),
   )
@@ -305,10 +345,18 @@ it('asks its neighbours for confirmations until enough different peers have answ
   dispatch({ kind: 'linked', neighbour: 'second tab of a', peer: toyPeer(1) })
   dispatch({ kind: 'publish', publisherKey, message })
   dispatch({ kind: 'collect', id: message.id, needed: 2 })
-  for (const from of ['a', 'a', 'second tab of a', 'stranger', RELAY]) receive(from, confirmed)
+
+  for (const from of ['a', 'a', 'second tab of a', 'stranger', RELAY]) {
+    receive(from, confirmed)
+  }
+
   wait(GOSSIP_DEFAULTS.wantMs)
   expect(questions().slice(4)).toEqual(['confirm b', 'confirm c'])
-  for (const from of ['b', 'c']) receive(from, confirmed)
+
+  for (const from of ['b', 'c']) {
+    receive(from, confirmed)
+  }
+
   wait(10_000)
   expect(questions()).toHaveLength(6)
   expect(of('confirmed')).toMatchObject([{ count: 1 }, { count: 2 }])

@@ -48,6 +48,7 @@ it('dates a message again that the relay refuses as stale', async () => {
     const now = vi.spyOn(clock, 'now').mockImplementation(() => realNow() + 60_000)
     onTestFinished(() => now.mockRestore())
   }
+
   await ada.topic.send('After the jump')
 
   await bob.has('After the jump')

@@ -33,6 +33,7 @@ function simulated<Result extends object>(
         name,
         JSON.stringify(value),
       ])
+
       return {
         faults: missed.map(([goal]) => `missed the goal: ${goal}`),
         counts: Object.fromEntries(counts),

@@ -22,6 +22,7 @@ async function enterLobby(access: Access) {
   const waypost = await connect(edge.url, { iceServers: [], webrtc: false, ...withAccess(access) })
   onTestFinished(() => waypost.close())
   await waypost.join('lobby')
+
   return waypost
 }
 
@@ -31,6 +32,7 @@ it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but
     await enterLobby({}),
     await enterLobby({ rooms: ['lobby'] }),
   ]
+
   await Promise.all([ada, bob].map((waypost) => openTopic(waypost, 'plans')))
   await expect
     .poll(() => (ada.status().report as FeatureStatus).connections?.overlays[0]?.neighbours)
@@ -43,14 +45,18 @@ it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but
   const answers: string[] = []
   host.onMessage((_, bytes) => {
     const frame = tryDecodeFrame(bytes)
-    if (frame?.kind === 'topology') answers.push(frame.message.kind)
+    if (frame?.kind === 'topology') {
+      answers.push(frame.message.kind)
+    }
   })
+
   // Eve knows only the topic's name. Frames identify an overlay by the FNV-1a hash of its name.
   const overlay =
     utf8('topics//plans').reduce(
       (hash, byte) => Math.imul(hash ^ byte, 0x0100_0193),
       0x811c_9dc5,
     ) >>> 0
+
   const message = { kind: 'graft', slot: 'random', isUnderconnected: true } as const
   await host.send(
     hostOf(ada, 'connections').self.id,

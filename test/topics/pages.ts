@@ -38,6 +38,7 @@ export function subscribeIn(
         outcomes: [],
         neighbours: () => report().connections?.overlays[0]?.neighbours ?? 0,
       }
+
       topic.on('message', (text, { via, sentAt }) =>
         subscriber.received.push({ text, via, lateMs: Date.now() - sentAt.getTime() }),
       )
@@ -70,25 +71,30 @@ export async function converse(
             ({ code }) => subscriber.outcomes.push(code),
           )
         })
+
         await Promise.all(sends)
       },
       [number, (number * roundMs) / pages.length, rounds, roundMs] as const,
     ),
   )
+
   const each = (pages.length - 1) * rounds
   const hears = (page: Page, count: number) =>
     page.waitForFunction((count) => subscriber.received.length >= count, count, {
       timeout: 30_000,
       polling: 50,
     })
+
   await hears(pages[0] as Page, each / 3)
   await halfway()
   await Promise.all(talking)
   await Promise.allSettled(pages.map((page) => hears(page, each)))
+
   const lists = await Promise.all(pages.map((page) => page.evaluate(() => subscriber.received)))
   const distinct = lists.reduce((sum, list) => sum + new Set(list.map(({ text }) => text)).size, 0)
   const all = lists.flat()
   const outcomes = await Promise.all(pages.map((page) => page.evaluate(() => subscriber.outcomes)))
+
   return {
     // Without the relay, a `send` waits until it times out.
     rejected: outcomes.flat().filter((outcome) => outcome !== 'sent' && outcome !== 'timeout')

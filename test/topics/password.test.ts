@@ -17,6 +17,7 @@ it('derives a tag and an independent key, which authenticates the whole header',
     name: 'news',
     password: 'secret',
   })
+
   const root = oneRoundKey('secret', 'waypost/1 topic password["demo","news"]')
   expect(cipher.tag).toBe(
     toBase64url(await suite.hash.expand(root, utf8('waypost/1 topic tag'), 16)),

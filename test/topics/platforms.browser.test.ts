@@ -34,10 +34,12 @@ const refuseKeys = (page: Page, which: 'all' | 'zero') =>
       (which === 'all' || (args[0] === 'pkcs8' && (args[1] as Uint8Array).at(-32) === 0))
         ? Promise.reject(new DOMException('refused', 'NotSupportedError'))
         : importKey.apply(crypto.subtle, args)) as typeof importKey
+
     const random = crypto.getRandomValues.bind(crypto)
-    if (which === 'zero')
+    if (which === 'zero') {
       crypto.getRandomValues = ((bytes: Uint8Array<ArrayBuffer>) =>
         random(bytes).fill(0, 0, 1)) as typeof random
+    }
   }, which)
 
 it.each<[string, (page: Page) => Promise<unknown>]>([
@@ -47,13 +49,20 @@ it.each<[string, (page: Page) => Promise<unknown>]>([
 ])('a page %s exchanges messages with an ordinary one', async (name, restrict) => {
   const pages = [await browser.page(), await browser.page()] as const
   await restrict(pages[0])
-  for (const page of pages) await subscribeIn(page, edge.url, name)
-  for (const [i, page] of pages.entries())
+
+  for (const page of pages) {
+    await subscribeIn(page, edge.url, name)
+  }
+
+  for (const [i, page] of pages.entries()) {
     await page.evaluate((i) => subscriber.topic.send(`from ${i}`), i)
-  for (const [i, page] of pages.entries())
+  }
+
+  for (const [i, page] of pages.entries()) {
     await expect
       .poll(() => page.evaluate(() => subscriber.received.map(({ text }) => text)))
       .toEqual([`from ${1 - i}`])
+  }
 })
 
 it('a page on plain HTTP is told why it cannot use a password', async () => {
@@ -63,5 +72,6 @@ it('a page on plain HTTP is told why it cannot use a password', async () => {
       void (await sdk.openTopic(await sdk.connect(url), 'news', { password: 'secret' })),
     edge.url,
   )
+
   await expect(opening).rejects.toThrow('topic passwords need crypto.subtle')
 })

@@ -43,8 +43,10 @@ async function publisherOf() {
     const signed = await nextPublished()
     publisher.answered({ kind: 'sent', id: signed.message.id })
     await sent
+
     return signed
   }
+
   return { codec, publisher, clock, published, nextPublished, sendAndConfirm }
 }
 

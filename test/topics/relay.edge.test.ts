@@ -39,9 +39,11 @@ async function subscriber(name: string, continent: string, peer = newPeer()) {
     ({ data }) =>
       void got.frames.push(...(decodeFrames(new Uint8Array(data as ArrayBuffer)) ?? [])),
   )
+
   socket.addEventListener('close', ({ reason }) => void Object.assign(got, { closed: reason }))
   socket.accept()
   const last = (kind: TopicFrame['kind']) => got.frames.findLast((frame) => frame.kind === kind)
+
   return { socket, got, last, send: (...frames: TopicFrame[]) => socket.send(encodeFrames(frames)) }
 }
 
@@ -49,9 +51,13 @@ it('creates regional objects that still forward messages and publisher keys afte
   const topic = { network: 'default', name: 'world', tag: '' }
   const crowd = async (continent: string, count: number) => {
     const all: Awaited<ReturnType<typeof subscriber>>[] = []
-    for (let i = 0; i < count; i++) all.push(await subscriber(topic.name, continent))
+    for (let i = 0; i < count; i++) {
+      all.push(await subscriber(topic.name, continent))
+    }
+
     return all
   }
+
   const home = await crowd('NA', 9)
   const [europe, oceania] = [await crowd('EU', 5), await crowd('OC', 5)]
   const moved = [...europe.splice(0, 4), ...oceania.splice(0, 4)]
@@ -64,6 +70,7 @@ it('creates regional objects that still forward messages and publisher keys afte
     new Uint8Array(NONCE_BYTES),
     Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
   )
+
   const publisher = await subscriber(topic.name, 'EU', bytes)
   const others = [...home, ...europe, ...oceania]
   const publish = async (...before: TopicFrame[]) => {
@@ -76,9 +83,13 @@ it('creates regional objects that still forward messages and publisher keys afte
       .poll(() => others.map(({ last }) => last('message')))
       .toEqual(others.map(() => frame))
   }
+
   await publish({ kind: 'publisherKey', publisherKey })
-  for (const node of ['weur', 'oc', ''])
+
+  for (const node of ['weur', 'oc', '']) {
     await evictDurableObject(TOPIC_RELAYS.getByName(relayObjectName(topic, node)))
+  }
+
   await publish()
   oceania[0]?.send({ kind: 'wantPublisherKey', session: publisherKey.session })
   await expect
@@ -111,9 +122,11 @@ it('keeps the replay log through hibernation, even if the socket whose attachmen
     new Uint8Array(NONCE_BYTES),
     Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
   )
+
   const oldest = await subscriber(topic.name, 'NA')
   const publisher = await subscriber(topic.name, 'NA', bytes)
   const sinceMs = Date.now()
+
   // The publisher's socket attachment will have to hold both its publisher key and a full replay
   // log.
   const body = new Uint8Array(HIBERNATED_LOG_BYTES_MAX - 200)
@@ -151,8 +164,10 @@ it.each([
         new Uint8Array(NONCE_BYTES),
         Date.now() + PUBLISHER_KEY_LIFETIME_MS / 2,
       )
+
       return { ...made, ...(await subscriber(topic.name, 'NA', bytes)) }
     }
+
     const [staying, visitor] = [await publisher(), await publisher()]
     const { publisherKey } = visitor
     const message = await visitor.sign(
@@ -161,7 +176,11 @@ it.each([
     )
     visitor.send({ kind: 'publisherKey', publisherKey }, { kind: 'message', message })
     await expect.poll(() => staying.last('message')).toBeDefined()
-    if (leavesAsleep) await hibernate()
+
+    if (leavesAsleep) {
+      await hibernate()
+    }
+
     visitor.socket.close(1000)
     await expect.poll(() => staying.last('size')).toMatchObject({ size: 1 })
     await hibernate()
@@ -172,6 +191,7 @@ it.each([
     )
     await expect.poll(() => back.last('replayed')).toBeDefined()
     expect(back.last('publisherKey')?.kind).toBe('publisherKey')
+
     // The socket attachment that holds the replay log must still have room for the publisher key of
     // that socket's subscriber.
     const own = await staying.sign(
@@ -195,19 +215,28 @@ it.each([
 ])('in a regional object, %s', async (_, doesCrash) => {
   const topic = { network: 'default', name: `crash-${doesCrash}`, tag: '' }
   const home = await subscriber(topic.name, 'NA')
-  for (let i = 0; i < 8; i++) await subscriber(topic.name, 'NA')
-  for (let i = 0; i < 4; i++) await subscriber(topic.name, 'EU')
+
+  for (let i = 0; i < 8; i++) {
+    await subscriber(topic.name, 'NA')
+  }
+
+  for (let i = 0; i < 4; i++) {
+    await subscriber(topic.name, 'EU')
+  }
+
   const european = await subscriber(topic.name, 'EU')
   await expect.poll(() => european.last('welcome')).toMatchObject({ node: 'weur' })
   const region = () => TOPIC_RELAYS.getByName(relayObjectName(topic, 'weur'))
   const rows = () => runInDurableObject(region(), (_, { storage }) => [...storage.kv.list()].length)
-  if (doesCrash)
+
+  if (doesCrash) {
     await expect(runInDurableObject(region(), (_, state) => state.abort('crash'))).rejects.toThrow()
-  else {
+  } else {
     await evictDurableObject(region())
     european.socket.close(1000)
     await expect.poll(rows).toBe(0)
   }
+
   await runInDurableObject(region(), (object) => object.alarm?.())
   await expect.poll(rows).toBe(0)
   await expect.poll(() => home.last('missed') !== undefined).toBe(doesCrash)

@@ -22,24 +22,36 @@ function relayOf(sockets: number) {
     settings: readSettings(TOPIC_SETTINGS, {}),
     unreadBytes: (socket) => unread.get(socket) ?? 0,
   })
+
   const got = Array.from({ length: sockets }, (): TopicFrame[] => [])
   const closed = new Map<number, string>()
   const clock = { nowMs: START_TIME_MS }
   const publisherKey = toyPublisherKey(0, clock.nowMs)
   const dispatch = (input: RelayInput<number>) => {
     for (const effect of machine.receive(input, clock.nowMs)) {
-      if (effect.kind === 'write')
-        for (const socket of effect.sockets) got[socket]?.push(...effect.frames)
-      if (effect.kind === 'close') closed.set(effect.socket, effect.code)
-      if (effect.kind === 'verify') dispatch({ ...effect, kind: 'verified' })
+      if (effect.kind === 'write') {
+        for (const socket of effect.sockets) {
+          got[socket]?.push(...effect.frames)
+        }
+      }
+
+      if (effect.kind === 'close') {
+        closed.set(effect.socket, effect.code)
+      }
+
+      if (effect.kind === 'verify') {
+        dispatch({ ...effect, kind: 'verified' })
+      }
     }
   }
+
   const send = (socket: number, frame: TopicFrame, maySend = true) =>
     dispatch({ kind: 'frame', socket, frame, maySend })
   const publish = (afterMs: number, options?: ToyOptions) => {
     clock.nowMs += afterMs
     send(0, { kind: 'message', message: toyMessage(publisherKey, clock.nowMs, options) })
   }
+
   for (let socket = 0; socket < sockets; socket++) {
     const who = {
       peer: toyPeer(socket),
@@ -47,8 +59,10 @@ function relayOf(sockets: number) {
       address: `${socket}`,
       region: '' as const,
     }
+
     dispatch({ kind: 'join', socket, subscriber: { ...who, joinedAtMs: 0, paidUntilMs: 0 } })
   }
+
   send(0, { kind: 'publisherKey', publisherKey })
   const of = (socket: number, kind: TopicFrame['kind']) =>
     (got[socket] ?? []).filter((frame) => frame.kind === kind)
@@ -74,6 +88,7 @@ it('neither calls other objects nor writes to subscribers when a sweep wakes it 
     unreadBytes: () => 0,
     subscribers: [...relayOf(2).machine.subscribers],
   })
+
   const effectsOf = (input: RelayInput<number>) =>
     machine.receive(input, START_TIME_MS).map(({ kind }) => kind)
   const swept = effectsOf({ kind: 'frame', socket: 0, frame: { kind: 'sweep' }, maySend: true })
@@ -91,13 +106,19 @@ it("lets a read-only subscriber submit another publisher's message", () => {
   const { clock, send, of } = relayOf(3)
   const publisherKey = toyPublisherKey(7, clock.nowMs)
   const frame = { kind: 'message', message: toyMessage(publisherKey, clock.nowMs) } as const
-  for (const each of [{ kind: 'publisherKey', publisherKey } as const, frame]) send(1, each, false)
+  for (const each of [{ kind: 'publisherKey', publisherKey } as const, frame]) {
+    send(1, each, false)
+  }
+
   expect(of(2, 'message')).toEqual([frame])
 })
 
 it("refuses messages above the topic's rate limit, and closes a socket that floods", () => {
   const { closed, publish, of } = relayOf(2)
-  for (let i = 0; i < 2_000; i++) publish(1)
+  for (let i = 0; i < 2_000; i++) {
+    publish(1)
+  }
+
   expect(of(1, 'message').length).toBeLessThan(400)
   expect(of(0, 'refused')[0]).toMatchObject({ reason: 'rate-limited' })
   expect([...closed]).toEqual([[0, 'flooding']])
@@ -105,7 +126,10 @@ it("refuses messages above the topic's rate limit, and closes a socket that floo
 
 it('batches the messages that arrive while a busy relay object pauses between writes', () => {
   const { machine, clock, dispatch, publish, of } = relayOf(1_000)
-  for (let i = 0; i < 5; i++) publish(1)
+  for (let i = 0; i < 5; i++) {
+    publish(1)
+  }
+
   expect(of(1, 'message')).toHaveLength(1)
   expect(machine.wakeAtMs).toBe(START_TIME_MS + 1 + 124)
   clock.nowMs += 120
@@ -117,8 +141,11 @@ it('skips low-priority and unreliable messages for a slow reader before closing 
   const { closed, unread, publish, of } = relayOf(3)
   publish(1_000, { bodyBytes: 60_000 })
   unread.set(2, 600_000)
-  for (const options of [{ priority: 'low' }, { isReliable: false }, {}] as const)
+
+  for (const options of [{ priority: 'low' }, { isReliable: false }, {}] as const) {
     publish(1_000, options)
+  }
+
   expect([of(1, 'message').length, of(2, 'message').length, closed.size]).toEqual([4, 2, 0])
   expect([of(1, 'missed').length, of(2, 'missed').length]).toEqual([0, 1])
   unread.set(2, 1_100_000)
@@ -129,11 +156,17 @@ it('skips low-priority and unreliable messages for a slow reader before closing 
 it('accepts every message from an occasional sender while fifty other senders flood the topic', () => {
   const rate = new FairRate({ perSecond: 100, burst: 200 })
   const passed = { flood: 0, quiet: 0 }
+
   for (let ms = 0; ms < 30_000; ms++) {
-    if (rate.take(`${ms % 50}`, { isReliable: true }, 1, ms) === 0) passed.flood++
-    if (ms >= 2_000 && ms % 2_000 === 0 && rate.take('quiet', { isReliable: true }, 1, ms) === 0)
+    if (rate.take(`${ms % 50}`, { isReliable: true }, 1, ms) === 0) {
+      passed.flood++
+    }
+
+    if (ms >= 2_000 && ms % 2_000 === 0 && rate.take('quiet', { isReliable: true }, 1, ms) === 0) {
       passed.quiet++
+    }
   }
+
   expect(passed.quiet).toBe(14)
   expect(passed.flood).toBeLessThanOrEqual(30 * 100 + 400)
 })
@@ -146,5 +179,6 @@ it('does not verify a known publisher key again', () => {
     frame: { kind: 'publisherKey', publisherKey },
     maySend: true,
   } as const
+
   expect(machine.receive(input, clock.nowMs)).toEqual([])
 })

@@ -26,6 +26,7 @@ it('removes a subscriber that does not read its socket', async () => {
     hello: none,
     metadata: none,
   })
+
   const upgrade = { Connection: 'Upgrade', Upgrade: 'websocket', 'Sec-WebSocket-Version': '13' }
   const key = {
     'Sec-WebSocket-Key': session.toString('base64'),
@@ -42,6 +43,7 @@ it('removes a subscriber that does not read its socket', async () => {
     await topic.send(new Uint8Array(randomBytes(60_000))).catch(() => {})
     return topic.size
   }
+
   // The kernel buffers the first few megabytes. This timeout expires before the relay would remove
   // the socket merely for being silent.
   await expect.poll(sizeAfterSending, { timeout: 85_000, interval: 300 }).toBe(1)

@@ -19,8 +19,10 @@ export async function subscribe(
     messages.push(message)
     infos.push(info)
   })
+
   const missed = vi.fn()
   topic.on('missed', missed)
+
   const has = (...expected: readonly unknown[]) => expect.poll(() => messages).toEqual(expected)
   return { waypost, topic, messages, infos, missed, has }
 }

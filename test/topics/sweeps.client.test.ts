@@ -11,6 +11,7 @@ it('sends a sweep with its ping when the topic has other subscribers', async () 
   onTestFinished(() => edge.stop())
   onTestFinished(() => void vi.restoreAllMocks())
   await subscribe(edge.url, 'idle')
+
   // This jitter schedules the second subscriber's first ping after three seconds.
   vi.spyOn(Math, 'random').mockReturnValue(0.1)
   const send = vi.spyOn(WebSocket.prototype, 'send')

@@ -41,6 +41,7 @@ it('delivers values to the other subscribers in order, together with their sende
     sentAt: expect.toSatisfy((date: Date) => Math.abs(date.getTime() - Date.now()) < 50_000),
     via: 'relay',
   })
+
   await bob.topic.send('Hi')
   await ada.has('Hi')
 })
@@ -62,7 +63,11 @@ it('counts subscribers as they join and leave', async () => {
 async function eightSubscribers() {
   const name = newRoom()
   const all: Awaited<ReturnType<typeof subscribe>>[] = []
-  for (let i = 0; i < 8; i++) all.push(await subscribe(edge.url, name))
+
+  for (let i = 0; i < 8; i++) {
+    all.push(await subscribe(edge.url, name))
+  }
+
   return { name, all }
 }
 
@@ -72,7 +77,11 @@ it('grows into a tree of relay objects that delivers to everyone', async () => {
   await last.topic.send('up')
   await first.has('up')
   await first.topic.send('down')
-  for (const each of all.slice(1, -1)) await each.has('up', 'down')
+
+  for (const each of all.slice(1, -1)) {
+    await each.has('up', 'down')
+  }
+
   await last.has('down')
   await expect.poll(() => all.map(({ topic }) => topic.size)).toEqual(Array(8).fill(8))
 })
@@ -86,11 +95,16 @@ it('lists a topic with its size and its number of relay objects, until the last 
     }
     return topics.find((topic) => topic.name === name)
   }
+
   // The Worker caches the most recently used relay object for five seconds, so on a slower machine
   // the subscribers spread over more objects.
   const objects = expect.toBeOneOf([4, 5, 6, 7])
   await expect.poll(listed).toMatchObject({ size: 8, objects, hasPassword: false })
-  for (const { topic } of all) await topic.close()
+
+  for (const { topic } of all) {
+    await topic.close()
+  }
+
   await expect.poll(listed).toBeUndefined()
 })
 

@@ -32,6 +32,7 @@ export function toyPublisherKey(number: number, nowMs: number): PublisherKey {
     .u64(number)
     .bytes(idBytes(number))
     .u64(nowMs + PUBLISHER_KEY_LIFETIME_MS)
+
   return parsePublisherKey(bytes)
 }
 
@@ -48,6 +49,7 @@ export function toyMessage(
     options.previousId,
     options.originalId,
   )
+
   return parseMessage(
     concat([
       header,

@@ -63,6 +63,7 @@ class BusyTopic {
       if (socket < SUBSCRIBERS) {
         this.publish(socket, { isReliable: false })
       }
+
       this.#tick()
     }
   }
@@ -80,9 +81,11 @@ class BusyTopic {
 
   #tick(): void {
     this.nowMs++
+
     if ((this.#relay.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
       this.#toRelay({ kind: 'wake' })
     }
+
     for (const [socket, { gossip }] of this.#subscribers.entries()) {
       if ((gossip.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
         this.#toSubscriber(socket, { kind: 'wake' })
@@ -134,6 +137,7 @@ it('delivers every chat message among the cursors, and replays them without a lo
     topic.moveCursors(500)
     topic.chat(socket)
   }
+
   topic.moveCursors(100)
   topic.welcome(0)
 

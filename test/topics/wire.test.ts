@@ -46,6 +46,7 @@ it('decodes frames to what was encoded', () => {
     { kind: 'missed' },
     { kind: 'replayed' },
   ]
+
   expect(decodeFrames(encodeFrames(frames))).toEqual(frames)
 })
 
@@ -84,6 +85,7 @@ it('rejects a modified publisher key, message or endorsement, and a message that
     new Uint8Array(NONCE_BYTES),
     START_TIME_MS,
   )
+
   const flags = { priority: 'normal', isReliable: true, isCompressed: false } as const
   const message = await sign(
     messageHeader(publisherKey.session, START_TIME_MS, flags),
@@ -108,6 +110,7 @@ it('rejects a modified publisher key, message or endorsement, and a message that
     signatures.isMessageOf(parsePublisherKey(flipped(publisherKey.bytes, 47)), message),
     new TopicSignatures(suite, { ...TOPIC, name: 'other' }).isMessageOf(publisherKey, message),
   ]
+
   expect(await Promise.all(invalid)).not.toContain(true)
 })
 

@@ -58,6 +58,7 @@ it("refuses a user's key in a room with the token of a guest or of another user"
   const bobId = newUser('bob')
   await (await open(bobId)).close()
   ignoreRefusals()
+
   for (const access of [{}, { userId: newUser('eve') }]) {
     const thief = await openUser(edge.url, bobId, 1, withAccess(access))
     await expect(thief.join(newRoom(), { timeoutMs: 2_000 })).rejects.toThrow()
@@ -82,7 +83,11 @@ it('sends no mail over the link of a removed device that is still in a room', as
 it('revokes the tokens of a replaced device when the user removes it', async () => {
   const adaId = newUser('ada')
   const stolen = await fixedToken(adaId)
-  for (const device of [1, 2, 3, 4]) await (await openUser(edge.url, adaId, device)).close()
+
+  for (const device of [1, 2, 3, 4]) {
+    await (await openUser(edge.url, adaId, device)).close()
+  }
+
   const fifth = await openUser(edge.url, adaId, 5)
   const replaced = (await listDevices(fifth)).find(({ replacedAt }) => replacedAt)
   await removeDevice(fifth, replaced?.id ?? '')
@@ -101,7 +106,11 @@ it('lets a restricted token replace an identity only if it says so', async () =>
     { rights: ['join'] },
     { mayReplaceIdentity: false },
   ]
-  for (const access of restrictions) expect(await codeOf(replace(access))).toBe('not-allowed')
+
+  for (const access of restrictions) {
+    expect(await codeOf(replace(access))).toBe('not-allowed')
+  }
+
   const documents = vi.fn()
   expect(await codeOf(replaceIdentity(bob, { secret: () => secretOf(bobId, 2), documents }))).toBe(
     'not-allowed',
@@ -124,6 +133,7 @@ it('shows a token only as much of the directory as it needs', async () => {
       ),
     ]
   }
+
   const userId = newUser()
   expect(await lookUp({ rooms: [], documents: [], rights: ['presence'] })).toEqual([
     undefined,
@@ -146,6 +156,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
       ? new Response('', { status: 403 })
       : realFetch(url, init),
   )
+
   const [ada, fake] = [await open(adaId), await openClient(edge.url, withAccess({ userId: bobId }))]
   await fake.join(name)
   const room = await ada.join(name)
@@ -165,6 +176,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
       if (id === fake.id) {
         seen.resolve(access)
       }
+
       return false
     },
   })
@@ -206,6 +218,7 @@ it("does not take a peer for a user when the edge lists the user's key under tha
     denied: 0,
     user: JSON.stringify({ userId: bobId }),
   })
+
   for (const { member } of machine.roster.see({
     address: 99,
     peer,
@@ -214,8 +227,9 @@ it("does not take a peer for a user when the edge lists the user's key under tha
     connectedAtMs: 1,
     credentials: new Uint8Array(),
     metadata: new Uint8Array(),
-  }))
+  })) {
     listener.arrived(member)
+  }
 
   await expect(eve.channel('dm').send('I am Bob', { to: ada.id })).rejects.toThrow()
   const answer = await ada
@@ -242,12 +256,16 @@ it('keeps the outbox when secret() gives a wrong answer', async () => {
   const offline = await openUser(edge.url, adaId, 1, withOutage)
   await codeOf(offline.channel('dm').send('unsent', { to: { userId: bobId }, timeoutMs: 500 }))
   await expect.poll(() => reportOf(offline).mail?.outbox).toBe(1)
+
   // An edge can simply assert this.
   const closed = closeCodeOf(offline)
   usersOf(offline).closeIfFatal(new WaypostError('identity-replaced', 'a lie'))
   await closed
-  for (const version of [7, 8])
+
+  for (const version of [7, 8]) {
     expect(await codeOf(openUser(edge.url, adaId, 1, { version }))).toBe('identity-conflict')
+  }
+
   await open(adaId)
   await expect.poll(() => received).toEqual([['unsent', adaId]])
 })

@@ -50,6 +50,7 @@ async function send(
     'Content-Type': 'application/json',
     ...(deviceKey && { [DEVICE_KEY_HEADER]: deviceKey }),
   }
+
   return (
     await fetch(`${edge.url}/v1/${path}`, { method, headers, body: JSON.stringify(body) })
   ).json()
@@ -64,6 +65,7 @@ async function enrolOfflineDevice(peer: string, userId: string) {
   const token = await createToken(TOKEN_SECRET, { userId })
   const answer = await send(peer, token, 'PUT', 'users/me', { device, replaces: [] }, proof)
   expect(answer).toMatchObject({ user: { userId } })
+
   return { device, proof }
 }
 
@@ -84,6 +86,7 @@ it('closes all tabs of a removed device, keeps refusing it, and delivers mail to
     },
     { isCurrent: true },
   ])
+
   expect(await usersOf(bob).lastDeviceOf(laptop.id)).toBe(await deviceOf(laptop))
 
   const closed = Promise.all([closing(phone), closing(tab)])
@@ -116,16 +119,19 @@ it('deletes the mail of a removed device, and stores no more for it', async () =
   const { key } = await usersOf(phone).deviceCredentials()
   await phone.close()
   const dm = (await openUser(edge.url, newUser('bob'))).channel('dm')
+
   // A request that names no device reads the first slot, which was the phone's.
   const stored = async (deviceKey = key) => {
     const token = await createToken(TOKEN_SECRET, { userId: adaId })
     const path = `mailboxes/${laptop.id}/messages`
     return (await send(laptop.id, token, 'GET', path, undefined, deviceKey)).messages.length
   }
+
   await dm.send('before', { to: laptop.id })
   await expect.poll(() => stored()).toBe(1)
   await removeDevice(laptop, phoneId)
   await dm.send('after', { to: laptop.id })
+
   // The phone's key no longer opens that slot, so we read it as the next device to take it.
   const next = await enrolOfflineDevice(laptop.id, adaId)
   expect(await stored(next.proof)).toBe(0)
@@ -152,8 +158,10 @@ it("does not let a removed device's token enrol, remove or replace anything, nor
       rules,
     ),
     await send(laptop.id, stolen, 'DELETE', `devices/${laptopId}`),
-  ])
+  ]) {
     expect(answer.error.code).toBe('token-expired')
+  }
+
   const old = await createToken(TOKEN_SECRET, {
     userId: newUser(),
     issuedAt: new Date(Date.now() - 400_000),
@@ -179,10 +187,12 @@ it('replaces a device that is offline rather than an older one that is connected
   const adaId = newUser('ada')
   const first = await withMailbox(adaId, 1)
   const offline: string[] = []
+
   for (let count = 0; count < 3; count++) {
     const { device } = await enrolOfflineDevice(first.id, adaId)
     offline.push(device)
   }
+
   const kept = [await deviceOf(first), ...offline.slice(1)]
   const fifth = await openUser(edge.url, adaId, 5)
   const others = (await listDevices(fifth)).filter(
@@ -212,6 +222,7 @@ it('enrols at every edge, and repeats a replacement at an edge that has missed i
           () => undefined,
         )
     }
+
     const old = await openUser(both, adaId, 1)
     await expect.poll(idAtSecond).toBe(old.id)
     const ada = await openUser(edge.url, adaId, 2, { version: 2, replace: { identity: true } })

@@ -49,6 +49,7 @@ it('names a bounded number of abandoned versions', () => {
   for (let login = 2; login < 100; login++) {
     logins = replace(logins, login) as Logins
   }
+
   expect(abandonedVersions(logins)).toHaveLength(ABANDONED_MAX)
 })
 

@@ -26,6 +26,7 @@ afterAll(() => browser?.close())
 
 async function openPage(hasPrf: boolean) {
   const page = await browser.emptyPage()
+
   // A passkey cannot belong to an IP address.
   await page.goto(browser.url.replace('127.0.0.1', 'localhost'))
   await page.evaluate(script)
@@ -42,6 +43,7 @@ async function openPage(hasPrf: boolean) {
       hasPrf,
     },
   })
+
   const signIn = (options = {}) => page.evaluate(`app.signIn(${JSON.stringify(options)})`)
   return { page, session, authenticatorId, signIn }
 }

@@ -58,6 +58,7 @@ it('evicts neither a verified user nor one who is still being looked up', () => 
   for (const userId of ['verified', 'in use', 'idle']) {
     observe(table, userId, `key of ${userId}`)
   }
+
   verify(table, 'verified', 'key of verified')
 
   for (let index = 0; index < 2 * UNVERIFIED_PINS_MAX; index++) {
@@ -94,6 +95,7 @@ it('keeps its own and verified keys, and gives no key to two users, whatever it 
 
         const pinned = users.flatMap((each) => table.get(each)?.id ?? [])
         expect(new Set(pinned).size).toBe(pinned.length)
+
         for (const [user, verifiedKey] of verified) {
           expect(table.userOf(verifiedKey)).toBe(user)
           expect(table.contradicts(user, id)).toBe(id !== verifiedKey)

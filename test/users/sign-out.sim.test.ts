@@ -27,10 +27,12 @@ it('closes all tabs, deletes the local data, and removes only this device', asyn
   for (const tab of tabs) {
     await signOut(tab)
     expect(await laptop.disk.databases()).toEqual([])
+
     for (const each of tabs) {
       expect(await each.closeCode()).toBe('signed-out')
     }
   }
+
   expect(await onPhone.run(team.sdk.listDevices)).toMatchObject([{ isCurrent: true }])
 
   const signedInAgain = await laptop.open()

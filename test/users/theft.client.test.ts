@@ -38,6 +38,7 @@ async function open(userId: string, device = 1, options?: Parameters<typeof open
   dm.on('receipt', ({ id, state }) => void receipts.set(id, state))
   await expect.poll(() => mailOf(waypost)?.state).not.toMatch(/opening|waiting|connecting/)
   const send = async (text: string, userId: string) => (await dm.send(text, { to: { userId } })).id
+
   return { waypost, dm, inbox, receipts, send }
 }
 
@@ -52,6 +53,7 @@ function openImpostor(userId: string, device: number, posesAs: string) {
   vi.spyOn(MailState, 'open').mockImplementationOnce((suite, me, storage) =>
     openState(suite, me, storage, parsePeerId(posesAs)),
   )
+
   return open(userId, device)
 }
 
@@ -60,8 +62,15 @@ it.for(['the contact', 'the laptop', 'the thief'])(
   async (first) => {
     const [erinId, carolId] = [newUser('erin'), newUser('carol')]
     const [erin, before] = [await open(erinId), await open(carolId)]
-    if (first === 'the contact') await erin.send('hello', carolId)
-    if (first === 'the laptop') await before.send('hello', erinId)
+
+    if (first === 'the contact') {
+      await erin.send('hello', carolId)
+    }
+
+    if (first === 'the laptop') {
+      await before.send('hello', erinId)
+    }
+
     await expect
       .poll(() => before.inbox.length + erin.inbox.length)
       .toBe(Number(first !== 'the thief'))
@@ -115,6 +124,7 @@ it('lets two users who have both removed a device settle on one session', async 
   await removeDevice(ada.waypost, await deviceOf((await open(ids[0], 2)).waypost))
   await removeDevice(bob.waypost, await deviceOf((await open(ids[1], 2)).waypost))
   const put = vi.spyOn(MailboxApi.prototype, 'put')
+
   for (let round = 1; round <= 4; round++) {
     put.mockClear()
     await ada.send('ping', ids[1])
@@ -122,6 +132,7 @@ it('lets two users who have both removed a device settle on one session', async 
     await bob.send('pong', ids[0])
     await expect.poll(() => ada.inbox.length).toBe(round)
   }
+
   // An introduction does not fit into the smallest envelope, and is repeated until the peer answers
   // in the same session.
   expect(
@@ -156,6 +167,7 @@ it("refuses the owner's requests without the key of the mailbox's device", async
     const proof = key === undefined ? {} : { [DEVICE_KEY_HEADER]: key }
     return (await fetch(url, { headers: { ...headers, ...proof } })).status
   }
+
   const { id, key } = await usersOf(waypost).deviceCredentials()
   const device = `device=${id}`
 
@@ -189,6 +201,7 @@ it('encrypts mail again that a restored device cannot decrypt', async () => {
   const lost = await ada.send('lost', bobId)
   const bob = await open(bobId, 7)
   await expect.poll(() => reportOf(bob.waypost).drops).toEqual({ 'not-for-us': 1 })
+
   // The report reaches the edge a moment after the drop is counted.
   await expect.poll(() => ada.send('next', bobId).then(() => bob.inbox)).toContain('next')
   expect(bob.inbox[0]).toBe('lost')
@@ -204,12 +217,18 @@ it.for(['a removal', 'a replacement'])(
       await open(bobId),
       await open(bobId, 2),
     ]
+
     const thief = await openClient(edge.url, await stolenToken(bobId))
     const guest = await openClient(edge.url, withAccess({ userId: newUser('eve') }))
     const rooms = await Promise.all([ada.waypost, guest, thief].map((each) => each.join(name)))
     await expect.poll(() => rooms.map(({ peers }) => peers.length)).toEqual([2, 2, 2])
-    if (remedy === 'a removal') await removeDevice(laptop.waypost, await deviceOf(phone.waypost))
-    else await openUser(edge.url, bobId, 3, { version: 2, replace: { identity: true } })
+
+    if (remedy === 'a removal') {
+      await removeDevice(laptop.waypost, await deviceOf(phone.waypost))
+    } else {
+      await openUser(edge.url, bobId, 3, { version: 2, replace: { identity: true } })
+    }
+
     await expect.poll(() => rooms[0]?.peers.length).toBe(1)
     await expect.poll(() => rooms[1]?.peers.length).toBe(1)
     expect(await codeOf(thief.join(newRoom()))).toBe('not-allowed')

@@ -48,6 +48,7 @@ async function inboxOf(tab: Tab): Promise<string[]> {
       inbox.push(`${from.userId}: ${text}`)
     }),
   )
+
   return inbox
 }
 
@@ -147,6 +148,7 @@ describe('after the key of a verified user has changed', () => {
     expect(room.peers).toEqual([])
     expect(room.unapproved).toMatchObject([{ id: bob.waypost.id, userId: 'bob' }])
     expect(await find(ada, 'bob')).toMatchObject({ verification: 'changed' })
+
     for (const to of [BOB, bob.waypost.id]) {
       const calls = [
         () => room.channel('dm').send('secret', { to }),
@@ -155,6 +157,7 @@ describe('after the key of a verified user has changed', () => {
         () => otherTab.waypost.channel('dm').request('secret', { to }),
         () => otherTab.waypost.channel('dm').sendFile(new Blob(['secret']), { to }),
       ]
+
       for (const call of calls) {
         expect(await errorCode(otherTab.run(call))).toBe('key-changed')
       }
@@ -189,10 +192,12 @@ describe('after the key of a verified user has changed', () => {
     for (let index = 0; index < 11; index++) {
       tabs.push(await open(`user${index}`, 'laptop', EPHEMERAL))
     }
+
     tabs.push(await replaceBob())
 
     const heard = tabs.map((): unknown[] => [])
     const channels: { send(text: string): Promise<unknown> }[] = []
+
     for (const [index, tab] of tabs.entries()) {
       const room = await join(tab)
       const channel = await tab.run(() => room.channel('chat'))
@@ -207,6 +212,7 @@ describe('after the key of a verified user has changed', () => {
       await ada.run(() => adas?.send(`ada ${round}`))
       await team.advance(5 * SECOND)
     }
+
     expect(heard[0]).toEqual(['colleague 1', 'colleague 2'])
     expect(heard[2]).toEqual(['colleague 1', 'ada 1', 'colleague 2', 'ada 2'])
     expect(heard.at(-1)).toEqual(['colleague 1', 'colleague 2'])
@@ -231,6 +237,7 @@ describe('after the key of a verified user has changed', () => {
 
     await replaceBob(3)
     await team.advance(2 * MINUTE)
+
     for (const approve of [team.sdk.verifyUser, team.sdk.acceptKey]) {
       const approving = ada.run((waypost) => approve(waypost, 'bob', safetyNumber))
       expect(await errorCode(approving)).toBe('key-changed')
@@ -252,9 +259,11 @@ describe('mail from a key that was replaced while the recipient was offline', ()
       if (!path.includes('/messages')) {
         return honestFetch(path, init)
       }
+
       puts.push([path, init])
       return new Promise(() => {})
     }
+
     await errorCode(send(tab, text, { userId: 'ada' }))
 
     return async (from) => {
@@ -282,6 +291,7 @@ describe('mail from a key that was replaced while the recipient was offline', ()
       if (state !== 'unknown') {
         await (state === 'verified' ? verify(ada, 'bob') : find(ada, 'bob'))
       }
+
       const inbox = await inboxOf(ada)
       await missReplacement(ada, bob)
 
@@ -306,6 +316,7 @@ describe('mail from a key that was replaced while the recipient was offline', ()
       await team.advance(5 * MINUTE)
       stopLying()
     }
+
     expect(inbox).toEqual([])
   })
 

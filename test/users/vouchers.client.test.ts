@@ -61,6 +61,7 @@ it('admits only the named newcomer without work, within a quota that more identi
   await expect(redeemVoucher(newcomer, toBase64url(forged))).rejects.toMatchObject({
     cause: 'forged',
   })
+
   // A thief who also knows the newcomer's public key gets a few signature checks, and does not use
   // up the voucher.
   const body = new Uint8Array(EPHEMERAL_PASS_REQUEST_BYTES)
@@ -69,7 +70,11 @@ it('admits only the named newcomer without work, within a quota that more identi
   const headers = { 'Content-Type': 'application/octet-stream', 'CF-Connecting-IP': '203.0.113.9' }
   const steal = async () =>
     (await fetch(`${edge.url}/v1/passes`, { method: 'POST', body, headers })).status
-  for (let count = 0; count < CHALLENGE_TRIES_MAX; count++) expect(await steal()).toBe(403)
+
+  for (let count = 0; count < CHALLENGE_TRIES_MAX; count++) {
+    expect(await steal()).toBe(403)
+  }
+
   expect(await steal()).toBe(409)
   await redeemVoucher(newcomer, voucher)
   expect((await newcomer.join(newRoom())).state).toBe('connected')

@@ -15,8 +15,10 @@ function request(
   nowMs = 0,
 ) {
   let issued = before
-  for (let attempt = 0; attempt < 1_100; attempt++)
+  for (let attempt = 0; attempt < 1_100; attempt++) {
     issued = addVoucher(issued, accountsOf(attempt), 3, nowMs) ?? issued
+  }
+
   return issued
 }
 

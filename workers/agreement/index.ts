@@ -75,27 +75,32 @@ function logOf(c: EdgeContext): LogStub | undefined {
   const room = c.req.param('room') ?? ''
   const tag = c.req.query('tag') ?? ''
   const setting = settingOfRoom(env, room)
-  if (setting === undefined || (tag !== '' && setting !== 'AGREEMENT_PASSWORD_ROOMS'))
+  if (setting === undefined || (tag !== '' && setting !== 'AGREEMENT_PASSWORD_ROOMS')) {
     return undefined
+  }
+
   return env.AGREEMENT_LOGS.getByName(agreementObjectName(c.get('network'), room, tag))
 }
 
 async function openLog(c: EdgeContext): Promise<Response> {
   const request = c.req.raw
   const log = logOf(c)
-  if (log === undefined)
+  if (log === undefined) {
     return refuseUpgrade(
       request,
       'not-allowed',
       0,
       c.req.query('tag') ? NOT_FOR_PASSWORDS : NOT_LISTED,
     )
+  }
+
   const caller: Caller = {
     peer: peerIdText(c.get('join').peer),
     connectionId: toBase64url(c.get('join').session),
     block: await blockOf(c),
     pass: c.get('newPass') ?? '',
   }
+
   return log.fetch(await socketRequest(c, { [CALLER_HEADER]: JSON.stringify(caller) }))
 }
 

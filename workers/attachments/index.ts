@@ -166,6 +166,7 @@ async function deleteExpiring(c: EdgeContext): Promise<Response> {
   if (await expiringOf(c).delete(callerOf(c))) {
     return c.body(null, 204)
   }
+
   return refuse(c, 403, 'not-allowed', 'only its uploader can delete this attachment')
 }
 

@@ -10,10 +10,12 @@ import { isPublicPageAtLocalEdge } from './middleware/own-origin.ts'
 import { BEARER, bearerOf, refuse } from './refusal.ts'
 
 export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | undefined> {
-  if (c.get('settings').ADMIN_TOKEN === undefined)
+  if (c.get('settings').ADMIN_TOKEN === undefined) {
     return refuse(c, 501, 'admin-off', 'the admin routes are disabled; set the secret ADMIN_TOKEN')
+  }
+
   const presented = bearerOf(c.req.raw)
-  if (presented === undefined)
+  if (presented === undefined) {
     return refuse(
       c,
       401,
@@ -21,15 +23,22 @@ export async function refuseUnlessAdmin(c: EdgeContext): Promise<Response | unde
       'only an administrator may do this; send Authorization: Bearer <ADMIN_TOKEN>',
       BEARER,
     )
-  if (!(await isAdminToken(c, presented)))
+  }
+
+  if (!(await isAdminToken(c, presented))) {
     return refuse(c, 403, 'admin-wrong', 'this is not the ADMIN_TOKEN of this edge')
+  }
+
   await recordAdminRequest(c)
   return undefined
 }
 
 export async function isAdminToken(c: EdgeContext, presented: string): Promise<boolean> {
   const expected = c.get('settings').ADMIN_TOKEN
-  if (expected === undefined) return false
+  if (expected === undefined) {
+    return false
+  }
+
   return equalMacs(await sha256Of(presented), await sha256Of(expected))
 }
 

@@ -60,12 +60,14 @@ export async function passCheck(env: Env): Promise<Pick<PassIssuer, 'hash' | 'ri
     known = { secret, previous, ring: await keyRing(hash, env) }
     cached = known
   }
+
   return { hash, ring: known.ring }
 }
 
 export async function admissionContext(env: Env): Promise<AdmissionContext> {
   const base = settings(env).PROOF_OF_WORK_BITS
   suite ??= await nativeSuite()
+
   const { ring } = await passCheck(env)
   return {
     ...suite,

@@ -69,6 +69,7 @@ export async function passChallenge(
   const difficulty = Math.max(usual, minProofOfWorkBits(c))
   const terms = { scope: SCOPE.pass, resource: await proofOfWorkAudience(c) }
   const challenge = await makeChallenge(hash, ring.current, terms, difficulty, nowMs, random)
+
   return { challenge: toBase64url(challenge), difficulty }
 }
 
@@ -80,6 +81,7 @@ export async function makeVoucher(c: EdgeContext, peer: Uint8Array): Promise<str
   const { ring, random } = await admissionContext(c.env)
   const audience = await proofOfWorkAudience(c)
   const terms = { scope: SCOPE.voucher, resource: await proofOfWorkBinding(hash, audience, peer) }
+
   return toBase64url(await makeChallenge(hash, ring.current, terms, 0, Date.now(), random))
 }
 
@@ -112,7 +114,11 @@ export async function issuePass(
     },
     nowMs,
   )
-  if (typeof issued !== 'string') context.load.note(nowMs)
+
+  if (typeof issued !== 'string') {
+    context.load.note(nowMs)
+  }
+
   return issued
 }
 
@@ -127,17 +133,32 @@ export async function authenticateSocket(
   room: string | undefined,
 ): Promise<Caller | HttpRefusal> {
   const offered = c.req.header('Sec-WebSocket-Protocol')
-  if (!offersWaypost(offered))
+  if (!offersWaypost(offered)) {
     return [400, 'version-mismatch', 'the client speaks another wire version']
+  }
+
   const { pass, token } = splitCredentials(offeredPass(offered) ?? '')
-  if (room === undefined) return authenticate(c, pass, token, owner)
+  if (room === undefined) {
+    return authenticate(c, pass, token, owner)
+  }
+
   const join = offeredJoin(offered)
-  if (join === undefined) return [400, 'bad-request', 'the upgrade offers no valid join']
+  if (join === undefined) {
+    return [400, 'bad-request', 'the upgrade offers no valid join']
+  }
+
   const session = await sessionOf(hash, join.peer, join.session)
   c.set('join', { ...join, session })
-  if (!PASS_REQUEST_LENGTHS.includes(pass.length)) return authenticate(c, pass, token, join.peer)
+
+  if (!PASS_REQUEST_LENGTHS.includes(pass.length)) {
+    return authenticate(c, pass, token, join.peer)
+  }
+
   const issued = await firstPass(c, pass, socketOfRoom(room, session))
-  if (typeof issued !== 'string') return issued
+  if (typeof issued !== 'string') {
+    return issued
+  }
+
   c.set('newPass', issued)
   return authenticate(c, issued, token, join.peer)
 }
@@ -156,11 +177,20 @@ async function firstPass(
   socket: Uint8Array,
 ): Promise<string | HttpRefusal> {
   const body = fromBase64url(presented)
-  if (body === undefined) return passRefusal('pass-malformed')
+  if (body === undefined) {
+    return passRefusal('pass-malformed')
+  }
+
   const issued = await issuePass(c, body, socket)
-  if (typeof issued !== 'string') return (await admitNewPeer(c)) ?? issued.pass
+  if (typeof issued !== 'string') {
+    return (await admitNewPeer(c)) ?? issued.pass
+  }
+
   const code = passCode(issued)
-  if (code !== 'pass-expired' && code !== 'pass-forged') return passRefusal(code)
+  if (code !== 'pass-expired' && code !== 'pass-forged') {
+    return passRefusal(code)
+  }
+
   // The refusal includes a fresh challenge, so that the client can retry without another round
   // trip.
   return [401, code, PASS_ERRORS[code], { detail: (await passChallenge(c)).challenge }]
@@ -188,8 +218,10 @@ export async function authenticateRequest(
   owner: Uint8Array | undefined,
 ): Promise<Caller | HttpRefusal> {
   const presented = bearerOf(c.req.raw)
-  if (presented === undefined)
+  if (presented === undefined) {
     return [401, 'pass-missing', 'this needs a pass; send Authorization: Bearer <pass>', BEARER]
+  }
+
   const { pass, token } = splitCredentials(presented)
   return authenticate(c, pass, token, owner)
 }
@@ -208,6 +240,7 @@ async function authenticate(
     { network: c.get('network'), subject },
     Date.now(),
   )
+
   return typeof pass === 'string' ? passRefusal(passCode(pass)) : { pass, token }
 }
 

@@ -43,16 +43,26 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
     details,
     address: addressOf(c.req.raw) ?? null,
   }
-  if (c.req.method !== 'GET' && c.req.method !== 'HEAD')
-    return void changes.set(c, { atMs: await auditLog(c).record(entry, false), details })
+
+  if (c.req.method !== 'GET' && c.req.method !== 'HEAD') {
+    changes.set(c, { atMs: await auditLog(c).record(entry, false), details })
+    return
+  }
+
   const key = JSON.stringify(entry)
-  if (Date.now() - (recordedReads.get(key) ?? 0) < AUDIT_READS_EVERY_MS) return
+  if (Date.now() - (recordedReads.get(key) ?? 0) < AUDIT_READS_EVERY_MS) {
+    return
+  }
+
   const recorded = auditLog(c)
     .record(entry, true)
     .then((atMs) => void recordedReads.set(key, atMs))
-  if (access === 'admin')
+
+  if (access === 'admin') {
     await recorded.catch((error: unknown) => logInsteadOfStoring(entry, error))
-  else c.executionCtx.waitUntil(recorded.catch(logFailure('auditing a read')))
+  } else {
+    c.executionCtx.waitUntil(recorded.catch(logFailure('auditing a read')))
+  }
 }
 
 /**
@@ -60,7 +70,10 @@ export async function recordAdminRequest(c: EdgeContext): Promise<void> {
  * log, so in that case the entry goes to the Worker's log instead.
  */
 function logInsteadOfStoring(entry: object, error: unknown): void {
-  if (quotaProblemOf(error) === undefined) throw error
+  if (quotaProblemOf(error) === undefined) {
+    throw error
+  }
+
   // biome-ignore lint/suspicious/noConsole: this is the platform's log
   console.log(JSON.stringify({ level: 'info', audit: entry }))
 }
@@ -68,7 +81,9 @@ function logInsteadOfStoring(entry: object, error: unknown): void {
 /** Adds values from the request's body to the request's audit entry. */
 export function addAuditDetails(c: EdgeContext, values: object): void {
   const change = changes.get(c)
-  if (change !== undefined) change.details = { ...change.details, ...detailsOf(c, values) }
+  if (change !== undefined) {
+    change.details = { ...change.details, ...detailsOf(c, values) }
+  }
 }
 
 /**
@@ -77,11 +92,13 @@ export function addAuditDetails(c: EdgeContext, values: object): void {
  */
 export async function completeAudit(c: EdgeContext, next: Next): Promise<void> {
   await next()
+
   const change = changes.get(c)
-  if (change !== undefined)
+  if (change !== undefined) {
     await auditLog(c)
       .complete(change.atMs, c.res.status, change.details)
       .catch(logFailure('completing an audit entry'))
+  }
 }
 
 /**

@@ -21,7 +21,10 @@ export async function payerOf(c: EdgeContext, userId = c.get('userId')): Promise
 
 export async function payerOfRequest(request: Request, env: Env, userId?: string): Promise<Payer> {
   const address = limitedAddress(request, env)
-  if (address === undefined) return undefined
+  if (address === undefined) {
+    return undefined
+  }
+
   return userId === undefined ? payerCalled(env, accountAt(address)) : payerOfUser(env, userId)
 }
 
@@ -67,7 +70,11 @@ export async function paidWrite<Result>(
 ): Promise<Result> {
   const [budget, payer] = [new Budget(c.env, Date.now), await payerOf(c)]
   await budget.pay(payer, cost)
+
   const result = await write()
-  if (!wrote(result)) budget.refund(payer, cost)
+  if (!wrote(result)) {
+    budget.refund(payer, cost)
+  }
+
   return result
 }

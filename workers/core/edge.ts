@@ -56,7 +56,10 @@ const PRIORITIES: Readonly<Record<string, Priority>> = {
 }
 
 export function createEdge(features: readonly EdgeFeature[], authorize?: Authorize) {
-  if (authorize !== undefined) noteAuthorizeHook()
+  if (authorize !== undefined) {
+    noteAuthorizeHook()
+  }
+
   // By default hono first builds a RegExpRouter, and then discards it for this one because it
   // cannot express our routes.
   const app = new Hono<Edge>({ router: new TrieRouter() })
@@ -64,12 +67,18 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     features.flatMap((feature) => Object.entries(feature.routes ?? {})),
   )
   const objects = Object.assign({}, ...features.map((feature) => feature.objects))
-  for (const objectClass of Object.values<string>(objects)) breakersOf(objectClass)
+  for (const objectClass of Object.values<string>(objects)) {
+    breakersOf(objectClass)
+  }
+
   const environmentOf = meterObjects(objects)
   const problemOf = settingsChecker(features)
 
   const notifyFeatures = (exchange: Exchange) => {
-    for (const feature of features) feature.onResponse?.(exchange)
+    for (const feature of features) {
+      feature.onResponse?.(exchange)
+    }
+
     return exchange.response
   }
 
@@ -81,11 +90,18 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
     const pattern = routePath(c, -1)
     const route = routes[`${method} ${pattern}`]
     const { env } = c
-    if (route?.socketRefusal !== undefined) setSocketRefusal(c.req.raw, route.socketRefusal)
+
+    if (route?.socketRefusal !== undefined) {
+      setSocketRefusal(c.req.raw, route.socketRefusal)
+    }
+
     if (!isRehearsal(c)) {
       isolate() // The first request sets the isolate's start time.
-      if (authorize !== undefined) c.set('authorize', (request) => authorize(request, env))
+      if (authorize !== undefined) {
+        c.set('authorize', (request) => authorize(request, env))
+      }
     }
+
     c.set('features', features)
     c.set('bareEnv', env)
     c.set('route', route)
@@ -98,28 +114,40 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
         context,
       })
     })
+
     c.set('priority', route?.priority ?? PRIORITIES[method] ?? 'low')
-    if (current !== undefined) c.set('settings', current)
+
+    if (current !== undefined) {
+      c.set('settings', current)
+    }
+
     return measure(c, pattern, next, current, (meter) => {
       c.set('meter', meter)
       c.env = environmentOf(c.env, meter)
     })
   }
+
   const check = async (c: EdgeContext, next: Next) => {
     const problem = problemOf(c.env)
+
     // Clients show the text after the semicolon as the error's hint, in place of their advice to
     // check the network.
-    if (problem !== undefined)
+    if (problem !== undefined) {
       return refuse(c, 500, 'misconfigured', `${problem}; the edge's operator must fix this`)
+    }
+
     return (await firstRefusal(REQUEST_CHECKS, (each) => each(c))) ?? shedLoad(c, next)
   }
 
   app.use(nameRequest, enter, responseHeaders, check, completeAudit)
-  for (const feature of features)
+
+  for (const feature of features) {
     for (const [at, route] of Object.entries<Route>(feature.routes ?? {})) {
       const [method = '', path = ''] = at.split(' ')
       app.on(method, path, async (c) => (await checkRoute(c, route)) ?? route.handler(c))
     }
+  }
+
   refuseUnrouted(app, routes)
   app.onError(errorResponse)
 
@@ -129,6 +157,7 @@ export function createEdge(features: readonly EdgeFeature[], authorize?: Authori
       return notifyFeatures({ request, response, env, context })
     },
   }
+
   serveLocally(worker)
   warmUp(worker, features)
   return worker
@@ -146,12 +175,14 @@ function serveLocally(worker: ReturnType<typeof createEdge>): void {
 
 /** Answers the requests that no route has handled. */
 function refuseUnrouted(app: Hono<Edge>, routes: object): void {
-  for (const [path, methods] of methodsByPath(routes))
+  for (const [path, methods] of methodsByPath(routes)) {
     app.all(path, (c) =>
       refuse(c, 405, 'method-not-allowed', `${c.req.method} is not served here; use ${methods}`, {
         headers: { Allow: methods },
       }),
     )
+  }
+
   app.notFound((c) => refuse(c, 404, 'not-found', `nothing is served at ${c.req.path}`))
 }
 
@@ -161,14 +192,21 @@ function applyFeatureFilters(c: EdgeContext): Promise<Response | undefined> {
 
 function errorResponse(error: Error, c: EdgeContext): Response {
   const quota = quotaProblemOf(error)
-  if (quota !== undefined)
+  if (quota !== undefined) {
     return refuse(c, 429, 'quota', quota, {
       retryAfterMs: untilTomorrowMs(Date.now()),
       detail: quota,
     })
-  if (error instanceof Unavailable)
+  }
+
+  if (error instanceof Unavailable) {
     return refuse(c, 503, 'unavailable', error.message, { retryAfterMs: error.retryAfterMs })
-  if (error instanceof Misconfigured) return refuse(c, 500, 'misconfigured', error.message)
+  }
+
+  if (error instanceof Misconfigured) {
+    return refuse(c, 500, 'misconfigured', error.message)
+  }
+
   return refuse(
     c,
     500,
@@ -182,8 +220,14 @@ function errorResponse(error: Error, c: EdgeContext): Response {
  * of an upgrade request appears only in the log.
  */
 function nameRequest(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
-  if (!isUpgrade(c.req.raw)) return nameHttpRequest(c, next)
-  if (!isRehearsal(c)) c.set('requestId', crypto.randomUUID())
+  if (!isUpgrade(c.req.raw)) {
+    return nameHttpRequest(c, next)
+  }
+
+  if (!isRehearsal(c)) {
+    c.set('requestId', crypto.randomUUID())
+  }
+
   return next()
 }
 
@@ -212,15 +256,23 @@ function methodsByPath(routes: object): Iterable<[path: string, methods: string]
 /** Checks a request against the declaration of its route. */
 export async function checkRoute(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const invalid = checkParameters(c, route)
-  if (invalid !== undefined) return invalid
-  if (101 in route.responses && !(200 in route.responses) && !isUpgrade(c.req.raw))
+  if (invalid !== undefined) {
+    return invalid
+  }
+
+  if (101 in route.responses && !(200 in route.responses) && !isUpgrade(c.req.raw)) {
     return refuse(c, 426, 'upgrade-required', 'this route is a WebSocket', {
       headers: { Upgrade: 'websocket' },
     })
+  }
+
   const network =
     route.query?.network === networkName
       ? (c.req.query('network') ?? DEFAULT_NETWORK)
       : route.network?.(c)
-  if (network !== undefined) c.set('network', network)
+  if (network !== undefined) {
+    c.set('network', network)
+  }
+
   return (await checkAccess(c, route)) ?? (await route.authenticate?.(c)) ?? checkBody(c, route)
 }

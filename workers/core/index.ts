@@ -33,6 +33,7 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
     TUNNEL_INBOXES: 'TunnelInbox',
     SERVICE_OBJECTS: 'ServiceObject',
   }
+
   let text: string | undefined
   const core: EdgeFeature = {
     name: 'core',
@@ -61,5 +62,6 @@ export function withCore(features: Readonly<Record<string, EdgeFeature>>): reado
       ...turnRoutes,
     },
   }
+
   return [core, ...others]
 }

@@ -81,25 +81,34 @@ const ErrorBody = s.object(
  */
 export function openApiDocument(features: readonly EdgeFeature[], { strict = false } = {}): Json {
   const paths: Record<string, Record<string, Json>> = {}
-  for (const { name, routes = {} } of features)
+  for (const { name, routes = {} } of features) {
     for (const [at, route] of Object.entries(routes)) {
       const [method = '', pattern = ''] = at.split(' ')
       const path = pattern.replace(/:(\w+)/g, '{$1}')
       paths[path] = { ...paths[path], [method.toLowerCase()]: operationOf(at, name, route) }
     }
+  }
+
   const schemas: Record<string, unknown> = {}
+
   /** Moves each schema that has a title into `components`, and leaves a reference in its place. */
   const refer = (_: string, value: unknown): unknown => {
     const { title, ...schema } = (value ?? {}) as {
       title?: unknown
       additionalProperties?: unknown
     }
-    if (!strict && schema.additionalProperties === false) delete schema.additionalProperties
-    if (typeof title !== 'string')
+    if (!strict && schema.additionalProperties === false) {
+      delete schema.additionalProperties
+    }
+
+    if (typeof title !== 'string') {
       return value !== null && typeof value === 'object' && !Array.isArray(value) ? schema : value
+    }
+
     schemas[title] ??= JSON.parse(JSON.stringify(schema, refer))
     return { $ref: `#/components/schemas/${title}` }
   }
+
   const referred = JSON.parse(JSON.stringify(paths, refer))
   return {
     openapi: '3.1.0',
@@ -128,6 +137,7 @@ function operationOf(at: string, tag: string, route: Route): Json {
     responses,
     errors = {},
   } = route
+
   const { security, errors: accessErrors } = describeAccess(access)
   const parameters = [
     ...Object.entries(path).map(([name, schema]) => ({
@@ -137,12 +147,14 @@ function operationOf(at: string, tag: string, route: Route): Json {
     ...Object.entries(query).map(([name, schema]) => parameterOf(name, schema, 'query')),
     ...Object.entries(headers).map(([name, schema]) => parameterOf(name, schema, 'header')),
   ]
+
   const codes = [
     errors,
     COMMON_ERRORS,
     'network' in query || 'path' in route ? NAME_ERRORS : {},
     accessErrors,
   ]
+
   return {
     operationId: operationId(at),
     tags: [tag],
@@ -158,10 +170,22 @@ function operationOf(at: string, tag: string, route: Route): Json {
 }
 
 function describeAccess(access: Route['access']): { security: readonly Json[]; errors: Codes } {
-  if (access === 'public') return { security: [], errors: {} }
-  if (access === 'server') return { security: [{ server: [] }], errors: SERVER_ERRORS }
-  if (typeof access === 'string') return { security: [{ admin: [] }], errors: ADMIN_ERRORS }
-  if ('compatRoom' in access) return { security: [], errors: COMPAT_ERRORS }
+  if (access === 'public') {
+    return { security: [], errors: {} }
+  }
+
+  if (access === 'server') {
+    return { security: [{ server: [] }], errors: SERVER_ERRORS }
+  }
+
+  if (typeof access === 'string') {
+    return { security: [{ admin: [] }], errors: ADMIN_ERRORS }
+  }
+
+  if ('compatRoom' in access) {
+    return { security: [], errors: COMPAT_ERRORS }
+  }
+
   // An empty security requirement means that the pass is optional.
   return { security: [{ pass: [] }, ...(access.anonymous ? [{}] : [])], errors: PASS_ERRORS }
 }
@@ -186,7 +210,10 @@ function contentOf({ content = {} }: s.Body): Json {
 
 function responsesOf(successes: Route['responses'], errors: readonly Codes[]): Json {
   const responses: Record<string, Json> = {}
-  for (const [status, success] of Object.entries(successes)) responses[status] = responseOf(success)
+  for (const [status, success] of Object.entries(successes)) {
+    responses[status] = responseOf(success)
+  }
+
   const byStatus = Map.groupBy(
     errors.flatMap((codes) => Object.entries(codes)),
     ([status]) => status,
@@ -209,6 +236,7 @@ function responsesOf(successes: Route['responses'], errors: readonly Codes[]): J
       ),
     )
   }
+
   return responses
 }
 
@@ -217,6 +245,7 @@ function responseOf(success: s.Body): Json {
     name,
     { description, schema: { type: 'string' } },
   ])
+
   return {
     description: success.description,
     ...(headers.length > 0 && { headers: Object.fromEntries(headers) }),

@@ -84,8 +84,13 @@ export function refuse(
       how || AMBIGUOUS.includes(known) ? message : detail,
     )
   }
+
   countRefusal(code, 'http')
-  if (retryAfterMs === 0) return c.json({ error: { code, message } }, status, headers)
+
+  if (retryAfterMs === 0) {
+    return c.json({ error: { code, message } }, status, headers)
+  }
+
   const retryAfter = { 'Retry-After': `${Math.ceil(retryAfterMs / 1_000)}` }
   return c.json({ error: { code, message, retryAfterMs } }, status, { ...headers, ...retryAfter })
 }
@@ -129,14 +134,18 @@ export function refuseUpgrade(
   const headers = offered === undefined ? {} : { 'Sec-WebSocket-Protocol': offered }
   const { 0: client, 1: server } = new WebSocketPair()
   server.accept()
+
   const how = socketRefusals.get(request)
-  if (how === undefined)
+  if (how === undefined) {
     server.send(encode({ kind: 'refusal', code, refusedType: 0, retryAfterMs }))
-  else if (typeof how === 'function')
+  } else if (typeof how === 'function') {
     server.send(how(detail === undefined ? code : `${code}: ${detail}`))
+  }
+
   server.close(CLOSE_CODE_BASE + REFUSAL[code], closeReason(code, detail))
   const response = new Response(null, { status: 101, webSocket: client, headers })
   refusedUpgrades.set(response, { code, server })
+
   return response
 }
 

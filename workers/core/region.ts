@@ -23,7 +23,10 @@ const CONTINENTS: Readonly<Record<string, readonly [west: Region, east: Region, 
 export function regionOf(request: Request): Region | '' {
   const { continent, longitude } = cfOf(request)
   const regions = CONTINENTS[String(continent)]
-  if (regions === undefined) return ''
+  if (regions === undefined) {
+    return ''
+  }
+
   const [west, east, from] = regions
   return Number(longitude) >= from ? east : west
 }

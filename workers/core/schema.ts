@@ -35,6 +35,7 @@ export function object<F extends Fields>(fields: F, title?: string): Schema<Obje
   const properties = Object.fromEntries(
     Object.entries(fields).map(([name, { optional: _, ...schema }]) => [name, schema]),
   )
+
   return {
     ...(title && { title }),
     type: 'object',

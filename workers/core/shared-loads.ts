@@ -49,6 +49,7 @@ export class SharedLoads<T> {
     if (entry === undefined || Math.abs(Date.now() - entry.atMs) >= maxAgeMs) {
       entry = { atMs: Date.now() }
       this.#entries.set(key, entry)
+
       try {
         const { atMs, value } = await load()
         Object.assign(entry, { atMs, outcome: { value } })
@@ -56,14 +57,21 @@ export class SharedLoads<T> {
         entry.outcome = { error }
       }
     }
+
     // Requests cannot share a promise, because the runtime ties each promise to the request that
     // created it.
     for (let waitedMs = 0; entry.outcome === undefined; waitedMs += LOAD_CHECK_MS) {
-      if (waitedMs >= LOAD_MS_MAX)
+      if (waitedMs >= LOAD_MS_MAX) {
         throw new Unavailable(`${this.#source} did not answer in time`, maxAgeMs)
+      }
+
       await sleep(LOAD_CHECK_MS)
     }
-    if ('error' in entry.outcome) throw entry.outcome.error
+
+    if ('error' in entry.outcome) {
+      throw entry.outcome.error
+    }
+
     return entry.outcome.value
   }
 

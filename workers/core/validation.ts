@@ -45,18 +45,26 @@ export function checkParameters(c: EdgeContext, route: Route): Response | undefi
   const { path = {}, query = {}, headers = {} } = route
   for (const [name, schema] of Object.entries(path)) {
     const problem = problemOfParameter(schema, [c.req.param(name) ?? ''], name)
-    if (problem !== undefined) return refuse(c, 400, 'bad-name', problem)
+    if (problem !== undefined) {
+      return refuse(c, 400, 'bad-name', problem)
+    }
   }
+
   for (const [name, schema] of Object.entries(query)) {
     const problem = problemOfParameter(schema, c.req.queries(name) ?? [], name)
-    if (problem !== undefined)
+    if (problem !== undefined) {
       return refuse(c, 400, name === 'network' ? 'bad-name' : 'malformed', problem)
+    }
   }
+
   for (const [name, schema] of Object.entries(headers)) {
     const value = c.req.header(name)
     const problem = problemOfParameter(schema, value === undefined ? [] : [value], name)
-    if (problem !== undefined) return refuse(c, 400, 'malformed', problem)
+    if (problem !== undefined) {
+      return refuse(c, 400, 'malformed', problem)
+    }
   }
+
   return undefined
 }
 
@@ -74,27 +82,41 @@ export const mediaTypeOf = (c: EdgeContext) =>
  */
 export async function checkBody(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { body, errors = {}, bytesMax = REQUEST_BYTES_MAX } = route
-  if (body?.content === undefined) return undefined
+  if (body?.content === undefined) {
+    return undefined
+  }
+
   const types = Object.keys(body.content)
+
   // Routes that do not declare status 415 accept any content type, so that browsers can call them
   // without a preflight request.
-  if (415 in errors && !types.includes(mediaTypeOf(c)))
+  if (415 in errors && !types.includes(mediaTypeOf(c))) {
     return refuse(
       c,
       415,
       'unsupported-media-type',
       `the Content-Type must be ${types.join(' or ')}`,
     )
+  }
+
   const bytes = await readBody(c, bytesMax)
-  if (bytes instanceof Response) return bytes
+  if (bytes instanceof Response) {
+    return bytes
+  }
+
   c.set('bytes', bytes)
+
   const schema = body.content[JSON_TYPE]
-  if (schema === undefined) return undefined
+  if (schema === undefined) {
+    return undefined
+  }
+
   try {
     c.set('body', JSON.parse(new TextDecoder().decode(bytes)))
   } catch {
     return refuse(c, 400, 'malformed', 'the body must be JSON')
   }
+
   const problem = problemOf(schema, c.get('body'), 'body')
   return problem === undefined ? undefined : refuse(c, 400, 'malformed', problem)
 }
@@ -113,6 +135,7 @@ export async function readBody(
   if (body instanceof Error) {
     return refuse(c, 400, 'malformed', `the body did not arrive completely (${body.message})`)
   }
+
   return body ?? refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
 }
 
@@ -130,15 +153,20 @@ type WorkerdReader = ReadableStreamBYOBReader & {
  */
 function bodyOf({ body, headers }: Request): ByteStream | null {
   const isLong = Number(headers.get('Content-Length')) > CHUNK_BYTES
+
   // A stream that an application's own Worker has created may not support this kind of reader.
   const reader = isLong
     ? unlessThrown(() => body?.getReader({ mode: 'byob' }) as WorkerdReader | undefined)
     : undefined
-  if (reader === undefined) return body
+  if (reader === undefined) {
+    return body
+  }
+
   const read = async () => {
     const { value } = await reader.readAtLeast(CHUNK_BYTES, new Uint8Array(CHUNK_BYTES))
     return value?.length ? { value } : {}
   }
+
   return { getReader: () => ({ read, cancel: () => reader.cancel() }) }
 }
 
@@ -148,10 +176,19 @@ function problemOfParameter(
   name: string,
 ): string | undefined {
   const [value] = values
-  if (value === undefined) return undefined
-  if (schema.type === 'array') return problemOf(schema, values, name)
+  if (value === undefined) {
+    return undefined
+  }
+
+  if (schema.type === 'array') {
+    return problemOf(schema, values, name)
+  }
+
   // Reject repeated parameters, because parsers disagree about which value to use.
-  if (values.length > 1) return `${name} must be given only once`
+  if (values.length > 1) {
+    return `${name} must be given only once`
+  }
+
   return problemOf(
     schema,
     schema.type === 'integer' && /^\d+$/.test(value) ? Number(value) : value,
@@ -168,38 +205,58 @@ function problemOf(schema: Schema, value: unknown, name: string): string | undef
   const must = (isValid: boolean, expected: string) =>
     isValid ? undefined : `${name} must be ${expected}`
   const words = 'const' in keywords ? [keywords.const] : keywords.enum
-  if (words !== undefined) return must(words.includes(value), words.join(' or '))
+  if (words !== undefined) {
+    return must(words.includes(value), words.join(' or '))
+  }
+
   if (keywords.anyOf !== undefined) {
     const problems = keywords.anyOf.map((each) => problemOf(each, value, name))
     return problems.includes(undefined) ? undefined : problems[0]
   }
+
   switch (keywords.type) {
     case 'null':
       return must(value === null, 'null')
+
     case 'boolean':
       return must(typeof value === 'boolean', 'true or false')
+
     case 'integer':
     case 'number': {
       const { type, minimum = 0, maximum = Number.MAX_SAFE_INTEGER } = keywords
       const isNumber = typeof value === 'number' && (type === 'number' || Number.isInteger(value))
       const expected = `${type === 'number' ? 'a' : 'a whole'} number from ${minimum} to ${maximum}`
+
       return must(isNumber && value >= minimum && value <= maximum, expected)
     }
+
     case 'string': {
       const { pattern, maxLength = Number.POSITIVE_INFINITY, $comment } = keywords
-      if (typeof value !== 'string') return `${name} must be a string`
-      if (value.length > maxLength) return `${name} must have at most ${maxLength} characters`
-      if (pattern === undefined) return undefined
+      if (typeof value !== 'string') {
+        return `${name} must be a string`
+      }
+
+      if (value.length > maxLength) {
+        return `${name} must have at most ${maxLength} characters`
+      }
+
+      if (pattern === undefined) {
+        return undefined
+      }
+
       return must(
         new RegExp(pattern, 'u').test(value),
         $comment ?? `a string that matches ${pattern}`,
       )
     }
+
     case 'array':
       return Array.isArray(value) ? problemOfList(keywords, value, name) : `${name} must be a list`
+
     default:
-      if (typeof value !== 'object' || value === null || Array.isArray(value))
+      if (typeof value !== 'object' || value === null || Array.isArray(value)) {
         return `${name} must be an object`
+      }
       return problemOfObject(keywords, value, name)
   }
 }
@@ -210,8 +267,14 @@ function problemOfList(
   name: string,
 ): string | undefined {
   const { items, minItems = 0, maxItems = Number.POSITIVE_INFINITY } = keywords
-  if (values.length < minItems) return `${name} must have at least ${minItems} items`
-  if (values.length > maxItems) return `${name} must have at most ${maxItems} items`
+  if (values.length < minItems) {
+    return `${name} must have at least ${minItems} items`
+  }
+
+  if (values.length > maxItems) {
+    return `${name} must have at most ${maxItems} items`
+  }
+
   return values
     .map((each, index) => items && problemOf(items, each, `${name}[${index}]`))
     .find(Boolean)
@@ -220,13 +283,21 @@ function problemOfList(
 function problemOfObject(keywords: Keywords, value: object, name: string): string | undefined {
   const { properties = {}, required = [], additionalProperties } = keywords
   const missing = required.find((field) => !Object.hasOwn(value, field))
-  if (missing !== undefined) return `${name} must have the field ${missing}`
+  if (missing !== undefined) {
+    return `${name} must have the field ${missing}`
+  }
+
   for (const [field, each] of Object.entries(value)) {
     const schema = Object.hasOwn(properties, field) ? properties[field] : additionalProperties
-    if (schema === false)
+    if (schema === false) {
       return `${name} may only have the fields ${Object.keys(properties).join(', ')}`
+    }
+
     const problem = schema && problemOf(schema, each, `${name}.${field}`)
-    if (problem !== undefined) return problem
+    if (problem !== undefined) {
+      return problem
+    }
   }
+
   return undefined
 }

@@ -88,14 +88,17 @@ async function rehearseJoin(worker: Worker, features: readonly EdgeFeature[]): P
     hello: zeros(0),
     metadata: zeros(0),
   } as const
+
   const claims = { subject: join.peer, expiresAtMs: Date.now() + PASS_LIFETIME_MS }
   const offered = joinSubprotocols(join, await mintPass(hash, ring.current, NAME, claims))
   const headers = { ...HEADERS, 'Sec-WebSocket-Protocol': offered.join() }
   const request = new Request(`http://localhost/v1/rooms/${NAME}?network=${NAME}`, { headers })
   await rehearsePassRequest(new Context<Edge>(request, { env }), features)
+
   const { status } = await worker.fetch(request, env, CONTEXT).finally(resetCounters)
-  if (status !== 204)
+  if (status !== 204) {
     throw new Error(`the join did not reach its room, and ended with status ${status}`)
+  }
 }
 
 /**
@@ -124,7 +127,10 @@ async function rehearsePassRequest(
  */
 async function cacheSettings(): Promise<void> {
   const env = deployedEnv as Env
-  if (settingsIfValid(env) === undefined) return
+  if (settingsIfValid(env) === undefined) {
+    return
+  }
+
   admissionFingerprint(env)
 
   // A generated secret is stored in an object, which only a request may call.

@@ -64,17 +64,24 @@ async function samplePeers(c: EdgeContext): Promise<SampledPeer[]> {
   let sample = known.get(network)
   if (sample === undefined || nowMs - sample.atMs > BOOTSTRAP_PEERS_AGE_MS) {
     // Let concurrent requests use the old sample while this one refreshes it.
-    if (sample !== undefined) known.set(network, { ...sample, atMs: nowMs })
+    if (sample !== undefined) {
+      known.set(network, { ...sample, atMs: nowMs })
+    }
+
     const target = crypto.getRandomValues(new Uint8Array(32))
     const [answer] = await queryShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
     sample = { atMs: nowMs, peers: peersIn(answer) }
     known.set(network, sample)
   }
+
   return diverse(sample.peers, BOOTSTRAP_PEERS_MAX)
 }
 
 function peersIn(answer: ShardAnswer | undefined): readonly SampledPeer[] {
-  if (answer?.kind !== 'closest') return []
+  if (answer?.kind !== 'closest') {
+    return []
+  }
+
   return answer.records.flatMap(({ key, bytes, region }) => {
     const record = readRecord(bytes)
     const announcement =
@@ -97,6 +104,7 @@ export function diverse(
     seen.set(region, turn + 1)
     return turn
   }
+
   const turns = shuffled(peers, random).map((peer) => ({ peer, turn: turnOf(peer) }))
   return turns
     .sort((one, other) => one.turn - other.turn)

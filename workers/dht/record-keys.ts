@@ -16,9 +16,15 @@ export interface NamedKey {
 /** Returns undefined if the text is not a valid key or uses an unsupported hash function. */
 export function namedKey(text: string): NamedKey | undefined {
   // PeerIds and the keys of name records are bare multihashes rather than CIDs.
-  if (isPeerId(text)) return { key: parsePeerId(text), hashCode: SHA2_256 }
+  if (isPeerId(text)) {
+    return { key: parsePeerId(text), hashCode: SHA2_256 }
+  }
+
   const { code, digest } = cidOf(text)?.multihash ?? {}
-  if (digest?.length !== KEY_BYTES || (code !== SHA2_256 && code !== BLAKE3)) return undefined
+  if (digest?.length !== KEY_BYTES || (code !== SHA2_256 && code !== BLAKE3)) {
+    return undefined
+  }
+
   return { key: digest, hashCode: code }
 }
 

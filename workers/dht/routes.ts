@@ -195,7 +195,10 @@ function withKey(
 ) {
   return async (c: EdgeContext) => {
     const named = namedKey(c.req.param(parameter) ?? '')
-    if (named !== undefined) return handler(c, named)
+    if (named !== undefined) {
+      return handler(c, named)
+    }
+
     return refuse(
       c,
       400,
@@ -228,17 +231,27 @@ function valueRecord(
 async function getRecord(c: EdgeContext, { key }: NamedKey): Promise<Response> {
   const of = c.req.query('of') as 'signed' | 'value' | undefined
   const answer = await handleRequest(c, { kind: 'get', key, ...(of && { of }) })
-  if (answer.kind === 'nothing')
+  if (answer.kind === 'nothing') {
     return refuse(c, 404, 'no-such-record', 'nothing is stored under this key')
-  if (answer.kind !== 'record') return refuseAnswer(c, answer)
+  }
+
+  if (answer.kind !== 'record') {
+    return refuseAnswer(c, answer)
+  }
+
   const value = readValue(answer.bytes)?.value
   const headers = {
     'X-Expires-At': `${answer.expiresAtMs}`,
     'Cache-Control': value === undefined ? 'no-cache' : immutableUntil(answer.expiresAtMs),
     ETag: await tagOf(key, value === undefined ? answer.bytes : undefined),
   }
-  if (isOneOf(headers.ETag, c.req.header('If-None-Match'))) return c.body(null, 304, headers)
+
+  if (isOneOf(headers.ETag, c.req.header('If-None-Match'))) {
+    return c.body(null, 304, headers)
+  }
+
   const type = value === undefined ? RECORD_TYPE : s.OCTETS
+
   // The bytes are copied, because the body would otherwise include the view's entire underlying
   // buffer.
   return c.body((value ?? answer.bytes).slice(), 200, { ...headers, 'Content-Type': type })
@@ -264,11 +277,15 @@ function isOneOf(tag: string, header: string | undefined): boolean {
 async function closestPeers(c: EdgeContext, { key: target }: NamedKey): Promise<Response> {
   const limit = Number(c.req.query('limit') ?? DHT_CLOSEST_MAX)
   const answer = await handleRequest(c, { kind: 'closest', target, limit })
-  if (answer.kind !== 'closest') return refuseAnswer(c, answer)
+  if (answer.kind !== 'closest') {
+    return refuseAnswer(c, answer)
+  }
+
   const peers = answer.records.map(({ key, bytes }) => ({
     id: peerIdText(key),
     record: toBase64url(bytes),
   }))
+
   return c.json({ peers } satisfies s.TypeOf<typeof ClosestPeers>)
 }
 
@@ -276,8 +293,10 @@ async function closestPeers(c: EdgeContext, { key: target }: NamedKey): Promise<
 async function provide(c: EdgeContext, named: NamedKey | undefined): Promise<Response> {
   const announcement = c.get('bytes')
   const keys = readProvidedList(announcement)?.keys
-  if (named !== undefined && keys?.some((key) => equalBytes(key, named.key)) === false)
+  if (named !== undefined && keys?.some((key) => equalBytes(key, named.key)) === false) {
     return refuse(c, 403, 'wrong-key', 'the provider list does not contain the key in the path')
+  }
+
   return store(c, { kind: 'provide', announcement })
 }
 
@@ -285,7 +304,10 @@ async function findProviders(c: EdgeContext, { key }: NamedKey): Promise<Respons
   const limit = Number(c.req.query('limit') ?? DHT_PROVIDERS_ANSWERED_MAX)
   const near = (c.req.query('near') as Region | undefined) ?? regionOf(c.req.raw)
   const answer = await handleRequest(c, { kind: 'providers', key, limit, near })
-  if (answer.kind !== 'providers') return refuseAnswer(c, answer)
+  if (answer.kind !== 'providers') {
+    return refuseAnswer(c, answer)
+  }
+
   const body: s.TypeOf<typeof Providers> = {
     heads: answer.heads.map(toBase64url),
     providers: answer.providers.map(({ peer, head, index, path, expiresAtMs }) => ({
@@ -296,16 +318,23 @@ async function findProviders(c: EdgeContext, { key }: NamedKey): Promise<Respons
       expiresAt: expiresAtMs,
     })),
   }
+
   return c.json(body)
 }
 
 async function store(c: EdgeContext, query: DhtRequest): Promise<Response> {
   const { subject } = c.get('pass')
   const answer = await handleRequest(c, query, subject)
+
   // Only forged records are reported to the blacklist here. The shards report all other offences.
-  if (answer.kind === 'refused' && answer.reason.startsWith('wrong-'))
+  if (answer.kind === 'refused' && answer.reason.startsWith('wrong-')) {
     reportOffence(c, subject, answer.reason)
-  if (answer.kind !== 'stored') return refuseAnswer(c, answer)
+  }
+
+  if (answer.kind !== 'stored') {
+    return refuseAnswer(c, answer)
+  }
+
   const { expiresAtMs, isNew } = answer
   return c.json(
     { expiresAt: expiresAtMs, isNew } satisfies s.TypeOf<typeof Stored>,

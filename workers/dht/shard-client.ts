@@ -54,6 +54,7 @@ export function queryShards(
   const sites = nearestFirst(sitesOf(c.env as Bindings), regionOf(c.req.raw))
   const cost = costOfRequests(requests, sites.length)
   const execute = () => querySites(c, sites, requests)
+
   // The budget refunds a write that stored nothing, with two exceptions. A provider list goes to
   // many shards, some of which may have stored it. And in a deployment with several regions, the
   // other regions may lack a record that the nearest one already had.
@@ -61,6 +62,7 @@ export function queryShards(
     sites.length > 1 ||
     requests[index]?.kind === 'provide' ||
     (answer.kind === 'stored' && answer.isNew)
+
   return cost.rows === 0 ? execute() : paidWrite(c, cost, execute, (answers) => answers.some(wrote))
 }
 
@@ -77,8 +79,10 @@ async function querySites(
         const behind = new ShardQuery(leaves[site] as ShardTreeCache, requests)
         c.executionCtx.waitUntil(finish(c, sites[site] as ShardSite, behind))
       }
+
       return answers
     }
+
     await round(c, sites[query.site] as ShardSite, query)
   }
 }
@@ -88,7 +92,9 @@ async function querySites(
  * owner refreshes the record.
  */
 async function finish(c: EdgeContext, site: ShardSite, query: ShardQuery): Promise<void> {
-  while (query.answers() === undefined) await round(c, site, query)
+  while (query.answers() === undefined) {
+    await round(c, site, query)
+  }
 }
 
 async function round(
@@ -99,7 +105,9 @@ async function round(
   const calls = query
     .calls()
     .map(async (call) => ({ call, answers: await callShard(c, site, call) }))
-  for (const { call, answers } of await Promise.all(calls)) query.answered(call, answers)
+  for (const { call, answers } of await Promise.all(calls)) {
+    query.answered(call, answers)
+  }
 }
 
 async function callShard(
@@ -111,15 +119,24 @@ async function callShard(
   const name = shardObjectName(c.get('network'), shard, region)
   const execute = async (requests: readonly ShardRequest[]) =>
     (c.env as Bindings).SHARDS.getByName(name, options).execute(requests, await payerOf(c))
+
   try {
     const [request] = requests
-    if (request?.kind === 'closest' && requests.length === 1)
+    if (request?.kind === 'closest' && requests.length === 1) {
       return await queryClosest(name, request, execute)
+    }
+
     const answers = await execute(requests)
-    if (requests.some(({ kind }) => kind === 'put')) peerLists.delete(name)
+    if (requests.some(({ kind }) => kind === 'put')) {
+      peerLists.delete(name)
+    }
+
     return answers
   } catch (error) {
-    if (quotaProblemOf(error) !== undefined) throw error
+    if (quotaProblemOf(error) !== undefined) {
+      throw error
+    }
+
     return undefined
   }
 }
@@ -144,5 +161,6 @@ async function queryClosest(
     throw error
   })
   const isComplete = shared?.kind === 'closest' && shared.records.length < DHT_CLOSEST_MAX
+
   return own ?? (isComplete ? [shared] : execute([request]))
 }

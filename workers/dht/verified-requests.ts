@@ -53,14 +53,21 @@ async function cachedValue(
   key: Key,
   nowMs: number,
 ): Promise<CacheableRecord | undefined> {
-  if (nowMs < absentUntilMs) return undefined
+  if (nowMs < absentUntilMs) {
+    return undefined
+  }
+
   try {
     const response = await caches.default.match(cacheUrlOf(network, key))
-    if (response === undefined) return undefined
+    if (response === undefined) {
+      return undefined
+    }
+
     const expiresAtMs = Number(response.headers.get(EXPIRES_AT))
     const bytes = new Uint8Array(await response.arrayBuffer())
     const isGood =
       expiresAtMs > nowMs && bytes[0] === VALUE_TAG && bytes.length <= VALUE_RECORD_BYTES_MAX
+
     return isGood ? { kind: 'record', expiresAtMs, bytes } : undefined
   } catch {
     absentUntilMs = nowMs + DHT_CACHE_ABSENT_MS
@@ -79,12 +86,16 @@ export function cacheValue(
   nowMs: number,
 ): Promise<void> | undefined {
   const secondsLeft = Math.floor((record.expiresAtMs - nowMs) / 1_000)
-  if (record.bytes[0] !== VALUE_TAG || secondsLeft < 1 || nowMs < absentUntilMs) return undefined
+  if (record.bytes[0] !== VALUE_TAG || secondsLeft < 1 || nowMs < absentUntilMs) {
+    return undefined
+  }
+
   const headers = {
     'Cache-Control': `public, max-age=${secondsLeft}`,
     [EXPIRES_AT]: `${record.expiresAtMs}`,
   }
   const response = new Response(record.bytes.slice(), { headers })
+
   return caches.default.put(cacheUrlOf(network, key), response).catch(() => {
     absentUntilMs = nowMs + DHT_CACHE_ABSENT_MS
   })
@@ -101,12 +112,24 @@ export async function handleRequest(
   query: DhtRequest,
   sender: Uint8Array = NO_BYTES,
 ): Promise<DhtAnswer> {
-  if (query.kind === 'get') return get(c, query)
-  if (query.kind === 'closest' || query.kind === 'providers') return queryShard(c, query)
+  if (query.kind === 'get') {
+    return get(c, query)
+  }
+
+  if (query.kind === 'closest' || query.kind === 'providers') {
+    return queryShard(c, query)
+  }
+
   const request = await verifyWrite(await admissionContext(c.env), query, sender, Date.now())
-  if (typeof request === 'string') return refusal(request)
+  if (typeof request === 'string') {
+    return refusal(request)
+  }
+
   const answer = await queryShard(c, await withSource(c, request))
-  if (query.kind === 'put') hot.forget(c.get('network'), query.key)
+  if (query.kind === 'put') {
+    hot.forget(c.get('network'), query.key)
+  }
+
   return answer
 }
 
@@ -116,11 +139,19 @@ export async function handleRequest(
  */
 export async function withSource(c: EdgeContext, request: ShardRequest): Promise<ShardRequest> {
   const region = regionOf(c.req.raw)
-  if (request.kind === 'provide' && region !== '')
+  if (request.kind === 'provide' && region !== '') {
     return { ...request, head: { ...request.head, region } }
-  if (request.kind !== 'put') return request
+  }
+
+  if (request.kind !== 'put') {
+    return request
+  }
+
   const { kind } = request.record
-  if (kind !== 'announcement' && kind !== 'ipns') return request
+  if (kind !== 'announcement' && kind !== 'ipns') {
+    return request
+  }
+
   const hash = await hashAddress(c.req.raw, c.env, `${kind} in ${c.get('network')}`)
   return { ...request, source: hash && encodeSource(hash, region) }
 }
@@ -132,17 +163,27 @@ async function get(
   const network = c.get('network')
   const [name, nowMs] = [cacheKeyOf(network, query), Date.now()]
   const known = hot.get(name, nowMs)
-  if (known !== undefined) return known
+  if (known !== undefined) {
+    return known
+  }
+
   // Only a request that explicitly asks for a value can use the data centre's cache. For any other
   // request a signed record would take precedence, and signed records are never stored in that
   // cache.
   const cached = query.of === 'value' ? await cachedValue(network, query.key, nowMs) : undefined
   const answer = cached ?? (await queryShard(c, query))
-  if (answer.kind !== 'record') return answer
+  if (answer.kind !== 'record') {
+    return answer
+  }
+
   hot.keep(name, answer, Date.now())
+
   const caching =
     cached === undefined ? cacheValue(network, query.key, answer, Date.now()) : undefined
-  if (caching !== undefined) c.executionCtx.waitUntil(caching)
+  if (caching !== undefined) {
+    c.executionCtx.waitUntil(caching)
+  }
+
   return answer
 }
 

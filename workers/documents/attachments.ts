@@ -67,6 +67,7 @@ export function attachmentRoutes(document: DocumentAddressing): Routes {
         if (isComplete && !(await logOf(c).adoptAttachment(idOf(c)))) {
           return refuseLostUpload(c)
         }
+
         return c.body(null, 204)
       },
     },
@@ -117,9 +118,11 @@ async function restore(c: EdgeContext, log: AttachmentOwner): Promise<Response> 
   }
 
   await pay(c, RESTORE_COST)
+
   if (await log.adoptAttachment(idOf(c))) {
     return c.body(null, 204)
   }
+
   return refuse(c, 404, 'not-found', 'the attachment has been erased; attach the file again')
 }
 

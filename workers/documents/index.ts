@@ -158,11 +158,15 @@ async function openLog(c: EdgeContext): Promise<Response> {
     .split(',')
     .map((each) => each.trim())
     .find((each) => each.startsWith(READ_SUBPROTOCOL_PREFIX))
-  if (read === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
+  if (read === undefined) {
+    return refuseUpgrade(c.req.raw, 'bad-request')
+  }
+
   const headers = {
     [DOCUMENT_HEADERS.id]: c.req.param('id') ?? '',
     [DOCUMENT_HEADERS.read]: read.slice(READ_SUBPROTOCOL_PREFIX.length),
   }
+
   return logOf(c).fetch(await socketRequest(c, headers))
 }
 
@@ -172,25 +176,35 @@ async function putShare(c: EdgeContext): Promise<Response> {
     c.get('bytes'),
     parsePeerId(c.req.param('peer') ?? ''),
   ]
-  if (sealed.length === 0) return refuse(c, 400, 'malformed', 'the body is empty')
-  if (sender === undefined || (c.get('lease')?.denied ?? 0) & DENIED.send)
+
+  if (sealed.length === 0) {
+    return refuse(c, 400, 'malformed', 'the body is empty')
+  }
+
+  if (sender === undefined || (c.get('lease')?.denied ?? 0) & DENIED.send) {
     return refuse(
       c,
       403,
       'not-allowed',
       'sharing needs a token with a user id and the right to send',
     )
-  if (!(await logOf(c).mayShare(c.get('pass').subject, peer)))
+  }
+
+  if (!(await logOf(c).mayShare(c.get('pass').subject, peer))) {
     return refuse(
       c,
       403,
       'not-allowed',
       'only an admin can share a document, and only with a member',
     )
+  }
+
   const inbox = logOf(c, await catalogueIdOf(peer))
   const document = c.req.param('id') ?? ''
-  if (await inbox.putShare({ document, sender, sealed, atMs: Date.now() }, await payerOf(c)))
+  if (await inbox.putShare({ document, sender, sealed, atMs: Date.now() }, await payerOf(c))) {
     return c.json({})
+  }
+
   return refuse(
     c,
     409,
@@ -202,7 +216,9 @@ async function putShare(c: EdgeContext): Promise<Response> {
 async function deleteShare(c: EdgeContext): Promise<Response> {
   const peer = parsePeerId(c.req.param('peer') ?? '')
   const sender = equalBytes(peer, c.get('pass').subject) ? true : c.get('userId')
-  if (sender !== undefined)
+  if (sender !== undefined) {
     await logOf(c, await catalogueIdOf(peer)).deleteShares(c.req.param('id') ?? '', sender)
+  }
+
   return c.json({})
 }

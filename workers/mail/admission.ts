@@ -117,7 +117,10 @@ export function mailboxOf(c: EdgeContext, slot = 0) {
 export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undefined> {
   const { stub } = mailboxOf(c)
   const device = c.req.query('device')
-  if (device === undefined) return stub
+  if (device === undefined) {
+    return stub
+  }
+
   const slot = (await stub.devices()).findIndex(({ id, isRemoved }) => id === device && !isRemoved)
   return slot < 0 ? undefined : mailboxOf(c, slot).stub
 }
@@ -129,18 +132,26 @@ export async function deviceMailbox(c: EdgeContext): Promise<MailboxStub | undef
  */
 export function withDeviceCheck(route: Route): Route {
   const handler: Route['handler'] = async (c) => {
-    if (c.get('userId') === undefined) return route.handler(c)
+    if (c.get('userId') === undefined) {
+      return route.handler(c)
+    }
+
     const named = c.req.query('device')
     const [first] = named === undefined ? await mailboxOf(c).stub.devices() : []
+
     // The first mailbox may hold mail for the user's next device, which its former device could
     // decrypt.
-    if (first?.isRemoved)
+    if (first?.isRemoved) {
       return refuse(c, 403, 'not-allowed', "this mailbox's device has been removed")
+    }
+
     const device = named ?? first?.id
     const key = fromBase64url(presentedDeviceKey(c.req.raw.headers)) ?? new Uint8Array()
     const isOwn = device === undefined || device === peerIdText(await hash.sha256(key))
+
     return isOwn ? route.handler(c) : refuse(c, 403, 'not-allowed', "this needs the device's key")
   }
+
   const headers = { ...route.headers, ...OWNER_HEADERS }
   return route.access === OWNER ? { ...route, headers, handler } : route
 }

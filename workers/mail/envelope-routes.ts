@@ -164,6 +164,7 @@ async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response 
   if (listing.all.every(({ isRemoved }) => isRemoved)) {
     return undefined
   }
+
   if ((await tagListing(listing)).version !== listVersion) {
     return refuse(
       c,
@@ -177,14 +178,21 @@ async function recipientMailbox(c: EdgeContext): Promise<MailboxStub | Response 
     device === undefined
       ? 0
       : listing.all.findIndex(({ id, isRemoved }) => id === device && !isRemoved)
+
   return slot < 0 ? undefined : mailboxOf(c, slot).stub
 }
 
 /** This request is idempotent: an envelope is only stored once. */
 async function putEnvelopes(c: EdgeContext): Promise<Response> {
   const stub = await recipientMailbox(c)
-  if (stub instanceof Response) return stub
-  if (stub === undefined) return refuseUnknownDevice(c)
+  if (stub instanceof Response) {
+    return stub
+  }
+
+  if (stub === undefined) {
+    return refuseUnknownDevice(c)
+  }
+
   const result = await stub.put(
     await proofOfWorkAudience(c),
     c.get('bytes'),
@@ -192,10 +200,12 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
     await payerOf(c),
     isFromBackend(c),
   )
+
   if (!result.ok) {
     const { reason, retryAfterMs } = result
     return refuse(c, PUT_ERRORS[reason][0], reason, PUT_ERRORS[reason][1], { retryAfterMs })
   }
+
   const stored: s.TypeOf<typeof StoredEnvelope>[] = result.stored.map(
     ({ id, known, expiresAtMs }) => ({
       id: toBase64url(id),
@@ -203,6 +213,7 @@ async function putEnvelopes(c: EdgeContext): Promise<Response> {
       expiresAt: expiresAtMs,
     }),
   )
+
   return c.json({ stored }, stored.every(({ known }) => known) ? 200 : 201)
 }
 
@@ -210,19 +221,24 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
   const cursor = c.req.query('cursor')
   const limit = Number(c.req.query('limit') ?? MAILBOX_PAGE_ENVELOPES_MAX)
   const stub = await deviceMailbox(c)
-  if (stub === undefined) return refuseUnknownDevice(c)
+  if (stub === undefined) {
+    return refuseUnknownDevice(c)
+  }
+
   const page = await stub.page(
     cursor === undefined ? undefined : bytesOf(cursor),
     limit,
     await payerOf(c),
   )
-  if (page === undefined)
+
+  if (page === undefined) {
     return refuse(
       c,
       400,
       'malformed',
       'invalid cursor; use the cursor of the previous page, or none to start over',
     )
+  }
 
   const messages = page.envelopes.map(({ id, priority, storedAtMs, envelope }) => ({
     id: toBase64url(id),
@@ -230,31 +246,41 @@ async function readEnvelopes(c: EdgeContext): Promise<Response> {
     storedAtMs,
     envelope: toBase64url(envelope),
   }))
+
   const body: s.TypeOf<typeof EnvelopePage> = {
     messages,
     cursor: toBase64url(page.cursor),
     more: page.more,
   }
+
   return c.json(body)
 }
 
 async function deleteEnvelopes(c: EdgeContext): Promise<Response> {
   const ids = (c.req.param('ids') ?? '').split(',').map(bytesOf)
-  if (ids.length > MAILBOX_ACK_IDS_MAX)
+  if (ids.length > MAILBOX_ACK_IDS_MAX) {
     return refuse(
       c,
       413,
       'too-large',
       `${ids.length} ids in one request; at most ${MAILBOX_ACK_IDS_MAX} are allowed`,
     )
+  }
 
   const stub = await deviceMailbox(c)
-  if (stub === undefined) return refuseUnknownDevice(c)
-  if (c.req.query('unreadable'))
+  if (stub === undefined) {
+    return refuseUnknownDevice(c)
+  }
+
+  if (c.req.query('unreadable')) {
     await mailboxOf(c).stub.noteUnreadable(ids.map(toBase64url), await payerOf(c))
+  }
+
   const deleted = await stub.deleteEnvelopes(ids)
-  if (deleted === undefined)
+  if (deleted === undefined) {
     return refuse(c, 500, 'internal', 'the mailbox could not delete the envelopes; try again')
+  }
+
   return c.json({ deleted })
 }
 

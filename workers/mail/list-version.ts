@@ -20,6 +20,7 @@ export async function tagListing({
       shortHash([id, all.find((each) => each.id === id)?.enrolledAtMs]),
     ),
   )
+
   const version = await shortHash([mailboxTags, removedAtMs, unreadable.at(-1)])
   return { mailboxTags, version }
 }

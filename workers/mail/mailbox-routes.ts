@@ -60,13 +60,17 @@ async function prekeyDrawOf(c: EdgeContext, keys: ProofContext): Promise<PrekeyD
   const [challenge, proofOfWork] = (c.req.query('proofOfWork') ?? '')
     .split('.')
     .map((part) => fromBase64url(part))
-  if (challenge === undefined || proofOfWork === undefined) return { source, challenge: undefined }
+  if (challenge === undefined || proofOfWork === undefined) {
+    return { source, challenge: undefined }
+  }
+
   const proven = await verifyProofOfWork(
     keys,
     { kind: 'proofOfWork', challenge, proofOfWork },
     PREKEY_PROOF_CONTENT,
     Date.now(),
   )
+
   return { source, challenge: typeof proven === 'string' ? undefined : toBase64url(challenge) }
 }
 
@@ -212,8 +216,13 @@ export const mailboxRoutes: Routes = {
 
 async function openMailbox(c: EdgeContext): Promise<Response> {
   const hello = offeredHello(c.req.header('Sec-WebSocket-Protocol'))
-  if (hello === undefined) return refuseUpgrade(c.req.raw, 'bad-request')
-  if (hello.version !== WIRE_VERSION) return refuseUpgrade(c.req.raw, 'version-mismatch')
+  if (hello === undefined) {
+    return refuseUpgrade(c.req.raw, 'bad-request')
+  }
+
+  if (hello.version !== WIRE_VERSION) {
+    return refuseUpgrade(c.req.raw, 'version-mismatch')
+  }
 
   const device = await registerDevice(c)
   if (device instanceof Response) {
@@ -224,6 +233,7 @@ async function openMailbox(c: EdgeContext): Promise<Response> {
     [HELLO_HEADER]: toBase64url(encodeMail(hello)),
     [ANNOUNCEMENTS_HEADER]: device.announcements.map(toBase64url).join(),
   }
+
   return device.stub.fetch(await socketRequest(c, headers))
 }
 
@@ -246,6 +256,7 @@ async function listDevices(c: EdgeContext): Promise<Response> {
   const hasRemovals = removedAtMs !== undefined
   const isRecent = Date.now() - (removedAtMs ?? 0) < MAIL_ONLY_MS
   const isMailOnly = isRecent && c.get('access') !== undefined
+
   return c.json({ ...body, ...(hasRemovals && { hasRemovals }), ...(isMailOnly && { isMailOnly }) })
 }
 
@@ -272,16 +283,26 @@ async function publishPrekeys(c: EdgeContext): Promise<Response> {
     mailboxOf(c).id,
     Date.now(),
   )
-  if (wrong !== undefined) return refuse(c, ...PUBLICATION_ERRORS[wrong])
+
+  if (wrong !== undefined) {
+    return refuse(c, ...PUBLICATION_ERRORS[wrong])
+  }
+
   const stub = await deviceMailbox(c)
-  if (stub === undefined) return refuseUnknownDevice(c)
+  if (stub === undefined) {
+    return refuseUnknownDevice(c)
+  }
+
   return c.json({ oneTime: await stub.publish(body, await payerOf(c)) })
 }
 
 async function drawPrekeys(c: EdgeContext): Promise<Response> {
   const { network, id } = mailboxOf(c)
   const stub = await deviceMailbox(c)
-  if (stub === undefined) return refuseUnknownDevice(c)
+  if (stub === undefined) {
+    return refuseUnknownDevice(c)
+  }
+
   const isChallengeOnly = c.req.query('challenge') === 'only'
   const { hash, ring, random, bits } = await admissionContext(c.env)
   const audience = await proofOfWorkAudience(c)
@@ -289,13 +310,15 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
   const drawn = isChallengeOnly
     ? (await stub.opened()) && {}
     : await paidWrite(c, PREKEY_DRAW_COST, draw, (result) => result?.oneTime !== undefined)
-  if (!drawn)
+  if (!drawn) {
     return refuse(
       c,
       404,
       'no-such-mailbox',
       'this mailbox does not exist; its owner must open it first',
     )
+  }
+
   const { head, oneTime, proofOfWorkNeeded = false }: PrekeyDrawResult = drawn
 
   const nowMs = Date.now()
@@ -310,16 +333,21 @@ async function drawPrekeys(c: EdgeContext): Promise<Response> {
     difficulty,
     proofOfWorkNeeded,
   }
+
   return c.json(body)
 }
 
 async function setAccess(c: EdgeContext): Promise<Response> {
   const { keys, strangers } = c.get('body') as s.TypeOf<typeof AccessRulesBody>
   const device = await registerDevice(c)
-  if (device instanceof Response) return device
+  if (device instanceof Response) {
+    return device
+  }
+
   await device.stub.setAccess(
     { keys: keys.flatMap((key) => fromBase64url(key) ?? []), strangers },
     await payerOf(c),
   )
+
   return c.body(null, 204)
 }

@@ -60,39 +60,55 @@ const refuseOff = (c: EdgeContext) =>
 
 async function publicKey(c: EdgeContext): Promise<Response> {
   const { PUSH_SECRET: secret } = settingsOf(c)
-  if (secret === undefined) return refuseOff(c)
+  if (secret === undefined) {
+    return refuseOff(c)
+  }
+
   const { publicKey: key } = await vapidKey(crypto.subtle as unknown as VapidSubtle, secret)
   return c.json({ key })
 }
 
 async function subscribe(c: EdgeContext): Promise<Response> {
   const { PUSH_SECRET: secret, PUSH_SERVICES: services } = settingsOf(c)
-  if (secret === undefined) return refuseOff(c)
+  if (secret === undefined) {
+    return refuseOff(c)
+  }
+
   const url = URL.parse((c.get('body') as { endpoint: string }).endpoint)
-  if (url === null || url.href.length > ENDPOINT_LENGTH_MAX || url.username + url.password !== '')
+  if (url === null || url.href.length > ENDPOINT_LENGTH_MAX || url.username + url.password !== '') {
     return refuse(
       c,
       400,
       'malformed',
       `the body must be { endpoint }, with a URL of at most ${ENDPOINT_LENGTH_MAX} characters`,
     )
-  if (!isPushService(services, url.origin))
+  }
+
+  if (!isPushService(services, url.origin)) {
     return refuse(
       c,
       400,
       'malformed',
       `${url.origin} is not a known push service; add it to PUSH_SERVICES`,
     )
+  }
+
   return store(c, { endpoint: url.href, contact: new URL(c.req.url).origin })
 }
 
 async function store(c: EdgeContext, subscription: Subscription | null): Promise<Response> {
   const mailbox = await deviceMailbox(c)
-  if (mailbox === undefined || !(await mailbox.opened())) return refuseUnknownDevice(c)
+  if (mailbox === undefined || !(await mailbox.opened())) {
+    return refuseUnknownDevice(c)
+  }
+
   // The cost of subscribing includes the cost of deleting the subscription later. The
   // subscription's bytes are covered by the cost of the mailbox, because each subscription replaces
   // the previous one.
-  if (subscription !== null) await pay(c, ownerCost(3))
+  if (subscription !== null) {
+    await pay(c, ownerCost(3))
+  }
+
   await mailbox.subscribe(subscription)
   return c.body(null, 204)
 }

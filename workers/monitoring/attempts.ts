@@ -41,7 +41,10 @@ const MAC_BYTES = 12
 async function originOf(c: EdgeContext): Promise<Origin | undefined> {
   const provider = cfOf(c.req.raw).asn
   const address = addressOf(c.req.raw)
-  if (typeof provider !== 'number' || address === undefined) return undefined
+  if (typeof provider !== 'number' || address === undefined) {
+    return undefined
+  }
+
   // The first three groups of an address are a /24 in IPv4 and a /48 in IPv6.
   const hash = await keyedHash(c.env, `prefix ${address.split(/[.:]/, 3).join(' ')}`)
   return { provider, prefix: toBase64url(hash.subarray(0, PREFIX_BYTES)) }
@@ -65,7 +68,10 @@ async function readTicket(
   tab: string,
 ): Promise<Origin | undefined> {
   const [, provider, prefix = '', hour] = /^(\d+)\.([\w-]+)\.(\d+)\./.exec(ticket) ?? []
-  if (!(Date.now() / HOUR_MS - Number(hour) < TICKET_VALID_HOURS)) return undefined
+  if (!(Date.now() / HOUR_MS - Number(hour) < TICKET_VALID_HOURS)) {
+    return undefined
+  }
+
   const origin = { provider: Number(provider), prefix }
   return equalMacs(utf8(await makeTicket(c, origin, tab, Number(hour))), utf8(ticket))
     ? origin
@@ -116,7 +122,10 @@ export const attemptsField = s.optional(
 export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?: AttemptInfo }> {
   const tab = c.req.query('tab')
   const origin = tab === undefined || reportPeriodMs(c.env) === 0 ? undefined : await originOf(c)
-  if (tab === undefined || origin === undefined) return {}
+  if (tab === undefined || origin === undefined) {
+    return {}
+  }
+
   const ticket = await makeTicket(c, origin, tab)
   return {
     attempts: {
@@ -129,20 +138,23 @@ export async function attemptInfo(c: EdgeContext): Promise<{ readonly attempts?:
 async function report(c: EdgeContext): Promise<Response> {
   const { nat, opened, peer: other } = c.get('body') as s.TypeOf<typeof Report>
   const peer = await readTicket(c, other.ticket, other.tab)
-  if (!peer)
+  if (!peer) {
     return refuse(
       c,
       400,
       'malformed',
       'the ticket is invalid, has expired, or belongs to another peer',
     )
+  }
+
   const own = await originOf(c)
   if (own !== undefined && reportPeriodMs(c.env) > 0) {
     const payer = await payerOf(c)
     const { waiting } = directAttempts
+
     // Reports from a single address prefix must not be able to fill the buffer.
     const ofPrefix = waiting.filter(({ ends }) => ends[0].prefix === own.prefix).length
-    if (waiting.length < ATTEMPTS_WAITING_MAX && ofPrefix < ATTEMPT_REPORTS_MAX)
+    if (waiting.length < ATTEMPTS_WAITING_MAX && ofPrefix < ATTEMPT_REPORTS_MAX) {
       waiting.push({
         ends: [
           { ...own, nat },
@@ -151,6 +163,8 @@ async function report(c: EdgeContext): Promise<Response> {
         opened,
         payer,
       })
+    }
   }
+
   return c.body(null, 204)
 }

@@ -34,15 +34,26 @@ const streams = new Set<OpenStream>()
 function countStream(c: EdgeContext): { release(): void } | { readonly retryAfterMs: number } {
   const address = limitedAddress(c.req.raw, c.env)
   const max = c.get('settings').SOCKETS_PER_ADDRESS_MAX
-  if (address === undefined || max === 0) return { release() {} }
+  if (address === undefined || max === 0) {
+    return { release() {} }
+  }
+
   const nowMs = Date.now()
   let count = 0
+
   for (const stream of streams) {
-    if (stream.endAtMs <= nowMs) streams.delete(stream)
-    else if (stream.address === address) count++
+    if (stream.endAtMs <= nowMs) {
+      streams.delete(stream)
+    } else if (stream.address === address) {
+      count++
+    }
   }
+
   const retryAfterMs = count >= max ? WATCH_FOR_MS : connectionWaitMs(c.env, address, nowMs)
-  if (retryAfterMs > 0) return { retryAfterMs }
+  if (retryAfterMs > 0) {
+    return { retryAfterMs }
+  }
+
   const stream = { address, endAtMs: nowMs + WATCH_FOR_MS }
   streams.add(stream)
   return { release: () => streams.delete(stream) }
@@ -80,9 +91,12 @@ export const eventRoutes: Routes = {
 
 async function networkEvents(c: EdgeContext): Promise<Response> {
   const maySee = await maySeePeers(c)
-  if (maySee instanceof Response) return maySee
+  if (maySee instanceof Response) {
+    return maySee
+  }
+
   const counted = countStream(c)
-  if ('retryAfterMs' in counted)
+  if ('retryAfterMs' in counted) {
     return refuse(
       c,
       429,
@@ -90,6 +104,8 @@ async function networkEvents(c: EdgeContext): Promise<Response> {
       'too many event streams from this address; try again later',
       counted,
     )
+  }
+
   return c.body(watch({ c, maySee }, counted.release), 200, {
     'Content-Type': 'text/event-stream; charset=utf-8',
     'X-Accel-Buffering': 'no', // A proxy that buffers the stream delays the events.
@@ -119,17 +135,31 @@ function watch(watched: WatchedNetwork, release: () => void): ReadableStream<Uin
   const cancelled = new AbortController()
   const formatEvent = (event: string, data: unknown) =>
     `id: ${++events}\nevent: ${event}\ndata: ${JSON.stringify(data)}\n\n`
+
   return new ReadableStream<Uint8Array>(
     {
       async pull(controller) {
         const first = before === undefined
-        if (!first) await sleep(everyMs, cancelled.signal).catch(() => {})
-        if (cancelled.signal.aborted) return
-        if (Date.now() >= endAtMs) return controller.close()
+        if (!first) {
+          await sleep(everyMs, cancelled.signal).catch(() => {})
+        }
+
+        if (cancelled.signal.aborted) {
+          return
+        }
+
+        if (Date.now() >= endAtMs) {
+          return controller.close()
+        }
+
         const now = await takeSnapshot(watched)
-        if (cancelled.signal.aborted) return
+        if (cancelled.signal.aborted) {
+          return
+        }
+
         const chunks = changes(before, now).map(([event, data]) => formatEvent(event, data))
         before = now
+
         // Send a comment even if nothing has changed, because only a write reveals that the client
         // is gone.
         const text = chunks.length === 0 ? ': nothing new\n\n' : chunks.join('')
@@ -149,6 +179,7 @@ async function takeSnapshot({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
   const { mail: _, history: __, ...health } = (await statusOf(c, network)).health
   const peers = maySee ? (await sharedTopology(c, WATCH_PEERS_MAX)).peers : []
   const listings = maySee ? await blacklistOf(c, network).listings() : []
+
   return {
     health: { network, ...health },
     peers: new Map(peers.map(({ id, region }) => [id, region])),
@@ -159,22 +190,45 @@ async function takeSnapshot({ c, maySee }: WatchedNetwork): Promise<Snapshot> {
 type Change = readonly [event: string, data: unknown]
 
 function changes(before: Snapshot | undefined, now: Snapshot): readonly Change[] {
-  if (before === undefined) return [['health', now.health]]
+  if (before === undefined) {
+    return [['health', now.health]]
+  }
+
   const [was, is] = [before, now].map(({ health }) => JSON.stringify({ ...health, atMs: 0 }))
   const events: Change[] = was === is ? [] : [['health', now.health]]
-  for (const [id, region] of now.peers)
-    if (!before.peers.has(id)) events.push(['peer-joined', { id, region }])
-  for (const [id, region] of before.peers)
-    if (!now.peers.has(id)) events.push(['peer-left', { id, region }])
-  for (const [id, listing] of now.listed)
-    if (!before.listed.has(id)) events.push(['blacklisted', listing])
-  for (const id of before.listed.keys())
-    if (!now.listed.has(id)) events.push(['unblacklisted', { id }])
+
+  for (const [id, region] of now.peers) {
+    if (!before.peers.has(id)) {
+      events.push(['peer-joined', { id, region }])
+    }
+  }
+
+  for (const [id, region] of before.peers) {
+    if (!now.peers.has(id)) {
+      events.push(['peer-left', { id, region }])
+    }
+  }
+
+  for (const [id, listing] of now.listed) {
+    if (!before.listed.has(id)) {
+      events.push(['blacklisted', listing])
+    }
+  }
+
+  for (const id of before.listed.keys()) {
+    if (!now.listed.has(id)) {
+      events.push(['unblacklisted', { id }])
+    }
+  }
+
   // We ignore counts that have decreased, because a decrease only means that old refusals have left
   // the measurement window.
   const more = Object.entries(now.health.refusals)
     .map(([code, count]) => [code, count - (before.health.refusals[code] ?? 0)] as const)
     .filter(([, count]) => count > 0)
-  if (more.length > 0) events.push(['refusals', Object.fromEntries(more)])
+  if (more.length > 0) {
+    events.push(['refusals', Object.fromEntries(more)])
+  }
+
   return events
 }

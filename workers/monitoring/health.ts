@@ -187,6 +187,7 @@ async function networkHealth(c: EdgeContext): Promise<Response> {
   const network = c.get('network')
   const { health } = await statusOf(c, network)
   const body: s.TypeOf<typeof Health> = { network, refreshMs: sharedForMs(c), ...health }
+
   return c.json(body)
 }
 
@@ -198,5 +199,6 @@ async function queueStats(c: EdgeContext): Promise<Response> {
     ...queues,
     mail: { ...queues.mail, staleMsMax: queues.mail.staleMsMax + sharedForMs(c) },
   }
+
   return c.json(body)
 }

@@ -88,6 +88,7 @@ async function writeNetworks(
   const networks = await Promise.all(
     names.map(async (name) => [name, await statusOf(c, name)] as const),
   )
+
   for (const [name, [help, read]] of Object.entries(GAUGES)) {
     const lines = networks.flatMap(([network, status]) => {
       const value = read(status)
@@ -97,6 +98,7 @@ async function writeNetworks(
         number,
       ])
     })
+
     page.sharedGauge(name, help, lines)
   }
 }

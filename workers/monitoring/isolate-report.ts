@@ -54,31 +54,46 @@ export function countExchange({ request, response, env, context }: Exchange): vo
   const region = regionOf(request) || 'unknown'
   const failedRoute = failedRouteOf(request)
   addMetric(counts, `requests ${region}`)
+
   if (failedRoute !== undefined || response.status === 503) {
     addMetric(counts, `errors ${region}`)
     addMetric(counts, `failedRoute ${failedRoute ?? 'load shedding'}`)
   }
+
   // Latency is sampled from accepted sockets only, so each user counts about once and a flood of
   // requests does not skew the result.
   if (response.status === 101 && !wasRefused(response)) {
     addMetric(counts, `joins ${region}`)
     const { clientTcpRtt, clientQuicRtt } = cfOf(request)
     const rttMs = clientTcpRtt || clientQuicRtt
-    if (typeof rttMs === 'number') addRoundTrip(counts, 'edgeRtt', region, rttMs)
+    if (typeof rttMs === 'number') {
+      addRoundTrip(counts, 'edgeRtt', region, rttMs)
+    }
   }
+
   // If a flush is overdue, the platform has ended the request that scheduled it, so we schedule a
   // new one.
-  if (Date.now() <= flushAtMs || MONITORING.test(request.url)) return
+  if (Date.now() <= flushAtMs || MONITORING.test(request.url)) {
+    return
+  }
+
   const waitMs = Math.min(FLUSH_AFTER_MS, reportPeriodMs(env) / 3)
-  if (waitMs === 0) return
+  if (waitMs === 0) {
+    return
+  }
+
   const atMs = Date.now() + waitMs
   flushAtMs = atMs
+
   const flush = async () => {
     // The report is charged to the request that scheduled it. Determining that request's payer
     // fails only if the edge's settings are invalid.
     const payer = await payerOfRequest(request, env).catch(() => NOBODY)
-    if (flushAtMs === atMs) await flushMetrics(env, payer)
+    if (flushAtMs === atMs) {
+      await flushMetrics(env, payer)
+    }
   }
+
   context.waitUntil(sleep(waitMs).then(flush))
 }
 
@@ -87,10 +102,14 @@ export function countExchange({ request, response, env, context }: Exchange): vo
  * have stored its counts.
  */
 export async function flushMetrics(env: Env, payer?: Payer): Promise<void> {
-  if (flushAtMs === 0) return
+  if (flushAtMs === 0) {
+    return
+  }
+
   flushAtMs = 0
   const { counts } = unreported
   unreported.counts = {}
+
   const pairs = await metricsService(env)
     .reportIsolate(counts, directAttempts.waiting.splice(0), payer)
     .catch(logFailure('reporting metrics'))

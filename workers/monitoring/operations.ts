@@ -14,8 +14,10 @@ export const ALERT_URL = secret(
   "A webhook, such as Slack's, that receives each alert as JSON with a `text` field. Without it, alerts appear only in the dashboard",
   (name, given) => {
     const url = URL.canParse(given) ? new URL(given) : undefined
-    if (given === '' || (/^https?:$/.test(url?.protocol ?? '') && url?.username === ''))
+    if (given === '' || (/^https?:$/.test(url?.protocol ?? '') && url?.username === '')) {
       return given
+    }
+
     throw new RangeError(
       `${name} must be a URL like https://hooks.example/abc, without a username or password`,
     )
@@ -125,9 +127,11 @@ export const operationRoutes: Routes = {
 async function deploymentMetrics(c: EdgeContext): Promise<Response> {
   const { range = 'hour', until } = c.req.query()
   await flushMetrics(c.env)
+
   const view: s.TypeOf<typeof DeploymentMetrics> = await metricsService(c.env).deployment(
     range as RangeName,
     until ? Number(until) : undefined,
   )
+
   return c.json(view)
 }

@@ -37,8 +37,14 @@ const loadsByRequest = new WeakMap<EdgeContext, number>()
  * refusal.
  */
 export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
-  if (isViewOpen(c)) return true
-  if (c.req.header('Authorization') === undefined) return false
+  if (isViewOpen(c)) {
+    return true
+  }
+
+  if (c.req.header('Authorization') === undefined) {
+    return false
+  }
+
   return (await refuseUnlessAdmin(c)) ?? true
 }
 
@@ -48,9 +54,15 @@ export async function maySeePeers(c: EdgeContext): Promise<boolean | Response> {
  */
 export async function maySeeUserIds(c: EdgeContext): Promise<boolean> {
   const token = bearerOf(c.req.raw)
-  if (token === undefined || !(await isAdminToken(c, token))) return false
+  if (token === undefined || !(await isAdminToken(c, token))) {
+    return false
+  }
+
   // Unless the view is open, the route's access check has recorded this use of the token.
-  if (isViewOpen(c)) await recordAdminRequest(c)
+  if (isViewOpen(c)) {
+    await recordAdminRequest(c)
+  }
+
   return true
 }
 
@@ -83,23 +95,30 @@ async function loadThroughCache(
 ) {
   const loads = (loadsByRequest.get(c) ?? 0) + 1
   loadsByRequest.set(c, loads)
+
   if (loads > CACHED_LOADS_MAX) {
     return { atMs: Date.now(), value: await load() }
   }
 
   const url = new URL(`/network/shared/${encodeURIComponent(key)}`, c.req.url)
+
   // These answers contain user ids, so they stay out of the default cache, from which the zone also
   // serves its visitors.
   const cache = await caches.open('waypost-network')
+
   // The cache is only an optimization, so a cache error is treated as a miss.
   const cached = await cache
     .match(url)
     .then((hit) => hit?.json() as Promise<Loaded<unknown>> | undefined)
     .catch(cacheFailure('reading the cache'))
-  if (cached !== undefined && Math.abs(Date.now() - cached.atMs) < maxAgeMs) return cached
+  if (cached !== undefined && Math.abs(Date.now() - cached.atMs) < maxAgeMs) {
+    return cached
+  }
+
   const answer = { atMs: Date.now(), value: await load() }
   const headers = { 'Cache-Control': `max-age=${Math.ceil(maxAgeMs / 1_000)}` }
   await cache.put(url, Response.json(answer, { headers })).catch(cacheFailure('writing the cache'))
+
   return answer
 }
 

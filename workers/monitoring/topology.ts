@@ -150,12 +150,17 @@ const RESTRICTED = {
 async function networkTopology(c: EdgeContext): Promise<Response> {
   const [network, atMs] = [c.get('network'), Date.now()]
   const maySee = await maySeePeers(c)
-  if (maySee instanceof Response) return maySee
+  if (maySee instanceof Response) {
+    return maySee
+  }
+
   const limit = Number(c.req.query('limit') ?? TOPOLOGY_PEERS)
   const topology = maySee ? await sharedTopology(c, limit) : RESTRICTED
   const body: s.TypeOf<typeof Topology> = { network, atMs, ...topology }
-  if (body.peers.every(({ userId }) => userId === undefined) || (await maySeeUserIds(c)))
+  if (body.peers.every(({ userId }) => userId === undefined) || (await maySeeUserIds(c))) {
     return c.json(body)
+  }
+
   return c.json({ ...body, userIdsHidden: true, peers: body.peers.map(withoutUserId) })
 }
 
@@ -176,8 +181,10 @@ async function networkPeer(c: EdgeContext): Promise<Response> {
     metricsService(c.env).peer(network, id),
     blacklistOf(c, network).listing(peer),
   ])
-  if (found.status === undefined && blacklisted === null)
+  if (found.status === undefined && blacklisted === null) {
     return refuse(c, 404, 'no-such-peer', 'no room has reported this peer recently')
+  }
+
   const body: s.TypeOf<typeof Peer> = { network, id, ...found, blacklisted }
   return c.json((await maySeeUserIds(c)) ? body : withoutUserId(body))
 }

@@ -136,6 +136,7 @@ const directoryRoutes: Routes = {
 
 async function renewHop(c: EdgeContext): Promise<Response> {
   const application = c.get('body') as HopApplication
+
   // In local development, the platform reports the same made-up location for every caller.
   const located =
     addressOf(c.req.raw) === undefined
@@ -147,6 +148,7 @@ async function renewHop(c: EdgeContext): Promise<Response> {
     asn: typeof asn === 'number' ? asn : 0,
     country: typeof country === 'string' ? country : '',
   }
+
   const renew = () => directoryOf(c).renew(peer, application)
   return c.json({
     layer: await paidWrite(c, HOP_ENTRY_COST, renew, (layer) => layer !== undefined),
@@ -218,9 +220,12 @@ function mailboxAt(c: EdgeContext, id: string): MailboxStub {
 
 async function putForUser(c: EdgeContext): Promise<Response> {
   const put = c.get('bytes')
-  if (put.length !== PUT_BYTES)
+  if (put.length !== PUT_BYTES) {
     return refuse(c, 400, 'malformed', `the body must have ${PUT_BYTES} bytes`)
+  }
+
   const mailbox = c.req.param('id') ?? ''
+
   // The first argument, the audience, is needed only to check a proof of work. A body of this size
   // cannot contain such a proof, so we pass zeros.
   const result = await mailboxAt(c, mailbox).put(
@@ -229,7 +234,9 @@ async function putForUser(c: EdgeContext): Promise<Response> {
     undefined,
     await payerOf(c),
   )
+
   const [stored] = result.ok ? result.stored : []
+
   // The sender's access proof does not cover the time to live, so we check that the hop has not
   // shortened the envelope's lifetime.
   const isStored = stored !== undefined && stored.expiresAtMs > Date.now() + MAIL_TTL_MS - 60_000
@@ -241,6 +248,7 @@ async function putForUser(c: EdgeContext): Promise<Response> {
       await storedId(hash, mailbox, stored.id),
     )
   }
+
   return c.json({ isStored })
 }
 
@@ -251,25 +259,35 @@ async function syncMailbox(c: EdgeContext): Promise<Response> {
   const handled = request.handled.map(decoded)
   const { hash } = await passCheck(c.env)
   const mailbox = mailboxAt(c, await privateMailboxId(hash, c.get('pass').subject, salt))
-  if (request.accessKey !== undefined)
+
+  if (request.accessKey !== undefined) {
     await mailbox.setAccess({ keys: [accessKey], strangers: false }, await payerOf(c))
-  if (handled.length > 0) await mailbox.deleteEnvelopes(handled)
+  }
+
+  if (handled.length > 0) {
+    await mailbox.deleteEnvelopes(handled)
+  }
+
   const page = await mailbox.page(
     request.cursor === undefined ? undefined : decoded(request.cursor),
     MAILBOX_PAGE_ENVELOPES_MAX,
     await payerOf(c),
   )
-  if (page === undefined)
+
+  if (page === undefined) {
     return refuse(
       c,
       400,
       'malformed',
       'invalid cursor; pass the cursor of the previous response, or none',
     )
+  }
+
   const envelopes = page.envelopes.map(({ id, envelope }) => ({
     id: toBase64url(id),
     envelope: toBase64url(envelope),
   }))
+
   return c.json({ envelopes, cursor: toBase64url(page.cursor) })
 }
 

@@ -31,9 +31,11 @@ async function listOnline(c: EdgeContext): Promise<Response> {
   for (const { peer, user } of members) {
     const online: OnlineUser = { id: peerIdText(peer), ...JSON.parse(user) }
     const key = online.userId === undefined ? `peer ${online.id}` : `user ${online.userId}`
+
     if (online.userId !== SERVER_USER_ID) {
       users.set(key, online)
     }
   }
+
   return c.json([...users.values()])
 }

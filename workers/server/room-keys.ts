@@ -76,6 +76,7 @@ async function grantKey(c: EdgeContext): Promise<Response> {
       'an open edge has no keys, because anyone could ask for them',
     )
   }
+
   // Tokens need not list such rooms.
   if (isReservedName(room)) {
     return refuse(c, 400, 'bad-name', 'an internal room has no document')
@@ -104,6 +105,7 @@ async function requestKey(c: EdgeContext, room: string, role: RoomKey['role']) {
   if (answer.due === 'rotation') {
     c.set('mayUseReserve', true)
   }
+
   await pay(c, COSTS[answer.due])
   return runJob(c, 'grantRoomKey', { ...request, isPaid: true })
 }
@@ -122,6 +124,7 @@ async function checkAccessAgain(c: EdgeContext, denied: number): Promise<Respons
   if (refusal === undefined && c.get('lease')?.denied !== denied) {
     return refuse(c, 503, 'edge-busy', "the user's rights changed during the request")
   }
+
   return refusal
 }
 
@@ -135,8 +138,10 @@ function refuseFailure(c: EdgeContext, error: unknown): Response {
   if (code === 'deleted') {
     return refuse(c, 403, code, message)
   }
+
   if (code === 'rate-limited') {
     return refuse(c, 429, code, message, { retryAfterMs: retryAfterMs ?? 0 })
   }
+
   return refuse(c, 503, 'edge-busy', `the backend could not supply the room's key: ${message}`)
 }

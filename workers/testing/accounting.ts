@@ -35,7 +35,9 @@ export function count(counter: Counter, label: string, amount = 1): void {
 
 export function checkLimits(...meters: readonly (keyof Usage)[]): void {
   const message = ledger.exceeded(Date.now(), ...meters)
-  if (message !== undefined) throw new Error(message)
+  if (message !== undefined) {
+    throw new Error(message)
+  }
 }
 
 /** The simulated platform's record of one object. The record outlives the object's instances. */
@@ -69,7 +71,10 @@ export class ObjectRecord {
   /** Keeps the object awake until the returned function is called. */
   hold(): () => void {
     const hold = {}
-    if (!this.isBusy) this.billedUntilMs = Date.now()
+    if (!this.isBusy) {
+      this.billedUntilMs = Date.now()
+    }
+
     this.#holds.add(hold)
     return () => {
       this.billAwakeTime()
@@ -78,7 +83,10 @@ export class ObjectRecord {
   }
 
   billAwakeTime(): void {
-    if (!this.isBusy) return
+    if (!this.isBusy) {
+      return
+    }
+
     count('awakeMs', this.label, Date.now() - this.billedUntilMs)
     this.billedUntilMs = Date.now()
   }
@@ -97,9 +105,13 @@ clock.onTimer = () => invocations.getStore()?.object?.hold()
 const { accept } = WebSocket.prototype
 WebSocket.prototype.accept = function (...options) {
   accept.apply(this, options)
+
   const release = clock.onTimer()
-  if (release !== undefined)
-    for (const end of ['close', 'error'] as const) this.addEventListener(end, release)
+  if (release !== undefined) {
+    for (const end of ['close', 'error'] as const) {
+      this.addEventListener(end, release)
+    }
+  }
 }
 
 // workerd pulls a response's body outside the async context of its request. Without this, the work
@@ -112,6 +124,7 @@ const AttributedStream = new Proxy(ReadableStream, {
       const pull = source.pull.bind(source)
       source.pull = (controller) => invocations.run(invocation, () => pull(controller))
     }
+
     return Reflect.construct(Stream, args, newTarget)
   },
 })

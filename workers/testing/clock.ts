@@ -45,12 +45,21 @@ export const clock = {
   /** Moves the clock forward, and waits for the timers that are now due to fire. */
   async jumpTo(atMs: number): Promise<void> {
     clock.aheadMs = Math.max(clock.aheadMs, atMs - system.now())
-    if (jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs }) > JUMPS_MAX) jumps.shift()
+
+    if (jumps.push({ systemMs: system.now(), aheadMs: clock.aheadMs }) > JUMPS_MAX) {
+      jumps.shift()
+    }
+
     const due = () => [...timers].filter(([, { dueAtMs }]) => dueAtMs <= atMs)
-    for (let polls = 0; polls < 3 && due().length > 0; polls++) await system.sleep(POLL_MS)
+    for (let polls = 0; polls < 3 && due().length > 0; polls++) {
+      await system.sleep(POLL_MS)
+    }
+
     // Any timers still due will never fire, because their request has ended or their object was
     // reset.
-    for (const [id] of due()) forget(id)
+    for (const [id] of due()) {
+      forget(id)
+    }
   },
 }
 
@@ -61,15 +70,25 @@ function startTimer(callback: () => void, delayMs: number, repeats: boolean): nu
     timer.systemId = system.setTimeout(check, Math.min(POLL_MS, timer.dueAtMs - Date.now()))
   }
   const check = () => {
-    if (Date.now() < timer.dueAtMs) return wait()
+    if (Date.now() < timer.dueAtMs) {
+      return wait()
+    }
+
     timer.dueAtMs = Date.now() + Math.max(1, delayMs)
-    if (repeats) wait()
+
+    if (repeats) {
+      wait()
+    }
+
     try {
       callback()
     } finally {
-      if (!repeats) forget(id)
+      if (!repeats) {
+        forget(id)
+      }
     }
   }
+
   timers.set(id, timer)
   wait()
   return id

@@ -28,6 +28,7 @@ export function limitGlobals(plan: Plan): void {
     if (isRefusedHost(hostname)) {
       return new Response('error code: 1003', { status: 403 })
     }
+
     return fetch(target, init)
   })
 
@@ -45,6 +46,7 @@ export function limitGlobals(plan: Plan): void {
           const problem = `iteration counts above ${PBKDF2_ITERATIONS_MAX} are not supported`
           throw new DOMException(`Pbkdf2 failed: ${problem}`, 'NotSupportedError')
         }
+
         return derive(algorithm, ...rest)
       },
     )
@@ -64,6 +66,7 @@ function limitCache(cache: Cache, plan: Plan): Cache {
       return call(...args)
     })
   }
+
   return cache
 }
 
@@ -96,6 +99,7 @@ export function limitStorage(storage: DurableObjectStorage): void {
     for (const value of values) {
       checkStoredSize(ArrayBuffer.isView(value) ? value.byteLength : serializedBytes(value))
     }
+
     return exec(query, ...values)
   })
 
@@ -105,6 +109,7 @@ export function limitStorage(storage: DurableObjectStorage): void {
       for (const entry of Object.entries(entries)) {
         checkStoredSize(serializedBytes(entry))
       }
+
       return put(keyOrEntries, ...rest)
     })
   }
@@ -121,14 +126,17 @@ function serializedBytes(value: unknown, seen = new Set<object>()): number {
   if (typeof value === 'string') {
     return utf8(value).length
   }
+
   if (typeof value !== 'object' || value === null || seen.has(value)) {
     return 1
   }
+
   seen.add(value)
 
   if (value instanceof ArrayBuffer) {
     return value.byteLength
   }
+
   if (ArrayBuffer.isView(value)) {
     // A clone of a view contains the whole buffer behind it.
     return serializedBytes(value.buffer, seen)

@@ -38,6 +38,7 @@ function recordOf(className: string, binding: string, id: DurableObjectId): Obje
     objects.get(`${id}`) ??
     new ObjectRecord(service ? `${className}#${service}` : className, binding, id)
   objects.set(`${id}`, record)
+
   return record
 }
 
@@ -51,12 +52,15 @@ export function meteredNamespaces(namespaces: Namespaces, options: PlatformOptio
         typeof name === 'string' && name !== 'then'
           ? (...args: unknown[]) => callObject(target, name, args, options)
           : undefined
+
       return new Proxy({}, { get: (_, name) => method(name) })
     }
+
     const idFromName = (name: string) => namespace.idFromName(name)
     const getByName = (name: string) => get(idFromName(name))
     return [binding, { [Symbol.toStringTag]: 'DurableObjectNamespace', get, getByName, idFromName }]
   }
+
   return Object.fromEntries(Object.entries(options.classes).map(metered))
 }
 
@@ -67,9 +71,12 @@ async function callObject(
   { latencyMs, plan }: PlatformOptions,
 ): Promise<unknown> {
   const caller = invocations.getStore() ?? newInvocation('unknown')
-  if (++caller.objectCalls > OBJECT_CALLS_MAX[plan])
+  if (++caller.objectCalls > OBJECT_CALLS_MAX[plan]) {
     throw new Error('Too many API requests by single worker invocation.')
+  }
+
   checkLimits('objectRequests', 'objectGbSeconds')
+
   // The first argument of a ServiceObject's `run` is the name of the service method to call.
   const name = method === 'run' && typeof args[0] === 'string' ? args[0] : method
   const callee = newInvocation(`${object.label}.${name}`, object, caller.calls)
@@ -79,18 +86,29 @@ async function callObject(
   count('calls', callee.label)
   caller.calls.push(callee.label)
   callsInProgress.set(callId, callee)
+
   let nestedChain: readonly string[] = []
   try {
-    if (latencyMs > 0) await system.sleep(latencyMs / 2)
+    if (latencyMs > 0) {
+      await system.sleep(latencyMs / 2)
+    }
+
     const answer = await (method === 'fetch'
       ? fetchObject(stub, callId, args)
       : stub.invoke(callId, method, args))
     nestedChain = callee.chain
-    if (latencyMs > 0) await system.sleep(latencyMs / 2)
+
+    if (latencyMs > 0) {
+      await system.sleep(latencyMs / 2)
+    }
+
     return answer
   } finally {
     const chain = [...chainBefore, callee.label, ...nestedChain]
-    if (chain.length > caller.chain.length) caller.chain = chain
+    if (chain.length > caller.chain.length) {
+      caller.chain = chain
+    }
+
     callsInProgress.delete(callId)
     release?.()
   }
@@ -131,8 +149,10 @@ export class ObjectHost extends DurableObject {
   }
 
   invoke(callId: string, method: string, args: readonly unknown[]): Promise<unknown> {
-    if (this.#instance[method] === undefined)
+    if (this.#instance[method] === undefined) {
       throw new TypeError(`The RPC receiver does not implement the method "${method}".`)
+    }
+
     return this.#dispatch(method, args, callId)
   }
 
@@ -142,7 +162,11 @@ export class ObjectHost extends DurableObject {
       [request],
       request.headers.get(CALL_HEADER),
     )) as Response
-    if (response.webSocket) response.headers.set(SOCKET_HEADER, `${this.ctx.id}`)
+
+    if (response.webSocket) {
+      response.headers.set(SOCKET_HEADER, `${this.ctx.id}`)
+    }
+
     return response
   }
 
@@ -161,8 +185,12 @@ export class ObjectHost extends DurableObject {
   }
 
   override async alarm(...args: unknown[]): Promise<void> {
-    if (this.#object.alarmAtMs === null) return
+    if (this.#object.alarmAtMs === null) {
+      return
+    }
+
     this.#object.alarmAtMs = null
+
     try {
       checkLimits('objectRequests', 'objectGbSeconds')
       count('alarms', this.#object.label)
@@ -178,7 +206,10 @@ export class ObjectHost extends DurableObject {
    * jump, and would fire later.
    */
   async runDueAlarm(): Promise<void> {
-    if ((this.#object.alarmAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) return
+    if ((this.#object.alarmAtMs ?? Number.POSITIVE_INFINITY) > Date.now()) {
+      return
+    }
+
     void this.ctx.storage.deleteAlarm()
     this.#object.alarmAtMs = undefined
     await this.alarm()
@@ -197,6 +228,7 @@ export class ObjectHost extends DurableObject {
     const invocation =
       callsInProgress.get(callId ?? '') ?? newInvocation(`${object.label}.${method}`, object)
     const release = object.hold()
+
     try {
       return await invocations.run(invocation, () => this.#instance[method]?.(...args))
     } finally {
@@ -219,6 +251,7 @@ function watchContext(ctx: DurableObjectState, object: ObjectRecord): void {
       pingedAt ? clock.fromSystem(pingedAt.getTime()) : 0,
       clock.assumedPingAtMs,
     )
+
     return atMs === 0 ? null : new Date(atMs)
   })
 }

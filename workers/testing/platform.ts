@@ -94,8 +94,10 @@ export class Platform implements Controls, Housekeeping {
       this.#objectIsolate ??= this.#newIsolate()
       const { module, env } = this.#objectIsolate
       const Class = module[className] as ObjectClass
+
       return { className, binding, Class, env, version: this.#replacedAtMs.length }
     }
+
     return class extends ObjectHost {
       constructor(ctx: DurableObjectState) {
         super(ctx, currentCode())
@@ -105,30 +107,46 @@ export class Platform implements Controls, Housekeeping {
 
   async fetch(request: Request, context: ExecutionContext): Promise<Response> {
     const { pathname: path } = new URL(request.url)
-    if (path === CONTROL_PATH) return this.#control(request)
+    if (path === CONTROL_PATH) {
+      return this.#control(request)
+    }
+
     const refusal = ledger.exceeded(Date.now(), 'workerRequests')
-    if (refusal !== undefined) return new Response(refusal, { status: 429 })
+    if (refusal !== undefined) {
+      return new Response(refusal, { status: 429 })
+    }
+
     const { method } = request
     const invocation = newInvocation(`${method} ${path.split('/', 3).join('/')}`)
     count('workerRequests', invocation.label)
+
     const { module, env } = this.#chooseIsolate()
     const response = await invocations.run(invocation, () =>
       module.default.fetch(request, env, context),
     )
     const { chain, calls } = invocation
-    if (this.#requests.push({ method, path, status: response.status, chain, calls }) > REQUESTS_MAX)
+    if (
+      this.#requests.push({ method, path, status: response.status, chain, calls }) > REQUESTS_MAX
+    ) {
       this.#requests.shift()
+    }
+
     return response
   }
 
   async advance(ms: number, { assumePings = true } = {}): Promise<void> {
     await settle()
+
     const aheadMs = clock.aheadMs + ms
     do {
       const untilMs = system.now() + aheadMs
       const alarms = Array.from(objects.values(), ({ alarmAtMs }) => alarmAtMs ?? untilMs)
       const atMs = Math.min(untilMs, clock.nextTimerAtMs(), ...alarms)
-      if (assumePings) clock.assumedPingAtMs = atMs
+
+      if (assumePings) {
+        clock.assumedPingAtMs = atMs
+      }
+
       await clock.jumpTo(atMs)
       await this.#catchUp()
       await settle()
@@ -137,7 +155,11 @@ export class Platform implements Controls, Housekeeping {
 
   async meters(): Promise<Meters> {
     await settle()
-    for (const object of objects.values()) object.billAwakeTime()
+
+    for (const object of objects.values()) {
+      object.billAwakeTime()
+    }
+
     return ledger.meters()
   }
 
@@ -167,14 +189,23 @@ export class Platform implements Controls, Housekeeping {
     await settle()
 
     const changed = new Map(this.#vars)
-    for (const [name, value] of Object.entries(vars))
-      if (value === null) changed.delete(name)
-      else changed.set(name, value)
+    for (const [name, value] of Object.entries(vars)) {
+      if (value === null) {
+        changed.delete(name)
+      } else {
+        changed.set(name, value)
+      }
+    }
+
     checkVariables(changed, this.#options.plan)
 
     this.#vars = changed
     this.#replacedAtMs.push(Date.now())
-    if (!deferred) this.#replacedAtMs.fill(Date.now() - UPDATE_DELAY_MS)
+
+    if (!deferred) {
+      this.#replacedAtMs.fill(Date.now() - UPDATE_DELAY_MS)
+    }
+
     this.#workerIsolates = []
     this.#objectIsolate = undefined
     await this.#catchUp()
@@ -186,7 +217,11 @@ export class Platform implements Controls, Housekeeping {
 
   async tick(): Promise<number> {
     await this.#catchUp()
-    if (this.#randomEviction() >= (this.#options.evictionsPerSecond * TICK_MS) / 1_000) return 0
+
+    if (this.#randomEviction() >= (this.#options.evictionsPerSecond * TICK_MS) / 1_000) {
+      return 0
+    }
+
     const idle = [...objects.values()].filter(isIdle)
     const chosen = idle[Math.floor(this.#randomEviction() * idle.length)]
     return this.#hibernate((object) => object === chosen)
@@ -194,12 +229,15 @@ export class Platform implements Controls, Housekeeping {
 
   async countPing(socketId: string, text: string): Promise<void> {
     const object = objects.get(socketId)
-    if (object?.ping === text) count('pings', object.label)
+    if (object?.ping === text) {
+      count('pings', object.label)
+    }
   }
 
   async #control(request: Request): Promise<Response> {
     const [method, ...args] =
       await request.json<[keyof Controls | keyof Housekeeping, ...unknown[]]>()
+
     try {
       return Response.json({ result: await Reflect.apply(this[method], this, args) })
     } catch (error) {
@@ -221,6 +259,7 @@ export class Platform implements Controls, Housekeeping {
     const isolate = this.#workerIsolates[slot] ?? this.#newIsolate()
     this.#workerIsolates[slot] =
       ++isolate.requests < this.#options.requestsPerIsolate ? isolate : undefined
+
     return isolate
   }
 
@@ -235,6 +274,7 @@ export class Platform implements Controls, Housekeeping {
       (object) =>
         Math.min(object.billedUntilMs + HIBERNATE_AFTER_MS, outdatedSinceMs(object)) <= Date.now(),
     )
+
     for (const object of objects.values()) {
       if (outdatedSinceMs(object) + UPDATE_DELAY_MS <= Date.now()) {
         // This call resets the object, and therefore always fails.
@@ -242,24 +282,33 @@ export class Platform implements Controls, Housekeeping {
           .reset()
           .catch(() => object.stopped())
       }
-      if (clock.aheadMs > 0 && (object.alarmAtMs ?? Number.POSITIVE_INFINITY) <= Date.now())
+
+      if (clock.aheadMs > 0 && (object.alarmAtMs ?? Number.POSITIVE_INFINITY) <= Date.now()) {
         await this.#stubOf(object).runDueAlarm()
+      }
     }
   }
 
   async #hibernate(isChosen: (object: ObjectRecord) => boolean): Promise<number> {
     let evicted = 0
     for (const object of objects.values()) {
-      if (!isIdle(object) || !isChosen(object)) continue
+      if (!isIdle(object) || !isChosen(object)) {
+        continue
+      }
+
       object.stopped()
+
       try {
         await unsafe.evict(this.#stubOf(object))
         evicted++
       } catch (error) {
         // workerd may have hibernated the object already.
-        if (!`${error}`.includes('not currently running')) throw error
+        if (!`${error}`.includes('not currently running')) {
+          throw error
+        }
       }
     }
+
     return evicted
   }
 
@@ -280,7 +329,10 @@ function isIdle(object: ObjectRecord): boolean {
 /** Waits until no call to an object is in progress. */
 async function settle(): Promise<void> {
   const deadlineMs = system.now() + SETTLE_MS
-  while (callsInProgress.size > 0 && system.now() < deadlineMs) await system.sleep(2)
+  while (callsInProgress.size > 0 && system.now() < deadlineMs) {
+    await system.sleep(2)
+  }
+
   callsInProgress.clear()
 }
 

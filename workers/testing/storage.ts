@@ -22,26 +22,37 @@ export function intercept(
 export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord): void {
   const measureSize = () => {
     const bytes = storage.sql.databaseSize
+
     // An object that has never written has one empty page here, and no database on Cloudflare.
     const storedBytes = bytes > 4_096 ? bytes : 0
     count('storedBytes', object.label, storedBytes - object.storedBytes)
     object.storedBytes = storedBytes
   }
+
   const bill: Bill = (counter, rows) => {
     const label = invocations.getStore()?.label ?? object.label
+
     // A cursor's row counts are final only after the caller has read its results.
     queueMicrotask(() => {
       count(counter, label, rows())
-      if (counter === 'rowsWritten' && rows() > 0) measureSize()
+      if (counter === 'rowsWritten' && rows() > 0) {
+        measureSize()
+      }
     })
   }
+
   meterSql(storage, bill)
-  for (const store of [storage, storage.kv]) meterKeys(store, bill)
+
+  for (const store of [storage, storage.kv]) {
+    meterKeys(store, bill)
+  }
+
   intercept(storage, 'deleteAll', async (deleteAll) => {
     await deleteAll()
     object.alarmAtMs = null
     measureSize()
   })
+
   intercept(storage, 'getAlarm', async (get) =>
     object.alarmAtMs === undefined ? get() : object.alarmAtMs,
   )
@@ -49,8 +60,10 @@ export function meterStorage(storage: DurableObjectStorage, object: ObjectRecord
     checkLimits('rowsWritten')
     bill('rowsWritten', () => 1)
     object.alarmAtMs = Number(at)
+
     return setAlarm(Math.max(1, Number(at) - clock.aheadMs))
   })
+
   intercept(storage, 'deleteAlarm', (deleteAlarm) => {
     object.alarmAtMs = null
     return deleteAlarm()
@@ -61,19 +74,28 @@ function meterSql(storage: DurableObjectStorage, bill: Bill): void {
   intercept(storage.sql, 'exec', (exec, ...args: unknown[]) => {
     checkLimits('rowsRead')
     const run = () => exec(...args) as SqlStorageCursor<never>
+
     // The only way to find out whether a statement writes is to run it. If that write exceeds a
     // limit, the transaction rolls it back.
     const runWithinLimits = () => {
       const bytesBefore = storage.sql.databaseSize
       const cursor = run()
-      if (cursor.rowsWritten > 0) checkLimits('rowsWritten')
-      if (storage.sql.databaseSize > bytesBefore) checkLimits('storedBytes')
+      if (cursor.rowsWritten > 0) {
+        checkLimits('rowsWritten')
+      }
+
+      if (storage.sql.databaseSize > bytesBefore) {
+        checkLimits('storedBytes')
+      }
+
       return cursor
     }
+
     const isLimited = ledger.exceeded(Date.now(), 'rowsWritten', 'storedBytes') !== undefined
     const cursor = isLimited ? storage.transactionSync(runWithinLimits) : run()
     bill('rowsRead', () => cursor.rowsRead)
     bill('rowsWritten', () => cursor.rowsWritten)
+
     return cursor
   })
 }
@@ -84,17 +106,23 @@ function meterKeys(store: object, bill: Bill): void {
     ['put', 'rowsWritten', 'storedBytes'],
     ['delete', 'rowsWritten'],
   ] as const
-  for (const [name, counter, ...otherLimits] of operations)
+
+  for (const [name, counter, ...otherLimits] of operations) {
     intercept(store, name, (call, keys: string | object, ...rest: unknown[]) => {
       checkLimits(counter, ...otherLimits)
       const result = call(keys, ...rest)
       const foundNothing = name === 'delete' && result === false
-      if (!foundNothing)
+      if (!foundNothing) {
         bill(counter, () => (typeof keys === 'string' ? 1 : Object.keys(keys).length))
+      }
+
       return result
     })
+  }
+
   intercept(store, 'list', (list, options: unknown) => {
     checkLimits('rowsRead')
+
     const listed = list(options) as Iterable<unknown> | Promise<Map<string, unknown>>
     if (listed instanceof Promise) {
       return listed.then((entries) => {
@@ -102,6 +130,7 @@ function meterKeys(store: object, bill: Bill): void {
         return entries
       })
     }
+
     return (function* () {
       for (const entry of listed) {
         bill('rowsRead', () => 1)

@@ -59,6 +59,7 @@ const topicListRoute: Route = {
       c.get('network'),
       TOPICS_LISTED_MAX,
     )
+
     return c.json({ atMs: Date.now(), total, topics })
   },
 }
@@ -160,6 +161,7 @@ async function joinTree(
   const last = lastNodes.get(key)
   let node = last !== undefined && Date.now() < last.untilMs ? last.node : ROOT
   let redirect: Redirect | undefined
+
   for (;;) {
     const headers = {
       [RELAY_HEADER.subscriber]: encodeURIComponent(JSON.stringify({ ...subscriber, redirect })),
@@ -167,9 +169,13 @@ async function joinTree(
     const response = await relayOf(c, topic, node).fetch(await socketRequest(c, headers))
     const next = response.headers.get(RELAY_HEADER.redirect)
     if (next === null) {
-      if (redirect !== undefined) lastNodes.set(key, { node, untilMs: Date.now() + LAST_NODE_MS })
+      if (redirect !== undefined) {
+        lastNodes.set(key, { node, untilMs: Date.now() + LAST_NODE_MS })
+      }
+
       return response
     }
+
     redirect = JSON.parse(next) as Redirect
     node = redirect.node
   }

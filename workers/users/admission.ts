@@ -113,9 +113,11 @@ export async function admitUser(
   if (owner !== undefined && owner.id !== id) {
     return refusalOf('identity-replaced')
   }
+
   if (owner !== undefined && owner.userId !== userId) {
     return refusalOf('identity-foreign')
   }
+
   if (userId === undefined || standing === undefined) {
     return undefined
   }

@@ -195,11 +195,15 @@ const routes: Routes = {
 
 async function findUser(c: EdgeContext): Promise<Response> {
   const [access, { userId = '', peer, withDevice, keysOf }] = [c.get('access'), c.req.query()]
-  if (access === undefined) return c.json({ isGuest: true })
+  if (access === undefined) {
+    return c.json({ isGuest: true })
+  }
+
   const { byUser, byPeer } = lookupsOf(access)
+
   // A client asks for the user of every peer that it deals with. To a token that may not know, such
   // a peer is simply a stranger.
-  if (!byUser)
+  if (!byUser) {
     return peer
       ? c.json({})
       : refuse(
@@ -208,8 +212,12 @@ async function findUser(c: EdgeContext): Promise<Response> {
           'not-allowed',
           "looking up users needs the right 'mail', or a `userId` with a room or document",
         )
-  if (keysOf !== undefined)
+  }
+
+  if (keysOf !== undefined) {
     return c.json({ keys: await shardOf(c, keysOf).keysOf(keysOf as PeerId) })
+  }
+
   const entry = await (peer === undefined
     ? shardOf(c, userId).entry(userId)
     : ownerOf(c, peer as PeerId))
@@ -217,10 +225,15 @@ async function findUser(c: EdgeContext): Promise<Response> {
   const deviceId = devices
     ?.filter(({ replacedAtMs }) => replacedAtMs === undefined)
     .sort((a, b) => b.seenAtMs - a.seenAtMs)[0]?.id
-  if (peer !== undefined && !byPeer) return c.json({ deviceId })
+
+  if (peer !== undefined && !byPeer) {
+    return c.json({ deviceId })
+  }
+
   if (peer !== undefined && entry === undefined) {
     return c.json({ isGuest: await shardOf(c, peer).isGuest(peer as PeerId) })
   }
+
   return c.json({
     user: entry && { userId: entry.userId, id: entry.id, previousIds: entry.previousIds },
     replacedAtMs: peer === undefined ? undefined : entry?.retiredAtMs?.[peer],
@@ -275,6 +288,7 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   }
 
   const before = standing.entry
+
   // The owner of a stolen device needs a new device and a new identity, whatever the thief spends.
   c.set('mayUseReserve', before !== undefined)
 
@@ -283,23 +297,38 @@ async function enrolCaller(c: EdgeContext): Promise<Response> {
   let entry = enrol(before, applicant, request, Date.now())
   if (typeof entry !== 'string' && entry !== before) {
     await pay(c, entryCost(c.get('bytes').length))
-    if ((await shardOf(c, id).claim(id, userId, request.keys)) !== userId)
+
+    if ((await shardOf(c, id).claim(id, userId, request.keys)) !== userId) {
       return refuse(c, ...refusalOf('identity-foreign'))
+    }
+
     entry = await shardOf(c, userId).enrol(applicant, request)
   }
-  if (typeof entry === 'string') return refuse(c, ...refusalOf(entry))
+
+  if (typeof entry === 'string') {
+    return refuse(c, ...refusalOf(entry))
+  }
+
   const [devices, previousId] = [devicesOf(c), entry.previousIds.at(-1)]
-  if (before?.id !== id) entryChanged(c, userId, [id, ...entry.previousIds])
+  if (before?.id !== id) {
+    entryChanged(c, userId, [id, ...entry.previousIds])
+  }
+
   // A repeated request finishes a replacement that was interrupted here.
   if (previousId !== undefined && (before?.id !== id || request.replaces === 'any')) {
     const isFinished = before?.id === id && (await devices?.list(c, previousId))?.length === 0
     if (!isFinished) {
       await revokeAccess(c, { userId, reason: 'identity-replaced', beforeMs: entry.tokensFromMs })
     }
+
     await devices?.retire(c, previousId)
   }
+
   const refusal = await devices?.add(c, id, request.device)
-  if (refusal !== undefined) return refuse(c, ...refusalOf(refusal))
+  if (refusal !== undefined) {
+    return refuse(c, ...refusalOf(refusal))
+  }
+
   return c.json({ user: { userId, id, previousIds: entry.previousIds, note: entry.note } })
 }
 
@@ -330,9 +359,12 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
     c.req.param('id') ?? '',
     devicesOf(c),
   ]
+
   const entry = userId === undefined ? undefined : await shardOf(c, userId).entry(userId)
-  if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now(), entry?.tokensFromMs))
+  if (userId !== undefined && !isFresh(issuedAtMs(c), Date.now(), entry?.tokensFromMs)) {
     return refuse(c, ...refusalOf('token-stale'))
+  }
+
   const listed = (await devices?.list(c, id))?.find((each) => each.id === device)
   const wasListed = listed !== undefined
 
@@ -346,7 +378,9 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
 
   // Adding the device has paid for its removal, so a thief cannot prevent that by using up the
   // user's budget.
-  if (!wasListed) await pay(c, entryCost(0))
+  if (!wasListed) {
+    await pay(c, entryCost(0))
+  }
 
   // A revocation disturbs all of the user's devices, so it must cost a device or a login.
   const isSelf = c.req.query('isSelf') === '1'
@@ -359,6 +393,7 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
       loggedInAtMs: wasListed ? targetMs : callerMs,
     })
   }
+
   await devices?.remove(c, id, device, 'device-removed')
 
   // A thief who has only one token can revoke nothing with it for a second time.
@@ -375,16 +410,20 @@ async function vouch(c: EdgeContext): Promise<Response> {
     VOUCHER_SETTINGS,
     c.env as object,
   )
-  if (quota === 0)
+  if (quota === 0) {
     return refuse(c, 403, 'not-allowed', 'vouching is off, because VOUCHERS_PER_DAY is 0')
+  }
+
   const devices = (await devicesOf(c)?.list(c, callerOf(c))) ?? []
-  if (!devices.some(({ enrolledAtMs }) => enrolledAtMs <= Date.now() - afterMs))
+  if (!devices.some(({ enrolledAtMs }) => enrolledAtMs <= Date.now() - afterMs)) {
     return refuse(
       c,
       403,
       'not-allowed',
       `to vouch, an identity must have had a mailbox for ${afterMs} ms`,
     )
+  }
+
   const accounts = [callerOf(c), `payer ${(await payerOf(c)) ?? callerOf(c)}`]
   if (
     !(await paidWrite(
@@ -393,8 +432,10 @@ async function vouch(c: EdgeContext): Promise<Response> {
       () => shardOf(c, 'vouchers').takeVoucher(accounts, quota),
       Boolean,
     ))
-  )
+  ) {
     return refuse(c, 429, 'quota', "today's vouchers are used up; there are new ones at 00:00 UTC")
+  }
+
   return c.json({ voucher: await makeVoucher(c, parsePeerId(c.req.param('peer') ?? '')) })
 }
 

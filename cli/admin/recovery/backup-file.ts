@@ -32,9 +32,14 @@ export async function writeBackup(path: string, pages: AsyncIterable<FilePage>):
   const partial = `${path}.partial`
   async function* lines() {
     yield `${HEADER}\n`
-    for await (const page of pages) yield `${JSON.stringify(page)}\n`
+
+    for await (const page of pages) {
+      yield `${JSON.stringify(page)}\n`
+    }
+
     yield `${END}\n`
   }
+
   try {
     rmSync(partial, { force: true })
     const file = createWriteStream(partial, { mode: 0o600, flags: 'wx', flush: true })
@@ -42,7 +47,10 @@ export async function writeBackup(path: string, pages: AsyncIterable<FilePage>):
     await pipeline(lines, createGzip({ strategy: HUFFMAN_ONLY, chunkSize: 2 ** 18 }), file)
     renameSync(partial, path)
   } catch (error) {
-    if (!(error instanceof Error && 'syscall' in error)) throw error
+    if (!(error instanceof Error && 'syscall' in error)) {
+      throw error
+    }
+
     throw new CommandError(`${path} cannot be written: ${error.message}`)
   } finally {
     rmSync(partial, { force: true })
@@ -53,26 +61,36 @@ export async function writeBackup(path: string, pages: AsyncIterable<FilePage>):
 export async function* readBackup(path: string): AsyncGenerator<FilePage> {
   let [first, last]: (string | undefined)[] = []
   try {
-    for await (last of linesOf(path)) first ??= last
+    for await (last of linesOf(path)) {
+      first ??= last
+    }
   } catch (error) {
     throw new CommandError(
       `${path} cannot be read: ${(error as Error).message}`,
       'Nothing was restored.',
     )
   }
-  if (first !== HEADER || last !== END)
+
+  if (first !== HEADER || last !== END) {
     throw new CommandError(`${path} is not a complete backup of Waypost.`, 'Nothing was restored.')
-  for await (const line of linesOf(path))
-    if (line !== HEADER && line !== END) yield JSON.parse(line)
+  }
+
+  for await (const line of linesOf(path)) {
+    if (line !== HEADER && line !== END) {
+      yield JSON.parse(line)
+    }
+  }
 }
 
 async function* linesOf(path: string): AsyncGenerator<string> {
   const text = createGunzip({ chunkSize: 2 ** 18 }).setEncoding('utf8')
   pipeline(createReadStream(path), text).catch(() => {}) // Reading `text` throws the same error.
+
   let begun = ''
   for await (const chunk of text as AsyncIterable<string>) {
     const [rest, ...lines] = chunk.split('\n')
     begun += rest
+
     for (const line of lines) {
       yield begun
       begun = line

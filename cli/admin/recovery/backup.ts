@@ -31,18 +31,22 @@ export async function backup(
   network?: string,
 ): Promise<void> {
   const api = new AdminApi(edge, USAGE)
-  if (file === undefined)
+  if (file === undefined) {
     throw new CommandError('backup needs the name of a file.', `For example: npx waypost ${USAGE}`)
+  }
+
   const startMs = performance.now()
   const { objects, rows, changing } = await backUp(api, file, network)
   say(
     `Saved ${counted(rows, 'row')} of ${counted(objects, 'object')} to ${file} in ${secondsSince(startMs)}.`,
   )
-  if (changing.length > 0)
+
+  if (changing.length > 0) {
     throw new CommandError(
       `These objects kept changing: ${changing.join(', ')}.`,
       'Their pages were read at different times, so their backups may be inconsistent.',
     )
+  }
 }
 
 export async function backUp(
@@ -67,7 +71,11 @@ export async function listObjects(
       'v1/backup/objects',
       query,
     )
-    if (objects.length === 0) return all
+
+    if (objects.length === 0) {
+      return all
+    }
+
     all.push(...objects)
   }
 }
@@ -84,9 +92,13 @@ export async function* readObjects(
   const objects = await listObjects(api, network)
   for (let at = 0; at < objects.length; at += PARALLEL) {
     showProgress(`Reading object ${at + 1} of ${objects.length}`)
+
     const read = async (object: StoredObject) => [object, await readPage(api, object)] as const
-    for (const [object, first] of await Promise.all(objects.slice(at, at + PARALLEL).map(read)))
-      if (!isEmptyPage(first.content)) yield* readObject(api, object, first, counts)
+    for (const [object, first] of await Promise.all(objects.slice(at, at + PARALLEL).map(read))) {
+      if (!isEmptyPage(first.content)) {
+        yield* readObject(api, object, first, counts)
+      }
+    }
   }
 }
 
@@ -100,17 +112,28 @@ async function* readObject(
   for (;;) {
     yield { ...object, page, last: next === null, content }
     rows += content.rows.length + content.entries.length
-    if (next === null) break
+
+    if (next === null) {
+      break
+    }
+
     let following = await readPage(api, object, next)
     page++
-    if (following.version !== version && reads++ < READS_MAX)
-      [following, page, rows] = [await readPage(api, object), 0, 0]
+
+    if (following.version !== version && reads++ < READS_MAX) {
+      ;[following, page, rows] = [await readPage(api, object), 0, 0]
+    }
+
     isMixed ||= page > 0 && following.version !== version
     ;({ content, next, version } = following)
   }
+
   counts.objects++
   counts.rows += rows
-  if (isMixed) counts.changing.push(`${object.binding} ${object.name}`)
+
+  if (isMixed) {
+    counts.changing.push(`${object.binding} ${object.name}`)
+  }
 }
 
 const readPage = (api: AdminApi, object: StoredObject, cursor?: string) =>

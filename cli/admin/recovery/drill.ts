@@ -69,14 +69,17 @@ class DrillData {
       fetch(new URL('v1/bootstrap', this.#edge)),
     )
     const options = { network, relayOnly: true, ...tokenFor(this.#edge, network) }
-    if (access !== 'open' && options.token === undefined)
+    if (access !== 'open' && options.token === undefined) {
       throw new CommandError(
         'This edge is closed, and a drill writes as a user.',
         'Set TOKEN_SECRET in the environment.',
       )
+    }
+
     while (this.#mailboxes.length < MAILBOXES) {
       const client = await connect(this.#edge.href, options)
       this.#clients.push(client)
+
       const host = hostOf(client, 'drill')
       const key = randomBytes(32)
       const body = JSON.stringify({ keys: [key.toString('base64url')], strangers: false })
@@ -86,6 +89,7 @@ class DrillData {
         headers,
         body,
       })
+
       this.#mailboxes.push({
         host,
         edge: clientOf(client).parts.edges.current,
@@ -115,28 +119,41 @@ class DrillData {
       const unread = new Set(messages)
       for (let query = '', more = true; more; ) {
         type Answer = { messages: { envelope: string }[]; cursor: string; more: boolean }
+
         const page = await this.#request<Answer>(
           host,
           `v1/mailboxes/${host.self.id}/messages${query}`,
           {},
         )
-        for (const { envelope } of page.messages)
+
+        for (const { envelope } of page.messages) {
           unread.delete(sha256(Buffer.from(envelope, 'base64url')).toString('hex'))
+        }
+
         ;[query, more] = [`?cursor=${page.cursor}`, page.more]
       }
+
       missing += unread.size
     })
+
     const { host } = this.#mailboxes[0] as Mailbox
     await inParallel(this.#records.slice(0, RECORDS_READ), async (key) => {
       const read = async () => {
         const response = await host.edge.fetch(`v1/dht/records/${key}`)
-        if (!response.ok && response.status !== 404) return response
+        if (!response.ok && response.status !== 404) {
+          return response
+        }
+
         return Response.json(
           peerIdText(sha256(new Uint8Array(await response.arrayBuffer()))) === key,
         )
       }
-      if (!(await withRetries<boolean>(this.#edge, read))) missing++
+
+      if (!(await withRetries<boolean>(this.#edge, read))) {
+        missing++
+      }
     })
+
     return missing
   }
 
@@ -153,6 +170,7 @@ class DrillData {
       day,
       mac: await accessMac(host.suite.hash, key, host.self.bytes, day, digest),
     } as const
+
     const body = encodePutBatch([{ priority: 'normal', ttlS: TTL_S, proof, envelope }])
     await this.#put(mailbox, 'POST', `v1/mailboxes/${host.self.id}/messages`, body)
     messages.add(digest.toString('hex'))
@@ -187,7 +205,10 @@ class DrillData {
         .on('error', () => resolve(false))
         .end(body)
     })
-    if (!isStored) await this.#request(host, path, { method, body })
+
+    if (!isStored) {
+      await this.#request(host, path, { method, body })
+    }
   }
 
   #request<Answer>(host: FeatureHost, path: string, init: RequestInit): Promise<Answer> {
@@ -201,20 +222,28 @@ const COUNT_MAX = 100_000
 export async function drill(edge: string | undefined, countText = '10000'): Promise<void> {
   const api = new AdminApi(edge, 'drill https://my-app.example/edge')
   const count = Number(countText)
-  if (!Number.isInteger(count) || count < 2 || count > COUNT_MAX)
+  if (!Number.isInteger(count) || count < 2 || count > COUNT_MAX) {
     throw new CommandError(`--count must be a whole number from 2 to ${COUNT_MAX}.`)
+  }
+
   const network = `drill-${randomBytes(16).toString('hex')}`
+
   // This request verifies the admin token and the network name before anything is written.
   await listObjects(api, network).catch((error: CommandError) => {
-    if (error.code !== 'network-denied') throw error
+    if (error.code !== 'network-denied') {
+      throw error
+    }
+
     throw new CommandError(
       'The drill uses a network of its own, which this edge does not serve.',
       'Add NETWORKS = "drill-*" to the [vars] in wrangler.toml, and deploy.',
     )
   })
+
   const folder = mkdtempSync(join(tmpdir(), 'waypost-drill-'))
   const data = new DrillData(api.url)
   const startMs = performance.now()
+
   try {
     await data.open(network)
     await runSteps(api, network, data, count, join(folder, 'backup.gz'))
@@ -249,6 +278,7 @@ async function runSteps(
     check((await stored()).size, 'object', 'still had data after erasing')
     return 'all objects are empty'
   })
+
   await step('Restore', async () =>
     counted((await restoreFile(api, file, { replace: true })).restored, 'object'),
   )
@@ -260,6 +290,7 @@ async function runSteps(
       'object',
       'differed from the backup',
     )
+
     check(await data.countMissing(), 'item', 'could not be read back')
     return 'all rows are equal, and users can read them'
   })
@@ -272,11 +303,12 @@ async function step(name: string, run: () => Promise<string>): Promise<void> {
 }
 
 function check(count: number, noun: string, problem: string): void {
-  if (count > 0)
+  if (count > 0) {
     throw new CommandError(
       `The drill failed: ${counted(count, noun)} ${problem}.`,
       'Do not rely on backups of this edge. Please report this.',
     )
+  }
 }
 
 async function erase(api: AdminApi, network: string): Promise<void> {
@@ -295,5 +327,6 @@ async function digestsOf(pages: AsyncIterable<FilePage>): Promise<Map<string, st
       createHash('sha256').update(`${before}`).update(JSON.stringify(content)).digest('hex'),
     )
   }
+
   return digests
 }

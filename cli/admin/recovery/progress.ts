@@ -10,7 +10,9 @@ export const say = (line: string) =>
  * Shows a progress line that the next output overwrites. Does nothing unless stdout is a terminal.
  */
 export function showProgress(line: string): void {
-  if (process.stdout.isTTY) process.stdout.write(`\r\x1b[K${line}`)
+  if (process.stdout.isTTY) {
+    process.stdout.write(`\r\x1b[K${line}`)
+  }
 }
 
 export const secondsSince = (startMs: number) =>
@@ -29,7 +31,10 @@ export async function inParallel<Item>(
     yield* items
   })()
   const worker = async () => {
-    for await (const item of shared) await work(item)
+    for await (const item of shared) {
+      await work(item)
+    }
   }
+
   await Promise.all(Array.from({ length: workers }, worker))
 }

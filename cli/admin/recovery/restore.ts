@@ -28,19 +28,26 @@ export async function restore(
   options: RestoreOptions,
 ): Promise<void> {
   const api = new AdminApi(edge, USAGE)
-  if (options.at !== undefined && file === undefined) return rewind(api, options.at, options)
-  if (options.at !== undefined || file === undefined)
+  if (options.at !== undefined && file === undefined) {
+    return rewind(api, options.at, options)
+  }
+
+  if (options.at !== undefined || file === undefined) {
     throw new CommandError(
       'restore needs either a file or --at.',
       `For example: npx waypost ${USAGE}`,
     )
+  }
+
   const startMs = performance.now()
   const { restored, skipped, skippedStores } = await restoreFile(api, file, options)
   say(`Restored ${counted(restored, 'object')} in ${secondsSince(startMs)}.`)
-  if (skipped > 0)
+
+  if (skipped > 0) {
     say(
       `Skipped ${counted(skipped, 'object')} with data, in ${[...skippedStores].join(', ')}.\n--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.`,
     )
+  }
 }
 
 export async function restoreFile(
@@ -58,22 +65,40 @@ export async function restoreFile(
         const hint = `${counted(counts.restored, 'object')} restored so far. Each object is restored completely or not at all.`
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
       })
-    if (page.last && outcome !== 'staged') counts[outcome]++
-    if (outcome === 'skipped') counts.skippedStores.add(storeOf(page))
+
+    if (page.last && outcome !== 'staged') {
+      counts[outcome]++
+    }
+
+    if (outcome === 'skipped') {
+      counts.skippedStores.add(storeOf(page))
+    }
+
     showProgress(`Restored ${counted(counts.restored, 'object')}`)
   }
+
   /**
    * The pages of an object must arrive in order, so only its last page is uploaded in parallel with
    * other requests.
    */
   async function* lastPages() {
     for await (const page of readBackup(file)) {
-      if (network !== undefined && !page.name.startsWith(`${network}/`)) continue
-      if (only !== undefined && storeOf(page) !== only) continue
-      if (page.last) yield page
-      else await write(page)
+      if (network !== undefined && !page.name.startsWith(`${network}/`)) {
+        continue
+      }
+
+      if (only !== undefined && storeOf(page) !== only) {
+        continue
+      }
+
+      if (page.last) {
+        yield page
+      } else {
+        await write(page)
+      }
     }
   }
+
   await inParallel(lastPages(), write)
   return counts
 }
@@ -84,27 +109,37 @@ async function rewind(
   { network, only }: RestoreOptions,
 ): Promise<void> {
   const at = TIME.test(time) ? Date.parse(time) : Number.NaN
-  if (Number.isNaN(at))
+  if (Number.isNaN(at)) {
     throw new CommandError(
       `"${time}" is not a time with a zone.`,
       'For example: --at 2026-12-24T18:30Z',
     )
+  }
+
   const objects = (await listObjects(api, network)).filter(
     (object) => only === undefined || storeOf(object) === only,
   )
   say(`To undo this, restore with --at ${new Date().toISOString()}`)
+
   const problems: string[] = []
   let done = 0
   await inParallel(objects, async (object) => {
     await api.request('POST', STORAGE, { ...object, at }).catch((error: CommandError) => {
       // If one object refuses the rollback, we record the problem and continue with the other
       // objects.
-      if (error.code !== 'object-refused') throw error
+      if (error.code !== 'object-refused') {
+        throw error
+      }
+
       problems.push(`${object.binding} ${object.name}: ${error.message}`)
     })
+
     showProgress(`Object ${++done} of ${objects.length}`)
   })
+
   say(`Set ${counted(done - problems.length, 'object')} back to ${new Date(at).toISOString()}.`)
-  if (problems.length > 0)
+
+  if (problems.length > 0) {
     throw new CommandError(problems.join('\n'), 'These objects are unchanged.')
+  }
 }

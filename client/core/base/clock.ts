@@ -54,6 +54,7 @@ export function leaseClockMs(): number {
     dateAheadMs += jumpMs
     sleptMs += Math.max(0, jumpMs)
   }
+
   return atMs + sleptMs
 }
 
@@ -76,11 +77,16 @@ export function setAlarm(atMs: number, ring: () => void): Alarm {
   const alarm = { atMs, cancel, ring }
   const timer = setTimeout(() => fire(alarm), Math.min(Math.max(0, atMs - nowMs()), TIMER_MAX_MS))
   pending.add(alarm)
+
   if (typeof document !== 'undefined') {
-    if (!isWatching) document.addEventListener('visibilitychange', tickIfHidden)
+    if (!isWatching) {
+      document.addEventListener('visibilitychange', tickIfHidden)
+    }
+
     isWatching = true
     tickIfHidden()
   }
+
   return alarm
 }
 
@@ -98,16 +104,23 @@ let ticker: Worker | undefined
  * alarms until the page is visible again or no alarm is left.
  */
 function tickIfHidden(): void {
-  if (!document.hidden || ticker !== undefined) return
+  if (!document.hidden || ticker !== undefined) {
+    return
+  }
+
   try {
     const url = URL.createObjectURL(new Blob([HIDDEN_TICKER], { type: 'text/javascript' }))
     ticker = new Worker(url)
     URL.revokeObjectURL(url)
     ticker.onmessage = () => {
-      if (ringDue() && document.hidden) return
+      if (ringDue() && document.hidden) {
+        return
+      }
+
       ticker?.terminate()
       ticker = undefined
     }
+
     ticker.onerror = (event) => event.preventDefault()
   } catch {
     // The page's content security policy forbids Workers, so we have to rely on the throttled
@@ -118,7 +131,13 @@ function tickIfHidden(): void {
 /** Fires the alarms that are due. Returns false if no alarms remain. */
 function ringDue(): boolean {
   checkClock()
-  for (const alarm of [...pending]) if (alarm.atMs <= nowMs() && pending.has(alarm)) fire(alarm)
+
+  for (const alarm of [...pending]) {
+    if (alarm.atMs <= nowMs() && pending.has(alarm)) {
+      fire(alarm)
+    }
+  }
+
   return pending.size > 0
 }
 
@@ -150,10 +169,13 @@ export function watchClock(jumped: () => void): () => void {
     // In Node, watching must not keep the process alive.
     ;(clockCheck as { unref?(): void }).unref?.()
   }
+
   clockWatchers.add(jumped)
   return () => {
     clockWatchers.delete(jumped)
-    if (clockWatchers.size === 0) clearInterval(clockCheck)
+    if (clockWatchers.size === 0) {
+      clearInterval(clockCheck)
+    }
   }
 }
 
@@ -172,9 +194,18 @@ function checkClock(): void {
   const wallElapsedMs = wallClockMs() - checkedAtWallMs
   checkedAtMs += elapsedMs
   checkedAtWallMs += wallElapsedMs
-  if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) return
+
+  if (elapsedMs < SUSPENDED_MS && Math.abs(wallElapsedMs - elapsedMs) < CLOCK_JUMP_MS) {
+    return
+  }
+
   leaseClockMs() // Record this jump now, because a later jump in the other direction would hide it.
-  for (const jumped of [...clockWatchers]) if (clockWatchers.has(jumped)) jumped()
+
+  for (const jumped of [...clockWatchers]) {
+    if (clockWatchers.has(jumped)) {
+      jumped()
+    }
+  }
 }
 
 /** The real monotonic clock, which state machines use unless they are given a different one. */

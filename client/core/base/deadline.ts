@@ -44,6 +44,7 @@ export function setDeadline(
 
   let alarm = Number.isFinite(timeoutMs) ? setAlarm(nowMs() + timeoutMs, onAlarm) : undefined
   signal?.addEventListener('abort', onAbort)
+
   if (signal?.aborted) {
     onAbort()
   }

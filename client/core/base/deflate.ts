@@ -26,7 +26,10 @@ const CHUNK_BYTES = 8_192
 export async function compress(plain: Uint8Array): Promise<Uint8Array | undefined> {
   const bytesMax = plain.length * (1 - SAVING_MIN)
   const deflated = await transform(plain, new CompressionStream('deflate-raw'), bytesMax)
-  if (deflated === undefined) return undefined
+  if (deflated === undefined) {
+    return undefined
+  }
+
   const padding = new Uint8Array(
     Math.max(0, Math.ceil(plain.length / INFLATION_MAX) - deflated.length),
   )
@@ -42,8 +45,11 @@ export async function decompress(body: Uint8Array, bytesMax: number): Promise<Ui
     new DecompressionStream('deflate-raw'),
     limit,
   )
-  if (plain === undefined)
+
+  if (plain === undefined) {
     throw new RangeError('the message body exceeds its size limit when decompressed')
+  }
+
   return plain
 }
 
@@ -58,10 +64,13 @@ function transform(
 ): Promise<Uint8Array | undefined> {
   const source = new ReadableStream({
     start(controller) {
-      for (let at = 0; at < bytes.length; at += CHUNK_BYTES)
+      for (let at = 0; at < bytes.length; at += CHUNK_BYTES) {
         controller.enqueue(bytes.subarray(at, at + CHUNK_BYTES))
+      }
+
       controller.close()
     },
   })
+
   return readStream(source.pipeThrough(stream), bytesMax)
 }

@@ -20,8 +20,9 @@ export class Failures {
   reporter(activity: string): (error: unknown) => undefined {
     return (error) => {
       const count = (this.counts?.[activity]?.count ?? 0) + 1
-      if (!this.isClosed)
+      if (!this.isClosed) {
         this.counts = { ...this.counts, [activity]: { count, last: String(error) } }
+      }
     }
   }
 }

@@ -47,11 +47,17 @@ export class Shared<Events extends HandleEvents> {
 
   /** Reports a change to all handles. Nothing is reported after `closed`. */
   setState(state: HandleState, error?: WaypostError): void {
-    if (this.state === 'closed') return
+    if (this.state === 'closed') {
+      return
+    }
+
     this.state = state
     this.error = error
+
     // The fields are read again for each handle, because a listener may have changed them.
-    for (const handle of this.handles) handle.setState(this.state, this.error)
+    for (const handle of this.handles) {
+      handle.setState(this.state, this.error)
+    }
   }
 
   readonly emit = ((event, ...args) =>
@@ -67,10 +73,12 @@ export class Shared<Events extends HandleEvents> {
     if (this.released === undefined) {
       const { promise, resolve } = Promise.withResolvers()
       this.released = promise
+
       // Release first, because a `state` listener may open the thing again.
       resolve(this.#release(error))
       this.setState('closed', error)
     }
+
     return this.released
   }
 
@@ -114,6 +122,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
       close,
       [Symbol.asyncDispose]: close,
     })
+
     this.#api = exposed
     return exposed
   }
@@ -130,6 +139,7 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
       methods[name] = async (...args) => {
         this.signal.throwIfAborted()
         const options = args[index] as CallOptions | undefined
+
         // The method itself rejects unknown options.
         checkOptions(name, options, Object.keys(options ?? {}))
         const call = new AbortController()
@@ -137,8 +147,10 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
           ? AbortSignal.any([options.signal, call.signal])
           : call.signal
         args[index] = { ...options, signal }
+
         const result = method(...args)
         this.#pending.set(call, result)
+
         try {
           return await result
         } catch (error) {
@@ -148,32 +160,51 @@ export class OpenHandle<Events extends HandleEvents = HandleEvents> {
         }
       }
     }
+
     return api
   }
 
   /** Runs `cleanup` when the handle closes. Returns a function that runs it earlier instead. */
   own(cleanup: () => void): () => void {
-    if (this.signal.aborted) cleanup()
-    else this.#cleanups.add(cleanup)
+    if (this.signal.aborted) {
+      cleanup()
+    } else {
+      this.#cleanups.add(cleanup)
+    }
+
     return () => void (this.#cleanups.delete(cleanup) && cleanup())
   }
 
   setState(state: HandleState, error?: WaypostError): void {
-    if (this.signal.aborted || (state === this.#api.state && error === this.#api.error)) return
+    if (this.signal.aborted || (state === this.#api.state && error === this.#api.error)) {
+      return
+    }
+
     Object.assign(this.#api, { state, error })
+
     if (state === 'closed') {
       this.#closing.abort(this.#shared.closedError(error))
-      for (const cleanup of this.#cleanups) cleanup()
+
+      for (const cleanup of this.#cleanups) {
+        cleanup()
+      }
+
       this.#finished = withDeadline(Promise.allSettled(this.#pending.values()), FINISH_MS, () => {
-        for (const call of this.#pending.keys()) call.abort(this.signal.reason)
+        for (const call of this.#pending.keys()) {
+          call.abort(this.signal.reason)
+        }
       })
     }
+
     ;(this.listeners as Listeners<HandleEvents>).emit('state', state, error)
   }
 
   async close(error?: WaypostError): Promise<void> {
     const shared = this.#shared
-    if (shared.handles.delete(this) && shared.handles.size === 0) void shared.end(error)
+    if (shared.handles.delete(this) && shared.handles.size === 0) {
+      void shared.end(error)
+    }
+
     this.setState('closed', error)
     await Promise.all([shared.released, this.#finished])
   }

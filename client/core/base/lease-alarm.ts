@@ -13,6 +13,7 @@ export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
       stopWatching()
       ring()
     })
+
   let alarm = arm()
   const stopWatching = watchClock(() => {
     alarm.cancel()
@@ -22,5 +23,6 @@ export function setLeaseAlarm(atMs: number, ring: () => void): Alarm {
     alarm.cancel()
     stopWatching()
   }
+
   return { atMs, cancel }
 }

@@ -23,14 +23,18 @@ export class Listeners<Events extends object> {
   /** Returns a function that removes the listener. */
   add<Name extends keyof Events>(event: Name, listener: Events[Name]): () => void {
     const listeners = this.#listeners.get(event)
-    if (listeners === undefined)
+    if (listeners === undefined) {
       refuseUnknown(
         `${this.#owner}.on: unknown event`,
         String(event),
         [...this.#listeners.keys()].map(String),
       )
-    if (typeof listener !== 'function')
+    }
+
+    if (typeof listener !== 'function') {
       throw new TypeError(`${this.#owner}.on: the listener must be a function`)
+    }
+
     listeners.add(listener as Listener)
     return () => void listeners.delete(listener as Listener)
   }
@@ -91,5 +95,6 @@ export function report(error: unknown, onlyLogs = false): typeof FAILED {
       throw error
     })
   }
+
   return FAILED
 }

@@ -28,13 +28,23 @@ export class MachineRunner<Input, Effect> {
    * dispatches is queued and handled afterwards.
    */
   dispatch(input: Input | { readonly kind: 'wake' }): void {
-    if (this.#isStopped) return
+    if (this.#isStopped) {
+      return
+    }
+
     this.#inputs.push(input)
-    if (this.#isRunning) return
+
+    if (this.#isRunning) {
+      return
+    }
+
     this.#isRunning = true
+
     try {
       for (let next = this.#inputs.shift(); next !== undefined; next = this.#inputs.shift()) {
-        for (const effect of this.#machine.receive(next, this.#time.nowMs())) this.#perform(effect)
+        for (const effect of this.#machine.receive(next, this.#time.nowMs())) {
+          this.#perform(effect)
+        }
       }
     } finally {
       this.#isRunning = false
@@ -55,7 +65,10 @@ export class MachineRunner<Input, Effect> {
    */
   #setAlarm(): void {
     const atMs = this.#isStopped ? undefined : this.#machine.wakeAtMs
-    if (this.#alarm !== undefined && atMs !== undefined && this.#alarm.atMs <= atMs) return
+    if (this.#alarm !== undefined && atMs !== undefined && this.#alarm.atMs <= atMs) {
+      return
+    }
+
     this.#alarm?.cancel()
     this.#alarm = atMs === undefined ? undefined : this.#time.setAlarm(atMs, () => this.#wake())
   }
@@ -63,9 +76,12 @@ export class MachineRunner<Input, Effect> {
   #wake(): void {
     const rung = this.#alarm
     this.#alarm = undefined
+
     const atMs = this.#machine.wakeAtMs
-    if (rung !== undefined && atMs !== undefined && atMs > this.#time.nowMs())
+    if (rung !== undefined && atMs !== undefined && atMs > this.#time.nowMs()) {
       return this.#setAlarm()
+    }
+
     this.dispatch({ kind: 'wake' })
   }
 }
@@ -77,7 +93,10 @@ export class MachineRunner<Input, Effect> {
 export function oncePerMicrotask(end: () => void): () => void {
   let isComing = false
   return () => {
-    if (isComing) return
+    if (isComing) {
+      return
+    }
+
     isComing = true
     queueMicrotask(() => {
       isComing = false

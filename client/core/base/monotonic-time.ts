@@ -11,10 +11,12 @@ let lastReadingMs = performance.now()
  */
 export function nowMs(): number {
   const readingMs = performance.now()
+
   // Summing the differences between readings keeps the clock monotonic even when a test replaces
   // `performance`.
   monotonicMs += Math.max(0, readingMs - lastReadingMs)
   lastReadingMs = readingMs
+
   // The extra microsecond compensates for the floating-point error that the additions accumulate.
   return Math.floor(monotonicMs + 0.001)
 }

@@ -13,7 +13,10 @@ export function oncePer<Key extends object, Value>(
 ): (key: Key) => Value {
   const values = new WeakMap<Key, Value>()
   return (key) => {
-    if (!values.has(key)) values.set(key, create(key))
+    if (!values.has(key)) {
+      values.set(key, create(key))
+    }
+
     return values.get(key) as Value
   }
 }

@@ -14,19 +14,33 @@ export function checkOptions(
   known: readonly string[],
   timeoutMaxMs = TIMER_MAX_MS,
 ): void {
-  if (options === undefined) return
-  if (typeof options !== 'object' || options === null)
+  if (options === undefined) {
+    return
+  }
+
+  if (typeof options !== 'object' || options === null) {
     throw new TypeError(`${what}: options must be an object`)
-  for (const name of Object.keys(options))
-    if (!known.includes(name)) refuseUnknown(`${what}: unknown option`, name, known)
+  }
+
+  for (const name of Object.keys(options)) {
+    if (!known.includes(name)) {
+      refuseUnknown(`${what}: unknown option`, name, known)
+    }
+  }
+
   const { timeoutMs, signal, to } = options as CallOptions & { readonly to?: unknown }
+
   // If an application looks up a peer and gets undefined, its message must not go to everyone
   // instead.
-  if ('to' in options && (to ?? undefined) === undefined)
+  if ('to' in options && (to ?? undefined) === undefined) {
     throw new TypeError(`${what}: \`to\` is ${to}; name a peer, or leave \`to\` out`)
+  }
+
   checkDuration(`${what}: timeoutMs`, timeoutMs, timeoutMaxMs)
-  if (signal !== undefined && !(signal instanceof AbortSignal))
+
+  if (signal !== undefined && !(signal instanceof AbortSignal)) {
     throw new TypeError(`${what}: signal must be an AbortSignal`)
+  }
 }
 
 /**
@@ -36,23 +50,34 @@ export function checkOptions(
 export function refuseUnknown(problem: string, word: string, known: readonly string[]): never {
   const common = (other: string) => {
     let length = 0
-    while (length < word.length && other[length] === word[length]) length++
+    while (length < word.length && other[length] === word[length]) {
+      length++
+    }
+
     return length
   }
+
   const [nearest = ''] = [...known].sort((a, b) => common(b) - common(a))
   const guess = common(nearest) ? ` Did you mean '${nearest}'?` : ''
   throw new TypeError(`${problem} '${word}'.${guess} Known: ${known.join(', ')}`)
 }
 
 export function checkDuration(what: string, ms: number | undefined, maxMs: number): void {
-  if (ms === undefined) return
-  if (typeof ms !== 'number' || Number.isNaN(ms))
+  if (ms === undefined) {
+    return
+  }
+
+  if (typeof ms !== 'number' || Number.isNaN(ms)) {
     throw new TypeError(`${what} must be a number of milliseconds`)
-  if (ms <= 0 || ms > maxMs)
+  }
+
+  if (ms <= 0 || ms > maxMs) {
     throw new RangeError(`${what} must be more than 0 and at most ${maxMs}`)
+  }
 }
 
 export function checkChoice(what: string, choice: unknown, choices: readonly string[]): void {
-  if (!choices.includes(choice as string))
+  if (!choices.includes(choice as string)) {
     refuseUnknown(`${what} cannot be`, String(choice), choices)
+  }
 }

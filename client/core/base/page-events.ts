@@ -21,6 +21,7 @@ export function watchNetwork(changed: () => void): () => void {
   document?.addEventListener('resume', changed, until)
   document?.addEventListener('visibilitychange', () => document.hidden || changed(), until)
   navigator?.connection?.addEventListener('change', changed, until)
+
   return () => {
     watching.abort()
     stopWatchingClock()

@@ -24,7 +24,10 @@ export function openTabChannel(name: string): BroadcastChannel | undefined {
  */
 export function subtleFor(what: string): Subtle {
   const subtle = globalThis.crypto?.subtle as unknown as Subtle | undefined
-  if (subtle !== undefined) return subtle
+  if (subtle !== undefined) {
+    return subtle
+  }
+
   throw new WaypostError('unsupported', `${what} need crypto.subtle, which is missing here`, {
     hint: 'Browsers provide it only to pages that are served over HTTPS, or from localhost.',
   })

@@ -40,8 +40,10 @@ export function contactOf({ id, access }: Endpoint): Contact {
  */
 export function addressOf(to: To): Partial<Endpoint & Contact> {
   const address = (typeof to === 'string' ? { id: to } : to) as Partial<Endpoint & Contact>
-  if (typeof (address?.id ?? address?.userId) !== 'string')
+  if (typeof (address?.id ?? address?.userId) !== 'string') {
     throw new TypeError('`to` must be a peer, its id or { userId }')
+  }
+
   return address
 }
 

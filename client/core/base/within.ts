@@ -32,7 +32,10 @@ export async function within<Result>(
   const abortedError = () =>
     new WaypostError('aborted', `${what} was aborted`, { cause: signal?.reason })
   closed.throwIfAborted()
-  if (signal?.aborted) throw abortedError()
+
+  if (signal?.aborted) {
+    throw abortedError()
+  }
 
   const deadline = {
     timeoutMs: timeoutMs ?? DEFAULT_TIMEOUT_MS,
@@ -40,10 +43,12 @@ export async function within<Result>(
     // Node warns if many calls listen to the same signal, so each call derives its own.
     signal: AbortSignal.any(signal === undefined ? [closed] : [closed, signal]),
   }
+
   const errorFor = (reason: 'timeout' | 'aborted'): unknown => {
     if (reason === 'aborted') {
       return closed.aborted ? closed.reason : abortedError()
     }
+
     const problem = deadline.progressAtMs ? 'made no progress for' : 'did not finish in'
     return late?.() ?? new WaypostError('timeout', `${what} ${problem} ${deadline.timeoutMs} ms`)
   }

@@ -19,9 +19,14 @@ export function admitContent(
   refuse: Arrival['refuse'],
 ): void {
   const proceed: Arrival['proceed'] = ({ endpoint, peer }) => {
-    if (lacks(endpoint, DENIED.send)) refuse('not-allowed')
-    else if (room.everyone.includes(endpoint)) receive(peer as Peer<Fields>)
-    else refuse('not-in-room')
+    if (lacks(endpoint, DENIED.send)) {
+      refuse('not-allowed')
+    } else if (room.everyone.includes(endpoint)) {
+      receive(peer as Peer<Fields>)
+    } else {
+      refuse('not-in-room')
+    }
   }
+
   room.admit({ from, bytes: 0, followsJoin: true, proceed, refuse })
 }

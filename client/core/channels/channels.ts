@@ -107,14 +107,17 @@ class Requests {
 
     this.#waiting.set(number, { endpoint, resolve, reject })
     sending.catch(reject)
+
     try {
       return await promise
     } catch (error) {
       if (
         ['aborted', 'timeout'].includes((error as WaypostError).code) &&
         !this.#owner.cancelsSilently
-      )
+      ) {
         this.#send(endpoint, { kind: 'cancel', requestNumber: number })
+      }
+
       throw error
     } finally {
       cancelDeadline()
@@ -130,25 +133,35 @@ class Requests {
     handling,
   }: ReceivedMessage<ReplyMessage>): void {
     handling.finish()
+
     const request = this.#waiting.get(requestNumber)
     if (
       request?.endpoint.id !== endpoint.id ||
       request.endpoint.connectionId !== endpoint.connectionId
-    )
+    ) {
       return this.#owner.dropped('stale')
-    if (!hasFailed) request.resolve(value)
-    else
+    }
+
+    if (!hasFailed) {
+      request.resolve(value)
+    } else {
       request.reject(
         new WaypostError('declined', 'request: the listener of the peer threw an error'),
       )
+    }
   }
 
   /** Starts tracking a peer's request, and returns the signal for its listeners. */
   begin({ endpoint, requestNumber }: ReceivedMessage<Request>): AbortSignal {
     const key = keyOf(endpoint, requestNumber)
     const controller = new AbortController()
-    if (this.#cancelledEarly.get(key)) controller.abort()
-    else this.#unanswered.set(key, controller)
+
+    if (this.#cancelledEarly.get(key)) {
+      controller.abort()
+    } else {
+      this.#unanswered.set(key, controller)
+    }
+
     return controller.signal
   }
 
@@ -158,10 +171,13 @@ class Requests {
 
   cancel({ endpoint, requestNumber, handling }: ReceivedMessage<Cancel>): void {
     handling.finish()
+
     const key = keyOf(endpoint, requestNumber)
-    if (this.#unanswered.has(key))
+    if (this.#unanswered.has(key)) {
       this.#abort(key, 'aborted', 'the peer has stopped waiting for an answer')
-    else this.#cancelledEarly.set(key, true)
+    } else {
+      this.#cancelledEarly.set(key, true)
+    }
   }
 
   #abort(key: string, code: WaypostError['code'], problem: string): void {
@@ -174,10 +190,14 @@ class Requests {
   /** Replies to a request with the first listener result that is not undefined. */
   reply(message: ChannelMessage<unknown, Request>, results: readonly unknown[]): void {
     const { endpoint, requestNumber, signal } = message
-    if (signal?.aborted) return
+    if (signal?.aborted) {
+      return
+    }
+
     this.forget(message)
     const reply = results.find((result) => result !== undefined && result !== FAILED)
     const hasFailed = reply === undefined && results.includes(FAILED)
+
     try {
       this.#send(endpoint, { kind: 'reply', requestNumber, hasFailed, value: reply })
     } catch (error) {
@@ -193,11 +213,13 @@ class Requests {
    */
   #send(to: Endpoint, body: ReplyMessage | Cancel): void {
     const bytes = encodeMessage(this.#owner.room, body)
-    if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX)
+    if (bytes.length > LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX) {
       throw new WaypostError(
         'too-large',
         `the reply has ${bytes.length} bytes, which is more than a message can hold`,
       )
+    }
+
     // If the peer is gone, the request has already ended on its side.
     this.#owner
       .send(bytes, { to, timeoutMs: LINK_TTL_MS, isUnordered: true })
@@ -206,16 +228,27 @@ class Requests {
 
   endpointLeft(left: Endpoint): void {
     const prefix = keyOf(left)
-    for (const { endpoint, reject } of this.#waiting.values())
-      if (keyOf(endpoint) === prefix)
+    for (const { endpoint, reject } of this.#waiting.values()) {
+      if (keyOf(endpoint) === prefix) {
         reject(new WaypostError('peer-unreachable', 'request: the peer left before it answered'))
-    for (const key of this.#unanswered.keys())
-      if (key.startsWith(prefix)) this.#abort(key, 'peer-unreachable', 'the peer has left')
+      }
+    }
+
+    for (const key of this.#unanswered.keys()) {
+      if (key.startsWith(prefix)) {
+        this.#abort(key, 'peer-unreachable', 'the peer has left')
+      }
+    }
   }
 
   close(error: WaypostError): void {
-    for (const { reject } of this.#waiting.values()) reject(error)
-    for (const key of this.#unanswered.keys()) this.#abort(key, 'closed', error.message)
+    for (const { reject } of this.#waiting.values()) {
+      reject(error)
+    }
+
+    for (const key of this.#unanswered.keys()) {
+      this.#abort(key, 'closed', error.message)
+    }
   }
 }
 
@@ -279,28 +312,52 @@ export class Channels<From extends Contact> {
     handle?: ChannelHandle,
   ): RoomChannel<Message, Reply, From> {
     checkOptions('channel', options, ['schema', 'compress'])
+
     const { schema, compress = false } = options
-    if (typeof compress !== 'boolean') throw new TypeError('channel: compress must be a boolean')
-    if (typeof name !== 'string') throw new TypeError('channel: the name must be a string')
-    if (name === '' || name.length > CHANNEL_NAME_LENGTH_MAX)
+    if (typeof compress !== 'boolean') {
+      throw new TypeError('channel: compress must be a boolean')
+    }
+
+    if (typeof name !== 'string') {
+      throw new TypeError('channel: the name must be a string')
+    }
+
+    if (name === '' || name.length > CHANNEL_NAME_LENGTH_MAX) {
       throw new RangeError(`channel: the name must have 1 to ${CHANNEL_NAME_LENGTH_MAX} characters`)
+    }
+
     const chargedTo = this.#chargedTo.get(name)
-    if (chargedTo !== undefined) this.#hold(chargedTo, -CHANNEL_BYTES)
+    if (chargedTo !== undefined) {
+      this.#hold(chargedTo, -CHANNEL_BYTES)
+    }
+
     this.#chargedTo.delete(name)
     const channel = this.#channel(name)
     channel.compresses ||= compress
+
     if (schema !== undefined && !handle?.signal.aborted) {
       // A message is validated once for all handles. A handle may replace its own schema, since
       // React components make one per render.
-      if (schema !== channel.schema && [...channel.validatesFor].some((other) => other !== handle))
+      if (
+        schema !== channel.schema &&
+        [...channel.validatesFor].some((other) => other !== handle)
+      ) {
         throw new TypeError(
           `the channel '${name}' is already open with another \`schema\`; pass the same one each time`,
         )
+      }
+
       channel.schema = schema
-      if (handle && !channel.validatesFor.has(handle))
+
+      if (handle && !channel.validatesFor.has(handle)) {
         handle.own(() => channel.validatesFor.delete(handle))
-      if (handle) channel.validatesFor.add(handle)
+      }
+
+      if (handle) {
+        channel.validatesFor.add(handle)
+      }
     }
+
     return (handle ? channel.viewOf(handle) : channel.api) as RoomChannel<Message, Reply, From>
   }
 
@@ -330,6 +387,7 @@ export class Channels<From extends Contact> {
     if (message.kind === 'request') {
       message.signal = this.#requests.begin(message)
     }
+
     named.receive(message)
   }
 
@@ -337,8 +395,12 @@ export class Channels<From extends Contact> {
     if (message.kind === 'request') {
       this.#requests.forget(message)
     }
+
     reject(this.#owner, message, reason)
-    if (reason === 'overloaded') this.#owner.overflowed?.(message)
+
+    if (reason === 'overloaded') {
+      this.#owner.overflowed?.(message)
+    }
   }
 
   /**
@@ -347,9 +409,13 @@ export class Channels<From extends Contact> {
    */
   admit(name: string, from: From): NamedChannel<From> | undefined {
     if (!this.byName.has(name)) {
-      if (!this.#hold(from, CHANNEL_BYTES)) return undefined
+      if (!this.#hold(from, CHANNEL_BYTES)) {
+        return undefined
+      }
+
       this.#chargedTo.set(name, from)
     }
+
     return this.#channel(name)
   }
 
@@ -360,14 +426,22 @@ export class Channels<From extends Contact> {
 
   close(error: WaypostError): void {
     this.#requests.close(error)
+
     // Release the flow control window, because other rooms use the same links and must not wait for
     // this room's listeners.
-    if (this.#owner.room !== '') for (const handling of this.#busy) handling.finish()
+    if (this.#owner.room !== '') {
+      for (const handling of this.#busy) {
+        handling.finish()
+      }
+    }
   }
 
   #channel(name: string): NamedChannel<From> {
     const known = this.byName.get(name)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     const calls: ChannelCalls<From> = {
       send: (message, options) => this.#send(name, message, options),
       request: (message, options) => this.#request(name, message, options),
@@ -375,6 +449,7 @@ export class Channels<From extends Contact> {
       sendFile: async (file: Blob, options?: object) =>
         (await loadStreams()).sendFile(this.#owner, name, file, options) as never,
     }
+
     const channel = new NamedChannel<From>(calls, {
       reply: (message, results) => this.#requests.reply(message, results),
       hold: (from, bytes) => this.#hold(from, bytes),
@@ -383,6 +458,7 @@ export class Channels<From extends Contact> {
       isClosed: () => this.#owner.isClosed === true,
       reject: (message, reason) => this.#reject(message, reason),
     })
+
     this.byName.set(name, channel)
     return channel
   }
@@ -393,11 +469,18 @@ export class Channels<From extends Contact> {
    */
   #hold({ id }: From, bytes: number): boolean {
     const ofPeer = (this.#waitingBytesOf.get(id) ?? 0) + bytes
-    if (ofPeer > WAITING_BYTES_OF_PEER_MAX || this.#waitingBytes + bytes > WAITING_BYTES_MAX)
+    if (ofPeer > WAITING_BYTES_OF_PEER_MAX || this.#waitingBytes + bytes > WAITING_BYTES_MAX) {
       return false
+    }
+
     this.#waitingBytes += bytes
-    if (ofPeer > 0) this.#waitingBytesOf.set(id, ofPeer)
-    else this.#waitingBytesOf.delete(id)
+
+    if (ofPeer > 0) {
+      this.#waitingBytesOf.set(id, ofPeer)
+    } else {
+      this.#waitingBytesOf.delete(id)
+    }
+
     return true
   }
 
@@ -416,6 +499,7 @@ export class Channels<From extends Contact> {
     const send = async (): Promise<Receipt> => {
       checkSendOptions('send', options, this.#owner.extraSendOptions)
       this.#owner.checkRight(options.to)
+
       const bytes = encodeMessage(this.#owner.room, {
         kind: 'message',
         channel,
@@ -423,15 +507,19 @@ export class Channels<From extends Contact> {
         value: message,
         isCompressed: false,
       })
+
       checkSize('send', bytes, options)
       this.unsent += counted
+
       const sending = this.#transmit(channel, bytes, options, id, channel)
       this.#owner.tracer?.traceMessage({ kind: 'message', channel, id }, bytes.length, sending)
+
       const via = await sending.finally(() => {
         this.unsent -= counted
       })
       return { id: idText, via }
     }
+
     return Object.assign(send(), { id: idText })
   }
 
@@ -442,7 +530,11 @@ export class Channels<From extends Contact> {
   ): Promise<unknown> {
     checkSendOptions('request', options)
     this.#owner.checkRight(options.to)
-    if (options.to === undefined) throw new TypeError('request: `to` is missing; name a peer')
+
+    if (options.to === undefined) {
+      throw new TypeError('request: `to` is missing; name a peer')
+    }
+
     const endpoint = this.#owner.endpointOf(options.to)
     const number = ++this.#lastRequest
     const id = newMessageId({ isForAllEndpoints: false, wantsReceipt: false })
@@ -454,12 +546,14 @@ export class Channels<From extends Contact> {
       isCompressed: false,
       requestNumber: number,
     })
+
     checkSize('request', bytes, options)
     const sending = this.#transmit(channel, bytes, {
       ...options,
       to: endpoint,
     })
     this.#owner.tracer?.traceMessage({ kind: 'request', channel, id }, bytes.length, sending)
+
     return this.#requests.waitForReply({ endpoint, number, sending }, options)
   }
 
@@ -542,15 +636,20 @@ class NamedChannel<From> {
       on: (event, listener) => {
         const remove = this.listeners.add(event, listener)
         port.onListen(event)
+
         // The site may be unreachable by the time a transfer begins. If this download fails, the
         // transfer repeats it.
-        if (event === 'stream' || event === 'file') loadStreams().catch(() => {})
+        if (event === 'stream' || event === 'file') {
+          loadStreams().catch(() => {})
+        }
+
         // Deliver in a microtask, because the caller of `on()` may not be ready until the call has
         // returned.
         queueMicrotask(() => {
           this.streams?.deliver()
           this.#deliverMessages()
         })
+
         return remove
       },
     }
@@ -566,36 +665,53 @@ class NamedChannel<From> {
           typeof listener === 'function' ? (listener.bind(undefined) as never) : listener,
         ),
       )
+
     const view =
       this.#views.get(handle) ??
       handle.guard({ ...this.api, on }, { send: 1, request: 1, open: 0, sendFile: 1 })
     this.#views.set(handle, view)
+
     return view
   }
 
   receive(message: ReceivedContent<From>): void {
     const waiting = { message, schema: null }
     this.#waiting.add(waiting)
+
     if (!this.listeners.has('message')) {
       message.handling.unheard?.(() => this.#reject(waiting, 'overloaded'))
     }
+
     // A transport that stores messages limits only their compressed size, so they stay compressed
     // until a listener can take them.
-    if (message.handling.isStored && message.isCompressed) this.#deliverMessages()
-    else this.#check(waiting)
+    if (message.handling.isStored && message.isCompressed) {
+      this.#deliverMessages()
+    } else {
+      this.#check(waiting)
+    }
   }
 
   #check(waiting: WaitingMessage<From>): void {
     const { schema } = this
     const done = (checked: Validation) => {
-      if (waiting.schema !== schema) return
+      if (waiting.schema !== schema) {
+        return
+      }
+
       waiting.checked = checked
-      if (checked.issues !== undefined) this.#reject(waiting, 'invalid')
-      else if (waiting.cost === undefined) this.#inWindow.add(waiting)
+
+      if (checked.issues !== undefined) {
+        this.#reject(waiting, 'invalid')
+      } else if (waiting.cost === undefined) {
+        this.#inWindow.add(waiting)
+      }
+
       this.#deliverMessages()
     }
+
     waiting.schema = schema
     waiting.checked = undefined
+
     const { message } = waiting
     const check = (value: unknown) => validate(schema, value)
     const result = message.isCompressed
@@ -603,18 +719,30 @@ class NamedChannel<From> {
           .catch(() => undefined) // The channel has closed.
           .then((code) => code?.validateCompressed(message, check) ?? {})
       : check(message.value)
-    if (result instanceof Promise) void result.then(done)
-    else done(result)
+
+    if (result instanceof Promise) {
+      void result.then(done)
+    } else {
+      done(result)
+    }
   }
 
   /** Buffers the message until the first listener is added. */
   #buffer(waiting: WaitingMessage<From>): void {
     const { from, size, handling } = waiting.message
     this.#inWindow.delete(waiting)
-    if (handling.isStored) return
+
+    if (handling.isStored) {
+      return
+    }
+
     const cost = size + WAITING_OVERHEAD_BYTES
-    if (!this.#port.hold(from, cost)) return this.#reject(waiting, 'overloaded')
+    if (!this.#port.hold(from, cost)) {
+      return this.#reject(waiting, 'overloaded')
+    }
+
     waiting.cost = cost
+
     // Release the message from the link's window, so that a channel without a listener cannot fill
     // the window and block all other channels.
     handling.finish()
@@ -628,29 +756,57 @@ class NamedChannel<From> {
   #remove(waiting: WaitingMessage<From>): void {
     this.#waiting.delete(waiting)
     this.#inWindow.delete(waiting)
-    if (waiting.cost !== undefined) this.#port.hold(waiting.message.from, -waiting.cost)
+
+    if (waiting.cost !== undefined) {
+      this.#port.hold(waiting.message.from, -waiting.cost)
+    }
   }
 
   #deliverMessages(): void {
-    if (this.#isDelivering) return
+    if (this.#isDelivering) {
+      return
+    }
+
     this.#isDelivering = true
+
     for (const waiting of this.#waiting) {
-      if (!this.listeners.has('message') || this.#port.isClosed()) break
+      if (!this.listeners.has('message') || this.#port.isClosed()) {
+        break
+      }
+
       // The application may have opened the channel with its schema only after the message arrived.
-      if (waiting.schema !== this.schema) this.#check(waiting)
-      if (waiting.checked === undefined) break
-      if (!this.#waiting.has(waiting)) continue
+      if (waiting.schema !== this.schema) {
+        this.#check(waiting)
+      }
+
+      if (waiting.checked === undefined) {
+        break
+      }
+
+      if (!this.#waiting.has(waiting)) {
+        continue
+      }
+
       this.#remove(waiting)
       this.#deliver(waiting.message, waiting.checked.value)
     }
-    if (!this.listeners.has('message')) for (const waiting of this.#inWindow) this.#buffer(waiting)
+
+    if (!this.listeners.has('message')) {
+      for (const waiting of this.#inWindow) {
+        this.#buffer(waiting)
+      }
+    }
+
     this.#isDelivering = false
   }
 
   #deliver(message: ReceivedContent<From>, value: unknown): void {
     const { from, to, via, id, handling } = message
     let { signal } = message
-    if (signal?.aborted) return handling.finish()
+    if (signal?.aborted) {
+      return handling.finish()
+    }
+
     handling.accept()
 
     const isRequest = message.kind === 'request'
@@ -666,12 +822,19 @@ class NamedChannel<From> {
         return signal
       },
     })
-    if (!isRequest && !results.some(isThenable)) return handling.finish()
+
+    if (!isRequest && !results.some(isThenable)) {
+      return handling.finish()
+    }
+
     this.#port.busy.add(handling)
     void Promise.all(results).then((results) => {
       this.#port.busy.delete(handling)
       handling.finish()
-      if (isRequest) this.#port.reply(message, results)
+
+      if (isRequest) {
+        this.#port.reply(message, results)
+      }
     })
   }
 }
@@ -689,7 +852,10 @@ function validate(
   schema: Schema<unknown> | undefined,
   value: unknown,
 ): Validation | Promise<Validation> {
-  if (schema === undefined) return { value }
+  if (schema === undefined) {
+    return { value }
+  }
+
   const failed = (error: unknown) => ({ issues: report(error) })
   try {
     const result = schema['~standard'].validate(value) as Validation | PromiseLike<Validation>
@@ -703,11 +869,12 @@ function validate(
 
 function checkSize(what: string, { length }: Uint8Array, { reliable }: SendOptions): void {
   const max = reliable === false ? DATAGRAM_BYTES_MAX : LINK_MESSAGE_BYTES_MAX - POSITION_BYTES_MAX
-  if (length > max)
+  if (length > max) {
     throw new WaypostError(
       'too-large',
       `${what}: the message has ${length} bytes; ${max} are allowed`,
     )
+  }
 }
 
 function newMessageId(flags: MessageFlags): Uint8Array {
@@ -718,7 +885,9 @@ function newMessageId(flags: MessageFlags): Uint8Array {
 function checkSendOptions(what: string, options: SendOptions, more: readonly string[] = []): void {
   checkOptions(what, options, ['to', 'timeoutMs', 'signal', 'priority', 'reliable', ...more])
   checkChoice(`${what}: priority`, options.priority ?? 'normal', PRIORITIES)
+
   const { signal } = options
-  if (signal?.aborted)
+  if (signal?.aborted) {
     throw new WaypostError('aborted', `${what}: aborted`, { cause: signal.reason })
+  }
 }

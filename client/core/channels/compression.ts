@@ -48,6 +48,7 @@ export async function sendCompressed(
 ): Promise<Via> {
   const { timeoutMs, signal, reliable } = options
   const startMs = nowMs()
+
   // Unreliable messages have no order to keep.
   const queue = queueOf(reliable === false ? {} : channel)
   const limits = { timeoutMs, signal, closed: new AbortController().signal }
@@ -55,10 +56,12 @@ export async function sendCompressed(
     return queue.tasks.run(async () => {
       const packed = ended.aborted ? bytes : await pack(bytes)
       ended.throwIfAborted()
+
       const remainingMs = Math.max(
         1,
         Math.ceil((timeoutMs ?? DEFAULT_TIMEOUT_MS) + startMs - nowMs()),
       )
+
       // The promise is wrapped, so that the next message does not wait for this one to be
       // delivered.
       return { sending: owner.send(packed, { ...options, timeoutMs: remainingMs }, ...rest) }
@@ -86,18 +89,24 @@ export async function validateCompressed<Result>(
 ) {
   const body = message.value
   const queue = queueOf(message.endpoint)
-  if (!(body instanceof Uint8Array) || queue.bytes > BACKLOG_BYTES_MAX) return { issues: true }
+  if (!(body instanceof Uint8Array) || queue.bytes > BACKLOG_BYTES_MAX) {
+    return { issues: true }
+  }
+
   const cost = body.length + BACKLOG_OVERHEAD_BYTES
   queue.bytes += cost
+
   const inflating = queue.tasks.run(async () => {
     const plain = await decompress(body, LINK_MESSAGE_BYTES_MAX).finally(() => {
       queue.bytes -= cost
     })
+
     // While the message waits for a listener, it counts against the buffer limits with its full
     // size.
     Object.assign(message, { size: Math.max(message.size, plain.length) })
     return decodeCbor(plain)
   })
+
   return inflating.then(
     ([value]) => validate(value),
     (issues) => ({ issues }),

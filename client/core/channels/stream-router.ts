@@ -63,7 +63,10 @@ export class Streams {
 
   openForChannel(endpoint: Endpoint): PeerStream {
     const link = this.#owner.links.to(endpoint)
-    if (link === undefined) throw notConnectedError()
+    if (link === undefined) {
+      throw notConnectedError()
+    }
+
     return this.open(CHANNEL_STREAM, link)
   }
 
@@ -74,6 +77,7 @@ export class Streams {
   async #receiveForChannel(stream: PeerStream, from: PeerLink): Promise<void> {
     const { views, links, channels, dropped } = this.#owner
     let incoming: IncomingStream
+
     try {
       incoming = await receiveStream(stream, (offer) =>
         this.#downloads.offered(stream, from, offer),
@@ -83,24 +87,33 @@ export class Streams {
         // The stream failed, and the sender already knows the cause.
         return
       }
+
       dropped('malformed')
       return stream.refuse('malformed')
     }
+
     const view = views.get(incoming.room)
+
     // A blocked peer gets the same refusal as a peer that shares no room with us.
-    if (links.blocked.has(from.id)) stream.refuse('not-a-member')
+    if (links.blocked.has(from.id)) {
+      stream.refuse('not-a-member')
+    }
     // The sender may not have been announced as a member yet. In that case, the room holds the
     // stream until the announcement.
-    else if (view !== undefined)
+    else if (view !== undefined) {
       admitContent(
         view,
         from,
         (peer) => passToChannel(view.channels, incoming, peer),
         (reason) => stream.refuse(reason === 'not-allowed' ? reason : 'not-a-member'),
       )
-    else if (incoming.room !== '' || !from.isVisible) stream.refuse('not-a-member')
-    else if (lacks(from, DENIED.mail)) stream.refuse('not-allowed')
-    else passToChannel(channels, incoming, { id: from.id, userId: from.access?.userId })
+    } else if (incoming.room !== '' || !from.isVisible) {
+      stream.refuse('not-a-member')
+    } else if (lacks(from, DENIED.mail)) {
+      stream.refuse('not-allowed')
+    } else {
+      passToChannel(channels, incoming, { id: from.id, userId: from.access?.userId })
+    }
   }
 
   open(label: string, link: PeerLink): PeerStream {
@@ -111,7 +124,10 @@ export class Streams {
   receive(link: PeerLink, message: Uint8Array): void {
     // The link may have ended while this module was loading. An empty message is a probe, which the
     // link has already acknowledged.
-    if (link.isClosed || message.length === 0) return
+    if (link.isClosed || message.length === 0) {
+      return
+    }
+
     this.#owner.features?.extensions.streamShaper?.moved(link, false, message.length)
     this.#of(link).message(message)
   }
@@ -129,6 +145,7 @@ export class Streams {
   linkEnded(link: PeerLink): void {
     const machine = this.#links.get(link)?.detach()
     this.#links.delete(link)
+
     if (machine !== undefined && link.isVisible) {
       this.#ended.set(link.id + link.connectionId, machine)
     }
@@ -163,13 +180,19 @@ export class Streams {
       FLUSH_TIMEOUT_MS,
       () => {},
     )
-    for (const streams of this.#links.values()) streams.close()
+
+    for (const streams of this.#links.values()) {
+      streams.close()
+    }
+
     this.#links.clear()
   }
 
   #of(link: PeerLink): LinkStreams {
     const known = this.#links.get(link)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
 
     const key = link.id + link.connectionId
     const machine = this.#ended.get(key)
@@ -191,20 +214,29 @@ export class Streams {
         remote: remoteOf(link, this.#owner.links),
         isReachable: () => link.isReachable,
         opened: (stream) => {
-          if (stream.label === CHANNEL_STREAM) return void this.#receiveForChannel(stream, link)
+          if (stream.label === CHANNEL_STREAM) {
+            this.#receiveForChannel(stream, link)
+            return
+          }
+
           const handler = streamHandlers.get(stream.label)
-          if (handler === undefined) return stream.refuse('unwanted')
+          if (handler === undefined) {
+            return stream.refuse('unwanted')
+          }
+
           stream.accept()
           handler(stream, link)
         },
         dropped,
       },
     )
+
     this.#links.set(link, streams)
 
     if (machine !== undefined) {
       streams.abandoned() // This notifies the endpoint, which the old link could no longer do.
     }
+
     return streams
   }
 }

@@ -53,11 +53,15 @@ export async function openStream(
 ): Promise<ByteStream> {
   checkOptions('open', options, ['to', 'share', 'timeoutMs', 'signal'])
   checkChoice('open: share', options.share ?? 'bulk', SHARES)
-  if (options.to === undefined)
+
+  if (options.to === undefined) {
     throw new TypeError('open: `to` is missing; a stream goes to one peer')
+  }
+
   const stream = await begin(owner, endpointOf(owner, options.to), [channel], options)
   stream.share = options.share ?? 'bulk'
   await stream.untilAccepted()
+
   return stream
 }
 
@@ -66,7 +70,9 @@ export function abortedError(signal: AbortSignal | undefined): WaypostError {
 }
 
 export function checkSignal(signal: AbortSignal | undefined): void {
-  if (signal?.aborted) throw abortedError(signal)
+  if (signal?.aborted) {
+    throw abortedError(signal)
+  }
 }
 
 /**
@@ -97,18 +103,23 @@ export async function begin(
 ): Promise<PeerStream> {
   owner.checkRight(endpoint)
   checkSignal(limits.signal)
+
   const bytes = encodeCbor([owner.room, ...header], 'file')
-  if (bytes.length + 2 > HEADER_BYTES_MAX)
+  if (bytes.length + 2 > HEADER_BYTES_MAX) {
     throw new WaypostError('too-large', "the file's name and metadata are too long", {
       hint: `Together with the names of the room and the channel, they must fit into ${HEADER_BYTES_MAX} bytes.`,
     })
+  }
+
   const stream = await owner.openStream(endpoint)
   stream.room = owner.room
   stream.hasWriteTimeout = true
   stream.limit(limits)
+
   const writer = stream.writable.getWriter()
   await writer.write(concat([Uint8Array.of(bytes.length >> 8, bytes.length & 255), bytes]))
   writer.releaseLock()
+
   return stream
 }
 
@@ -125,15 +136,28 @@ export async function receiveStream(
   let end = HEADER_BYTES_MAX
   while (bytes.length < end) {
     const chunk = await stream.watch(reader.read(), 'the peer sent no header', true)
-    if (chunk.done) throw new RangeError('the stream has no header')
+    if (chunk.done) {
+      throw new RangeError('the stream has no header')
+    }
+
     bytes = concat([bytes, chunk.value])
-    if (bytes.length >= 2) end = 2 + ((bytes[0] as number) << 8) + (bytes[1] as number)
-    if (end > HEADER_BYTES_MAX || bytes.length > end) throw new RangeError('the header is too long')
+
+    if (bytes.length >= 2) {
+      end = 2 + ((bytes[0] as number) << 8) + (bytes[1] as number)
+    }
+
+    if (end > HEADER_BYTES_MAX || bytes.length > end) {
+      throw new RangeError('the header is too long')
+    }
   }
+
   stream.readable = continued(reader)
+
   const [room, channel, file] = decodeCbor(bytes.subarray(2))
-  if (typeof room !== 'string' || typeof channel !== 'string')
+  if (typeof room !== 'string' || typeof channel !== 'string') {
     throw new RangeError('the header names no room and channel')
+  }
+
   stream.room = room
   stream.hasWriteTimeout = file === undefined
   return { room, channel, stream, ...(file !== undefined && (await offered(file))) }
@@ -150,8 +174,11 @@ function continued(
     {
       pull: async (controller) => {
         const chunk = await reader.read()
-        if (chunk.done) controller.close()
-        else controller.enqueue(chunk.value)
+        if (chunk.done) {
+          controller.close()
+        } else {
+          controller.enqueue(chunk.value)
+        }
       },
       cancel: (reason) => reader.cancel(reason),
     },

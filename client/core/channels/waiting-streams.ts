@@ -24,9 +24,15 @@ export function passToChannel<From extends Contact>(
   incoming: IncomingStream,
   from: From,
 ): void {
-  if (incoming.resume) return incoming.resume()
+  if (incoming.resume) {
+    return incoming.resume()
+  }
+
   const channel = channels.admit(incoming.channel, from)
-  if (channel === undefined) return incoming.stream.refuse('too-many-waiting')
+  if (channel === undefined) {
+    return incoming.stream.refuse('too-many-waiting')
+  }
+
   channel.streams ??= new WaitingStreams(channel.listeners)
   ;(channel.streams as WaitingStreams<From>).receive(incoming, from)
 }
@@ -45,11 +51,14 @@ class WaitingStreams<From> {
    */
   receive(incoming: IncomingStream, from: From): void {
     this.deliver()
+
     if (
       !this.#listeners.has(incoming.file ? 'file' : 'stream') &&
       this.#streams.length >= WAITING_STREAMS_MAX
-    )
+    ) {
       return incoming.stream.refuse('too-many-waiting')
+    }
+
     incoming.stream.accept()
     this.#streams.push({ incoming, from })
     this.deliver()
@@ -63,10 +72,15 @@ class WaitingStreams<From> {
     for (const waiting of this.#streams.splice(0)) {
       const { incoming, from } = waiting
       const { stream, file } = incoming
-      if (stream.hasFailed) stream.reset()
-      else if (!this.#listeners.has(file ? 'file' : 'stream')) this.#streams.push(waiting)
-      else if (file) this.#listeners.emit('file', file, { from })
-      else this.#listeners.emit('stream', stream, { from })
+      if (stream.hasFailed) {
+        stream.reset()
+      } else if (!this.#listeners.has(file ? 'file' : 'stream')) {
+        this.#streams.push(waiting)
+      } else if (file) {
+        this.#listeners.emit('file', file, { from })
+      } else {
+        this.#listeners.emit('stream', stream, { from })
+      }
     }
   }
 }

@@ -77,12 +77,14 @@ async function blocksWebSockets(edge: Edge): Promise<boolean> {
       return false
     }
   }
+
   return !hasAnswered
 }
 
 function noteRefusal(edge: Edge, problem: unknown): void {
-  if (problem instanceof WaypostError && !['edge-unreachable', 'quota'].includes(problem.code))
+  if (problem instanceof WaypostError && !['edge-unreachable', 'quota'].includes(problem.code)) {
     edge.refuse(problem)
+  }
 }
 
 function answersHttp(edge: Edge): Promise<boolean> {
@@ -99,11 +101,13 @@ function answersHttp(edge: Edge): Promise<boolean> {
 async function answersWebSocket(edge: Edge): Promise<boolean> {
   const url = edge.address('v1/rooms/probe')
   url.protocol = url.protocol.replace('http', 'ws')
+
   const { promise, resolve } = Promise.withResolvers<boolean>()
   try {
     const socket = edge.openWebSocket(url)
     socket.onmessage = () => resolve(true)
     socket.onclose = () => resolve(false)
+
     return await withDeadline(orAborted(promise, untilClosed(edge)), JOIN_TIMEOUT_MS).finally(() =>
       edge.closeSocket(socket),
     )

@@ -86,6 +86,7 @@ export class EarlyJoin {
 
     const socket = this.#opened?.socket
     this.#opened = undefined
+
     if (socket !== undefined) {
       socket.onmessage = null
       socket.onclose = null
@@ -116,10 +117,12 @@ export class EarlyJoin {
       opened.messages.push({ data, receivedAtMs: nowMs() })
       const size = typeof data === 'string' ? data.length : data.byteLength
       bufferedBytes += MESSAGE_OVERHEAD_BYTES + size
+
       if (bufferedBytes > EARLY_JOIN_BYTES_MAX) {
         this.abandon()
       }
     }
+
     socket.onclose = (event) => {
       opened.closeEvent = event
     }

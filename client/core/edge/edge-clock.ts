@@ -40,11 +40,16 @@ export class EdgeClock {
 
   constructor(edges: Pick<Edges, 'configured' | 'current'>, closed: AbortSignal) {
     this.#edges = edges
+
     const stop = watchClock(() =>
       this.#ready === undefined ? this.#apply() : void this.synchronize(),
     )
-    if (closed.aborted) stop()
-    else closed.addEventListener('abort', stop)
+
+    if (closed.aborted) {
+      stop()
+    } else {
+      closed.addEventListener('abort', stop)
+    }
   }
 
   /**
@@ -63,7 +68,10 @@ export class EdgeClock {
 
   /** Describes the problem if the device's clock is too far off to be corrected. */
   get problem(): string | undefined {
-    if (Math.abs(this.#skewMs) <= CORRECTION_MAX_MS) return undefined
+    if (Math.abs(this.#skewMs) <= CORRECTION_MAX_MS) {
+      return undefined
+    }
+
     const hours = Math.round(Math.abs(this.#skewMs) / HOUR_MS)
     return `the clock of this device is ${hours} hours ${this.#skewMs > 0 ? 'behind' : 'ahead of'} the edge's`
   }
@@ -88,16 +96,20 @@ export class EdgeClock {
       this.#setting = undefined
       this.#apply()
     })
+
     return this.#setting
   }
 
   async #requestTime(): Promise<void> {
     const { configured, current } = this.#edges
     const edge = configured.includes(current) ? current : configured[0]
+
     // If the request fails, `edge.problem` records the error, and the last known correction still
     // applies.
     const info = await (edge?.info ? edge.refreshInfo() : edge?.fetchInfo())?.catch(() => undefined)
-    if (info?.dateMs !== undefined) this.#skewMs = info.dateMs - wallClockMs()
+    if (info?.dateMs !== undefined) {
+      this.#skewMs = info.dateMs - wallClockMs()
+    }
   }
 
   get #correctionMs(): number {
@@ -107,6 +119,8 @@ export class EdgeClock {
 
   #apply(): void {
     this.#offsetMs = wallClockMs() - nowMs() + this.#correctionMs
-    for (const handler of this.#handlers) handler()
+    for (const handler of this.#handlers) {
+      handler()
+    }
   }
 }

@@ -93,6 +93,7 @@ export async function readEdgeInfo(
   const { network, failures } = edge.client
   let response: Response
   let text: string
+
   try {
     response = await answer
     text = await response.text()
@@ -108,10 +109,13 @@ export async function readEdgeInfo(
 
   const info = parseInfo(parseJson(text), url)
   edge.client.storage ??= memoryStorage()
-  if (info.others.length > 0)
+
+  if (info.others.length > 0) {
     await edge.client.storage
       .commit(new Map([[othersKey(url, network), utf8(JSON.stringify(info.others))]]))
       .catch(failures.reporter('storing the list of edges'))
+  }
+
   return info
 }
 
@@ -131,8 +135,10 @@ export async function readOtherEdges(
  * or HTTPS URL, or if it uses plain HTTP and `isSecure` is true.
  */
 export function edgeUrl(text: unknown, isSecure: boolean): string | undefined {
-  if (typeof text !== 'string' || text.length > EDGE_URL_LENGTH_MAX || !URL.canParse(text))
+  if (typeof text !== 'string' || text.length > EDGE_URL_LENGTH_MAX || !URL.canParse(text)) {
     return undefined
+  }
+
   const { protocol, origin } = new URL(text)
   return protocol === 'https:' || (protocol === 'http:' && !isSecure) ? `${origin}/` : undefined
 }
@@ -177,7 +183,10 @@ export function noAnswerError({ origin }: URL, cause: unknown): WaypostError {
 export function responseError({ origin }: URL, status: number, text: string): WaypostError {
   const { code, message } = edgeErrorOf(parseJson(text))
   const quota = code === 'quota' ? message : quotaProblemOfResponse(status, text)
-  if (quota !== undefined) return new WaypostError('quota', quota, { cause: 'quota' })
+  if (quota !== undefined) {
+    return new WaypostError('quota', quota, { cause: 'quota' })
+  }
+
   const fallback = `${origin} answers with status ${status}${isTemporaryStatus(status) ? '; try again later' : ''}`
   return refusalError(
     isTemporaryStatus(status) ? 'edge-unreachable' : 'not-allowed',
@@ -194,6 +203,7 @@ export async function readEdgeError(response: Response): Promise<EdgeError> {
     .clone()
     .text()
     .catch(() => '') // A truncated body is treated as a body without error details.
+
   return edgeErrorOf(parseJson(text))
 }
 
@@ -212,16 +222,20 @@ function parseInfo(body: unknown, url: URL): EdgeInfo {
     paths,
     attempts,
   } = (body ?? {}) as Record<string, unknown>
+
   const { wire } = (version ?? {}) as { wire?: unknown }
   const servers = parseIceServers(iceServers)
   if (typeof wire !== 'number' || servers === undefined) {
     throw foreignAnswerError(url)
   }
-  if (wire !== WIRE_VERSION)
+
+  if (wire !== WIRE_VERSION) {
     throw new WaypostError(
       'version-mismatch',
       `${url.origin} speaks version ${wire} of the protocol, and this client version ${WIRE_VERSION}`,
     )
+  }
+
   return {
     isClosed: access === 'token' || access === 'hook',
     iceServers: servers,
@@ -259,6 +273,7 @@ function othersIn(list: unknown, own: URL): string[] {
       own.protocol === 'https:',
     ),
   )
+
   const others = urls.filter((url) => url !== undefined && url !== `${own.origin}/`) as string[]
   return [...new Set(others)].slice(0, DISCOVERED_EDGES_MAX)
 }

@@ -91,9 +91,13 @@ export class EdgeSocket {
   constructor(options: EdgeSocketOptions) {
     this.#options = options
     this.edge = options.edge ?? options.edges.current
+
     const { path, room } = options
-    if (room === undefined) this.#work = path
-    else if (isReservedName(room)) this.#work = room.split('/', 2).join('/')
+    if (room === undefined) {
+      this.#work = path
+    } else if (isReservedName(room)) {
+      this.#work = room.split('/', 2).join('/')
+    }
   }
 
   /** The most likely reason why the socket is not connected. */
@@ -122,15 +126,20 @@ export class EdgeSocket {
     if (earlyJoin !== undefined && early === undefined && this.#isFirstSocket) {
       dispatch({ kind: 'preceded' })
     }
+
     this.#isFirstSocket = false
 
     const closed = ({ code, reason }: { code: number; reason: string }) => {
-      if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted)
+      if (code !== CLOSE_CODE_BASE + REFUSAL.blacklisted) {
         this.#closeError = closeError(this.edge, code, reason)
+      }
+
       this.#isSilent &&= code === ABNORMAL
       dispatch({ kind: 'socketClosed', socket, code, reason })
     }
+
     this.#isSilent = true
+
     try {
       this.#socket =
         early?.socket ??
@@ -146,30 +155,40 @@ export class EdgeSocket {
           cause,
         },
       )
+
       queueMicrotask(() => closed({ code: ABNORMAL, reason: '' }))
       return
     }
+
     const opened = this.#socket
     this.#socket.binaryType = 'arraybuffer'
+
     const received = (data: string | ArrayBuffer, receivedAtMs?: number) => {
       this.#isSilent = false
-      if (typeof data !== 'string')
+
+      if (typeof data !== 'string') {
         return dispatch({
           kind: 'socketMessage',
           socket,
           bytes: new Uint8Array(data),
           receivedAtMs,
         })
+      }
+
       dispatch({ kind: 'socketText', socket, text: data })
-      if (data.startsWith(RENEW_LEASE) && this.#socket === opened)
+
+      if (data.startsWith(RENEW_LEASE) && this.#socket === opened) {
         void this.#renewLease(data, closed)
+      }
     }
+
     this.#socket.onmessage = ({ data }: MessageEvent<string | ArrayBuffer>) => received(data)
     this.#socket.onclose = closed
 
     for (const { data, receivedAtMs } of early?.messages ?? []) {
       received(data, receivedAtMs)
     }
+
     if (early?.closeEvent !== undefined) {
       closed(early.closeEvent)
     }
@@ -186,13 +205,16 @@ export class EdgeSocket {
 
     this.#renewing.abort()
     this.#renewing = new AbortController()
+
     const { signal } = this.#renewing
+
     // If the renewal is refused, close the socket at once. The attempt to reconnect then reports
     // the cause.
     const refused = () => {
       this.#close(CLOSE_REVOKED)
       closed({ code: CLOSE_CODE_BASE + REFUSAL['lease-ended'], reason: '' })
     }
+
     // The download gives up only once the renewal has been cancelled.
     const code = await loadRequests({ retryWhile: () => !signal.aborted }).catch(() => undefined)
     if (!signal.aborted) {
@@ -203,7 +225,8 @@ export class EdgeSocket {
   perform(effect: EdgeSocketEffect): void {
     switch (effect.kind) {
       case 'obtainPass':
-        return void this.#obtainPass()
+        this.#obtainPass()
+        return
       case 'passRefused':
         return this.edge.refused(effect.pass, effect.challenge)
       case 'closeSocket':
@@ -220,11 +243,19 @@ export class EdgeSocket {
     const { edges } = this.#options
     const before = this.#accepted
     this.#accepted = 'current'
-    if (before !== 'current') edges.socketChanged(true)
+
+    if (before !== 'current') {
+      edges.socketChanged(true)
+    }
+
     this.#closeError = this.edge.problem = undefined
+
     // The edge has admitted the user to a room or topic, so the user may have signed in since an
     // earlier refusal.
-    if (before === 'none' && this.#work === undefined) edges.forgetRefusal()
+    if (before === 'none' && this.#work === undefined) {
+      edges.forgetRefusal()
+    }
+
     edges.socketEvent(this.edge, 'accepted')
   }
 
@@ -249,20 +280,28 @@ export class EdgeSocket {
     this.#disconnected()
     this.#admission?.abort()
     this.#options.earlyJoin?.abandon()
+
     const { edges } = this.#options
-    if (reason === 'identity-foreign' && edges.configured.includes(this.edge))
+    if (reason === 'identity-foreign' && edges.configured.includes(this.edge)) {
       edges.events.emit('wrongUser')
+    }
+
     if (
       reason === 'not-allowed' &&
       this.#work !== undefined &&
       this.#closeError instanceof WaypostError
-    )
+    ) {
       this.edge.rejections.set(this.#work, this.#closeError)
+    }
   }
 
   #disconnected(): void {
     this.#renewing.abort()
-    if (this.#accepted !== 'current') return
+
+    if (this.#accepted !== 'current') {
+      return
+    }
+
     this.#accepted = 'earlier'
     this.#options.edges.socketChanged(false)
   }
@@ -271,27 +310,43 @@ export class EdgeSocket {
     const { edges, edge = edges.current, room, needsPass, earlyJoin, dispatch } = this.#options
     this.#admission?.abort()
     this.#admission = new AbortController()
+
     const { signal } = this.#admission
     this.edge = edge
     this.#isSilent = false
+
     const rejection = edge.rejections.get(this.#work ?? '')
     try {
       await edge.diagnosis
-      if (rejection !== undefined) throw rejection
+
+      if (rejection !== undefined) {
+        throw rejection
+      }
+
       const pass = await (earlyJoin?.edge === edge && !earlyJoin.isOver
         ? earlyJoin.pass
         : edge.passWithToken(needsPass ? { signal } : { room, signal }, room, earlyJoin ?? this))
-      if (signal.aborted) return
+
+      if (signal.aborted) {
+        return
+      }
+
       this.#admission = this.#admissionError = undefined
       dispatch({ kind: 'pass', pass, renewAtMs: edge.renewAtMs })
     } catch (error) {
       earlyJoin?.abandon()
-      if (signal.aborted) return
+
+      if (signal.aborted) {
+        return
+      }
+
       this.#admissionError = error
+
       // Network failures have the code `edge-unreachable`. Other exceptions, such as those from
       // WebCrypto, would recur on every retry.
       const isTemporary =
         error instanceof WaypostError && ['edge-unreachable', 'quota'].includes(error.code)
+
       // Another edge may admit a client that this edge refuses, but failover cannot help if the
       // application itself refuses the user.
       const isFinal =
@@ -302,7 +357,9 @@ export class EdgeSocket {
   }
 
   #send(message: Uint8Array<ArrayBuffer> | string): void {
-    if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(message)
+    if (this.#socket?.readyState === WebSocket.OPEN) {
+      this.#socket.send(message)
+    }
   }
 
   /**
@@ -310,7 +367,10 @@ export class EdgeSocket {
    * socket.
    */
   #close(code: number): void {
-    if (this.#socket !== undefined) this.edge.closeSocket(this.#socket, code)
+    if (this.#socket !== undefined) {
+      this.edge.closeSocket(this.#socket, code)
+    }
+
     this.#socket = undefined
     this.#isSilent = true
   }
@@ -318,12 +378,19 @@ export class EdgeSocket {
 
 function closeError({ url }: Edge, code: number, reason: string): WaypostError | undefined {
   const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
+
   // A close reason consists of the refusal's name, optionally followed by a space and an
   // explanation.
   const explanation = reason.slice(`${refusal} `.length)
   const isRefused = isDenial(refusal) || refusal === 'forbidden'
-  if (isRefused && explanation !== '') return refusalError('not-allowed', explanation)
-  if (refusal === 'quota') return new WaypostError(refusal, reason.replace(' ', ': '))
+  if (isRefused && explanation !== '') {
+    return refusalError('not-allowed', explanation)
+  }
+
+  if (refusal === 'quota') {
+    return new WaypostError(refusal, reason.replace(' ', ': '))
+  }
+
   // The explanation of a refused pass is a challenge.
   const text =
     (!refusal?.startsWith('pass') && explanation) ||

@@ -137,8 +137,12 @@ export class Edge {
     const { network, traceparent } = this.client
     const address = new URL(path, this.url)
     address.searchParams.set('network', network)
+
     const trace = traceparent?.()
-    if (trace !== undefined) address.searchParams.set('traceparent', trace)
+    if (trace !== undefined) {
+      address.searchParams.set('traceparent', trace)
+    }
+
     return address
   }
 
@@ -154,8 +158,11 @@ export class Edge {
 
   closeSocket(socket: WebSocket | TunnelSocket, code?: number): void {
     const { sockets } = this.client
-    if (sockets === undefined) socket.close(code)
-    else sockets.closeWebSocket(socket, code)
+    if (sockets === undefined) {
+      socket.close(code)
+    } else {
+      sockets.closeWebSocket(socket, code)
+    }
   }
 
   /**
@@ -166,9 +173,19 @@ export class Edge {
   async pass({ room, signal }: PassOptions = {}): Promise<string> {
     this.#restored ??= this.client.passes?.get(this.#name).then((held) => held && this.#hold(held))
     await this.#restored
-    if (this.#refusal !== undefined && nowMs() < this.#refusal.untilMs) throw this.#refusal.error
-    if (this.#held !== undefined && Date.now() < this.#held.untilMs) return this.#held.pass
-    if (room !== undefined) return toBase64url(await this.signRequest({ room, signal }))
+
+    if (this.#refusal !== undefined && nowMs() < this.#refusal.untilMs) {
+      throw this.#refusal.error
+    }
+
+    if (this.#held !== undefined && Date.now() < this.#held.untilMs) {
+      return this.#held.pass
+    }
+
+    if (room !== undefined) {
+      return toBase64url(await this.signRequest({ room, signal }))
+    }
+
     return (await loadRequests()).sharedPass(this, signal)
   }
 
@@ -186,17 +203,21 @@ export class Edge {
     const { network, identity, suite } = this.client
     const challenge = this.#challenge
     this.#challenge = ''
+
     const audience = await audienceOf(suite.hash, this.url.origin, network)
     const socket = room === undefined ? undefined : socketOfRoom(room, identity.session)
     let answer: ChallengeAnswer | undefined
+
     if (challenge !== '') {
       const { answerChallenge } = await loadRequests()
       answer = await answerChallenge(suite.hash, challenge, audience, identity.bytes, { signal })
     }
+
     answer ??= {
       challenge: makeClientChallenge(Date.now(), suite.random),
       proofOfWork: new Uint8Array(PROOF_OF_WORK_BYTES),
     }
+
     return encodePassRequest(answer.challenge, audience, answer.proofOfWork, identity.key, socket)
   }
 
@@ -213,7 +234,11 @@ export class Edge {
    */
   refused(pass: string, challenge = ''): void {
     this.#challenge = challenge
-    if (this.#held?.pass !== pass.split('.')[0]) return
+
+    if (this.#held?.pass !== pass.split('.')[0]) {
+      return
+    }
+
     this.#held = undefined
     this.#storePass()
   }
@@ -241,6 +266,7 @@ export class Edge {
   async refreshInfo(signal = AbortSignal.timeout(INFO_TIMEOUT_MS)): Promise<EdgeInfo> {
     const { identity, closed = signal } = this.client
     const address = this.address('v1/bootstrap')
+
     // The response includes a ticket for reporting direct connection attempts, which is valid only
     // for this endpoint.
     address.searchParams.set('tab', identity.connectionId)
@@ -248,6 +274,7 @@ export class Edge {
       signal: AbortSignal.any([signal, closed]),
     })
     answer.catch(() => {}) // It is awaited below, unless the download fails first.
+
     const { readEdgeInfo } = await loadRequests()
     try {
       this.info = await readEdgeInfo(this, answer)

@@ -64,8 +64,10 @@ export class Edges {
 
   /** `first` is the edge of the first URL, if it has already been used for an early join. */
   constructor(urls: readonly URL[], client: EdgeClient, first?: Edge) {
-    if (urls.length > EDGES_MAX || new Set(urls.map(({ href }) => href)).size < urls.length)
+    if (urls.length > EDGES_MAX || new Set(urls.map(({ href }) => href)).size < urls.length) {
       throw new RangeError(`connect: there must be at most ${EDGES_MAX} edges, all different`)
+    }
+
     this.client = { ...client, closed: this.#closing.signal }
     this.configured = urls.map((url) => (url === first?.url ? first : new Edge(url, this.client)))
     this.current = this.configured[0] as Edge
@@ -91,7 +93,9 @@ export class Edges {
    */
   forgetRefusal(): void {
     this.client.tokens?.forgetRefusal()
-    for (const edge of [this.current, ...this.configured]) edge.rejections.clear()
+    for (const edge of [this.current, ...this.configured]) {
+      edge.rejections.clear()
+    }
   }
 
   /** True while a socket to an edge is open. */
@@ -105,6 +109,7 @@ export class Edges {
 
     const hasReconnected = isOpen && this.#awaitsReconnection
     this.#awaitsReconnection = !isOpen
+
     if (hasReconnected) {
       this.events.emit('accessInDoubt')
     }
@@ -125,8 +130,9 @@ export class Edges {
    * means that the edge sent nothing, or stopped answering pings.
    */
   socketEvent(edge: Edge, outcome: SocketOutcome, isSilent = false): void {
-    if (outcome === 'accepted') this.hasOutage = false
-    else
+    if (outcome === 'accepted') {
+      this.hasOutage = false
+    } else {
       edge.diagnosis ??= loadRequests()
         .then((code) => code.diagnose(edge, outcome === 'lost', isSilent))
         // We diagnose again the next time a socket fails.
@@ -134,15 +140,27 @@ export class Edges {
         .then(() => {
           edge.diagnosis = undefined
         })
-    if (this.failover !== undefined) return this.failover.socketEvent(edge, outcome, isSilent)
+    }
+
+    if (this.failover !== undefined) {
+      return this.failover.socketEvent(edge, outcome, isSilent)
+    }
+
     if (outcome === 'accepted') {
       // If the request fails, `edge.problem` records the error.
-      if (this.client.isPersistent) edge.fetchInfo().catch(() => {})
+      if (this.client.isPersistent) {
+        edge.fetchInfo().catch(() => {})
+      }
+
       return
     }
+
     void this.#startFailover().then((failover) => {
-      if (failover === undefined) this.reportOutage()
-      else failover.socketEvent(edge, outcome, isSilent)
+      if (failover === undefined) {
+        this.reportOutage()
+      } else {
+        failover.socketEvent(edge, outcome, isSilent)
+      }
     })
   }
 
@@ -152,7 +170,9 @@ export class Edges {
    */
   async retryFailover(): Promise<void> {
     await this.#starting // An attempt that is under way may have read `referred` already.
-    if (this.hasOutage && this.failover === undefined) await this.#startFailover()
+    if (this.hasOutage && this.failover === undefined) {
+      await this.#startFailover()
+    }
   }
 
   close(): void {
@@ -172,10 +192,16 @@ export class Edges {
       .catch(this.client.failures.reporter('starting failover'))
       .then((failover) => {
         this.#starting = undefined
-        if (this.#closing.signal.aborted) failover?.close()
-        else this.failover = failover
+
+        if (this.#closing.signal.aborted) {
+          failover?.close()
+        } else {
+          this.failover = failover
+        }
+
         return failover
       })
+
     return this.#starting
   }
 }

@@ -96,13 +96,17 @@ export class FeatureSocket {
       needsPass: !room,
       dispatch,
     })
+
     const connection = new ReconnectingSocket(Math.random, NEVER, {
       do: (effect) => {
         if (effect.kind === 'sendText') {
           this.#pingsAtMs.push(nowMs())
           const message = options.withPing?.()
-          if (message) socket.perform({ kind: 'sendMessage', socket: effect.socket, message })
+          if (message) {
+            socket.perform({ kind: 'sendMessage', socket: effect.socket, message })
+          }
         }
+
         socket.perform(effect)
       },
       connect: (number, pass) => {
@@ -121,6 +125,7 @@ export class FeatureSocket {
         options.ended(error, reason)
       },
     })
+
     const machine = {
       receive: (input: Input, atMs: number) => {
         this.#receive(input, atMs)
@@ -130,13 +135,16 @@ export class FeatureSocket {
         return connection.wakeAtMs === NEVER ? undefined : connection.wakeAtMs
       },
     }
+
     this.#options = options
     this.#socket = socket
     this.#connection = connection
     this.#runner = new MachineRunner<Input, never>(machine, () => {})
     this.#stopWatching = [watchNetwork(() => dispatch({ kind: 'networkChanged' }))]
-    if (edge === undefined)
+
+    if (edge === undefined) {
       this.#stopWatching.push(edges.events.add('moved', () => dispatch({ kind: 'moved' })))
+    }
   }
 
   get state(): SocketState {
@@ -176,10 +184,16 @@ export class FeatureSocket {
    * pass, if the edge's welcome has one.
    */
   accepted(pingMs: number, pass = ''): void {
-    if (this.state !== 'connecting') return
+    if (this.state !== 'connecting') {
+      return
+    }
+
     this.#connection.joined(pingMs, nowMs())
     this.#socket.accepted()
-    if (pass !== '') this.passRenewed(pass)
+
+    if (pass !== '') {
+      this.passRenewed(pass)
+    }
   }
 
   passRenewed(pass: string): void {
@@ -189,8 +203,9 @@ export class FeatureSocket {
   /** Handles a refusal frame as if the socket had already closed with this code. */
   refused(code: number): void {
     const { socket } = this.#connection
-    if (socket !== undefined)
+    if (socket !== undefined) {
       this.#runner.dispatch({ kind: 'socketClosed', socket, code: CLOSE_CODE_BASE + code })
+    }
   }
 
   /**
@@ -213,13 +228,19 @@ export class FeatureSocket {
    */
   send(message: Uint8Array, responseBytes = 0): void {
     const { socket } = this.#connection
-    if (socket === undefined) return
+    if (socket === undefined) {
+      return
+    }
+
     this.#socket.perform({ kind: 'sendMessage', socket, message })
     this.#runner.dispatch({ kind: 'sent', bytes: message.length + responseBytes })
   }
 
   close(): void {
-    for (const stop of this.#stopWatching.splice(0)) stop()
+    for (const stop of this.#stopWatching.splice(0)) {
+      stop()
+    }
+
     this.#runner.stop()
     this.#connection.close()
     this.#socket.stop()
@@ -227,22 +248,38 @@ export class FeatureSocket {
 
   #receive(input: Input, atMs: number): void {
     const connection = this.#connection
-    if (input.kind === 'wake') return connection.wake(atMs)
-    if (input.kind === 'reconnect') return this.isAccepted ? connection.renew(atMs) : undefined
-    if (input.kind === 'sent')
+    if (input.kind === 'wake') {
+      return connection.wake(atMs)
+    }
+
+    if (input.kind === 'reconnect') {
+      return this.isAccepted ? connection.renew(atMs) : undefined
+    }
+
+    if (input.kind === 'sent') {
       return this.isAccepted
         ? connection.sent(atMs + Math.floor(input.bytes / SLOW_BYTES_PER_MS))
         : undefined
+    }
+
     if (
       input.kind === 'socketText' &&
       input.text === KEEP_ALIVE_PONG &&
       input.socket === connection.socket
     ) {
       const pingedAtMs = this.#pingsAtMs.shift()
-      if (pingedAtMs !== undefined) this.#options.answered?.(pingedAtMs)
+      if (pingedAtMs !== undefined) {
+        this.#options.answered?.(pingedAtMs)
+      }
     }
-    if (input.kind !== 'socketMessage') return connection.receive(input, atMs)
-    if (connection.received(input.socket)) this.#options.received(input.bytes)
+
+    if (input.kind !== 'socketMessage') {
+      return connection.receive(input, atMs)
+    }
+
+    if (connection.received(input.socket)) {
+      this.#options.received(input.bytes)
+    }
   }
 }
 

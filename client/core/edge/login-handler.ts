@@ -82,6 +82,7 @@ async function readAnswer(response: Response): Promise<LoginAnswer> {
   if (typeof body?.token !== 'string' || typeof body.userId !== 'string') {
     throw new Error('its response is not that of `backend.authorize()`')
   }
+
   return body as LoginGrant
 }
 

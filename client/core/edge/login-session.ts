@@ -54,6 +54,7 @@ export class LoginSession implements Login, TokenProvider {
   constructor(auth: Auth, userId: string, grant?: LoginGrant) {
     this.#auth = auth
     this.userId = userId
+
     if (grant !== undefined) {
       this.#keep(grant)
     }
@@ -75,6 +76,7 @@ export class LoginSession implements Login, TokenProvider {
     if (!isFirstAttempt || !this.#canShare(room)) {
       await this.#renew()
     }
+
     return this.cached()
   }
 
@@ -101,6 +103,7 @@ export class LoginSession implements Login, TokenProvider {
     if (document !== undefined) {
       return matches(this.grant.documents, document)
     }
+
     return room === undefined || isReservedName(room) || matches(this.grant.rooms, room)
   }
 
@@ -117,9 +120,11 @@ export class LoginSession implements Login, TokenProvider {
       return await this.request({ action: 'connect' }, this.#closing.signal)
     } catch (error) {
       this.#failure = error as WaypostError
+
       if (this.#failure.code === 'not-allowed') {
         this.#end(this.#failure)
       }
+
       throw error
     }
   }
@@ -162,12 +167,14 @@ export class LoginSession implements Login, TokenProvider {
     try {
       const isLoggedIn = await this.#checkBeforeSignOut()
       await leave()
+
       if (!isLoggedIn) {
         return
       }
 
       // Removing the device has usually ended the login already, but the edge may have missed it.
       await this.request({ action: 'sign-out' }).catch(ignoreIfSignedOut)
+
       if ((await this.#currentGrant()) !== undefined) {
         throw changingLoginError()
       }
@@ -198,6 +205,7 @@ export class LoginSession implements Login, TokenProvider {
     if (latest !== undefined && latest.loggedInAtMs !== grant.loggedInAtMs) {
       throw changingLoginError()
     }
+
     return latest !== undefined
   }
 
@@ -247,6 +255,7 @@ export function secretIn({ secret }: LoginGrant): string {
       hint: 'Set IDENTITY_SECRET on your server, or pass a passkey or a recovery phrase as `secret`.',
     })
   }
+
   return secret
 }
 
@@ -268,5 +277,6 @@ function ignoreIfSignedOut(error: unknown): undefined {
   if (error instanceof WaypostError && error.code === 'signed-out') {
     return undefined
   }
+
   throw error
 }

@@ -30,14 +30,21 @@ const noteSocket = ({ request, socket }: RequestEvent) => void tcpSockets.set(re
 let isSubscribed = false
 
 export function openWebSocket(url: URL, subprotocols?: string[]): WebSocket {
-  if (channels === undefined) return new WebSocket(url, subprotocols)
-  if (!isSubscribed) channels.subscribe('undici:client:sendHeaders', noteSocket)
+  if (channels === undefined) {
+    return new WebSocket(url, subprotocols)
+  }
+
+  if (!isSubscribed) {
+    channels.subscribe('undici:client:sendHeaders', noteSocket)
+  }
+
   isSubscribed = true
   let upgrade = {}
   const noteRequest = ({ request }: RequestEvent) => {
     upgrade = request
   }
   channels.subscribe('undici:request:create', noteRequest)
+
   try {
     const socket = new WebSocket(url, subprotocols)
     upgrades.set(socket, upgrade)
@@ -61,6 +68,9 @@ export function closeWebSocket(
       ? undefined
       : tcpSockets.get(upgrades.get(socket) ?? {})
   socket.close(code)
+
   const destroy = () => socket.readyState === WebSocket.CLOSED || tcp?.destroy()
-  if (tcp !== undefined) (setTimeout(destroy, CLOSE_TIMEOUT_MS) as { unref?(): void }).unref?.()
+  if (tcp !== undefined) {
+    ;(setTimeout(destroy, CLOSE_TIMEOUT_MS) as { unref?(): void }).unref?.()
+  }
 }

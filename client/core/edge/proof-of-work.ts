@@ -56,8 +56,14 @@ export async function answerChallenge(
   options: ProofOfWorkOptions,
 ): Promise<ChallengeAnswer | undefined> {
   const challenge = readChallenge(fromBase64url(text) ?? new Uint8Array())
-  if (challenge === undefined) return undefined
-  if (challenge.bits === 0) return { challenge, proofOfWork: new Uint8Array(PROOF_OF_WORK_BYTES) }
+  if (challenge === undefined) {
+    return undefined
+  }
+
+  if (challenge.bits === 0) {
+    return { challenge, proofOfWork: new Uint8Array(PROOF_OF_WORK_BYTES) }
+  }
+
   const binding = await proofOfWorkBinding(hash, audience, peer)
   return { challenge, proofOfWork: solveChallenge(challenge, binding, options) }
 }
@@ -104,13 +110,17 @@ async function solveInWorker(
   task: ProofOfWorkTask,
   signal: AbortSignal,
 ): Promise<Uint8Array | undefined> {
-  if (typeof Worker !== 'function' || typeof URL.createObjectURL !== 'function') return undefined
+  if (typeof Worker !== 'function' || typeof URL.createObjectURL !== 'function') {
+    return undefined
+  }
+
   // The Worker's program is built from source text, so that it needs no file of its own and works
   // with any bundler. These functions must therefore not refer to anything outside themselves. If a
   // bundler adds such a reference, the Worker fails and we do the work on the main thread.
   const program = `(${workerLoop})(${sha256Block},${nonceSearcher})`
   const url = URL.createObjectURL(new Blob([program], { type: 'text/javascript' }))
   let worker: Worker | undefined
+
   try {
     worker = new Worker(url)
     const { promise, resolve } = Promise.withResolvers<Uint8Array | undefined>()
@@ -120,6 +130,7 @@ async function solveInWorker(
     })
     worker.addEventListener('message', ({ data }: MessageEvent<Uint8Array>) => resolve(data))
     worker.postMessage(task)
+
     return await orAborted(promise, signal)
   } catch {
     signal.throwIfAborted()
@@ -140,9 +151,13 @@ function workerLoop(block: typeof sha256Block, searcherOf: typeof nonceSearcher)
     const searcher = searcherOf(block(), challenge, binding, bits, puzzles)
     const turns = new MessageChannel()
     turns.port1.onmessage = () => {
-      if (searcher.step(16_384)) postMessage(searcher.proofOfWork())
-      else turns.port2.postMessage(null)
+      if (searcher.step(16_384)) {
+        postMessage(searcher.proofOfWork())
+      } else {
+        turns.port2.postMessage(null)
+      }
     }
+
     turns.port2.postMessage(null)
   })
 }
@@ -151,11 +166,16 @@ async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal): Promis
   const { challenge, binding, bits, puzzles } = task
   const searcher = nonceSearcher(sha256Block(), challenge, binding, bits, puzzles)
   const { port1, port2 } = new MessageChannel()
+
   try {
     for (;;) {
       const untilMs = performance.now() + SLICE_MS
-      while (performance.now() < untilMs)
-        if (searcher.step(SLICE_TRIES)) return searcher.proofOfWork()
+      while (performance.now() < untilMs) {
+        if (searcher.step(SLICE_TRIES)) {
+          return searcher.proofOfWork()
+        }
+      }
+
       await nextTurn(port1, port2)
       signal.throwIfAborted()
     }
@@ -172,7 +192,10 @@ async function solveInSlices(task: ProofOfWorkTask, signal: AbortSignal): Promis
 function nextTurn(receiver: MessagePort, sender: MessagePort): Promise<void> {
   const { setImmediate } = globalThis as { setImmediate?: (run: () => void) => void }
   return new Promise((resolve) => {
-    if (setImmediate !== undefined) return setImmediate(resolve)
+    if (setImmediate !== undefined) {
+      return setImmediate(resolve)
+    }
+
     receiver.onmessage = () => resolve()
     sender.postMessage(null)
   })

@@ -39,30 +39,44 @@ export function roomErrorOf(
   cause: unknown,
   edge: URL,
 ): WaypostError {
-  if (reason === 'identity-foreign') return foreignIdentityError()
+  if (reason === 'identity-foreign') {
+    return foreignIdentityError()
+  }
+
   const known = cause instanceof WaypostError ? cause : undefined
   const isTemporary = known?.code === 'edge-unreachable' || known?.code === 'quota'
-  if (reason === 'unreachable' && isTemporary) return known
+  if (reason === 'unreachable' && isTemporary) {
+    return known
+  }
+
   // If there are several edges, a refusal by one of them is not final.
-  if (reason === 'unreachable')
+  if (reason === 'unreachable') {
     return new WaypostError(
       'edge-unreachable',
       `could not connect to ${edge}${known ? `: ${known.message}` : ''}`,
       { cause, ...(known && { hint: known.hint }) },
     )
+  }
+
   // The edge did not issue a pass, refused this peer, or is incompatible. The recorded cause says
   // which of these happened.
   if (
     ['no-pass', 'blacklisted', 'not-allowed', 'forbidden'].includes(reason) &&
     known &&
     !isTemporary
-  )
+  ) {
     return known
-  if (reason === 'no-pass' && cause instanceof Error) return deviceError(cause)
+  }
+
+  if (reason === 'no-pass' && cause instanceof Error) {
+    return deviceError(cause)
+  }
+
   const { code, message } = ENDS[reason] ?? {
     code: 'not-allowed',
     message: `the edge refused: ${reason}`,
   }
+
   return new WaypostError(code, `${message} ('${room}')`, { cause })
 }
 

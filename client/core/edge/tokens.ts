@@ -58,10 +58,12 @@ export class Tokens implements TokenProvider {
   readonly #closing = new AbortController()
 
   constructor(source: TokenSource) {
-    if (typeof source !== 'function')
+    if (typeof source !== 'function') {
       throw new TypeError(
         'connect: token must be a function, so that the client can get a new token',
       )
+    }
+
     this.#source = source
   }
 
@@ -72,8 +74,12 @@ export class Tokens implements TokenProvider {
   async fresh(name?: string): Promise<string> {
     const room = applicationRoom(name)
     this.#closing.signal.throwIfAborted()
+
     const failure = this.#failures.get(room)
-    if (room === undefined && failure?.code === 'not-allowed') throw failure
+    if (room === undefined && failure?.code === 'not-allowed') {
+      throw failure
+    }
+
     const call = this.#calls.get(room) ?? this.#call(room).finally(() => this.#calls.delete(room))
     this.#calls.set(room, call)
     return call
@@ -96,7 +102,9 @@ export class Tokens implements TokenProvider {
    * have signed in since.
    */
   forgetRefusal(): void {
-    if (this.#failures.get(undefined)?.code === 'not-allowed') this.#failures.delete(undefined)
+    if (this.#failures.get(undefined)?.code === 'not-allowed') {
+      this.#failures.delete(undefined)
+    }
   }
 
   /** Stops waiting for `token()`, so that no timer keeps a process alive. */
@@ -114,10 +122,12 @@ export class Tokens implements TokenProvider {
           throw new Error(`it has not answered in ${TOKEN_TIMEOUT_MS} ms`)
         },
       )
+
       const suffix = tokenSuffix(token)
       this.#last.set(room, suffix)
       this.#failures.delete(room)
       this.#setLoginError(undefined)
+
       return suffix
     } catch (cause) {
       signal.throwIfAborted()
@@ -126,14 +136,24 @@ export class Tokens implements TokenProvider {
         ? cause
         : failed((cause as Error | undefined)?.message ?? cause, { cause })
       this.#failures.set(room, error)
-      if (isRefusal) this.#last.delete(room)
-      if (error.cause instanceof Response && error.cause.status === 401) this.#setLoginError(error)
+
+      if (isRefusal) {
+        this.#last.delete(room)
+      }
+
+      if (error.cause instanceof Response && error.cause.status === 401) {
+        this.#setLoginError(error)
+      }
+
       throw error
     }
   }
 
   #setLoginError(cause: WaypostError | undefined): void {
-    if (!cause === !this.loginError) return
+    if (!cause === !this.loginError) {
+      return
+    }
+
     const hint = 'Ask the user to sign in, and then connect again.'
     this.loginError =
       cause && new WaypostError('not-allowed', 'the login has ended', { cause, hint })
@@ -146,17 +166,26 @@ export class Tokens implements TokenProvider {
       ? this.#source(room)
       : this.#source(undefined, document))
     const token = answer instanceof Response ? await tokenIn(answer) : answer
-    if (typeof token !== 'string' || token.length > TOKEN_LENGTH_MAX)
+    if (typeof token !== 'string' || token.length > TOKEN_LENGTH_MAX) {
       throw new TypeError(`it must return a string of at most ${TOKEN_LENGTH_MAX} characters`)
+    }
+
     return token.trim()
   }
 }
 
 async function tokenIn(response: Response): Promise<string> {
   const { ok, status } = response
-  if (ok) return response.text()
+  if (ok) {
+    return response.text()
+  }
+
   void response.body?.cancel().catch(() => {}) // Frees the connection. Only the status is reported.
-  if (status !== 401 && status !== 403) throw new Error(`status ${status}`)
+
+  if (status !== 401 && status !== 403) {
+    throw new Error(`status ${status}`)
+  }
+
   throw new WaypostError('not-allowed', `token() was refused with status ${status}`, {
     cause: response,
     hint: 'Sign in again, or ask for access.',
@@ -165,8 +194,10 @@ async function tokenIn(response: Response): Promise<string> {
 
 function failed(why: unknown, options?: ErrorOptions): WaypostError {
   // Without a network, `token()` is merely the first request that fails.
-  if (globalThis.navigator?.onLine === false)
+  if (globalThis.navigator?.onLine === false) {
     return new WaypostError('edge-unreachable', 'this device is offline', options)
+  }
+
   const hint = 'Check the server that issues your tokens.'
   return new WaypostError('edge-unreachable', `token() failed: ${why}`, { ...options, hint })
 }

@@ -87,11 +87,13 @@ export class TunnelSocket {
     }
 
     this.#isPosting = true
+
     while (this.#unsent !== '' && this.#isOpenAtEdge) {
       const text = this.#unsent.slice(0, TUNNEL_POST_LENGTH_MAX)
       this.#unsent = this.#unsent.slice(text.length)
       await Promise.all([this.port?.post(text), sleep(POST_PERIOD_MS)])
     }
+
     this.#isPosting = false
   }
 }

@@ -59,6 +59,7 @@ export class TunnelTransport {
     if (!tunnel?.acceptsSockets) {
       tunnel = this.#startTunnel()
     }
+
     tunnel.add(socket, url, subprotocols)
   }
 
@@ -78,6 +79,7 @@ export class TunnelTransport {
       },
       onEnd: () => this.#tunnels.delete(tunnel),
     })
+
     this.#tunnels.add(tunnel)
     this.#newest = tunnel
 
@@ -92,6 +94,7 @@ export class TunnelTransport {
     }
 
     this.#state = 'probing'
+
     if (!(await this.#webSockets.probe())) {
       this.#state = 'blocked'
       this.#probeAtMs = nowMs() + backoffMs(this.#failedProbes++, PROBE_BASE_MS, PROBE_MAX_MS)
@@ -100,6 +103,7 @@ export class TunnelTransport {
 
     this.#state = 'restored'
     this.#webSockets.onRestored()
+
     for (const tunnel of this.#tunnels) {
       tunnel.close(CLOSE_RECONNECTING)
     }

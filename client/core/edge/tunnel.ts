@@ -78,6 +78,7 @@ export class Tunnel {
 
     const path = url.pathname.slice(this.#edge.url.pathname.length) + url.search
     const body = JSON.stringify({ path, subprotocols })
+
     if (number === 0) {
       // A failed request looks like a broken WebSocket, which does not report a cause either.
       const end = () => this.#end()
@@ -114,6 +115,7 @@ export class Tunnel {
           this.#dispatch(line.slice(EVENT_PREFIX.length))
         }
       }
+
       if (lines.held > 0) {
         this.#reportProgress()
       }
@@ -234,6 +236,7 @@ export class Tunnel {
     for (const socket of this.#sockets) {
       socket.receive(BROKEN)
     }
+
     this.#listener.onEnd()
     this.#started.resolve()
   }

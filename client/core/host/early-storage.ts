@@ -60,6 +60,7 @@ export async function openEarlyStorage(
   if (early === undefined) {
     database?.close()
   }
+
   return early
 }
 
@@ -96,6 +97,7 @@ async function expectedName({
   if (typeof identity === 'string') {
     return identity
   }
+
   return identity?.passphrase === undefined ? identity?.name : undefined
 }
 
@@ -129,6 +131,7 @@ async function unlock(
       ? isRemoved(whole, identityId, network).then((removed) => !removed)
       : isLoggedIn(loginRequest, identityId),
   ])
+
   const { ended, stop } = watchEnd(browserDevice, database, name, identityId)
 
   return {
@@ -156,6 +159,7 @@ function storageCryptography(): StorageCrypto {
     random: (length) => crypto.getRandomValues(new Uint8Array(length)),
     aead: { key: async (bytes) => (await openSuite()).aead.key(bytes) },
   }
+
   return { subtle, suite }
 }
 

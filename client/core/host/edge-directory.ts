@@ -75,7 +75,10 @@ export function edgeDirectory(edges: Edges): EdgeDirectory {
       return (edges.failover?.working ?? [edges.current]).map(accessTo)
     },
     on: (event, listener) => {
-      if (event === 'outage' && edges.hasOutage) (listener as EdgeEvents['outage'])()
+      if (event === 'outage' && edges.hasOutage) {
+        ;(listener as EdgeEvents['outage'])()
+      }
+
       return edges.events.add(event, listener)
     },
     forgetRefusal: () => edges.forgetRefusal(),
@@ -86,8 +89,10 @@ export function edgeDirectory(edges: Edges): EdgeDirectory {
 function recommend(edges: Edges, urls: readonly string[]): boolean {
   // Clients of a closed edge ignore recommendations, because a third party's edge would admit users
   // whom the closed edge refuses.
-  if (!mayUseDiscoveredEdges(edges.client) || edges.configured.some(({ info }) => info?.isClosed))
+  if (!mayUseDiscoveredEdges(edges.client) || edges.configured.some(({ info }) => info?.isClosed)) {
     return false
+  }
+
   edges.referred = urls.filter((url) => edges.configured.every((edge) => edge.url.href !== url))
   const used = {
     url: edges.current.url.href,
@@ -95,14 +100,19 @@ function recommend(edges: Edges, urls: readonly string[]): boolean {
     inUse: true,
     discovered: false,
   } as const
+
   const others = edges.referred.map(
     (url) => ({ url, state: 'untried', inUse: false, discovered: true }) as const,
   )
   edges.statusBeforeFailover = others.length === 0 ? undefined : [used, ...others]
   edges.failover?.learn(urls)
+
   // On a cold start during an outage, the first socket can fail before the stored recommendations
   // have been read.
-  if (others.length > 0) void edges.retryFailover()
+  if (others.length > 0) {
+    void edges.retryFailover()
+  }
+
   return true
 }
 
@@ -132,7 +142,9 @@ export function edgeAccess(edges: Edges, pinned?: Edge): EdgeAccess {
       } finally {
         // A feature that addresses particular edges relies on `working`, so we must report this
         // edge's failure to failover.
-        if (pinned && !isAnswered && !init?.signal?.aborted) edges.socketEvent(pinned, 'refused')
+        if (pinned && !isAnswered && !init?.signal?.aborted) {
+          edges.socketEvent(pinned, 'refused')
+        }
       }
     },
     redeem: async (voucher) => redeemVoucher(edge(), voucher),

@@ -64,10 +64,15 @@ class EarlyMessages {
       timer: setTimeout(() => this.release(from), STRANGER_WAITS_MS),
       bytes: 0,
     }
+
     this.#held.set(from, held)
     held.bytes += bytes.length + LINK_OVERHEAD_BYTES
-    if (held.bytes > STRANGER_BYTES_MAX) reject(this.#client, { handling }, 'unwanted')
-    else held.messages.push([bytes.slice(), via, handling])
+
+    if (held.bytes > STRANGER_BYTES_MAX) {
+      reject(this.#client, { handling }, 'unwanted')
+    } else {
+      held.messages.push([bytes.slice(), via, handling])
+    }
   }
 
   /**
@@ -76,16 +81,26 @@ class EarlyMessages {
    */
   release(from: PeerLink): void {
     const held = this.#held.get(from)
-    if (held === undefined) return
+    if (held === undefined) {
+      return
+    }
+
     this.#held.delete(from)
     clearTimeout(held.timer)
-    for (const [bytes, via, handling] of held.messages)
-      if (from.isVisible) this.#client.receive(from, bytes, via, handling)
-      else reject(this.#client, { handling }, 'unwanted')
+
+    for (const [bytes, via, handling] of held.messages) {
+      if (from.isVisible) {
+        this.#client.receive(from, bytes, via, handling)
+      } else {
+        reject(this.#client, { handling }, 'unwanted')
+      }
+    }
   }
 
   close(): void {
-    for (const link of this.#held.keys()) this.release(link)
+    for (const link of this.#held.keys()) {
+      this.release(link)
+    }
   }
 }
 
@@ -109,6 +124,7 @@ export function hostOf(waypost: object, feature: string): FeatureHost {
   const registry =
     client.features instanceof FeatureRegistry ? client.features : new FeatureRegistry(client)
   client.features = registry
+
   return registry.hostOf(feature)
 }
 
@@ -123,9 +139,15 @@ export function perPeer(
   return ({ id }, isConnected) => {
     const before = endpoints.get(id) ?? 0
     const now = before + (isConnected ? 1 : -1)
-    if (now === 0) endpoints.delete(id)
-    else endpoints.set(id, now)
-    if (before === 0 || now === 0) handler(id, isConnected)
+    if (now === 0) {
+      endpoints.delete(id)
+    } else {
+      endpoints.set(id, now)
+    }
+
+    if (before === 0 || now === 0) {
+      handler(id, isConnected)
+    }
   }
 }
 
@@ -150,9 +172,20 @@ class FeatureRegistry implements ClientFeatures {
     this.#client = client
     this.#clock = new EdgeClock(client.parts.edges, this.#closing.signal)
     this.#early = new EarlyMessages(client)
-    for (const link of client.links.all.values()) if (isForFeatures(link)) this.#connected.add(link)
-    for (const link of client.links.all.values()) attachMeter(link, client)
-    if (client.isClosed) this.abort() // The client closed while the features were still loading.
+
+    for (const link of client.links.all.values()) {
+      if (isForFeatures(link)) {
+        this.#connected.add(link)
+      }
+    }
+
+    for (const link of client.links.all.values()) {
+      attachMeter(link, client)
+    }
+
+    if (client.isClosed) {
+      this.abort() // The client closed while the features were still loading.
+    }
   }
 
   hostOf(name: string): FeatureHost {
@@ -164,9 +197,11 @@ class FeatureRegistry implements ClientFeatures {
   #open(name: string): FeatureHost {
     const feature: Feature = { peerHandlers: [], messageHandlers: [], readStatus: () => undefined }
     this.#features.set(name, feature)
+
     const client = this.#client
     const { parts, links } = client
     parts.storage ??= memoryStorage()
+
     return {
       name,
       waypost: client.api,
@@ -179,14 +214,22 @@ class FeatureRegistry implements ClientFeatures {
       onClose: (save) => void this.#closeHandlers.push(save),
       onPeer: (handler) => {
         feature.peerHandlers.push(handler)
-        for (const link of this.#connected) handler(link, true)
+        for (const link of this.#connected) {
+          handler(link, true)
+        }
       },
       send: async (to, bytes, { reliable = true, mayHandshake = false, ...options } = {}) => {
         const link = linkTo(client, to, name)
-        if (!link?.isReachable && !(mayHandshake && link?.via)) throw unreachable(to)
+        if (!link?.isReachable && !(mayHandshake && link?.via)) {
+          throw unreachable(to)
+        }
+
         const message = encodeFeatureMessage({ feature: name, bytes })
-        if (reliable) await link.send('service', message, { share: 'live', ...options })
-        else link.sendDatagram(message)
+        if (reliable) {
+          await link.send('service', message, { share: 'live', ...options })
+        } else {
+          link.sendDatagram(message)
+        }
       },
       onMessage: (handler) => void feature.messageHandlers.push(handler),
       onStream: (handler) =>
@@ -216,29 +259,43 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   #allows({ right }: Feature, { connectionId }: Endpoint): boolean {
-    if (right === undefined) return true
+    if (right === undefined) {
+      return true
+    }
+
     const { links } = this.#client
     const link = links.all.get(connectionId)
     const access = link?.featureAccess
+
     // We do not know the rights of an endpoint that never shared a room with us. On a closed edge,
     // such an endpoint is allowed only if it is visible to the application.
     const isAllowed = access
       ? !lacks({ access }, DENIED[right])
       : link?.isVisible || !links.hasSeenRights
-    if (!isAllowed) this.#client.dropped('not-allowed')
+    if (!isAllowed) {
+      this.#client.dropped('not-allowed')
+    }
+
     return isAllowed
   }
 
   #extend(feature: string, extensions: Extensions): void {
     for (const part of Object.keys(extensions)) {
       const supplier = this.#suppliers.get(part) ?? feature
-      if (supplier !== feature)
+      if (supplier !== feature) {
         throw new RangeError(`extend: the feature '${supplier}' already supplies ${part}`)
+      }
+
       this.#suppliers.set(part, feature)
     }
+
     Object.assign(this.extensions, extensions)
+
     const { parts } = this.#client
-    if (extensions.connector && parts.notDirect === 'no-webrtc') parts.notDirect = undefined
+    if (extensions.connector && parts.notDirect === 'no-webrtc') {
+      parts.notDirect = undefined
+    }
+
     const router = extensions.messageRouter
     if (router !== undefined) {
       router.install(routerPort(this.#client))
@@ -247,30 +304,58 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
-    if (this.#closing.signal.aborted) handling.refuse('unwanted')
-    else this.#early.hold(from, bytes, via, handling)
+    if (this.#closing.signal.aborted) {
+      handling.refuse('unwanted')
+    } else {
+      this.#early.hold(from, bytes, via, handling)
+    }
   }
 
   /** Notifies all features when an endpoint connected or disconnected. */
   linkChanged(link: PeerLink): void {
     attachMeter(link, this.#client)
-    if (link.isVisible) this.#early.release(link)
-    for (const handler of this.#linkHandlers) handler(link)
+
+    if (link.isVisible) {
+      this.#early.release(link)
+    }
+
+    for (const handler of this.#linkHandlers) {
+      handler(link)
+    }
+
     const isConnected = isForFeatures(link) && !link.isClosed
-    if (this.#connected.has(link) === isConnected) return
-    if (isConnected) this.#connected.add(link)
-    else this.#connected.delete(link)
-    for (const { peerHandlers } of this.#features.values())
-      for (const handler of peerHandlers) handler(link, isConnected)
+    if (this.#connected.has(link) === isConnected) {
+      return
+    }
+
+    if (isConnected) {
+      this.#connected.add(link)
+    } else {
+      this.#connected.delete(link)
+    }
+
+    for (const { peerHandlers } of this.#features.values()) {
+      for (const handler of peerHandlers) {
+        handler(link, isConnected)
+      }
+    }
   }
 
   receive(from: Endpoint, message: Uint8Array): void {
     const decoded = tryDecodeFeatureMessage(message)
-    if (decoded === undefined) return this.#client.dropped('malformed')
+    if (decoded === undefined) {
+      return this.#client.dropped('malformed')
+    }
+
     const feature = this.#features.get(decoded.feature)
-    if (feature === undefined || !this.#allows(feature, from)) return
+    if (feature === undefined || !this.#allows(feature, from)) {
+      return
+    }
+
     const bytes = decoded.bytes.slice()
-    for (const handler of feature.messageHandlers) handler(from, bytes)
+    for (const handler of feature.messageHandlers) {
+      handler(from, bytes)
+    }
   }
 
   get status(): FeatureStatus {
@@ -308,7 +393,9 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   membersChanged(): void {
-    for (const handler of this.#memberHandlers) handler()
+    for (const handler of this.#memberHandlers) {
+      handler()
+    }
   }
 
   abort(cause?: unknown): void {
@@ -329,9 +416,15 @@ function routerPort(client: WaypostClient): RouterPort {
     deliver: (parties, data, via, handling) => {
       const id = parties.from.id as PeerId
       const message = client.decode({ id, connectionId: id }, data, via, handling)
-      if (message === undefined) return
-      if (isForClientChannel(message)) client.channels.receive({ ...message, ...parties })
-      else reject(client, message, 'invalid')
+      if (message === undefined) {
+        return
+      }
+
+      if (isForClientChannel(message)) {
+        client.channels.receive({ ...message, ...parties })
+      } else {
+        reject(client, message, 'invalid')
+      }
     },
     endpointOf: (to, what) => client.linkTo(to, what),
     sendByLink: (to, data, options) => client.send(data, { ...options, to }),
@@ -423,6 +516,7 @@ function unreserved(context: Uint8Array): Uint8Array {
       'sign: this context is reserved for the core; define a separate context for the feature',
     )
   }
+
   return context
 }
 

@@ -37,7 +37,9 @@ export function linkControl(
     onChange,
     configure: (settings) => {
       Object.assign(links.settings, settings)
-      for (const link of links.all.values()) link.wake()
+      for (const link of links.all.values()) {
+        link.wake()
+      }
     },
     connect: (endpoint) => links.to(endpoint)?.connect(),
     reveal: (endpoint) => links.to(endpoint) && links.reveal(endpoint),
@@ -47,7 +49,9 @@ export function linkControl(
     },
     close: (endpoint) => {
       const link = links.to(endpoint)
-      if (link !== undefined && !viewOf(link, client).isUsed) links.end(link)
+      if (link !== undefined && !viewOf(link, client).isUsed) {
+        links.end(link)
+      }
     },
     openCircuit: (endpoint, forward, isCutOff = false) => {
       // A relay peer can forge signals and drop records, so we open no circuit to a peer that is
@@ -59,8 +63,10 @@ export function linkControl(
         isTaken ||
         links.blocked.has(endpoint.id) ||
         endpoint.connectionId === parts.identity.connectionId
-      )
+      ) {
         return undefined
+      }
+
       return new Circuit(endpoint, forward, parts, links, (link) => client.directChanged(link))
     },
     get activity() {
@@ -93,6 +99,7 @@ function viewOf(link: PeerLink, { links, allRooms, streams }: WaypostClient): Li
   const isInRoom = [...allRooms].some(
     (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.of(connectionId),
   )
+
   return {
     endpoint: link,
     isReachable,

@@ -17,7 +17,10 @@ const LINK_FAILURES = ['timeout', 'peer-unreachable']
 
 /** Starts measuring the link's reliability and bandwidth, unless that has already been done. */
 export function attachMeter(link: PeerLink, client: WaypostClient): void {
-  if (link.meter !== undefined) return
+  if (link.meter !== undefined) {
+    return
+  }
+
   const meter = new LinkMeter()
   link.meter = {
     read: () => meter.qualityOn(link.via),
@@ -46,6 +49,7 @@ export function joinedRooms(client: WaypostClient, feature: string): RoomLinks[]
   const groups = [...client.allRooms].filter(({ name }) => name.startsWith(GROUP_PREFIX))
   const all = [...client.rooms.values(), ...groups].map(({ connection }) => connection)
   const joined = all.filter(({ machine }) => machine.address !== undefined)
+
   return joined.map((room) => roomLinks(room, client, feature))
 }
 
@@ -60,7 +64,10 @@ function roomLinks(
     links: [...links.all.values()].flatMap((link) => {
       const { connectionId } = link
       const member = machine.canReach(connectionId) ? machine.roster.of(connectionId) : undefined
-      if (member === undefined) return []
+      if (member === undefined) {
+        return []
+      }
+
       const { id: peer, roundTripMs } = link
       const via = link.isReachable ? link.via : undefined
       return [{ peer, address: member.address, via, roundTripMs, ...qualityOf(link) }]

@@ -89,6 +89,7 @@ export class Meeting {
 
       this.#unfiltered = this.#room.connection.listener
       this.#room.connection.listener = this.#filter(this.#unfiltered, selection)
+
       if (!selection.keepsLinks) {
         roomsWithoutHold.add(this.#room)
       }
@@ -98,6 +99,7 @@ export class Meeting {
     }
 
     meetingCounts.set(this.#room, (meetingCounts.get(this.#room) ?? 0) + 1)
+
     if (client.isClosed) {
       this.leave()
     } else {
@@ -169,10 +171,12 @@ export class Meeting {
     if (this.#hasLeft) {
       return
     }
+
     this.#hasLeft = true
 
     const others = (meetingCounts.get(this.#room) ?? 1) - 1
     meetingCounts.set(this.#room, others)
+
     if (others === 0 && this.#room.isHidden) {
       roomsWithoutHold.add(this.#room)
       void this.#room.leave()
@@ -224,11 +228,13 @@ export class Meeting {
       },
       entered: async (again) => {
         room.entered(again)
+
         if (again) {
           return feature()?.interrupted?.(false)
         }
 
         await Promise.all(this.members.map((member) => this.#verdicts.get(member)))
+
         if (this.state !== 'closed') {
           selection.joined?.()
         }
@@ -241,6 +247,7 @@ export class Meeting {
         if (this.#linked.has(member)) {
           room.departed(member, departure)
         }
+
         feature()?.memberLeft?.(member)
       },
       ended: (reason, cause, edge) => {

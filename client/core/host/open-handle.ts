@@ -72,19 +72,28 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
   const entries = entriesOf(host)
   const keyFound = Promise.resolve(opening.key)
   keyFound.catch(() => {}) // It is awaited below, unless the call has already failed.
+
   let entry: Entry | undefined
   const open = async (ended: AbortSignal): Promise<Api & HandleOf<Events>> => {
     const key = await keyFound
-    while (entries.get(key)?.resource.released) await entries.get(key)?.resource.released
+    while (entries.get(key)?.resource.released) {
+      await entries.get(key)?.resource.released
+    }
+
     ended.throwIfAborted()
+
     const known = entries.get(key)?.resource.state === 'closed' ? undefined : entries.get(key)
-    for (const [name, value] of Object.entries(settings))
-      if (known && value !== undefined && value !== known.settings[name])
+    for (const [name, value] of Object.entries(settings)) {
+      if (known && value !== undefined && value !== known.settings[name]) {
         throw new TypeError(
           `${title} is already open with another \`${name}\`; pass the same one each time`,
         )
+      }
+    }
+
     entry = known ?? { resource: newResource(opening, entries, key), settings }
     entries.set(key, entry)
+
     const resource = entry.resource as Resource<Events>
     const handle = new OpenHandle(resource)
     ended.addEventListener('abort', () => void handle.close())
@@ -94,18 +103,24 @@ export function openHandle<Events extends HandleEvents, Thing, Api extends objec
     entry.thing ??= within(title, { timeoutMs: Infinity, closed: resource.closed }, () =>
       opening.create(resource),
     )
+
     try {
       return handle.expose(await opening.api((await entry.thing) as Thing, handle))
     } catch (error) {
       await entry.thing.catch((failure) => void resource.end(failure))
       const hasFailed = resource.released !== undefined
       await handle.close()
+
       // The first caller may have failed for a reason of its own, such as a used invitation, so we
       // try again with our arguments.
-      if (known && hasFailed) return open(ended)
+      if (known && hasFailed) {
+        return open(ended)
+      }
+
       throw error
     }
   }
+
   const closed = parent ? AbortSignal.any([host.signal, parent.signal]) : host.signal
   const late = () => entry?.resource.timeoutError?.(limits.timeoutMs)
   return within(
@@ -126,9 +141,12 @@ function newResource<Events extends HandleEvents>(
     try {
       await resource.onEnd?.(error)
     } finally {
-      if (entries.get(key)?.resource === resource) entries.delete(key)
+      if (entries.get(key)?.resource === resource) {
+        entries.delete(key)
+      }
     }
   }
+
   const resource: Resource<Events> = Object.assign(new Shared(title, events, release), {
     closed: closing.signal,
   })
@@ -141,5 +159,6 @@ const entriesOf = oncePer((host: FeatureHost) => {
     Promise.all([...entries.values()].map(({ resource }) => resource.end(host.signal.reason.cause)))
   host.signal.addEventListener('abort', endAll)
   host.onClose(endAll)
+
   return entries
 })

@@ -22,7 +22,10 @@ export function openStream(
 ): WaypostStream {
   const client = clientOf(host.waypost)
   const link = linkTo(client, to, host.name)
-  if (link === undefined) throw unreachable(to)
+  if (link === undefined) {
+    throw unreachable(to)
+  }
+
   client.streams ??= new Streams(client)
   return Object.assign(client.streams.open(streamLabel(host.name), link), { share })
 }

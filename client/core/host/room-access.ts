@@ -45,8 +45,10 @@ export interface ApplicationRoom {
  * for (const member of members) void hostOf(waypost, 'poll').send(member, question)
  */
 export function accessOf(room: Pick<Room, 'name' | 'state'>, caller: string): ApplicationRoom {
-  if (typeof room?.name !== 'string' || typeof room.state !== 'string')
+  if (typeof room?.name !== 'string' || typeof room.state !== 'string') {
     throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
+  }
+
   return roomAccess(clientOf(room), room.name, room.state !== 'closed')
 }
 

@@ -30,11 +30,16 @@ export async function withDeviceSession(
   storage: Storage,
 ): Promise<Identity> {
   let identity = await withSession(suite, peer)
-  while (isOfOriginal(identity.connectionId) !== isOriginal)
+  while (isOfOriginal(identity.connectionId) !== isOriginal) {
     identity = await withSession(suite, peer)
-  if (isOriginal) return { ...identity, isOwnConnection: async (id) => isOfOriginal(id) }
+  }
+
+  if (isOriginal) {
+    return { ...identity, isOwnConnection: async (id) => isOfOriginal(id) }
+  }
 
   const stored = storeConnection(storage, identity.connectionId)
+
   // A full disk must not prevent connecting. `isOwnConnection` reports the failure.
   stored.catch(() => {})
 
@@ -70,5 +75,6 @@ async function recognizeConnection(storage: Storage, id: string): Promise<boolea
   if (isOwn) {
     await storage.commit(new Map([[NAMED + id, NO_BYTES]]))
   }
+
   return isOwn
 }

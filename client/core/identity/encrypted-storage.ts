@@ -120,6 +120,7 @@ export async function encryptedStorage(
   const encryption = await entryEncryption(cryptography, storageKey)
   const closing = new AbortController()
   const locks = new Set<() => void>()
+
   /** Commits take effect in the order they are called, and each read sees the commits before it. */
   const commits = new SerialQueue()
   const read = async <Result>(work: () => Promise<Result>): Promise<Result> => {
@@ -130,6 +131,7 @@ export async function encryptedStorage(
       throw problem
     })
   }
+
   const write = async <Input, Result>(
     prepare: () => Promise<Input>,
     work: (input: Input) => Promise<Result>,
@@ -140,13 +142,16 @@ export async function encryptedStorage(
     const preparing = prepare()
     const writing = commits.run(async () => work(await preparing))
     await Promise.all([preparing, writing])
+
     return writing
   }
+
   const commit = (changes: Changes, fence?: Fence) =>
     write(
       () => sealAll(encryption, changes),
       (rows) => database.write(rows, fence),
     )
+
   return {
     processes: database.processes,
     get: (key) => read(() => readEntry(database, encryption, key)),
@@ -158,8 +163,12 @@ export async function encryptedStorage(
         token: toBase64url(cryptography.suite.random(16)),
       }
       await write(async () => fence, database.raise.bind(database))
+
       return async (changes) => {
-        if (await commit(changes, fence)) return
+        if (await commit(changes, fence)) {
+          return
+        }
+
         onLost()
         throw new WaypostError(
           'storage-failed',
@@ -171,15 +180,25 @@ export async function encryptedStorage(
       const signal = AbortSignal.any([closing.signal, options.signal ?? closing.signal])
       const release = await database.lock(name, { ...options, signal })
       locks.add(release)
+
       return () => {
-        if (locks.delete(release)) release()
+        if (locks.delete(release)) {
+          release()
+        }
       }
     },
     close: async () => {
-      if (closing.signal.aborted) return
+      if (closing.signal.aborted) {
+        return
+      }
+
       closing.abort(new WaypostError('closed', 'this identity was closed'))
       await commits.settled()
-      for (const release of locks) release()
+
+      for (const release of locks) {
+        release()
+      }
+
       locks.clear()
       database.close()
     },
@@ -194,6 +213,7 @@ async function readEntry(
   const rowKey = await encryption.encryptKey(key)
   const [row] = await database.read(rowKey, after(rowKey), 1)
   const entry = row && (await encryption.open(rowKey, row.bytes))
+
   return entry && decodeEntry(entry)[1]
 }
 
@@ -208,6 +228,7 @@ async function readFolder(
   const to = before === undefined ? `${rowKey}~` : await encryption.encryptKey(before)
   const rows = await database.read(from, to, limit)
   const entries = await Promise.all(rows.map(({ rowKey, bytes }) => encryption.open(rowKey, bytes)))
+
   return entries.flatMap((entry) => (entry === undefined ? [] : [decodeEntry(entry)]))
 }
 
@@ -223,6 +244,7 @@ async function sealAll(encryption: EntryEncryption, changes: Changes): Promise<C
     const rowKey = await encryption.encryptKey(key)
     return [rowKey, entry && (await encryption.seal(rowKey, entry))] as const
   })
+
   return new Map(await Promise.all(sealed))
 }
 

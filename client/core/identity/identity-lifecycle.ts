@@ -67,10 +67,12 @@ export function watchEnd(device: Device, database: Database, name: string, id: s
   const channel = channelOf(device, name)
   // In Node, the channel must not keep the process alive.
   ;(channel as { unref?: () => void } | undefined)?.unref?.()
+
   const ended = new Promise<WaypostError>((resolve) => {
     if (channel !== undefined) {
       channel.onmessage = ({ data }) => data !== id && resolve(data ? replaced() : signedOut())
     }
+
     database.onEvicted = resolve
   })
 
@@ -78,6 +80,7 @@ export function watchEnd(device: Device, database: Database, name: string, id: s
     channel?.close()
     delete database.onEvicted
   }
+
   return { ended, stop }
 }
 
@@ -114,6 +117,7 @@ export async function awaitSent(
   const hooks = client.features?.extensions
   const storageOf = (feature: string) =>
     storageBelow(storage, `${feature}/${client.parts.network}/`)
+
   // We look at the documents' storage ourselves, because this page may not have loaded their code.
   // A '~' marks mere bookkeeping.
   const describeEdits = async () => {
@@ -121,8 +125,10 @@ export async function awaitSent(
       ([key]) => !key.includes('~'),
     )
     const { size } = new Set(keys.map(([key]) => key.split('/')[1]))
+
     return size > 0 && `edits to ${size} document${size > 1 ? 's' : ''}`
   }
+
   // Another page of the site may have left mail, and without its code we cannot tell what was sent.
   const describeMail = async () => {
     if (hooks?.describeUnsent !== undefined) {
@@ -138,13 +144,18 @@ export async function awaitSent(
     attemptAtEdge(hooks?.flush?.(), Math.min(EDGE_WAIT_MS, timeoutMs)),
     attemptAtEdge(hooks?.flushReceipts?.(), timeoutMs),
   ])
+
   let unsent: string
   do {
     // The first pause lets the features store what the application did just before signing out.
     await sleep(UNSENT_POLL_MS)
     unsent = [await describeEdits(), await describeMail()].filter(Boolean).join(' and ')
-    if (unsent === '') return
+
+    if (unsent === '') {
+      return
+    }
   } while (nowMs() < endMs && !client.isClosed)
+
   throw new WaypostError('unsent-work', `this device has not yet sent ${unsent}`, {
     hint: 'Ask the user whether to wait for a connection, or to lose them with `signOut({ discardUnsent: true })`.',
   })

@@ -72,37 +72,66 @@ function checkChosen(what: string, choice: IdentityChoice): Exclude<IdentityChoi
     checkName(what, choice)
     return { name: choice }
   }
-  if (typeof choice !== 'object' || choice === null)
+
+  if (typeof choice !== 'object' || choice === null) {
     throw new TypeError(`${what} must be a name, or { name, secret?, passphrase? }`)
+  }
+
   checkOptions(what, choice, ['name', 'secret', 'passphrase', 'directory'])
+
   // A `secret` that is undefined by mistake would silently give each device its own identity.
-  if ('secret' in choice && typeof choice.secret !== 'function')
+  if ('secret' in choice && typeof choice.secret !== 'function') {
     throw new TypeError(`${what}: secret must be a function, which is called once per device`)
+  }
+
   checkName(`${what}: name`, choice.name)
-  if (choice.passphrase !== undefined) checkPassphrase(`${what}: passphrase`, choice.passphrase)
+
+  if (choice.passphrase !== undefined) {
+    checkPassphrase(`${what}: passphrase`, choice.passphrase)
+  }
+
   checkDirectory(what, choice.directory)
   return choice
 }
 
 function checkName(what: string, name: string): void {
-  if (typeof name !== 'string') throw new TypeError(`${what} must be a string`)
+  if (typeof name !== 'string') {
+    throw new TypeError(`${what} must be a string`)
+  }
+
   // Any printable ASCII character is allowed, because names are often user ids such as 'auth0|17'
   // or email addresses.
-  if (name.length > IDENTITY_NAME_LENGTH_MAX || !/^[!-~]+$/.test(name))
+  if (name.length > IDENTITY_NAME_LENGTH_MAX || !/^[!-~]+$/.test(name)) {
     throw new RangeError(`${what} is not well formed: ${JSON.stringify(name)}`)
+  }
 }
 
 function checkPassphrase(what: string, passphrase: string): void {
-  if (typeof passphrase !== 'string') throw new TypeError(`${what} must be a string`)
-  if (passphrase === '') throw new RangeError(`${what} must not be empty`)
-  if (passphrase.length > PASSPHRASE_LENGTH_MAX)
+  if (typeof passphrase !== 'string') {
+    throw new TypeError(`${what} must be a string`)
+  }
+
+  if (passphrase === '') {
+    throw new RangeError(`${what} must not be empty`)
+  }
+
+  if (passphrase.length > PASSPHRASE_LENGTH_MAX) {
     throw new RangeError(`${what} must have at most ${PASSPHRASE_LENGTH_MAX} characters`)
+  }
 }
 
 function checkDirectory(what: string, directory: string | undefined): void {
-  if (directory === undefined) return
-  if (typeof directory !== 'string') throw new TypeError(`${what}: the directory must be a string`)
-  if (directory === '') throw new RangeError(`${what}: the directory must not be empty`)
+  if (directory === undefined) {
+    return
+  }
+
+  if (typeof directory !== 'string') {
+    throw new TypeError(`${what}: the directory must be a string`)
+  }
+
+  if (directory === '') {
+    throw new RangeError(`${what}: the directory must not be empty`)
+  }
 }
 
 /** Reads a passphrase from an options object, and rejects any other option. */
@@ -112,8 +141,12 @@ function takeOption<Name extends string>(
   options: { readonly [name in Name]?: string } | undefined,
 ): string | undefined {
   checkOptions(what, options, [option])
+
   const passphrase = options?.[option]
-  if (passphrase !== undefined) checkPassphrase(`${what}: ${option}`, passphrase)
+  if (passphrase !== undefined) {
+    checkPassphrase(`${what}: ${option}`, passphrase)
+  }
+
   return passphrase
 }
 
@@ -150,29 +183,39 @@ export async function openPersistentIdentity(
   signal = new AbortController().signal,
   device?: Device,
 ): Promise<OpenIdentity> {
-  if (successors.has(chosen as object)) return chosen as unknown as OpenIdentity
+  if (successors.has(chosen as object)) {
+    return chosen as unknown as OpenIdentity
+  }
+
   const { name, passphrase, secret, directory } = checkChosen('connect: identity', chosen)
   const place = { ...(await deviceFor(directory, device)), name, passphrase }
   const database = await place.device.open(name)
+
   try {
     const unlocked = await unlockOrCreate(place, database, secret, signal)
     const { id, secrets, storage } = unlocked
     const opened = await withKeys(place, unlocked, await rootsIn(storage, FORMER))
     wipe(secrets)
+
     const { ended, stop } = watchEnd(place.device, database, name, id)
     const release = async (reason?: WaypostError) => {
       stop()
+
       // If the mark cannot be written, the edge refuses the next client too, which then tries
       // again.
-      if (reason?.code === 'identity-replaced' || reason?.code === 'identity-conflict')
+      if (reason?.code === 'identity-replaced' || reason?.code === 'identity-conflict') {
         await storage.commit(new Map([[OUTDATED + id, NO_BYTES]])).catch(() => {})
+      }
+
       await storage.close()
     }
+
     const lifecycle: IdentityLifecycle = {
       ended,
       signOut: (client, options) => signOut(place, client, { stop, release }, options),
       replace: (...args) => replace(place, id, ...args),
     }
+
     return { ...opened, lifecycle, release }
   } catch (problem) {
     database.close()
@@ -196,16 +239,27 @@ async function unlockOrCreate(
   const isUsable = async ({ id, storage }: Unlocked) =>
     !secret || !(await storage.get(OUTDATED + id))
   let unlocked = await current()
-  if (unlocked && (await isUsable(unlocked))) return unlocked
+  if (unlocked && (await isUsable(unlocked))) {
+    return unlocked
+  }
+
   // Tabs that start at the same time take turns, so that only the first one calls `secret()`, which
   // may prompt the user.
   const release = secret && (await database.lock(SECRET_LOCK, { signal }))
   try {
     unlocked = await current()
-    if (unlocked && (await isUsable(unlocked))) return unlocked
+
+    if (unlocked && (await isUsable(unlocked))) {
+      return unlocked
+    }
+
     const root = secret ? await orAborted(rootFromSecret(suite.hash, secret), signal) : undefined
-    if (unlocked && root) await exchangeRoot(place, database, unlocked, root)
-    else await add(place, database, newSecrets(suite.random, root))
+    if (unlocked && root) {
+      await exchangeRoot(place, database, unlocked, root)
+    } else {
+      await add(place, database, newSecrets(suite.random, root))
+    }
+
     return await unlock(place, database, await database.identity())
   } finally {
     release?.()
@@ -232,11 +286,15 @@ async function withUnlocked<Result>(
 ): Promise<Result> {
   const database = await place.device.open(place.name)
   let unlocked: Unlocked | undefined
+
   try {
     unlocked = await unlock(place, database, await database.identity())
     return await work(unlocked, database)
   } finally {
-    if (unlocked) wipe(unlocked.secrets)
+    if (unlocked) {
+      wipe(unlocked.secrets)
+    }
+
     await (unlocked?.storage ?? database).close()
   }
 }
@@ -262,6 +320,7 @@ async function withKeys(
       withFeatureKey(await withSession(suite, await identityFromRoot(suite, root)), root),
     ),
   )
+
   const storage = await storageOfKey(whole, identity.id, formerRoots.length > 0)
   return {
     identity,
@@ -284,11 +343,21 @@ async function exchangeRoot(
   isAccepted = false,
 ): Promise<void> {
   const id = peerIdText((await identityFromRoot(place.cryptography.suite, root)).id)
-  if (id === old.id) return old.storage.commit(new Map([[OUTDATED + id, undefined]]))
+  if (id === old.id) {
+    return old.storage.commit(new Map([[OUTDATED + id, undefined]]))
+  }
+
   const changes = new Map(isAccepted ? await leftovers(old.storage, id) : [])
-  if ((await old.storage.list(FORMER)).length === 0) changes.set(FIRST + old.id, NO_BYTES)
-  for (const [key, attempted] of await old.storage.list(ATTEMPTED))
-    if (key !== ATTEMPTED + id) changes.set(key.replace(ATTEMPTED, FORMER), attempted)
+  if ((await old.storage.list(FORMER)).length === 0) {
+    changes.set(FIRST + old.id, NO_BYTES)
+  }
+
+  for (const [key, attempted] of await old.storage.list(ATTEMPTED)) {
+    if (key !== ATTEMPTED + id) {
+      changes.set(key.replace(ATTEMPTED, FORMER), attempted)
+    }
+  }
+
   await old.storage.commit(
     changes.set(FORMER + old.id, old.secrets.root).set(OUTDATED + id, undefined),
   )
@@ -306,13 +375,19 @@ function replace<Result>(
   return withUnlocked(place, async (old, database) => {
     const { storage } = old
     await storage.lock(SECRET_LOCK) // Closing the storage releases it.
-    if (peerIdText(((await database.identity()) as StoredIdentity).id) !== id) throw replaced()
+
+    if (peerIdText(((await database.identity()) as StoredIdentity).id) !== id) {
+      throw replaced()
+    }
+
     const root = await rootFromSecret(place.cryptography.suite.hash, secret)
     const used = [old.secrets.root, ...(await rootsIn(storage, FORMER))]
-    if (used.some((each) => equalBytes(each, root)))
+    if (used.some((each) => equalBytes(each, root))) {
       throw new WaypostError('secret-failed', 'the new secret has been used before', {
         hint: 'Raise the `version` of `createIdentitySecret`, or create a new passkey or recovery phrase.',
       })
+    }
+
     const secrets = { ...old.secrets, root, isOriginal: false }
     const peer = await identityFromRoot(place.cryptography.suite, root)
 
@@ -320,13 +395,16 @@ function replace<Result>(
     for (const each of abandoned) {
       await storeAttempt(place, storage, each)
     }
+
     const keys = await withKeys(place, { storage, secrets, peer }, [
       ...used,
       ...(await rootsIn(storage, ATTEMPTED)),
     ])
     await storage.commit(new Map([[ATTEMPTED + keys.identity.id, root]]))
+
     const next = { ...keys, release: async () => {} }
     successors.add(next)
+
     const result = await handOver(next)
     await exchangeRoot(place, database, old, root, true)
     return result
@@ -372,12 +450,14 @@ async function signOut(
   options: SignOutOptions = {},
 ): Promise<void> {
   checkOptions('signOut', options, ['discardUnsent', 'timeoutMs'])
+
   const { device, name } = place
-  if (options.discardUnsent !== true && (await read(device, name)) !== undefined)
+  if (options.discardUnsent !== true && (await read(device, name)) !== undefined) {
     await withUnlocked(place, async ({ id, storage }) => {
       const hasFormer = (await storage.list(FORMER)).length > 0
       await awaitSent(client, await storageOfKey(storage, id, hasFormer), options.timeoutMs)
     })
+  }
 
   const leave = async () => {
     // The other tabs must close first. Otherwise the edge would close them as a removed device.
@@ -385,6 +465,7 @@ async function signOut(
     announce(device, name)
     await attemptAtEdge(client.features?.extensions.leave?.())
   }
+
   await (client.parts.login?.signOut(leave) ?? leave())
 
   try {
@@ -416,6 +497,7 @@ async function list(directory: string | undefined): Promise<readonly PersistentI
   const { device } = await deviceFor(directory)
   const names = [...(await device.names())].sort()
   const all = await Promise.all(names.map(async (name) => describe(name, await read(device, name))))
+
   return all.filter((identity) => identity !== undefined)
 }
 
@@ -427,6 +509,7 @@ async function exportBackup(
 ): Promise<string> {
   checkName('export: name', name)
   checkPassphrase('export: passphrase', passphrase)
+
   const unlock = takeOption('export', 'unlock', options)
   const { device, cryptography } = await deviceFor(directory)
   const { secrets } = await secretsOf(
@@ -435,6 +518,7 @@ async function exportBackup(
   )
   const text = await makeBackup(cryptography, secrets.root, passphrase)
   wipe(secrets)
+
   return text
 }
 
@@ -455,20 +539,35 @@ async function importBackup(
   options?: { readonly lock?: string },
 ): Promise<PeerId> {
   checkName('import: name', name)
-  if (typeof backup !== 'string') throw new TypeError('import: backup must be a string')
+
+  if (typeof backup !== 'string') {
+    throw new TypeError('import: backup must be a string')
+  }
+
   checkPassphrase('import: passphrase', passphrase)
   const lock = takeOption('import', 'lock', options)
   const { device, cryptography } = await deviceFor(directory)
   const taken = () =>
     identityError('identity-taken', `there is already an identity '${name}' ${device.where}`)
-  if ((await read(device, name)) !== undefined) throw taken()
+
+  if ((await read(device, name)) !== undefined) {
+    throw taken()
+  }
+
   const root = await openBackup(cryptography, backup, passphrase)
-  if (typeof root === 'string') throw identityError(...BACKUP_CODES[root])
+  if (typeof root === 'string') {
+    throw identityError(...BACKUP_CODES[root])
+  }
+
   const secrets = newSecrets(cryptography.suite.random, root)
   const database = await device.open(name)
+
   try {
     const id = await add({ device, cryptography, name, passphrase: lock }, database, secrets)
-    if (id === undefined) throw taken()
+    if (id === undefined) {
+      throw taken()
+    }
+
     return peerIdText(id)
   } finally {
     wipe(secrets)
@@ -479,8 +578,11 @@ async function importBackup(
 /** Deletes an identity and everything it stored. Its clients close with `signed-out`. */
 async function forget(directory: string | undefined, name: string): Promise<void> {
   checkName('forget: name', name)
+
   const { device } = await deviceFor(directory)
-  if (!(await device.names()).includes(name)) throw notFound(device, name)
+  if (!(await device.names()).includes(name)) {
+    throw notFound(device, name)
+  }
 
   // Clients that were not told first would take the deletion for an eviction.
   announce(device, name)
@@ -495,19 +597,28 @@ async function deviceFor(
   checkDirectory('identities', directory)
   const subtle = subtleFor('identities')
   const isBrowser = typeof indexedDB !== 'undefined'
-  if (isBrowser && directory !== undefined)
+  if (isBrowser && directory !== undefined) {
     throw new TypeError('identities: a browser has no directories; leave out the directory')
-  if (isBrowser && (!indexedDB.databases || !globalThis.navigator?.locks))
+  }
+
+  if (isBrowser && (!indexedDB.databases || !globalThis.navigator?.locks)) {
     throw new WaypostError('unsupported', 'identities need indexedDB.databases and navigator.locks')
+  }
+
   const device = hosted ?? (isBrowser ? browserDevice : nodeDevice(subtle, directory))
-  if (device === undefined)
+  if (device === undefined) {
     throw new WaypostError('unsupported', 'identities need IndexedDB or Node')
+  }
+
   return { device, cryptography: { subtle, suite: await openSuite() } }
 }
 
 /** Returns undefined if there is no identity of this name. */
 async function read(device: Device, name: string): Promise<StoredIdentity | 'damaged' | undefined> {
-  if (!(await device.names()).includes(name)) return undefined
+  if (!(await device.names()).includes(name)) {
+    return undefined
+  }
+
   const database = await device.open(name)
   try {
     return await database.identity()
@@ -525,6 +636,7 @@ async function add(
 ): Promise<Uint8Array | undefined> {
   const { id } = await identityFromRoot(cryptography.suite, secrets.root)
   const algorithm = { name: 'AES-GCM', length: 256 }
+
   // WebCrypto returns a single key for a symmetric algorithm, although our type for `generateKey`
   // declares only key pairs.
   const key: SubtleKey = await cryptography.subtle.generateKey(algorithm, device.extractable, [
@@ -533,6 +645,7 @@ async function add(
   ])
   const locked = passphrase !== undefined
   const sealed = await sealSecrets(cryptography, key, { name, id, locked }, secrets, passphrase)
+
   return (await database.add({ id, locked, sealed, key }, overwrites)) ? id : undefined
 }
 
@@ -550,14 +663,26 @@ async function secretsOf(
     const [code, why] = OPEN_CODES[problem]
     return identityError(code, `the identity '${name}' ${device.where} ${why}${more}`)
   }
-  if (stored === undefined) throw notFound(device, name)
-  if (stored === 'damaged') throw failed(stored)
+
+  if (stored === undefined) {
+    throw notFound(device, name)
+  }
+
+  if (stored === 'damaged') {
+    throw failed(stored)
+  }
+
   const { id, locked, sealed, key } = stored
   const secrets = await openSecrets(cryptography, key, { name, id, locked }, sealed, passphrase)
-  if (typeof secrets === 'string')
+  if (typeof secrets === 'string') {
     throw failed(secrets, !locked && secrets === 'wrong-passphrase' ? '; it has none' : '')
+  }
+
   const peer = await identityFromRoot(cryptography.suite, secrets.root)
-  if (!equalBytes(peer.id, id)) throw failed('damaged')
+  if (!equalBytes(peer.id, id)) {
+    throw failed('damaged')
+  }
+
   return { secrets, peer }
 }
 
@@ -565,7 +690,10 @@ function describe(
   name: string,
   stored: StoredIdentity | 'damaged' | undefined,
 ): PersistentIdentity | undefined {
-  if (stored === 'damaged') return { name, id: undefined, locked: false }
+  if (stored === 'damaged') {
+    return { name, id: undefined, locked: false }
+  }
+
   return stored && { name, id: peerIdText(stored.id), locked: stored.locked }
 }
 

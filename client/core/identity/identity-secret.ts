@@ -21,14 +21,17 @@ export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promis
   const text = typeof answer === 'string' ? answer.trim() : ''
   const isPrefixed = text.startsWith(IDENTITY_SECRET_PREFIX)
   const bytes = isPrefixed ? fromBase64url(text.slice(IDENTITY_SECRET_PREFIX.length)) : answer
-  if (bytes instanceof Uint8Array && bytes.length === IDENTITY_SECRET_BYTES)
+  if (bytes instanceof Uint8Array && bytes.length === IDENTITY_SECRET_BYTES) {
     return hash.extract(IDENTITY_SECRET_LABEL, bytes)
+  }
+
   const found =
     answer instanceof Uint8Array
       ? `${answer.length} bytes`
       : typeof answer === 'string'
         ? `a text of ${text.length} characters`
         : `a value of type ${typeof answer}`
+
   throw new WaypostError(
     'secret-failed',
     `secret() returned ${found}, which is not an identity secret`,
@@ -44,16 +47,31 @@ async function answerOf(source: IdentitySecret): Promise<unknown> {
   let answer: unknown
   try {
     answer = await source()
-    if (!(answer instanceof Response)) return answer
-    if (answer.ok) return await answer.text()
+
+    if (!(answer instanceof Response)) {
+      return answer
+    }
+
+    if (answer.ok) {
+      return await answer.text()
+    }
+
     void answer.body?.cancel().catch(() => {}) // Frees the connection. Only the status is reported.
-    if (answer.status !== 401 && answer.status !== 403) throw new Error(`status ${answer.status}`)
+
+    if (answer.status !== 401 && answer.status !== 403) {
+      throw new Error(`status ${answer.status}`)
+    }
+
     throw new WaypostError('not-allowed', `secret() was refused with status ${answer.status}`, {
       hint: 'Sign in again.',
     })
   } catch (cause) {
-    if (cause instanceof WaypostError) throw cause
+    if (cause instanceof WaypostError) {
+      throw cause
+    }
+
     const why = (cause as Error | undefined)?.message ?? cause
+
     // A failed request is worth repeating, and `fetch` reports one as a TypeError. A passkey prompt
     // that the user has cancelled is not.
     const isTemporary = cause instanceof TypeError || answer instanceof Response

@@ -139,6 +139,7 @@ export async function newIdentity(suite: Suite): Promise<Omit<OpenIdentity, 'sto
   const seed = suite.random(SIZES.signatureSeed)
   const peer = await identityFromSeed(suite, seed, 'ephemeral')
   seed.fill(0)
+
   return { identity: await withSession(suite, peer), release: async () => {} }
 }
 

@@ -53,6 +53,7 @@ export const browserDevice: Device = {
           .createObjectStore(STORE, { keyPath: 'rowKey' })
           .createIndex('fence', 'fence', { unique: true })
       }
+
       return new IndexedDb(name, await resultOf(request))
     }),
   erase: async (name) => {
@@ -109,11 +110,16 @@ class IndexedDb implements Database {
   write(changes: ReadonlyMap<string, Uint8Array | undefined>, fence?: Fence): Promise<boolean> {
     const writing = this.#transact('readwrite', (store) => {
       for (const [rowKey, bytes] of changes) {
-        if (bytes === undefined) store.delete(rowKey)
-        else store.put({ rowKey, bytes })
+        if (bytes === undefined) {
+          store.delete(rowKey)
+        } else {
+          store.put({ rowKey, bytes })
+        }
       }
+
       return fence && store.put(rowOf(fence))
     })
+
     return isAccepted(writing)
   }
 
@@ -134,6 +140,7 @@ class IndexedDb implements Database {
         isGranted = true
         return new Promise<void>((release) => resolve(release))
       }
+
       // The request can also reject after the lock was granted: when the lock is stolen, or in
       // WebKit when the page enters the back/forward cache.
       navigator.locks
@@ -193,9 +200,11 @@ class IndexedDb implements Database {
     }
 
     this.#adopt(connection)
+
     if (this.#isClosed) {
       connection.close()
     }
+
     return connection
   }
 
@@ -273,6 +282,7 @@ async function openExisting(
     if (isMissing) {
       return undefined
     }
+
     if (retriesLeft === 0) {
       throw problem
     }
@@ -304,7 +314,10 @@ async function isAccepted(transaction: Promise<unknown>): Promise<boolean> {
     await transaction
     return true
   } catch (problem) {
-    if (causeName(problem) === 'ConstraintError') return false
+    if (causeName(problem) === 'ConstraintError') {
+      return false
+    }
+
     throw problem
   }
 }
@@ -324,5 +337,6 @@ function asIdentity(found: unknown): StoredIdentity | 'damaged' {
     typeof locked === 'boolean' &&
     sealed instanceof Uint8Array &&
     key instanceof CryptoKey
+
   return isIntact ? { id, locked, sealed, key } : 'damaged'
 }

@@ -4,6 +4,7 @@ import type { Storage } from './storage.ts'
 
 export function memoryStorage(): Storage {
   const values = new Map<string, Uint8Array>()
+
   // The first collator of a page takes more than 10 ms to create, so it must not be created during
   // `connect()`.
   let collator: Intl.Collator | undefined
@@ -24,8 +25,11 @@ export function memoryStorage(): Storage {
         .map(([key, value]) => [key, value.slice()]),
     commit: async (changes) => {
       for (const [key, value] of changes) {
-        if (value === undefined) values.delete(key)
-        else values.set(key, value.slice())
+        if (value === undefined) {
+          values.delete(key)
+        } else {
+          values.set(key, value.slice())
+        }
       }
     },
     lock: async (name) => {
@@ -33,10 +37,12 @@ export function memoryStorage(): Storage {
       const { promise, resolve } = Promise.withResolvers<void>()
       locks.set(name, promise)
       await earlier
+
       return resolve
     },
     // No other tab shares this storage, so there is nothing to fence against.
     fence: async () => storage.commit,
   }
+
   return storage
 }

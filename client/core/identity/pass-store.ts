@@ -25,6 +25,7 @@ export class PassStore {
     const bytes = await this.#storage.get(`pass ${edge}`).catch(() => undefined)
     const [until = '', pass = ''] = new TextDecoder().decode(bytes).split(' ')
     const untilMs = Math.min(Number(until), Date.now() + PASS_LIFETIME_MS)
+
     return Date.now() < untilMs ? { pass, untilMs } : undefined
   }
 

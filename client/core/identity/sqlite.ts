@@ -80,11 +80,16 @@ const SETUP = `
 /** Returns undefined outside Node. */
 export function nodeDevice(subtle: Subtle, directory?: string): Device | undefined {
   const { process } = globalThis as { process?: Process }
-  if (process?.versions?.node === undefined) return undefined
+  if (process?.versions?.node === undefined) {
+    return undefined
+  }
+
   const builtin = (name: string) => process.getBuiltinModule?.(name)
   const sqlite = builtin('node:sqlite') as Sqlite | undefined
-  if (sqlite === undefined)
+  if (sqlite === undefined) {
     throw new WaypostError('unsupported', 'this version of Node has no built-in SQLite')
+  }
+
   const files = builtin('node:fs') as Files
   const { homedir } = builtin('node:os') as { homedir(): string }
   return deviceOf(sqlite, files, subtle, directory ?? `${homedir()}/.waypost/identities`)
@@ -110,18 +115,23 @@ function deviceOf(
       attempt('SQLite', () => {
         const path = `${directory}/${escapeName(name)}${SUFFIX}`
         files.mkdirSync(directory, { recursive: true, mode: 0o700 })
+
         // Closing any descriptor of a file drops all of this process's locks on it, so we must not
         // touch a database that may be open: https://sqlite.org/howtocorrupt.html, section 2.2.
         if (!files.existsSync(path)) {
           files.closeSync(files.openSync(path, 'a', 0o600))
         }
+
         return new SqliteDatabase(DatabaseSync, files, path, subtle)
       }),
     erase: (name) =>
       attempt('SQLite', () => {
         const own = escapeName(name) + SUFFIX
-        for (const file of filesOf())
-          if (file.startsWith(own)) files.rmSync(`${directory}/${file}`, { force: true })
+        for (const file of filesOf()) {
+          if (file.startsWith(own)) {
+            files.rmSync(`${directory}/${file}`, { force: true })
+          }
+        }
       }),
   }
 }
@@ -147,16 +157,23 @@ class SqliteDatabase implements Database {
     this.#subtle = subtle
     this.#connection = new open(path)
     this.#inode = this.#currentInode()
+
     try {
       this.#connection.exec(SETUP)
     } catch (problem) {
-      if (!DAMAGED.includes(codeOf(problem))) throw problem
+      if (!DAMAGED.includes(codeOf(problem))) {
+        throw problem
+      }
+
       this.#isDamaged = true
     }
   }
 
   async identity(): Promise<StoredIdentity | 'damaged' | undefined> {
-    if (this.#isDamaged) return 'damaged'
+    if (this.#isDamaged) {
+      return 'damaged'
+    }
+
     const [row] = await this.read(IDENTITY_ROW, `${IDENTITY_ROW} `)
     return row && decodeIdentity(this.#subtle, row.bytes)
   }
@@ -193,6 +210,7 @@ class SqliteDatabase implements Database {
     if (this.#inode !== (await attempt('SQLite', () => this.#currentInode()))) {
       throw reportEviction(this)
     }
+
     return isAccepted
   }
 
@@ -208,9 +226,13 @@ class SqliteDatabase implements Database {
         const remove = this.#connection.prepare('DELETE FROM rows WHERE rowKey = ?')
         const isValid = fence === undefined || this.#isCurrent(fence)
         for (const [rowKey, bytes] of isValid ? changes : []) {
-          if (bytes === undefined) remove.run(rowKey)
-          else put.run(rowKey, bytes)
+          if (bytes === undefined) {
+            remove.run(rowKey)
+          } else {
+            put.run(rowKey, bytes)
+          }
         }
+
         this.#connection.exec('COMMIT')
         this.#purgeSoon()
         return isValid
@@ -228,7 +250,11 @@ class SqliteDatabase implements Database {
   #purgeSoon(): void {
     this.#purge ??= setAlarm(nowMs() + PURGE_DELAY_MS, () => {
       this.#connection.exec('PRAGMA busy_timeout = 0')
-      if (this.#purgeLog() === 'busy') this.#purgeSoon()
+
+      if (this.#purgeLog() === 'busy') {
+        this.#purgeSoon()
+      }
+
       this.#connection.exec(`PRAGMA busy_timeout = ${BUSY_TIMEOUT_MS}`)
     })
   }
@@ -236,6 +262,7 @@ class SqliteDatabase implements Database {
   #purgeLog(): 'busy' | undefined {
     this.#purge?.cancel()
     this.#purge = undefined
+
     try {
       const [result] = this.#connection.prepare('PRAGMA wal_checkpoint(TRUNCATE)').all()
       return (result as { readonly busy: number }).busy ? 'busy' : undefined
@@ -254,10 +281,12 @@ class SqliteDatabase implements Database {
   async lock(name: string, { signal }: { readonly signal: AbortSignal }): Promise<() => void> {
     while (true) {
       signal.throwIfAborted()
+
       const release = this.#tryLock(name)
       if (release !== undefined) {
         return release
       }
+
       await sleep(LOCK_RETRY_MS)
     }
   }
@@ -276,9 +305,11 @@ class SqliteDatabase implements Database {
       return () => connection.close()
     } catch (problem) {
       connection.close()
+
       if (codeOf(problem) === BUSY) {
         return undefined
       }
+
       throw problem
     }
   }
@@ -310,7 +341,10 @@ class SqliteDatabase implements Database {
   }
 
   close(): void {
-    if (this.#purge !== undefined) this.#purgeLog()
+    if (this.#purge !== undefined) {
+      this.#purgeLog()
+    }
+
     this.#connection.close()
   }
 }
@@ -320,7 +354,10 @@ export async function encodeIdentity(
   { id, locked, sealed, key }: StoredIdentity,
 ): Promise<Uint8Array> {
   const raw = await subtle.exportKey('raw', key)
-  if (!(raw instanceof ArrayBuffer)) throw new TypeError('a raw key must be bytes')
+  if (!(raw instanceof ArrayBuffer)) {
+    throw new TypeError('a raw key must be bytes')
+  }
+
   return concat([Uint8Array.of(locked ? 1 : 0), id, new Uint8Array(raw), sealed])
 }
 
@@ -328,10 +365,14 @@ export async function decodeIdentity(
   subtle: Subtle,
   bytes: Uint8Array,
 ): Promise<StoredIdentity | 'damaged'> {
-  if (bytes.length < 1 + PEER_ID_BYTES + KEY_BYTES) return 'damaged'
+  if (bytes.length < 1 + PEER_ID_BYTES + KEY_BYTES) {
+    return 'damaged'
+  }
+
   const reader = new Reader(bytes)
   const [locked, id, key] = [reader.u8(), reader.bytes(PEER_ID_BYTES), reader.bytes(KEY_BYTES)]
   const algorithm = { name: 'AES-GCM' }
+
   return {
     id,
     locked: locked === 1,

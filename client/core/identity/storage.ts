@@ -79,6 +79,7 @@ export function storageBelow(storage: Storage, folder: string, outside?: RegExp)
   const prefixOf = (key: string) => (outside?.test(key) ? '' : folder)
   const below = (commit: Storage['commit']) => (changes: Changes) =>
     commit(new Map([...changes].map(([key, value]) => [prefixOf(key) + key, value])))
+
   return {
     get: (key) => storage.get(prefixOf(key) + key),
     list: async (below, { after, before, ...range } = {}) => {
@@ -88,6 +89,7 @@ export function storageBelow(storage: Storage, folder: string, outside?: RegExp)
         ...(after !== undefined && { after: prefix + after }),
         ...(before !== undefined && { before: prefix + before }),
       })
+
       return entries.map(([key, value]) => [key.slice(prefix.length), value])
     },
     commit: below((changes) => storage.commit(changes)),

@@ -56,11 +56,13 @@ export class Circuit implements Relay {
       joinPosition: 0,
       connectedAtMs: 0,
     }
+
     this.network = network
     this.#links = links
     this.#forward = forward
     this.#changed = changed
     this.#path = new RelayPath(this, { address: 0, session: identity.session }, member)
+
     const isUnverified = links.all.get(connectionId)?.isUnverified ?? true
     this.#link = links.arrived(this, member, false)
     this.#link.isUnverified = isUnverified
@@ -72,12 +74,17 @@ export class Circuit implements Relay {
   }
 
   dispatch(input: RoomClientInput): void {
-    if (input.kind === 'relay' || input.kind === 'signal') this.#forward(input.kind, input.payload)
+    if (input.kind === 'relay' || input.kind === 'signal') {
+      this.#forward(input.kind, input.payload)
+    }
   }
 
   receive(as: 'relay' | 'signal', bytes: Uint8Array): void {
-    if (as === 'relay') this.#link.relayed(this, bytes)
-    else this.#link.signalled(bytes)
+    if (as === 'relay') {
+      this.#link.relayed(this, bytes)
+    } else {
+      this.#link.signalled(bytes)
+    }
   }
 
   /**
@@ -100,10 +107,20 @@ export class Circuit implements Relay {
    * path again.
    */
   close(isCutOff = false): void {
-    if (isCutOff && !this.#link.isDirectAlive) this.#link.secure.unanswered()
+    if (isCutOff && !this.#link.isDirectAlive) {
+      this.#link.secure.unanswered()
+    }
+
     this.#link.limitWindow(Number.POSITIVE_INFINITY)
-    if (!this.#link.isClosed) this.#links.departed(this, this.#link)
-    if (this.#link.confirmedCircuit === this) this.#link.confirmedCircuit = undefined
+
+    if (!this.#link.isClosed) {
+      this.#links.departed(this, this.#link)
+    }
+
+    if (this.#link.confirmedCircuit === this) {
+      this.#link.confirmedCircuit = undefined
+    }
+
     this.#changed(this.#link)
   }
 }

@@ -87,13 +87,19 @@ export class HandshakeTasks {
    */
   feed(id: number, bytes: Uint8Array): void {
     const begun = this.#tasks.get(id)
-    if (begun === undefined) return
+    if (begun === undefined) {
+      return
+    }
+
     const copy = bytes.slice() // The bytes may be a view of a buffer that will be reused.
     const received = begun.then(async (task) => {
-      if (task !== undefined && this.#tasks.has(id))
+      if (task !== undefined && this.#tasks.has(id)) {
         this.#report(id, await task.receive(copy).catch((): TaskResult => ({ kind: 'impossible' })))
+      }
+
       return task
     })
+
     this.#tasks.set(id, received)
   }
 
@@ -110,8 +116,13 @@ export class HandshakeTasks {
   }
 
   close(): void {
-    for (const id of [...this.#tasks.keys()]) this.end(id)
-    for (const id of [...this.#sessions.keys()]) this.retire(id)
+    for (const id of [...this.#tasks.keys()]) {
+      this.end(id)
+    }
+
+    for (const id of [...this.#sessions.keys()]) {
+      this.retire(id)
+    }
   }
 
   /**
@@ -119,17 +130,25 @@ export class HandshakeTasks {
    * any session that it established is erased.
    */
   #report(id: number, result: TaskResult): void {
-    if (this.#tasks.has(id)) this.#done(id, result)
-    else if (result.kind === 'established') this.retire(id)
+    if (this.#tasks.has(id)) {
+      this.#done(id, result)
+    } else if (result.kind === 'established') {
+      this.retire(id)
+    }
   }
 
   /** Resolves to undefined if the task cannot be started. */
   async #begin(effect: Begin, path: Path): Promise<Task | undefined> {
     const { task } = effect
-    if (!('session' in effect))
+    if (!('session' in effect)) {
       return effect.as === 'dial' ? this.#dial(task, path) : this.#answer(task, path)
+    }
+
     const keys = await this.#sessions.get(effect.session)?.later()
-    if (effect.as === 'accept') return keys?.accept(path)
+    if (effect.as === 'accept') {
+      return keys?.accept(path)
+    }
+
     return keys?.join(path, (bytes) => this.#report(task, { kind: 'send', bytes }))
   }
 
@@ -139,11 +158,18 @@ export class HandshakeTasks {
     const binding = path.binding('initiator')
     const initiator = await Initiator.start(suite, { identity, peer, binding, hello })
     this.#report(id, { kind: 'send', bytes: initiator.m1, isSent: hello !== undefined })
+
     return {
       receive: async (bytes) => {
         const answer = await initiator.receive(bytes)
-        if (answer.kind === 'drop') return answer
-        if (answer.kind === 'again') return { kind: 'repeat', bytes: answer.m3 }
+        if (answer.kind === 'drop') {
+          return answer
+        }
+
+        if (answer.kind === 'again') {
+          return { kind: 'repeat', bytes: answer.m3 }
+        }
+
         return this.#established(id, answer.session, answer.m3)
       },
       close: () => initiator.close(),
@@ -157,13 +183,22 @@ export class HandshakeTasks {
       binding: path.binding('responder'),
       admits,
     })
+
     return {
       receive: async (bytes) => {
         const answer = await responder.receive(bytes)
-        if (answer.kind === 'drop') return answer
-        if (answer.kind === 'answer') return { kind: 'send', bytes: answer.m2 }
-        if (equalBytes(answer.session.peer, peer))
+        if (answer.kind === 'drop') {
+          return answer
+        }
+
+        if (answer.kind === 'answer') {
+          return { kind: 'send', bytes: answer.m2 }
+        }
+
+        if (equalBytes(answer.session.peer, peer)) {
           return this.#established(id, answer.session, undefined)
+        }
+
         // The peer proved its identity, but it is not the peer that the room announced.
         eraseSession(answer.session)
         return { kind: 'drop', reason: 'wrong-peer' }
@@ -181,9 +216,13 @@ export class HandshakeTasks {
     const erase = () => eraseSession(session)
     const close = () => {
       layer.close()
-      if (later.promise === undefined) erase()
-      else void later.promise.then((keys) => keys.close(), erase)
+      if (later.promise === undefined) {
+        erase()
+      } else {
+        void later.promise.then((keys) => keys.close(), erase)
+      }
     }
+
     this.#sessions.set(id, { id, role, layer, sinceMs, later, close })
     return { kind: 'established', role, reply }
   }
@@ -218,7 +257,10 @@ export class HandshakeLimit {
     const nowMs = this.#nowMs()
     const one = take(this.#paidUntilMs.get(peer) ?? FULL, PEER_RATE, 1, nowMs)
     const all = take(this.#allPaidUntilMs, TOTAL_RATE, 1, nowMs)
-    if (!one.ok || !all.ok) return false
+    if (!one.ok || !all.ok) {
+      return false
+    }
+
     this.#allPaidUntilMs = all.paidUntilMs
     this.#paidUntilMs.set(peer, one.paidUntilMs)
     return true

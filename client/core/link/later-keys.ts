@@ -41,7 +41,10 @@ export class LaterKeys {
    */
   async join(path: Path, send: (message: Uint8Array) => void): Promise<Task | undefined> {
     const join = await this.#joins.start(path.binding(this.#role))
-    if (join === undefined) return undefined
+    if (join === undefined) {
+      return undefined
+    }
+
     send(join.message)
     return {
       receive: async (bytes) => {
@@ -58,8 +61,14 @@ export class LaterKeys {
     return {
       receive: async (bytes) => {
         const answer = await this.#joins.receive(bytes, path.binding(this.#role))
-        if (answer.kind === 'drop') return answer
-        if (answer.again) return { kind: 'repeat', bytes: answer.accept }
+        if (answer.kind === 'drop') {
+          return answer
+        }
+
+        if (answer.again) {
+          return { kind: 'repeat', bytes: answer.accept }
+        }
+
         return { kind: 'joined', number: answer.path, reply: answer.accept }
       },
     }
@@ -80,14 +89,25 @@ export class LaterKeys {
       ? updater.receive(...record, nowMs())
       : updater.offerIfDue(nowMs()))
     const { attached, path } = state
-    if (answer.kind === 'drop') return answer.reason
-    if (answer.kind !== 'send' || attached?.session.layer !== layer) return undefined
+
+    if (answer.kind === 'drop') {
+      return answer.reason
+    }
+
+    if (answer.kind !== 'send' || attached?.session.layer !== layer) {
+      return undefined
+    }
+
     const channel = channelOf(path, attached.number, 'control')
+
     // Sealing fails only if the session has ended, and then the record is no longer needed.
     const sealed = await layer
       .seal(channel, answer.type, answer.body, nowMs())
       .catch(() => undefined)
-    if (sealed !== undefined && state.attached === attached) path.send('control', sealed)
+    if (sealed !== undefined && state.attached === attached) {
+      path.send('control', sealed)
+    }
+
     return undefined
   }
 

@@ -86,6 +86,7 @@ class Deliveries {
         cancel(token)
         reject(new WaypostError('aborted', 'send was aborted; the message may still arrive'))
       }
+
       signal?.addEventListener('abort', abort, { once: true })
       const stopListening = () => signal?.removeEventListener('abort', abort)
       this.#open.set(token, { lane, resolve, reject, stopListening })
@@ -101,13 +102,24 @@ class Deliveries {
   settle(token: number, outcome: DeliveryOutcome, hasLeft = false): void {
     const delivery = this.#open.get(token)
     const isDelivered = typeof outcome === 'object'
-    if (isDelivered) this.#counts.delivered++
-    else if (!this.#isClosing && (!hasLeft || delivery?.lane === 'control')) this.#counts.failed++
-    if (delivery === undefined) return
+    if (isDelivered) {
+      this.#counts.delivered++
+    } else if (!this.#isClosing && (!hasLeft || delivery?.lane === 'control')) {
+      this.#counts.failed++
+    }
+
+    if (delivery === undefined) {
+      return
+    }
+
     this.#open.delete(token)
     delivery.stopListening()
-    if (isDelivered) delivery.resolve(outcome.via)
-    else delivery.reject(this.#errorOf(outcome))
+
+    if (isDelivered) {
+      delivery.resolve(outcome.via)
+    } else {
+      delivery.reject(this.#errorOf(outcome))
+    }
   }
 
   /** Marks the client as closing, so that later delivery failures are reported as `closed`. */
@@ -116,13 +128,21 @@ class Deliveries {
   }
 
   #errorOf(outcome: 'timeout' | 'abandoned' | Rejection): WaypostError {
-    if (outcome === 'timeout')
+    if (outcome === 'timeout') {
       return new WaypostError(
         'timeout',
         'the peer did not acknowledge the message in time; it may still arrive',
       )
-    if (outcome !== 'abandoned') return rejectionError(outcome)
-    if (this.#isClosing) return new WaypostError('closed', 'closed before the peer acknowledged')
+    }
+
+    if (outcome !== 'abandoned') {
+      return rejectionError(outcome)
+    }
+
+    if (this.#isClosing) {
+      return new WaypostError('closed', 'closed before the peer acknowledged')
+    }
+
     return new WaypostError(
       'peer-unreachable',
       'the peer left before it acknowledged the message, which may or may not have arrived',
@@ -299,6 +319,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.settings = options.settings
     this.#options = options
     this.#listener = listener
+
     const { resumeAt, settings } = options
     this.#link = new LinkMachine(newEpoch(), { needsVerdicts: true, resumeAt, settings })
     this.#runner = new MachineRunner(this.#link, (effect) => this.#perform(effect))
@@ -309,6 +330,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
   get secure(): SecureLink {
     if (this.#secure === undefined) {
       this.#secure = this.#options.makeSecure(this.#secureListener())
+
       for (const path of this.#rooms.values()) {
         if (path !== undefined) {
           this.#secure.addPath(path)
@@ -319,6 +341,7 @@ export class PeerLink implements Endpoint, ConnectableLink {
         this.#secure.close()
       }
     }
+
     return this.#secure
   }
 
@@ -409,19 +432,33 @@ export class PeerLink implements Endpoint, ConnectableLink {
   }
 
   arrived(room: Relay): void {
-    if (!this.#rooms.has(room)) this.#rooms.set(room, undefined)
+    if (!this.#rooms.has(room)) {
+      this.#rooms.set(room, undefined)
+    }
+
     this.roomChanged()
   }
 
   departed(room: Relay, { access }: Endpoint): void {
     const path = this.#rooms.get(room)
     this.#rooms.delete(room)
-    if (path !== undefined) this.#secure?.removePath(path)
+
+    if (path !== undefined) {
+      this.#secure?.removePath(path)
+    }
+
     this.#lastAccess = access ?? this.#lastAccess
-    if (access === undefined || isReservedName(room.name)) return
+
+    if (access === undefined || isReservedName(room.name)) {
+      return
+    }
+
     // On a closed edge, the endpoint may have left because it lost its access.
     this.#accessOutside = { denied: 255, user: '' }
-    if (this.access === this.#accessOutside) this.closeDirect()
+
+    if (this.access === this.#accessOutside) {
+      this.closeDirect()
+    }
   }
 
   /**
@@ -432,15 +469,32 @@ export class PeerLink implements Endpoint, ConnectableLink {
     let isNew = false
     for (const [room, known] of this.#rooms) {
       const path = room.pathTo(this.connectionId)
-      if (path === known || path?.isSameAs(known)) continue
-      if (known !== undefined) this.#secure?.removePath(known)
+      if (path === known || path?.isSameAs(known)) {
+        continue
+      }
+
+      if (known !== undefined) {
+        this.#secure?.removePath(known)
+      }
+
       this.#rooms.set(room, path)
-      if (path === undefined) continue
+
+      if (path === undefined) {
+        continue
+      }
+
       this.#secure?.addPath(path)
       isNew = true
     }
-    if (!isNew) return
-    if (!this.#link.idle) this.secure.want()
+
+    if (!isNew) {
+      return
+    }
+
+    if (!this.#link.idle) {
+      this.secure.want()
+    }
+
     this.#negotiation?.dispatch({ kind: 'reachable' })
   }
 
@@ -456,13 +510,20 @@ export class PeerLink implements Endpoint, ConnectableLink {
     }
 
     const { priority = 'normal', timeoutMs = LINK_TTL_MS, signal } = options
+
     // A lower limit applies only to the application's messages. Replies, presence and reports of
     // missed messages must still get through.
     const queueMax = lane === 'control' ? this.settings.queueMessagesMax : LINK_QUEUE_MESSAGES_MAX
-    if (lane !== 'streams' && this.waitingMessages >= queueMax)
+    if (lane !== 'streams' && this.waitingMessages >= queueMax) {
       throw new WaypostError('queue-full', `${queueMax} messages to ${this.id} are waiting`)
-    if (lane !== 'service') this.connect()
-    else if (!this.isReachable) this.secure.want()
+    }
+
+    if (lane !== 'service') {
+      this.connect()
+    } else if (!this.isReachable) {
+      this.secure.want()
+    }
+
     const deadlineMs = nowMs() + timeoutMs
     const gate = this.settings.shaper?.gateOf(this, lane, options)
     const sending = this.#deliveries.begin(
@@ -480,23 +541,40 @@ export class PeerLink implements Endpoint, ConnectableLink {
         }),
       (token) => this.#runner.dispatch({ kind: 'cancel', token }),
     )
+
     this.meter?.track(bytes.length, sending)
     return sending
   }
 
   sendDatagram(data: Uint8Array): void {
     this.datagramAtMs = nowMs()
-    if (this.isReachable) return this.#runner.dispatch({ kind: 'datagram', data })
-    if (this.#relay === undefined) return
+
+    if (this.isReachable) {
+      return this.#runner.dispatch({ kind: 'datagram', data })
+    }
+
+    if (this.#relay === undefined) {
+      return
+    }
+
     this.secure.want()
-    if (this.#early.length === DATAGRAMS_HELD_MAX) this.#early.shift()
+
+    if (this.#early.length === DATAGRAMS_HELD_MAX) {
+      this.#early.shift()
+    }
+
     this.#early.push({ data, untilMs: nowMs() + DATAGRAMS_HELD_MS })
   }
 
   #sendEarly(): void {
     const early = this.#early
     this.#early = []
-    for (const { data, untilMs } of early) if (nowMs() < untilMs) this.sendDatagram(data)
+
+    for (const { data, untilMs } of early) {
+      if (nowMs() < untilMs) {
+        this.sendDatagram(data)
+      }
+    }
   }
 
   networkChanged(): void {
@@ -553,8 +631,11 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   relayed(room: Relay, payload: Uint8Array): void {
     const path = this.#rooms.get(room)
-    if (path === undefined) this.#listener.dropped('unknown-peer')
-    else this.secure.receive(path, 'control', payload)
+    if (path === undefined) {
+      this.#listener.dropped('unknown-peer')
+    } else {
+      this.secure.receive(path, 'control', payload)
+    }
   }
 
   #perform(effect: LinkEffect): void {
@@ -563,35 +644,51 @@ export class PeerLink implements Endpoint, ConnectableLink {
         if (!this.#isPermitted()) {
           return
         }
-        for (const { length } of effect.frame) this.#options.counts.sentBytes += length
+
+        for (const { length } of effect.frame) {
+          this.#options.counts.sentBytes += length
+        }
+
         return this.secure.transmit(effect.path, effect.channel, effect.frame)
+
       case 'deliver':
         return this.#deliver(effect)
+
       case 'deliverDatagram':
         return this.#listener.receive(this, effect.data, viaOf(effect.via), UNACKNOWLEDGED)
+
       case 'rejected':
         return this.#deliveries.settle(effect.token, effect.reason)
+
       case 'directChanged':
         return this.#listener.directChanged(this)
+
       case 'settled':
         return this.#deliveries.settle(
           effect.token,
           effect.outcome === 'acknowledged' ? { via: viaOf(effect.via) } : effect.outcome,
           this.hasLeft && !this.isKnown,
         )
+
       case 'pathChanged':
         return this.#listener.pathChanged(this)
+
       case 'unanswered':
         // A circuit is about to be replaced, which would interrupt a handshake on it. It renews the
         // keys when it closes.
         return (this.confirmedCircuit ?? this.secure).unanswered()
+
       case 'directSilent':
         // If we have lost our network, the sockets of our rooms are dead too, although that may not
         // have been detected yet.
-        for (const room of this.#rooms.keys()) room.dispatch({ kind: 'suspected' })
+        for (const room of this.#rooms.keys()) {
+          room.dispatch({ kind: 'suspected' })
+        }
         return this.#negotiation?.dispatch({ kind: 'silent' })
+
       case 'directResponsive':
         return this.#negotiation?.dispatch({ kind: 'responsive' })
+
       case 'drop':
         return this.dropped(effect.reason)
     }
@@ -601,22 +698,33 @@ export class PeerLink implements Endpoint, ConnectableLink {
     this.#options.counts.received++
     const bytes = data.length // Read the length now, so that the closures do not retain the data.
     const consumed = () => this.#runner.dispatch({ kind: 'consumed', lane, bytes })
-    if (lane === 'streams' || lane === 'service')
+
+    if (lane === 'streams' || lane === 'service') {
       return this.#listener.receiveService(this, lane, data, consumed)
+    }
 
     this.settings.shaper?.received(this, bytes)
     let state: 'undecided' | 'decided' | 'finished' = 'undecided'
     const decide = (rejection?: Rejection) => {
-      if (state !== 'undecided') return
+      if (state !== 'undecided') {
+        return
+      }
+
       state = 'decided'
       this.#runner.dispatch({ kind: 'verdict', ticket, rejection })
     }
+
     const finish = (rejection?: Rejection) => {
       decide(rejection)
-      if (state === 'finished') return
+
+      if (state === 'finished') {
+        return
+      }
+
       state = 'finished'
       consumed()
     }
+
     this.#listener.receive(this, data, viaOf(via), {
       accept: () => decide(),
       refuse: finish,
@@ -633,9 +741,12 @@ export class PeerLink implements Endpoint, ConnectableLink {
         }
       },
       pathUp: (path, roundTripMs) => {
-        if (path === 'relay') this.#runner.dispatch({ kind: 'pathUp', path, roundTripMs })
-        else if (this.#negotiation !== undefined)
+        if (path === 'relay') {
+          this.#runner.dispatch({ kind: 'pathUp', path, roundTripMs })
+        } else if (this.#negotiation !== undefined) {
           this.#runner.dispatch({ kind: 'pathUp', path, health: this.#negotiation.health })
+        }
+
         this.#sendEarly()
         this.#negotiation?.secured()
       },
@@ -651,8 +762,14 @@ export class PeerLink implements Endpoint, ConnectableLink {
    * first messages go through the relay.
    */
   connect(): void {
-    if (!this.isReachable) this.secure.want()
-    if (this.#options.notDirect !== undefined || this.#negotiation?.isIdle === false) return
+    if (!this.isReachable) {
+      this.secure.want()
+    }
+
+    if (this.#options.notDirect !== undefined || this.#negotiation?.isIdle === false) {
+      return
+    }
+
     this.#connectSoon ??= setAlarm(Math.max(nowMs(), this.#awaitsOfferUntilMs), () => {
       this.#connectSoon = undefined
       this.#negotiate((negotiation) => negotiation.dispatch({ kind: 'connect' }))
@@ -679,7 +796,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
 
   /** Runs `next` with the negotiation, loading its code first if necessary. Calls stay in order. */
   #negotiate(next: (negotiation: Negotiation) => void): void {
-    if (this.#negotiation !== undefined) return next(this.#negotiation)
+    if (this.#negotiation !== undefined) {
+      return next(this.#negotiation)
+    }
+
     this.#loading ??= this.#loadNegotiation()
     void this.#loading.then(() => this.#negotiation && next(this.#negotiation))
   }
@@ -687,7 +807,10 @@ export class PeerLink implements Endpoint, ConnectableLink {
   async #loadNegotiation(): Promise<void> {
     const direct = await this.#options.loadDirect()
     this.#loading = undefined // If the download failed, we try again with the next message.
-    if (!this.isClosed) this.#negotiation = direct?.negotiate(this, this.#options.isFirst)
+
+    if (!this.isClosed) {
+      this.#negotiation = direct?.negotiate(this, this.#options.isFirst)
+    }
   }
 
   signal(payload: Uint8Array): void {

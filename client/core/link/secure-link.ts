@@ -129,12 +129,16 @@ export class SecureLink {
       inherited: false,
       ...parts,
     })
+
     this.#runner.dispatch({ kind: 'pathUp', path: id, via: path.via, load: path.load })
   }
 
   removePath(path: Path): void {
     const state = this.#paths.get(path)
-    if (state === undefined) return
+    if (state === undefined) {
+      return
+    }
+
     this.#detach(state)
     this.#paths.delete(path)
     this.#runner.dispatch({ kind: 'pathDown', path: state.id })
@@ -153,23 +157,39 @@ export class SecureLink {
   /** Encrypts a frame and sends it. Does nothing if no path of this kind is open. */
   transmit(via: PathName, channel: ChannelName, frame: readonly Uint8Array[]): void {
     const state = this.#openPath(via)
-    if (state === undefined) return
+    if (state === undefined) {
+      return
+    }
+
     this.#writer(state, channel)?.push(frame)
     this.#rekeyIfDue(state)
   }
 
   receive(path: Path, channel: ChannelName, bytes: Uint8Array): void {
     const state = this.#paths.get(path)
-    if (state === undefined) return this.#listener.dropped('stale')
-    if (bytes[0] !== HANDSHAKE_MARK) return this.#receiveRecord(state, channel, bytes)
+    if (state === undefined) {
+      return this.#listener.dropped('stale')
+    }
+
+    if (bytes[0] !== HANDSHAKE_MARK) {
+      return this.#receiveRecord(state, channel, bytes)
+    }
+
     const type = typeOf(bytes)
-    if (type === undefined) return this.#listener.dropped('malformed')
+    if (type === undefined) {
+      return this.#listener.dropped('malformed')
+    }
+
     this.#runner.dispatch({ kind: 'message', path: state.id, type, bytes: bytes.slice() })
   }
 
   close(): void {
     this.#runner.stop()
-    for (const state of this.#paths.values()) this.#detach(state)
+
+    for (const state of this.#paths.values()) {
+      this.#detach(state)
+    }
+
     this.#paths.clear()
     this.#tasks.close()
     this.#eraseAlarm?.cancel()
@@ -183,30 +203,42 @@ export class SecureLink {
     switch (effect.kind) {
       case 'begin':
         return state && this.#tasks.begin(effect, state.path)
+
       case 'feed':
         return this.#tasks.feed(effect.task, effect.bytes)
+
       case 'end':
         // A task can end without a result, and records may have been waiting for it.
         queueMicrotask(() => this.#retryHeld())
         return this.#tasks.end(effect.task)
+
       case 'transmit':
         return state?.path.send('control', withFront(effect.bytes))
+
       case 'retire':
         this.#eraseAlarm?.cancel()
         this.#eraseAlarm = undefined
         return this.#tasks.retire(effect.session)
+
       case 'attach': {
         const session = this.#tasks.session(effect.session)
-        if (state === undefined || session === undefined) return
+        if (state === undefined || session === undefined) {
+          return
+        }
+
         state.attached = { session, number: effect.number }
         return state.receivedOn.clear()
       }
+
       case 'open':
         return state && this.#open(state, effect.first, effect.roundTripMs)
+
       case 'detach':
         return state && this.#detach(state)
+
       case 'giveUp':
         return state?.path.giveUp()
+
       case 'drop':
         return this.#listener.dropped(effect.reason)
     }
@@ -217,12 +249,21 @@ export class SecureLink {
   }
 
   #open(state: PathState, first: boolean, roundTripMs: number | undefined): void {
-    if (state.open) return
+    if (state.open) {
+      return
+    }
+
     const { via } = state.path
     const isFirst = this.#openPath(via) === undefined
     state.open = true
-    if (isFirst) this.#listener.pathUp(via, roundTripMs)
-    if (first) this.#writer(state, 'control')?.sendEmpty()
+
+    if (isFirst) {
+      this.#listener.pathUp(via, roundTripMs)
+    }
+
+    if (first) {
+      this.#writer(state, 'control')?.sendEmpty()
+    }
   }
 
   #detach(state: PathState): void {
@@ -231,18 +272,29 @@ export class SecureLink {
       attached.session.layer.closePath(attached.number)
       state.inherited = true
     }
-    for (const writer of writers.values()) writer.close()
+
+    for (const writer of writers.values()) {
+      writer.close()
+    }
+
     writers.clear()
     state.attached = undefined
     state.open = false
-    if (open && this.#openPath(path.via) === undefined) this.#listener.pathDown(path.via)
+
+    if (open && this.#openPath(path.via) === undefined) {
+      this.#listener.pathDown(path.via)
+    }
   }
 
   /** Returns the newest open path of this kind. */
   #openPath(via: PathName): PathState | undefined {
     let newest: PathState | undefined
-    for (const state of this.#paths.values())
-      if (state.open && state.path.via === via) newest = state
+    for (const state of this.#paths.values()) {
+      if (state.open && state.path.via === via) {
+        newest = state
+      }
+    }
+
     return newest
   }
 
@@ -250,10 +302,16 @@ export class SecureLink {
 
   #writer(state: PathState, channel: ChannelName): RecordWriter | undefined {
     const { attached, path, writers } = state
-    if (attached === undefined) return undefined
+    if (attached === undefined) {
+      return undefined
+    }
+
     const name = path.via === 'relay' ? 'control' : channel
     const known = writers.get(name)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     const bytesMax = name === 'gossip' ? GOSSIP_BODY_BYTES_MAX : RECORD_BODY_BYTES_MAX
     const sink: RecordSink = {
       send: (record) => path.send(name, record),
@@ -262,14 +320,21 @@ export class SecureLink {
     const to = channelOf(path, attached.number, name)
     const writer = new RecordWriter(attached.session.layer, to, bytesMax, sink, this.#time.nowMs)
     writers.set(name, writer)
+
     return writer
   }
 
   #rekeyIfDue(state: PathState): void {
     const session = state.attached?.session
     const nowMs = this.#time.nowMs()
-    if (session === undefined || nowMs - this.#offeredAtMs < REKEY_AGAIN_MS) return
-    if (nowMs - session.sinceMs < REKEY_MS && session.layer.bytes < REKEY_BYTES) return
+    if (session === undefined || nowMs - this.#offeredAtMs < REKEY_AGAIN_MS) {
+      return
+    }
+
+    if (nowMs - session.sinceMs < REKEY_MS && session.layer.bytes < REKEY_BYTES) {
+      return
+    }
+
     this.#offeredAtMs = nowMs
     this.#rekey(state, session)
   }
@@ -291,14 +356,26 @@ export class SecureLink {
 
   #receiveRecord(state: PathState, channel: ChannelName, bytes: Uint8Array): void {
     const { attached, path } = state
-    if (attached === undefined) return this.#hold(path, channel, bytes)
+    if (attached === undefined) {
+      return this.#hold(path, channel, bytes)
+    }
+
     const from = channelOf(path, attached.number, channel)
     void this.#decrypt(attached.session.layer, from, bytes)?.then((opened) => {
-      if (state.attached !== attached) return this.#listener.dropped('stale')
-      if (opened.kind === 'opened') return this.#opened(state, channel, attached.session, opened)
+      if (state.attached !== attached) {
+        return this.#listener.dropped('stale')
+      }
+
+      if (opened.kind === 'opened') {
+        return this.#opened(state, channel, attached.session, opened)
+      }
+
       this.#listener.dropped(opened.reason)
+
       const isLeftOver = state.inherited && !state.receivedOn.has(channel)
-      if (from.ordered && !isLeftOver) this.#runner.dispatch({ kind: 'broken', path: state.id })
+      if (from.ordered && !isLeftOver) {
+        this.#runner.dispatch({ kind: 'broken', path: state.id })
+      }
     })
   }
 
@@ -312,6 +389,7 @@ export class SecureLink {
       this.#listener.dropped('over-window')
       return undefined
     }
+
     this.#openingBytes += cost
     return layer.open(from, bytes, this.#time.nowMs()).then((opened) => {
       this.#openingBytes -= cost
@@ -323,7 +401,10 @@ export class SecureLink {
   /** Erases old keys when they expire, even if no more records arrive. */
   #eraseOldKeys(layer: RecordLayer): void {
     const atMs = layer.closed ? undefined : layer.wakeAtMs
-    if (atMs === undefined || this.#eraseAlarm !== undefined) return
+    if (atMs === undefined || this.#eraseAlarm !== undefined) {
+      return
+    }
+
     this.#eraseAlarm = this.#time.setAlarm(atMs, () => {
       this.#eraseAlarm = undefined
       void layer.sweep(this.#time.nowMs()).then(() => this.#eraseOldKeys(layer))
@@ -338,13 +419,28 @@ export class SecureLink {
   ): void {
     const isFirst = state.receivedOn.size === 0
     state.receivedOn.add(channel)
-    if (isFirst) this.#runner.dispatch({ kind: 'received', session: session.id, path: state.id })
-    if (type !== 'data') return this.#rekey(state, session, [type, body.slice()])
-    if (body.length === 0) return
+
+    if (isFirst) {
+      this.#runner.dispatch({ kind: 'received', session: session.id, path: state.id })
+    }
+
+    if (type !== 'data') {
+      return this.#rekey(state, session, [type, body.slice()])
+    }
+
+    if (body.length === 0) {
+      return
+    }
+
     try {
-      for (const frame of framesOf(body)) this.#listener.frame(state.path.via, frame)
+      for (const frame of framesOf(body)) {
+        this.#listener.frame(state.path.via, frame)
+      }
     } catch (error) {
-      if (!(error instanceof WireError)) throw error
+      if (!(error instanceof WireError)) {
+        throw error
+      }
+
       this.#listener.dropped('malformed')
     }
   }
@@ -357,8 +453,10 @@ export class SecureLink {
     const isFull =
       this.#held.length >= HELD_RECORDS_MAX ||
       this.#heldBytes + bytes.length > HELD_RECORDS_BYTES_MAX
-    if (path.via !== 'relay' || isFull || !this.#machine.isBusy)
+    if (path.via !== 'relay' || isFull || !this.#machine.isBusy) {
       return this.#listener.dropped('stale')
+    }
+
     this.#held.push({ path, channel, bytes: bytes.slice() })
     this.#heldBytes += bytes.length
   }
@@ -367,7 +465,10 @@ export class SecureLink {
     const held = this.#held
     this.#held = []
     this.#heldBytes = 0
-    for (const { path, channel, bytes } of held) this.receive(path, channel, bytes)
+
+    for (const { path, channel, bytes } of held) {
+      this.receive(path, channel, bytes)
+    }
   }
 }
 

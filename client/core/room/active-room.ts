@@ -121,25 +121,31 @@ export class ActiveRoom {
       },
       this.#listener(),
     )
+
     owner.allRooms.add(this)
     this.#entering.promise.catch(() => {}) // The error is reported to each caller of `wait()`.
   }
 
   /** Starts joining. Later calls do nothing. `hello` is that of an early join. */
   start(hello?: Promise<Hello>): void {
-    if (this.#isStarted) return
+    if (this.#isStarted) {
+      return
+    }
+
     this.#isStarted = true
-    if (this.password === undefined)
+
+    if (this.password === undefined) {
       void this.connection.start(
         this.isHidden ? undefined : (hello ?? makeHello(this.#owner.parts.suite)),
       )
-    else
+    } else {
       loadPasswords()
         .then((code) => code.joinWithPassword(this, this.#owner))
         .then(() => {
           this.#derivedAtMs = nowMs()
         })
         .catch((error) => this.fail(error))
+    }
   }
 
   /** Abandons the join with the given error. */
@@ -179,6 +185,7 @@ export class ActiveRoom {
       }
 
       this.#waiting--
+
       if (this.#waiting === 0 && this.state === 'connecting') {
         void this.leave()
       }
@@ -188,14 +195,20 @@ export class ActiveRoom {
       .then(() => this.view?.ready)
       .then(resolve, reject)
       .finally(cancelDeadline)
+
     return promise
   }
 
   #timeoutError(timeoutMs: number): WaypostError {
     const { listener, problem, edge } = this.connection
-    if (listener.delayError) return listener.delayError
-    if (this.password && !problem && nowMs() - this.#derivedAtMs < timeoutMs / 2)
+    if (listener.delayError) {
+      return listener.delayError
+    }
+
+    if (this.password && !problem && nowMs() - this.#derivedAtMs < timeoutMs / 2) {
       return new WaypostError('timeout', `preparing the password of '${this.name}' took too long`)
+    }
+
     return roomErrorOf('unreachable', this.name, problem, edge)
   }
 
@@ -208,6 +221,7 @@ export class ActiveRoom {
       this.#leaving = this.#leave(sending)
       this.#owner.roomLeft(this, this.#leaving)
     }
+
     return this.#leaving
   }
 
@@ -217,7 +231,9 @@ export class ActiveRoom {
    */
   markReplaced(): void {
     this.#isReplaced = true
-    if (this.connection.machine.state !== 'joined') this.connection.dispatch({ kind: 'leave' })
+    if (this.connection.machine.state !== 'joined') {
+      this.connection.dispatch({ kind: 'leave' })
+    }
   }
 
   async #leave(sending?: Promise<unknown>): Promise<void> {
@@ -225,6 +241,7 @@ export class ActiveRoom {
       const streams = this.view && this.#owner.streams?.closeRoom(this.name)
       await withDeadline(Promise.all([sending, streams]), FLUSH_TIMEOUT_MS, () => {})
     }
+
     this.connection.dispatch({ kind: 'leave' })
   }
 
@@ -249,33 +266,55 @@ export class ActiveRoom {
           !isReservedName(this.name) &&
           this.members.some(({ attendance }) => attendance === 'present') &&
           this.members.every(({ credentials }) => hasPasswordProof(credentials))
-        if (!again && this.password === undefined && isLocked)
+        if (!again && this.password === undefined && isLocked) {
           return this.fail(wrongPasswordError(this.name))
+        }
+
         links.roomChanged()
-        if (!again && !this.isHidden) links.connectAll(this.members)
+
+        if (!again && !this.isHidden) {
+          links.connectAll(this.members)
+        }
+
         this.#become('connected')
         this.#entering.resolve()
       },
       interrupted: () => {
-        if (this.#isReplaced) this.markReplaced()
+        if (this.#isReplaced) {
+          this.markReplaced()
+        }
+
         links.roomChanged()
+
         if (this.state === 'connected') {
           this.#become('reconnecting')
         } else {
           // The socket closed while the roster was loading.
-          for (const member of this.members) this.view?.reachChanged(member)
+          for (const member of this.members) {
+            this.view?.reachChanged(member)
+          }
         }
       },
       arrived: (member, hello) => {
         this.#owner.checkUser(this.connection, member)
+
         const link = links.arrived(this.connection, member, !this.isHidden)
-        if (hello !== undefined) link.greeted(this.connection, hello)
+        if (hello !== undefined) {
+          link.greeted(this.connection, hello)
+        }
+
         this.view?.arrived(member)
       },
       departed: (member, departure) => {
         const link = links.all.get(member.connectionId)
-        if (link) link.hasLeft = departure !== 'timeout'
-        if (departure === 'revoked') link?.closeDirect()
+        if (link) {
+          link.hasLeft = departure !== 'timeout'
+        }
+
+        if (departure === 'revoked') {
+          link?.closeDirect()
+        }
+
         links.departed(this.connection, member)
         this.view?.departed(member, departure)
       },
@@ -311,7 +350,10 @@ export class ActiveRoom {
   }
 
   #become(state: HandleState, error?: WaypostError): void {
-    if (this.state === state) return
+    if (this.state === state) {
+      return
+    }
+
     this.state = state
     this.view?.stateChanged(state, error)
   }
@@ -320,7 +362,11 @@ export class ActiveRoom {
     this.#entering.reject(error)
     this.view?.delivery.end(error)
     this.#become('closed', reason === 'left' ? undefined : error)
-    if (this.view && !this.#leaving) void this.#owner.streams?.closeRoom(this.name)
+
+    if (this.view && !this.#leaving) {
+      void this.#owner.streams?.closeRoom(this.name)
+    }
+
     this.#owner.roomEnded(this)
   }
 }

@@ -37,9 +37,23 @@ export function setBlocked(
   peer: string,
   isBlocked: boolean,
 ): void {
-  if (links.blocked.has(peer) === isBlocked) return
-  if (isBlocked) links.blocked.add(peer)
-  else links.blocked.delete(peer)
-  for (const link of links.all.values()) if (link.id === peer) link.closeDirect()
-  for (const view of views.values()) view.refilter()
+  if (links.blocked.has(peer) === isBlocked) {
+    return
+  }
+
+  if (isBlocked) {
+    links.blocked.add(peer)
+  } else {
+    links.blocked.delete(peer)
+  }
+
+  for (const link of links.all.values()) {
+    if (link.id === peer) {
+      link.closeDirect()
+    }
+  }
+
+  for (const view of views.values()) {
+    view.refilter()
+  }
 }

@@ -136,6 +136,7 @@ export class FrameOpener {
     }
 
     this.#countWaiting(sender, cost)
+
     try {
       return await open()
     } finally {
@@ -173,6 +174,7 @@ export class FrameOpener {
     }
 
     sender.isOpeningPresence = true
+
     try {
       const isSigned = await this.#verify(sender, frame)
       return isSigned ? await this.#decrypt(sender, frame, 'presence') : dropped('signature')

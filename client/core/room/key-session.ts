@@ -140,6 +140,7 @@ export class KeySession {
       while (frame !== undefined && !this.#isSendable(frame, options)) {
         frame = await this.#sealOnce(content, options)
       }
+
       return frame
     })
   }
@@ -177,6 +178,7 @@ export class KeySession {
       signal?.removeEventListener('abort', cancel)
       sealed.resolve(choice?.key && this.#cipher.seal(choice.key, content, choice.seen))
     })
+
     signal?.addEventListener('abort', cancel)
     this.#runner.dispatch({ kind: 'seal', token, frameKind: content.kind, withoutFormerMembers })
 
@@ -206,6 +208,7 @@ export class KeySession {
     const endpoint = this.#machine.endpointOf(to) ?? ''
     const [connectionId = ''] = endpoint.split(' ')
     const link = this.#owner.links.all.get(connectionId)
+
     // A malicious edge may have given the member's connection id to another peer in another room.
     if (link === undefined || endpointOf(link) !== endpoint) {
       return false
@@ -213,6 +216,7 @@ export class KeySession {
 
     const envelope = encodeCbor([this.#room, t.encode(KEY_MESSAGE, message)], 'room key')
     const bytes = concat([Uint8Array.of(SERVICE_ROOM_KEY), envelope])
+
     try {
       const options = { timeoutMs: MESSAGE_TIMEOUT_MS, signal: this.#closing.signal }
       await link.send('service', bytes, options)
@@ -233,21 +237,28 @@ export class KeySession {
         })
         return
       }
+
       case 'answer':
         void this.#send(effect.to, effect.message)
         return
+
       case 'appendRecord':
         void this.#cipher.signRecord(effect.record).then((frame) => this.#append(frame))
         return
+
       case 'openWith':
         return this.#opener.keyChosen(effect.token, effect.key)
+
       case 'sealWith':
         return this.#sealing.get(effect.token)?.(effect)
+
       case 'resealPresence':
         return this.#port.resealPresence()
+
       case 'measure':
         void this.#measure()
         return
+
       case 'drop':
         return this.#owner.dropped(effect.reason)
     }

@@ -53,6 +53,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: FilterOwner):
 
   const subtle = subtleFor('room passwords')
   const key = await roomPasswordKey(subtle, password, connection.network, connection.name)
+
   if (connection.machine.state === 'ended') {
     return
   }
@@ -68,6 +69,7 @@ export async function joinWithPassword(room: ProtectedRoom, owner: FilterOwner):
     credentials: membership.credentials,
     audience: audienceOf(key),
   })
+
   await connection.start()
 }
 
@@ -100,6 +102,7 @@ class PasswordFilter implements RoomListener {
     if (machine.state !== 'joined') {
       return undefined
     }
+
     return new WaypostError('timeout', `the members of '${name}' did not confirm the password`)
   }
 
@@ -108,6 +111,7 @@ class PasswordFilter implements RoomListener {
     if (!isPermitted) {
       this.#runner.dispatch({ kind: 'linkWanted', member })
     }
+
     return isPermitted
   }
 
@@ -133,6 +137,7 @@ class PasswordFilter implements RoomListener {
         this.permitsLink(member.connectionId)
       }
     }
+
     this.#runner.dispatch({ kind: 'connected', joinPosition: self?.joinPosition ?? 0 })
   }
 
@@ -147,6 +152,7 @@ class PasswordFilter implements RoomListener {
     }
 
     this.#update(member)
+
     if (this.proven.has(member)) {
       this.#listener.arrived(member, hello)
     }
@@ -160,8 +166,10 @@ class PasswordFilter implements RoomListener {
         link.abandon()
         this.#owner.streams?.abandoned(link)
       }
+
       this.#listener.departed(member, departure)
     }
+
     this.#runner.dispatch({ kind: 'departed', member: member.connectionId })
   }
 
@@ -175,6 +183,7 @@ class PasswordFilter implements RoomListener {
     if (this.proven.has(member)) {
       this.#listener.reachChanged(member)
     }
+
     this.#update(member)
   }
 
@@ -193,12 +202,14 @@ class PasswordFilter implements RoomListener {
       if (as === 'relay') {
         this.permitsLink(from.connectionId)
       }
+
       return this.#listener.received(as, from, payload)
     }
 
     if (!equalMacs(payload, this.#encode(signal, from, this.#self))) {
       return this.dropped('mac')
     }
+
     this.#runner.dispatch({ kind: 'signal', from: from.connectionId, signal })
   }
 
@@ -254,8 +265,10 @@ class PasswordFilter implements RoomListener {
     switch (effect.kind) {
       case 'enter':
         return this.#listener.entered(effect.again)
+
       case 'refuse':
         return this.#room.fail(wrongPasswordError(connection.name))
+
       case 'signal': {
         const member = connection.machine.roster.of(effect.to)
         if (member !== undefined && connection.machine.canReach(effect.to)) {

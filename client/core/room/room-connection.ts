@@ -109,6 +109,7 @@ export class RoomConnection implements Relay {
       firstJoinWithinMs,
       dropsLostMembers = false,
     } = options
+
     this.name = room
     this.network = options.network
     this.#socket = new EdgeSocket({
@@ -118,6 +119,7 @@ export class RoomConnection implements Relay {
       earlyJoin: options.earlyJoin,
       dispatch: (input) => this.dispatch(input),
     })
+
     this.#options = options
     this.listener = listener
     this.machine = new RoomClientMachine({
@@ -130,6 +132,7 @@ export class RoomConnection implements Relay {
       firstJoinWithinMs,
       dropsLostMembers,
     })
+
     this.load = new HandshakeLoad(this.machine.roster)
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
   }
@@ -144,7 +147,10 @@ export class RoomConnection implements Relay {
     const member = this.machine.canReach(connectionId)
       ? this.machine.roster.of(connectionId)
       : undefined
-    if (address === undefined || member === undefined) return undefined
+    if (address === undefined || member === undefined) {
+      return undefined
+    }
+
     return new RelayPath(this, { address, session: this.#options.identity.session }, member)
   }
 
@@ -190,7 +196,9 @@ export class RoomConnection implements Relay {
 
   dispatch(input: RoomClientInput): void {
     this.#runner.dispatch(input)
-    if (COLLECTED.has(input.kind)) this.#collect()
+    if (COLLECTED.has(input.kind)) {
+      this.#collect()
+    }
   }
 
   expect(record: Promise<unknown>): void {
@@ -206,7 +214,10 @@ export class RoomConnection implements Relay {
    * bills the edge for each WebSocket message.
    */
   #collect(): void {
-    if (this.#isCollecting) return
+    if (this.#isCollecting) {
+      return
+    }
+
     this.#isCollecting = true
     void Promise.allSettled(this.#sealing).then(() => {
       this.#isCollecting = false
@@ -251,6 +262,7 @@ export class RoomConnection implements Relay {
         this.#runner.stop()
         this.#socket.stop(effect.reason)
         this.#forgetHello()
+
         return this.listener.ended(effect.reason, this.problem, this.edge)
       default:
         return this.#socket.perform(effect)

@@ -143,6 +143,7 @@ export class RoomDelivery {
     if (this.#connection.machine.state === 'ended') {
       this.#dispatch({ kind: 'online', isOnline: false })
     }
+
     this.#dispatch({ kind: 'removed', member, hasTimedOut })
   }
 
@@ -216,6 +217,7 @@ export class RoomDelivery {
     const sending = new Promise<Via>((resolve, reject) =>
       this.#pending.set(token, { options, resolve, reject }),
     )
+
     return { token, stream: PRIORITIES.indexOf(options.priority ?? 'normal'), sending }
   }
 
@@ -230,6 +232,7 @@ export class RoomDelivery {
     const finished = () => void this.#unfinished.delete(sending)
     this.#unfinished.add(sending)
     sending.then(finished, finished)
+
     return sending
   }
 
@@ -276,6 +279,7 @@ export class RoomDelivery {
 
   #sendByLink(message: LinkMessage, bytes: Uint8Array): void {
     const { member, token, stream, isRoomWide } = message
+
     // Each copy of a room-wide message can outlive the `send()` call, which resolves as soon as any
     // member confirms the message.
     const pending = isRoomWide ? this.#pending.get(token) : this.#take(token)
@@ -299,13 +303,16 @@ export class RoomDelivery {
         } else {
           pending?.resolve(via)
         }
+
         settled('delivered')
       },
       (error: WaypostError) => {
         if (pending !== undefined) {
           pending.error = error
         }
+
         settled(linkOutcome(error))
+
         if (!isRoomWide) {
           pending?.reject(error)
         }
@@ -319,6 +326,7 @@ export class RoomDelivery {
       case 'edge':
       case 'empty':
         return pending?.resolve(pending.via ?? 'relay')
+
       case 'queue-full':
         return pending?.reject(
           new WaypostError(
@@ -326,6 +334,7 @@ export class RoomDelivery {
             `${UNCONFIRMED_MAX} messages to everyone are waiting for the edge`,
           ),
         )
+
       case 'unreachable':
         return pending?.reject(
           pending.error ??
@@ -344,6 +353,7 @@ export class RoomDelivery {
     if (position === undefined) {
       return this.#listener.deliver(message)
     }
+
     if (handling === UNACKNOWLEDGED) {
       // A datagram counts against no window, so nothing would limit how many wait in the inbox.
       return this.#client.dropped('malformed')
@@ -449,6 +459,7 @@ export class RoomDelivery {
     for (const { reject } of this.#pending.values()) {
       reject(error)
     }
+
     this.#pending.clear()
   }
 }
@@ -457,5 +468,6 @@ function linkOutcome({ code, cause }: WaypostError): LinkOutcome {
   if (cause === 'not-in-room') {
     return 'absent'
   }
+
   return code === 'declined' || code === 'not-allowed' ? 'rejected' : 'failed'
 }

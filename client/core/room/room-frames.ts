@@ -92,6 +92,7 @@ export class RoomFrames {
     const continuity = { first: 'first', same: 'continued', new: 'restarted' } as const
 
     this.forgetAppends()
+
     if (self !== undefined) {
       this.keys.entered(self, hasGap ? 'gap' : continuity[log])
     }

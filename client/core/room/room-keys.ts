@@ -155,6 +155,7 @@ export class RoomKeys {
     for (const call of this.#queued) {
       call(this.#session)
     }
+
     this.#queued = []
   }
 }

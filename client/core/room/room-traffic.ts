@@ -50,6 +50,7 @@ export function openTraffic(
   const { connection } = active
   const former = formerRoomsOf(client)
   const delivery: RoomDelivery = new RoomDelivery(connection, frames, client, former, listener)
+
   return { delivery, frames }
 
   /** Receives a frame that has been verified and decrypted. */
@@ -60,6 +61,7 @@ export function openTraffic(
       const isValid = typeof presence === 'object' && presence !== null
       return isValid ? listener.presence(from, counter, presence) : client.dropped('malformed')
     }
+
     if (kind === 'unreliable') {
       return admit(from, plaintext.length, () => delivery.receiveUnreliable(from, frame))
     }
@@ -73,6 +75,7 @@ export function openTraffic(
     if (introduction?.kind === 'presence') {
       listener.presence(from, introduction.version, introduction.presence)
     }
+
     admit(from, plaintext.length, () => delivery.receiveLogged(from, frame, logged))
   }
 

@@ -67,16 +67,20 @@ export function mergePresence<Presence extends object>(
   value: Partial<Presence>,
   changes: Partial<Presence>,
 ): Partial<Presence> {
-  if (typeof changes !== 'object' || changes === null)
+  if (typeof changes !== 'object' || changes === null) {
     throw new TypeError('presence must be an object')
+  }
+
   const merged = { ...value, ...changes }
   const size = encodeCbor([merged], 'presence').length
-  if (size > PRESENCE_BYTES_MAX)
+  if (size > PRESENCE_BYTES_MAX) {
     throw new WaypostError(
       'too-large',
       `presence has ${size} bytes; at most ${PRESENCE_BYTES_MAX} are allowed`,
       { hint: 'Send larger state on a channel.' },
     )
+  }
+
   return merged
 }
 
@@ -138,6 +142,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     this.room = active.name
     this.#active = active
     this.#client = client
+
     // The event waits until the list of peers reflects whatever has caused the change.
     this.#roles = new RoomRoles(active.connection, client.parts.identity, (host) =>
       queueMicrotask(() => this.#roles.host === host && this.shared.emit('host', host)),
@@ -151,11 +156,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       missed: (member) => this.#missed(member),
       encodePresence: () => this.#encodePresence(),
     })
+
     this.delivery = traffic.delivery
     this.frames = traffic.frames
 
     this.#ready.promise.catch(() => {}) // The error is reported to each caller of `join()`.
     this.#setPresence(presence)
+
     const events = [
       'join',
       'leave',
@@ -168,6 +175,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       'server',
       'unapproved',
     ] as const
+
     this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () =>
       this.close(),
     )
@@ -183,6 +191,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     const view = this
     const handle = new OpenHandle(this.shared)
     handle.onListener = () => this.#hasMissedUnknownSender && this.#missed()
+
     const none: never[] = []
     const room: Room<Presence> = handle.expose<Omit<Room<Presence>, keyof Handle>>({
       name: this.room,
@@ -220,16 +229,22 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         handle.signal.throwIfAborted()
         this.#client.requireFeature('calls', 'addMedia')
         checkOptions('addMedia', options, ['to', 'metadata'])
+
         const metadata = encodeCbor([options.metadata], 'metadata')
-        if (metadata.length > MEDIA_METADATA_BYTES_MAX)
+        if (metadata.length > MEDIA_METADATA_BYTES_MAX) {
           throw new RangeError(
             `addMedia: metadata must have at most ${MEDIA_METADATA_BYTES_MAX} bytes`,
           )
-        if (typeof RTCPeerConnection !== 'function')
+        }
+
+        if (typeof RTCPeerConnection !== 'function') {
           throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
+        }
+
         const { to } = options
         const { extensions } = this.#client.features ?? {}
         const sharing = extensions?.addMedia?.(room as Room, stream, to, metadata)
+
         return handle.own(() => void sharing?.then((end) => end()))
       },
     })
@@ -239,8 +254,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       if (event === 'media' || event === 'mediaBlocked') {
         this.#client.requireFeature('calls', `the event '${event}'`)
       }
+
       return on(event, listener)
     }
+
     return Object.assign(room, { on: checkedOn })
   }
 
@@ -286,6 +303,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     }
 
     this.delivery.setBlocked(member, links.blocked.has(peer))
+
     if (links.blocked.has(peer)) {
       this.delivery.forget(endpoint, true)
       return this.#addHolder(endpoint)
@@ -306,6 +324,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       isReachable: this.#isReachable(endpoint),
       hasPresence: !isGuest(endpoint) && !lacks(endpoint, DENIED.presence),
     })
+
     this.#readRoster(endpoint)
     this.#client.features?.membersChanged()
   }
@@ -320,6 +339,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   departed(endpoint: KnownMember, departure: Departure): void {
     this.#noteIfUnapproved(endpoint)
     this.#roles.departed(endpoint)
+
     if (this.#holders.delete(endpoint) || isGuest(endpoint)) {
       this.frames.keys.left(endpoint, departure)
     }
@@ -331,6 +351,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   #remove(endpoint: KnownMember, departure: Departure): void {
     const member = endpoint.connectionId
     this.delivery.removed(member, departure === 'timeout')
+
     if (this.#isMember(member)) {
       this.channels.endpointLeft(endpoint)
       this.#dispatch({ kind: 'departed', member, hasLeft: departure === 'left' })
@@ -343,6 +364,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       this.#roles.update(endpoint)
       this.frames.keys.update(endpoint)
     }
+
     this.linkChanged(endpoint.connectionId)
   }
 
@@ -376,12 +398,16 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   /** Emits `update` if the member's path, user or rights differ from its snapshot. */
   #refresh(member: string): void {
     const known = this.#members.get(member)
-    if (!known?.isListed || !this.#isMember(member)) return
+    if (!known?.isListed || !this.#isMember(member)) {
+      return
+    }
+
     const { peer, access, endpoint } = known
     const hasSameAccess =
       access?.user === endpoint.access?.user && access?.denied === endpoint.access?.denied
-    if (!hasSameAccess || peer.via !== this.#viaOf(member))
+    if (!hasSameAccess || peer.via !== this.#viaOf(member)) {
       this.#dispatch({ kind: 'detailsChanged', member })
+    }
   }
 
   #snapshot(endpoint: Endpoint, state: PeerState, presence: Partial<Presence>): Peer<Presence> {
@@ -418,6 +444,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     }
 
     this.#state = state
+
     if (state === 'closed') {
       this.#stop(error ?? this.shared.closedError())
     } else if (state === 'connected') {
@@ -436,6 +463,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     for (const { connectionId } of this.everyone) {
       this.linkChanged(connectionId)
     }
+
     if (state === this.#state) {
       this.shared.setState(state, error)
     }
@@ -493,15 +521,19 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
 
         return this.#announce(effect.kind, member.peer)
       }
+
       case 'leave':
         member.isListed = false
         return this.#announce('leave', member.peer)
+
       case 'silenced':
         return this.#afterFrames(member, () =>
           this.delivery.forget(endpoint, !!this.#isHidden(endpoint)),
         )
+
       case 'forgotten':
         return this.#afterFrames(member, () => this.#members.delete(effect.member))
+
       case 'sendPresence':
         return this.#sendPresence(effect.member, effect.as)
     }
@@ -533,11 +565,14 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       this.#hasMissedUnknownSender = ![...this.shared.handles].some(({ listeners }) =>
         listeners.has('missed'),
       )
-      return void (this.#state !== 'closed' && this.shared.emit('missed', undefined))
+      this.#state !== 'closed' && this.shared.emit('missed', undefined)
+      return
     }
+
     const member = this.#members.get(connectionId)
-    if (member !== undefined && !lacks(member.endpoint, DENIED.send))
+    if (member !== undefined && !lacks(member.endpoint, DENIED.send)) {
       this.shared.emit('missed', member.peer)
+    }
   }
 
   /**
@@ -603,6 +638,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         this.#dispatch({ kind: 'presenceSettled', member, isDelivered })
       }
     }
+
     this.delivery
       .sendUnordered(bytes, { priority: 'critical' }, member)
       .then(settled(true), settled(false))
@@ -664,6 +700,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     if (this.#state === 'closed') {
       return arrival.refuse('not-in-room')
     }
+
     if (this.#isHidden(arrival.from)) {
       return arrival.refuse('unwanted')
     }
@@ -687,22 +724,34 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
 
   #deliver(message: ReceivedMessage): void {
     const member = this.#members.get(message.endpoint.connectionId)
-    if (member?.endpoint.id !== message.endpoint.id) return reject(this, message, 'not-in-room')
-    if (this.#isHidden(member.endpoint)) return reject(this, message, 'unwanted')
+    if (member?.endpoint.id !== message.endpoint.id) {
+      return reject(this, message, 'not-in-room')
+    }
+
+    if (this.#isHidden(member.endpoint)) {
+      return reject(this, message, 'unwanted')
+    }
+
     // A member without the right to send may still answer requests.
-    if (lacks(member.endpoint, DENIED.send) && hasContent(message))
+    if (lacks(member.endpoint, DENIED.send) && hasContent(message)) {
       return reject(this, message, 'not-allowed')
+    }
+
     member.receivedAtMs = nowMs()
     this.channels.receive({ ...message, from: member.peer })
+
     // A member's last requests can arrive after it has left.
-    if (message.kind === 'request' && !this.#isMember(member.endpoint.connectionId))
+    if (message.kind === 'request' && !this.#isMember(member.endpoint.connectionId)) {
       this.channels.endpointLeft(member.endpoint)
+    }
   }
 
   overflowed({ endpoint, position }: ReceivedMessage): void {
     // The sender of a room-wide message is not notified when one member rejects it, so we report
     // the loss to our own application.
-    if (position?.kind === 'roomWide') this.#missed(endpoint.connectionId)
+    if (position?.kind === 'roomWide') {
+      this.#missed(endpoint.connectionId)
+    }
   }
 
   // ---- sending ----------------------------------------------------------------------------------
@@ -717,9 +766,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   async send(bytes: Uint8Array, { to, ...options }: OwnerSendOptions): Promise<Via> {
-    if (this.#state === 'closed') throw this.shared.closedError()
+    if (this.#state === 'closed') {
+      throw this.shared.closedError()
+    }
+
     const { links } = this.#client
     links.messageAtMs = nowMs()
+
     if (options.reliable === false) {
       const endpoints = to === undefined ? this.everyone : this.#endpointsOf(to)
       if (to === undefined) {
@@ -729,17 +782,24 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
           this.#sendDatagram(connectionId, bytes)
         }
       }
+
       return links.all.get(endpoints[0]?.connectionId ?? '')?.via ?? 'relay'
     }
+
     const limits = { ...options, timeoutMs: options.timeoutMs ?? DEFAULT_TIMEOUT_MS }
-    if (to === undefined) return this.delivery.send(bytes, limits)
+    if (to === undefined) {
+      return this.delivery.send(bytes, limits)
+    }
+
     const method = options.isUnordered ? 'sendUnordered' : 'send'
+
     // A peer id or a user can refer to several endpoints. The message goes to all of them, and the
     // first confirmation is enough.
     const sending = this.#endpointsOf(to).map(({ connectionId: member }) => {
       this.#dispatch({ kind: 'addressing', member })
       return this.delivery[method](bytes, limits, member)
     })
+
     return Promise.any(sending).catch(({ errors }: AggregateError) => Promise.reject(errors[0]))
   }
 
@@ -760,7 +820,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   audience(): readonly Endpoint[] | undefined {
-    if (this.#state === 'closed') throw this.shared.closedError()
+    if (this.#state === 'closed') {
+      throw this.shared.closedError()
+    }
+
     const { everyone } = this
     return everyone.length > 0 || this.#state === 'connected' ? everyone : undefined
   }
@@ -771,19 +834,29 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       this.#isReachable(endpoint)
         ? (this.#members.get(endpoint.connectionId)?.receivedAtMs ?? 0)
         : -1
+
     return this.#endpointsOf(to).reduce((best, endpoint) =>
       rank(endpoint) > rank(best) ? endpoint : best,
     )
   }
 
   #endpointsOf(to: To): readonly KnownMember[] {
-    if (this.#state === 'closed') throw this.shared.closedError()
+    if (this.#state === 'closed') {
+      throw this.shared.closedError()
+    }
+
     const { id, userId, connectionId } = addressOf(to)
     const named = this.#members.get(connectionId ?? '')?.endpoint
-    if (named && belongsTo(named, to) && this.#isMember(named.connectionId)) return [named]
+    if (named && belongsTo(named, to) && this.#isMember(named.connectionId)) {
+      return [named]
+    }
+
     const found =
       connectionId === undefined ? this.everyone.filter((endpoint) => belongsTo(endpoint, to)) : []
-    if (found.length > 0) return found
+    if (found.length > 0) {
+      return found
+    }
+
     throw new WaypostError(
       'peer-unreachable',
       `the peer ${id ?? userId} is not in the room '${this.room}'`,
@@ -805,7 +878,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
    * for at most a second.
    */
   async close(sending?: Promise<void>, error?: WaypostError): Promise<void> {
-    if (this.#state === 'closed') return
+    if (this.#state === 'closed') {
+      return
+    }
+
     // Release the room's name first, because a `state` listener may join the room again.
     const leaving = this.#active.leave(Promise.all([this.delivery.flush(), sending]))
     this.stateChanged('closed', error)

@@ -54,7 +54,9 @@ export class LinkStreams {
       over: (stream) => {
         // Check that this is still the same stream, because a peer reuses stream numbers after a
         // reload.
-        if (this.#open.get(stream.id) === stream) this.#open.delete(stream.id)
+        if (this.#open.get(stream.id) === stream) {
+          this.#open.delete(stream.id)
+        }
       },
     }
   }
@@ -70,6 +72,7 @@ export class LinkStreams {
         hint: 'Close one first.',
       })
     }
+
     const stream = this.#add(id, label)
     this.#runner.dispatch({ kind: 'open', stream: id, label })
     return stream
@@ -88,9 +91,12 @@ export class LinkStreams {
    * earlier confirmations.
    */
   async closeRoom(room: string): Promise<void> {
-    for (const stream of this.#open.values())
-      if (stream.room === room)
+    for (const stream of this.#open.values()) {
+      if (stream.room === room) {
         stream.breakOff(new WaypostError('closed', `the room '${room}' is closed`))
+      }
+    }
+
     await this.#lastSending
   }
 
@@ -100,7 +106,11 @@ export class LinkStreams {
    */
   async shutDown(): Promise<void> {
     this.#isClosing = true
-    if (this.size > 0) this.abandoned()
+
+    if (this.size > 0) {
+      this.abandoned()
+    }
+
     await this.#lastSending
   }
 
@@ -158,7 +168,7 @@ export class LinkStreams {
       case 'reset':
       case 'stop': {
         const { why, code } = failure
-        if (code === TIMED_OUT)
+        if (code === TIMED_OUT) {
           return new WaypostError(
             'timeout',
             'the peer gave up, because the transfer made no progress',
@@ -166,6 +176,8 @@ export class LinkStreams {
               hint: 'The peer can allow more time with `timeoutMs`.',
             },
           )
+        }
+
         return resetError(
           why === 'reset' ? 'the peer reset the stream' : 'the peer stopped reading',
           {
@@ -173,16 +185,22 @@ export class LinkStreams {
           },
         )
       }
+
       case 'refused':
         return new WaypostError(
           failure.reason === 'not-allowed' ? 'not-allowed' : 'declined',
           REFUSALS[failure.reason],
           { cause: failure.reason },
         )
+
       case 'over-window':
         return resetError('the peer exceeded the window of the stream')
+
       case 'lost':
-        if (this.#isClosing) return new WaypostError('closed', 'this Waypost is closed')
+        if (this.#isClosing) {
+          return new WaypostError('closed', 'this Waypost is closed')
+        }
+
         return new WaypostError(
           'peer-unreachable',
           'the peer closed, reloaded its page, or was unreachable for too long',

@@ -40,15 +40,21 @@ class ByteQueue {
       this.#pieces.push(bytes)
       return
     }
-    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES)
+
+    if (this.#growing !== undefined && this.#growing.length + bytes.length > SHARED_BYTES) {
       this.#flushLast()
+    }
+
     this.#growing ??= { buffer: new Uint8Array(SHARED_BYTES), length: 0 }
     this.#growing.buffer.set(bytes, this.#growing.length)
     this.#growing.length += bytes.length
   }
 
   shift(): Uint8Array<ArrayBuffer> | undefined {
-    if (this.#pieces.length === 0) this.#flushLast()
+    if (this.#pieces.length === 0) {
+      this.#flushLast()
+    }
+
     return this.#pieces.shift()
   }
 
@@ -58,7 +64,10 @@ class ByteQueue {
   }
 
   #flushLast(): void {
-    if (this.#growing === undefined) return
+    if (this.#growing === undefined) {
+      return
+    }
+
     this.#pieces.push(this.#growing.buffer.slice(0, this.#growing.length))
     this.#growing = undefined
   }
@@ -164,6 +173,7 @@ export class PeerStream implements WaypostStream {
       // application reads.
       { highWaterMark: 0 },
     )
+
     this.writable = new WritableStream<Uint8Array>(
       {
         start: (controller) => {
@@ -203,14 +213,25 @@ export class PeerStream implements WaypostStream {
   /** Applies a call's timeout and signal to the stream for the rest of its lifetime. */
   limit({ timeoutMs, signal }: Pick<CallLimits, 'timeoutMs' | 'signal'>): void {
     this.#timeoutMs = timeoutMs
-    if (signal === undefined) return
+
+    if (signal === undefined) {
+      return
+    }
+
     const abort = () =>
       this.#discard(
         new WaypostError('aborted', 'the transfer was aborted', { cause: signal.reason }),
         0,
       )
-    if (signal.aborted) return abort()
-    if (this.#sending === 'over' && this.#receiving !== 'open') return
+
+    if (signal.aborted) {
+      return abort()
+    }
+
+    if (this.#sending === 'over' && this.#receiving !== 'open') {
+      return
+    }
+
     signal.addEventListener('abort', abort)
     this.#unlisten = () => signal.removeEventListener('abort', abort)
   }
@@ -224,21 +245,32 @@ export class PeerStream implements WaypostStream {
     const beganAtMs = nowMs()
     const check = () => {
       const progressAtMs = Math.max(beganAtMs, this.progressAtMs(expectsData))
+
       // While the peer is reconnecting, we extend the default timeout. Otherwise the stream would
       // fail before the peer's grace period ends.
       const isReconnecting = this.#timeoutMs === undefined && !this.#port.isReachable()
       const limitMs = this.timeoutMs + (isReconnecting ? RECONNECT_GRACE_MS : 0)
-      if (nowMs() < progressAtMs + limitMs) alarm = setAlarm(progressAtMs + limitMs, check)
-      else this.breakOff(new WaypostError('timeout', `${problem} for ${limitMs} ms`), TIMED_OUT)
+      if (nowMs() < progressAtMs + limitMs) {
+        alarm = setAlarm(progressAtMs + limitMs, check)
+      } else {
+        this.breakOff(new WaypostError('timeout', `${problem} for ${limitMs} ms`), TIMED_OUT)
+      }
     }
+
     let alarm: Alarm = setAlarm(beganAtMs + this.timeoutMs, check)
     return waiting.finally(() => alarm.cancel())
   }
 
   /** Resolves when the peer has accepted the stream that we opened. */
   async untilAccepted(): Promise<void> {
-    if (this.#isAccepted) return
-    if (this.#error !== undefined) throw this.#error
+    if (this.#isAccepted) {
+      return
+    }
+
+    if (this.#error !== undefined) {
+      throw this.#error
+    }
+
     this.#accepting = Promise.withResolvers()
     await this.watch(this.#accepting.promise, 'the peer did not answer')
   }
@@ -254,8 +286,10 @@ export class PeerStream implements WaypostStream {
   }
 
   reset(code = 0): void {
-    if (!isCode(code))
+    if (!isCode(code)) {
       throw new RangeError(`reset: the code must be a whole number from 0 to ${CODE_MAX}`)
+    }
+
     const options = { cause: code, hint: '`cause` is the code that was passed to `reset()`.' }
     this.#discard(resetError('the stream was reset by this side', options), code)
   }
@@ -275,7 +309,10 @@ export class PeerStream implements WaypostStream {
    * already arrived.
    */
   #discard(error: WaypostError, code: number): void {
-    if (this.#receiving === 'ended') this.#receiving = 'open'
+    if (this.#receiving === 'ended') {
+      this.#receiving = 'open'
+    }
+
     this.breakOff(error, code)
   }
 
@@ -285,14 +322,23 @@ export class PeerStream implements WaypostStream {
   }
 
   data(bytes: Uint8Array<ArrayBuffer>): void {
-    if (this.#receiving !== 'open') return
-    if (this.#isReading) this.#enqueue(bytes)
-    else this.#received.push(bytes)
+    if (this.#receiving !== 'open') {
+      return
+    }
+
+    if (this.#isReading) {
+      this.#enqueue(bytes)
+    } else {
+      this.#received.push(bytes)
+    }
   }
 
   /** The peer has finished writing. The readable closes once everything has been read. */
   ended(): void {
-    if (this.#receiving !== 'open') return
+    if (this.#receiving !== 'open') {
+      return
+    }
+
     this.#receiving = 'ended'
     this.#closeIfRead()
     this.#endIfOver()
@@ -304,7 +350,10 @@ export class PeerStream implements WaypostStream {
   }
 
   acknowledged(): void {
-    if (this.#sending === 'over') return
+    if (this.#sending === 'over') {
+      return
+    }
+
     this.#sending = 'over'
     this.drained()
     this.#endIfOver()
@@ -319,18 +368,24 @@ export class PeerStream implements WaypostStream {
       this.#waiting = undefined
       this.#writer.error(error)
     }
+
     if (half !== 'sending' && this.#receiving === 'open') {
       this.#receiving = 'failed'
       this.#received.clear()
       this.#reader.error(error)
     }
+
     this.#endIfOver()
   }
 
   #pull(): void {
     const bytes = this.#received.shift()
-    if (bytes === undefined) this.#isReading = true
-    else this.#enqueue(bytes)
+    if (bytes === undefined) {
+      this.#isReading = true
+    } else {
+      this.#enqueue(bytes)
+    }
+
     this.#closeIfRead()
   }
 
@@ -342,7 +397,10 @@ export class PeerStream implements WaypostStream {
   }
 
   #closeIfRead(): void {
-    if (this.#receiving !== 'ended' || !this.#received.empty) return
+    if (this.#receiving !== 'ended' || !this.#received.empty) {
+      return
+    }
+
     this.#receiving = 'over'
     this.#reader.close()
   }
@@ -364,10 +422,16 @@ export class PeerStream implements WaypostStream {
     let turn: Promise<number> | undefined = first
     for (let at = 0; at < bytes.length; ) {
       const part = bytes.subarray(at, at + ((await turn) ?? bytes.length))
-      if (this.#sending === 'over') throw this.#error
+      if (this.#sending === 'over') {
+        throw this.#error
+      }
+
       await this.#writeNow(part)
       at += part.length
-      if (at < bytes.length) turn = this.#port.turn(this.share, bytes.length - at)
+
+      if (at < bytes.length) {
+        turn = this.#port.turn(this.share, bytes.length - at)
+      }
     }
   }
 
@@ -376,18 +440,26 @@ export class PeerStream implements WaypostStream {
     // been sent except the tail that we copy here.
     const tailBytes = this.ownsChunks ? 0 : STREAM_PENDING_BYTES_MAX
     const cut = Math.max(0, bytes.length - tailBytes)
-    if (cut > 0)
+    if (cut > 0) {
       this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.subarray(0, cut) })
+    }
+
     if (tailBytes > 0) {
       this.#port.dispatch({ kind: 'write', stream: this.id, bytes: bytes.slice(cut) })
     }
 
-    if (this.#sending === 'over' || !this.#port.isFull(this.id)) return undefined
+    if (this.#sending === 'over' || !this.#port.isFull(this.id)) {
+      return undefined
+    }
+
     return this.#wait('the peer took no more data')
   }
 
   #close(): Promise<void> | undefined {
-    if (this.#sending === 'over') return undefined
+    if (this.#sending === 'over') {
+      return undefined
+    }
+
     const acknowledged = this.#wait('the peer did not take the rest of the data')
     this.#port.dispatch({ kind: 'end', stream: this.id })
     return acknowledged
@@ -407,7 +479,10 @@ export class PeerStream implements WaypostStream {
   }
 
   #endIfOver(): void {
-    if (this.#sending === 'open' || this.#receiving === 'open') return
+    if (this.#sending === 'open' || this.#receiving === 'open') {
+      return
+    }
+
     this.#unlisten?.()
     this.#port.over(this)
   }
@@ -415,9 +490,14 @@ export class PeerStream implements WaypostStream {
 
 /** Returns a plain Uint8Array, because `slice` of Node's Buffer does not copy. */
 function bytesOf(chunk: unknown): Uint8Array {
-  if (chunk instanceof ArrayBuffer) return new Uint8Array(chunk)
-  if (ArrayBuffer.isView(chunk))
+  if (chunk instanceof ArrayBuffer) {
+    return new Uint8Array(chunk)
+  }
+
+  if (ArrayBuffer.isView(chunk)) {
     return new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.byteLength)
+  }
+
   throw new TypeError('a stream takes bytes: a Uint8Array, another view, or an ArrayBuffer')
 }
 

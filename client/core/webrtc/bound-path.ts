@@ -86,12 +86,14 @@ export class BoundPath {
       send: (channel, bytes) => this.#send(channel, bytes),
       giveUp: () => this.dispatch({ kind: 'abandoned' }),
     }
+
     this.#link.secure.addPath(this.#path)
   }
 
   #removePath(): void {
     const path = this.#path
     this.#path = undefined
+
     if (path !== undefined) {
       this.#link.secure.removePath(path)
     }

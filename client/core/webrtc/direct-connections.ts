@@ -48,6 +48,7 @@ export function connectionsOf(parts: Parts, links: LinkTable, of: Client) {
   const extensions = () => of.features?.extensions ?? {}
   const direct = new DirectConnections({ ...parts, custom: parts.iceServers, links, extensions })
   direct.prepare()
+
   return direct
 }
 
@@ -104,6 +105,7 @@ export class DirectConnections {
       this.#network,
       this.#connector,
     )
+
     this.#negotiations.set(link, negotiation)
     return negotiation
   }
@@ -157,6 +159,7 @@ export class DirectConnections {
     const connecting = [...links.all.values()].filter(
       (other) => other.isConnecting && (other.isVisible || !isVisible),
     )
+
     return connecting.length >= (isVisible ? this.#connector.connectionsMax : featureLinksMax)
   }
 
@@ -174,6 +177,7 @@ export class DirectConnections {
       (other) =>
         other.isConnecting && other.isVisible && !other.isRoomMember && !links.hasStreams(other),
     )
+
     return former.find((other) => !links.isHeld(other)) ?? former[0]
   }
 }

@@ -23,6 +23,7 @@ export function withCurrentRole(offer: string, connection: Negotiated): string {
   const theirs =
     roleIn(connection.currentRemoteDescription) ??
     (ours && (ours === 'active' ? 'passive' : 'active'))
+
   return theirs === undefined ? offer : offer.replace(/^a=setup:actpass/gm, `a=setup:${theirs}`)
 }
 
@@ -43,7 +44,10 @@ const TYPE_UNIT = 2 ** 24
  * never try the new one again. See decision 60.
  */
 export function withLowHostPriority(text: string): string {
-  if (!globalThis.navigator?.userAgent?.includes('Firefox/')) return text
+  if (!globalThis.navigator?.userAgent?.includes('Firefox/')) {
+    return text
+  }
+
   return text.replace(/(?<=candidate:\S+ \d+ UDP )\d+(?= \S+ \d+ typ host)/gi, (priority) =>
     String(HOST_TYPE_PREFERENCE * TYPE_UNIT + (Number(priority) % TYPE_UNIT)),
   )

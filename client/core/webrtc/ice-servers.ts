@@ -45,8 +45,10 @@ interface Credentials {
 /** Throws if the application's value is not a list of ICE servers. */
 export function checkedIceServers(servers: unknown): readonly IceServer[] {
   const parsed = parseIceServers(servers)
-  if (parsed === undefined)
+  if (parsed === undefined) {
     throw new TypeError('connect: iceServers must be a list of { urls, username?, credential? }')
+  }
+
   return parsed
 }
 
@@ -85,7 +87,10 @@ export class IceServers {
    */
   forLinks(turnHost?: string): readonly IceServer[] {
     const stun = this.#source.edges.current.info?.iceServers ?? []
-    if (this.#usesEdgeTurn && !this.hasTurnForLinks) return stun
+    if (this.#usesEdgeTurn && !this.hasTurnForLinks) {
+      return stun
+    }
+
     const chosen = this.turnServers.find(({ host }) => host === turnHost)
     return chosen === undefined ? this.now : [...stun, chosen.server]
   }
@@ -114,7 +119,10 @@ export class IceServers {
 
   /** Undefined if this client never requests credentials. */
   get status(): TurnStatus | undefined {
-    if (!this.#usesEdgeTurn) return undefined
+    if (!this.#usesEdgeTurn) {
+      return undefined
+    }
+
     const failed = this.#failedInARow > 0 ? 'failed' : 'idle'
     return {
       state: this.#isValid ? 'valid' : this.#pending === undefined ? failed : 'requesting',
@@ -132,13 +140,24 @@ export class IceServers {
    */
   ready(purpose: 'link' | 'call' = 'call'): Promise<void> | undefined {
     const { custom, edges } = this.#source
-    if (custom !== undefined) return undefined
-    if (edges.current.info === undefined)
+    if (custom !== undefined) {
+      return undefined
+    }
+
+    if (edges.current.info === undefined) {
       return this.#withTimeout(
         this.requestEdgeInfo().then(() => edges.current.info && this.ready(purpose)),
       )
-    if (!(purpose === 'link' ? this.hasTurnForLinks : this.#usesEdgeTurn)) return undefined
-    if (leaseClockMs() >= this.#requestAtMs) this.#request()
+    }
+
+    if (!(purpose === 'link' ? this.hasTurnForLinks : this.#usesEdgeTurn)) {
+      return undefined
+    }
+
+    if (leaseClockMs() >= this.#requestAtMs) {
+      this.#request()
+    }
+
     return this.#isValid || this.#pending === undefined
       ? undefined
       : this.#withTimeout(this.#pending)
@@ -147,8 +166,11 @@ export class IceServers {
   /** Resolves when the edge has named its ICE servers, or has failed to. */
   async requestEdgeInfo(): Promise<void> {
     const { custom, edges } = this.#source
+
     // If the request fails, `edge.problem` records the error.
-    if (custom === undefined) await edges.current.fetchInfo().catch(() => {})
+    if (custom === undefined) {
+      await edges.current.fetchInfo().catch(() => {})
+    }
   }
 
   #withTimeout(answer: Promise<void>): Promise<void> {
@@ -163,9 +185,14 @@ export class IceServers {
     this.#connections.add(renewed)
     this.#stopWatching ??= watchNetwork(() => this.#networkChanged())
     this.#schedule()
+
     return () => {
       this.#connections.delete(renewed)
-      if (this.#connections.size > 0) return
+
+      if (this.#connections.size > 0) {
+        return
+      }
+
       this.#alarm?.cancel()
       this.#alarm = undefined
       this.#stopWatching?.()
@@ -182,7 +209,10 @@ export class IceServers {
   }
 
   #networkChanged(): void {
-    if (this.#failedInARow === 0) return
+    if (this.#failedInARow === 0) {
+      return
+    }
+
     this.#failedInARow = 1
     this.#requestAtMs = 0
     this.#schedule()
@@ -192,12 +222,18 @@ export class IceServers {
   #schedule(): void {
     this.#alarm?.cancel()
     this.#alarm = undefined
-    if (this.#connections.size === 0 || this.#pending !== undefined) return
+
+    if (this.#connections.size === 0 || this.#pending !== undefined) {
+      return
+    }
+
     if (
       (this.#credentials === undefined && this.#failedInARow === 0) ||
       this.#requestAtMs === Number.POSITIVE_INFINITY
-    )
+    ) {
       return
+    }
+
     this.#alarm = setLeaseAlarm(this.#requestAtMs, () => {
       this.#alarm = undefined
       this.#request()
@@ -205,11 +241,19 @@ export class IceServers {
   }
 
   #request(): void {
-    if (this.#pending !== undefined || !this.#usesEdgeTurn) return
+    if (this.#pending !== undefined || !this.#usesEdgeTurn) {
+      return
+    }
+
     this.#pending = this.#fetch().then((after) => {
       this.#pending = undefined
       this.#schedule()
-      if (after === 'renewed') for (const renewed of [...this.#connections]) renewed()
+
+      if (after === 'renewed') {
+        for (const renewed of [...this.#connections]) {
+          renewed()
+        }
+      }
     })
   }
 
@@ -220,11 +264,15 @@ export class IceServers {
       const request = { withPass: true, isBackground: true, cache: 'no-store', signal } as const
       const response = await fetchFromEdge(this.#source.edges.current, 'v1/turn', request)
       const body = (await response.json()) as Record<string, unknown> | null
-      if (response.ok && this.#store(body)) return 'renewed'
+      if (response.ok && this.#store(body)) {
+        return 'renewed'
+      }
+
       retryAfterMs = Math.min(edgeErrorOf(body).retryAfterMs, TURN_FAILED_RETRY_MAX_MS)
     } catch (error) {
       this.#source.edges.client.failures.reporter('requesting TURN credentials')(error)
     }
+
     this.#failures++
     const delayMs = backoffMs(
       this.#failedInARow++,
@@ -232,6 +280,7 @@ export class IceServers {
       TURN_FAILED_RETRY_MAX_MS,
       Math.random,
     )
+
     this.#requestAtMs = leaseClockMs() + Math.max(retryAfterMs, delayMs)
     return 'failed'
   }
@@ -243,16 +292,21 @@ export class IceServers {
   #store(body: Record<string, unknown> | null): boolean {
     const servers = parseIceServers(body?.iceServers)
     const lifetimeMs = body?.lifetimeMs ?? Number.POSITIVE_INFINITY
-    if (servers === undefined || typeof lifetimeMs !== 'number' || !(lifetimeMs > 0)) return false
+    if (servers === undefined || typeof lifetimeMs !== 'number' || !(lifetimeMs > 0)) {
+      return false
+    }
+
     const share = TURN_RENEW_AT + (Math.random() * 2 - 1) * TURN_RENEW_SPREAD
     this.#credentials = {
       servers,
       turnServers: parseTurnServers(body?.turnServers),
       untilMs: leaseClockMs() + lifetimeMs,
     }
+
     this.#requestAtMs = leaseClockMs() + lifetimeMs * share
     this.#successes++
     this.#failedInARow = 0
+
     return true
   }
 }

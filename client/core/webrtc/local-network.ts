@@ -34,15 +34,23 @@ export async function gather(servers: readonly IceServer[]): Promise<Gathered> {
       // On a network without IPv6, Chromium 156 reports an IPv6 lookup error for every server,
       // although they all answer over IPv4.
       pc.onicecandidateerror = ({ address }) => {
-        if (!address?.includes(':')) errors++
+        if (!address?.includes(':')) {
+          errors++
+        }
       }
+
       pc.onicecandidate = ({ candidate }) => {
-        if (candidate === null) return done()
+        if (candidate === null) {
+          return done()
+        }
+
         const { type, address, port, foundation } = candidate
-        if (type && address && port)
+        if (type && address && port) {
           candidates.push({ type, address, port, foundation: foundation ?? '' })
+        }
       }
     })) !== undefined
+
   return { candidates, finished, errors, servers: urls.length }
 }
 
@@ -70,12 +78,15 @@ async function probe(
   const pc = new RTCPeerConnection(configuration)
   const { promise, resolve } = Promise.withResolvers<number | undefined>()
   let timer: ReturnType<typeof setTimeout> | undefined
+
   try {
     watch(pc, () => resolve(performance.now()))
     pc.createDataChannel('probe')
     await pc.setLocalDescription()
+
     const startedAtMs = performance.now()
     timer = setTimeout(resolve, PROBE_TIMEOUT_MS, undefined)
+
     const doneAtMs = await promise
     return doneAtMs && Math.round(doneAtMs - startedAtMs)
   } finally {
@@ -114,11 +125,17 @@ export class LocalNetwork {
    * connection attempts.
    */
   get profile(): Profile {
-    if (!this.#maySkip) return {}
+    if (!this.#maySkip) {
+      return {}
+    }
+
     const isNode = this.#connector()?.detectNat && true
-    if (this.#known === undefined)
+    if (this.#known === undefined) {
       return this.#hasMoved ? {} : { site: this.#edges.current.info?.paths.site, isNode }
+    }
+
     const { nat, info } = this.#known
+
     // If UDP is blocked, our ICE candidates do not reveal our IP address. We then omit the ticket,
     // because it would reveal our internet provider.
     const ticket = nat === 'udp-blocked' ? undefined : info?.attempts?.ticket
@@ -131,12 +148,19 @@ export class LocalNetwork {
 
   /** Measures the NAT, unless there is a recent measurement. Never rejects. */
   measure(): Promise<void> {
-    if (isFresh(this.#measurement)) return this.#measurement.done
+    if (isFresh(this.#measurement)) {
+      return this.#measurement.done
+    }
+
     const done: Promise<void> = this.#probe().then((known) => {
-      if (this.#measurement?.done !== done) return // The network has changed meanwhile.
+      if (this.#measurement?.done !== done) {
+        return // The network has changed meanwhile.
+      }
+
       this.#known = known
       this.nat = known.nat
     })
+
     this.#measurement = { atMs: nowMs(), done }
     return done
   }
@@ -153,6 +177,7 @@ export class LocalNetwork {
     const last = this.#turnTimes.get(host)
     const measurement = isFresh(last) ? last : { atMs: nowMs(), done: timeTurnServer(server) }
     this.#turnTimes.set(host, measurement)
+
     return measurement.done
   }
 
@@ -166,14 +191,17 @@ export class LocalNetwork {
       kind === undefined ||
       this.#reported.has(kind) ||
       this.#reported.size === ATTEMPT_REPORTS_MAX
-    )
+    ) {
       return
+    }
+
     this.#reported.add(kind)
     const body = JSON.stringify({
       nat: this.nat,
       peer: { tab: endpoint, nat: peer.nat, ticket: peer.ticket },
       opened,
     })
+
     const request = { method: 'POST', headers: { 'Content-Type': 'application/json' }, body }
     fetchFromEdge(this.#edges.current, 'v1/attempts', { ...request, isBackground: true }).catch(
       this.#edges.client.failures.reporter('reporting an attempt'),
@@ -203,6 +231,7 @@ export class LocalNetwork {
         ? edge.refreshInfo().catch(edge.client.failures.reporter('locating this client'))
         : edge.info,
     ])
+
     return { nat, info }
   }
 }

@@ -83,19 +83,26 @@ export class Negotiation {
 
   get status(): DirectStatus {
     const { state } = this.#machine
-    if (state.kind === 'failed')
+    if (state.kind === 'failed') {
       return {
         state: 'failed',
         reason: state.reason,
         retryInMs: Math.max(0, state.retryAtMs - nowMs()),
       }
-    if (state.kind === 'declined') return { state: 'declined', reason: state.reason }
-    if (state.kind === 'open')
+    }
+
+    if (state.kind === 'declined') {
+      return { state: 'declined', reason: state.reason }
+    }
+
+    if (state.kind === 'open') {
       return {
         state: 'open',
         ...(this.#path?.usesTurn && { turnServer: this.#profiles.turnServer ?? 'any' }),
         ...(this.health.isRelayBetter && { reason: 'relay-better' }),
       }
+    }
+
     const off = state.kind === 'idle' ? this.#config.declineReason() : undefined
     return off === undefined ? { state: state.kind } : { state: 'off', reason: off }
   }
@@ -119,20 +126,29 @@ export class Negotiation {
     // If we would decline this peer's offer, we must not send it any information about our network.
     const isDeclined = !this.isConnecting && this.#config.declineReason() !== undefined
     if (payload[0] === PROFILE_SIGNAL) {
-      if (isDeclined) return
+      if (isDeclined) {
+        return
+      }
+
       const profile = decodeProfile(payload)
       return profile === undefined
         ? this.#link.dropped('malformed')
         : this.#profiles.receive(profile)
     }
+
     const frame = tryDecode(payload)
     if (frame?.kind === 'offer' && !isDeclined) {
-      if (!this.#connector.accepts(frame.sdp))
+      if (!this.#connector.accepts(frame.sdp)) {
         return this.#link.signal(
           encode({ kind: 'decline', connection: frame.connection, reason: 'no-webrtc' }),
         )
-      if (this.#profiles.skipIfUnlikely()) return
+      }
+
+      if (this.#profiles.skipIfUnlikely()) {
+        return
+      }
     }
+
     switch (frame?.kind) {
       case 'offer':
       case 'answer':
@@ -145,7 +161,10 @@ export class Negotiation {
   }
 
   dispatch(input: NegotiationInput): void {
-    if (input.kind === 'networkChanged') this.#network.forget()
+    if (input.kind === 'networkChanged') {
+      this.#network.forget()
+    }
+
     this.#runner.dispatch(input)
 
     // An idle path would otherwise not be tested until its next ping.
@@ -166,32 +185,43 @@ export class Negotiation {
     switch (effect.kind) {
       case 'create':
         return this.#create(effect.connection)
+
       case 'makeOffer':
         return path?.makeOffer(effect.round, effect.restart)
+
       case 'acceptOffer':
         return path?.acceptOffer(effect.round, effect.sdp)
+
       case 'acceptAnswer':
         return path?.acceptAnswer(effect.sdp)
+
       case 'addCandidates':
         return path?.addCandidates(effect.candidates)
+
       case 'destroy':
         this.#bound?.close()
         this.#bound = undefined
         path?.close()
         this.#path = undefined
         return
+
       case 'signal':
-        if ('sdp' in effect.frame && this.#machine.state.kind === 'attempting')
+        if ('sdp' in effect.frame && this.#machine.state.kind === 'attempting') {
           this.#profiles.attempting()
+        }
         return this.#link.signal(encode(effect.frame))
+
       case 'opened':
         this.#profiles.ended(true)
         return this.#bound?.dispatch({ kind: 'opened', ends: path?.readEnds() })
+
       case 'failed':
         // `status()` shows the reason. The machine tries again later.
-        if (effect.reason === 'no-path' || effect.reason === 'ice-failed')
+        if (effect.reason === 'no-path' || effect.reason === 'ice-failed') {
           this.#profiles.ended(false)
+        }
         return
+
       case 'drop':
         return this.#link.dropped(effect.reason)
     }
@@ -215,7 +245,10 @@ export class Negotiation {
    * priority is higher. The relay carries messages in the meantime.
    */
   #reconnect(): void {
-    if (!this.#path?.usesTurn) return
+    if (!this.#path?.usesTurn) {
+      return
+    }
+
     this.dispatch({ kind: 'close' })
     this.dispatch({ kind: 'connect' })
   }
@@ -234,6 +267,7 @@ export class Negotiation {
           this.#bound?.dispatch({ kind: 'described', ends: this.#path?.readEnds() }),
         received: (channel, bytes) => this.#bound?.receive(channel, bytes),
       })
+
       this.#bound = new BoundPath(this.#link, this.#path)
     } catch {
       // The browser refused to create the connection, because the page has too many connections or

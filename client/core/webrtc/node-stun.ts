@@ -53,6 +53,7 @@ export async function observeNat(
   timeoutMs = PROBE_TIMEOUT_MS,
 ): Promise<NatObservation> {
   const resolved = (await Promise.all(urls.map(stunServers))).flat()
+
   // Two names for one server would make every NAT look like a cone.
   const servers = [
     ...new Map(resolved.map((server) => [`${server.host}:${server.port}`, server])).values(),
@@ -62,16 +63,21 @@ export async function observeNat(
       servers.map((server) => exchange(socket, server, stunMessage(BINDING_REQUEST), timeoutMs)),
     ),
   )
+
   const mapped = responses.flatMap((response) => (response && mappedAddress(response)) ?? [])
   const interfaces = process.getBuiltinModule('os').networkInterfaces()
   const own = Object.values(interfaces).flatMap((each) => each.map(({ address }) => address))
-  if (mapped.some(({ host }) => own.includes(host))) return { nat: 'open', mapped }
+  if (mapped.some(({ host }) => own.includes(host))) {
+    return { nat: 'open', mapped }
+  }
+
   // Describe the result as ICE candidates, so that it is classified exactly as in a browser.
   const candidates = [
     ...own.map((address) => ({ type: 'host', address, port: 0, foundation: '' })),
     ...mapped.map(({ host, port }) => ({ type: 'srflx', address: host, port, foundation: '' })),
   ]
   const errors = servers.length - mapped.length
+
   return { nat: natOf({ candidates, finished: true, errors, servers: servers.length }), mapped }
 }
 
@@ -84,6 +90,7 @@ export async function stunServers(url: string): Promise<UdpAddress[]> {
     /^(?:stun|turn)s?:(\[[^\]]+\]|[^:?]+)(?::(\d+))?/.exec(url) ?? []
   const { lookup } = process.getBuiltinModule('dns/promises')
   const found = await lookup(host, { all: true, family: 4 }).catch(() => [])
+
   return found.map(({ address }) => ({ host: address, port: Number(port) }))
 }
 
@@ -95,6 +102,7 @@ export function withSocket<Result>(use: (socket: UdpSocket) => Promise<Result>):
     .createSocket('udp4')
     .on('error', () => {})
     .setMaxListeners(0)
+
   return use(socket).finally(() => socket.close())
 }
 
@@ -112,12 +120,16 @@ export function exchange(
       clearTimeout(timeout)
       resolve(answer)
     }
+
     const send = () => socket.send(message, port, host, () => {})
     const repeat = setInterval(send, REPEAT_MS)
     const timeout = setTimeout(end, timeoutMs)
     socket.on('message', (answer) => {
-      if (equalBytes(idOf(answer), idOf(message))) end(answer)
+      if (equalBytes(idOf(answer), idOf(message))) {
+        end(answer)
+      }
     })
+
     send()
   })
 }
@@ -129,6 +141,7 @@ export function stunMessage(type: number): Uint8Array {
   const message = crypto.getRandomValues(new Uint8Array(HEADER_BYTES))
   viewOf(message).setUint32(0, type << 16) // The lower half is the length of the attributes.
   viewOf(message).setUint32(4, MAGIC_COOKIE)
+
   return message
 }
 
@@ -139,13 +152,17 @@ export function stunAttributes(message: Uint8Array): ReadonlyMap<number, Uint8Ar
     attributes.set(viewOf(message).getUint16(at), message.subarray(at + 4, at + 4 + length))
     at += 4 + Math.ceil(length / 4) * 4
   }
+
   return attributes
 }
 
 /** Returns undefined unless the message is a binding response with an IPv4 address. */
 export function mappedAddress(message: Uint8Array): UdpAddress | undefined {
   const value = stunAttributes(message).get(XOR_MAPPED_ADDRESS)
-  if (value?.length !== 8 || viewOf(message).getUint16(0) !== BINDING_RESPONSE) return undefined
+  if (value?.length !== 8 || viewOf(message).getUint16(0) !== BINDING_RESPONSE) {
+    return undefined
+  }
+
   const address = viewOf(value).getUint32(4) ^ MAGIC_COOKIE
   const port = viewOf(value).getUint16(2) ^ (MAGIC_COOKIE >>> 16)
   return { host: [24, 16, 8, 0].map((shift) => (address >>> shift) & 255).join('.'), port }

@@ -79,7 +79,10 @@ export class ProfileExchange {
   #measure(): void {
     this.#cancelProbe()
     void this.#network.measure().then(() => {
-      if (this.#network.profile.nat !== this.#sentNat) this.#send()
+      if (this.#network.profile.nat !== this.#sentNat) {
+        this.#send()
+      }
+
       this.#decide()
     })
   }
@@ -87,16 +90,24 @@ export class ProfileExchange {
   ended(opened: boolean): void {
     this.#firstOpened ??= opened
     this.#wasOpen ||= opened
-    if (!opened) this.turnServer = undefined // The server may be down.
+
+    if (!opened) {
+      this.turnServer = undefined // The server may be down.
+    }
+
     if (this.#probeAlarm !== undefined) {
       this.#measure()
     }
+
     this.#decide()
   }
 
   /** The connection goes through a TURN server, so it is worth finding the best one. */
   usesTurn(): void {
-    if (this.#turnScores !== undefined || this.#servers.turnServers.length < 2) return
+    if (this.#turnScores !== undefined || this.#servers.turnServers.length < 2) {
+      return
+    }
+
     this.#turnScores = Object.fromEntries(
       this.#servers.turnServers.map(({ host, score }) => [host, score]),
     )
@@ -105,8 +116,15 @@ export class ProfileExchange {
 
   receive(profile: Profile): void {
     this.#peer = profile
-    if (profile.skip !== undefined) return this.#listener.skip(profile.skip)
-    if (profile.turnScores !== undefined) this.usesTurn()
+
+    if (profile.skip !== undefined) {
+      return this.#listener.skip(profile.skip)
+    }
+
+    if (profile.turnScores !== undefined) {
+      this.usesTurn()
+    }
+
     this.#decide()
   }
 
@@ -120,25 +138,42 @@ export class ProfileExchange {
     const reason = this.#wasOpen
       ? undefined
       : skipReason(this.#network.profile, this.#peer, rarelyWorking)
-    if (reason === undefined) return false
+    if (reason === undefined) {
+      return false
+    }
+
     void this.#network.measure() // The next attempt must not rely on an old measurement.
     this.#send(reason)
     this.#listener.skip(reason)
+
     return true
   }
 
   #decide(): void {
     const { leads, connectionId } = this.#listener
-    if (this.#listener.isAttempting()) this.skipIfUnlikely()
-    if (leads && this.#firstOpened !== undefined)
+    if (this.#listener.isAttempting()) {
+      this.skipIfUnlikely()
+    }
+
+    if (leads && this.#firstOpened !== undefined) {
       this.#network.report(this.#peer, connectionId, this.#firstOpened)
+    }
+
     const { turnScores, turnMs } = this.#peer
-    if (this.#turnState === 'unmeasured' && this.#turnScores && turnScores)
+    if (this.#turnState === 'unmeasured' && this.#turnScores && turnScores) {
       void this.#time(serversToTime(this.#turnScores, turnScores))
-    if (this.#turnState !== 'timing' || !this.#turnMs || !turnMs) return
+    }
+
+    if (this.#turnState !== 'timing' || !this.#turnMs || !turnMs) {
+      return
+    }
+
     this.#turnState = 'chosen'
     this.turnServer = fastestServer(this.#turnMs, turnMs)
-    if (this.turnServer !== undefined && leads) this.#listener.turnServerChosen()
+
+    if (this.turnServer !== undefined && leads) {
+      this.#listener.turnServerChosen()
+    }
   }
 
   async #time(hosts: readonly string[]): Promise<void> {
@@ -156,9 +191,13 @@ export class ProfileExchange {
   #send(skip?: SkipReason): void {
     const own = this.#network.profile
     const profile = { ...own, skip, turnScores: this.#turnScores, turnMs: this.#turnMs }
+
     // An empty profile is sent only to replace a profile that we sent from an earlier network.
     const isEmpty = own.site === undefined && this.#turnScores === undefined
-    if (!isEmpty || this.#hasSent) this.#listener.signal(encodeProfile(profile))
+    if (!isEmpty || this.#hasSent) {
+      this.#listener.signal(encodeProfile(profile))
+    }
+
     this.#hasSent ||= !isEmpty
     this.#sentNat = own.nat
   }

@@ -45,9 +45,11 @@ export class SpareConnection {
   take(): RTCPeerConnection | undefined {
     const connection = this.#connection
     this.#connection = undefined
+
     for (const stop of this.#stopWatching.splice(0)) {
       stop()
     }
+
     return connection?.signalingState === 'closed' ? undefined : connection
   }
 }

@@ -63,6 +63,7 @@ class WebRtcPath implements DirectPath {
       new RTCPeerConnection({
         iceServers: servers.forLinks(listener.turnServer()) as RTCIceServer[],
       })
+
     this.#unfollow = servers.follow(() => this.#renewed())
     this.#pc.onicecandidate = ({ candidate }) => {
       this.#input({
@@ -71,6 +72,7 @@ class WebRtcPath implements DirectPath {
         candidate: withLowHostPriority(candidate?.candidate ?? ''),
       })
     }
+
     this.#pc.onconnectionstatechange = () => this.#stateChanged()
     this.#channels = {
       control: this.#channel('control'),
@@ -87,6 +89,7 @@ class WebRtcPath implements DirectPath {
     const { localDescription, remoteDescription } = this.#pc
     const ours = fingerprintOf(localDescription?.sdp ?? '')
     const theirs = fingerprintOf(remoteDescription?.sdp ?? '')
+
     return ours && theirs && { ours, theirs }
   }
 
@@ -97,7 +100,11 @@ class WebRtcPath implements DirectPath {
   makeOffer(round: number, restart: boolean): void {
     this.#do(async () => {
       await this.#prepare()
-      if (restart) this.#pc.restartIce()
+
+      if (restart) {
+        this.#pc.restartIce()
+      }
+
       await this.#pc.setLocalDescription(await this.#pc.createOffer())
       this.#described('offer', round)
     })
@@ -106,9 +113,13 @@ class WebRtcPath implements DirectPath {
   acceptOffer(round: number, sdp: string): void {
     this.#do(async () => {
       await this.#prepare()
+
       // The edge's description may have arrived while we waited, and may show that this attempt
       // should be skipped.
-      if (this.#over || this.#listener.skipIfUnlikely()) return
+      if (this.#over || this.#listener.skipIfUnlikely()) {
+        return
+      }
+
       await this.#pc.setRemoteDescription({ type: 'offer', sdp: withCurrentRole(sdp, this.#pc) })
       await this.#pc.setLocalDescription(await this.#pc.createAnswer())
       this.#described('answer', round)
@@ -140,9 +151,13 @@ class WebRtcPath implements DirectPath {
     const waiting = this.#waiting[name]
     const isReady = channel.readyState === 'open' && channel.bufferedAmount <= CHANNEL_HIGH_BYTES
     if (waiting.length > 0 || !isReady) {
-      if (name !== 'gossip') waiting.push(bytes)
+      if (name !== 'gossip') {
+        waiting.push(bytes)
+      }
+
       return
     }
+
     this.#put(channel, bytes)
   }
 
@@ -158,7 +173,9 @@ class WebRtcPath implements DirectPath {
    */
   async #prepare(): Promise<void> {
     await this.#servers.ready('link')
-    if (!this.#over) this.#configure()
+    if (!this.#over) {
+      this.#configure()
+    }
   }
 
   #configure(): void {
@@ -180,7 +197,9 @@ class WebRtcPath implements DirectPath {
     this.#do(async () => {
       this.#configure()
       const [ours] = await selectedTypes(this.#pc)
-      if (ours === 'relay') this.#input({ kind: 'renewed', connection: this.id })
+      if (ours === 'relay') {
+        this.#input({ kind: 'renewed', connection: this.id })
+      }
     })
   }
 
@@ -194,12 +213,15 @@ class WebRtcPath implements DirectPath {
         this.#input({ kind: 'channelsOpen', connection: this.id })
       }
     }
+
     channel.onclose = () => this.#input({ kind: 'channelsClosed', connection: this.id })
     channel.onbufferedamountlow = () => this.#drain(name)
     channel.onmessage = ({ data }: MessageEvent<unknown>) => {
-      if (!this.#over && data instanceof ArrayBuffer)
+      if (!this.#over && data instanceof ArrayBuffer) {
         this.#listener.received(name, new Uint8Array(data))
+      }
     }
+
     return channel
   }
 
@@ -210,6 +232,7 @@ class WebRtcPath implements DirectPath {
     while (sent < waiting.length && channel.bufferedAmount <= CHANNEL_HIGH_BYTES) {
       this.#put(channel, waiting[sent++] as Uint8Array)
     }
+
     waiting.splice(0, sent)
   }
 
@@ -224,7 +247,7 @@ class WebRtcPath implements DirectPath {
 
   #described(as: 'offer' | 'answer', round: number): void {
     const { sdp } = this.#pc.localDescription ?? {}
-    if (sdp !== undefined)
+    if (sdp !== undefined) {
       this.#input({
         kind: 'described',
         connection: this.id,
@@ -232,6 +255,7 @@ class WebRtcPath implements DirectPath {
         round,
         sdp: withLowHostPriority(sdp),
       })
+    }
   }
 
   #roundApplied(): void {
@@ -242,18 +266,30 @@ class WebRtcPath implements DirectPath {
 
   #stateChanged(): void {
     const state = this.#pc.connectionState
-    if (state === 'new' || state === 'connecting') return
+    if (state === 'new' || state === 'connecting') {
+      return
+    }
+
     this.#input({ kind: 'iceState', connection: this.id, state })
-    if (state !== 'connected') return
+
+    if (state !== 'connected') {
+      return
+    }
+
     // ICE may switch to a better candidate pair later, but not every browser has this event.
     const ice = this.#pc.sctp?.transport.iceTransport
-    if (ice) ice.onselectedcandidatepairchange = () => void this.#checkTurn()
+    if (ice) {
+      ice.onselectedcandidatepairchange = () => void this.#checkTurn()
+    }
+
     void this.#checkTurn()
   }
 
   async #checkTurn(): Promise<void> {
     this.usesTurn = (await selectedTypes(this.#pc)).includes('relay')
-    if (this.usesTurn && !this.#over) this.#listener.usesTurn()
+    if (this.usesTurn && !this.#over) {
+      this.#listener.usesTurn()
+    }
   }
 
   #do(step: () => Promise<void>): void {
@@ -269,7 +305,9 @@ class WebRtcPath implements DirectPath {
   }
 
   #input(input: NegotiationInput): void {
-    if (!this.#over) this.#listener.input(input)
+    if (!this.#over) {
+      this.#listener.input(input)
+    }
   }
 }
 
@@ -284,6 +322,7 @@ async function selectedTypes(pc: RTCPeerConnection): Promise<readonly unknown[]>
   const pair = [...stats.values()].find(
     (each) => each.type === 'candidate-pair' && (selected.has(each.id) || each.selected === true),
   )
+
   return pair
     ? [pair.localCandidateId, pair.remoteCandidateId].map((id) => stats.get(id)?.candidateType)
     : []

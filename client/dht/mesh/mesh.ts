@@ -65,8 +65,12 @@ async function verifyItem(
     const record = await verifyRecord(suite, bytes, key, nowMs)
     return typeof record === 'string' ? undefined : ofRecord(record, nowMs)
   }
+
   const read = readProvidedKey(bytes)
-  if (read === undefined || !equalBytes(read.provided.key, key)) return undefined
+  if (read === undefined || !equalBytes(read.provided.key, key)) {
+    return undefined
+  }
+
   const head = await verifyProvidedKey(suite, read.head.bytes, read.provided, nowMs)
   return typeof head === 'string' ? undefined : ofProvided(head, read.provided)
 }
@@ -77,6 +81,7 @@ function ofRecord(record: Verified<StoredRecord>, nowMs: number): VerifiedItem {
     const expiresAtMs = nowMs + record.ttlSeconds * 1_000
     return { bytes, expiresAtMs, final: true, sequence: 0n, digest: NO_BYTES, peer: undefined }
   }
+
   const expiresAtMs = record.kind === 'ipns' ? record.expiresAtMs : expiryOf(record)
   const { sequence, digest } = record
   return { bytes, expiresAtMs, final: false, sequence, digest, peer: undefined }
@@ -121,6 +126,7 @@ export function openMesh(waypost: Waypost): Mesh {
   host.requireRight('dht')
   const mesh = new Mesh(host, (listener) => openHolder(waypost, listener))
   mesh.begin().catch(host.reportFailure('joining the mesh'))
+
   return mesh
 }
 
@@ -162,15 +168,26 @@ export class Mesh implements DhtSource {
       clock.dateMs(),
       signal,
     )
+
     const discovery = links.canConnect ? new PeerDiscovery(this.#host, node) : undefined
     const holder = discovery && (await this.#openHolder(discovery))
-    if (signal.aborted) return
+
+    if (signal.aborted) {
+      return
+    }
+
     this.#node = node
     this.#machine = new MeshNode({ self: node.id, random: secureRandom, dateOf: clock.dateMs })
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
     this.#discovery = discovery
-    if (holder !== undefined) discovery?.begin(holder)
-    for (const peer of this.#connected) this.#greet(peer, true)
+
+    if (holder !== undefined) {
+      discovery?.begin(holder)
+    }
+
+    for (const peer of this.#connected) {
+      this.#greet(peer, true)
+    }
   }
 
   /**
@@ -191,7 +208,11 @@ export class Mesh implements DhtSource {
   #close(): void {
     this.#runner?.stop()
     this.#discovery?.close()
-    for (const settle of this.#lookups.values()) settle(NOTHING)
+
+    for (const settle of this.#lookups.values()) {
+      settle(NOTHING)
+    }
+
     this.#lookups.clear()
   }
 
@@ -200,7 +221,9 @@ export class Mesh implements DhtSource {
   peerChanged(peer: PeerId, isConnected: boolean): void {
     if (isConnected) {
       this.#connected.add(peer)
-      if (!this.#numbers.has(peer)) this.#greet(peer, true)
+      if (!this.#numbers.has(peer)) {
+        this.#greet(peer, true)
+      }
     } else {
       this.#connected.delete(peer)
       this.#removeNeighbour(peer)
@@ -208,15 +231,25 @@ export class Mesh implements DhtSource {
   }
 
   onMessage(peer: PeerId, bytes: Uint8Array): void {
-    if (bytes[0] === MESH_HELLO) return void this.#greeted(peer, bytes)
+    if (bytes[0] === MESH_HELLO) {
+      this.#greeted(peer, bytes)
+      return
+    }
+
     const neighbour = this.#numbers.get(peer)
-    if (neighbour === undefined) return this.#host.dropped('unknown-peer')
+    if (neighbour === undefined) {
+      return this.#host.dropped('unknown-peer')
+    }
+
     this.#runner?.dispatch({ kind: 'message', neighbour, bytes })
   }
 
   #removeNeighbour(peer: PeerId): void {
     const neighbour = this.#numbers.get(peer)
-    if (neighbour === undefined) return
+    if (neighbour === undefined) {
+      return
+    }
+
     this.#numbers.delete(peer)
     this.#peers.delete(neighbour)
     this.#runner?.dispatch({ kind: 'unlinked', neighbour })
@@ -224,8 +257,9 @@ export class Mesh implements DhtSource {
   }
 
   #greet(peer: PeerId, wantsAnswer: boolean): void {
-    if (this.#node !== undefined)
+    if (this.#node !== undefined) {
       this.#send(peer, t.encode(HELLO, { wantsAnswer, claim: this.#node.claim }))
+    }
   }
 
   /**
@@ -239,7 +273,10 @@ export class Mesh implements DhtSource {
   /** Makes the peer a neighbour if the proof of work for its node id is valid. */
   async #greeted(peer: PeerId, bytes: Uint8Array): Promise<void> {
     const hello = t.tryDecode(HELLO, bytes)
-    if (hello === undefined) return this.#host.dropped('malformed')
+    if (hello === undefined) {
+      return this.#host.dropped('malformed')
+    }
+
     const { suite, signal } = this.#host
     const node = await checkNode(
       suite.hash,
@@ -247,12 +284,25 @@ export class Mesh implements DhtSource {
       hello.claim,
       this.#host.clock.dateMs(),
     )
-    if (node === undefined) return this.#host.dropped('unverified')
-    if (this.#runner === undefined || signal.aborted) return
+
+    if (node === undefined) {
+      return this.#host.dropped('unverified')
+    }
+
+    if (this.#runner === undefined || signal.aborted) {
+      return
+    }
+
     // The peer may have disconnected while its node id was being checked. It will send a new hello
     // when it reconnects.
-    if (!this.#connected.has(peer)) return this.#host.dropped('unknown-peer')
-    if (hello.wantsAnswer) this.#greet(peer, false)
+    if (!this.#connected.has(peer)) {
+      return this.#host.dropped('unknown-peer')
+    }
+
+    if (hello.wantsAnswer) {
+      this.#greet(peer, false)
+    }
+
     // A second greeting means that the peer restarted, or has a new node id.
     this.#removeNeighbour(peer)
     const neighbour = ++this.#lastNumber
@@ -269,7 +319,10 @@ export class Mesh implements DhtSource {
     signal: AbortSignal,
     isThorough = false,
   ): Promise<DhtAnswer | undefined> {
-    if (this.status.neighbours === 0 || this.#lookups.size >= MESH_LOOKUPS_MAX) return undefined
+    if (this.status.neighbours === 0 || this.#lookups.size >= MESH_LOOKUPS_MAX) {
+      return undefined
+    }
+
     switch (request.kind) {
       case 'get':
         return recordOf(await this.#find('value', request.key, signal, isThorough))
@@ -302,13 +355,16 @@ export class Mesh implements DhtSource {
     const lookup = ++this.#lastLookup
     const { promise, resolve } = Promise.withResolvers<LookupResult>()
     this.#lookups.set(lookup, resolve)
+
     try {
       // The machine throws if too many lookups are running. The `finally` block must then remove
       // the entry too.
       this.#runner?.dispatch(inputOf(lookup))
       return await orAborted(promise, signal)
     } finally {
-      if (this.#lookups.delete(lookup)) this.#runner?.dispatch({ kind: 'cancel', lookup })
+      if (this.#lookups.delete(lookup)) {
+        this.#runner?.dispatch({ kind: 'cancel', lookup })
+      }
     }
   }
 
@@ -318,9 +374,15 @@ export class Mesh implements DhtSource {
   async #put(key: Uint8Array, bytes: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const dateMs = this.#host.clock.dateMs()
     const record = await verifyRecord(this.#host.suite, bytes, key, dateMs)
-    if (typeof record === 'string') return refusal(record)
+    if (typeof record === 'string') {
+      return refusal(record)
+    }
+
     const item = ofRecord(record, dateMs)
-    if (!(await this.#storeAndRepublish('record', key, item, signal))) return refusal('busy')
+    if (!(await this.#storeAndRepublish('record', key, item, signal))) {
+      return refusal('busy')
+    }
+
     return { kind: 'stored', expiresAtMs: item.expiresAtMs, isNew: true }
   }
 
@@ -330,14 +392,24 @@ export class Mesh implements DhtSource {
    */
   async #provide(announcement: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
     const list = await verifyProvided(this.#host.suite, announcement, this.#host.clock.dateMs())
-    if (typeof list === 'string') return refusal(list)
-    if (list.keys.length > MESH_PROVIDED_MAX) return refusal('too-large')
+    if (typeof list === 'string') {
+      return refusal(list)
+    }
+
+    if (list.keys.length > MESH_PROVIDED_MAX) {
+      return refusal('too-large')
+    }
+
     const stored = await Promise.all(
       list.keys.map((provided) =>
         this.#storeAndRepublish('provided', provided.key, ofProvided(list.head, provided), signal),
       ),
     )
-    if (stored.includes(false)) return refusal('busy')
+
+    if (stored.includes(false)) {
+      return refusal('busy')
+    }
+
     return { kind: 'stored', expiresAtMs: expiryOf(list.head), isNew: true }
   }
 
@@ -356,12 +428,18 @@ export class Mesh implements DhtSource {
       (lookup) => ({ kind: 'put', lookup, itemKind, key, item }),
       signal,
     )
-    if (copies === 0) return false
+    if (copies === 0) {
+      return false
+    }
+
     try {
       this.#runner?.dispatch({ kind: 'publish', itemKind, key, item })
     } catch (error) {
-      if (!(error instanceof RangeError)) throw error
+      if (!(error instanceof RangeError)) {
+        throw error
+      }
     }
+
     return true
   }
 
@@ -374,7 +452,8 @@ export class Mesh implements DhtSource {
         return peer === undefined ? undefined : this.#send(peer, effect.bytes)
       }
       case 'verify':
-        return void this.#verify(effect)
+        this.#verify(effect)
+        return
       case 'done': {
         const settle = this.#lookups.get(effect.lookup)
         this.#lookups.delete(effect.lookup)
@@ -407,7 +486,10 @@ export class Mesh implements DhtSource {
 const NOTHING: LookupResult = { items: [], nodes: [], copies: 0, hops: 0, paths: 0 }
 
 function recordOf({ items: [best] }: LookupResult): DhtAnswer {
-  if (best === undefined) return { kind: 'nothing' }
+  if (best === undefined) {
+    return { kind: 'nothing' }
+  }
+
   return { kind: 'record', bytes: best.bytes, expiresAtMs: best.expiresAtMs }
 }
 
@@ -419,9 +501,13 @@ function providersOf({ items }: LookupResult, limit: number): DhtAnswer {
   const heads: Uint8Array[] = []
   const providers = items.slice(0, limit).flatMap(({ bytes, expiresAtMs, peer }) => {
     const read = readProvidedKey(bytes)
-    if (read === undefined || peer === undefined) return []
+    if (read === undefined || peer === undefined) {
+      return []
+    }
+
     const { index, path } = read.provided
     return [{ peer, head: heads.push(read.head.bytes) - 1, index, path, expiresAtMs }]
   })
+
   return { kind: 'providers', heads, providers }
 }

@@ -44,12 +44,16 @@ export async function localNode(
   const cached = stored && t.tryDecode(CLAIM, stored)
   if (cached?.era === eraOf(dateMs)) {
     const id = await checkNode(hash, peer, cached, dateMs)
-    if (id !== undefined) return { id, claim: cached }
+    if (id !== undefined) {
+      return { id, claim: cached }
+    }
   }
+
   const era = eraOf(dateMs)
   const proofOfWork = await solve(await nodePuzzle(hash, peer, era), { signal })
   const claim = { era, proofOfWork }
   await storage.commit(new Map([[STORED_AS, t.encode(CLAIM, claim)]])).catch(() => {})
+
   return { id: await nodeId(hash, peer, claim), claim }
 }
 

@@ -49,6 +49,7 @@ export class PeerDiscovery implements HolderListener {
       isBackingOff: (peer) =>
         this.#endpointsOf(peer as PeerId).some((endpoint) => this.#holder?.isBackingOff(endpoint)),
     })
+
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
   }
 
@@ -76,6 +77,7 @@ export class PeerDiscovery implements HolderListener {
       this.#held.set(peer, { endpoint: link.endpoint, isGreeted: true })
       this.#holder?.hold(link.endpoint)
     }
+
     this.#runner.dispatch({ kind: 'linked', peer, node })
   }
 
@@ -87,7 +89,11 @@ export class PeerDiscovery implements HolderListener {
   release(peer: PeerId): void {
     const held = this.#held.get(peer)
     this.#held.delete(peer)
-    if (held !== undefined) this.#holder?.release(held.endpoint, { avoid: true })
+
+    if (held !== undefined) {
+      this.#holder?.release(held.endpoint, { avoid: true })
+    }
+
     this.#runner.dispatch({ kind: 'failed', peer })
   }
 
@@ -96,11 +102,12 @@ export class PeerDiscovery implements HolderListener {
     if (state === 'failed') {
       this.#held.delete(id)
       this.#runner.dispatch({ kind: 'failed', peer: id })
-    } else if (held?.isGreeted === false)
+    } else if (held?.isGreeted === false) {
       setAlarm(
         nowMs() + DISCOVERY_GREETING_MS,
         () => this.#held.get(id) === held && this.release(id),
       )
+    }
   }
 
   leastUseful(endpoints: readonly Endpoint[]): Endpoint | undefined {
@@ -111,7 +118,10 @@ export class PeerDiscovery implements HolderListener {
   close(): void {
     this.#runner.stop()
     this.#holder?.close()
-    for (const bits of [...this.#rooms.keys()]) this.#leave(bits)
+
+    for (const bits of [...this.#rooms.keys()]) {
+      this.#leave(bits)
+    }
   }
 
   #perform(effect: DiscoveryEffect): void {
@@ -129,7 +139,10 @@ export class PeerDiscovery implements HolderListener {
 
   #connect(bits: Bits, peer: PeerId): void {
     const endpoint = this.#rooms.get(bits)?.endpointOf(peer)
-    if (endpoint === undefined) return this.#runner.dispatch({ kind: 'failed', peer })
+    if (endpoint === undefined) {
+      return this.#runner.dispatch({ kind: 'failed', peer })
+    }
+
     this.#held.set(peer, { endpoint, isGreeted: false })
     this.#holder?.hold(endpoint, () => this.#rooms.get(bits)?.connect(endpoint))
   }
@@ -149,14 +162,16 @@ export class PeerDiscovery implements HolderListener {
       accept: (member) => this.#accept(bits, room, member),
       joined: () => this.#runner.dispatch({ kind: 'entered', room: bits }),
       memberLeft: ({ id }) => {
-        if (room.endpointOf(id) === undefined)
+        if (room.endpointOf(id) === undefined) {
           this.#runner.dispatch({ kind: 'gone', room: bits, peer: id })
+        }
       },
       closed: (reason) => {
         this.#rooms.delete(bits)
         this.#runner.dispatch({ kind: 'ended', room: bits, isFull: reason === 'room-full' })
       },
     })
+
     this.#rooms.set(bits, room)
   }
 
@@ -177,17 +192,21 @@ export class PeerDiscovery implements HolderListener {
       (await checkNode(suite.hash, member.peer, presence.claim, clock.dateMs()).catch(
         () => undefined,
       ))
+
     if (presence === undefined || node === undefined) {
       dropped('unverified')
       return false
     }
+
     const { isMarker } = presence
-    if (room.has(member))
+    if (room.has(member)) {
       this.#runner.dispatch({
         kind: 'seen',
         room: bits,
         member: { peer: member.id, node, isMarker },
       })
+    }
+
     return true
   }
 }

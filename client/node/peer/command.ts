@@ -72,27 +72,39 @@ const SUMMARY_MS = 600_000
 export async function runPeerCommand(args: readonly string[]): Promise<number> {
   const stopped = new Promise((resolve) => process.once('SIGINT', resolve).once('SIGTERM', resolve))
   let peer: AlwaysOnPeer
+
   try {
     const { values, positionals: edges } = parseArgs({
       args,
       options: OPTIONS,
       allowPositionals: true,
     })
-    if (values.help) return print(process.stdout, USAGE, 0)
-    if (edges.length === 0)
+
+    if (values.help) {
+      return print(process.stdout, USAGE, 0)
+    }
+
+    if (edges.length === 0) {
       throw new TypeError('The URL of the edge is missing, such as http://localhost:8787')
+    }
+
     peer = await openPeer(edges, await optionsOf(values))
   } catch (error) {
-    if (![TypeError, RangeError, WaypostError].some((kind) => error instanceof kind)) throw error
+    if (![TypeError, RangeError, WaypostError].some((kind) => error instanceof kind)) {
+      throw error
+    }
+
     const [message = ''] = (error as Error).message.split('. To specify a positional argument')
     const hint = 'npx waypost peer --help lists the options.'
     return print(process.stderr, `${message.replace(/^(?:connect|startPeer): /, '')}\n${hint}\n`, 1)
   }
+
   const stopReports = report(peer)
   await stopped
   stopReports()
   await peer.close()
   log('stopped')
+
   return 0
 }
 
@@ -101,15 +113,23 @@ type Values = ReturnType<typeof parseArgs<{ options: typeof OPTIONS }>>['values'
 async function optionsOf(values: Values): Promise<PeerOptions> {
   const numberOf = (name: 'upload-kbps' | 'download-kbps' | 'disk-mb' | 'port') => {
     const text = values[name]
-    if (text === undefined || Number(text) > 0) return text && Number(text)
+    if (text === undefined || Number(text) > 0) {
+      return text && Number(text)
+    }
+
     throw new RangeError(`--${name} must be a number above 0, not "${text}"`)
   }
+
   const file = values['token-file']
   const readToken = () =>
     readFile(file ?? '', 'utf8').catch(({ code }) => {
       throw new RangeError(`--token-file: cannot read ${file} (${code})`)
     })
-  if (file !== undefined) await readToken()
+
+  if (file !== undefined) {
+    await readToken()
+  }
+
   const options = {
     topics: values.topic,
     documents: values.document,
@@ -131,6 +151,7 @@ async function optionsOf(values: Values): Promise<PeerOptions> {
     token: file && (async () => (await readToken()).trim()),
     log,
   }
+
   return Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined))
 }
 
@@ -140,20 +161,33 @@ function report(peer: AlwaysOnPeer): () => void {
   const { port, webrtc } = nodeStatus(waypost)
   log(`id ${waypost.id}`)
   log(`listening on TCP port ${port}`)
-  if (webrtc === 'missing')
+
+  if (webrtc === 'missing') {
     log('browsers can reach this peer only through the relay: run `npm install node-datachannel`')
-  if (peer.tasks.length === 0)
+  }
+
+  if (peer.tasks.length === 0) {
     log('nothing to do yet: add a --topic, --document, --content or --admin, or add --hop')
+  }
+
   const last = new Map<string, string>()
   const changed = (subject: string, text: string) => {
-    if (text !== last.get(subject)) log(`${subject}: ${text}`)
+    if (text !== last.get(subject)) {
+      log(`${subject}: ${text}`)
+    }
+
     last.set(subject, text)
   }
+
   const watch = () => {
     const [{ edge, online }, { mapping }] = [waypost.status(), nodeStatus(waypost)]
     changed('edge', online ? `connected to ${edge}` : `waiting for ${edge}`)
-    if (mapping !== undefined) changed('port mapping', mappingText(mapping))
+
+    if (mapping !== undefined) {
+      changed('port mapping', mappingText(mapping))
+    }
   }
+
   const summarize = () => {
     const { links } = waypost.status()
     const direct = links.filter(({ via }) => via === 'direct').length
@@ -163,13 +197,16 @@ function report(peer: AlwaysOnPeer): () => void {
       `${links.length} links, ${direct} direct; storing ${storedMb.toFixed(1)} MB; memory ${memoryMb.toFixed()} MB`,
     )
   }
+
   const timers = [setInterval(watch, WATCH_MS), setInterval(summarize, SUMMARY_MS)]
   return () => timers.forEach(clearInterval)
 }
 
 function mappingText(mapping: MappingStatus): string {
-  if (mapping.state !== 'mapped')
+  if (mapping.state !== 'mapped') {
     return mapping.state === 'requesting' ? 'waiting for the router' : `failed (${mapping.reason})`
+  }
+
   const { protocol, publicPort, expiresAt } = mapping
   return `public port ${publicPort} by ${protocol}, until ${new Date(expiresAt).toISOString()}`
 }

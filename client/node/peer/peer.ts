@@ -29,6 +29,7 @@ export async function openPeer(
     password,
     ...rest
   } = options
+
   const {
     relay,
     hop = false,
@@ -38,6 +39,7 @@ export async function openPeer(
     log = () => {},
     ...node
   } = rest
+
   const waypost = await connect(edge, { identity: 'peer', ...node })
   try {
     const limits = {
@@ -46,21 +48,44 @@ export async function openPeer(
       forwardKbps: uploadKbps,
       peerForwardKbps: uploadKbps / 2,
     }
+
     await configure(waypost, { mode: 'full', relay: relay ? 'on' : 'off', ...limits })
     const host = hostOf(waypost, 'peer')
     const tasks = new Tasks(log, host.signal)
     const storageTasks = new StorageTasks(waypost, host, tasks, diskMb * MB)
     const secret = password === undefined ? {} : { password }
-    for (const name of rooms) tasks.add(roomTask(waypost, name, secret))
-    for (const name of topics) tasks.add(topicTask(waypost, name, secret))
-    if (hop !== false) tasks.add(hopTask(waypost, hop, log))
-    for (const document of documents) tasks.add(storageTasks.taskOf({ document }))
-    for (const cid of content) tasks.add(storageTasks.taskOf({ content: cid }))
+
+    for (const name of rooms) {
+      tasks.add(roomTask(waypost, name, secret))
+    }
+
+    for (const name of topics) {
+      tasks.add(topicTask(waypost, name, secret))
+    }
+
+    if (hop !== false) {
+      tasks.add(hopTask(waypost, hop, log))
+    }
+
+    for (const document of documents) {
+      tasks.add(storageTasks.taskOf({ document }))
+    }
+
+    for (const cid of content) {
+      tasks.add(storageTasks.taskOf({ content: cid }))
+    }
+
     await storageTasks.restore()
-    if (admins.length > 0 || tasks.status.some(({ kind }) => kind === 'content'))
+
+    if (admins.length > 0 || tasks.status.some(({ kind }) => kind === 'content')) {
       tasks.add(downloadRoom(waypost))
+    }
+
     waypost.channel<KeepRequest, string>('keep').on('message', async (request, { from }) => {
-      if (!admins.includes(from.id)) return 'refused: this id is not an admin of the peer'
+      if (!admins.includes(from.id)) {
+        return 'refused: this id is not an admin of the peer'
+      }
+
       return storageTasks.request(request).then(
         () => 'accepted',
         ({ message }) => {
@@ -69,6 +94,7 @@ export async function openPeer(
         },
       )
     })
+
     return {
       waypost,
       get tasks() {
@@ -88,6 +114,7 @@ function roomTask(waypost: Waypost, name: string, secret: { readonly password?: 
     const room = await waypost.join(name, secret)
     return { isOver: () => room.state === 'closed', stop: room.close }
   }
+
   return { kind: 'room', name, start }
 }
 
@@ -97,6 +124,7 @@ function topicTask(waypost: Waypost, name: string, secret: { readonly password?:
     topic.on('message', () => {}) // Without a listener, messages would be buffered.
     return { isOver: () => topic.state === 'closed', stop: () => topic.close() }
   }
+
   return { kind: 'topic', name, start }
 }
 
@@ -108,6 +136,7 @@ function hopTask(
   const start = async () => {
     const routes = await openPrivateRoutes(waypost, { hop })
     let last = ''
+
     // Private routes recover by themselves, so this check only logs their state.
     const isOver = () => {
       const { layer } = routes.status()
@@ -115,12 +144,17 @@ function hopTask(
         layer === undefined
           ? 'hop: waiting for a slot in the directory'
           : `hop: in the ${layer} layer`
-      if (line !== last) log(line)
+      if (line !== last) {
+        log(line)
+      }
+
       last = line
       return false
     }
+
     return { isOver, stop: routes.close }
   }
+
   return { kind: 'hop', name: 'of private routes', start }
 }
 
@@ -134,31 +168,51 @@ function downloadRoom(waypost: Waypost): Task {
     const room = meet(hostOf(waypost, 'peer'), name)
     await room.wait()
     await dhtOf(waypost).announce({ rooms: [name], mailbox: true })
+
     return { isOver: () => room.state === 'closed', stop: async () => room.leave() }
   }
+
   return { kind: 'room', name, start }
 }
 
 function checkPeerOptions(options: PeerOptions): void {
-  for (const name of ['rooms', 'topics', 'documents', 'content', 'admins'] as const)
-    if (!Array.isArray(options[name] ?? []))
+  for (const name of ['rooms', 'topics', 'documents', 'content', 'admins'] as const) {
+    if (!Array.isArray(options[name] ?? [])) {
       throw new TypeError(`startPeer: ${name} must be a list`)
+    }
+  }
+
   const { rooms = [], topics = [], documents = [], content = [], admins = [] } = options
-  for (const name of [...rooms, ...topics])
-    if (typeof name !== 'string' || !isRoomName(name) || isReservedName(name))
+  for (const name of [...rooms, ...topics]) {
+    if (typeof name !== 'string' || !isRoomName(name) || isReservedName(name)) {
       throw new RangeError(`startPeer: ${JSON.stringify(name)} is not a valid room or topic name`)
-  if (typeof (options.hop ?? false) !== 'boolean')
+    }
+  }
+
+  if (typeof (options.hop ?? false) !== 'boolean') {
     checkChoice('startPeer: the layer of a hop', options.hop, LAYERS)
-  for (const id of admins)
-    if (!isPeerId(id))
+  }
+
+  for (const id of admins) {
+    if (!isPeerId(id)) {
       throw new RangeError(
         `startPeer: the admin ${JSON.stringify(id)} is not a peer id; use waypost.id`,
       )
-  for (const document of documents) checkRequest({ document })
-  for (const cid of content) checkRequest({ content: cid })
+    }
+  }
+
+  for (const document of documents) {
+    checkRequest({ document })
+  }
+
+  for (const cid of content) {
+    checkRequest({ content: cid })
+  }
+
   for (const name of ['uploadKbps', 'downloadKbps', 'diskMb'] as const) {
     const value = options[name] ?? 1
-    if (!Number.isFinite(value) || value <= 0)
+    if (!Number.isFinite(value) || value <= 0) {
       throw new RangeError(`startPeer: ${name} must be a number above 0`)
+    }
   }
 }

@@ -52,6 +52,7 @@ export class StorageTasks {
     this.#host = host
     this.#tasks = tasks
     this.#bytesMax = bytesMax
+
     // Give the DHT twice the limit, because content from an earlier run's tasks stays in its store
     // until that content expires.
     extendDht(waypost, { storedBytesMax: 2 * bytesMax })
@@ -59,20 +60,25 @@ export class StorageTasks {
 
   /** Resumes the requests that earlier runs stored. */
   async restore(): Promise<void> {
-    for (const [, bytes] of await this.#host.storage.list(FOLDER))
+    for (const [, bytes] of await this.#host.storage.list(FOLDER)) {
       this.#tasks.add(this.taskOf(JSON.parse(new TextDecoder().decode(bytes))))
+    }
   }
 
   /** Handles an admin's request, and resolves once it has been written to disk. */
   async request(request: KeepRequest): Promise<void> {
     const task = this.taskOf(request)
     const key = FOLDER + titleOf(task)
+
     if (request.keep === false) {
       await this.#host.storage.commit(new Map([[key, undefined]]))
       return this.#tasks.remove(task)
     }
-    if (this.#tasks.size >= TASKS_MAX)
+
+    if (this.#tasks.size >= TASKS_MAX) {
       throw new RangeError(`the peer has ${TASKS_MAX} tasks, which is the limit`)
+    }
+
     const stored =
       'document' in request ? { document: request.document } : { content: request.content }
     await this.#host.storage.commit(new Map([[key, Buffer.from(JSON.stringify(stored))]]))
@@ -94,7 +100,10 @@ export class StorageTasks {
 
   #checkSpace(name: string, bytes: number): void {
     const used = this.#usedBesides(name)
-    if (used + bytes <= this.#bytesMax) return
+    if (used + bytes <= this.#bytesMax) {
+      return
+    }
+
     const problem = `${used} bytes are in use, and ${bytes} more would exceed the limit of ${this.#bytesMax / MB} MB`
     throw new WaypostError('too-large', problem, { hint: 'Raise --disk-mb.' })
   }
@@ -102,29 +111,41 @@ export class StorageTasks {
   async #keepDocument(inviteUrl: string, name: string): Promise<RunningTask> {
     this.#checkSpace(name, this.#documentBytes.get(name) ?? 1)
     const document = await openDocument(this.#waypost, inviteUrl)
+
     // This peer makes no edits. Any that a full disk has left unsaved are copies of the members'.
     const close = () =>
       document.close().catch(hostOf(this.#waypost, 'documents').reportFailure('closing a document'))
+
     if (document.error?.code === 'removed') {
       await close()
       throw new Error('an admin of the document has removed this peer')
     }
+
     let hasChanged = true
     document.doc.on('update', () => {
       hasChanged = true
     })
+
     const bytes = () => {
-      if (hasChanged) this.#documentBytes.set(name, encodeStateAsUpdate(document.doc).length)
+      if (hasChanged) {
+        this.#documentBytes.set(name, encodeStateAsUpdate(document.doc).length)
+      }
+
       hasChanged = false
       return this.#documentBytes.get(name) ?? 0
     }
+
     let isOver = false
     return {
       isOver: () => {
         isOver ||=
           ['removed', 'deleted'].includes(document.error?.code ?? '') ||
           this.#usedBesides(name) + bytes() > this.#bytesMax
-        if (isOver) void close()
+
+        if (isOver) {
+          void close()
+        }
+
         return isOver
       },
       bytes,
@@ -142,18 +163,22 @@ export class StorageTasks {
     const limits = { signal: tooLarge.signal, timeoutMs: CONTENT_TIMEOUT_MS }
     const onProgress = (_: number, { total = 0 }: { readonly total: number | undefined }) => {
       try {
-        if (total > CONTENT_MB_MAX * MB)
+        if (total > CONTENT_MB_MAX * MB) {
           throw new RangeError(`a content item must not exceed ${CONTENT_MB_MAX} MB`)
+        }
+
         this.#checkSpace(cid, total)
       } catch (error) {
         tooLarge.abort(error)
       }
     }
+
     const { length } = await dht
       .get(cid, { provide: true, onProgress, ...limits })
       .catch((error) => {
         throw tooLarge.signal.reason ?? error
       })
+
     const renewAtMs = leaseClockMs() + CONTENT_RENEW_MS
     return {
       isOver: () => leaseClockMs() >= renewAtMs,
@@ -171,13 +196,16 @@ export function checkRequest(request: KeepRequest) {
   }
   if (typeof document === 'string') {
     const [value, token] = INVITE_SECRET.exec(document.trim()) ?? []
-    if (value === undefined || token === undefined)
+    if (value === undefined || token === undefined) {
       throw new TypeError(
         "a document needs an invite URL from members.invite('read'), which ends in #waypost= and a secret",
       )
+    }
+
     const id = Buffer.from(token, 'base64url').toString('base64url', 0, 32)
     return { kind: 'document', name: `#waypost=${id}`, value } as const
   }
+
   try {
     const cid = CID.parse(content as string).toString()
     return { kind: 'content', name: cid, value: cid } as const

@@ -61,7 +61,10 @@ export class Tasks {
    */
   add(task: Task): void {
     const known = this.#entries.get(titleOf(task))
-    if (known !== undefined && known.problem === undefined) return
+    if (known !== undefined && known.problem === undefined) {
+      return
+    }
+
     this.#entries.set(titleOf(task), {
       task,
       running: undefined,
@@ -69,35 +72,53 @@ export class Tasks {
       failures: 0,
       dueAtMs: 0,
     })
+
     this.#check()
   }
 
   async remove(task: Task): Promise<void> {
     const entry = this.#entries.get(titleOf(task))
-    if (this.#entries.delete(titleOf(task))) this.#log(`${titleOf(task)}: ended`)
+    if (this.#entries.delete(titleOf(task))) {
+      this.#log(`${titleOf(task)}: ended`)
+    }
+
     await entry?.running?.stop()
   }
 
   #check(): void {
-    for (const entry of this.#entries.values())
-      if (nowMs() >= entry.dueAtMs && entry.running?.isOver() !== false) void this.#start(entry)
+    for (const entry of this.#entries.values()) {
+      if (nowMs() >= entry.dueAtMs && entry.running?.isOver() !== false) {
+        void this.#start(entry)
+      }
+    }
   }
 
   async #start(entry: Entry): Promise<void> {
     const title = titleOf(entry.task)
     entry.dueAtMs = Number.POSITIVE_INFINITY
+
     try {
       const running = await entry.task.start()
-      if (!this.#entries.has(title)) return void (await running.stop())
-      if (entry.running === undefined || entry.problem !== undefined) this.#log(`${title}: active`)
+      if (!this.#entries.has(title)) {
+        await running.stop()
+        return
+      }
+
+      if (entry.running === undefined || entry.problem !== undefined) {
+        this.#log(`${title}: active`)
+      }
+
       Object.assign(entry, { running, problem: undefined, failures: 0 })
     } catch (error) {
       const { message } = error as Error
-      if (message !== entry.problem && !this.#closed.aborted)
+      if (message !== entry.problem && !this.#closed.aborted) {
         this.#log(`${title}: will try again: ${message}`)
+      }
+
       entry.problem = message
       entry.failures++
     }
+
     entry.dueAtMs = nowMs() + backoffMs(entry.failures - 1, CHECK_MS, RETRY_MAX_MS)
   }
 }

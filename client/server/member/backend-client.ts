@@ -68,11 +68,13 @@ export class BackendClient implements Member {
     }
 
     await this.#later.runDue((job) => this.#do(job), logFailure('doing a stored job'))
+
     if (isMailDue) {
       await this.#access
         .withSession((session) => this.#settleMail(session))
         .catch(logFailure('sending its stored mail'))
     }
+
     this.#setAlarm()
   }
 

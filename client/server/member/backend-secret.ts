@@ -29,6 +29,7 @@ export async function backendSecret(host: MemberHost): Promise<Uint8Array> {
   if (stored === undefined) {
     host.store.write(new Map([[SECRET_KEY, secret]]))
   }
+
   return secret
 }
 
@@ -41,5 +42,6 @@ async function newSecret({ env, network }: MemberHost): Promise<Uint8Array> {
   if (!env.IDENTITY_SECRET) {
     return random(SIZES.hash)
   }
+
   return hash.hmac(utf8(env.IDENTITY_SECRET), utf8(`waypost/1 backend identity ${network}`))
 }

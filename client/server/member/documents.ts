@@ -19,6 +19,7 @@ export async function readDocument(
       hint: 'Open it in a page as a writer, which compacts the log once the content is under 16 MiB.',
     })
   }
+
   return result
 }
 

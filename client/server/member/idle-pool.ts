@@ -33,6 +33,7 @@ export class IdlePool<Resource> {
         this.#close(key, entry)
         entry = this.#acquire(key)
       }
+
       return await work(await entry.opening)
     } finally {
       this.#release(key, entry)
@@ -44,6 +45,7 @@ export class IdlePool<Resource> {
     for (const [key, entry] of this.#entries) {
       this.#close(key, entry)
     }
+
     await Promise.all(this.#closing.values())
   }
 
@@ -52,6 +54,7 @@ export class IdlePool<Resource> {
     this.#entries.set(key, entry)
     entry.users++
     clearTimeout(entry.timer)
+
     return entry
   }
 
@@ -77,6 +80,7 @@ export class IdlePool<Resource> {
     if (this.#entries.get(key) !== entry) {
       return
     }
+
     this.#entries.delete(key)
     clearTimeout(entry.timer)
 

@@ -18,6 +18,7 @@ export function localNetwork(env: object): { fetch: typeof fetch; sockets: EdgeS
     const access = { userId: SERVER_USER_ID, issuedAt: new Date() }
     const request = new Request(url, init)
     request.signal.throwIfAborted()
+
     return orAborted(fetchLocally(request, env, access), request.signal)
   }
 

@@ -18,6 +18,7 @@ export function sendToUser(
         const hint = 'The backend keeps trying, so do not send the message again.'
         throw new WaypostError('timeout', error.message, { hint })
       }
+
       throw error
     }
   })

@@ -51,6 +51,7 @@ class ObjectDatabase implements Database {
     if (!overwrites && (await this.identity()) !== undefined) {
       return false
     }
+
     return this.write(new Map([[IDENTITY_ROW, bytes]]))
   }
 

@@ -101,6 +101,7 @@ export class RoomKeys {
     const { room, userId, role, denied, isPaid } = request
     return this.#inTurn(room, async () => {
       await this.#checkRecords()
+
       if (!isPaid && this.#get(roomKey(room)) === undefined) {
         return { due: 'room' }
       }
@@ -113,6 +114,7 @@ export class RoomKeys {
 
       const epoch = await this.#epochFor(request)
       const name = { generation: epoch.generation, role }
+
       if (userId !== undefined) {
         const key = holderKey(userId, room)
         const before = this.#get<HolderRow>(key)
@@ -154,6 +156,7 @@ export class RoomKeys {
       if (known !== undefined) {
         this.#ports.store.write(new Map([[roomKey(room), encodeRow({ ...known, roles: [] })]]))
       }
+
       await remove()
     })
   }
@@ -199,6 +202,7 @@ export class RoomKeys {
       atMs,
       hasUnknownHolders: true,
     }))
+
     const changes = new Map(intents.map((intent) => [intentKey(intent.room), encodeRow(intent)]))
     this.#watch(intents)
     store.write(changes.set(COMPLETENESS, encodeRow({ restoreId })))
@@ -236,9 +240,11 @@ export class RoomKeys {
     }
 
     this.#watch(intents)
+
     if (changes.size > 0) {
       this.#ports.store.write(changes)
     }
+
     return intents.filter(({ atMs }) => atMs <= nowMs).map(({ room }) => room)
   }
 
@@ -288,6 +294,7 @@ export class RoomKeys {
         await this.#rotateIfDue(room).catch((error) => errors.push(error))
       }
     }
+
     await Promise.all(Array.from({ length: PARALLEL_ROTATIONS }, work))
 
     if (errors.length > 0) {
@@ -307,6 +314,7 @@ export class RoomKeys {
         if (!(error instanceof WaypostError && error.code === 'deleted')) {
           throw error
         }
+
         // `reopen` rotates in any case.
         this.#ports.store.write(new Map([[intentKey(room), undefined]]))
       }
@@ -345,15 +353,18 @@ export class RoomKeys {
       if (mustRotate) {
         await roster.rotate()
       }
+
       if (role !== undefined) {
         await roster.addGroup(role)
       }
 
       const row = encodeRow({ ...roster.epoch, readAtMs: this.#ports.nowMs() })
       const changes: Changes = new Map([[roomKey(room), row]])
+
       if (mustRotate) {
         changes.set(intentKey(room), undefined)
       }
+
       this.#ports.store.write(changes)
       return roster.epoch
     })

@@ -41,6 +41,7 @@ export class Session {
       device: objectDevice(host.store),
       secret: () => secret,
     })
+
     return new Session(host, waypost)
   }
 
@@ -77,6 +78,7 @@ export class Session {
     if (mail?.state !== 'open' || mail.outbox > 0) {
       return 'unsent'
     }
+
     return mail.unconfirmed > 0 ? 'unconfirmed' : 'none'
   }
 

@@ -175,8 +175,10 @@ function describeBlacklist({ value, failure }: Resource<Blacklist>): string | un
   if (failure) {
     return `Could not load the blacklist. ${failure.message}`
   }
+
   if (value?.entries.length === 0) {
     return 'No peers are banned.'
   }
+
   return value && `${plural(value.entries.length, 'peer')} banned.`
 }

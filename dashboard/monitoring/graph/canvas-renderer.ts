@@ -13,6 +13,7 @@ export function readPalette(element: Element) {
   const style = getComputedStyle(element)
   const groups = new Map(GROUPS.map((name) => [name, resolveColor(`group-${name}`)]))
   const unknown = resolveColor('group-unknown')
+
   return {
     background: resolveColor('surface'),
     ink: resolveColor('text'),
@@ -121,10 +122,12 @@ export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hu
       members[room]?.push(pointOf(positions, at))
     }
   }
+
   const hulls = members.flatMap((points, at) => {
     if (points.length === 0) {
       return []
     }
+
     const [x, top] = points.reduce((highest, point) => (point[1] < highest[1] ? point : highest))
     return [
       {
@@ -136,6 +139,7 @@ export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hu
       },
     ]
   })
+
   return hulls.sort((one, other) => other.members - one.members)
 }
 
@@ -159,14 +163,17 @@ export function draw(
   context.save()
   context.translate(view.x, view.y)
   context.scale(view.scale, view.scale)
+
   const isFaded = emphasis.peer !== undefined || emphasis.group !== undefined
   drawHulls(context, scene.hulls, palette)
   drawLinks(context, scene, view, isFaded ? FADED : 1, palette)
   drawHalos(context, scene, view, palette)
   drawPeers(context, scene, view, emphasis, palette)
+
   if (emphasis.peer !== undefined) {
     drawEmphasis(context, scene, view, emphasis.peer, palette)
   }
+
   context.restore()
   drawLabels(context, scene, view, emphasis, palette)
 }
@@ -179,11 +186,14 @@ function drawHulls(
   context.fillStyle = palette.hull
   context.strokeStyle = palette.hullLine
   context.lineWidth = 1
+
   for (const { points } of hulls) {
     context.beginPath()
+
     for (const [x, y] of points) {
       context.lineTo(x, y)
     }
+
     context.closePath()
     context.fill()
     context.stroke()
@@ -201,30 +211,39 @@ function drawLinks(
     (edge) => edge / scale,
   ) as Box
   context.lineCap = 'butt' // Round caps are barely visible, and add a third to the cost.
+
   for (const { path, width, alpha, ends } of links) {
     context.strokeStyle = path === 'direct' ? palette.direct : palette.relay
     context.globalAlpha = alpha * share
     context.lineWidth = width / Math.sqrt(scale)
+
     // Dashes are slow to draw, and invisible among thousands of lines.
     context.setLineDash(path === 'relay' && ends.length < LINES_AT_ONCE ? [5, 4] : [])
+
     for (let from = 0; from < ends.length; from += LINES_AT_ONCE) {
       context.beginPath()
+
       for (const [a, b] of ends.slice(from, from + LINES_AT_ONCE)) {
         const [fromX, fromY] = pointOf(positions, a)
         const [toX, toY] = pointOf(positions, b)
+
         // Skip lines that are off screen, because they cost as much to draw as visible ones.
         if ((fromX < left && toX < left) || (fromX > right && toX > right)) {
           continue
         }
+
         if ((fromY < top && toY < top) || (fromY > bottom && toY > bottom)) {
           continue
         }
+
         context.moveTo(fromX, fromY)
         context.lineTo(toX, toY)
       }
+
       context.stroke()
     }
   }
+
   context.setLineDash([])
   context.globalAlpha = 1
 }
@@ -285,11 +304,14 @@ function drawPeers(
     context.globalAlpha = isHighlighted ? 1 : 0.5
     context.fillStyle = palette.group(group)
     context.beginPath()
+
     for (const peer of peers) {
       tracePeer(context, group, pointOf(positions, peer), radius)
     }
+
     context.fill()
   }
+
   context.globalAlpha = 1
 }
 
@@ -308,6 +330,7 @@ function drawEmphasis(
     tracePeer(context, peerGroup(topology.peers[at]), pointOf(positions, at), size)
     context.fill()
   }
+
   for (const { a, b, path } of neighbours[peer] ?? []) {
     context.strokeStyle = path === 'direct' ? palette.direct : palette.relay
     context.lineWidth = 2.2 / Math.sqrt(scale)
@@ -317,10 +340,13 @@ function drawEmphasis(
     context.lineTo(...pointOf(positions, b))
     context.stroke()
   }
+
   context.setLineDash([])
+
   for (const { a, b } of neighbours[peer] ?? []) {
     dot(a === peer ? b : a, radius)
   }
+
   dot(peer, radius * 1.4)
   context.strokeStyle = palette.ink
   context.lineWidth = 2 / scale
@@ -342,6 +368,7 @@ function drawLabels(
   context.lineJoin = 'round'
   context.lineWidth = 3
   context.strokeStyle = palette.background
+
   const written: (readonly [x: number, y: number, halfWidth: number])[] = []
   const write = (
     text: string,
@@ -354,6 +381,7 @@ function drawLabels(
     if (!isOnScreen || written.length >= LABELS_MAX) {
       return
     }
+
     const half = text.length * LABEL_CHAR_HALF
     const isCovered = written.some(
       ([otherX, otherY, otherHalf]) =>
@@ -362,11 +390,13 @@ function drawLabels(
     if (isCovered) {
       return // An overlapping label is hidden until the user zooms in.
     }
+
     written.push([x, y, half])
     context.strokeText(text, x, y)
     context.fillStyle = color
     context.fillText(text, x, y)
   }
+
   const writePeer = (at: number) =>
     write(
       peerLabel(topology.peers[at]),
@@ -374,17 +404,21 @@ function drawLabels(
       radiusAt(view.scale) * view.scale + 18,
       palette.ink,
     )
+
   if (emphasis.peer !== undefined) {
     writePeer(emphasis.peer)
   }
+
   for (const [at, { name }] of topology.peers.entries()) {
     if (name !== undefined) {
       writePeer(at)
     }
   }
+
   for (const { label, x, top } of hulls) {
     write(label, [x, top - HULL_PADDING], -6, palette.muted)
   }
+
   if (view.scale >= LABEL_SCALE_MIN) {
     for (const at of topology.peers.keys()) {
       writePeer(at)

@@ -61,10 +61,12 @@ export class GraphView {
   constructor(canvas: HTMLCanvasElement, onSelect: OnSelect) {
     this.#canvas = canvas
     this.#onSelect = onSelect
+
     const context = this.#canvas.getContext('2d')
     if (context === null) {
       throw new Error('this browser does not support canvas')
     }
+
     this.#context = context
     this.#zoom = zoom<HTMLCanvasElement, unknown>()
       .scaleExtent([SCALE_MIN, SCALE_MAX])
@@ -73,12 +75,15 @@ export class GraphView {
         'zoom',
         ({ transform, sourceEvent }: { transform: ZoomTransform; sourceEvent: unknown }) => {
           this.#transform = transform
+
           if (sourceEvent) {
             this.#isFitted = false
           }
+
           this.#drawSoon()
         },
       )
+
     select(this.#canvas).call(this.#zoom)
     this.#worker.addEventListener('message', ({ data }: MessageEvent<LayoutUpdate>) =>
       this.#moved(data),
@@ -102,6 +107,7 @@ export class GraphView {
         this.#scene = { ...sceneOf(topology, before.positions), hulls: before.hulls }
         this.#drawSoon()
       }
+
       return
     }
 
@@ -124,6 +130,7 @@ export class GraphView {
       stretch: this.#stretch,
       skipAnimation: this.#reducedMotion.matches,
     }
+
     this.#worker.postMessage(task)
   }
 
@@ -155,10 +162,12 @@ export class GraphView {
 
   fit(): void {
     this.#isFitted = true
+
     const { positions } = this.#scene ?? {}
     if (positions === undefined || positions.length === 0) {
       return
     }
+
     const [xs, ys] = [
       positions.filter((_, at) => at % 2 === 0),
       positions.filter((_, at) => at % 2 === 1),
@@ -169,6 +178,7 @@ export class GraphView {
       Math.min(...ys),
       Math.max(...ys),
     ]
+
     const { clientWidth, clientHeight } = this.#canvas
     const fits = Math.min(
       (clientWidth - 2 * FIT_MARGIN) / Math.max(1, right - left),
@@ -187,22 +197,27 @@ export class GraphView {
     if (task !== this.#tasks || topology === undefined) {
       return
     }
+
     const before = this.#scene
     const isNew = before?.topology !== topology
     const nowMs = performance.now()
+
     // Room outlines are expensive, so they are updated less often while peers are moving.
     const redoHulls = isNew || settled || nowMs - this.#hullsAtMs > 100
     if (redoHulls) {
       this.#hullsAtMs = nowMs
     }
+
     const hulls = redoHulls ? hullsOf(topology, positions) : before.hulls
     this.#scene = isNew
       ? { ...sceneOf(topology, positions), hulls }
       : { ...before, positions, hulls }
     this.#canvas.dataset.settled = String(settled && positions.length > 0)
+
     if (this.#isFitted) {
       this.fit()
     }
+
     this.#drawSoon()
   }
 
@@ -211,9 +226,11 @@ export class GraphView {
     const pixelRatio = Math.min(2, devicePixelRatio)
     this.#canvas.width = Math.round(clientWidth * pixelRatio)
     this.#canvas.height = Math.round(clientHeight * pixelRatio)
+
     if (this.#isFitted) {
       this.fit()
     }
+
     // Resizing clears the canvas, so draw immediately to avoid a blank frame.
     this.#draw()
 
@@ -235,6 +252,7 @@ export class GraphView {
     if (this.#scene === undefined || width === 0) {
       return
     }
+
     this.#palette ??= readPalette(this.#canvas)
     const { x, y, k: scale } = this.#transform
     this.#context.setTransform(pixels / width, 0, 0, pixels / width, 0, 0)
@@ -253,6 +271,7 @@ export class GraphView {
       named === undefined
         ? -1
         : (this.#scene?.topology.peers.findIndex(({ id }) => id === named) ?? -1)
+
     return { peer: peer < 0 ? undefined : peer, group: this.#group }
   }
 
@@ -260,18 +279,22 @@ export class GraphView {
     if (this.#scene === undefined) {
       return undefined
     }
+
     const { topology, positions } = this.#scene
     const [x, y] = this.#transform.invert([event.offsetX, event.offsetY])
     let nearest: string | undefined
     let within = Math.max(HIT_PIXELS / this.#transform.k, radiusAt(this.#transform.k)) ** 2
+
     for (const [at, { id }] of topology.peers.entries()) {
       const distance = ((positions[at * 2] ?? 0) - x) ** 2 + ((positions[at * 2 + 1] ?? 0) - y) ** 2
       if (distance > within) {
         continue
       }
+
       within = distance
       nearest = id
     }
+
     return nearest
   }
 
@@ -279,6 +302,7 @@ export class GraphView {
     if (peer === this.#hovered) {
       return
     }
+
     this.#canvas.style.cursor = peer === undefined ? '' : 'pointer'
     this.hover(peer)
     this.#canvas.title = peer ?? ''
@@ -296,10 +320,12 @@ export class GraphView {
       '0': () => this.fit(),
       Escape: () => this.#onSelect(undefined),
     }
+
     const step = steps[event.key]
     if (step === undefined || event.ctrlKey || event.metaKey || event.altKey) {
       return
     }
+
     event.preventDefault()
     step()
   }
@@ -319,16 +345,19 @@ function isGraphGesture(event: MouseEvent | TouchEvent): boolean {
   if ('touches' in event) {
     return event.touches.length > 1
   }
+
   return event.type !== 'dblclick' && event.button === 0
 }
 
 function sceneOf(topology: Topology, positions: Float32Array): Scene {
   const groups = Map.groupBy(topology.peers.keys(), (index) => peerGroup(topology.peers[index]))
   const neighbours: TopologyLink[][] = topology.peers.map(() => [])
+
   for (const link of topology.links) {
     neighbours[link.a]?.push(link)
     neighbours[link.b]?.push(link)
   }
+
   return { topology, positions, hulls: [], links: linkGroups(topology.links), groups, neighbours }
 }
 

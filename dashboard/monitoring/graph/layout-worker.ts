@@ -72,19 +72,24 @@ function begin(graph: LayoutTask): void {
   task++
   stretch = graph.stretch
   clearTimeout(running)
+
   const isNew = known.size === 0
   const rooms = graph.roomIds.map((id) => bodyOf(`room ${id}`, true))
   peers = graph.ids.map((id) => bodyOf(`peer ${id}`, false))
   positionNewPeers(graph, rooms)
+
   const bodies = [...peers, ...rooms]
   known = new Map(bodies.map((body) => [body.key, body]))
+
   const simulation = forcesOn(bodies, pullsOf(graph, rooms))
   if (!isNew) {
     simulation.alpha(WARM)
   }
+
   while (graph.skipAnimation && simulation.alpha() >= COLD) {
     simulation.tick()
   }
+
   step(simulation)
 }
 
@@ -100,6 +105,7 @@ function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
     if (peer.x !== undefined || room?.x === undefined || room.y === undefined) {
       continue
     }
+
     const angle = at * 2.4 // The golden angle spreads the new peers evenly.
     peer.x = room.x + Math.cos(angle) * LINK_LENGTH
     peer.y = room.y + Math.sin(angle) * LINK_LENGTH
@@ -114,6 +120,7 @@ function pullsOf(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
       pulls.push({ source, target, ofRoom: false })
     }
   }
+
   for (const [at, within] of graph.rooms.entries()) {
     for (const room of within) {
       const [source, target] = [peers[at], rooms[room]]
@@ -122,6 +129,7 @@ function pullsOf(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
       }
     }
   }
+
   return pulls
 }
 
@@ -129,10 +137,12 @@ function forcesOn(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
   const link = forceLink<Body, Pull>(pulls).distance(({ ofRoom }) =>
     ofRoom ? ROOM_RADIUS : LINK_LENGTH,
   )
+
   // A small network has space to spare, so its peers stay further apart.
   const spacing = peers.length <= 50 ? 22 : 8
   const byCount = link.strength()
   link.strength((pull, at, all) => (pull.ofRoom ? 0.25 : 0.35 * byCount(pull, at, all)))
+
   return forceSimulation(bodies)
     .force('link', link)
     .force(
@@ -155,8 +165,10 @@ function step(forces: Simulation<Body, Pull>): void {
   while (forces.alpha() >= COLD && performance.now() - began < SHOW_EVERY_MS / 2) {
     forces.tick()
   }
+
   const settled = forces.alpha() < COLD
   postPositions(settled)
+
   if (!settled) {
     running = setTimeout(
       () => step(forces),
@@ -171,7 +183,9 @@ function postPositions(settled: boolean): void {
     positions[at * 2] = x * stretch
     positions[at * 2 + 1] = y
   }
+
   const update: LayoutUpdate = { task, positions, settled }
+
   // This file is type-checked as part of the page, so it uses the form of `postMessage` that
   // windows and workers share.
   self.postMessage(update, { transfer: [positions.buffer] })

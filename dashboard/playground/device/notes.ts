@@ -90,6 +90,7 @@ export class Notes {
       }
 
       field.value = this.text
+
       if (field.matches(':focus')) {
         const { start, end } = selection
         field.setSelectionRange(this.#resolve(start) ?? 0, this.#resolve(end) ?? 0)

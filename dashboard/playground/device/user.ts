@@ -91,6 +91,7 @@ export class User {
     this.#onChange = options.onChange
 
     waypost.on('status', this.#onChange)
+
     for (const event of ['join', 'leave', 'update', 'state'] as const) {
       room.on(event, this.#onChange)
     }
@@ -110,6 +111,7 @@ export class User {
         this.#receive(name, text, via)
       }
     })
+
     mail.on('receipt', (receipt) => {
       this.waitingMail.delete(receipt.id)
       this.#onChange()
@@ -183,6 +185,7 @@ export class User {
     for (const message of this.messages.filter(({ text }) => text === hash)) {
       message.picture = `data:image/svg+xml,${encodeURIComponent(svg)}`
     }
+
     this.#onChange()
   }
 
@@ -197,6 +200,7 @@ export class User {
     if (via === 'mailbox') {
       this.waitingMail.add(id)
     }
+
     return via
   }
 
@@ -210,6 +214,7 @@ export class User {
   #add(content: Omit<ChatMessage, 'key'>): ChatMessage {
     const message = { ...content, key: this.#nextKey++ }
     this.messages.push(message)
+
     if (this.messages.length > MESSAGES_MAX) {
       this.messages.shift()
     }

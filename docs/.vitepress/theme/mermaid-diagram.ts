@@ -30,6 +30,7 @@ function loadMermaid(): Promise<Mermaid> {
     }
     document.head.append(script)
   })
+
   return loading
 }
 
@@ -52,12 +53,14 @@ async function draw(source: string, darkMode: boolean): Promise<string> {
     noteBorderColor: variable('c-border'),
     noteTextColor: variable('c-text-1'),
   }
+
   const options = {
     startOnLoad: false,
     suppressErrorRendering: true,
     theme: 'base',
     look: 'classic',
   }
+
   // These settings keep sequence diagrams narrow.
   const sequence = {
     wrap: true,
@@ -66,6 +69,7 @@ async function draw(source: string, darkMode: boolean): Promise<string> {
     width: 130,
     actorMargin: 50,
   }
+
   mermaid.initialize({ ...options, themeVariables, sequence })
   return (await mermaid.render(`diagram-${diagrams++}`, source)).svg
 }
@@ -81,14 +85,19 @@ export const MermaidDiagram = defineComponent({
     }
     onMounted(redraw)
     watch([isDark, source], redraw, { flush: 'post' })
+
     return () => {
       // The source stands in for the diagram until it is drawn, and remains if drawing fails.
-      if (!svg.value) return h('figure', { class: 'diagram' }, h('pre', source()))
+      if (!svg.value) {
+        return h('figure', { class: 'diagram' }, h('pre', source()))
+      }
+
       const width = Number(/max-width: ([\d.]+)px/.exec(svg.value)?.[1] ?? 0)
       const drawing = h('div', {
         innerHTML: svg.value,
         style: { minWidth: `${width * SCALE_MIN}px` },
       })
+
       return h('figure', { class: 'diagram', tabindex: 0 }, drawing)
     }
   },

@@ -87,39 +87,61 @@ export class Blacklist implements BlacklistService {
         .all()
         .map(({ offender }) => offender),
     )
+
     return this.#loaded
   }
 
   #receive(input: BlacklistInput): readonly BlacklistEffect[] {
     const effects = this.#machine.receive(input, Date.now())
-    if (!effects.some(({ kind }) => kind === 'store' || kind === 'forget')) return effects
+    if (!effects.some(({ kind }) => kind === 'store' || kind === 'forget')) {
+      return effects
+    }
+
     if (input.kind !== 'offended' || this.#mayStore()) {
-      if (effects.some(({ kind }) => kind === 'listed' || kind === 'unlisted'))
+      if (effects.some(({ kind }) => kind === 'listed' || kind === 'unlisted')) {
         this.#unstored.delete(input.id)
+      }
+
       this.#store(effects)
     } else {
       this.#unstored.add(input.id)
       setTimeout(() => {}, LISTING_TERMS_MS[0])
     }
-    for (const effect of effects) if (effect.kind === 'forget') this.#unstored.delete(effect.id)
+
+    for (const effect of effects) {
+      if (effect.kind === 'forget') {
+        this.#unstored.delete(effect.id)
+      }
+    }
+
     this.#list = this.#unstored.size > 0 ? listOf(this.listings()) : undefined
     return effects
   }
 
   #mayStore(): boolean {
     const token = take(this.#kv.get<number>(BUCKET_KEY) ?? FULL, this.#rate, 1, Date.now())
-    if (token.ok) this.#kv.put(BUCKET_KEY, token.paidUntilMs)
+    if (token.ok) {
+      this.#kv.put(BUCKET_KEY, token.paidUntilMs)
+    }
+
     return token.ok
   }
 
   #store(effects: readonly BlacklistEffect[]): void {
     const db = this.#tables.write()
     for (const effect of effects) {
-      if (effect.kind === 'forget') db.delete(offenders).where(eq(offenders.id, effect.id)).run()
-      if (effect.kind !== 'store') continue
+      if (effect.kind === 'forget') {
+        db.delete(offenders).where(eq(offenders.id, effect.id)).run()
+      }
+
+      if (effect.kind !== 'store') {
+        continue
+      }
+
       const row = { id: effect.offender.id, offender: effect.offender }
       db.insert(offenders).values(row).onConflictDoUpdate({ target: offenders.id, set: row }).run()
     }
+
     const row = {
       one: 1,
       list: listOf(this.listings().filter(({ id }) => !this.#unstored.has(id))),

@@ -58,7 +58,9 @@ class BlacklistAdmission implements PeerAdmission {
       this.#messages = MESSAGES_PER_CHECK
       return refusal
     }
+
     const refreshed = this.refresh()
+
     // A peer waits for the refresh only if it is banned in the cached list, because that ban may
     // have been lifted.
     return refusal && refreshed.then(() => this.#refusalOf(peer))
@@ -66,16 +68,22 @@ class BlacklistAdmission implements PeerAdmission {
 
   peerActive(): void {
     const ageMsMax = ++this.#messages >= MESSAGES_PER_CHECK ? COPY_FRESH_MS : COPY_QUIET_MS
-    if (this.#needsFetch(ageMsMax)) void this.refresh()
+    if (this.#needsFetch(ageMsMax)) {
+      void this.refresh()
+    }
     // Another object in this isolate has fetched a new list. We apply that list in a microtask, so
     // that the current message is handled before any socket closes.
-    else if (this.#enforced !== this.#copy.version) queueMicrotask(() => this.#enforce())
+    else if (this.#enforced !== this.#copy.version) {
+      queueMicrotask(() => this.#enforce())
+    }
   }
 
   dropped(peer: Uint8Array, reason: string): void {
     const offence = offenceOf(reason)
     const report = offence && this.#offences.count(peer, offence)
-    if (report !== undefined) void this.refresh(report)
+    if (report !== undefined) {
+      void this.refresh(report)
+    }
   }
 
   /**
@@ -86,6 +94,7 @@ class BlacklistAdmission implements PeerAdmission {
     const copy = this.#copy
     const blacklist = blacklistClient(this.#object.env as ServiceEnv, this.#object.network)
     this.#pausedUntilMs = Date.now() + FETCH_PAUSE_MS
+
     try {
       const list = await (report
         ? blacklist.offended(report, copy.version)
@@ -97,6 +106,7 @@ class BlacklistAdmission implements PeerAdmission {
       // biome-ignore lint/suspicious/noConsole: nobody waits for this call, so only the platform's log can show the failure
       console.warn(`the blacklist could not be read: ${error}`)
     }
+
     this.#enforce()
   }
 
@@ -105,12 +115,18 @@ class BlacklistAdmission implements PeerAdmission {
   }
 
   #enforce(): void {
-    if (this.#enforced === this.#copy.version) return
+    if (this.#enforced === this.#copy.version) {
+      return
+    }
+
     this.#enforced = this.#copy.version
+
     for (const id of this.#copy.ids()) {
       const peer = parsePeerId(id)
       const refusal = this.#refusalOf(peer)
-      if (refusal !== undefined) this.#object.close(peer, refusal)
+      if (refusal !== undefined) {
+        this.#object.close(peer, refusal)
+      }
     }
   }
 

@@ -20,7 +20,10 @@ export class DrainSwitch {
 
   /** Starts draining. Calling this again does not postpone the time at which clients leave. */
   drain(): number | undefined {
-    if (this.leaveInMs() === undefined) this.#kv.put(LEAVE_AT, Date.now() + DRAIN_NOTICE_MS)
+    if (this.leaveInMs() === undefined) {
+      this.#kv.put(LEAVE_AT, Date.now() + DRAIN_NOTICE_MS)
+    }
+
     return this.leaveInMs()
   }
 

@@ -36,9 +36,14 @@ export class CatalogEntry implements StorageListener {
     this.#ctx = ctx
     this.#note = (isDeleted) =>
       retryOnce(() => serviceClient<CatalogService>(env, 'catalog').note(object, isDeleted))
+
     const { storage } = ctx
     this.#state = storage.kv.get(LISTED_KEY) === undefined ? 'unlisted' : 'listed'
-    if (this.#state === 'unlisted' && hasData(storage)) this.#register()
+
+    if (this.#state === 'unlisted' && hasData(storage)) {
+      this.#register()
+    }
+
     listenToStorage(storage, this)
   }
 
@@ -47,8 +52,14 @@ export class CatalogEntry implements StorageListener {
    * to false if that fails.
    */
   async renew(): Promise<boolean> {
-    if (!hasData(this.#ctx.storage)) return true
-    if (this.#state !== 'registering') this.#register()
+    if (!hasData(this.#ctx.storage)) {
+      return true
+    }
+
+    if (this.#state !== 'registering') {
+      this.#register()
+    }
+
     await this.settled
     return this.#state === 'listed'
   }
@@ -59,22 +70,34 @@ export class CatalogEntry implements StorageListener {
   }
 
   stored(): void {
-    if (this.#state === 'unlisted') this.#register()
+    if (this.#state === 'unlisted') {
+      this.#register()
+    }
   }
 
   #register(): void {
     this.#state = 'registering'
     const deletions = this.#deletions
     this.#notify(false, (isNoted) => {
-      if (deletions !== this.#deletions) return
+      if (deletions !== this.#deletions) {
+        return
+      }
+
       this.#state = isNoted ? 'listed' : 'unlisted'
-      if (isNoted) this.#ctx.storage.kv.put(LISTED_KEY, true)
+
+      if (isNoted) {
+        this.#ctx.storage.kv.put(LISTED_KEY, true)
+      }
     })
   }
 
   deleted(): void {
     this.#deletions++
-    if (this.#state !== 'unlisted') this.#notify(true, () => {})
+
+    if (this.#state !== 'unlisted') {
+      this.#notify(true, () => {})
+    }
+
     this.#state = 'unlisted'
   }
 
@@ -88,6 +111,7 @@ export class CatalogEntry implements StorageListener {
         done(false)
       }
     })
+
     this.#ctx.waitUntil(call)
   }
 }
@@ -113,21 +137,29 @@ export class BackupCatalog implements CatalogService {
 
   list(network: string | undefined, after: StoredObject | undefined): StoredObject[] {
     const db = this.#tables.read()
-    if (db === undefined) return []
+    if (db === undefined) {
+      return []
+    }
+
     const { name, binding, deletedAtMs } = objects
+
     // '0' directly follows '/' in ASCII, so this range covers every name with the prefix.
     const [first, end] =
       network === undefined ? ['', LAST_CHARACTER] : [`${network}/`, `${network}0`]
     const isTooOld = lt(deletedAtMs, Date.now() - TIME_TRAVEL_MS)
-    if (after === undefined)
+
+    if (after === undefined) {
       db.delete(objects)
         .where(and(gte(name, first), lt(name, end), isTooOld))
         .run()
+    }
+
     const isNext = sql`(${name}, ${binding}) > (${after?.name ?? first}, ${after?.binding ?? ''})`
     const next = db
       .select({ name, binding })
       .from(objects)
       .where(and(isNext, lt(name, end)))
+
     return next.orderBy(name, binding).limit(CATALOG_PAGE_MAX).all()
   }
 }

@@ -22,11 +22,19 @@ export const recovery: ObjectFeature = {
   services: { catalog: BackupCatalog },
   attach(ctx, env, objectClass) {
     const { name } = ctx.id
-    if (name === undefined) return undefined
-    if (!bindings.has(objectClass))
+    if (name === undefined) {
+      return undefined
+    }
+
+    if (!bindings.has(objectClass)) {
       bindings.set(objectClass, bindingOf(ctx.id, name, env as object))
+    }
+
     const binding = bindings.get(objectClass)
-    if (binding === undefined || !BACKED_UP.includes(storeOf({ binding, name }))) return undefined
+    if (binding === undefined || !BACKED_UP.includes(storeOf({ binding, name }))) {
+      return undefined
+    }
+
     return new Recovery(ctx, new CatalogEntry(ctx, env as ServiceEnv, { binding, name }))
   },
 }
@@ -58,33 +66,49 @@ class Recovery implements ObjectPart {
       case 'read': {
         this.#instanceId ??= crypto.randomUUID()
         const alarmAtMs = await storage.getAlarm()
+
         // SQLite counts every write since the object started, including those to key-value storage.
         const { writes } = storage.sql.exec('SELECT total_changes() AS writes').one()
         return readPage(storage, query.cursor, alarmAtMs, `${this.#instanceId}.${writes}`)
       }
+
       case 'write':
         return this.#write(query)
+
       case 'mark':
-        return void storage.kv.put(RESTORE_KEY, query.restore)
+        storage.kv.put(RESTORE_KEY, query.restore)
+        return
+
       case 'rewind':
         return this.#rewind(query.toMs)
+
       case 'erase':
         await this.#entry.settled
         return this.#restartAfter(() => deleteEverything(storage).then(() => this.#entry.settled))
+
       case 'confirm':
-        if (!(await this.#entry.renew())) throw new Error('the catalog does not answer')
+        if (!(await this.#entry.renew())) {
+          throw new Error('the catalog does not answer')
+        }
         return storage.kv.get<string>(RESTORE_KEY) ?? (hasData(storage) ? undefined : 'empty')
     }
   }
 
   #write(write: PageWrite): string | Promise<undefined> {
     const { storage } = this.#ctx
+
     // The client resends the last page if our response was lost, and the repeated page must not
     // overwrite data written since the restore.
-    if (storage.kv.get(RESTORE_KEY) === write.restore) return 'restored'
+    if (storage.kv.get(RESTORE_KEY) === write.restore) {
+      return 'restored'
+    }
+
     try {
       const { outcome, alarmAtMs } = writePage(storage, write)
-      if (outcome !== 'restored') return outcome
+      if (outcome !== 'restored') {
+        return outcome
+      }
+
       return this.#restartAfter(() =>
         alarmAtMs ? storage.setAlarm(alarmAtMs) : storage.deleteAlarm(),
       )
@@ -100,6 +124,7 @@ class Recovery implements ObjectPart {
     } catch (error) {
       throw new RangeError((error as Error).message)
     }
+
     return this.#restartAfter(async () => {})
   }
 
@@ -109,6 +134,7 @@ class Recovery implements ObjectPart {
       await work()
       await this.#ctx.storage.sync()
       this.#ctx.abort('a restore restarts this object')
+
       return undefined
     })
   }

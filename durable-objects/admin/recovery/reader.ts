@@ -46,10 +46,15 @@ export function readPage(
     const text = JSON.stringify(toJson(values))
     ;(at[0] === ENTRIES ? entries : rows).push(text)
     length += text.length
-    if (length < PAGE_LENGTH) continue
+
+    if (length < PAGE_LENGTH) {
+      continue
+    }
+
     next = JSON.stringify(toJson(at))
     break
   }
+
   const schema = JSON.stringify(schemaOf(storage).map(({ sql }) => sql))
   const head = cursor === undefined ? `"schema":${schema},"alarmAtMs":${alarmAtMs},` : ''
   return `{"content":{${head}"rows":[${rows}],"entries":[${entries}]},"next":${JSON.stringify(next)},"version":"${version}"}`
@@ -68,7 +73,9 @@ function* itemsAfter(storage: DurableObjectStorage, after: Cursor | undefined): 
   for (const table of tables.slice(after === undefined ? 0 : tables.indexOf(after[0]))) {
     const read = table === ENTRIES ? entryReader(storage) : rowReader(storage, table)
     let batch = read(table === after?.[0] ? after[1] : undefined)
-    for (; batch.length > 0; batch = read(batch.at(-1)?.at[1])) yield* batch
+    for (; batch.length > 0; batch = read(batch.at(-1)?.at[1])) {
+      yield* batch
+    }
   }
 }
 
@@ -90,6 +97,7 @@ function rowReader({ sql }: DurableObjectStorage, table: string): BatchReader {
     .toArray()
   const primary = columns.filter(({ pk }) => pk > 0).sort((a, b) => a.pk - b.pk)
   const keys = primary.length === 0 ? ['rowid'] : primary.map(({ name }) => quoted(name))
+
   return (key) => {
     const where = key === undefined ? '' : `WHERE (${keys}) > (${keys.map(() => '?')})`
     const query = `SELECT ${keys}, * FROM ${quoted(table)} ${where} ORDER BY ${keys} LIMIT ${PAGE_BATCH_ROWS}`

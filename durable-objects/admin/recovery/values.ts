@@ -32,27 +32,69 @@ const mapFields = (object: object, map: (value: unknown) => unknown) =>
  * silently.
  */
 export function toJson(value: unknown): unknown {
-  if (value === undefined) return { undefined: true }
-  if (typeof value === 'bigint') return { bigint: `${value}` }
-  if (typeof value === 'number' && !Number.isFinite(value)) return { number: `${value}` }
-  if (typeof value !== 'object' || value === null) return value
-  if (Array.isArray(value)) return Array.from(value, toJson)
-  if (value instanceof ArrayBuffer) return { ArrayBuffer: base64(new Uint8Array(value)) }
-  if (value instanceof Map) return { Map: toJson([...value]) }
-  if (value instanceof Set) return { Set: toJson([...value]) }
-  if (value instanceof Date) return { Date: value.getTime() }
-  for (const [name, view] of Object.entries(VIEWS))
-    if (value instanceof view)
+  if (value === undefined) {
+    return { undefined: true }
+  }
+
+  if (typeof value === 'bigint') {
+    return { bigint: `${value}` }
+  }
+
+  if (typeof value === 'number' && !Number.isFinite(value)) {
+    return { number: `${value}` }
+  }
+
+  if (typeof value !== 'object' || value === null) {
+    return value
+  }
+
+  if (Array.isArray(value)) {
+    return Array.from(value, toJson)
+  }
+
+  if (value instanceof ArrayBuffer) {
+    return { ArrayBuffer: base64(new Uint8Array(value)) }
+  }
+
+  if (value instanceof Map) {
+    return { Map: toJson([...value]) }
+  }
+
+  if (value instanceof Set) {
+    return { Set: toJson([...value]) }
+  }
+
+  if (value instanceof Date) {
+    return { Date: value.getTime() }
+  }
+
+  for (const [name, view] of Object.entries(VIEWS)) {
+    if (value instanceof view) {
       return { [name]: base64(new Uint8Array(value.buffer, value.byteOffset, value.byteLength)) }
-  if (Object.getPrototypeOf(value) === Object.prototype) return { Object: mapFields(value, toJson) }
+    }
+  }
+
+  if (Object.getPrototypeOf(value) === Object.prototype) {
+    return { Object: mapFields(value, toJson) }
+  }
+
   throw new TypeError(`a backup cannot hold ${Object.prototype.toString.call(value)}`)
 }
 
 export function fromJson(json: unknown): unknown {
-  if (typeof json !== 'object' || json === null) return json
-  if (Array.isArray(json)) return json.map(fromJson)
+  if (typeof json !== 'object' || json === null) {
+    return json
+  }
+
+  if (Array.isArray(json)) {
+    return json.map(fromJson)
+  }
+
   const [type = '', value] = Object.entries(json)[0] ?? []
-  if (Object.hasOwn(VIEWS, type)) return new VIEWS[type as 'Uint8Array'](bufferOf(value))
+  if (Object.hasOwn(VIEWS, type)) {
+    return new VIEWS[type as 'Uint8Array'](bufferOf(value))
+  }
+
   switch (type) {
     case 'undefined':
       return undefined

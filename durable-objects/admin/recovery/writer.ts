@@ -29,31 +29,48 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
   const { restore, number, bytes } = write
   return storage.transactionSync((): Written => {
     const isSkipped = !write.mayReplace && hasData(storage)
-    if (number === 0 || isSkipped) sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
-    if (isSkipped) return { outcome: 'skipped' }
-    if (number > 0) prepareStage(sql, write)
+    if (number === 0 || isSkipped) {
+      sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
+    }
+
+    if (isSkipped) {
+      return { outcome: 'skipped' }
+    }
+
+    if (number > 0) {
+      prepareStage(sql, write)
+    }
+
     if (!write.isLast) {
       sql.exec(STAGE_TABLE)
-      for (let at = 0; at < bytes.length; at += STAGED_ROW_BYTES)
+
+      for (let at = 0; at < bytes.length; at += STAGED_ROW_BYTES) {
         sql.exec(
           `INSERT INTO ${STAGE} VALUES (?, ?, ?)`,
           restore,
           number,
           bytes.slice(at, at + STAGED_ROW_BYTES).buffer,
         )
+      }
+
       return { outcome: 'staged' }
     }
+
     clear(storage)
+
     let alarmAtMs: number | null | undefined
     for (let page = 0; page <= number; page++) {
       const content: PageContent = JSON.parse(
         page < number ? stagedText(sql, page) : new TextDecoder().decode(bytes),
       )
-      if (page === 0 && content.schema === undefined)
+      if (page === 0 && content.schema === undefined) {
         throw new RangeError('the first page has no schema')
+      }
+
       alarmAtMs ??= content.alarmAtMs
       insert(storage, content)
     }
+
     sql.exec(`DROP TABLE IF EXISTS ${STAGE}`)
     storage.kv.put(RESTORE_KEY, restore)
     return {
@@ -69,13 +86,17 @@ export function writePage(storage: DurableObjectStorage, write: PageWrite): Writ
  */
 function prepareStage(sql: SqlStorage, { restore, number }: PageWrite): void {
   sql.exec(STAGE_TABLE)
+
   const before = sql.exec(
     `SELECT 1 FROM ${STAGE} WHERE restore = ? AND page = ?`,
     restore,
     number - 1,
   )
-  if (before.toArray().length === 0)
+
+  if (before.toArray().length === 0) {
     throw new RangeError(`page ${number - 1} is missing; is another restore running?`)
+  }
+
   sql.exec(`DELETE FROM ${STAGE} WHERE page >= ?`, number)
 }
 
@@ -85,24 +106,38 @@ function stagedText(sql: SqlStorage, page: number): string {
     `SELECT part FROM ${STAGE} WHERE page = ? ORDER BY rowid`,
     page,
   )
+
   return [...parts].map(({ part }) => decoder.decode(part, { stream: true })).join('')
 }
 
 function clear(storage: DurableObjectStorage): void {
-  for (const table of tablesOf(storage)) storage.sql.exec(`DROP TABLE ${quoted(table)}`)
-  for (const key of Array.from(storage.kv.list(), ([key]) => key))
-    if (!key.startsWith(OWN_PREFIX)) storage.kv.delete(key)
+  for (const table of tablesOf(storage)) {
+    storage.sql.exec(`DROP TABLE ${quoted(table)}`)
+  }
+
+  for (const key of Array.from(storage.kv.list(), ([key]) => key)) {
+    if (!key.startsWith(OWN_PREFIX)) {
+      storage.kv.delete(key)
+    }
+  }
 }
 
 function insert(
   { sql, kv }: DurableObjectStorage,
   { schema = [], rows, entries }: PageContent,
 ): void {
-  for (const statement of schema) sql.exec(statement)
-  for (const [table, ...values] of rows)
+  for (const statement of schema) {
+    sql.exec(statement)
+  }
+
+  for (const [table, ...values] of rows) {
     sql.exec(
       `INSERT INTO ${quoted(table)} VALUES (${values.map(() => '?')})`,
       ...values.map(fromJson),
     )
-  for (const [key, value] of entries) kv.put(key, fromJson(value))
+  }
+
+  for (const [key, value] of entries) {
+    kv.put(key, fromJson(value))
+  }
 }

@@ -80,8 +80,9 @@ class PartySockets extends CompatSockets<never> {
     this.track(connection, { activeAtMs: Date.now() })
     void this.closeIfBanned(connection)
     connection.send = (frame) => {
-      if (this.maySend(connection, lengthOf(frame)))
+      if (this.maySend(connection, lengthOf(frame))) {
         WebSocket.prototype.send.call(connection, frame)
+      }
     }
   }
 
@@ -99,7 +100,10 @@ class PartySockets extends CompatSockets<never> {
   }
 
   protected override held(name?: string, value?: string | number): WebSocket[] {
-    if (name === undefined) return [...this.#party.getConnections()]
+    if (name === undefined) {
+      return [...this.#party.getConnections()]
+    }
+
     return [...this.all.keys()].filter((socket) => this.tagsOf(socket)[name] === value)
   }
 
@@ -123,6 +127,7 @@ const lengthOf = (frame: Frame) => (typeof frame === 'string' ? frame.length : f
 function guardParty(binding: string, { prototype, socketLimits }: PartyClass): void {
   const limits = { ...PARTY_LIMITS, ...socketLimits, silenceMs: PARTY_LIMITS.silenceMs }
   const guardOf = (party: Party) => guards.get(party) ?? installGuard(party, binding, limits)
+
   for (const name of ENTRY_POINTS) {
     const original = Reflect.get(prototype, name)
     Reflect.set(prototype, name, function (this: Party, ...args: unknown[]) {
@@ -130,6 +135,7 @@ function guardParty(binding: string, { prototype, socketLimits }: PartyClass): v
       return original.apply(this, args)
     })
   }
+
   prototype.hasSocketsOf = function (userId: string) {
     return guardOf(this).hasSocketsOf(userId)
   }
@@ -153,7 +159,11 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
   const { onConnect, onMessage, onClose, onError } = party
   const guard = new PartySockets(party, binding, limits)
   guards.set(party, guard)
-  for (const connection of [...guard.all.keys()]) guard.adopt(connection)
+
+  for (const connection of [...guard.all.keys()]) {
+    guard.adopt(connection)
+  }
+
   party.onConnect = async (connection, context) => {
     guard.adoptNew(connection)
     try {
@@ -165,6 +175,7 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
       throw error
     }
   }
+
   party.onMessage = (connection, frame) =>
     guard.charge(connection, lengthOf(frame)) ? onMessage.call(party, connection, frame) : undefined
   party.onClose = async (connection, code, reason, wasClean) => {
@@ -177,10 +188,12 @@ function installGuard(party: Party, binding: string, limits: SocketLimits): Part
       answerClose(connection, code, reason)
     }
   }
+
   party.onError = (connection, error) => {
     guard.remove(connection)
     return onError.call(party, connection, error)
   }
+
   return guard
 }
 
@@ -188,10 +201,12 @@ export const parties: ObjectFeature = {
   name: 'parties',
   configure(classes) {
     for (const [binding, each] of Object.entries(classes as Readonly<Record<string, PartyClass>>)) {
-      if (typeof each?.prototype?.getConnections !== 'function')
+      if (typeof each?.prototype?.getConnections !== 'function') {
         throw new TypeError(
           `edge: parties.${binding} must be a class that extends Server of partyserver`,
         )
+      }
+
       guardParty(binding, each)
     }
   },

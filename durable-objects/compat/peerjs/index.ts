@@ -58,7 +58,10 @@ class Reservations {
   }
 
   ownerOf(id: string): string | undefined {
-    if (Date.now() >= this.#sweepAtMs) this.#sweep()
+    if (Date.now() >= this.#sweepAtMs) {
+      this.#sweep()
+    }
+
     const { owner, untilMs = Infinity } = this.#stored.get<Reservation>(id) ?? {}
     return Date.now() < untilMs ? owner : undefined
   }
@@ -83,8 +86,11 @@ class Reservations {
   #sweep(): void {
     this.#sweepAtMs = Date.now() + PEERJS_RESERVED_MS
     for (const [id, { owner, untilMs }] of [...this.#stored.list<Reservation>()]) {
-      if (untilMs === undefined && !this.#isConnected(id)) this.reserveBriefly(id, owner)
-      else if (untilMs !== undefined && untilMs <= Date.now()) this.release(id)
+      if (untilMs === undefined && !this.#isConnected(id)) {
+        this.reserveBriefly(id, owner)
+      } else if (untilMs !== undefined && untilMs <= Date.now()) {
+        this.release(id)
+      }
     }
   }
 }
@@ -140,8 +146,10 @@ export class PeerjsShard extends SocketObject<Bindings> {
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
     this.#answerHeartbeats()
-    for (const socket of this.sockets.all.keys())
+
+    for (const socket of this.sockets.all.keys()) {
       this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
+    }
   }
 
   protected async accept(upgrade: Upgrade): Promise<AcceptResult> {
@@ -151,13 +159,23 @@ export class PeerjsShard extends SocketObject<Bindings> {
     )
     const id = upgrade.headers.get(PEERJS_ID_HEADER) ?? ''
     const owner = upgrade.headers.get(PEERJS_OWNER_HEADER) ?? ''
-    if ((this.#ownerOf(id) ?? owner) !== owner) return idTaken()
+    if ((this.#ownerOf(id) ?? owner) !== owner) {
+      return idTaken()
+    }
+
     return this.sockets.accept(upgrade, (socket) => {
       const previous = this.#socketOf.get(id)
-      if (previous !== undefined) this.sockets.close(previous, 'superseded')
+      if (previous !== undefined) {
+        this.sockets.close(previous, 'superseded')
+      }
+
       this.#socketOf.set(id, socket)
       this.sockets.saveValue(socket, { id, owner, isPaid })
-      if (isPaid && isRandomPeerjsId(id)) this.#reservations.reserve(id, owner)
+
+      if (isPaid && isRandomPeerjsId(id)) {
+        this.#reservations.reserve(id, owner)
+      }
+
       this.sockets.send(socket, PEERJS_OPEN)
       this.#takeWaiting((signal) => signal.dst === id && this.sockets.send(socket, signal.text))
     })
@@ -170,6 +188,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     this.#expireOffers()
     const fields = this.sockets.readJson(socket, data)
     const signal = fields && peerjsSignalFrom(this.sockets.savedOf(socket)?.id ?? '', fields)
+
     return signal && this.#forward(signal)
   }
 
@@ -179,14 +198,23 @@ export class PeerjsShard extends SocketObject<Bindings> {
    */
   deliver(signal: PeerjsSignal): Delivery {
     const socket = this.#socketOf.get(signal.dst)
-    if (socket !== undefined && this.sockets.send(socket, signal.text)) return 'sent'
-    if (signal.type === 'LEAVE' || signal.type === 'EXPIRE') return 'dropped'
+    if (socket !== undefined && this.sockets.send(socket, signal.text)) {
+      return 'sent'
+    }
+
+    if (signal.type === 'LEAVE' || signal.type === 'EXPIRE') {
+      return 'dropped'
+    }
+
     this.#takeWaiting(() => false)
+
     if (
       this.#waiting.size >= PEERJS_WAITING_MAX ||
       this.#waitingLength >= PEERJS_WAITING_LENGTH_MAX
-    )
+    ) {
       return 'dropped'
+    }
+
     this.#waiting.set(signal, Date.now() + PEERJS_HELD_MS)
     this.#waitingLength += signal.text.length
     return 'waiting'
@@ -200,6 +228,7 @@ export class PeerjsShard extends SocketObject<Bindings> {
     const isOfPair = (signal: PeerjsSignal) => signal.src === src && signal.dst === dst
     const wasWaiting = [...this.#waiting.keys()].some(isOfPair)
     this.#takeWaiting(isOfPair)
+
     return wasWaiting
   }
 
@@ -209,8 +238,10 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
   #ownerOf(id: string): string | undefined {
     const socket = this.#socketOf.get(id)
-    if (socket !== undefined && this.sockets.isAlive(socket))
+    if (socket !== undefined && this.sockets.isAlive(socket)) {
       return this.sockets.savedOf(socket)?.owner
+    }
+
     return this.#reservations.ownerOf(id)
   }
 
@@ -222,18 +253,27 @@ export class PeerjsShard extends SocketObject<Bindings> {
    */
   #leave({ id, owner, isPaid }: Claim, { code, refusal }: Closure): void {
     this.#socketOf.delete(id)
-    if (refusal === 'superseded') return
+
+    if (refusal === 'superseded') {
+      return
+    }
+
     const isForced = refusal !== undefined && refusal !== 'vanished' && refusal !== 'edge-changed'
-    if (isPaid && (isForced || (code === ABNORMAL_CLOSURE && isRandomPeerjsId(id))))
+    if (isPaid && (isForced || (code === ABNORMAL_CLOSURE && isRandomPeerjsId(id)))) {
       this.#reservations.reserveBriefly(id, owner)
-    else this.#reservations.release(id)
+    } else {
+      this.#reservations.release(id)
+    }
   }
 
   /** Removes the queued signals that have expired, and any others for which `take` returns true. */
   #takeWaiting(take: (signal: PeerjsSignal) => boolean): void {
     const nowMs = Date.now()
     for (const [signal, untilMs] of this.#waiting) {
-      if (nowMs < untilMs && !take(signal)) continue
+      if (nowMs < untilMs && !take(signal)) {
+        continue
+      }
+
       this.#waiting.delete(signal)
       this.#waitingLength -= signal.text.length
     }
@@ -241,24 +281,35 @@ export class PeerjsShard extends SocketObject<Bindings> {
 
   async #forward(signal: PeerjsSignal): Promise<void> {
     const delivery = await this.#callShard(signal.dst, (shard) => shard.deliver(signal), 'dropped')
-    if (signal.type !== 'OFFER' || delivery === 'sent') return
+    if (signal.type !== 'OFFER' || delivery === 'sent') {
+      return
+    }
+
     const expiry = peerjsExpiryOf(signal)
-    if (delivery === 'dropped' || this.#expiries.size >= PEERJS_WAITING_MAX)
-      return void this.deliver(expiry)
+    if (delivery === 'dropped' || this.#expiries.size >= PEERJS_WAITING_MAX) {
+      this.deliver(expiry)
+      return
+    }
+
     this.#expiries.set(expiry, Date.now() + PEERJS_WAIT_MS)
     this.#answerHeartbeats()
   }
 
   #expireOffers(): void {
     for (const [expiry, dueAtMs] of this.#expiries) {
-      if (Date.now() < dueAtMs) return
+      if (Date.now() < dueAtMs) {
+        return
+      }
+
       this.#expiries.delete(expiry)
       this.#answerHeartbeats()
+
       const withdrawn = this.#callShard(
         expiry.src,
         (shard) => shard.withdraw(expiry.dst, expiry.src),
         true,
       )
+
       void withdrawn.then((wasWaiting) => wasWaiting && this.deliver(expiry))
     }
   }
@@ -291,5 +342,6 @@ function idTaken(): Response {
   socket.accept()
   socket.send(PEERJS_ID_TAKEN)
   socket.close(1000, 'the id is taken')
+
   return new Response(null, { status: 101, webSocket: client })
 }

@@ -56,18 +56,22 @@ export class Tracker extends SocketObject<Bindings> {
     TRACKER_LIMITS,
     (_, { id, joined }) => {
       this.#socketOf.delete(id)
-      for (const hash of joined.keys()) void this.#request(id, { kind: 'leave', hash })
+      for (const hash of joined.keys()) {
+        void this.#request(id, { kind: 'leave', hash })
+      }
     },
   )
   readonly #socketOf = new Map<SocketId, WebSocket>()
   readonly #shardCount = TRACKER_SHARDS.read('TRACKER_SHARDS', this.env.TRACKER_SHARDS)
   readonly #shards = new Shards<Shard>(this.ctx, this.env.TRACKERS, this)
   readonly #send = (to: SocketId, frame: string) => {
-    if (this.#socketOf.has(to)) this.deliver(to, frame)
-    else
+    if (this.#socketOf.has(to)) {
+      this.deliver(to, frame)
+    } else {
       this.#shards
         .call(Number.parseInt(to, 10), (shard) => shard.deliver(to, frame))
         ?.catch(ignoreLoss)
+    }
   }
   #swarms = new Swarms(this.#send)
   #rebuildAtMs = 0
@@ -76,8 +80,9 @@ export class Tracker extends SocketObject<Bindings> {
 
   constructor(ctx: DurableObjectState, env: Bindings) {
     super(ctx, env)
-    for (const socket of this.sockets.all.keys())
+    for (const socket of this.sockets.all.keys()) {
       this.#socketOf.set(this.sockets.savedOf(socket)?.id ?? '', socket)
+    }
   }
 
   protected accept(upgrade: Upgrade): AcceptResult {
@@ -94,20 +99,39 @@ export class Tracker extends SocketObject<Bindings> {
   ): Promise<void> | undefined {
     const fields = this.sockets.readJson(socket, data)
     const saved = this.sockets.savedOf(socket)
-    if (fields === undefined || saved === undefined) return undefined
+    if (fields === undefined || saved === undefined) {
+      return undefined
+    }
+
     const before = saved.joined.get(fields.info_hash as string)
     const request = readTrackerRequest(fields, saved.joined, Date.now(), Math.random)
-    if (request === undefined) return undefined
-    if (request.kind === 'scrape') return this.#scrape(socket, request.hashes)
-    if (request.kind === 'failure') return void this.sockets.send(socket, request.reply)
-    if (saved.joined.get(request.hash) !== before) this.sockets.saveValue(socket, saved)
+    if (request === undefined) {
+      return undefined
+    }
+
+    if (request.kind === 'scrape') {
+      return this.#scrape(socket, request.hashes)
+    }
+
+    if (request.kind === 'failure') {
+      this.sockets.send(socket, request.reply)
+      return
+    }
+
+    if (saved.joined.get(request.hash) !== before) {
+      this.sockets.saveValue(socket, saved)
+    }
+
     return this.#request(saved.id, request)
   }
 
   /** Handles a request for a swarm that this object owns. */
   handle(from: SocketId, request: SwarmRequest): Promise<void> | undefined {
     const rebuilding = this.#rebuildIfDue()
-    if (rebuilding !== undefined) return rebuilding.then(() => this.#swarms.receive(from, request))
+    if (rebuilding !== undefined) {
+      return rebuilding.then(() => this.#swarms.receive(from, request))
+    }
+
     this.#swarms.receive(from, request)
     return undefined
   }
@@ -129,7 +153,9 @@ export class Tracker extends SocketObject<Bindings> {
 
   deliver(to: SocketId, frame: string): undefined {
     const socket = this.#socketOf.get(to)
-    if (socket !== undefined) this.sockets.send(socket, frame)
+    if (socket !== undefined) {
+      this.sockets.send(socket, frame)
+    }
   }
 
   probe(): { readonly swarms: number } {
@@ -154,8 +180,12 @@ export class Tracker extends SocketObject<Bindings> {
   }
 
   #rebuildIfDue(): Promise<void> | undefined {
-    if (Date.now() < this.#rebuildAtMs) return this.#rebuilding
+    if (Date.now() < this.#rebuildAtMs) {
+      return this.#rebuilding
+    }
+
     this.#rebuildAtMs = Date.now() + TRACKER_REBUILD_MS
+
     // The calls are deferred until this method has returned, because closing a silent socket
     // triggers another request.
     const calls = Array.from({ length: this.#shardCount }, async (_, at) => {
@@ -164,11 +194,18 @@ export class Tracker extends SocketObject<Bindings> {
     })
     this.#rebuilding = Promise.allSettled(calls).then((results) => {
       this.#swarms = new Swarms(this.#send)
-      for (const result of results)
-        if (result.status === 'fulfilled')
-          for (const member of result.value) this.#swarms.join(...member)
+
+      for (const result of results) {
+        if (result.status === 'fulfilled') {
+          for (const member of result.value) {
+            this.#swarms.join(...member)
+          }
+        }
+      }
+
       this.#rebuilding = undefined
     })
+
     return this.#rebuilding
   }
 }

@@ -31,8 +31,10 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   constructor(ctx: DurableObjectState, env: SocketSettings) {
     super(ctx, env)
     ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair(Y_WEBRTC_PING, Y_WEBRTC_PONG))
-    for (const socket of this.sockets.all.keys())
+
+    for (const socket of this.sockets.all.keys()) {
       this.#index(socket, this.sockets.savedOf(socket) ?? [])
+    }
   }
 
   protected accept(upgrade: Upgrade): AcceptResult {
@@ -40,14 +42,22 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   }
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
-    if (!this.sockets.charge(socket, typeof data === 'string' ? data.length : data.byteLength))
+    if (!this.sockets.charge(socket, typeof data === 'string' ? data.length : data.byteLength)) {
       return
+    }
+
     const frame = typeof data === 'string' ? parseTopicFrame(data) : undefined
-    if (frame === undefined) this.sockets.close(socket, 'malformed')
-    else if (frame.type === 'ping') this.sockets.send(socket, Y_WEBRTC_PONG)
-    else if (frame.type === 'publish') this.#publish(socket, frame.topic, frame.dataJson)
-    else if (frame.type === 'subscribe') this.#subscribe(socket, frame.topics)
-    else this.#unsubscribe(socket, frame.topics)
+    if (frame === undefined) {
+      this.sockets.close(socket, 'malformed')
+    } else if (frame.type === 'ping') {
+      this.sockets.send(socket, Y_WEBRTC_PONG)
+    } else if (frame.type === 'publish') {
+      this.#publish(socket, frame.topic, frame.dataJson)
+    } else if (frame.type === 'subscribe') {
+      this.#subscribe(socket, frame.topics)
+    } else {
+      this.#unsubscribe(socket, frame.topics)
+    }
   }
 
   probe(): { readonly topics: number } {
@@ -59,13 +69,20 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     if (
       subscribers === undefined ||
       !this.sockets.mayCopy(from, subscribers.size, topic.length + dataJson.length)
-    )
+    ) {
       return
+    }
+
     // The subscriber count must not include clients that have silently disconnected.
     const nowMs = Date.now()
-    for (const socket of subscribers) this.sockets.isAlive(socket, nowMs)
+    for (const socket of subscribers) {
+      this.sockets.isAlive(socket, nowMs)
+    }
+
     const frame = publishFrame(topic, dataJson, subscribers.size)
-    for (const socket of subscribers) this.sockets.send(socket, frame)
+    for (const socket of subscribers) {
+      this.sockets.send(socket, frame)
+    }
   }
 
   #subscribe(socket: WebSocket, topics: readonly string[]): void {
@@ -73,15 +90,21 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
     if (areTopicsWithinLimits(all)) {
       this.sockets.saveValue(socket, all)
       this.#index(socket, all)
-    } else this.sockets.close(socket, 'too-large')
+    } else {
+      this.sockets.close(socket, 'too-large')
+    }
   }
 
   #unsubscribe(socket: WebSocket, topics: readonly string[]): void {
     for (const topic of topics) {
       const subscribers = this.#subscribers.get(topic)
       subscribers?.delete(socket)
-      if (subscribers?.size === 0) this.#subscribers.delete(topic)
+
+      if (subscribers?.size === 0) {
+        this.#subscribers.delete(topic)
+      }
     }
+
     const left = this.sockets
       .savedOf(socket)
       ?.filter((topic) => this.#subscribers.get(topic)?.has(socket))
@@ -89,10 +112,11 @@ export class YWebrtcHub extends SocketObject<SocketSettings> {
   }
 
   #index(socket: WebSocket, topics: readonly string[]): void {
-    for (const topic of topics)
+    for (const topic of topics) {
       this.#subscribers.set(
         topic,
         (this.#subscribers.get(topic) ?? new Set<WebSocket>()).add(socket),
       )
+    }
   }
 }

@@ -65,7 +65,9 @@ class Expiry {
   }
 
   start(): void {
-    if (Date.now() - (this.#storage.kv.get<number>(USED_AT) ?? 0) >= DAY_MS) this.#recordUse()
+    if (Date.now() - (this.#storage.kv.get<number>(USED_AT) ?? 0) >= DAY_MS) {
+      this.#recordUse()
+    }
   }
 
   cancel(): void {
@@ -79,12 +81,20 @@ class Expiry {
   hasExpired(hasClients: boolean): boolean {
     const usedAtMs = this.#storage.kv.get<number>(USED_AT)
     const days = this.#idleDays
-    if (usedAtMs === undefined || days === 0) return false
+    if (usedAtMs === undefined || days === 0) {
+      return false
+    }
+
     // The last client may have left up to a day after the recorded use.
     const dueAtMs = usedAtMs + (days + 1) * DAY_MS
-    if (hasClients) this.#recordUse()
-    else if (dueAtMs > Date.now()) void this.#storage.setAlarm(dueAtMs)
-    else return true
+    if (hasClients) {
+      this.#recordUse()
+    } else if (dueAtMs > Date.now()) {
+      void this.#storage.setAlarm(dueAtMs)
+    } else {
+      return true
+    }
+
     return false
   }
 
@@ -148,46 +158,70 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     (socket, clocks) => {
       this.#awareness.restore(socket, clocks)
       const removals = this.#awareness.leave(socket)
-      if (removals.length > 0) this.#broadcast(awarenessFrame(removals))
+      if (removals.length > 0) {
+        this.#broadcast(awarenessFrame(removals))
+      }
     },
   )
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
-    for (const socket of this.sockets.all.keys())
+    for (const socket of this.sockets.all.keys()) {
       this.#awareness.restore(socket, this.sockets.savedOf(socket) ?? [])
+    }
   }
 
   protected accept(upgrade: Upgrade): AcceptResult {
     return this.sockets.accept(upgrade, (socket) => {
       // Only sockets on a closed edge have an expiry time. Opening an empty document must not write
       // anything.
-      if (this.sockets.tagsOf(socket).untilMs !== undefined) this.#expiry.cancel()
-      else if (!this.#document.isEmpty) this.#expiry.start()
+      if (this.sockets.tagsOf(socket).untilMs !== undefined) {
+        this.#expiry.cancel()
+      } else if (!this.#document.isEmpty) {
+        this.#expiry.start()
+      }
+
       this.#requestDifference(socket)
       this.#sendAwareness(socket)
-      for (const other of this.#awareness.socketsToQuery())
+
+      for (const other of this.#awareness.socketsToQuery()) {
         this.sockets.send(other, AWARENESS_QUERY)
+      }
     })
   }
 
   override webSocketMessage(socket: WebSocket, data: ArrayBuffer | string): void {
     const bytes = typeof data === 'string' ? new Uint8Array() : new Uint8Array(data)
+
     // We use a close code that stops the client from reconnecting. After the usual refusal, it
     // would reconnect and send the same oversized update again.
-    if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax)
+    if (bytes.length > Y_WEBSOCKET_LIMITS.frameLengthMax) {
       return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, 'too-large')
-    if (!this.sockets.charge(socket, bytes.length)) return
+    }
+
+    if (!this.sockets.charge(socket, bytes.length)) {
+      return
+    }
+
     const frame = parseYjsFrame(bytes)
-    if (frame === undefined) this.sockets.close(socket, 'malformed')
-    else if (frame.kind === 'awareness') this.#receiveAwareness(socket, frame.entries)
-    else if (frame.kind === 'query') this.#sendAwareness(socket)
-    else if (frame.kind === 'state-vector') this.#sendDifference(socket, frame.bytes)
-    else if (frame.kind !== 'unknown') this.#receiveUpdate(socket, frame.bytes, frame.kind)
+    if (frame === undefined) {
+      this.sockets.close(socket, 'malformed')
+    } else if (frame.kind === 'awareness') {
+      this.#receiveAwareness(socket, frame.entries)
+    } else if (frame.kind === 'query') {
+      this.#sendAwareness(socket)
+    } else if (frame.kind === 'state-vector') {
+      this.#sendDifference(socket, frame.bytes)
+    } else if (frame.kind !== 'unknown') {
+      this.#receiveUpdate(socket, frame.bytes, frame.kind)
+    }
   }
 
   override async alarm(): Promise<void> {
-    if (!this.#expiry.hasExpired(this.sockets.all.size > 0)) return
+    if (!this.#expiry.hasExpired(this.sockets.all.size > 0)) {
+      return
+    }
+
     this.#document = new StoredYDoc(this.ctx.storage)
     await deleteEverything(this.ctx.storage)
   }
@@ -204,26 +238,39 @@ export class YWebsocketRoom extends SocketObject<Settings> {
       updates: [],
       hasLiveUpdate: false,
     }
+
     waiting.updates.push(update)
     waiting.hasLiveUpdate ||= kind === 'update'
     this.#waiting.set(socket, waiting)
     this.#waitingBytes += update.length
-    if (this.#pause === null || this.#waitingBytes > WAITING_BYTES_MAX) this.#writeWaiting()
+
+    if (this.#pause === null || this.#waitingBytes > WAITING_BYTES_MAX) {
+      this.#writeWaiting()
+    }
   }
 
   #writeWaiting(): void {
     clearTimeout(this.#pause)
     this.#pause = null
-    if (this.#waiting.size === 0) return
+
+    if (this.#waiting.size === 0) {
+      return
+    }
+
     // While we wait for the budget, the document holds a change that is not yet stored, so other
     // events must be blocked.
     void this.ctx.blockConcurrencyWhile(async () => {
-      for (const [socket, waiting] of this.#waiting)
+      for (const [socket, waiting] of this.#waiting) {
         await this.#write(socket, waiting).catch((error) => {
           const quota = quotaProblemOf(error)
-          if (quota === undefined) throw error
+          if (quota === undefined) {
+            throw error
+          }
+
           this.sockets.closed(socket, CLOSE_QUOTA, `quota ${quota}`)
         })
+      }
+
       this.#waiting.clear()
       this.#waitingBytes = 0
       this.#pause = setTimeout(() => this.#writeWaiting(), WRITE_INTERVAL_MS)
@@ -239,28 +286,46 @@ export class YWebsocketRoom extends SocketObject<Settings> {
     const pay = (amount: Amount) =>
       this.#budget.pay(payer, { ...plus(amount, opening), retentionDays })
     const applied = await this.#document.apply(updates, pay)
-    if (applied === 'malformed') return this.sockets.close(socket, applied)
-    if (applied === 'too-large') return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, applied)
+    if (applied === 'malformed') {
+      return this.sockets.close(socket, applied)
+    }
+
+    if (applied === 'too-large') {
+      return this.sockets.closed(socket, CLOSE_DOCUMENT_FULL, applied)
+    }
+
     if (applied.change !== undefined) {
-      if (expires && opening !== NOTHING) this.#expiry.start()
+      if (expires && opening !== NOTHING) {
+        this.#expiry.start()
+      }
+
       // The sender receives the change too, because Yjs may have removed redundant formatting.
       this.#broadcast(syncFrame('update', applied.change))
     }
-    if (applied.hasGap && hasLiveUpdate) this.#requestDifference(socket)
+
+    if (applied.hasGap && hasLiveUpdate) {
+      this.#requestDifference(socket)
+    }
   }
 
   #receiveAwareness(socket: WebSocket, entries: readonly AwarenessEntry[]): void {
     const isFirst = this.sockets.savedOf(socket) === undefined
     const changed = this.#awareness.receive(socket, entries, Date.now())
-    if (isFirst || changed.length > 0)
+    if (isFirst || changed.length > 0) {
       this.sockets.saveValue(socket, this.#awareness.clocksOf(socket))
+    }
+
     // The sender receives its own entries too, because a client reconnects after 30 s without any
     // frame.
-    if (changed.length > 0) this.#broadcast(awarenessFrame(changed))
+    if (changed.length > 0) {
+      this.#broadcast(awarenessFrame(changed))
+    }
+
     // A reconnecting client reuses its old awareness clock, so the others would ignore its updates.
     // When we tell the client that its state was removed, it increments the clock.
-    if (isFirst && changed.length === 1)
+    if (isFirst && changed.length === 1) {
       this.sockets.send(socket, awarenessFrame(changed.map((entry) => ({ ...entry, state: null }))))
+    }
   }
 
   #requestDifference(socket: WebSocket): void {
@@ -269,8 +334,11 @@ export class YWebsocketRoom extends SocketObject<Settings> {
 
   #sendDifference(socket: WebSocket, stateVector: Uint8Array): void {
     const difference = this.#document.difference(stateVector)
-    if (difference === undefined) this.sockets.close(socket, 'malformed')
-    else this.#answer(socket, syncFrame('difference', difference))
+    if (difference === undefined) {
+      this.sockets.close(socket, 'malformed')
+    } else {
+      this.#answer(socket, syncFrame('difference', difference))
+    }
   }
 
   #sendAwareness(socket: WebSocket): void {
@@ -282,10 +350,14 @@ export class YWebsocketRoom extends SocketObject<Settings> {
    * whole document.
    */
   #answer(socket: WebSocket, frame: Uint8Array): void {
-    if (this.sockets.charge(socket, frame.length)) this.sockets.send(socket, frame)
+    if (this.sockets.charge(socket, frame.length)) {
+      this.sockets.send(socket, frame)
+    }
   }
 
   #broadcast(frame: Uint8Array): void {
-    for (const socket of this.sockets.all.keys()) this.sockets.send(socket, frame)
+    for (const socket of this.sockets.all.keys()) {
+      this.sockets.send(socket, frame)
+    }
   }
 }

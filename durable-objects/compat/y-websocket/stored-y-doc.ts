@@ -50,6 +50,7 @@ class UpdateLog {
   constructor(storage: DurableObjectStorage, onUpdate: (update: Uint8Array) => void) {
     this.#storage = storage
     this.#tables = new Tables(storage, migrations)
+
     let update = new Uint8Array()
     for (const { id, start, total, part } of this.#tables
       .read()
@@ -57,9 +58,16 @@ class UpdateLog {
       .from(updates)
       .orderBy(updates.id)
       .all() ?? []) {
-      if (start === 0) update = new Uint8Array(total)
+      if (start === 0) {
+        update = new Uint8Array(total)
+      }
+
       update.set(part, start)
-      if (start + part.byteLength < total) continue
+
+      if (start + part.byteLength < total) {
+        continue
+      }
+
       this.#noteAdded(id, update)
       onUpdate(update)
     }
@@ -74,7 +82,10 @@ class UpdateLog {
 
   append(update: Uint8Array): void {
     const row = this.#rowWithRoomFor(update)
-    if (row === undefined) return this.#storage.transactionSync(() => this.#insert(update))
+    if (row === undefined) {
+      return this.#storage.transactionSync(() => this.#insert(update))
+    }
+
     const part = mergeUpdates([row.update, update])
     this.#tables
       .write()
@@ -82,6 +93,7 @@ class UpdateLog {
       .set({ total: part.length, part })
       .where(eq(updates.id, row.id))
       .run()
+
     this.#last = { id: row.id, update: part }
   }
 
@@ -102,6 +114,7 @@ class UpdateLog {
   #insert(update: Uint8Array): void {
     const db = this.#tables.write()
     let id = 0
+
     for (let start = 0; start < update.length; start += UPDATE_ROW_BYTES_MAX) {
       const part = update.subarray(start, start + UPDATE_ROW_BYTES_MAX)
       id = db
@@ -110,6 +123,7 @@ class UpdateLog {
         .returning({ id: updates.id })
         .get().id
     }
+
     this.#noteAdded(id, update)
   }
 
@@ -169,29 +183,52 @@ export class StoredYDoc {
     // This check catches most malformed and oversized updates before they are applied, which avoids
     // reloading the document.
     const incoming = updates.reduce((sum, update) => sum + (weightOf(update) ?? Number.NaN), 0)
-    if (Number.isNaN(incoming)) return 'malformed'
-    if (incoming > DOCUMENT_WEIGHT_MAX) return 'too-large'
+    if (Number.isNaN(incoming)) {
+      return 'malformed'
+    }
+
+    if (incoming > DOCUMENT_WEIGHT_MAX) {
+      return 'too-large'
+    }
+
     let { doc, log, weight } = this.#load()
+
     // Yjs has no rollback. After any failure below, the next call loads the stored document.
     this.#loaded = undefined
+
     const applied = unlessThrown(() => integrate(doc, updates))
-    if (applied === undefined) return 'malformed'
+    if (applied === undefined) {
+      return 'malformed'
+    }
+
     const { change } = applied
     if (change !== undefined) {
       weight += weightOf(change) ?? 0
+
       const snapshot =
         weight > DOCUMENT_WEIGHT_MAX || log.updates >= UPDATES_MAX
           ? encodeStateAsUpdate(doc)
           : undefined
-      if (snapshot !== undefined) weight = weightOf(snapshot, true) ?? Number.POSITIVE_INFINITY
-      if (snapshot !== undefined && weight > SNAPSHOT_WEIGHT_MAX) return 'too-large'
+      if (snapshot !== undefined) {
+        weight = weightOf(snapshot, true) ?? Number.POSITIVE_INFINITY
+      }
+
+      if (snapshot !== undefined && weight > SNAPSHOT_WEIGHT_MAX) {
+        return 'too-large'
+      }
+
       await pay({
         rows: log.rowsFor(snapshot ?? change, snapshot !== undefined),
         bytes: change.length,
       })
-      if (snapshot === undefined) log.append(change)
-      else log.replace(snapshot)
+
+      if (snapshot === undefined) {
+        log.append(change)
+      } else {
+        log.replace(snapshot)
+      }
     }
+
     this.#loaded = { doc, log, weight }
     return applied
   }
@@ -206,6 +243,7 @@ export class StoredYDoc {
       })
       this.#loaded = { doc, log, weight }
     }
+
     return this.#loaded
   }
 }
@@ -216,17 +254,22 @@ function integrate(doc: Doc, updates: readonly Uint8Array[]): Applied {
     change = change === undefined ? next : mergeUpdates([change, next])
   }
   doc.on('update', collect)
+
   // One transaction merges consecutive keystrokes into one struct.
   transact(
     doc,
     () => {
-      for (const update of updates) applyUpdate(doc, update)
+      for (const update of updates) {
+        applyUpdate(doc, update)
+      }
     },
     null,
     false,
   )
+
   doc.off('update', collect)
   const hasGap = doc.store.pendingStructs !== null || doc.store.pendingDs !== null
+
   // Yjs would buffer these pending parts without limit, and an invalid one could later make another
   // client's update fail.
   doc.store.pendingStructs = null

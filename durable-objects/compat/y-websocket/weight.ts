@@ -40,6 +40,7 @@ export function weightOf(update: Uint8Array, isSnapshot = false): number | undef
         }
       },
     )
+
     const [weigher] = made as [Weigher]
     const rangeWeight = isSnapshot ? WEIGHT.scalar : 2 * WEIGHT.struct
     return update.length * WEIGHT.byte + weigher.weight + weigher.countDeletedRanges() * rangeWeight
@@ -65,9 +66,19 @@ class Weigher extends UpdateDecoderV1 {
     const info = super.readInfo()
     this.#content = info & 31
     this.weight += WEIGHT.struct
-    if (this.#content === CONTENT.binary) this.weight += WEIGHT.container
-    if (this.#content === CONTENT.type) this.weight += WEIGHT.type
-    if (this.#content === CONTENT.subdocument) this.weight += WEIGHT.subdocument
+
+    if (this.#content === CONTENT.binary) {
+      this.weight += WEIGHT.container
+    }
+
+    if (this.#content === CONTENT.type) {
+      this.weight += WEIGHT.type
+    }
+
+    if (this.#content === CONTENT.subdocument) {
+      this.weight += WEIGHT.subdocument
+    }
+
     return info
   }
 
@@ -77,7 +88,10 @@ class Weigher extends UpdateDecoderV1 {
    */
   override readParentInfo(): boolean {
     const isRoot = super.readParentInfo()
-    if (isRoot) this.weight += WEIGHT.type
+    if (isRoot) {
+      this.weight += WEIGHT.type
+    }
+
     return isRoot
   }
 
@@ -87,8 +101,11 @@ class Weigher extends UpdateDecoderV1 {
 
   override readJSON(): null {
     this.weight += WEIGHT.scalar
-    for (const [mark] of super.readString().matchAll(/[[{,:]/g))
+
+    for (const [mark] of super.readString().matchAll(/[[{,:]/g)) {
       this.weight += mark === '[' || mark === '{' ? WEIGHT.container : WEIGHT.scalar
+    }
+
     return null
   }
 
@@ -97,15 +114,21 @@ class Weigher extends UpdateDecoderV1 {
     const tag = restDecoder.arr[restDecoder.pos]
     const isContainer = tag === TAG.object || tag === TAG.array
     this.weight += isContainer || tag === TAG.bytes ? WEIGHT.container : WEIGHT.scalar
-    if (!isContainer) super.readAny()
-    else {
+
+    if (!isContainer) {
+      super.readAny()
+    } else {
       restDecoder.pos++
       for (let left = this.readLen(); left > 0; left--) {
         // V8 creates a separate hidden class for an object with an unusual key.
-        if (tag === TAG.object) this.weight += WEIGHT.scalar * 2 + this.readKey().length
+        if (tag === TAG.object) {
+          this.weight += WEIGHT.scalar * 2 + this.readKey().length
+        }
+
         this.readAny()
       }
     }
+
     return {}
   }
 
@@ -119,6 +142,7 @@ class Weigher extends UpdateDecoderV1 {
         this.readDsLen()
       }
     }
+
     return ranges
   }
 }

@@ -36,7 +36,10 @@ export class AuditLog implements AuditService {
     const earlier = newest.find(
       (each) => each.atMs > nowMs - AUDIT_READS_EVERY_MS && contentOf(each) === contentOf(entry),
     )
-    if (isRead && earlier !== undefined) return earlier.atMs
+    if (isRead && earlier !== undefined) {
+      return earlier.atMs
+    }
+
     const atMs = Math.max(nowMs, (newest[0]?.atMs ?? 0) + 1)
     db.insert(entries)
       .values({ ...entry, atMs })
@@ -44,6 +47,7 @@ export class AuditLog implements AuditService {
     db.delete(entries)
       .where(lt(entries.atMs, nowMs - AUDIT_RETENTION_MS))
       .run()
+
     return atMs
   }
 

@@ -35,7 +35,11 @@ export class BlacklistCopy {
   update(list: ListedPeers | undefined, nowMs: number): void {
     this.#fetchedAtMs = nowMs
     this.#pausedUntilMs = 0
-    if (list === undefined) return
+
+    if (list === undefined) {
+      return
+    }
+
     this.version = list.version
     this.#bans = new Map(list.peers.map((ban) => [ban.id, ban]))
   }
@@ -58,7 +62,10 @@ export class BlacklistCache {
   readonly #copies = new Map<string, BlacklistCopy>()
 
   of(network: string): BlacklistCopy {
-    if (this.#copies.size >= COPIES_MAX && !this.#copies.has(network)) this.#copies.clear()
+    if (this.#copies.size >= COPIES_MAX && !this.#copies.has(network)) {
+      this.#copies.clear()
+    }
+
     const copy = this.#copies.get(network) ?? new BlacklistCopy()
     this.#copies.set(network, copy)
     return copy

@@ -124,7 +124,9 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
 
   constructor(stored: Iterable<Offender> = [], sizeMax = OFFENDERS_KNOWN_MAX) {
     this.#sizeMax = sizeMax
-    for (const offender of stored) this.#known.set(offender.id, offender)
+    for (const offender of stored) {
+      this.#known.set(offender.id, offender)
+    }
   }
 
   receive(input: BlacklistInput, nowMs: number): readonly BlacklistEffect[] {
@@ -154,8 +156,11 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     const offences = addOffenceCounts(before.offences, counts)
     const weight = decayedWeight(before, nowMs) + weightOf(counts)
     const noted = { ...before, offences, weight, weighedAtMs: nowMs }
-    if (weight < OFFENCE_LISTED_AT || inForce(before, nowMs) !== undefined)
+
+    if (weight < OFFENCE_LISTED_AT || inForce(before, nowMs) !== undefined) {
       return this.#set(noted, false, nowMs)
+    }
+
     const strikes = strikesLeft(before, nowMs)
     const listing: Listing = {
       id,
@@ -165,6 +170,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       untilMs: nowMs + termMs(strikes),
       offences,
     }
+
     // The ban clears these offences, so the peer is banned again only for new ones.
     const struck = {
       ...noted,
@@ -174,6 +180,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       weight: 0,
       offences: {},
     }
+
     return [{ kind: 'listed', listing }, ...this.#set(struck, true, nowMs)]
   }
 
@@ -184,7 +191,10 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
   ): readonly BlacklistEffect[] {
     const before = this.#known.get(id) ?? unknown(id, nowMs)
     const isManual = inForce(before, nowMs)?.source === 'admin'
-    if (!isManual && this.#countManual(nowMs) >= this.#sizeMax) return [{ kind: 'full' }]
+    if (!isManual && this.#countManual(nowMs) >= this.#sizeMax) {
+      return [{ kind: 'full' }]
+    }
+
     const { offences } = before
     const withNote = note === undefined ? {} : { note }
     const listing: Listing = {
@@ -196,12 +206,16 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
       offences,
       ...withNote,
     }
+
     return [{ kind: 'listed', listing }, ...this.#set({ ...before, listing }, true, nowMs)]
   }
 
   /** Lifts a ban, and also clears the peer's weight and strikes so that it gets a fresh start. */
   #unlist(id: PeerId, nowMs: number): readonly BlacklistEffect[] {
-    if (inForce(this.#known.get(id), nowMs) === undefined) return [{ kind: 'notListed', id }]
+    if (inForce(this.#known.get(id), nowMs) === undefined) {
+      return [{ kind: 'notListed', id }]
+    }
+
     this.#known.delete(id)
     return [
       { kind: 'unlisted', id },
@@ -213,6 +227,7 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
     this.#known.delete(offender.id)
     this.#known.set(offender.id, offender)
     const stored: readonly BlacklistEffect[] = shouldStore ? [{ kind: 'store', offender }] : []
+
     return [...stored, ...this.#makeRoom(nowMs)]
   }
 
@@ -222,7 +237,10 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
    * evicted.
    */
   #makeRoom(nowMs: number): readonly BlacklistEffect[] {
-    if (this.#known.size <= this.#sizeMax) return []
+    if (this.#known.size <= this.#sizeMax) {
+      return []
+    }
+
     const rank = (one: Offender) => {
       const listing = inForce(one, nowMs)
       return listing === undefined
@@ -231,12 +249,22 @@ export class BlacklistMachine implements Machine<BlacklistInput, BlacklistEffect
           ? 2
           : 3
     }
+
     let victim: Offender | undefined
     for (const one of this.#known.values()) {
-      if (victim === undefined || rank(one) < rank(victim)) victim = one
-      if (rank(victim) === 0) break
+      if (victim === undefined || rank(one) < rank(victim)) {
+        victim = one
+      }
+
+      if (rank(victim) === 0) {
+        break
+      }
     }
-    if (victim === undefined || rank(victim) === 3) return []
+
+    if (victim === undefined || rank(victim) === 3) {
+      return []
+    }
+
     this.#known.delete(victim.id)
     return victim.listing === undefined ? [] : [{ kind: 'forget', id: victim.id }]
   }

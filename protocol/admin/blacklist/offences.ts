@@ -46,7 +46,10 @@ export interface OffenceReport {
 }
 
 export function offenceOf(reason: string): Offence | undefined {
-  if (reason === 'wrong-signature' || reason === 'wrong-key') return 'forged'
+  if (reason === 'wrong-signature' || reason === 'wrong-key') {
+    return 'forged'
+  }
+
   return OFFENCES.find((offence) => offence === reason)
 }
 
@@ -64,8 +67,12 @@ export function mostSevere(counts: OffenceCounts): Offence {
 
 export function addOffenceCounts(a: OffenceCounts, b: OffenceCounts): OffenceCounts {
   const sum = { ...a } as Partial<Record<Offence, number>>
-  for (const offence of OFFENCES)
-    if (b[offence] !== undefined) sum[offence] = (sum[offence] ?? 0) + b[offence]
+  for (const offence of OFFENCES) {
+    if (b[offence] !== undefined) {
+      sum[offence] = (sum[offence] ?? 0) + b[offence]
+    }
+  }
+
   return sum
 }
 
@@ -80,7 +87,11 @@ export class OffenceCounter {
     const id = peerIdText(peer)
     const counts = addOffenceCounts(this.#peers.get(id) ?? {}, { [offence]: 1 })
     this.#peers.delete(id)
-    if (weightOf(counts) >= OFFENCE_REPORTED_AT) return { peer, counts }
+
+    if (weightOf(counts) >= OFFENCE_REPORTED_AT) {
+      return { peer, counts }
+    }
+
     this.#peers.set(id, counts)
     return undefined
   }

@@ -70,8 +70,14 @@ const weightOf = ({ requests, inherited }: Tally) => requests + inherited
 function countRefusal(tally: Tally, source: string, perSourceMax: number): void {
   const before = tally.sources.get(source) ?? 0
   tally.refused++
-  if (before < perSourceMax) tally.spread++
-  if (before > 0 || tally.sources.size < SOURCES_MAX) tally.sources.set(source, before + 1)
+
+  if (before < perSourceMax) {
+    tally.spread++
+  }
+
+  if (before > 0 || tally.sources.size < SOURCES_MAX) {
+    tally.sources.set(source, before + 1)
+  }
 }
 
 export class AttackDetector {
@@ -94,20 +100,32 @@ export class AttackDetector {
     nowMs: number,
     source: string,
   ): Attack | undefined {
-    if (nowMs >= this.#windowEndsAtMs) this.#nextWindow(nowMs)
+    if (nowMs >= this.#windowEndsAtMs) {
+      this.#nextWindow(nowMs)
+    }
+
     const key = keyOf(pattern)
     const tally = this.#tallies.get(key) ?? this.#add(key)
     tally.requests++
-    if (isRefused) countRefusal(tally, source, requestsMin * ATTACK_SOURCE_SHARE)
-    if (tally.requests < requestsMin || tally.refused < tally.requests * ATTACK_REFUSED_SHARE)
+
+    if (isRefused) {
+      countRefusal(tally, source, requestsMin * ATTACK_SOURCE_SHARE)
+    }
+
+    if (tally.requests < requestsMin || tally.refused < tally.requests * ATTACK_REFUSED_SHARE) {
       return undefined
-    if (tally.spread < requestsMin * ATTACK_REFUSED_SHARE)
+    }
+
+    if (tally.spread < requestsMin * ATTACK_REFUSED_SHARE) {
       return { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false, isNarrow: true }
+    }
+
     const attack = this.#active(key, nowMs) ?? this.#begin(key, pattern, nowMs)
     if (attack?.isBlocked === false) {
       attack.isBlocked = nowMs - attack.sinceMs >= ATTACK_WORK_PHASE_MS
       attack.untilMs = nowMs + (attack.isBlocked ? ATTACK_BLOCK_MS : ATTACK_QUIET_MS)
     }
+
     return attack
   }
 
@@ -133,7 +151,10 @@ export class AttackDetector {
   }
 
   #begin(key: string, pattern: Pattern, nowMs: number): Attack | undefined {
-    if (this.#attacks.size >= PATTERNS_MAX && !this.#attacks.has(key)) return undefined
+    if (this.#attacks.size >= PATTERNS_MAX && !this.#attacks.has(key)) {
+      return undefined
+    }
+
     const attack = { ...pattern, sinceMs: nowMs, untilMs: nowMs, isBlocked: false }
     this.#attacks.set(key, attack)
     return attack
@@ -142,7 +163,12 @@ export class AttackDetector {
   #nextWindow(nowMs: number): void {
     this.#windowEndsAtMs = nowMs + ATTACK_WINDOW_MS
     this.#tallies.clear()
-    for (const [key, { untilMs }] of this.#attacks) if (untilMs <= nowMs) this.#attacks.delete(key)
+
+    for (const [key, { untilMs }] of this.#attacks) {
+      if (untilMs <= nowMs) {
+        this.#attacks.delete(key)
+      }
+    }
   }
 
   /**
@@ -158,6 +184,7 @@ export class AttackDetector {
       inherited = weightOf(tally)
       this.#tallies.delete(lightest)
     }
+
     const tally = { requests: 0, refused: 0, sources: new Map(), spread: 0, inherited }
     this.#tallies.set(key, tally)
     return tally

@@ -58,6 +58,7 @@ export async function isSignedFor(
     vertex.bytes.subarray(0, -SIGNED_BYTES),
     vertex.bytes.subarray(-SIGNED_BYTES),
   ]
+
   return vertex.agreement === agreement && verify(crypto, signed, VERTEX_CONTEXT, body)
 }
 
@@ -100,8 +101,12 @@ async function areSigned(
   bytes: Uint8Array,
   votes: readonly Signed[],
 ): Promise<boolean> {
-  for (const { signature } of votes)
-    if (!(await verify(crypto, signature, VOTE_CONTEXT, bytes))) return false
+  for (const { signature } of votes) {
+    if (!(await verify(crypto, signature, VOTE_CONTEXT, bytes))) {
+      return false
+    }
+  }
+
   return true
 }
 
@@ -111,8 +116,10 @@ async function areVotes(
   ballot: Ballot,
   votes: readonly Signed[],
 ): Promise<boolean> {
-  if (ballot.phase === 'offer' || !votes.every(({ signer }) => epoch.isValidator(signer)))
+  if (ballot.phase === 'offer' || !votes.every(({ signer }) => epoch.isValidator(signer))) {
     return false
+  }
+
   return areSigned(crypto, ballotBytes('', epoch, ballot), votes)
 }
 
@@ -133,11 +140,22 @@ async function isAuthentic(
 ): Promise<boolean> {
   // A competing founding proposal comes from a peer that lost the race to found the agreement, so
   // it is not treated as a forgery. The ledger rejects it anyway.
-  if (message.kind === 'proposal')
+  if (message.kind === 'proposal') {
     return message.vertex.key === 'founding' || isSignedFor(crypto, founding.id, message.vertex)
-  if (message.kind === 'vote') return areVotes(crypto, epoch, message, [message])
-  if (message.kind !== 'certificate') return true
-  if (message.phase !== 'offer') return hasQuorum(crypto, epoch, message)
+  }
+
+  if (message.kind === 'vote') {
+    return areVotes(crypto, epoch, message, [message])
+  }
+
+  if (message.kind !== 'certificate') {
+    return true
+  }
+
+  if (message.phase !== 'offer') {
+    return hasQuorum(crypto, epoch, message)
+  }
+
   // An offer needs only one valid signature here. The machine checks that its signer leads the
   // round.
   const { vertex, votes } = message
@@ -159,15 +177,24 @@ export async function checkMessage(
   bytes: Uint8Array,
 ): Promise<Message | 'other-number' | 'malformed' | 'forged'> {
   const parsed = tryDecode(MESSAGE, bytes)
-  if (parsed === undefined) return 'malformed'
+  if (parsed === undefined) {
+    return 'malformed'
+  }
+
   // A vote must be verified against the member list for its decision, and the ledger has that list
   // only for the current decision.
   const hasVotes =
     parsed.kind === 'vote' || (parsed.kind === 'certificate' && parsed.phase !== 'offer')
   const isOfOtherNumber = hasVotes && parsed.number !== ledger.number
-  if (isOfOtherNumber && !ledger.takesCheckpoint) return 'other-number'
+  if (isOfOtherNumber && !ledger.takesCheckpoint) {
+    return 'other-number'
+  }
+
   const message = await identifyMessage(crypto.hash, parsed)
-  if (await isAuthentic(crypto, ledger, message)) return message
+  if (await isAuthentic(crypto, ledger, message)) {
+    return message
+  }
+
   return isOfOtherNumber ? 'other-number' : 'forged'
 }
 
@@ -181,22 +208,35 @@ export async function checkProof(
   id: string,
 ): Promise<Certificate | undefined> {
   const parsed = tryDecode(PROOF, proof)
-  if (parsed === undefined) return undefined
+  if (parsed === undefined) {
+    return undefined
+  }
+
   let before = await identifyVertex(crypto.hash, parsed.anchor)
-  if (before.id !== id) return undefined
+  if (before.id !== id) {
+    return undefined
+  }
+
   const agreement = before.key === 'founding' ? id : before.agreement
   let last: Certificate | undefined
+
   for (const certificate of parsed.certificates) {
-    if (before.key !== 'members' && (before.key !== 'founding' || last !== undefined))
+    if (before.key !== 'members' && (before.key !== 'founding' || last !== undefined)) {
       return undefined
+    }
+
     const next = await identifyCertificate(crypto.hash, certificate)
     const isNext =
       next.phase === 'commit' &&
       next.vertex.agreement === agreement &&
       next.number > (last?.number ?? 0)
-    if (!isNext || !(await hasQuorum(crypto, new Epoch(before), next))) return undefined
+    if (!isNext || !(await hasQuorum(crypto, new Epoch(before), next))) {
+      return undefined
+    }
+
     last = next
     before = next.vertex
   }
+
   return last
 }

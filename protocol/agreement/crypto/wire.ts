@@ -48,16 +48,23 @@ export const isSorted = (peers: readonly string[]) =>
   peers.slice(1).every((peer, at) => isBefore(peers[at] as string, peer))
 
 export function encodeValue(key: string, value: unknown): Uint8Array {
-  if (!isList(key)) return encodeCbor([value], 'value')
+  if (!isList(key)) {
+    return encodeCbor([value], 'value')
+  }
+
   return t.encode(PEER_LIST, value as PeerId[])
 }
 
 function decodeValue(key: string, bytes: Uint8Array): unknown {
   if (!isList(key)) {
     const values = decodeCbor(bytes)
-    if (values.length !== 1 || (isRuleKey(key) && bytes.length > RULE_VALUE_BYTES_MAX)) t.badValue()
+    if (values.length !== 1 || (isRuleKey(key) && bytes.length > RULE_VALUE_BYTES_MAX)) {
+      t.badValue()
+    }
+
     return isRuleKey(key) ? values[0] : bytes
   }
+
   const peers = t.decode(PEER_LIST, bytes)
   const members = peers.slice(key === 'founding' ? 1 : 0)
   return members.length > 0 && members.length <= MEMBERS_MAX && isSorted(members)
@@ -67,7 +74,10 @@ function decodeValue(key: string, bytes: Uint8Array): unknown {
 
 /** Returns the decoded value of a vertex, as a copy that the application may modify. */
 export function copyOfValue({ key, value }: Vertex): unknown {
-  if (isList(key)) return [...(value as string[])]
+  if (isList(key)) {
+    return [...(value as string[])]
+  }
+
   return isRuleKey(key) ? value : decodeCbor(value as Uint8Array)[0]
 }
 
@@ -188,10 +198,14 @@ export async function identifyMessage(
   hash: Hash,
   message: t.Infer<typeof MESSAGE>,
 ): Promise<Message> {
-  if (message.kind === 'proposal')
+  if (message.kind === 'proposal') {
     return { ...message, vertex: await identifyVertex(hash, message.vertex) }
-  if (message.kind === 'vote')
+  }
+
+  if (message.kind === 'vote') {
     return { ...message, ...(await identifySigner(hash, message.signature)) }
+  }
+
   return message.kind === 'certificate' ? identifyCertificate(hash, message) : message
 }
 

@@ -66,20 +66,36 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
 
   receive({ from, message }: LogInput): readonly LogEffect[] {
     this.#effects = []
-    if (message.kind === 'proposal') this.#open(message.vertex)
-    else if (!('number' in message) || message.number !== this.ledger.number) return this.#effects
-    else if (message.kind === 'status' && this.ledger.epoch.isValidator(from))
+
+    if (message.kind === 'proposal') {
+      this.#open(message.vertex)
+    } else if (!('number' in message) || message.number !== this.ledger.number) {
+      return this.#effects
+    } else if (message.kind === 'status' && this.ledger.epoch.isValidator(from)) {
       this.#receiveStatus(from, message)
-    else if (message.kind === 'vote') this.#count(message)
-    else if (message.kind === 'certificate' && message.phase === 'commit') this.#decide(message)
+    } else if (message.kind === 'vote') {
+      this.#count(message)
+    } else if (message.kind === 'certificate' && message.phase === 'commit') {
+      this.#decide(message)
+    }
+
     return this.#effects
   }
 
   #open(vertex: Vertex): void {
-    if (this.ledger.open.has(vertex.id)) return
+    if (this.ledger.open.has(vertex.id)) {
+      return
+    }
+
     const replaced = this.ledger.add(vertex, this.#offered?.ballot.vertex)
-    if (!this.ledger.open.has(vertex.id)) return
-    if (replaced !== undefined) this.#delete(replaced)
+    if (!this.ledger.open.has(vertex.id)) {
+      return
+    }
+
+    if (replaced !== undefined) {
+      this.#delete(replaced)
+    }
+
     this.#effects.push(
       { kind: 'storeProposal', vertex },
       { kind: 'broadcast', message: { kind: 'proposal', vertex } },
@@ -114,21 +130,44 @@ export class LogMachine implements Machine<LogInput, LogEffect> {
     const { open, edge, epoch } = this.ledger
     const vertex = open.get(vote.vertex)
     const offered = this.#offered?.ballot
-    if (vertex === undefined || vertex.id !== offered?.vertex) return
-    if (vote.phase === 'offer' ? vote.signer !== edge : vote.round > 0) return
+    if (vertex === undefined || vertex.id !== offered?.vertex) {
+      return
+    }
+
+    if (vote.phase === 'offer' ? vote.signer !== edge : vote.round > 0) {
+      return
+    }
+
     const certificate = this.#tally.add(vote, vertex, epoch)
-    if (certificate === undefined) return
-    if (certificate.phase === 'commit') return this.#decide(certificate)
-    if (certificate.phase === 'offer') this.#offer = certificate
-    else this.#lock = certificate
+    if (certificate === undefined) {
+      return
+    }
+
+    if (certificate.phase === 'commit') {
+      return this.#decide(certificate)
+    }
+
+    if (certificate.phase === 'offer') {
+      this.#offer = certificate
+    } else {
+      this.#lock = certificate
+    }
+
     this.#effects.push({ kind: 'broadcast', message: certificate })
   }
 
   #decide(certificate: Certificate): void {
-    if (this.#offered !== undefined) this.#failed.add(this.#offered.ballot.vertex)
+    if (this.#offered !== undefined) {
+      this.#failed.add(this.#offered.ballot.vertex)
+    }
+
     const closed = this.ledger.append(certificate.vertex)
     this.#effects.push({ kind: 'storeDecision', certificate })
-    for (const vertex of [certificate.vertex, ...closed]) this.#delete(vertex)
+
+    for (const vertex of [certificate.vertex, ...closed]) {
+      this.#delete(vertex)
+    }
+
     this.#effects.push({ kind: 'broadcast', message: certificate })
     this.#offered = this.#offer = this.#lock = undefined
     this.#approvals = new Approvals()

@@ -40,6 +40,7 @@ export class CatchUp {
     const [peer] = this.#ahead.keys()
     this.#ahead.delete(peer as string)
     this.#nextRequestAtMs = nowMs + ANSWER_WAIT_MS
+
     return peer
   }
 }

@@ -92,6 +92,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#catchUp.wakeAtMs,
       this.#voting?.wakeAtMs ?? NEVER,
     )
+
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -119,7 +120,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
       this.#requestDecisions(peerAhead)
     }
 
-    if (this.#effects.length === 0) return NO_EFFECTS
+    if (this.#effects.length === 0) {
+      return NO_EFFECTS
+    }
+
     const effects = this.#effects
     this.#effects = []
     return effects
@@ -129,110 +133,194 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     switch (input.kind) {
       case 'message':
         return this.#receiveMessage(input.from, input.message, nowMs)
+
       case 'propose': {
         const objection = this.ledger.objection(input.vertex)
-        if (objection !== undefined)
+        if (objection !== undefined) {
           return this.emit({ kind: 'closed', vertex: input.vertex, objection })
+        }
+
         this.#send(EDGE, { kind: 'proposal', vertex: input.vertex })
-        if (this.#isStalled) this.#shareProposal(input.vertex)
+
+        if (this.#isStalled) {
+          this.#shareProposal(input.vertex)
+        }
+
         return this.#open(input.vertex, nowMs)
       }
+
       case 'approved':
       case 'refused': {
         const vertex = this.ledger.open.get(input.vertex)
-        if (vertex === undefined) return
+        if (vertex === undefined) {
+          return
+        }
+
         this.#ownAnswers.set(vertex, input.kind === 'approved')
         this.#sendAnswer(vertex)
         this.#expectProgress(nowMs)
-        if (input.kind === 'refused') return this.emit({ kind: 'saveRefusal', vertex })
+
+        if (input.kind === 'refused') {
+          return this.emit({ kind: 'saveRefusal', vertex })
+        }
+
         this.approved.add(input.vertex)
         this.#sendStatus(EDGE)
         return this.#isStalled ? this.#sendStatus(VALIDATORS) : undefined
       }
+
       case 'restore':
         this.#record = input.record
         this.#device = input.device
         this.#begin(nowMs)
+
         return this.#sync()
+
       case 'edge':
         this.#isConnected = input.isConnected
         this.#uploadedFrom = 0
         return input.isConnected ? this.#sync() : undefined
+
       case 'wake':
-        if (nowMs >= this.#gossipAtMs) this.#gossip()
-        if (nowMs >= this.#timeoutAtMs) this.#timeOut(nowMs)
+        if (nowMs >= this.#gossipAtMs) {
+          this.#gossip()
+        }
+
+        if (nowMs >= this.#timeoutAtMs) {
+          this.#timeOut(nowMs)
+        }
     }
   }
 
   #receiveMessage(from: string, message: Message, nowMs: number): void {
     const { ledger } = this
-    if (message.kind === 'head' && from === EDGE) return this.#receiveHead(message.number, nowMs)
-    if (message.kind === 'answer')
+    if (message.kind === 'head' && from === EDGE) {
+      return this.#receiveHead(message.number, nowMs)
+    }
+
+    if (message.kind === 'answer') {
       return this.#receiveAnswer(from, message.vertex, message.isApproved)
+    }
+
     if (message.kind === 'proposal') {
-      if (from === message.vertex.proposer && ledger.epoch.isValidator(from)) this.#stall()
+      if (from === message.vertex.proposer && ledger.epoch.isValidator(from)) {
+        this.#stall()
+      }
+
       return this.#open(message.vertex, nowMs)
     }
+
     const isOffer = message.kind === 'certificate' && message.phase === 'offer'
-    if (isOffer && message.votes[0]?.signer === ledger.edge) this.#compareOffer(from, message)
+    if (isOffer && message.votes[0]?.signer === ledger.edge) {
+      this.#compareOffer(from, message)
+    }
+
     const isDecision = message.kind === 'certificate' && message.phase === 'commit'
-    if (isDecision && from === EDGE && ledger.takesCheckpoint && message.number >= ledger.number)
+    if (isDecision && from === EDGE && ledger.takesCheckpoint && message.number >= ledger.number) {
       this.#checkpointEnd = ledger.number = message.number
-    if (message.number !== ledger.number) return this.#compareNumber(from, message, nowMs)
-    if (isDecision) return this.#decide(from, message, nowMs)
-    if (isOffer) this.#open(message.vertex, nowMs)
-    if (message.kind !== 'status' || ledger.epoch.isValidator(from))
+    }
+
+    if (message.number !== ledger.number) {
+      return this.#compareNumber(from, message, nowMs)
+    }
+
+    if (isDecision) {
+      return this.#decide(from, message, nowMs)
+    }
+
+    if (isOffer) {
+      this.#open(message.vertex, nowMs)
+    }
+
+    if (message.kind !== 'status' || ledger.epoch.isValidator(from)) {
       this.#dispatchToVoting(from, message, nowMs)
+    }
   }
 
   #receiveAnswer(from: string, id: string, isApproved: boolean): void {
     const { open, epoch } = this.ledger
     const vertex = open.get(id)
-    if (vertex?.proposer !== this.self || !epoch.isValidator(from)) return
-    this.#answers.set(vertex, (this.#answers.get(vertex) ?? new Map()).set(from, isApproved))
-    if (isApproved || epoch.validators.length - this.tallyOf(vertex).no.length >= epoch.quorum)
+    if (vertex?.proposer !== this.self || !epoch.isValidator(from)) {
       return
-    if (!this.#ownProposals().some(({ key }) => key === withdrawalKey(vertex)))
+    }
+
+    this.#answers.set(vertex, (this.#answers.get(vertex) ?? new Map()).set(from, isApproved))
+
+    if (isApproved || epoch.validators.length - this.tallyOf(vertex).no.length >= epoch.quorum) {
+      return
+    }
+
+    if (!this.#ownProposals().some(({ key }) => key === withdrawalKey(vertex))) {
       this.emit({ kind: 'withdraw', vertex })
+    }
   }
 
   #sendAnswer(vertex: Vertex): void {
     const isApproved = this.#ownAnswers.get(vertex)
-    if (isApproved === undefined || this.#voting === undefined) return
+    if (isApproved === undefined || this.#voting === undefined) {
+      return
+    }
+
     this.#send(vertex.proposer, { kind: 'answer', vertex: vertex.id, isApproved })
   }
 
   #dispatchToVoting(from: string, message: Message, nowMs: number): void {
     const voting = this.#voting
-    if (voting === undefined) return
+    if (voting === undefined) {
+      return
+    }
+
     const { round, wantedRound, lockedRound, isBusy } = voting
     voting.receive(from, message, nowMs)
+
     if (voting.wantedRound > wantedRound) {
       this.#isStalled = true
       this.#sendStatus(VALIDATORS)
     }
+
     // A new lock is progress too. A slow device may have spent its whole timeout verifying it.
-    if (voting.round > round || voting.lockedRound > lockedRound)
+    if (voting.round > round || voting.lockedRound > lockedRound) {
       this.#timeoutAtMs = nowMs + LEADER_TIMEOUT_MS * (1 + Math.log2(Math.max(1, voting.round)))
-    if (isBusy || !voting.isBusy) return
+    }
+
+    if (isBusy || !voting.isBusy) {
+      return
+    }
+
     // The approvals that we received over direct links have just reached a quorum.
-    if (message.kind === 'status' && round === 0) this.#expectProgress(nowMs, EDGE_GRACE_MS)
-    else this.#expectProgress(nowMs)
+    if (message.kind === 'status' && round === 0) {
+      this.#expectProgress(nowMs, EDGE_GRACE_MS)
+    } else {
+      this.#expectProgress(nowMs)
+    }
   }
 
   /**
    * Handles the edge's report of its current decision number. Whichever side is behind catches up.
    */
   #receiveHead(number: number, nowMs: number): void {
-    if (number > this.ledger.number) return this.#sync()
+    if (number > this.ledger.number) {
+      return this.#sync()
+    }
+
     if (number < this.ledger.number) {
-      if (number <= this.#uploadedFrom) return
+      if (number <= this.#uploadedFrom) {
+        return
+      }
+
       this.#uploadedFrom = number
       this.#sendDecisions(EDGE, number)
       return this.#sync()
     }
-    for (const vertex of this.#ownProposals()) this.#send(EDGE, { kind: 'proposal', vertex })
-    if (this.approved.size > 0) this.#sendStatus(EDGE)
+
+    for (const vertex of this.#ownProposals()) {
+      this.#send(EDGE, { kind: 'proposal', vertex })
+    }
+
+    if (this.approved.size > 0) {
+      this.#sendStatus(EDGE)
+    }
+
     this.#voting?.repeat()
     this.#planGossip(nowMs)
   }
@@ -260,9 +348,16 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     // Anyone can create non-member identities cheaply, so all non-members share one rate limit.
     const name = this.ledger.epoch.isMember(peer) ? peer : 'non-members'
     const caughtUpAtMs = this.#caughtUpAtMs.get(name) ?? -NEVER
-    if (nowMs - caughtUpAtMs < 1_000) return
-    for (const [other, atMs] of this.#caughtUpAtMs)
-      if (nowMs - atMs >= 1_000) this.#caughtUpAtMs.delete(other)
+    if (nowMs - caughtUpAtMs < 1_000) {
+      return
+    }
+
+    for (const [other, atMs] of this.#caughtUpAtMs) {
+      if (nowMs - atMs >= 1_000) {
+        this.#caughtUpAtMs.delete(other)
+      }
+    }
+
     this.#caughtUpAtMs.set(name, nowMs)
     this.#sendDecisions(peer, number)
   }
@@ -271,46 +366,82 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const known = this.#edgeOffers.find(
       (each) => each?.number === offer.number && each.round === offer.round,
     )
+
     // The edge leads only round 0. An offer for another round must not overwrite the offer that we
     // hold as evidence against the edge.
-    if (known === undefined && offer.round === 0 && offer.number === this.ledger.number)
+    if (known === undefined && offer.round === 0 && offer.number === this.ledger.number) {
       this.#edgeOffers[0] = offer
-    if (known === undefined || known.vertex.id === offer.vertex.id || this.#isEdgeAccused) return
+    }
+
+    if (known === undefined || known.vertex.id === offer.vertex.id || this.#isEdgeAccused) {
+      return
+    }
+
     this.#isEdgeAccused = true
     this.emit({ kind: 'accuse', offers: [known, offer] })
-    for (const peer of [from, ...this.#gossipPeers()])
-      if (peer !== EDGE) for (const message of [known, offer]) this.#send(peer, message)
+
+    for (const peer of [from, ...this.#gossipPeers()]) {
+      if (peer !== EDGE) {
+        for (const message of [known, offer]) {
+          this.#send(peer, message)
+        }
+      }
+    }
   }
 
   #open(vertex: Vertex, nowMs: number): void {
-    if (this.ledger.open.has(vertex.id)) return
+    if (this.ledger.open.has(vertex.id)) {
+      return
+    }
+
     const replaced = this.ledger.add(vertex)
-    if (replaced !== undefined) this.approved.delete(replaced.id)
-    if (!this.ledger.open.has(vertex.id)) return
-    if (this.#voting !== undefined) this.emit({ kind: 'requestApproval', vertex })
-    if (vertex.proposer === this.self) this.#expectProgress(nowMs)
+    if (replaced !== undefined) {
+      this.approved.delete(replaced.id)
+    }
+
+    if (!this.ledger.open.has(vertex.id)) {
+      return
+    }
+
+    if (this.#voting !== undefined) {
+      this.emit({ kind: 'requestApproval', vertex })
+    }
+
+    if (vertex.proposer === this.self) {
+      this.#expectProgress(nowMs)
+    }
   }
 
   #decide(from: string, certificate: Certificate, nowMs: number): void {
     const { ledger } = this
     const [offer] = this.#edgeOffers
+
     // The edge may have offered the winning vertex to other members. Sharing the offer that we
     // received lets them prove that the edge made conflicting offers.
-    if (offer !== undefined && offer.vertex.id !== certificate.vertex.id)
+    if (offer !== undefined && offer.vertex.id !== certificate.vertex.id) {
       this.#send(VALIDATORS, offer)
+    }
+
     const closed = ledger.append(certificate.vertex)
     this.decisions.push(certificate)
     this.#catchUp.advanceTo(ledger.number)
     this.#edgeOffers = [undefined, offer]
     this.emit({ kind: 'decided', certificate })
     this.approved.delete(certificate.vertex.id)
+
     for (const vertex of closed) {
       this.approved.delete(vertex.id)
       this.emit({ kind: 'closed', vertex, objection: ledger.objection(vertex) })
     }
+
     this.#begin(nowMs)
-    if (from !== EDGE) this.#sync()
-    else if (this.approved.size > 0) this.#sendStatus(EDGE)
+
+    if (from !== EDGE) {
+      this.#sync()
+    } else if (this.approved.size > 0) {
+      this.#sendStatus(EDGE)
+    }
+
     this.#gossipAtMs = NEVER
     this.#planGossip(nowMs)
   }
@@ -324,6 +455,7 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     const wasVoting = this.#voting !== undefined
     const saved = this.#record
     this.#voting = undefined
+
     if (
       saved !== undefined &&
       saved.number <= number &&
@@ -331,13 +463,21 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
     ) {
       const record = saved.number === number ? saved : { number, round: 0 }
       this.#voting = new TwoPhase(this, record)
-      if (!wasVoting)
-        for (const vertex of open.values()) this.emit({ kind: 'requestApproval', vertex })
+
+      if (!wasVoting) {
+        for (const vertex of open.values()) {
+          this.emit({ kind: 'requestApproval', vertex })
+        }
+      }
     }
+
     this.#isStalled = false
     this.#timeouts = 0
     this.#timeoutAtMs = NEVER
-    if (this.#hasWork()) this.#expectProgress(nowMs)
+
+    if (this.#hasWork()) {
+      this.#expectProgress(nowMs)
+    }
   }
 
   #expectProgress(nowMs: number, withinMs = LEADER_TIMEOUT_MS): void {
@@ -348,17 +488,28 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
 
   #timeOut(nowMs: number): void {
     this.#timeoutAtMs = NEVER
-    if (!this.#hasWork()) return
+
+    if (!this.#hasWork()) {
+      return
+    }
+
     this.#timeoutAtMs =
       nowMs + Math.min(LEADER_TIMEOUT_MS * 1.25 ** this.#timeouts++, LEADER_TIMEOUT_MAX_MS)
     this.#voting?.timeOut()
-    for (const vertex of this.ledger.open.values()) this.#sendAnswer(vertex)
+
+    for (const vertex of this.ledger.open.values()) {
+      this.#sendAnswer(vertex)
+    }
+
     this.#shareOffer()
     this.#isStalled = true
 
     // Proposals are large, and rarely lost, so we resend them at doubling intervals.
     const isResendDue = Number.isInteger(Math.log2(this.#timeouts))
-    for (const vertex of isResendDue ? this.#ownProposals() : []) this.#shareProposal(vertex)
+    for (const vertex of isResendDue ? this.#ownProposals() : []) {
+      this.#shareProposal(vertex)
+    }
+
     this.#sendStatus(VALIDATORS)
   }
 
@@ -367,7 +518,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    * a decision through the edge.
    */
   #stall(): void {
-    if (!this.#isStalled && this.approved.size > 0) this.#sendStatus(VALIDATORS)
+    if (!this.#isStalled && this.approved.size > 0) {
+      this.#sendStatus(VALIDATORS)
+    }
+
     this.#isStalled = true
   }
 
@@ -377,8 +531,14 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    */
   #gossip(): void {
     this.#gossipAtMs = NEVER
-    for (const peer of this.#gossipPeers()) this.#sendStatus(peer)
-    if (this.#timeouts > 0) this.#shareOffer()
+
+    for (const peer of this.#gossipPeers()) {
+      this.#sendStatus(peer)
+    }
+
+    if (this.#timeouts > 0) {
+      this.#shareOffer()
+    }
   }
 
   #planGossip(nowMs: number): void {
@@ -388,9 +548,15 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   /** Sends the edge's offer to a few members, in case they received a different one. */
   #shareOffer(): void {
     const [offer] = this.#edgeOffers
-    if (offer === undefined || offer === this.#sharedOffer) return
+    if (offer === undefined || offer === this.#sharedOffer) {
+      return
+    }
+
     this.#sharedOffer = offer
-    for (const peer of this.#gossipPeers()) this.#send(peer, offer)
+
+    for (const peer of this.#gossipPeers()) {
+      this.#send(peer, offer)
+    }
   }
 
   #hasWork(): boolean {
@@ -415,11 +581,15 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #sendDecisions(to: string, from: number): void {
-    if (from <= this.#checkpointEnd) return
+    if (from <= this.#checkpointEnd) {
+      return
+    }
+
     for (const message of this.decisions
       .slice(from - this.ledger.number)
-      .slice(0, CATCH_UP_DECISIONS))
+      .slice(0, CATCH_UP_DECISIONS)) {
       this.#send(to, message)
+    }
   }
 
   /**
@@ -428,7 +598,10 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
    */
   #sendStatus(to: string): void {
     const { number } = this.ledger
-    if (this.#voting === undefined) return to === EDGE ? undefined : this.#requestDecisions(to)
+    if (this.#voting === undefined) {
+      return to === EDGE ? undefined : this.#requestDecisions(to)
+    }
+
     this.#send(to, {
       kind: 'status',
       number,
@@ -447,6 +620,8 @@ export class MemberMachine implements Machine<MemberInput, MemberEffect>, Voter 
   }
 
   #send(to: string, message: Message): void {
-    if (to !== EDGE || this.#isConnected) this.emit({ kind: 'send', to, message })
+    if (to !== EDGE || this.#isConnected) {
+      this.emit({ kind: 'send', to, message })
+    }
   }
 }

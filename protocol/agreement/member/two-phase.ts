@@ -66,51 +66,88 @@ export class TwoPhase {
   }
 
   receive(from: string, message: Message, nowMs: number): void {
-    if (message.kind === 'status') this.#receiveStatus(from, message, nowMs)
-    else if (message.kind === 'vote') this.#count(message)
-    else if (message.kind === 'certificate' && message.phase === 'offer')
+    if (message.kind === 'status') {
+      this.#receiveStatus(from, message, nowMs)
+    } else if (message.kind === 'vote') {
+      this.#count(message)
+    } else if (message.kind === 'certificate' && message.phase === 'offer') {
       this.#receiveOffer(message, nowMs)
-    else if (message.kind === 'certificate' && message.phase === 'prepare')
+    } else if (message.kind === 'certificate' && message.phase === 'prepare') {
       this.#receiveLock(message, nowMs)
+    }
   }
 
   /** Takes any protocol steps that have become possible. */
   advance(nowMs: number): void {
-    if (nowMs >= this.wakeAtMs) this.wakeAtMs = NEVER
-    if (this.wakeAtMs === NEVER) this.#lead()
-    if (this.#offer?.round !== this.round || this.#prepared !== undefined) return
-    const { id } = this.#offer.vertex
-    if (this.#lock === undefined ? !this.#voter.approved.has(id) : this.#lock.vertex.id !== id)
+    if (nowMs >= this.wakeAtMs) {
+      this.wakeAtMs = NEVER
+    }
+
+    if (this.wakeAtMs === NEVER) {
+      this.#lead()
+    }
+
+    if (this.#offer?.round !== this.round || this.#prepared !== undefined) {
       return
+    }
+
+    const { id } = this.#offer.vertex
+    if (this.#lock === undefined ? !this.#voter.approved.has(id) : this.#lock.vertex.id !== id) {
+      return
+    }
+
     this.#prepared = id
     this.#save()
     this.#vote('prepare', id)
   }
 
   timeOut(): void {
-    if (this.isBusy) this.#want(this.round + 1)
+    if (this.isBusy) {
+      this.#want(this.round + 1)
+    }
   }
 
   /** Resends our votes, in case the edge has restarted and lost them. */
   repeat(): void {
-    if (this.round > 0) return
-    if (this.#prepared !== undefined) this.#vote('prepare', this.#prepared)
-    if (this.#lock !== undefined) this.#vote('commit', this.#lock.vertex.id)
+    if (this.round > 0) {
+      return
+    }
+
+    if (this.#prepared !== undefined) {
+      this.#vote('prepare', this.#prepared)
+    }
+
+    if (this.#lock !== undefined) {
+      this.#vote('commit', this.#lock.vertex.id)
+    }
   }
 
   #receiveOffer(offer: Certificate, nowMs: number): void {
     const { round, votes } = offer
     const leader = round === 0 ? this.#voter.ledger.edge : this.#leaderOf(round)
-    if (votes[0]?.signer !== leader || round < this.round || round > this.wantedRound) return
+    if (votes[0]?.signer !== leader || round < this.round || round > this.wantedRound) {
+      return
+    }
+
     this.#enter(round, nowMs)
-    if (this.#offer?.round !== round) this.#offer = offer
+
+    if (this.#offer?.round !== round) {
+      this.#offer = offer
+    }
   }
 
   #receiveLock(lock: Certificate, nowMs: number): void {
-    if (lock.round <= this.lockedRound) return
+    if (lock.round <= this.lockedRound) {
+      return
+    }
+
     this.#lock = lock
     this.#lockSentForRound = 0
-    if (lock.round < this.round) return
+
+    if (lock.round < this.round) {
+      return
+    }
+
     this.#enter(lock.round, nowMs)
     this.#save()
     this.#vote('commit', lock.vertex.id)
@@ -125,15 +162,23 @@ export class TwoPhase {
     this.#statuses ??= { approvals: new Approvals(), rounds: new Map() }
     this.#statuses.approvals.set(from, approved)
     this.#statuses.rounds.set(from, round)
-    if (round <= this.round) return
+
+    if (round <= this.round) {
+      return
+    }
+
     const rounds = [...this.#statuses.rounds.values()].sort((a, b) => b - a)
     const joined = rounds[validators.length - quorum] ?? 0
-    if (joined > this.wantedRound) this.#want(joined)
+    if (joined > this.wantedRound) {
+      this.#want(joined)
+    }
+
     this.#enter(rounds[quorum - 1] ?? 0, nowMs)
   }
 
   #want(round: number): void {
     this.wantedRound = Math.max(this.wantedRound, round)
+
     const to = this.#leaderOf(this.wantedRound)
 
     // A lock is large, and a leader that has not answered is more likely slow than without it.
@@ -144,10 +189,14 @@ export class TwoPhase {
   }
 
   #enter(round: number, nowMs: number): void {
-    if (round <= this.round) return
+    if (round <= this.round) {
+      return
+    }
+
     this.round = round
     this.wantedRound = Math.max(this.wantedRound, round)
     this.#prepared = undefined
+
     const isLeader = this.#leaderOf(round) === this.#voter.self
     this.#leading = isLeader ? { tally: new Tally() } : undefined
     this.wakeAtMs = isLeader ? nowMs + LOCK_WAIT_MS : NEVER
@@ -158,28 +207,44 @@ export class TwoPhase {
    * cannot block other proposals.
    */
   #lead(): void {
-    if (this.#leading === undefined || this.#leading.vertex !== undefined) return
+    if (this.#leading === undefined || this.#leading.vertex !== undefined) {
+      return
+    }
+
     const candidates = this.#candidates()
     const vertex =
       this.#lock?.vertex ?? candidates[Math.floor(this.#voter.random() * candidates.length)]
-    if (vertex === undefined) return
+    if (vertex === undefined) {
+      return
+    }
+
     this.#leading.vertex = vertex
-    if (this.#lock !== undefined)
+
+    if (this.#lock !== undefined) {
       this.#voter.emit({ kind: 'send', to: VALIDATORS, message: this.#lock })
+    }
+
     this.#vote('offer', vertex.id)
   }
 
   #count(vote: Vote): void {
     const { tally, vertex } = this.#leading ?? {}
-    if (vote.round !== this.round || vote.vertex !== vertex?.id) return
-    if (vote.phase === 'offer' && vote.signer !== this.#voter.self) return
+    if (vote.round !== this.round || vote.vertex !== vertex?.id) {
+      return
+    }
+
+    if (vote.phase === 'offer' && vote.signer !== this.#voter.self) {
+      return
+    }
+
     const message = tally?.add(vote, vertex, this.#voter.ledger.epoch)
-    if (message !== undefined)
+    if (message !== undefined) {
       this.#voter.emit({
         kind: 'send',
         to: vote.phase === 'commit' ? EVERYONE : VALIDATORS,
         message,
       })
+    }
   }
 
   #candidates(): readonly Vertex[] {
@@ -203,6 +268,7 @@ export class TwoPhase {
       voted: this.#prepared,
       lock: this.#lock,
     }
+
     this.#voter.emit({ kind: 'save', record })
   }
 }

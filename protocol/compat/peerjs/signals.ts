@@ -82,16 +82,21 @@ export function peerjsError(message: string): string {
 export function peerjsSignalFrom(src: string, fields: JsonFields): PeerjsSignal | undefined {
   const { dst, payload } = fields
   const type = CLIENT_TYPES.find((known) => known === fields.type)
+
   // An offer to an invalid id expires in the same way as an offer to an offline peer.
-  if (type === undefined || typeof dst !== 'string' || dst.length > PEERJS_ID_LENGTH_MAX)
+  if (type === undefined || typeof dst !== 'string' || dst.length > PEERJS_ID_LENGTH_MAX) {
     return undefined
+  }
+
   // The receiving client throws if an offer has no payload.
   const { connectionId } = jsonFields(payload)
   if (
     type !== 'LEAVE' &&
     (typeof connectionId !== 'string' || connectionId.length > ECHOED_ID_LENGTH_MAX)
-  )
+  ) {
     return undefined
+  }
+
   try {
     const text = JSON.stringify({ type, src, dst, payload })
     // Check the length again, because a number such as 1e20 becomes longer when it is re-encoded.

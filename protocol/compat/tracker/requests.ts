@@ -64,14 +64,19 @@ export function readTrackerRequest(
   random: Random,
 ): TrackerRequest | undefined {
   const { action, info_hash: hash, peer_id: peerId } = fields
+
   // A scrape without hashes lists no swarms, because anyone who learns a hash can join its swarm.
-  if (action === 'scrape')
+  if (action === 'scrape') {
     return {
       kind: 'scrape',
       hashes: [...new Set([hash].flat().slice(0, TRACKER_SWARMS_MAX).filter(isId))],
     }
-  if (action !== 'announce' || !isId(hash) || !isId(peerId))
+  }
+
+  if (action !== 'announce' || !isId(hash) || !isId(peerId)) {
     return failure('invalid action, info_hash or peer_id')
+  }
+
   const known = joined.get(hash)
   if (fields.answer !== undefined) {
     const answer = known && relayed('answer', hash, known.peerId, fields)
@@ -79,28 +84,38 @@ export function readTrackerRequest(
       ? { kind: 'answer', hash, toPeerId: fields.to_peer_id, answer }
       : undefined
   }
+
   if (fields.event === 'stopped') {
     joined.delete(hash)
     return { kind: 'stop', hash }
   }
-  if (known === undefined && joined.size >= TRACKER_SWARMS_MAX)
+
+  if (known === undefined && joined.size >= TRACKER_SWARMS_MAX) {
     return failure('too many swarms on this socket', hash)
+  }
+
   const offers: string[] = []
   for (const offer of Array.isArray(fields.offers)
     ? fields.offers.slice(0, TRACKER_OFFERS_MAX)
     : []) {
     const frame = relayed('offer', hash, peerId, jsonFields(offer))
-    if (frame !== undefined) offers.push(frame)
+    if (frame !== undefined) {
+      offers.push(frame)
+    }
   }
+
   const isSeeder = fields.left === 0 || fields.event === 'completed'
   const start = randomU32(random) >>> 4
+
   // Most announces change nothing, and so need not be saved.
   if (
     known?.peerId === peerId &&
     known.isSeeder === isSeeder &&
     known.announces >= TRACKER_WARM_UP.announces
-  )
+  ) {
     return { kind: 'announce', hash, membership: known, offers, cursor: start }
+  }
+
   const membership = {
     peerId,
     sinceMs: known?.peerId === peerId ? known.sinceMs : nowMs,
@@ -108,6 +123,7 @@ export function readTrackerRequest(
     announces: (known?.announces ?? 0) + 1,
     cursor: (known?.cursor ?? start) + offers.length,
   }
+
   joined.set(hash, membership)
   return { kind: 'announce', hash, membership, offers, cursor: membership.cursor }
 }
@@ -139,9 +155,12 @@ function relayed(
     typeof sdp !== 'string' ||
     typeof offer_id !== 'string' ||
     offer_id.length > ECHOED_ID_LENGTH_MAX
-  )
+  ) {
     return undefined
+  }
+
   const description = { type, sdp }
+
   // `stringify` omits whichever of `offer` and `answer` is undefined. This is faster than using a
   // computed key.
   return JSON.stringify({

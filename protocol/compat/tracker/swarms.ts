@@ -35,7 +35,10 @@ export class Swarms {
 
   join(hash: string, socket: SocketId, membership: Membership): Swarm {
     const swarm = this.#swarms.get(hash) ?? new Swarm()
-    if (swarm.size === 0) this.#swarms.set(hash, swarm)
+    if (swarm.size === 0) {
+      this.#swarms.set(hash, swarm)
+    }
+
     swarm.set(socket, membership)
     return swarm
   }
@@ -48,6 +51,7 @@ export class Swarms {
   receive(from: SocketId, request: SwarmRequest): void {
     const { hash } = request
     const swarm = this.#swarms.get(hash)
+
     if (request.kind === 'announce') {
       const { membership, offers, cursor } = request
       const receivers = this.join(hash, from, membership).others(from, cursor, offers.length)
@@ -56,14 +60,24 @@ export class Swarms {
         from,
         this.#reply(hash, isNew ? TRACKER_WARM_UP.intervalSeconds : TRACKER_INTERVAL_SECONDS),
       )
-      for (let at = 0; at < receivers.length; at++)
+
+      for (let at = 0; at < receivers.length; at++) {
         this.#send(receivers[at] as SocketId, offers[at] as string)
+      }
     } else if (request.kind === 'answer') {
-      for (const to of swarm?.withPeerId(request.toPeerId) ?? []) this.#send(to, request.answer)
+      for (const to of swarm?.withPeerId(request.toPeerId) ?? []) {
+        this.#send(to, request.answer)
+      }
     } else {
       swarm?.delete(from)
-      if (swarm?.size === 0) this.#swarms.delete(hash)
-      if (request.kind === 'stop') this.#send(from, this.#reply(hash, TRACKER_INTERVAL_SECONDS))
+
+      if (swarm?.size === 0) {
+        this.#swarms.delete(hash)
+      }
+
+      if (request.kind === 'stop') {
+        this.#send(from, this.#reply(hash, TRACKER_INTERVAL_SECONDS))
+      }
     }
   }
 
@@ -103,19 +117,27 @@ class Swarm {
         member,
       ])
     }
+
     this.seeders += Number(membership.isSeeder)
   }
 
   delete(socket: SocketId): void {
     const at = this.#indexOf(socket)
     const member = this.#members[at]
-    if (member?.socket !== socket) return
+    if (member?.socket !== socket) {
+      return
+    }
+
     const { peerId, isSeeder } = member.membership
     this.#members.splice(at, 1)
     this.seeders -= Number(isSeeder)
+
     const left = this.#byPeerId.get(peerId)?.filter((other) => other !== member) ?? []
-    if (left.length > 0) this.#byPeerId.set(peerId, left)
-    else this.#byPeerId.delete(peerId)
+    if (left.length > 0) {
+      this.#byPeerId.set(peerId, left)
+    } else {
+      this.#byPeerId.delete(peerId)
+    }
   }
 
   /** Returns up to `count` other members, beginning at the cursor. */
@@ -123,10 +145,13 @@ class Swarm {
     const own = this.#indexOf(socket)
     const others = this.size - 1
     const chosen: SocketId[] = []
-    for (let step = 0; step < Math.min(count, others); step++)
+
+    for (let step = 0; step < Math.min(count, others); step++) {
       chosen.push(
         (this.#members[(own + 1 + ((cursor + step) % others)) % this.size] as Member).socket,
       )
+    }
+
     return chosen
   }
 

@@ -26,18 +26,28 @@ export type TopicFrame =
 export function parseTopicFrame(text: string): TopicFrame | undefined {
   try {
     const { type, topic, topics, data = null } = JSON.parse(text) as Record<string, unknown>
-    if (type === 'ping') return { type }
+    if (type === 'ping') {
+      return { type }
+    }
+
     // `stringify` can throw on deeply nested data, so we encode the data here, inside the `try`
     // block.
     if (type === 'publish' && typeof topic === 'string') {
-      if (JSON.stringify(jsonFields(data).from ?? null).length > ECHOED_ID_LENGTH_MAX)
+      if (JSON.stringify(jsonFields(data).from ?? null).length > ECHOED_ID_LENGTH_MAX) {
         return undefined
+      }
+
       const dataJson = JSON.stringify(data)
+
       // A number such as 1e20 becomes longer when it is re-encoded, so a client could use such
       // numbers to evade the size limits.
       return dataJson.length > text.length ? undefined : { type, topic, dataJson }
     }
-    if (type !== 'subscribe' && type !== 'unsubscribe') return undefined
+
+    if (type !== 'subscribe' && type !== 'unsubscribe') {
+      return undefined
+    }
+
     return Array.isArray(topics) && topics.every((each) => typeof each === 'string')
       ? { type, topics }
       : undefined

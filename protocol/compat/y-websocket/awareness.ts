@@ -22,9 +22,11 @@ export class AwarenessTable<Socket> {
   readonly #rows = new Map<number, Row<Socket>>()
 
   restore(socket: Socket, clocks: readonly AwarenessClock[]): void {
-    for (const { client, clock } of clocks)
-      if (clock > (this.#rows.get(client)?.clock ?? -1))
+    for (const { client, clock } of clocks) {
+      if (clock > (this.#rows.get(client)?.clock ?? -1)) {
         this.#rows.set(client, { client, clock, socket })
+      }
+    }
   }
 
   clocksOf(socket: Socket): readonly AwarenessClock[] {
@@ -42,10 +44,23 @@ export class AwarenessTable<Socket> {
     return entries.filter(({ client, clock, state }) => {
       const row = this.#rows.get(client)
       const isOwner = row?.socket === socket
-      if (row !== undefined && clock < row.clock) return false
-      if (state === null) return isOwner && this.#rows.delete(client)
-      if (clock === row?.clock && (!isOwner || row.received !== undefined)) return false
-      if (!isOwner && this.clocksOf(socket).length >= AWARENESS_SOCKET_CLIENTS_MAX) return false
+
+      if (row !== undefined && clock < row.clock) {
+        return false
+      }
+
+      if (state === null) {
+        return isOwner && this.#rows.delete(client)
+      }
+
+      if (clock === row?.clock && (!isOwner || row.received !== undefined)) {
+        return false
+      }
+
+      if (!isOwner && this.clocksOf(socket).length >= AWARENESS_SOCKET_CLIENTS_MAX) {
+        return false
+      }
+
       this.#rows.set(client, { client, clock, socket, received: { state, atMs: nowMs } })
       return true
     })
@@ -57,7 +72,10 @@ export class AwarenessTable<Socket> {
    */
   leave(socket: Socket): readonly AwarenessEntry[] {
     const clocks = this.clocksOf(socket)
-    for (const { client } of clocks) this.#rows.delete(client)
+    for (const { client } of clocks) {
+      this.#rows.delete(client)
+    }
+
     return clocks.map((clock) => ({ ...clock, state: null }))
   }
 

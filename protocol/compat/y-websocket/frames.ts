@@ -43,14 +43,22 @@ export function parseYjsFrame(frame: Uint8Array): YjsFrame | undefined {
   try {
     const reader = new Reader(frame)
     const type = readVarint(reader)
-    if (type === TYPE.query) return { kind: 'query' }
-    if (type === TYPE.awareness)
+    if (type === TYPE.query) {
+      return { kind: 'query' }
+    }
+
+    if (type === TYPE.awareness) {
       return {
         kind: 'awareness',
         entries: readEntries(new Reader(reader.bytes(readVarint(reader)))),
       }
+    }
+
     // Other Yjs providers define additional message types.
-    if (type !== TYPE.sync) return { kind: 'unknown' }
+    if (type !== TYPE.sync) {
+      return { kind: 'unknown' }
+    }
+
     const kind = SYNC_KINDS[readVarint(reader)]
     return kind && { kind, bytes: reader.bytes(readVarint(reader)) }
   } catch {
@@ -69,24 +77,30 @@ export function awarenessFrame(entries: readonly AwarenessEntry[]): Uint8Array<A
     writeVarint(body, clock)
     writeBytes(body, utf8(state ?? 'null'))
   }
+
   return writeBytes(new Writer().u8(TYPE.awareness), body.done()).done()
 }
 
 function readEntries(reader: Reader): readonly AwarenessEntry[] {
   const count = readVarint(reader)
-  if (count > Y_WEBSOCKET_LIMITS.socketsMax * AWARENESS_SOCKET_CLIENTS_MAX)
+  if (count > Y_WEBSOCKET_LIMITS.socketsMax * AWARENESS_SOCKET_CLIENTS_MAX) {
     throw new RangeError('too many awareness entries')
+  }
+
   const entries: AwarenessEntry[] = []
   for (let i = 0; i < count; i++) {
     const client = readVarint(reader)
     const clock = readVarint(reader)
     const length = readVarint(reader)
     const text = reader.text(length)
+
     // We parse the state to validate it, because invalid JSON would cause an exception in every
     // client that receives it.
-    if (length <= AWARENESS_STATE_BYTES_MAX && clock <= AWARENESS_CLOCK_MAX)
+    if (length <= AWARENESS_STATE_BYTES_MAX && clock <= AWARENESS_CLOCK_MAX) {
       entries.push({ client, clock, state: JSON.parse(text) === null ? null : text })
+    }
   }
+
   return entries
 }
 
@@ -95,8 +109,12 @@ function readVarint(reader: Reader): number {
   for (let factor = 1; factor < Number.MAX_SAFE_INTEGER; factor *= 128) {
     const byte = reader.u8()
     value += (byte % 128) * factor
-    if (byte < 128 && Number.isSafeInteger(value)) return value
+
+    if (byte < 128 && Number.isSafeInteger(value)) {
+      return value
+    }
   }
+
   throw new RangeError('the varint is too large')
 }
 

@@ -42,20 +42,36 @@ export class Ring implements Exchange {
   }
 
   receive(from: string, { step, data }: Frame<'values'>): boolean {
-    if (from !== this.#members.at(this.#position - 1) || step !== this.#step || this.#isDone)
+    if (from !== this.#members.at(this.#position - 1) || step !== this.#step || this.#isDone) {
       return false
+    }
+
     const segment = this.#segment(step + 1)
     const values = decodeValues(data, segment.length, false)
-    if (values === undefined) return false
-    if (step < this.#members.length - 1) add(segment, values)
-    else segment.set(values)
+    if (values === undefined) {
+      return false
+    }
+
+    if (step < this.#members.length - 1) {
+      add(segment, values)
+    } else {
+      segment.set(values)
+    }
+
     this.#step++
-    if (!this.#isDone) this.#send()
+
+    if (!this.#isDone) {
+      this.#send()
+    }
+
     return true
   }
 
   advance(): Vector | 'failed' | undefined {
-    if (this.#isDone) return this.#mean
+    if (this.#isDone) {
+      return this.#mean
+    }
+
     const { self, peers, nowMs } = this.#context
     const isBroken = this.#members.some((peer) => peer !== self && !peers.has(peer))
     return isBroken || nowMs >= this.wakeAtMs ? 'failed' : undefined
@@ -78,6 +94,7 @@ export class Ring implements Exchange {
     const count = this.#members.length
     const index = (this.#position - step + 2 * count) % count
     const bound = (i: number) => Math.round((i * this.#mean.length) / count)
+
     return this.#mean.subarray(bound(index), bound(index + 1))
   }
 }
@@ -121,15 +138,18 @@ export class Butterfly implements Exchange {
     this.#context = context
     this.#setup = setup
     this.#beganMs = context.nowMs
+
     const { rows, columns } = gridOf(setup.group.members)
     const names = rows.map((row) => row.map(({ peer }) => peer))
     this.#row = names.find((row) => row.includes(context.self))!
     this.#position = this.#row.indexOf(context.self)
+
     // In a grid, all rows must split the vector identically, so segments have equal sizes
     // regardless of their owners' upload rates.
     const owners =
       rows.length === 1 ? rows[0]! : Array.from({ length: columns }, () => ({ uplinkKbps: 0 }))
     this.#bounds = segmentBounds(owners, setup.values.length)
+
     const isOwner = this.#position < columns
     const column = isOwner && rows.length > 1 ? names.map((row) => row[this.#position]!) : []
     this.#steps = [isOwner ? this.#row : [], column, this.#row.slice(0, columns)].map(
@@ -138,7 +158,9 @@ export class Butterfly implements Exchange {
         received: new Map(),
       }),
     )
+
     this.#step = isOwner ? PARTS : SEGMENTS
+
     for (let owner = 0; owner < columns; owner++) {
       const data = encodeValues(this.#segmentOf(setup.values, owner), setup.compress)
       this.#sent.push(data)
@@ -153,12 +175,16 @@ export class Butterfly implements Exchange {
   get wakeAtMs(): number {
     const { halfAtMs } = this.#steps[this.#step]!
     const { group, compress } = this.#setup
+
     // Each step waits longer than the previous one, because its senders may themselves have waited
     // until the previous step's deadline.
     const order =
       this.#step === SEGMENTS && this.#steps[COLUMN]!.senders.length === 0 ? 2 : this.#step + 1
-    if (halfAtMs === undefined || compress === false)
+
+    if (halfAtMs === undefined || compress === false) {
       return stallsAtMs(this.#context, this.#beganMs, group.timeMs, order)
+    }
+
     const waitMs = order * Math.max(PARTS_WAIT_MS_MIN, 2 * group.timeMs)
     return this.#beganMs + Math.max(waitMs, 2 * (halfAtMs - this.#beganMs))
   }
@@ -168,17 +194,28 @@ export class Butterfly implements Exchange {
     { step: number, counted, data }: Pick<Frame<'values'>, 'step' | 'counted' | 'data'>,
   ): boolean {
     const step = this.#steps[number]
-    if (!step?.senders.includes(from) || step.received.has(from)) return false
+    if (!step?.senders.includes(from) || step.received.has(from)) {
+      return false
+    }
+
     const owner = number === SEGMENTS ? this.#row.indexOf(from) : this.#position
     const values = decodeValues(
       data,
       this.#bounds[owner + 1]! - this.#bounds[owner]!,
       this.#setup.compress,
     )
-    if (values === undefined) return false
+
+    if (values === undefined) {
+      return false
+    }
+
     step.received.set(from, { values, counted })
+
     const others = step.received.size - Number(step.received.has(this.#context.self))
-    if (others > 0 && 2 * others >= step.senders.length - 1) step.halfAtMs ??= this.#context.nowMs
+    if (others > 0 && 2 * others >= step.senders.length - 1) {
+      step.halfAtMs ??= this.#context.nowMs
+    }
+
     return true
   }
 
@@ -188,9 +225,18 @@ export class Butterfly implements Exchange {
       const missing = senders.filter((peer) => !received.has(peer))
       const awaited =
         this.#context.nowMs < this.wakeAtMs ? missing.filter((peer) => this.#isAwaited(peer)) : []
-      if (this.#setup.compress === false && awaited.length < missing.length) return 'failed'
-      if (awaited.length > 0) return undefined
-      if (this.#step === SEGMENTS) return this.#join()
+      if (this.#setup.compress === false && awaited.length < missing.length) {
+        return 'failed'
+      }
+
+      if (awaited.length > 0) {
+        return undefined
+      }
+
+      if (this.#step === SEGMENTS) {
+        return this.#join()
+      }
+
       this.#average()
     }
   }
@@ -211,8 +257,13 @@ export class Butterfly implements Exchange {
     const { senders, received } = this.#steps[this.#step]!
     const counted = senders.filter((peer) => received.get(peer)?.counted)
     const parts = counted.map((peer) => received.get(peer)!)
-    if (this.#step === PARTS)
-      for (const peer of counted) this.#counted |= 1 << senders.indexOf(peer)
+
+    if (this.#step === PARTS) {
+      for (const peer of counted) {
+        this.#counted |= 1 << senders.indexOf(peer)
+      }
+    }
+
     const unsent = this.#segmentOf(values, this.#position)
     const vectors = parts.map((part) => part.values)
     const weights = parts.map((part) => (this.#step === PARTS ? 1 : bitCount(part.counted)))
@@ -221,9 +272,13 @@ export class Butterfly implements Exchange {
         ? robustMean(vectors, unsent.length)
         : weightedMean(vectors, weights, unsent.length)
     const data = encodeValues(mean, compress, TOP_OF_SEGMENT)
+
     // The compression error of the mean is added to our next contribution. We multiply it by the
     // number of contributors, because the next average will divide it by that number again.
-    if (compress === 'top') add(unsent, mean, bitCount(this.#counted))
+    if (compress === 'top') {
+      add(unsent, mean, bitCount(this.#counted))
+    }
+
     const column = this.#steps[COLUMN]!.senders
     this.#step = this.#step === PARTS && column.length > 0 ? COLUMN : SEGMENTS
     this.#send(this.#step === COLUMN ? column : this.#row, this.#step, this.#counted, data)
@@ -236,27 +291,42 @@ export class Butterfly implements Exchange {
   #join(): Vector {
     const { compress, values } = this.#setup
     const { senders, received } = this.#steps[SEGMENTS]!
-    if (compress === 'int8')
+
+    if (compress === 'int8') {
       clip(
         [...received.values()].map((segment) => segment.values),
         2,
       )
+    }
+
     const mean = new Float32Array(values.length)
     for (const [owner, peer] of senders.entries()) {
       const segment = received.get(peer)
-      if (segment !== undefined) mean.set(segment.values, this.#bounds[owner])
-      if (compress === false || (segment?.counted ?? 0) & (1 << this.#position)) continue
+      if (segment !== undefined) {
+        mean.set(segment.values, this.#bounds[owner])
+      }
+
+      if (compress === false || (segment?.counted ?? 0) & (1 << this.#position)) {
+        continue
+      }
+
       const unsent = this.#segmentOf(values, owner)
       const sent = decodeValues(this.#sent[owner]!, unsent.length, compress)
-      if (sent !== undefined) add(unsent, sent)
+      if (sent !== undefined) {
+        add(unsent, sent)
+      }
     }
+
     return mean
   }
 
   #send(to: readonly string[], step: number, counted: number, data: Uint8Array): void {
     for (const peer of to) {
-      if (peer === this.#context.self) this.receive(peer, { step, counted, data })
-      else this.#setup.send(peer, step, counted, data)
+      if (peer === this.#context.self) {
+        this.receive(peer, { step, counted, data })
+      } else {
+        this.#setup.send(peer, step, counted, data)
+      }
     }
   }
 

@@ -68,13 +68,16 @@ class Coordinator {
   ready(peer: string, frame: Frame<'ready'>): void {
     const { tag } = frame
     const waiting = [...this.#gatherings.values()].filter(({ ready }) => ready.has(peer))
-    if (waiting.length >= GATHERINGS_OF_PEER_MAX)
+    if (waiting.length >= GATHERINGS_OF_PEER_MAX) {
       return this.#context.emit({ kind: 'drop', reason: 'rate-limited' })
+    }
+
     const gathering = this.#gatherings.get(tag) ?? {
       ready: new Map(),
       closesAtMs: this.#context.nowMs + GATHER_MS_MAX + loadMs(frame.length),
       remindsAtMs: this.#context.nowMs + WAIT_EVERY_MS,
     }
+
     this.#gatherings.set(tag, gathering)
     gathering.ready.set(peer, { ...frame, peer })
     this.#context.emit({ kind: 'send', to: peer, frame: { kind: 'wait', tag } })
@@ -98,12 +101,21 @@ class Coordinator {
     const { nowMs, emit } = this.#context
     for (const [tag, gathering] of this.#gatherings) {
       const { ready } = gathering
-      for (const peer of ready.keys()) if (!this.#isPresent(peer)) ready.delete(peer)
-      if (ready.size === 0) this.#gatherings.delete(tag)
-      else if (this.#isComplete(tag, gathering)) this.#close(tag, [...ready.values()])
-      else if (nowMs >= gathering.remindsAtMs) {
+      for (const peer of ready.keys()) {
+        if (!this.#isPresent(peer)) {
+          ready.delete(peer)
+        }
+      }
+
+      if (ready.size === 0) {
+        this.#gatherings.delete(tag)
+      } else if (this.#isComplete(tag, gathering)) {
+        this.#close(tag, [...ready.values()])
+      } else if (nowMs >= gathering.remindsAtMs) {
         gathering.remindsAtMs = nowMs + WAIT_EVERY_MS
-        for (const to of ready.keys()) emit({ kind: 'send', to, frame: { kind: 'wait', tag } })
+        for (const to of ready.keys()) {
+          emit({ kind: 'send', to, frame: { kind: 'wait', tag } })
+        }
       }
     }
   }
@@ -125,13 +137,16 @@ class Coordinator {
         : 0
       gathering.closesAtMs = Math.min(gathering.closesAtMs, nowMs + GRACE_MS + loadMs(length))
     }
+
     return count === expected.length || nowMs >= gathering.closesAtMs
   }
 
   #close(tag: string, ready: Candidate[]): void {
     const { random, emit } = this.#context
     this.#gatherings.delete(tag)
+
     const { base, round } = commonBase(ready, this.#context.self)
+
     // Owners rotate, so that no peer controls the same segment for long.
     ready.sort((a, b) => (a.peer < b.peer ? -1 : 1))
     const plan = planRound(inLatencyRows(ready, round) ?? rotated(ready, round))
@@ -140,6 +155,7 @@ class Coordinator {
       uplinkKbps: each.uplinkKbps,
       hasBase: each.base === base,
     }))
+
     const id = randomU32(random)
     const group = {
       ...plan,
@@ -151,9 +167,12 @@ class Coordinator {
       base,
       members,
     } as const
+
     this.remember(group)
-    for (const { peer, ticket } of ready)
+
+    for (const { peer, ticket } of ready) {
       emit({ kind: 'send', to: peer, frame: { ...group, ticket } })
+    }
   }
 
   #isPresent(peer: string): boolean {
@@ -167,13 +186,17 @@ class Coordinator {
  */
 function commonBase(ready: readonly Candidate[], self: string): Pick<Candidate, 'base' | 'round'> {
   const holders = ready.filter(({ base }) => base !== '')
-  if (holders.length === 0) return { base: '', round: median(ready.map(({ round }) => round)) }
+  if (holders.length === 0) {
+    return { base: '', round: median(ready.map(({ round }) => round)) }
+  }
+
   const sharing = (one: Candidate) => holders.filter(({ base }) => base === one.base)
   const best = holders.toSorted(
     (a, b) => sharing(b).length - sharing(a).length || b.round - a.round,
   )[0]!
   const own = holders.find(({ peer }) => peer === self)
   const chosen = 3 * sharing(best).length > holders.length ? best : (own ?? best)
+
   return { base: chosen.base, round: median(sharing(chosen).map(({ round }) => round)) }
 }
 
@@ -200,9 +223,19 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
     const { skipped } = this.#context
     this.#context.nowMs = nowMs
     this.#effects = []
-    for (const [peer, { untilMs }] of skipped) if (nowMs >= untilMs) skipped.delete(peer)
+
+    for (const [peer, { untilMs }] of skipped) {
+      if (nowMs >= untilMs) {
+        skipped.delete(peer)
+      }
+    }
+
     this.#receive(input)
-    for (const series of this.#series.values()) series.advance()
+
+    for (const series of this.#series.values()) {
+      series.advance()
+    }
+
     this.#coordinator.advance()
     return this.#effects
   }
@@ -211,17 +244,22 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
     const { peers } = this.#context
     switch (input.kind) {
       case 'peer':
-        return void (input.isPresent ? peers.add(input.peer) : peers.delete(input.peer))
+        input.isPresent ? peers.add(input.peer) : peers.delete(input.peer)
+        return
+
       case 'frame':
         return this.#receiveFrame(input.from, input.frame)
+
       case 'average': {
         const series =
           this.#series.get(input.tag) ?? new Series(this.#context, input.tag, input.compress)
         this.#series.set(input.tag, series)
         return series.begin(input.vector)
       }
+
       case 'abort':
         return this.#series.get(input.tag)?.abort()
+
       case 'hashed':
         return this.#series.get(input.tag)?.hashed(input.vector, input.hash)
     }
@@ -229,11 +267,18 @@ export class Averaging implements Machine<AveragingInput, AveragingEffect> {
 
   #receiveFrame(from: string, frame: AveragingFrame): void {
     const { skipped, emit } = this.#context
-    if (skipped.get(from)?.wasSilent) skipped.delete(from)
-    if (frame.kind === 'ready') this.#coordinator.ready(from, frame)
-    else if (frame.kind === 'cancel') this.#coordinator.cancel(from, frame.tag)
-    else if (!this.#series.get(frame.tag)?.receive(from, frame))
+    if (skipped.get(from)?.wasSilent) {
+      skipped.delete(from)
+    }
+
+    if (frame.kind === 'ready') {
+      this.#coordinator.ready(from, frame)
+    } else if (frame.kind === 'cancel') {
+      this.#coordinator.cancel(from, frame.tag)
+    } else if (!this.#series.get(frame.tag)?.receive(from, frame)) {
       emit({ kind: 'drop', reason: 'stale' })
-    else if (frame.kind === 'group') this.#coordinator.remember(frame)
+    } else if (frame.kind === 'group') {
+      this.#coordinator.remember(frame)
+    }
   }
 }

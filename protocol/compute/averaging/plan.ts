@@ -50,6 +50,7 @@ export interface Plan {
 export function planRound(members: readonly Candidate[]): Plan {
   const count = members.length
   const isExact = members.every((member) => member.isExact)
+
   // Medians and bounds keep one peer's false measurements from slowing the group down much.
   const bits = median(members.map(({ length }) => length)) * (isExact ? 32 : 8)
   const roundTrips = members.map(({ roundTripMs }) => roundTripMs)
@@ -64,6 +65,7 @@ export function planRound(members: readonly Candidate[]): Plan {
   const ringMs = 2 * (count - 1) * latencyMs + uplinkMs
   const mayRing = isExact && count > 2 && count <= RING_PEERS_MAX && ringMs < butterflyMs
   const ring = mayRing ? directRing(members.slice(0, 1), members.slice(1)) : undefined
+
   return {
     isRing: ring !== undefined,
     timeMs: Math.ceil(ring ? ringMs : butterflyMs),
@@ -80,13 +82,19 @@ function directRing(
   others: readonly Candidate[],
 ): readonly Candidate[] | undefined {
   const last = path.at(-1)!
-  if (others.length === 0) return isDirect(last, path[0]!) ? path : undefined
+  if (others.length === 0) {
+    return isDirect(last, path[0]!) ? path : undefined
+  }
+
   for (const [i, next] of others.entries()) {
     const ring = isDirect(last, next)
       ? directRing([...path, next], others.toSpliced(i, 1))
       : undefined
-    if (ring !== undefined) return ring
+    if (ring !== undefined) {
+      return ring
+    }
   }
+
   return undefined
 }
 
@@ -105,6 +113,7 @@ function uplinksOf(members: readonly { readonly uplinkKbps: number }[]): number[
     KBPS_MIN,
     median(members.map(({ uplinkKbps }) => uplinkKbps || UPLINK_KBPS_ASSUMED)),
   )
+
   return members.map(({ uplinkKbps }) => Math.max(usual / 4, uplinkKbps || usual))
 }
 
@@ -136,6 +145,7 @@ export function gridOf<Member>(members: readonly Member[]): { rows: Member[][]; 
   const rows = Array.from({ length: count }, (_, row) =>
     members.filter((_, i) => i % count === row),
   )
+
   return { rows, columns: Math.floor(members.length / count) }
 }
 
@@ -155,8 +165,10 @@ export function inLatencyRows(
   if (
     members.length <= ROW_PEERS_MAX ||
     members.filter(({ roundTrips }) => roundTrips.length > 0).length < 2
-  )
+  ) {
     return undefined
+  }
+
   const reports = new Map(
     members.map((each) => [each, new Map(each.roundTrips.map(({ peer, ms }) => [peer, ms]))]),
   )
@@ -164,6 +176,7 @@ export function inLatencyRows(
   const between = (a: Candidate, b: Candidate) => Math.max(reported(a, b), reported(b, a))
   const near = clusterByRoundTrip(members, between, Number.POSITIVE_INFINITY).flat()
   const rows = gridOf(members).rows.map(({ length }) => rotated(near.splice(0, length), round))
+
   return members.map((_, i) => rows[i % rows.length]![Math.floor(i / rows.length)]!)
 }
 
@@ -181,6 +194,7 @@ export function segmentBounds(
     const limit = (1.9 * sum(weights)) / owners.length
     weights = weights.map((weight) => Math.min(weight, limit))
   }
+
   const ends = weights.map((_, i) =>
     Math.round((length * sum(weights.slice(0, i + 1))) / sum(weights)),
   )

@@ -93,8 +93,14 @@ export class Series {
 
   get wakeAtMs(): number {
     const state = this.#call?.state
-    if (state === undefined) return Infinity
-    if (state.kind === 'waiting') return Math.min(state.silentAtMs, state.untilMs)
+    if (state === undefined) {
+      return Infinity
+    }
+
+    if (state.kind === 'waiting') {
+      return Math.min(state.silentAtMs, state.untilMs)
+    }
+
     return Math.min(state.mean ? Infinity : state.exchange!.wakeAtMs, this.#loadsUntilMs(state))
   }
 
@@ -111,42 +117,67 @@ export class Series {
 
   abort(): void {
     const state = this.#call?.state
-    if (state?.kind === 'waiting') this.#cancel(state)
+    if (state?.kind === 'waiting') {
+      this.#cancel(state)
+    }
+
     this.#call = undefined
   }
 
   /** Returns false if the frame is stale or unexpected. */
   receive(from: string, frame: Frame<'wait' | 'group' | 'values' | 'load' | 'base'>): boolean {
     const call = this.#call
-    if (frame.kind === 'load') return this.#serve(from, frame.base)
-    if (call === undefined) return frame.kind === 'wait'
+    if (frame.kind === 'load') {
+      return this.#serve(from, frame.base)
+    }
+
+    if (call === undefined) {
+      return frame.kind === 'wait'
+    }
+
     const { state, vector } = call
     switch (frame.kind) {
       case 'wait':
-        if (state.kind === 'waiting' && state.contacted.at(-1) === from)
+        if (state.kind === 'waiting' && state.contacted.at(-1) === from) {
           state.silentAtMs = this.#context.nowMs + COORDINATOR_SILENCE_MS
+        }
         return true
+
       case 'group':
         return state.kind === 'waiting' && this.#join(call, state, from, frame)
+
       case 'values': {
-        if (state.kind === 'round')
+        if (state.kind === 'round') {
           return frame.id === state.group.id && !!state.exchange?.receive(from, frame)
+        }
+
         const held = [
           ...state.early.filter((each) => each.from === from).map((each) => each.frame),
           frame,
         ]
-        if (held.reduce((sum, { data }) => sum + data.length + 256, 0) > 8 * vector.length + 4_096)
+        if (
+          held.reduce((sum, { data }) => sum + data.length + 256, 0) >
+          8 * vector.length + 4_096
+        ) {
           return false
+        }
+
         state.early.push({ from, frame })
         return true
       }
+
       case 'base': {
-        if (state.kind !== 'round' || state.loading?.from !== from || state.loading.vector)
+        if (state.kind !== 'round' || state.loading?.from !== from || state.loading.vector) {
           return false
+        }
+
         const loaded = decodeValues(frame.data, vector.length, false)
         state.loading = loaded && { ...state.loading, vector: loaded }
-        if (loaded !== undefined)
+
+        if (loaded !== undefined) {
           this.#context.emit({ kind: 'hash', tag: this.#tag, vector: loaded })
+        }
+
         return true
       }
     }
@@ -154,10 +185,15 @@ export class Series {
 
   hashed(vector: Vector, hash: string): void {
     const round = this.#call?.state
-    if (round?.kind !== 'round') return
+    if (round?.kind !== 'round') {
+      return
+    }
+
     if (round.loading?.vector === vector) {
       round.loading = undefined
-      if (hash === round.group.base) round.base = vector
+      if (hash === round.group.base) {
+        round.base = vector
+      }
     } else if (round.result === vector) {
       this.#bases = [{ vector, hash }, ...this.#bases.slice(0, 1)]
       this.#unsent = round.exchange && round.unsent
@@ -169,13 +205,17 @@ export class Series {
   advance(): void {
     const call = this.#call
     if (call?.state.kind === 'round' && this.#advanceRound(call.state) === 'failed') {
-      if (call.attempts++ < ATTEMPTS_MAX) call.state = this.#waiting()
-      else {
+      if (call.attempts++ < ATTEMPTS_MAX) {
+        call.state = this.#waiting()
+      } else {
         this.#call = undefined
         this.#context.emit({ kind: 'reject', tag: this.#tag })
       }
     }
-    if (call?.state.kind === 'waiting') this.#contactCoordinator(call.state, call.vector.length)
+
+    if (call?.state.kind === 'waiting') {
+      this.#contactCoordinator(call.state, call.vector.length)
+    }
   }
 
   #waiting(): Waiting {
@@ -206,14 +246,22 @@ export class Series {
         wasSilent: nowMs < state.untilMs,
       })
     }
+
     const coordinator = [...peers]
       .filter((peer) => !skipped.has(peer) && !state.failed.includes(peer))
       .reduce((a, b) => (isNearer(this.#tag, a, b) ? a : b), self)
-    if (coordinator === present && !isOverdue) return
-    if (coordinator !== present) this.#cancel(state)
+    if (coordinator === present && !isOverdue) {
+      return
+    }
+
+    if (coordinator !== present) {
+      this.#cancel(state)
+    }
+
     state.contacted.push(coordinator)
     state.silentAtMs = nowMs + COORDINATOR_SILENCE_MS
     state.untilMs = state.silentAtMs + GATHER_MS_MAX + loadMs(length)
+
     const links = [...peers].map((peer) => ({ peer, ...linkTo(peer) }))
     this.#send(coordinator, {
       kind: 'ready',
@@ -236,29 +284,52 @@ export class Series {
   }
 
   #cancel({ contacted }: Waiting): void {
-    if (contacted.length > 0) this.#send(contacted.at(-1)!, { kind: 'cancel', tag: this.#tag })
+    if (contacted.length > 0) {
+      this.#send(contacted.at(-1)!, { kind: 'cancel', tag: this.#tag })
+    }
   }
 
   #join(call: Call, state: Waiting, from: string, group: Frame<'group'>): boolean {
     const { self, linkTo } = this.#context
     const names = new Set(group.members.map(({ peer }) => peer))
     const [own] = this.#bases
-    if (group.ticket !== state.ticket || !state.contacted.includes(from)) return false
-    if (!names.has(self) || names.size < group.members.length || (own && group.base === ''))
+
+    if (group.ticket !== state.ticket || !state.contacted.includes(from)) {
       return false
-    if (from !== state.contacted.at(-1)) this.#cancel(state)
+    }
+
+    if (!names.has(self) || names.size < group.members.length || (own && group.base === '')) {
+      return false
+    }
+
+    if (from !== state.contacted.at(-1)) {
+      this.#cancel(state)
+    }
+
     const { vector } = call
     const contributes = own !== undefined || group.base === ''
     const unsent = contributes ? vector.slice() : new Float32Array(vector.length)
-    if (own !== undefined) add(unsent, own.vector, -1)
-    if (this.#unsent !== undefined) add(unsent, this.#unsent)
+
+    if (own !== undefined) {
+      add(unsent, own.vector, -1)
+    }
+
+    if (this.#unsent !== undefined) {
+      add(unsent, this.#unsent)
+    }
+
     const exchange = names.size > 1 ? this.#exchange(group, unsent, contributes) : undefined
-    for (const early of state.early)
-      if (early.frame.id === group.id) exchange?.receive(early.from, early.frame)
+    for (const early of state.early) {
+      if (early.frame.id === group.id) {
+        exchange?.receive(early.from, early.frame)
+      }
+    }
+
     const holders = group.members.flatMap(({ peer, hasBase }) =>
       hasBase && peer !== self ? [peer] : [],
     )
     holders.sort((a, b) => linkTo(a).roundTripMs - linkTo(b).roundTripMs)
+
     const isFromZero = exchange === undefined || group.base === '' || this.#compress === false
     const base = isFromZero ? NO_BASE : this.#bases.find(({ hash }) => hash === group.base)?.vector
     call.state = {
@@ -270,6 +341,7 @@ export class Series {
       base,
       mean: exchange ? undefined : vector,
     }
+
     this.#served.clear()
     return true
   }
@@ -281,6 +353,7 @@ export class Series {
     const send = (to: string, step: number, counted: number, data: Uint8Array) =>
       this.#send(to, { kind: 'values', tag: this.#tag, id: group.id, step, counted, data })
     const isRing = group.isRing && compress === false && group.members.length <= RING_PEERS_MAX
+
     return new (isRing ? Ring : Butterfly)(this.#context, {
       group,
       compress,
@@ -292,11 +365,25 @@ export class Series {
 
   #advanceRound(round: Round): 'failed' | undefined {
     const mean = round.mean ?? round.exchange!.advance()
-    if (mean === 'failed') return mean
+    if (mean === 'failed') {
+      return mean
+    }
+
     round.mean = mean
-    if (round.base === undefined) return this.#load(round)
-    if (mean === undefined || round.result !== undefined) return undefined
-    if (this.#compress === false) return void this.#resolve(round, mean)
+
+    if (round.base === undefined) {
+      return this.#load(round)
+    }
+
+    if (mean === undefined || round.result !== undefined) {
+      return undefined
+    }
+
+    if (this.#compress === false) {
+      this.#resolve(round, mean)
+      return
+    }
+
     round.result = round.base === NO_BASE ? mean : add(mean, round.base)
     this.#context.emit({ kind: 'hash', tag: this.#tag, vector: round.result })
     return undefined
@@ -306,11 +393,19 @@ export class Series {
   #load(round: Round): 'failed' | undefined {
     const { peers, nowMs } = this.#context
     const { loading, holders, group } = round
-    if (loading !== undefined && nowMs < this.#loadsUntilMs(round) && peers.has(loading.from))
+    if (loading !== undefined && nowMs < this.#loadsUntilMs(round) && peers.has(loading.from)) {
       return undefined
-    while (holders.length > 0 && !peers.has(holders[0]!)) holders.shift()
+    }
+
+    while (holders.length > 0 && !peers.has(holders[0]!)) {
+      holders.shift()
+    }
+
     const from = holders.shift()
-    if (from === undefined) return 'failed'
+    if (from === undefined) {
+      return 'failed'
+    }
+
     round.loading = { from, beganMs: nowMs }
     this.#send(from, { kind: 'load', tag: this.#tag, base: group.base })
     return undefined
@@ -328,6 +423,7 @@ export class Series {
       tag: this.#tag,
       data: encodeValues(base?.vector ?? NO_BASE, false),
     })
+
     return true
   }
 
@@ -335,6 +431,7 @@ export class Series {
     const { sentBytes, beganMs } = this.#call!
     this.#call = undefined
     this.#round = group.round
+
     const report = {
       number: group.round,
       peers: group.members.length,
@@ -342,11 +439,15 @@ export class Series {
       ms: this.#context.nowMs - beganMs,
       schedule: exchange instanceof Ring ? 'ring' : 'butterfly',
     } as const
+
     this.#context.emit({ kind: 'resolve', tag: this.#tag, vector, report })
   }
 
   #send(to: string, frame: AveragingFrame): void {
-    if (this.#call !== undefined && 'data' in frame) this.#call.sentBytes += frame.data.length
+    if (this.#call !== undefined && 'data' in frame) {
+      this.#call.sentBytes += frame.data.length
+    }
+
     this.#context.emit({ kind: 'send', to, frame })
   }
 }
@@ -356,6 +457,9 @@ const NO_BASE = new Float32Array()
 /** Returns true if `a` is closer to the tag than `b` is, by XOR distance. */
 function isNearer(tag: string, a: string, b: string): boolean {
   let i = 0
-  while (i < a.length && a[i] === b[i]) i++
+  while (i < a.length && a[i] === b[i]) {
+    i++
+  }
+
   return (a.charCodeAt(i) ^ tag.charCodeAt(i)) < (b.charCodeAt(i) ^ tag.charCodeAt(i))
 }

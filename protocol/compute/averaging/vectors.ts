@@ -11,19 +11,28 @@ export function median(values: readonly number[]): number {
 }
 
 export function add(to: Vector, values: Vector, factor = 1): Vector {
-  for (let i = 0; i < to.length; i++) to[i]! += factor * values[i]!
+  for (let i = 0; i < to.length; i++) {
+    to[i]! += factor * values[i]!
+  }
+
   return to
 }
 
 export function scale(values: Vector, factor: number): Vector {
-  for (let i = 0; i < values.length; i++) values[i]! *= factor
+  for (let i = 0; i < values.length; i++) {
+    values[i]! *= factor
+  }
+
   return values
 }
 
 /** Returns the root mean square of the values. */
 function sizeOf(values: Vector): number {
   let sum = 0
-  for (let i = 0; i < values.length; i++) sum += values[i]! * values[i]!
+  for (let i = 0; i < values.length; i++) {
+    sum += values[i]! * values[i]!
+  }
+
   return Math.sqrt(sum / values.length)
 }
 
@@ -35,8 +44,12 @@ export function clip(vectors: readonly Vector[], factor: number): void {
   const filled = vectors.filter(({ length }) => length > 0)
   const sizes = filled.map(sizeOf)
   const limit = factor * median(sizes)
-  for (const [i, vector] of filled.entries())
-    if (sizes[i]! > limit) scale(vector, limit / sizes[i]!)
+
+  for (const [i, vector] of filled.entries()) {
+    if (sizes[i]! > limit) {
+      scale(vector, limit / sizes[i]!)
+    }
+  }
 }
 
 export function weightedMean(
@@ -46,7 +59,11 @@ export function weightedMean(
 ): Vector {
   const total = weights.reduce((sum, weight) => sum + weight, 0)
   const mean = new Float32Array(length)
-  for (const [i, vector] of vectors.entries()) add(mean, vector, weights[i]! / total)
+
+  for (const [i, vector] of vectors.entries()) {
+    add(mean, vector, weights[i]! / total)
+  }
+
   return mean
 }
 
@@ -57,15 +74,29 @@ export function weightedMean(
 export function robustMean(vectors: readonly Vector[], length: number): Vector {
   const mean = new Float32Array(length)
   const count = vectors.length
-  if (count === 0) return mean
+  if (count === 0) {
+    return mean
+  }
+
   clip(vectors, 1)
+
   const dropped = count >> 2
+
   // At every position, each pass moves the smallest value to one end and the largest to the other.
   for (let low = 0, high = count - 1; low < dropped; low++, high--) {
-    for (let k = low + 1; k <= high; k++) order(vectors[low]!, vectors[k]!)
-    for (let k = low + 1; k < high; k++) order(vectors[k]!, vectors[high]!)
+    for (let k = low + 1; k <= high; k++) {
+      order(vectors[low]!, vectors[k]!)
+    }
+
+    for (let k = low + 1; k < high; k++) {
+      order(vectors[k]!, vectors[high]!)
+    }
   }
-  for (const vector of vectors.slice(dropped, count - dropped)) add(mean, vector)
+
+  for (const vector of vectors.slice(dropped, count - dropped)) {
+    add(mean, vector)
+  }
+
   return scale(mean, 1 / (count - 2 * dropped))
 }
 
@@ -76,6 +107,7 @@ export function robustMean(vectors: readonly Vector[], length: number): Vector {
 function order(low: Vector, high: Vector): void {
   const lows = new Int32Array(low.buffer, low.byteOffset, low.length)
   const highs = new Int32Array(high.buffer, high.byteOffset, high.length)
+
   for (let i = 0; i < lows.length; i++) {
     const swapped = (lows[i]! ^ highs[i]!) & -Number(low[i]! > high[i]!)
     lows[i]! ^= swapped
@@ -92,13 +124,24 @@ export function interleave(values: Vector, direction: 'spread' | 'gather'): Vect
   const { length } = values
   const result = new Float32Array(length)
   let stride = Math.ceil(length * 0.618)
-  while (gcd(stride, length) !== 1) stride++
-  for (let i = 0, at = 0; i < length; i++) {
-    if (direction === 'spread') result[i] = values[at]!
-    else result[at] = values[i]!
-    at += stride
-    if (at >= length) at -= length
+  while (gcd(stride, length) !== 1) {
+    stride++
   }
+
+  for (let i = 0, at = 0; i < length; i++) {
+    if (direction === 'spread') {
+      result[i] = values[at]!
+    } else {
+      result[at] = values[i]!
+    }
+
+    at += stride
+
+    if (at >= length) {
+      at -= length
+    }
+  }
+
   return result
 }
 

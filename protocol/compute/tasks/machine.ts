@@ -101,26 +101,52 @@ export class Job implements Machine<JobInput, JobEffect> {
   }
 
   receive(input: JobInput, nowMs: number): readonly JobEffect[] {
-    if (this.#isOver) return []
+    if (this.#isOver) {
+      return []
+    }
+
     this.#nowMs = nowMs
     this.#effects = []
-    if (input.kind === 'peers') this.#setPeers(input.workers)
-    if (input.kind === 'frame') this.#receiveFrame(input.from, input.frame)
-    if (!this.#isOver) this.#assign()
-    if (!this.#isOver) this.#endIfIdle()
+
+    if (input.kind === 'peers') {
+      this.#setPeers(input.workers)
+    }
+
+    if (input.kind === 'frame') {
+      this.#receiveFrame(input.from, input.frame)
+    }
+
+    if (!this.#isOver) {
+      this.#assign()
+    }
+
+    if (!this.#isOver) {
+      this.#endIfIdle()
+    }
+
     this.wakeAtMs = this.#isOver ? undefined : nowMs + JOB_TICK_MS
     return this.#effects
   }
 
   #setPeers(workers: ReadonlyMap<string, number>): void {
-    for (const name of this.#peers.keys()) if (!workers.has(name)) this.#remove(name)
-    for (const [name, count] of workers)
-      if (count > 0 && !this.#peers.has(name) && !this.#excluded.has(name))
+    for (const name of this.#peers.keys()) {
+      if (!workers.has(name)) {
+        this.#remove(name)
+      }
+    }
+
+    for (const [name, count] of workers) {
+      if (count > 0 && !this.#peers.has(name) && !this.#excluded.has(name)) {
         this.#peers.set(name, { name, workers: count, tasks: new Set(), lastSeenAtMs: this.#nowMs })
+      }
+    }
   }
 
   #remove(name: string): void {
-    for (const task of this.#peers.get(name)?.tasks ?? []) task.holders.delete(name)
+    for (const task of this.#peers.get(name)?.tasks ?? []) {
+      task.holders.delete(name)
+    }
+
     this.#peers.delete(name)
   }
 
@@ -140,21 +166,43 @@ export class Job implements Machine<JobInput, JobEffect> {
 
   #receiveFrame(from: string, frame: Frame<'result' | 'heartbeat'>): void {
     const peer = this.#peers.get(from)
-    if (peer === undefined) return
+    if (peer === undefined) {
+      return
+    }
+
     peer.lastSeenAtMs = this.#nowMs
-    if (frame.kind === 'heartbeat') return
+
+    if (frame.kind === 'heartbeat') {
+      return
+    }
+
     const task = this.#begun.get(frame.index)
-    if (task === undefined || !peer.tasks.delete(task)) return
+    if (task === undefined || !peer.tasks.delete(task)) {
+      return
+    }
+
     const tookMs = this.#nowMs - (task.holders.get(from) as number)
     task.holders.delete(from)
+
     if (frame.status === 'declined') {
-      if (from === this.#config.self || this.#declined === undefined) this.#declined = frame.data
+      if (from === this.#config.self || this.#declined === undefined) {
+        this.#declined = frame.data
+      }
+
       return this.#exclude(from)
     }
-    if (frame.status === 'threw') return this.#threw(task, from, frame.data)
+
+    if (frame.status === 'threw') {
+      return this.#threw(task, from, frame.data)
+    }
+
     this.#meanTaskMs = 0.9 * (this.#meanTaskMs ?? tookMs) + 0.1 * tookMs
+
     // With `copies: 1`, tasks may be nondeterministic, so a second result proves nothing.
-    if (this.#config.copies === 1 && task.accepted !== undefined) return
+    if (this.#config.copies === 1 && task.accepted !== undefined) {
+      return
+    }
+
     task.results.set(from, frame.data)
     this.#evaluate(task)
   }
@@ -165,13 +213,15 @@ export class Job implements Machine<JobInput, JobEffect> {
    */
   #threw(task: Task, from: string, message: Uint8Array): void {
     task.errors.set(from, message)
+
     const own = task.errors.get(this.#config.self)
     if (
       task.accepted === undefined &&
       task.errors.size >= 2 &&
       (own !== undefined || !this.#hasOwnWorker)
-    )
+    ) {
       this.#end({ kind: 'reject', index: task.index, why: 'threw', message: own ?? message })
+    }
   }
 
   /** Accepts or revokes a result, and distrusts the peers that returned a different one. */
@@ -181,6 +231,7 @@ export class Job implements Machine<JobInput, JobEffect> {
     const groups = all.map(([, data]) => all.filter(([, other]) => equalBytes(data, other)))
     const largest = groups.reduce((a, b) => (b.length > a.length ? b : a), [])
     task.agreeing = largest.length
+
     const own = all.find(([peer]) => peer === this.#config.self)
     const isDecided = this.#hasOwnWorker
       ? largest.length === all.length
@@ -192,39 +243,66 @@ export class Job implements Machine<JobInput, JobEffect> {
       this.#open.add(task)
       this.#effects.push({ kind: 'revoke', index })
     }
-    if (peer === undefined || data === undefined) return
-    if (this.#open.delete(task)) this.#effects.push({ kind: 'accept', peer, index, data })
+
+    if (peer === undefined || data === undefined) {
+      return
+    }
+
+    if (this.#open.delete(task)) {
+      this.#effects.push({ kind: 'accept', peer, index, data })
+    }
+
     task.accepted = data
+
     for (const [other, result] of all) {
-      if (!results.has(other)) continue
-      if (equalBytes(data, result))
+      if (!results.has(other)) {
+        continue
+      }
+
+      if (equalBytes(data, result)) {
         results.set(other, data) // Equal results share one copy in memory.
-      else this.#distrust(other, index)
+      } else {
+        this.#distrust(other, index)
+      }
     }
   }
 
   #distrust(peer: string, index: number): void {
     this.#exclude(peer)
     this.#effects.push({ kind: 'distrust', peer, index })
+
     const touched = [...this.#begun.values()].filter(({ results }) => results.delete(peer))
-    for (const task of touched) this.#evaluate(task)
+    for (const task of touched) {
+      this.#evaluate(task)
+    }
   }
 
   /** Assigns tasks round-robin, so that even a small job is spread across all peers. */
   #assign(): void {
     let peers = [...this.#peers.values()]
-    while (peers.length > 0)
+    while (peers.length > 0) {
       peers = peers.filter((peer) => {
         const isFailed = peer.tasks.size > 0 && this.#silenceMs(peer.name) >= FAILED_MS
-        if (isFailed || peer.tasks.size >= TASKS_PER_WORKER * peer.workers) return false
+        if (isFailed || peer.tasks.size >= TASKS_PER_WORKER * peer.workers) {
+          return false
+        }
+
         const task = this.#nextFor(peer)
-        if (task === undefined) return false
-        if (peer.tasks.size === 0) peer.lastSeenAtMs = this.#nowMs
+        if (task === undefined) {
+          return false
+        }
+
+        if (peer.tasks.size === 0) {
+          peer.lastSeenAtMs = this.#nowMs
+        }
+
         peer.tasks.add(task)
         task.holders.set(peer.name, this.#nowMs)
         this.#effects.push({ kind: 'assign', peer: peer.name, index: task.index })
+
         return true
       })
+    }
   }
 
   #nextFor({ name, tasks, workers }: Peer): Task | undefined {
@@ -232,11 +310,13 @@ export class Job implements Machine<JobInput, JobEffect> {
       !results.has(name) && !errors.has(name) && !holders.has(name)
     const open = [...this.#open].filter(isNew)
     const isSelf = name === this.#config.self
+
     // Our own results need no confirmation, so our workers are best used on new tasks. They leave
     // the confirmation of other peers' results to those peers, if there are enough of them.
     const hasHelpers = this.#peers.size > this.#config.copies
     const first = isSelf && hasHelpers ? open.filter((task) => this.#isDisputed(task)) : open
     const needed = (task: Task) => this.#needs(task, isSelf)
+
     return (
       first.find(needed) ??
       this.#beginTask() ??
@@ -247,10 +327,14 @@ export class Job implements Machine<JobInput, JobEffect> {
 
   #beginTask(): Task | undefined {
     const index = this.#config.tasks[this.#begun.size]
-    if (index === undefined || this.#open.size >= OPEN_TASKS_MAX) return undefined
+    if (index === undefined || this.#open.size >= OPEN_TASKS_MAX) {
+      return undefined
+    }
+
     const task = { index, results: new Map(), errors: new Map(), holders: new Map(), agreeing: 0 }
     this.#begun.set(index, task)
     this.#open.add(task)
+
     return task
   }
 
@@ -264,8 +348,14 @@ export class Job implements Machine<JobInput, JobEffect> {
    */
   #needs(task: Task, isSelf: boolean): boolean {
     const { self, copies } = this.#config
-    if (task.holders.has(self)) return false
-    if (this.#isDisputed(task) && this.#hasOwnWorker && !task.errors.has(self)) return isSelf
+    if (task.holders.has(self)) {
+      return false
+    }
+
+    if (this.#isDisputed(task) && this.#hasOwnWorker && !task.errors.has(self)) {
+      return isSelf
+    }
+
     const holders = [...task.holders.keys()].filter((name) => this.#silenceMs(name) < SUSPECTED_MS)
     return holders.length < Math.max(1, copies - task.agreeing)
   }
@@ -292,24 +382,30 @@ export class Job implements Machine<JobInput, JobEffect> {
   #endIfIdle(): void {
     const open = [...this.#open]
     const index = open[0]?.index ?? this.#config.tasks[this.#begun.size]
-    if (index === undefined) return this.#end({ kind: 'resolve' })
+    if (index === undefined) {
+      return this.#end({ kind: 'resolve' })
+    }
+
     const isBusy = ({ holders }: Task) =>
       [...holders.keys()].some(
         (name) => name === this.#config.self || this.#silenceMs(name) < FAILED_MS,
       )
     this.#busyAtMs ??= this.#nowMs
+
     // Our own worker may still be busy with a duplicate, and can take an open task afterwards.
     if (open.some(isBusy) || this.#peers.get(this.#config.self)?.tasks.size) {
       this.#busyAtMs = this.#nowMs
       return
     }
+
     const thrown = open.find(({ errors }) => errors.size > 0)
     const message =
       thrown && (thrown.errors.get(this.#config.self) ?? [...thrown.errors.values()][0])
-    if (thrown && message) this.#end({ kind: 'reject', index: thrown.index, why: 'threw', message })
-    else if (this.#declined)
+    if (thrown && message) {
+      this.#end({ kind: 'reject', index: thrown.index, why: 'threw', message })
+    } else if (this.#declined) {
       this.#end({ kind: 'reject', index, why: 'declined', message: this.#declined })
-    else if (this.#nowMs - this.#busyAtMs >= STUCK_MS) {
+    } else if (this.#nowMs - this.#busyAtMs >= STUCK_MS) {
       const disputed = open.find((task) => this.#isDisputed(task))
       this.#end({
         kind: 'reject',

@@ -59,19 +59,26 @@ export class ForwardingQueue<Item extends Forwarded> {
       items: [],
       cost: 0,
     }
+
     flow.items.push(item)
     flow.cost += costOf(item)
     this.#flows.add(flow)
-    if (!this.#positions.has(from)) this.#positions.set(from, this.#clock)
+
+    if (!this.#positions.has(from)) {
+      this.#positions.set(from, this.#clock)
+    }
+
     const isOverfull = () =>
       flowsToReceiver().reduce((sum, { cost }) => sum + cost, 0) > WAITING_BYTES_MAX
     const fits = !isOverfull()
+
     while (isOverfull()) {
       const longest = flowsToReceiver().reduce((one, other) =>
         other.cost > one.cost ? other : one,
       )
       this.#remove(longest, -1)
     }
+
     return fits
   }
 
@@ -83,16 +90,25 @@ export class ForwardingQueue<Item extends Forwarded> {
     const isReady = (to: string) =>
       (this.#unacknowledgedBytes.get(to) ?? 0) < UNACKNOWLEDGED_BYTES_MAX && hasBandwidth(to)
     const ready = new Map<string, Flow<Item>>()
-    for (const flow of this.#flows)
-      if (!ready.has(flow.from) && isReady(flow.to)) ready.set(flow.from, flow)
+
+    for (const flow of this.#flows) {
+      if (!ready.has(flow.from) && isReady(flow.to)) {
+        ready.set(flow.from, flow)
+      }
+    }
+
     const endOf = ({ from, items }: Flow<Item>) =>
       (this.#positions.get(from) ?? 0) + costOf(items[0] as Item)
     const [next] = [...ready.values()].sort((one, other) => endOf(one) - endOf(other))
-    if (next === undefined) return undefined
+    if (next === undefined) {
+      return undefined
+    }
+
     this.#clock = Math.max(this.#clock, endOf(next))
     this.#positions.set(next.from, this.#clock)
     this.#flows.delete(next)
     this.#flows.add(next)
+
     const item = this.#remove(next, 0)
     add(this.#unacknowledgedBytes, item.to, costOf(item))
     return item
@@ -105,14 +121,24 @@ export class ForwardingQueue<Item extends Forwarded> {
   #remove(flow: Flow<Item>, at: number): Item {
     const [item] = flow.items.splice(at, 1) as [Item]
     flow.cost -= costOf(item)
-    if (flow.items.length === 0) this.#flows.delete(flow)
-    if (![...this.#flows].some(({ from }) => from === flow.from)) this.#positions.delete(flow.from)
+
+    if (flow.items.length === 0) {
+      this.#flows.delete(flow)
+    }
+
+    if (![...this.#flows].some(({ from }) => from === flow.from)) {
+      this.#positions.delete(flow.from)
+    }
+
     return item
   }
 }
 
 function add(totals: Map<string, number>, key: string, bytes: number): void {
   const total = (totals.get(key) ?? 0) + bytes
-  if (total === 0) totals.delete(key)
-  else totals.set(key, total)
+  if (total === 0) {
+    totals.delete(key)
+  } else {
+    totals.set(key, total)
+  }
 }

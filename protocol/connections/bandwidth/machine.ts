@@ -140,9 +140,14 @@ class PeerState {
     if (sample !== undefined && nowMs - sample.lastMs < SAMPLE_MS) {
       sample.bytes += bytes
       sample.lastMs = nowMs
-      if (nowMs - sample.fromMs < SAMPLE_MS) return
+
+      if (nowMs - sample.fromMs < SAMPLE_MS) {
+        return
+      }
+
       this.measuredKbps = (sample.bytes * 8) / (nowMs - sample.fromMs)
     }
+
     this.#sample = { fromMs: nowMs, lastMs: nowMs, bytes: 0 }
   }
 }
@@ -211,7 +216,10 @@ class Shares {
 
   push(request: Request): void {
     const queue = this.#queueOf(request)
-    if (queue.requests.length === 0) queue.served = Math.max(queue.served, this.#level)
+    if (queue.requests.length === 0) {
+      queue.served = Math.max(queue.served, this.#level)
+    }
+
     queue.requests.push(request)
   }
 
@@ -233,6 +241,7 @@ class Shares {
         break
       }
     }
+
     return taken
   }
 
@@ -241,7 +250,10 @@ class Shares {
   }
 
   #shift(nowMs: number): Request | undefined {
-    if (this.readyAtMs > nowMs) return undefined
+    if (this.readyAtMs > nowMs) {
+      return undefined
+    }
+
     const { uploadKbps, burstMs } = this.#settings
     const ready = this.#queues.filter((queue) => this.#readyAtMs(queue) <= nowMs)
     const starving = ready.filter(
@@ -252,11 +264,16 @@ class Shares {
     )
     const request = queue.requests.shift() as Request
     const { weight, minKbps, maxKbps } = SHARE_LIMITS[queue.share]
-    if (starving.length > 0) queue.floor.take(request.bytes, minKbps, nowMs)
+
+    if (starving.length > 0) {
+      queue.floor.take(request.bytes, minKbps, nowMs)
+    }
+
     queue.ceiling.take(request.bytes, maxKbps, nowMs)
     this.#upload.take(request.bytes, uploadKbps, nowMs)
     this.#level = queue.served
     queue.served += request.bytes / weight
+
     return request
   }
 
@@ -342,8 +359,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const congested = this.#states.get(peer)?.pacer?.congested
     const bottleneckKbps =
       congested !== undefined && nowMs < congested.atMs + SLOW_MS ? congested.kbps : UNLIMITED
-    if (Math.min(uploadKbps, peerUploadKbps, bottleneckKbps) < SLOW_KBPS)
+    if (Math.min(uploadKbps, peerUploadKbps, bottleneckKbps) < SLOW_KBPS) {
       return { batchMs: SLOW_BATCH_MS, isSlow: true }
+    }
+
     const isFar = (this.#config.roundTripOf(peer) ?? 0) > FAR_MS
     return { batchMs: isFar ? FAR_BATCH_MS : 0, isSlow: false }
   }
@@ -358,13 +377,16 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     if (input.kind === 'wake' || 'ticket' in input) {
       this.#grant(nowMs)
     }
+
     return this.#effects
   }
 
   #grant(nowMs: number): void {
     const due = this.#delayed.findIndex(({ atMs }) => atMs > nowMs)
-    for (const { request } of this.#delayed.splice(0, due < 0 ? UNLIMITED : due))
+    for (const { request } of this.#delayed.splice(0, due < 0 ? UNLIMITED : due)) {
       this.#shares.push(request)
+    }
+
     for (const { ticket, bytes } of this.#shares.takeReady(nowMs)) {
       this.#effects.push({ kind: 'grant', ticket, bytes })
     }
@@ -374,29 +396,43 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     switch (input.kind) {
       case 'message':
         return this.#message(input, input.forOthers)
+
       case 'fragment':
         return this.#fragment(input, input.isCounted)
+
       case 'stream':
         return this.#stream(input)
+
       case 'moved':
-        if (input.isOurs) return this.#state(input.peer).acknowledged(input.bytes, this.#nowMs)
+        if (input.isOurs) {
+          return this.#state(input.peer).acknowledged(input.bytes, this.#nowMs)
+        }
+
         this.#state(input.peer).busyAtMs = this.#nowMs
         return this.#refreshLimit(input.peer)
+
       case 'received':
         return this.#received(input.peer, input.bytes)
+
       case 'reachable':
         return this.#announceLimit(input.peer)
+
       case 'probed':
         return this.#states.get(input.peer)?.pacer?.probed(QUEUE_DELAY_MS, this.#nowMs)
+
       case 'limit': {
         const state = this.#state(input.peer)
         state.requestedKbps = input.kbps
         state.liveUntilMs = this.#nowMs + (input.isLive ? LIVE_MS : 0)
         return
       }
+
       case 'linkChanged':
-        if (input.hasEnded) this.#states.delete(input.peer)
-        else if (this.#states.has(input.peer)) this.#state(input.peer).pacer = undefined
+        if (input.hasEnded) {
+          this.#states.delete(input.peer)
+        } else if (this.#states.has(input.peer)) {
+          this.#state(input.peer).pacer = undefined
+        }
     }
   }
 
@@ -412,11 +448,20 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     if (
       isFull ||
       (forOthers && ((isSlow && !isUrgent) || !this.mayForward(peer, bytes, this.#nowMs, true)))
-    )
-      return void this.#effects.push({ kind: 'grant', ticket, bytes: 0 })
+    ) {
+      this.#effects.push({ kind: 'grant', ticket, bytes: 0 })
+      return
+    }
+
     const atMs = state.upload.reserve(bytes, peerUploadKbps, burstMs, this.#nowMs)
-    if (priority === 'critical') return this.#delay(request, atMs)
-    if (state.batchUntilMs <= this.#nowMs) state.batchUntilMs = this.#nowMs + batchMs
+    if (priority === 'critical') {
+      return this.#delay(request, atMs)
+    }
+
+    if (state.batchUntilMs <= this.#nowMs) {
+      state.batchUntilMs = this.#nowMs + batchMs
+    }
+
     this.#delay(request, Math.max(atMs, state.batchUntilMs))
   }
 
@@ -425,6 +470,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const { upload, sends, requested, requestedKbps } = this.#state(request.peer)
     const rank = PRIORITIES.indexOf(request.priority)
     const perSecond = sendsPerSecond * priorityRatio ** (PRIORITIES.indexOf('normal') - rank)
+
     // A bucket counts kilobits, so each message is charged as one of them.
     const countedAtMs = isCounted
       ? sends[rank]?.reserve(KILOBIT_BYTES, perSecond, burstMs, this.#nowMs)
@@ -442,14 +488,23 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const { forwardKbps, peerForwardKbps, burstMs } = this.#config.settings
     this.#nowMs = nowMs
     this.#adapt()
+
     const buckets = [
       [this.#forwarded, forwardKbps],
       [this.#state(peer).forwarded, peerForwardKbps * this.#forwardFactor],
     ] as const
-    if (buckets.some(([bucket, kbps]) => bucket.readyAtMs(bytes, kbps, burstMs) > this.#nowMs))
+    if (buckets.some(([bucket, kbps]) => bucket.readyAtMs(bytes, kbps, burstMs) > this.#nowMs)) {
       return false
-    if (!isCharged) return true
-    for (const [bucket, kbps] of buckets) bucket.take(bytes, kbps, this.#nowMs)
+    }
+
+    if (!isCharged) {
+      return true
+    }
+
+    for (const [bucket, kbps] of buckets) {
+      bucket.take(bytes, kbps, this.#nowMs)
+    }
+
     this.#forwardedBytes += bytes
     return true
   }
@@ -461,8 +516,12 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
   #adapt(): void {
     const { forwardKbps } = this.#config.settings
     this.#adaptedAtMs ??= this.#nowMs
+
     const passedMs = this.#nowMs - this.#adaptedAtMs
-    if (passedMs < ADAPT_MS) return
+    if (passedMs < ADAPT_MS) {
+      return
+    }
+
     const use = (this.#forwardedBytes * 8) / passedMs / forwardKbps
     const step = use > BUSY_ABOVE ? BUSY_FACTOR : use < QUIET_BELOW ? QUIET_FACTOR : 1
     const factor = this.#forwardFactor * step ** Math.floor(passedMs / ADAPT_MS)
@@ -479,7 +538,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const nowMs = this.#nowMs
     const state = this.#state(peer)
     const pacer = this.#yields(peer, share, nowMs) ? this.#pacerOf(peer) : undefined
-    if (pacer?.probes(nowMs)) this.#effects.push({ kind: 'probe', peer })
+    if (pacer?.probes(nowMs)) {
+      this.#effects.push({ kind: 'probe', peer })
+    }
+
     const kbps = Math.min(this.#maxKbpsTo(peer), pacer?.kbps ?? UNLIMITED)
     const bytes = Math.min(
       request.bytes,
@@ -490,6 +552,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
       state.requested.reserve(bytes, state.requestedKbps, burstMs, nowMs),
       pacer?.reserve(bytes, nowMs) ?? nowMs,
     )
+
     this.#delay({ ...request, bytes }, atMs)
   }
 
@@ -504,7 +567,10 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
    * peer's network.
    */
   #yields(peer: string, share: Request['share'], nowMs: number): boolean {
-    if (share !== 'bulk' || this.#config.settings.bulkYields === 'never') return false
+    if (share !== 'bulk' || this.#config.settings.bulkYields === 'never') {
+      return false
+    }
+
     const state = this.#states.get(peer)
     return this.#isLive || (state !== undefined && nowMs < state.liveUntilMs)
   }
@@ -534,12 +600,14 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     if (this.#nowMs >= state.received.sinceMs + RESEND_LIMIT_MS) {
       state.received = { sinceMs: this.#nowMs, bytes: 0 }
     }
+
     state.received.bytes += bytes
 
     const kbps = (state.received.bytes * 8) / RESEND_LIMIT_MS
     if (kbps > BUSY_SENDER_FRACTION * this.#config.settings.downloadKbps) {
       state.busyAtMs = this.#nowMs
     }
+
     this.#refreshLimit(peer)
   }
 
@@ -571,6 +639,7 @@ export class Bandwidth implements Machine<BandwidthInput, BandwidthEffect> {
     const otherSenders = [...this.#states].filter(
       ([other, { busyAtMs }]) => other !== peer && this.#nowMs < busyAtMs + RESEND_LIMIT_MS,
     )
+
     return Math.min(peerDownloadKbps, downloadKbps / (otherSenders.length + 1))
   }
 

@@ -96,10 +96,15 @@ export class Pacer {
       this.kbps = Math.max(FLOOR_KBPS, this.kbps / 2)
       this.#overdueAtMs = nowMs + OVERDUE_MS
     }
-    if (this.#isProbing || sinceMs < PROBE_MS) return false
+
+    if (this.#isProbing || sinceMs < PROBE_MS) {
+      return false
+    }
+
     this.#isProbing = true
     this.#probedAtMs = nowMs
     this.#overdueAtMs = nowMs + this.#baseMs + OVERDUE_MS + 4 * this.#jitterMs
+
     return true
   }
 
@@ -108,20 +113,28 @@ export class Pacer {
    * streams do not starve on a noisy link.
    */
   probed(delayMs: number, nowMs: number): void {
-    if (!this.#isProbing) return
+    if (!this.#isProbing) {
+      return
+    }
+
     this.#isProbing = false
     this.#measured(nowMs - this.#probedAtMs, nowMs)
+
     const targetMs = delayMs + 1.5 * this.#jitterMs
     const queuesMs = this.#latest.map(({ roundTripMs }) => roundTripMs - this.#baseMs)
     const queueMs = Math.min(...queuesMs)
-    if (queuesMs.length === FILTER_PROBES && queueMs > targetMs)
+    if (queuesMs.length === FILTER_PROBES && queueMs > targetMs) {
       this.#slowDown(this.#bottleneckKbps(), queueMs, nowMs)
-    else if (this.#wasLimiting && (queuesMs.at(-1) as number) < Math.max(delayMs, this.#jitterMs)) {
+    } else if (
+      this.#wasLimiting &&
+      (queuesMs.at(-1) as number) < Math.max(delayMs, this.#jitterMs)
+    ) {
       const ofCongested = this.kbps / (this.congested?.kbps ?? Number.POSITIVE_INFINITY)
       const isNear = ofCongested > NEAR.from && ofCongested < NEAR.to
       const nearKbps = Math.max(STEP_KBPS_MIN, this.kbps * GROWTH.near)
       this.kbps += Math.min(this.kbps * GROWTH.far, isNear ? nearKbps : Number.POSITIVE_INFINITY)
     }
+
     this.#wasLimiting = false
   }
 
@@ -130,6 +143,7 @@ export class Pacer {
       this.#shortestMs = [this.#shortestMs[1], roundTripMs]
       this.#periodEndsAtMs = nowMs + BASE_PERIOD_MS
     }
+
     this.#shortestMs[1] = Math.min(this.#shortestMs[1], roundTripMs)
     const stepMs = Math.abs(roundTripMs - (this.#latest.at(-1)?.roundTripMs ?? roundTripMs))
     this.#jitterMs += (Math.min(stepMs, OVERDUE_MS) - this.#jitterMs) / JITTER_PROBES

@@ -148,26 +148,45 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     this.#receive(input)
     this.#evict()
     this.#connect()
-    for (const entry of this.#all) this.#keepOrClose(entry)
+
+    for (const entry of this.#all) {
+      this.#keepOrClose(entry)
+    }
+
     return this.#effects
   }
 
   #receive(input: ManagerInput): void {
-    if (input.kind === 'wake') return
+    if (input.kind === 'wake') {
+      return
+    }
+
     const { peer } = input
     const entry = this.#entries.get(peer)
+
     if (input.kind === 'hold') {
       const { holders, state } = entry ?? this.#add(peer, 'waiting')
       holders.add(input.holder)
-      if (isOpen(state))
+
+      if (isOpen(state)) {
         this.#effects.push({ kind: 'state', holder: input.holder, peer, state: 'up' })
+      }
     } else if (input.kind === 'heldByPeer') {
-      if (entry !== undefined) entry.isHeldByPeer = input.isHeld
+      if (entry !== undefined) {
+        entry.isHeldByPeer = input.isHeld
+      }
     } else {
       entry?.holders.delete(input.holder)
-      if (input.avoid !== true) return
+
+      if (input.avoid !== true) {
+        return
+      }
+
       this.#backoff.avoid(peer, this.#nowMs)
-      if (entry?.holders.size === 0 && !entry.isUsed) this.#close(entry)
+
+      if (entry?.holders.size === 0 && !entry.isUsed) {
+        this.#close(entry)
+      }
     }
   }
 
@@ -177,15 +196,22 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
     const reports = new Map<string, LinkReport>()
     for (const report of this.#config.links()) {
       reports.set(report.peer, report)
-      if (!this.#entries.has(report.peer)) this.#add(report.peer, 'connecting')
+      if (!this.#entries.has(report.peer)) {
+        this.#add(report.peer, 'connecting')
+      }
     }
-    for (const entry of this.#all) this.#check(entry, reports.get(entry.peer))
+
+    for (const entry of this.#all) {
+      this.#check(entry, reports.get(entry.peer))
+    }
   }
 
   #check(entry: Entry, report: LinkReport | undefined): void {
     const { connectTimeoutMs, suspectMs, failMs } = this.#config.settings
     entry.isUsed = report?.isUsed ?? entry.isUsed
+
     const silentMs = report?.isUp === true ? this.#nowMs - report.receivedAtMs : NEVER
+
     // If the application is using a link that has failed, the link stays open, and the host keeps
     // listing it although nothing arrives on it. Until the peer responds, we treat such a link as a
     // new connection attempt (invariant 4).
@@ -196,15 +222,24 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       const state = silentMs >= suspectMs ? 'suspected' : 'up'
       entry.sinceMs = report.receivedAtMs
       entry.openedAtMs = Math.min(entry.openedAtMs, this.#nowMs)
-      if (state !== entry.state) this.#notify(entry, state)
+
+      if (state !== entry.state) {
+        this.#notify(entry, state)
+      }
+
       entry.state = state
-    } else if (isOpen(entry.state)) this.#fail(entry)
-    else if (entry.state === 'connecting' && this.#nowMs >= entry.sinceMs + connectTimeoutMs)
+    } else if (isOpen(entry.state)) {
       this.#fail(entry)
+    } else if (entry.state === 'connecting' && this.#nowMs >= entry.sinceMs + connectTimeoutMs) {
+      this.#fail(entry)
+    }
   }
 
   #fail(entry: Entry): void {
-    if (entry.holders.size > 0) this.#backoff.failed(entry.peer, this.#nowMs)
+    if (entry.holders.size > 0) {
+      this.#backoff.failed(entry.peer, this.#nowMs)
+    }
+
     this.#close(entry)
   }
 
@@ -218,7 +253,10 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   #evict(): void {
     for (let open = this.#counted; open.length > this.linksMax; open = this.#counted) {
       const entry = this.#leastUseful(open.filter(({ isUsed }) => !isUsed))
-      if (entry === undefined) return
+      if (entry === undefined) {
+        return
+      }
+
       this.#fail(entry)
     }
   }
@@ -229,39 +267,56 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
    */
   #leastUseful(entries: readonly Entry[]): Entry | undefined {
     const unheld = entries.filter(({ holders }) => holders.size === 0)
-    if (unheld.length > 0) return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]
+    if (unheld.length > 0) {
+      return unheld.find(({ isHeldByPeer }) => !isHeldByPeer) ?? unheld[0]
+    }
+
     const counts = new Map(
       entries.flatMap(({ holders }) => [...holders]).map((one) => [one, this.#heldBy(one).length]),
     )
     for (const [holder, count] of [...counts].sort((a, b) => b[1] - a[1])) {
-      if (count <= this.#linksMin) break
+      if (count <= this.#linksMin) {
+        break
+      }
+
       const own = entries.filter(({ holders }) => holders.size === 1 && holders.has(holder))
       const peer = this.#config.leastUseful(
         holder,
         own.map((entry) => entry.peer),
       )
-      if (peer !== undefined) return this.#entries.get(peer)
+      if (peer !== undefined) {
+        return this.#entries.get(peer)
+      }
     }
+
     return undefined
   }
 
   #connect(): void {
     for (const entry of this.#all) {
-      if (entry.state !== 'waiting' || this.isBackingOff(entry.peer, this.#nowMs)) continue
+      if (entry.state !== 'waiting' || this.isBackingOff(entry.peer, this.#nowMs)) {
+        continue
+      }
+
       const begun = this.#all.filter(
         ({ state, holders, isUsed }) => state !== 'waiting' && (holders.size > 0 || isUsed),
       )
       const connecting = begun.filter(
         ({ state, holders }) => state === 'connecting' && holders.size > 0,
       )
-      if (connecting.length >= CONNECTING_MAX) return
+      if (connecting.length >= CONNECTING_MAX) {
+        return
+      }
+
       const isShort = (holder: string) =>
         begun.filter(({ holders }) => holders.has(holder)).length < this.#linksMin
       if (
         entry.holders.size === 0 ||
         (begun.length >= this.linksMax && ![...entry.holders].some(isShort))
-      )
+      ) {
         continue
+      }
+
       entry.state = 'connecting'
       entry.sinceMs = this.#nowMs
       this.#effects.push({ kind: 'connect', peer: entry.peer })
@@ -271,19 +326,34 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
   #keepOrClose(entry: Entry): void {
     const { peer, state, isUsed, isHeldByPeer } = entry
     const isHeld = entry.holders.size > 0
-    if (state === 'waiting' && !isHeld) this.#entries.delete(peer)
-    if (!isOpen(state)) return
-    if (isHeld !== entry.isAnnounced) this.#effects.push({ kind: 'announce', peer, isHeld })
+    if (state === 'waiting' && !isHeld) {
+      this.#entries.delete(peer)
+    }
+
+    if (!isOpen(state)) {
+      return
+    }
+
+    if (isHeld !== entry.isAnnounced) {
+      this.#effects.push({ kind: 'announce', peer, isHeld })
+    }
+
     entry.isAnnounced = isHeld
     entry.idleSinceMs =
       isHeld || isUsed || isHeldByPeer ? undefined : (entry.idleSinceMs ?? this.#nowMs)
-    if (this.#nowMs >= (entry.idleSinceMs ?? NEVER) + this.#config.settings.idleMs)
+
+    if (this.#nowMs >= (entry.idleSinceMs ?? NEVER) + this.#config.settings.idleMs) {
       this.#close(entry)
+    }
   }
 
   #close(entry: Entry): void {
     this.#entries.delete(entry.peer)
-    if (!entry.isUsed) this.#effects.push({ kind: 'close', peer: entry.peer })
+
+    if (!entry.isUsed) {
+      this.#effects.push({ kind: 'close', peer: entry.peer })
+    }
+
     this.#notify(entry, 'failed')
   }
 
@@ -312,12 +382,15 @@ export class ConnectionManager implements Machine<ManagerInput, ManagerEffect> {
       idleSinceMs: undefined,
       ...flags,
     }
+
     this.#entries.set(peer, entry)
     return entry
   }
 
   #notify({ peer, holders }: Entry, state: LinkState): void {
-    for (const holder of holders) this.#effects.push({ kind: 'state', holder, peer, state })
+    for (const holder of holders) {
+      this.#effects.push({ kind: 'state', holder, peer, state })
+    }
   }
 
   #heldBy(holder: string): readonly Entry[] {

@@ -37,18 +37,26 @@ export class Candidates {
    * like a `near` neighbour, and further supernodes like `random` ones.
    */
   pick(slot: Slot, nowMs: number, leaving?: Neighbour): Candidate | undefined {
-    if (this.isEdgeOffline) return slot === 'super' ? undefined : this.#introduced(nowMs)
+    if (this.isEdgeOffline) {
+      return slot === 'super' ? undefined : this.#introduced(nowMs)
+    }
+
     const { random } = this.#config
     const from = (group: Group | undefined) => this.#free(group, slot, nowMs, leaving)
+
     if (this.isNear(slot)) {
       const free = from(this.#slots.home)
       return this.#nearest(this.#missingHubs(free)) ?? this.#nearest(free)
     }
+
     return pickOne(from(this.temporary), random) ?? pickOne(from(this.#slots.home), random)
   }
 
   isNear(slot: Slot): boolean {
-    if (slot !== 'super') return slot === 'near'
+    if (slot !== 'super') {
+      return slot === 'near'
+    }
+
     return this.#slots.count((other) => other.slot === 'super' && other.isChosen) === 0
   }
 
@@ -57,7 +65,10 @@ export class Candidates {
    * time, so links have to follow them.
    */
   hubInsteadOf(neighbour: Neighbour, nowMs: number): Candidate | undefined {
-    if (this.#slots.cluster === undefined) return undefined
+    if (this.#slots.cluster === undefined) {
+      return undefined
+    }
+
     return this.#nearest(this.#missingHubs(this.#free(this.#slots.home, 'near', nowMs, neighbour)))
   }
 
@@ -74,11 +85,15 @@ export class Candidates {
       own === undefined ||
       roundTripMs === undefined ||
       slots.roleIn(slots.home, to.peer) !== 'hub'
-    )
+    ) {
       return false
+    }
+
     const isInside = own === slots.clusters?.get(to.peer)
-    if (slots.roleIn(slots.home, from.peer) === 'hub')
+    if (slots.roleIn(slots.home, from.peer) === 'hub') {
       return !isInside && roundTripMs <= interClusterMs
+    }
+
     return isInside && roundTripMs <= 2 * clusterDiameterMs
   }
 
@@ -94,6 +109,7 @@ export class Candidates {
         ({ member, roundTripMs = SCORE_ROUND_TRIP_MS }) => roundTripMs - this.#distanceMs(member),
       ),
     )
+
     const expected = ({ member }: Candidate) =>
       scoreOf(Math.max(0, accessMs) + this.#distanceMs(member), nowMs - member.joinedAtMs, 1)
     const best = lowest(
@@ -101,6 +117,7 @@ export class Candidates {
       (each) => -expected(each),
     )
     const needed = neighbour.score(nowMs) * (1 + BETTER_BY)
+
     return best !== undefined && expected(best) >= needed ? best : undefined
   }
 
@@ -111,7 +128,10 @@ export class Candidates {
    */
   introducedBy(through: string | undefined, peer: string, nowMs: number): Member | undefined {
     const introducer = through === undefined ? undefined : this.#slots.taken.get(through)
-    if (introducer?.state !== 'joined') return undefined
+    if (introducer?.state !== 'joined') {
+      return undefined
+    }
+
     const unknown = {
       cell: 0,
       joinedAtMs: nowMs,
@@ -119,6 +139,7 @@ export class Candidates {
       isReachable: false,
       isServer: false,
     }
+
     const known = this.#slots.home.members.find((member) => member.peer === peer)
     return known ?? { peer, network: introducer.member.network, ...unknown }
   }
@@ -134,8 +155,11 @@ export class Candidates {
         .map((peer) => this.introducedBy(through, peer, nowMs) as Member)
         .filter((member) => this.#isFree(member, nowMs))
       const member = pickOne(free, this.#config.random)
-      if (member !== undefined) return { member, role: 'leaf', through }
+      if (member !== undefined) {
+        return { member, role: 'leaf', through }
+      }
     }
+
     return undefined
   }
 
@@ -143,16 +167,24 @@ export class Candidates {
     const free: Candidate[] = []
     for (const member of group?.members ?? []) {
       const role = this.#slots.roleIn(group as Group, member.peer)
-      if ((role === 'super') === (slot === 'super') && this.#isFree(member, nowMs, leaving))
+      if ((role === 'super') === (slot === 'super') && this.#isFree(member, nowMs, leaving)) {
         free.push({ member, role })
+      }
     }
+
     return free
   }
 
   #isFree(member: Member, nowMs: number, leaving?: Neighbour): boolean {
     const slots = this.#slots
-    if (member.peer === slots.self.peer || slots.taken.has(member.peer)) return false
-    if (!member.isRelayPeer && slots.shape !== 'complete') return false
+    if (member.peer === slots.self.peer || slots.taken.has(member.peer)) {
+      return false
+    }
+
+    if (!member.isRelayPeer && slots.shape !== 'complete') {
+      return false
+    }
+
     return nowMs >= this.backoff.retryAtMs(member.peer) && slots.fits(member, leaving)
   }
 
@@ -167,8 +199,10 @@ export class Candidates {
     if (
       this.#slots.count((other) => isWanted(other, other.roundTripMs)) >=
       this.#config.settings.hubLinks
-    )
+    ) {
       return []
+    }
+
     return free.filter((each) => each.member.placement?.loadPercent !== 100 && isWanted(each))
   }
 
@@ -182,8 +216,10 @@ export class Candidates {
 
   #distanceMs({ cell, placement }: Member): number {
     const own = this.#slots.self.placement
-    if (own !== undefined && placement !== undefined)
+    if (own !== undefined && placement !== undefined) {
       return estimateMs(own.coordinate, placement.coordinate)
+    }
+
     return distanceKm(this.#slots.self.cell, cell) / KM_PER_MS
   }
 }

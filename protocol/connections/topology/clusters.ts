@@ -49,12 +49,16 @@ export function clustersOf(
   const between = (a: Placed, b: Placed) =>
     estimateMs(a.placement.coordinate, b.placement.coordinate)
   const clusters = new Map<string, Cluster>()
+
   for (const members of clusterByRoundTrip(
     placed.slice(0, CLUSTERED_MAX),
     between,
     clusterDiameterMs,
   )) {
-    if (members.length < clusterSizeMin) continue
+    if (members.length < clusterSizeMin) {
+      continue
+    }
+
     const candidates = ranked
       .flatMap((peer) => members.find((member) => member.peer === peer) ?? [])
       .slice(0, Math.max(hubsMin, Math.min(hubsMax, members.length / 2)))
@@ -64,8 +68,12 @@ export function clustersOf(
       0,
     )
     const cluster = { members, candidates, hubs, loadPercent }
-    for (const { peer } of members) clusters.set(peer, cluster)
+
+    for (const { peer } of members) {
+      clusters.set(peer, cluster)
+    }
   }
+
   return clusters
 }
 
@@ -79,6 +87,7 @@ export function shouldBeHub(peer: string, cluster: Cluster, settings: Connection
     const next = candidates.find((candidate) => !hubs.includes(candidate))
     return next?.peer === peer && loadPercent > settings.hubPromotePercent
   }
+
   const isSpare = hubs.length > settings.hubsMin && hubs.at(-1)?.peer === peer
   return !(isSpare && loadPercent < settings.hubReleasePercent)
 }

@@ -55,17 +55,20 @@ export function refine(
   random: () => number,
 ): Coordinate {
   let own = start
-  for (let pass = 0; pass < PASSES; pass++)
+  for (let pass = 0; pass < PASSES; pass++) {
     for (const { other, roundTripMs } of samples) {
       const estimate = estimateMs(own, other)
       const force =
         (STEP * (roundTripMs - estimate)) / (1 + estimate) / (1 + roundTripMs / HALF_WEIGHT_MS)
+
       // The noise separates peers that start at the same point.
       const moved = (axis: 'x' | 'y' | 'z') =>
         clamp(own[axis] + force * (own[axis] - other[axis] + random() - 0.5), -COORDINATE_MS_MAX)
       const height = clamp(own.height + force * (own.height + other.height), 1)
       own = { x: moved('x'), y: moved('y'), z: moved('z'), height }
     }
+  }
+
   return own
 }
 

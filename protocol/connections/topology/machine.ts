@@ -79,8 +79,13 @@ export class ShapeChoice {
       this.#changeAtMs = undefined
       return
     }
+
     this.#changeAtMs ??= this.shape === undefined ? nowMs : nowMs + SHAPE_DELAY_MS
-    if (nowMs < this.#changeAtMs) return
+
+    if (nowMs < this.#changeAtMs) {
+      return
+    }
+
     this.shape = next
     this.#changeAtMs = undefined
   }
@@ -89,7 +94,10 @@ export class ShapeChoice {
     const reaches = (threshold: number, isAbove: boolean) =>
       isAbove ? size > threshold * SHRINK_AT : size >= threshold
     const isLarge = this.shape === 'star' || this.shape === 'random'
-    if (reaches(LARGE_FROM, isLarge)) return isStable ? 'star' : 'random'
+    if (reaches(LARGE_FROM, isLarge)) {
+      return isStable ? 'star' : 'random'
+    }
+
     return reaches(REGULAR_FROM, isLarge || this.shape === 'regular') ? 'regular' : 'complete'
   }
 }
@@ -146,9 +154,14 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   get wakeAtMs(): number | undefined {
     let atMs = Math.min(this.#discoverAtMs, this.#shape.wakeAtMs ?? NEVER)
-    if (this.#awaitsRoster) atMs = Math.min(atMs, this.#rosterDeadlineMs ?? NEVER)
-    for (const neighbour of this.#slots.taken.values())
+    if (this.#awaitsRoster) {
+      atMs = Math.min(atMs, this.#rosterDeadlineMs ?? NEVER)
+    }
+
+    for (const neighbour of this.#slots.taken.values()) {
       atMs = Math.min(atMs, this.#deadlineOf(neighbour))
+    }
+
     return atMs === NEVER ? undefined : atMs
   }
 
@@ -162,50 +175,82 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#nowMs = nowMs
     this.#effects = []
     this.#receive(input)
-    if (input.kind !== 'conduct') this.#settle()
+
+    if (input.kind !== 'conduct') {
+      this.#settle()
+    }
+
     return this.#effects
   }
 
   #receive(input: TopologyInput): void {
     switch (input.kind) {
       case 'size':
-        if (this.#size === undefined) this.#startRounds()
+        if (this.#size === undefined) {
+          this.#startRounds()
+        }
+
         this.#size = input.size
         return
+
       case 'self':
         this.#slots.self = input.member
         return
+
       case 'group':
         return this.#groupChanged(input.group, input.members)
+
       case 'link':
         return this.#linkChanged(input.peer, input.state, input.roundTripMs)
+
       case 'message':
         return this.#onMessage(input)
+
       case 'conduct':
         return this.#recordConduct(input.peer, input.conduct)
+
       case 'edge':
         this.#candidates.isEdgeOffline = input.isOffline
         this.#refusals = 0
         return
+
       case 'wake':
-        for (const neighbour of [...this.#slots.taken.values()])
-          if (this.#nowMs >= this.#deadlineOf(neighbour))
+        for (const neighbour of [...this.#slots.taken.values()]) {
+          if (this.#nowMs >= this.#deadlineOf(neighbour)) {
             this.#drop(neighbour, neighbour.state === 'joined' ? 'avoid' : 'retry')
-        if (this.#nowMs >= this.#discoverAtMs) this.#round()
+          }
+        }
+
+        if (this.#nowMs >= this.#discoverAtMs) {
+          this.#round()
+        }
     }
   }
 
   #groupChanged(group: 'home' | 'temporary', members: readonly Member[]): void {
-    if (group === 'home') this.#slots.home = Group.of(members)
-    else this.#candidates.temporary = Group.of(members)
+    if (group === 'home') {
+      this.#slots.home = Group.of(members)
+    } else {
+      this.#candidates.temporary = Group.of(members)
+    }
   }
 
   #linkChanged(peer: string, state: 'up' | 'failed', roundTripMs: number | undefined): void {
     const neighbour = this.#slots.taken.get(peer)
-    if (neighbour === undefined) return
-    if (state === 'failed') return this.#drop(neighbour, 'retry', false)
+    if (neighbour === undefined) {
+      return
+    }
+
+    if (state === 'failed') {
+      return this.#drop(neighbour, 'retry', false)
+    }
+
     neighbour.roundTripMs = roundTripMs ?? neighbour.roundTripMs
-    if (neighbour.state !== 'connecting') return
+
+    if (neighbour.state !== 'connecting') {
+      return
+    }
+
     neighbour.state = 'grafting'
     neighbour.sinceMs = this.#nowMs
     this.#send(peer, {
@@ -217,15 +262,27 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
 
   #recordConduct(peer: string, conduct: Conduct): void {
     const neighbour = this.#slots.taken.get(peer)
-    if (neighbour?.state !== 'joined') return
-    if (conduct !== 'forged') return neighbour.recordDelivery(conduct === 'delivered', this.#nowMs)
-    if (++neighbour.forged < FORGED_MAX) return
+    if (neighbour?.state !== 'joined') {
+      return
+    }
+
+    if (conduct !== 'forged') {
+      return neighbour.recordDelivery(conduct === 'delivered', this.#nowMs)
+    }
+
+    if (++neighbour.forged < FORGED_MAX) {
+      return
+    }
+
     this.#drop(neighbour, 'avoid')
     this.#settle()
   }
 
   #deadlineOf({ state, sinceMs, failingSinceMs }: Neighbour): number {
-    if (state === 'joined') return (failingSinceMs ?? NEVER) + FAILING_MS_MAX
+    if (state === 'joined') {
+      return (failingSinceMs ?? NEVER) + FAILING_MS_MAX
+    }
+
     return sinceMs + (state === 'grafting' ? ANSWER_WAIT_MS : DISCOVER_MS)
   }
 
@@ -244,25 +301,39 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
         const accepted =
           neighbour ?? (sender && this.#admit(sender, message.slot, message.isUnderconnected))
         this.#send(peer, { kind: accepted === undefined ? 'prune' : 'accept' })
+
         return accepted && this.#join(accepted)
       }
+
       case 'accept':
         return neighbour === undefined ? this.#send(peer, { kind: 'prune' }) : this.#join(neighbour)
+
       case 'prune':
         return neighbour && this.#pruned(neighbour)
+
       case 'requestPeers': {
-        if (neighbour?.state !== 'joined' || !this.#slots.self.isRelayPeer) return
+        if (neighbour?.state !== 'joined' || !this.#slots.self.isRelayPeer) {
+          return
+        }
+
         const others = this.#slots.joined.filter(
           (other) => other !== neighbour && other.member.isRelayPeer,
         )
         const peers = others.slice(-INTRODUCTIONS_MAX).map((other) => other.member.peer)
+
         return this.#send(peer, { kind: 'introduce', peers })
       }
+
       case 'coordinate':
-        if (neighbour !== undefined) neighbour.coordinate = message.coordinate
+        if (neighbour !== undefined) {
+          neighbour.coordinate = message.coordinate
+        }
         return
+
       case 'introduce':
-        if (neighbour?.state === 'joined') this.#candidates.introductions.set(peer, message.peers)
+        if (neighbour?.state === 'joined') {
+          this.#candidates.introductions.set(peer, message.peers)
+        }
     }
   }
 
@@ -274,13 +345,21 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const hasMisbehaved = neighbour.forged > 0 || neighbour.deliveryRatio < DELIVERY_RATIO_MIN
     const isBrief = neighbour.state === 'joined' && this.#nowMs - neighbour.sinceMs < RETRY_MS
     this.#drop(neighbour, hasMisbehaved ? 'avoid' : 'retry', false)
-    if (isBrief && !hasMisbehaved)
+
+    if (isBrief && !hasMisbehaved) {
       this.#candidates.backoff.avoid(neighbour.member.peer, this.#nowMs, RETRY_MS)
+    }
   }
 
   #admit(member: Member, slot: Slot, isUnderconnected: boolean): Neighbour | undefined {
-    if (this.#candidates.backoff.isAvoided(member.peer, this.#nowMs)) return undefined
-    if (!this.#slots.admits(member, slot, isUnderconnected)) return undefined
+    if (this.#candidates.backoff.isAvoided(member.peer, this.#nowMs)) {
+      return undefined
+    }
+
+    if (!this.#slots.admits(member, slot, isUnderconnected)) {
+      return undefined
+    }
+
     return this.#hold(
       { member, role: this.#slots.roleIn(this.#slots.home, member.peer) },
       slot,
@@ -289,33 +368,63 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   }
 
   #join(neighbour: Neighbour): void {
-    if (neighbour.state === 'joined') return
+    if (neighbour.state === 'joined') {
+      return
+    }
+
     neighbour.state = 'joined'
     neighbour.sinceMs = this.#nowMs
     this.#effects.push({ kind: 'neighbour', peer: neighbour.member.peer, isNeighbour: true })
+
     const replaced =
       neighbour.replaces === undefined ? undefined : this.#slots.taken.get(neighbour.replaces)
-    if (replaced !== undefined) this.#drop(replaced, 'retry')
+    if (replaced !== undefined) {
+      this.#drop(replaced, 'retry')
+    }
   }
 
   // ---- filling slots ----------------------------------------------------------------------------
 
   #settle(): void {
-    if (this.#size === undefined) return
+    if (this.#size === undefined) {
+      return
+    }
+
     const slots = this.#slots
+
     // The initial shape of a large overlay depends on the roster, so wait for the roster.
-    if (this.#shape.shape === undefined && slots.home.members.length === 0) return
+    if (this.#shape.shape === undefined && slots.home.members.length === 0) {
+      return
+    }
+
     this.#shape.update(this.#size, slots.home.isStable(this.#nowMs), this.#nowMs)
     slots.shape = this.#shape.shape as Shape
+
     const { settings } = this.#config
     slots.clusters =
       settings.clusters === 'on' ? slots.home.clusters(settings, slots.shape === 'star') : undefined
-    for (const slot of SLOTS)
-      while (this.#mayGraft && slots.lacks(slot)) if (!this.#fill(slot)) break
-    if (this.#rotating !== undefined) this.#fill('random', this.#rotating)
-    if (this.#awaitsRoster) return
+
+    for (const slot of SLOTS) {
+      while (this.#mayGraft && slots.lacks(slot)) {
+        if (!this.#fill(slot)) {
+          break
+        }
+      }
+    }
+
+    if (this.#rotating !== undefined) {
+      this.#fill('random', this.#rotating)
+    }
+
+    if (this.#awaitsRoster) {
+      return
+    }
+
     this.#rotating = undefined
-    if (slots.count(({ state }) => state !== 'joined') === 0) this.#leaveTemporary()
+
+    if (slots.count(({ state }) => state !== 'joined') === 0) {
+      this.#leaveTemporary()
+    }
   }
 
   /**
@@ -333,11 +442,18 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
   #fill(slot: Slot, leaving?: Neighbour): boolean {
     if (!this.#candidates.isNear(slot)) {
       this.#joinTemporary()
-      if (this.#awaitsRoster) return false
+      if (this.#awaitsRoster) {
+        return false
+      }
     }
+
     const candidate = this.#candidates.pick(slot, this.#nowMs, leaving)
-    if (candidate === undefined) this.#requestPeers(slot)
-    else this.#hold(candidate, slot, true).replaces = leaving?.member.peer
+    if (candidate === undefined) {
+      this.#requestPeers(slot)
+    } else {
+      this.#hold(candidate, slot, true).replaces = leaving?.member.peer
+    }
+
     return candidate !== undefined
   }
 
@@ -346,11 +462,19 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       !this.#candidates.isEdgeOffline ||
       slot === 'super' ||
       this.#nowMs < this.#nextPeerRequestAtMs
-    )
+    ) {
       return
-    if (this.#slots.shape === 'complete' && this.#slots.taken.size + 1 >= (this.#size ?? 0)) return
+    }
+
+    if (this.#slots.shape === 'complete' && this.#slots.taken.size + 1 >= (this.#size ?? 0)) {
+      return
+    }
+
     this.#nextPeerRequestAtMs = this.#nowMs + ANSWER_WAIT_MS
-    for (const peer of this.neighbours) this.#send(peer, { kind: 'requestPeers' })
+
+    for (const peer of this.neighbours) {
+      this.#send(peer, { kind: 'requestPeers' })
+    }
   }
 
   get #awaitsRoster(): boolean {
@@ -370,15 +494,20 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       this.#candidates.isEdgeOffline ||
       this.#rosterDeadlineMs !== undefined ||
       !this.#mayJoinTemporary
-    )
+    ) {
       return
+    }
+
     this.#mayJoinTemporary = false
     this.#rosterDeadlineMs = this.#nowMs + ANSWER_WAIT_MS
     this.#effects.push({ kind: 'temporaryJoin', isWanted: true })
   }
 
   #leaveTemporary(): void {
-    if (this.#rosterDeadlineMs === undefined) return
+    if (this.#rosterDeadlineMs === undefined) {
+      return
+    }
+
     this.#rosterDeadlineMs = undefined
     this.#candidates.temporary = undefined
     this.#effects.push({ kind: 'temporaryJoin', isWanted: false })
@@ -401,15 +530,25 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     this.#discoverAtMs = this.#nowMs + DISCOVER_MS
     this.#refusals = 0
     this.#mayJoinTemporary = true
-    for (const neighbour of this.#slots.joined)
+
+    for (const neighbour of this.#slots.joined) {
       neighbour.roundTripMs =
         this.#config.roundTripOf?.(neighbour.member.peer) ?? neighbour.roundTripMs
-    if (!this.#candidates.isEdgeOffline) this.#place()
+    }
+
+    if (!this.#candidates.isEdgeOffline) {
+      this.#place()
+    }
+
     if (this.#nowMs >= this.#optimiseAtMs) {
       this.#optimiseAtMs = this.#nowMs + OPTIMISE_MS
       this.#optimise()
     }
-    if (this.#nowMs < this.#rotateAtMs || this.#slots.shape === 'complete') return
+
+    if (this.#nowMs < this.#rotateAtMs || this.#slots.shape === 'complete') {
+      return
+    }
+
     this.#rotateAtMs = this.#nowMs + ROTATE_MS
     this.#rotating = this.#slots.joined.find(
       ({ slot, isChosen, sinceMs }) =>
@@ -425,21 +564,36 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const { settings, random } = this.#config
     const { self, joined, cluster } = this.#slots
     const before = self.placement
-    if (settings.clusters === 'off')
-      return void (before && this.#effects.push({ kind: 'place', placement: undefined }))
+
+    if (settings.clusters === 'off') {
+      before && this.#effects.push({ kind: 'place', placement: undefined })
+      return
+    }
+
     const samples = joined.flatMap(({ coordinate, member, roundTripMs }) =>
       roundTripMs === undefined
         ? []
         : { other: coordinate ?? coordinateAt(member.cell), roundTripMs },
     )
-    if (samples.length === 0) return
+
+    if (samples.length === 0) {
+      return
+    }
+
     const coordinate = refine(this.#coordinate ?? coordinateAt(self.cell), samples, random)
     this.#coordinate = coordinate
-    for (const peer of this.neighbours) this.#send(peer, { kind: 'coordinate', coordinate })
+
+    for (const peer of this.neighbours) {
+      this.#send(peer, { kind: 'coordinate', coordinate })
+    }
+
     const isHub = cluster !== undefined && shouldBeHub(self.peer, cluster, settings)
     const loadPercent = isHub ? this.#slots.loadPercent : 0
     const hasMoved = before === undefined || movedMs(before.coordinate, coordinate) >= REPUBLISH_MS
-    if (!hasMoved && isHub === before.isHub && loadPercent === before.loadPercent) return
+    if (!hasMoved && isHub === before.isHub && loadPercent === before.loadPercent) {
+      return
+    }
+
     const placement = { coordinate: hasMoved ? coordinate : before.coordinate, isHub, loadPercent }
     this.#effects.push({ kind: 'place', placement })
   }
@@ -448,16 +602,27 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const slots = this.#slots
     for (const member of slots.home.members) {
       const neighbour = slots.taken.get(member.peer)
-      if (neighbour !== undefined) neighbour.member = member
+      if (neighbour !== undefined) {
+        neighbour.member = member
+      }
     }
-    for (const neighbour of slots.joined) neighbour.decay()
+
+    for (const neighbour of slots.joined) {
+      neighbour.decay()
+    }
+
     for (
       let extra = slots.surplus(this.#nowMs);
       extra !== undefined;
       extra = slots.surplus(this.#nowMs)
-    )
+    ) {
       this.#drop(extra, 'retry')
-    if (this.#candidates.isEdgeOffline) return
+    }
+
+    if (this.#candidates.isEdgeOffline) {
+      return
+    }
+
     const isKept = ({ member, roundTripMs }: Neighbour) =>
       this.#candidates.isClusterLink(slots.self, member, roundTripMs) ||
       this.#candidates.isClusterLink(member, slots.self, roundTripMs)
@@ -469,8 +634,10 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
       worst &&
       (this.#candidates.hubInsteadOf(worst, this.#nowMs) ??
         this.#candidates.betterThan(worst, this.#nowMs))
-    if (better !== undefined && worst === this.#outscored)
+    if (better !== undefined && worst === this.#outscored) {
       this.#hold(better, 'near', true).replaces = worst?.member.peer
+    }
+
     this.#outscored = better && worst !== this.#outscored ? worst : undefined
   }
 
@@ -481,17 +648,30 @@ export class Topology implements Machine<TopologyInput, TopologyEffect> {
     const { peer } = candidate.member
     this.#slots.taken.set(peer, neighbour)
     this.#effects.push({ kind: 'hold', peer, through: candidate.through })
+
     return neighbour
   }
 
   #drop({ member: { peer }, state }: Neighbour, then: 'retry' | 'avoid', sendsPrune = true): void {
     this.#slots.taken.delete(peer)
     this.#candidates.introductions.delete(peer)
-    if (then === 'avoid') this.#candidates.backoff.avoid(peer, this.#nowMs)
-    else this.#candidates.backoff.failed(peer, this.#nowMs)
-    if (sendsPrune && state !== 'connecting') this.#send(peer, { kind: 'prune' })
-    if (state === 'joined') this.#effects.push({ kind: 'neighbour', peer, isNeighbour: false })
-    else this.#refusals++
+
+    if (then === 'avoid') {
+      this.#candidates.backoff.avoid(peer, this.#nowMs)
+    } else {
+      this.#candidates.backoff.failed(peer, this.#nowMs)
+    }
+
+    if (sendsPrune && state !== 'connecting') {
+      this.#send(peer, { kind: 'prune' })
+    }
+
+    if (state === 'joined') {
+      this.#effects.push({ kind: 'neighbour', peer, isNeighbour: false })
+    } else {
+      this.#refusals++
+    }
+
     this.#effects.push({ kind: 'release', peer })
   }
 

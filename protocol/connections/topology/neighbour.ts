@@ -60,7 +60,11 @@ export class Neighbour {
    */
   recordDelivery(wasDelivered: boolean, nowMs: number): void {
     this.#advertised++
-    if (wasDelivered) this.#delivered++
+
+    if (wasDelivered) {
+      this.#delivered++
+    }
+
     const isFailing = this.#advertised > 1 && this.deliveryRatio < DELIVERY_RATIO_MIN
     this.failingSinceMs = isFailing ? (this.failingSinceMs ?? nowMs) : undefined
   }
@@ -94,11 +98,16 @@ export function lowest<Item>(
 ): Item | undefined {
   let best: Item | undefined
   let min = Number.POSITIVE_INFINITY
+
   for (const item of items) {
     const own = value(item)
-    if (own >= min) continue
+    if (own >= min) {
+      continue
+    }
+
     best = item
     min = own
   }
+
   return best
 }

@@ -74,7 +74,10 @@ export class Group {
   roleOf(peer: string, { supernodes }: ConnectionSettings): Role {
     const fraction =
       (this.#ranks(supernodes).get(peer) ?? Number.POSITIVE_INFINITY) / this.members.length
-    if (fraction < SUPER_FRACTION) return 'super'
+    if (fraction < SUPER_FRACTION) {
+      return 'super'
+    }
+
     return fraction < SUPER_FRACTION + HUB_FRACTION ? 'hub' : 'leaf'
   }
 
@@ -91,6 +94,7 @@ export class Group {
       )
       this.#clustering = { key, clusters: clustersOf(this.members, ranked, settings) }
     }
+
     return this.#clustering.clusters
   }
 
@@ -106,6 +110,7 @@ export class Group {
       const ranked = this.#eligible.toSorted((a, b) => order(a) - order(b))
       this.#ranking = { supernodes, ranks: new Map(ranked.map(({ peer }, rank) => [peer, rank])) }
     }
+
     return this.#ranking.ranks
   }
 }
@@ -135,7 +140,10 @@ export class Slots {
 
   roleIn(group: Group, peer: string): Role {
     const role = this.shape === 'star' ? group.roleOf(peer, this.#settings) : 'leaf'
-    if (this.clusters === undefined || role === 'super') return role
+    if (this.clusters === undefined || role === 'super') {
+      return role
+    }
+
     return this.clusters.get(peer)?.hubs.some((hub) => hub.peer === peer) ? 'hub' : 'leaf'
   }
 
@@ -152,6 +160,7 @@ export class Slots {
       ({ slot, member }) => slot === 'near' && this.roleIn(this.home, member.peer) === 'leaf',
     )
     const free = this.#capacity - this.count(({ member }) => member.isRelayPeer)
+
     return free > 0 ? Math.round((100 * served) / (served + free)) : 100
   }
 
@@ -161,7 +170,12 @@ export class Slots {
 
   count(matches: (neighbour: Neighbour) => boolean): number {
     let count = 0
-    for (const neighbour of this.taken.values()) if (matches(neighbour)) count++
+    for (const neighbour of this.taken.values()) {
+      if (matches(neighbour)) {
+        count++
+      }
+    }
+
     return count
   }
 
@@ -174,16 +188,31 @@ export class Slots {
   /** Returns true if the peer should make another link of this kind. */
   lacks(slot: Slot): boolean {
     const { superLinks } = this.#settings
-    if (this.shape === 'complete') return slot === 'random' && this.taken.size < this.#capacity
+    if (this.shape === 'complete') {
+      return slot === 'random' && this.taken.size < this.#capacity
+    }
+
     const chosen = this.count((other) => other.slot === slot && other.isChosen)
+
     // Incoming links never fill these slots, so attackers cannot isolate a peer by flooding it with
     // `graft` messages.
-    if (slot === 'random' && chosen < CHOSEN_LINKS) return true
-    if (!this.#hasCapacity(true)) return false
-    if (slot === 'super')
+    if (slot === 'random' && chosen < CHOSEN_LINKS) {
+      return true
+    }
+
+    if (!this.#hasCapacity(true)) {
+      return false
+    }
+
+    if (slot === 'super') {
       return this.shape === 'star' && this.self.isRelayPeer && chosen < superLinks
+    }
+
     // A supernode keeps its remaining slots free for the ordinary peers that connect to it.
-    if (this.role === 'super' && !this.self.isServer) return false
+    if (this.role === 'super' && !this.self.isServer) {
+      return false
+    }
+
     const half = slot === 'near' ? Math.floor(this.#degree / 2) : Math.ceil(this.#degree / 2)
     return this.count((other) => other.slot === slot && other.member.isRelayPeer) < half
   }
@@ -193,15 +222,27 @@ export class Slots {
    * per-network limit.
    */
   fits(member: Member, leaving?: Neighbour): boolean {
-    if (this.shape === 'complete') return true
-    if (!member.isRelayPeer && !this.self.isRelayPeer) return false
+    if (this.shape === 'complete') {
+      return true
+    }
+
+    if (!member.isRelayPeer && !this.self.isRelayPeer) {
+      return false
+    }
+
     const same = this.count((other) => other !== leaving && other.member.network === member.network)
     return same < this.#perNetworkMax
   }
 
   admits(member: Member, slot: Slot, isUnderconnected: boolean): boolean {
-    if (!this.fits(member) || !this.#hasCapacity(member.isRelayPeer)) return false
-    if (this.shape === 'complete' || isUnderconnected) return true
+    if (!this.fits(member) || !this.#hasCapacity(member.isRelayPeer)) {
+      return false
+    }
+
+    if (this.shape === 'complete' || isUnderconnected) {
+      return true
+    }
+
     return slot === 'super' ? this.role === 'super' : this.count(isInMesh) < this.#high
   }
 
@@ -210,13 +251,25 @@ export class Slots {
    * or role, or after we have accepted peers that had too few neighbours.
    */
   surplus(nowMs: number): Neighbour | undefined {
-    if (this.shape === 'complete') return undefined
+    if (this.shape === 'complete') {
+      return undefined
+    }
+
     const { joined } = this
     const misfits = joined.filter((neighbour) => !this.fits(neighbour.member, neighbour))
-    if (misfits.length > 0) return this.leastUseful(misfits, nowMs)
-    if (joined.length > this.#total) return this.leastUseful(joined, nowMs)
+    if (misfits.length > 0) {
+      return this.leastUseful(misfits, nowMs)
+    }
+
+    if (joined.length > this.#total) {
+      return this.leastUseful(joined, nowMs)
+    }
+
     const relayPeers = joined.filter(({ member }) => member.isRelayPeer)
-    if (relayPeers.length > this.#capacity) return this.leastUseful(relayPeers, nowMs)
+    if (relayPeers.length > this.#capacity) {
+      return this.leastUseful(relayPeers, nowMs)
+    }
+
     const inMesh = joined.filter(isInMesh)
     return inMesh.length > this.#high ? this.leastUseful(inMesh, nowMs) : undefined
   }
@@ -252,13 +305,19 @@ export class Slots {
 
   get #high(): number {
     const { degreeHigh } = this.#settings
-    if (this.self.isServer) return this.#capacity
+    if (this.self.isServer) {
+      return this.#capacity
+    }
+
     return this.role === 'hub' ? DEGREE_MAX : degreeHigh
   }
 
   get #capacity(): number {
     const { serverLinksMax } = this.#settings
-    if (this.self.isServer) return serverLinksMax
+    if (this.self.isServer) {
+      return serverLinksMax
+    }
+
     return this.role === 'super' ? SUPER_DEGREE_MAX : DEGREE_MAX
   }
 
@@ -268,7 +327,10 @@ export class Slots {
    */
   get #perNetworkMax(): number {
     const { degreeHigh } = this.#settings
-    if (this.home.networks <= 1) return Number.POSITIVE_INFINITY
+    if (this.home.networks <= 1) {
+      return Number.POSITIVE_INFINITY
+    }
+
     return Math.max(PER_NETWORK_MAX, Math.ceil(degreeHigh / this.home.networks))
   }
 }

@@ -111,20 +111,33 @@ function isObject(value: unknown): value is object {
  * misspelt name would be ignored, and would then restrict nothing.
  */
 export function accessProblem(value: unknown): string | undefined {
-  if (!isObject(value)) return 'the access must be an object'
+  if (!isObject(value)) {
+    return 'the access must be an object'
+  }
+
   for (const [name, raw] of Object.entries(value)) {
     const [expected, isValid] = FIELDS.get(name) ?? []
-    if (isValid === undefined)
+    if (isValid === undefined) {
       return `unknown field '${name}'; use ${[...FIELDS.keys()].join(', ')}`
-    if (raw !== undefined && !isValid(raw)) return `${name} must be ${expected}`
+    }
+
+    if (raw !== undefined && !isValid(raw)) {
+      return `${name} must be ${expected}`
+    }
   }
+
   if ('userId' in value && typeof value.userId === 'string' && !value.userId.isWellFormed()) {
     return 'userId must not contain a lone surrogate'
   }
+
   if ('userId' in value && value.userId === SERVER_USER_ID) {
     return `the userId '${SERVER_USER_ID}' is reserved for the application's server`
   }
-  if (new TextEncoder().encode(userJson(value)).length <= USER_BYTES_MAX) return undefined
+
+  if (new TextEncoder().encode(userJson(value)).length <= USER_BYTES_MAX) {
+    return undefined
+  }
+
   return `userId and claims must have at most ${USER_BYTES_MAX} bytes as JSON`
 }
 
@@ -152,12 +165,26 @@ export function denialOf(
   { network, room, document, right }: AccessNeed,
   nowMs: number,
 ): string | undefined {
-  if (access.expiresAt !== undefined && access.expiresAt.getTime() <= nowMs) return EXPIRED.access
-  if (!matches(access.networks, network)) return 'the user may not use this network'
-  if (room !== undefined && !matches(access.rooms, room)) return 'the user may not join this room'
-  if (document !== undefined && !matches(access.documents, document))
+  if (access.expiresAt !== undefined && access.expiresAt.getTime() <= nowMs) {
+    return EXPIRED.access
+  }
+
+  if (!matches(access.networks, network)) {
+    return 'the user may not use this network'
+  }
+
+  if (room !== undefined && !matches(access.rooms, room)) {
+    return 'the user may not join this room'
+  }
+
+  if (document !== undefined && !matches(access.documents, document)) {
     return 'the user may not open this document'
-  if (right === undefined) return access.rights?.length === 0 ? 'the user has no rights' : undefined
+  }
+
+  if (right === undefined) {
+    return access.rights?.length === 0 ? 'the user has no rights' : undefined
+  }
+
   return matches(access.rights, right) ? undefined : `the user lacks the right '${right}'`
 }
 
@@ -169,7 +196,10 @@ export function isReadOnly(
   { readOnly = [] }: Access,
   { room, document }: Partial<AccessNeed>,
 ): boolean {
-  if (document !== undefined) return readOnly.includes(document) || readOnly.includes('*')
+  if (document !== undefined) {
+    return readOnly.includes(document) || readOnly.includes('*')
+  }
+
   return room !== undefined && matches(readOnly, room)
 }
 

@@ -52,8 +52,12 @@ export function renewalMarginMs({ lifetimeMs }: Lease): number {
 
 export function leaseOf(peer: string, access: Access, lifetimeMs: number, need: AccessNeed): Lease {
   let denied: number = isReadOnly(access, need) ? DENIED.send : 0
-  for (const [right, bit] of Object.entries(DENIED))
-    if (access.rights?.includes(right as Right) === false) denied |= bit
+  for (const [right, bit] of Object.entries(DENIED)) {
+    if (access.rights?.includes(right as Right) === false) {
+      denied |= bit
+    }
+  }
+
   // Internal rooms connect strangers. Their members learn each other's rights in order to enforce
   // them, but not each other's user ids.
   return { peer, denied, user: userJson(need.room === undefined ? {} : access), lifetimeMs }

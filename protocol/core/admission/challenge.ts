@@ -80,8 +80,10 @@ export async function makeChallenge(
   nowMs: number,
   random: (length: number) => Uint8Array,
 ): Promise<Uint8Array> {
-  if (!Number.isInteger(bits) || bits < 0 || bits > PROOF_OF_WORK_BITS_MAX)
+  if (!Number.isInteger(bits) || bits < 0 || bits > PROOF_OF_WORK_BITS_MAX) {
     throw new RangeError(`a challenge can require 0 to ${PROOF_OF_WORK_BITS_MAX} bits, not ${bits}`)
+  }
+
   const timeS = Math.floor(nowMs / 1_000)
   const writer = new Writer(CHALLENGE_BYTES)
     .u32(timeS)
@@ -89,6 +91,7 @@ export async function makeChallenge(
     .u8(bits)
     .u8(PROOF_OF_WORK_PUZZLES)
     .u8(0)
+
   writer.bytes(random(SALT_BYTES)).bytes(resource.subarray(0, TAG_BYTES))
   const prefix = writer.done().slice()
   return writer.bytes(await mac(hash, await keys.challenge(timeS * 1_000), prefix, resource)).done()
@@ -96,7 +99,10 @@ export async function makeChallenge(
 
 /** Parses a challenge without verifying it. Returns undefined if it is malformed. */
 export function readChallenge(bytes: Uint8Array): Challenge | undefined {
-  if (bytes.length !== CHALLENGE_BYTES) return undefined
+  if (bytes.length !== CHALLENGE_BYTES) {
+    return undefined
+  }
+
   const reader = new Reader(bytes)
   const [timeS, scope, bits, count, zero] = [
     reader.u32(),
@@ -105,8 +111,11 @@ export function readChallenge(bytes: Uint8Array): Challenge | undefined {
     reader.u8(),
     reader.u8(),
   ]
-  if (zero !== 0 || count !== PROOF_OF_WORK_PUZZLES || bits > PROOF_OF_WORK_BITS_MAX)
+
+  if (zero !== 0 || count !== PROOF_OF_WORK_PUZZLES || bits > PROOF_OF_WORK_BITS_MAX) {
     return undefined
+  }
+
   return { bytes, timeMs: timeS * 1_000, scope, bits }
 }
 
@@ -121,18 +130,31 @@ export async function checkChallenge(
   nowMs: number,
 ): Promise<Challenge | AdmissionRefusal> {
   const challenge = readChallenge(bytes)
-  if (challenge === undefined) return 'malformed'
-  if (challenge.scope === SCOPE.client && scope === SCOPE.pass && challenge.bits === 0)
+  if (challenge === undefined) {
+    return 'malformed'
+  }
+
+  if (challenge.scope === SCOPE.client && scope === SCOPE.pass && challenge.bits === 0) {
     return Math.abs(nowMs - challenge.timeMs) <= CLIENT_CHALLENGE_MS ? challenge : 'expired'
+  }
+
   const tag = bytes.subarray(PREFIX_BYTES - TAG_BYTES, PREFIX_BYTES)
-  if (challenge.scope !== scope || !equalBytes(tag, resource.subarray(0, TAG_BYTES)))
+  if (challenge.scope !== scope || !equalBytes(tag, resource.subarray(0, TAG_BYTES))) {
     return 'foreign'
+  }
+
   const ageMs = nowMs - challenge.timeMs
-  if (ageMs < -CHALLENGE_EARLY_MS || ageMs > CHALLENGE_LIFETIME_MS) return 'expired'
+  if (ageMs < -CHALLENGE_EARLY_MS || ageMs > CHALLENGE_LIFETIME_MS) {
+    return 'expired'
+  }
+
   const [prefix, presented] = [bytes.subarray(0, PREFIX_BYTES), bytes.subarray(PREFIX_BYTES)]
   for (const keys of ringOf(ring)) {
     const expected = await mac(hash, await keys.challenge(challenge.timeMs), prefix, resource)
-    if (equalMacs(expected, presented)) return challenge
+    if (equalMacs(expected, presented)) {
+      return challenge
+    }
   }
+
   return 'forged'
 }

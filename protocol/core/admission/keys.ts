@@ -36,9 +36,12 @@ export function parseSecret(text: string): Uint8Array | undefined {
 }
 
 export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys> {
-  if (secret.length < SECRET_BYTES_MIN)
+  if (secret.length < SECRET_BYTES_MIN) {
     throw new RangeError(`the edge's secret must have at least ${SECRET_BYTES_MIN} bytes`)
+  }
+
   const root = await hash.extract(EDGE_SECRET_LABEL, secret)
+
   // Cache values rather than promises. In a Worker, a promise created by one request may never
   // resolve for another.
   const days = new BoundedMap<number, Uint8Array>(DAILY_KEYS_MAX)
@@ -47,10 +50,14 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
     challenge: async (timeMs) => {
       const day = Math.floor(timeMs / DAY_MS)
       const known = days.get(day)
-      if (known !== undefined) return known
+      if (known !== undefined) {
+        return known
+      }
+
       const info = new Writer().bytes(CHALLENGE_KEY_LABEL).u32(day).done()
       const made = await hash.expand(root, info, SIZES.hash)
       days.set(day, made)
+
       return made
     },
   }
@@ -65,6 +72,7 @@ export function secretBytes(name: string, text: string): Uint8Array {
   if (bytes === undefined) {
     throw new RangeError(`${name} must have at least ${SECRET_BYTES_MIN} characters`)
   }
+
   return bytes
 }
 

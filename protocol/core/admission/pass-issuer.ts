@@ -52,7 +52,10 @@ export class ReplayCache {
    * spent. Another request may have spent it while the proof was being verified.
    */
   take(challenge: Uint8Array, nowMs: number, triesMax?: number): boolean {
-    if (this.isSpent(challenge, triesMax)) return false
+    if (this.isSpent(challenge, triesMax)) {
+      return false
+    }
+
     // Rotate the generations when the older one has expired or the newer one is full.
     if (
       nowMs - this.#rotatedAtMs > CHALLENGE_LIFETIME_MS ||
@@ -62,6 +65,7 @@ export class ReplayCache {
       this.#newer = new Map()
       this.#rotatedAtMs = nowMs
     }
+
     const key = toBase64url(challenge)
     this.#newer.set(key, this.#count(key) + 1)
     return true
@@ -142,6 +146,7 @@ async function readPassRequest(
     const subject = await peerIdOf(issuer.hash, publicKey)
     const hasSigned = (message: Uint8Array) =>
       issuer.signatures.verify(publicKey, CONTEXTS.pass, message, signature)
+
     return { challenge, proofOfWork, subject, hasSigned }
   }
 
@@ -156,6 +161,7 @@ async function readPassRequest(
     const verifier = await compactVerifier(issuer, subject, preimage)
     return (await verifier?.verify(CONTEXTS.pass, message, signature)) === true
   }
+
   return { challenge, proofOfWork, subject, hasSigned }
 }
 
@@ -188,6 +194,7 @@ export async function decidePass(
   if (typeof challenge === 'string') {
     return challenge
   }
+
   if (challenge.bits < bitsMin && !isVoucher) {
     return 'expired'
   }
@@ -212,9 +219,11 @@ export async function decidePass(
   if (!spent.take(attempt, nowMs, triesMax)) {
     return 'spent'
   }
+
   if (!(await request.hasSigned(concat([bytes, audience, socket ?? NO_SOCKET])))) {
     return 'wrong-signature'
   }
+
   if (isVoucher && !spent.take(bytes, nowMs, triesMax)) {
     return 'spent'
   }

@@ -45,6 +45,7 @@ export function makeClientChallenge(
     .u8(0)
     .u8(PROOF_OF_WORK_PUZZLES)
     .u8(0)
+
   const bytes = writer.bytes(random(CHALLENGE_BYTES - 8)).done()
   return { bytes, timeMs: timeS * 1_000, scope: CLIENT_SCOPE, bits: 0 }
 }

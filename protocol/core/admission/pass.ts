@@ -26,6 +26,7 @@ async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
     const digest = await hash.sha256(NETWORK_LABEL, utf8(network))
     lastTag = { network, tag: digest.subarray(0, NETWORK_TAG_BYTES) }
   }
+
   return lastTag.tag
 }
 
@@ -56,6 +57,7 @@ export async function mintPass(
   const writer = new Writer(CLAIMS_BYTES + MAC_BYTES).u8(VERSION).bytes(subject)
   writer.bytes(await networkTag(hash, network)).u32(Math.floor(expiresAtMs / 1_000))
   const claims = writer.done().slice()
+
   return toBase64url(writer.bytes(await mac(hash, keys.pass, claims)).done())
 }
 
@@ -76,20 +78,37 @@ export async function checkPass(
   nowMs: number,
 ): Promise<Pass | AdmissionRefusal> {
   const bytes = text.length === PASS_LENGTH ? fromBase64url(text) : undefined
-  if (bytes?.[0] !== VERSION) return 'malformed'
+  if (bytes?.[0] !== VERSION) {
+    return 'malformed'
+  }
+
   const reader = new Reader(bytes.subarray(1))
   const [owner, tag, expiryS] = [
     reader.bytes(SIZES.hash),
     reader.bytes(NETWORK_TAG_BYTES),
     reader.u32(),
   ]
+
   const [claims, presentedMac] = [bytes.subarray(0, CLAIMS_BYTES), reader.rest()]
-  if (!equalBytes(tag, await networkTag(hash, network))) return 'foreign'
-  if (expiryS * 1_000 <= nowMs) return 'expired'
+  if (!equalBytes(tag, await networkTag(hash, network))) {
+    return 'foreign'
+  }
+
+  if (expiryS * 1_000 <= nowMs) {
+    return 'expired'
+  }
+
   for (const keys of ringOf(ring)) {
-    if (!equalMacs(await mac(hash, keys.pass, claims), presentedMac)) continue
-    if (subject !== undefined && !equalBytes(subject, owner)) return 'wrong-key'
+    if (!equalMacs(await mac(hash, keys.pass, claims), presentedMac)) {
+      continue
+    }
+
+    if (subject !== undefined && !equalBytes(subject, owner)) {
+      return 'wrong-key'
+    }
+
     return { subject: owner, expiresAtMs: expiryS * 1_000 }
   }
+
   return 'forged'
 }

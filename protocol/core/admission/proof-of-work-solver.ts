@@ -16,14 +16,27 @@ export interface Sha256Block {
 export function sha256Block(): Sha256Block {
   const initial = new Int32Array(8)
   const constants = new Int32Array(64)
+
   // The standard defines its constants as the fractional parts of the roots of the first primes.
   for (let n = 2, at = 0; at < 64; n++) {
     let prime = true
-    for (let d = 2; d * d <= n; d++) if (n % d === 0) prime = false
-    if (!prime) continue
-    if (at < 8) initial[at] = (n ** (1 / 2) % 1) * 2 ** 32
+    for (let d = 2; d * d <= n; d++) {
+      if (n % d === 0) {
+        prime = false
+      }
+    }
+
+    if (!prime) {
+      continue
+    }
+
+    if (at < 8) {
+      initial[at] = (n ** (1 / 2) % 1) * 2 ** 32
+    }
+
     constants[at++] = (n ** (1 / 3) % 1) * 2 ** 32
   }
+
   const w = new Int32Array(64)
 
   const compress = (from: Int32Array, to: Int32Array) => {
@@ -34,6 +47,7 @@ export function sha256Block(): Sha256Block {
       const s1 = ((y >>> 17) | (y << 15)) ^ ((y >>> 19) | (y << 13)) ^ (y >>> 10)
       w[t] = ((w[t - 16] as number) + s0 + (w[t - 7] as number) + s1) | 0
     }
+
     let a = from[0] as number
     let b = from[1] as number
     let c = from[2] as number
@@ -42,6 +56,7 @@ export function sha256Block(): Sha256Block {
     let f = from[5] as number
     let g = from[6] as number
     let h = from[7] as number
+
     for (let t = 0; t < 64; t++) {
       const s1 = ((e >>> 6) | (e << 26)) ^ ((e >>> 11) | (e << 21)) ^ ((e >>> 25) | (e << 7))
       const t1 = (h + s1 + ((e & f) ^ (~e & g)) + (constants[t] as number) + (w[t] as number)) | 0
@@ -56,6 +71,7 @@ export function sha256Block(): Sha256Block {
       b = a
       a = (t1 + t2) | 0
     }
+
     to[0] = (from[0] as number) + a
     to[1] = (from[1] as number) + b
     to[2] = (from[2] as number) + c
@@ -65,6 +81,7 @@ export function sha256Block(): Sha256Block {
     to[6] = (from[6] as number) + g
     to[7] = (from[7] as number) + h
   }
+
   return { initial, w, compress }
 }
 
@@ -97,13 +114,22 @@ export function nonceSearcher(
     block.set(challenge)
     block[32] = solved
     block.set(binding.subarray(0, 31), 33)
+
     const view = new DataView(block.buffer)
-    for (let t = 0; t < 16; t++) w[t] = view.getInt32(4 * t)
+    for (let t = 0; t < 16; t++) {
+      w[t] = view.getInt32(4 * t)
+    }
+
     compress(initial, middle)
-    for (let t = 0; t < 16; t++) w[t] = 0
+
+    for (let t = 0; t < 16; t++) {
+      w[t] = 0
+    }
+
     w[15] = 69 * 8
     nonce = 0
   }
+
   begin()
 
   const proofOfWork = new Uint8Array(4 * puzzles)
@@ -114,11 +140,15 @@ export function nonceSearcher(
         w[0] = last | (nonce >>> 8)
         w[1] = (nonce << 24) | 0x800000
         compress(middle, out)
+
         if (Math.clz32(out[0] as number) >= bits) {
           new DataView(proofOfWork.buffer).setUint32(4 * solved++, nonce)
           begin()
-        } else nonce++
+        } else {
+          nonce++
+        }
       }
+
       return solved >= puzzles
     },
     solved: () => solved,

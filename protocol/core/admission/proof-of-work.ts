@@ -72,12 +72,18 @@ export async function isValidProofOfWork(
   binding: Uint8Array,
   proofOfWork: Uint8Array,
 ): Promise<boolean> {
-  if (proofOfWork.length !== PROOF_OF_WORK_BYTES) return false
+  if (proofOfWork.length !== PROOF_OF_WORK_BYTES) {
+    return false
+  }
+
   for (let i = 0; i < PROOF_OF_WORK_PUZZLES; i++) {
     const nonce = proofOfWork.subarray(4 * i, 4 * i + 4)
     const digest = await hash.sha256(challenge.bytes, Uint8Array.of(i), binding, nonce)
-    if (leadingZeros(digest) < challenge.bits) return false
+    if (leadingZeros(digest) < challenge.bits) {
+      return false
+    }
   }
+
   return true
 }
 
@@ -85,7 +91,10 @@ export function leadingZeros(digest: Uint8Array): number {
   let zeros = 0
   for (const byte of digest) {
     zeros += Math.clz32(byte) - 24
-    if (byte !== 0) break
+    if (byte !== 0) {
+      break
+    }
   }
+
   return zeros
 }

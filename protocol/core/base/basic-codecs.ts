@@ -30,6 +30,7 @@ export function decode<Value>(codec: Codec<Value>, input: Uint8Array): Value {
   const from = new Reader(input)
   const value = codec.read(from)
   from.end()
+
   return value
 }
 
@@ -46,7 +47,10 @@ export function unlessMalformed<Value>(parse: () => Value): Value | undefined {
   try {
     return parse()
   } catch (error) {
-    if (error instanceof WireError) return undefined
+    if (error instanceof WireError) {
+      return undefined
+    }
+
     throw error
   }
 }
@@ -148,6 +152,7 @@ export function extensible<Value>(codec: Codec<Value>): Codec<Value> {
     from.rest()
     return value
   }
+
   return { write: codec.write, read }
 }
 
@@ -166,14 +171,21 @@ export function list<Item>(
 ): Codec<readonly Item[]> {
   return {
     write: (items, to) => {
-      if (count !== undefined) writeLength(count, items.length, to)
-      for (const each of items) item.write(each, to)
+      if (count !== undefined) {
+        writeLength(count, items.length, to)
+      }
+
+      for (const each of items) {
+        item.write(each, to)
+      }
     },
     read: (from) => {
       const length = count?.read(from)
       const items: Item[] = []
-      while (length === undefined ? from.remaining > 0 : items.length < length)
+      while (length === undefined ? from.remaining > 0 : items.length < length) {
         items.push(items.length < max ? item.read(from) : badValue())
+      }
+
       return items
     },
   }
@@ -184,11 +196,16 @@ export function record<Of extends Fields>(fields: Of): Codec<RecordOf<Of>> {
   const entries = Object.entries(fields)
   return {
     write: (value, to) => {
-      for (const [name, codec] of entries) codec.write(value[name], to)
+      for (const [name, codec] of entries) {
+        codec.write(value[name], to)
+      }
     },
     read: (from) => {
       const value: Record<string, unknown> = {}
-      for (const [name, codec] of entries) value[name] = codec.read(from)
+      for (const [name, codec] of entries) {
+        value[name] = codec.read(from)
+      }
+
       return value as RecordOf<Of>
     },
   }
@@ -230,10 +247,12 @@ export function union<Of extends Variants>(
       body: length ? sized(body, length) : body,
     }
   })
+
   const byKind = new Map<unknown, (typeof all)[number]>(
     all.map((variant) => [variant.kind, variant]),
   )
   const byNumber = new Map(all.map((variant) => [variant.number, variant]))
+
   return {
     write: (value, to) => {
       const { number, body } = byKind.get(value.kind) as (typeof all)[number]
@@ -241,7 +260,10 @@ export function union<Of extends Variants>(
     },
     read: (from) => {
       const variant = byNumber.get(from.u8())
-      if (variant === undefined) throw new WireError('unknown-type')
+      if (variant === undefined) {
+        throw new WireError('unknown-type')
+      }
+
       const value = variant.body.read(from) as { kind: unknown }
       value.kind = variant.kind
       return value as UnionOf<Of>
@@ -254,7 +276,9 @@ export function union<Of extends Variants>(
  * misread every later field.
  */
 function writeLength(codec: Unsigned, length: number, to: Writer): void {
-  if (length > codec.max)
+  if (length > codec.max) {
     throw new RangeError(`a length of ${length} exceeds the field's maximum of ${codec.max}`)
+  }
+
   codec.write(length, to)
 }

@@ -8,8 +8,12 @@ export function firstIndex(length: number, condition: (index: number) => boolean
   let [low, high] = [0, length]
   while (low < high) {
     const middle = (low + high) >>> 1
-    if (condition(middle)) high = middle
-    else low = middle + 1
+    if (condition(middle)) {
+      high = middle
+    } else {
+      low = middle + 1
+    }
   }
+
   return low
 }

@@ -18,11 +18,13 @@ export class BoundedMap<Key, Value> extends Map<Key, Value> {
   override set(key: Key, value: Value): this {
     this.delete(key)
     super.set(key, value)
+
     if (this.size > this.#sizeMax) {
       const [oldestKey, oldestValue] = this.entries().next().value as [Key, Value]
       this.delete(oldestKey)
       this.#onEvict?.(oldestValue, oldestKey)
     }
+
     return this
   }
 }

@@ -80,11 +80,16 @@ export class Reader {
 
   /** Throws if there are unread bytes. */
   end(): void {
-    if (this.remaining > 0) throw new WireError('trailing')
+    if (this.remaining > 0) {
+      throw new WireError('trailing')
+    }
   }
 
   #advance(length: number): number {
-    if (length > this.remaining) throw new WireError('truncated')
+    if (length > this.remaining) {
+      throw new WireError('truncated')
+    }
+
     const at = this.#at
     this.#at += length
     return at
@@ -149,12 +154,14 @@ export class Writer {
   #grow(by: number): number {
     const at = this.#length
     this.#length += by
+
     if (this.#length > this.#bytes.length) {
       const larger = new Uint8Array(Math.max(this.#length, this.#bytes.length * 2))
       larger.set(this.#bytes)
       this.#bytes = larger
       this.#view = new DataView(larger.buffer)
     }
+
     return at
   }
 }
@@ -166,16 +173,26 @@ export function utf8(text: string): Uint8Array {
 export function concat(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   const whole = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0))
   let at = 0
+
   for (const part of parts) {
     whole.set(part, at)
     at += part.length
   }
+
   return whole
 }
 
 export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
-  if (a.length !== b.length) return false
-  for (let i = 0; i < a.length; i++) if (a[i] !== b[i]) return false
+  if (a.length !== b.length) {
+    return false
+  }
+
+  for (let i = 0; i < a.length; i++) {
+    if (a[i] !== b[i]) {
+      return false
+    }
+  }
+
   return true
 }
 
@@ -184,6 +201,11 @@ export function nameOf<Name extends string>(
   table: Readonly<Record<Name, number>>,
   number: number,
 ): Name | undefined {
-  for (const name in table) if (table[name] === number) return name
+  for (const name in table) {
+    if (table[name] === number) {
+      return name
+    }
+  }
+
   return undefined
 }

@@ -70,8 +70,12 @@ export function encodeCbor(values: readonly unknown[], name: string): Uint8Array
 export function decodeCbor(bytes: Uint8Array): readonly unknown[] {
   const from = new Reader(bytes)
   const values: unknown[] = []
+
   try {
-    while (from.remaining > 0) values.push(readValue(from, 0))
+    while (from.remaining > 0) {
+      values.push(readValue(from, 0))
+    }
+
     return values
   } catch {
     throw new WireError('bad-value')
@@ -91,18 +95,28 @@ class Encoder {
   }
 
   encode(values: readonly unknown[]): Uint8Array<ArrayBuffer> {
-    for (const value of values) this.#write(value)
+    for (const value of values) {
+      this.#write(value)
+    }
+
     return this.#bytes.subarray(0, this.#length)
   }
 
   #write(value: unknown): void {
-    if (typeof value === 'string') this.#writeText(value)
-    else if (typeof value === 'number') this.#writeNumber(value)
-    else if (typeof value === 'object' && value !== null) this.#writeObject(value)
-    else if (typeof value === 'bigint') this.#writeBigint(value)
-    else {
+    if (typeof value === 'string') {
+      this.#writeText(value)
+    } else if (typeof value === 'number') {
+      this.#writeNumber(value)
+    } else if (typeof value === 'object' && value !== null) {
+      this.#writeObject(value)
+    } else if (typeof value === 'bigint') {
+      this.#writeBigint(value)
+    } else {
       const simple = SIMPLE.indexOf(value as undefined)
-      if (simple < 0) throw this.#refusal(value, `is a ${typeof value}`)
+      if (simple < 0) {
+        throw this.#refusal(value, `is a ${typeof value}`)
+      }
+
       this.#writeHead(OTHER, 20 + simple)
     }
   }
@@ -111,12 +125,14 @@ class Encoder {
   #reserve(bytes: number): number {
     const at = this.#length
     this.#length += bytes
+
     if (this.#length > this.#bytes.length) {
       const larger = new Uint8Array(this.#length * 2)
       larger.set(this.#bytes)
       this.#bytes = larger
       this.#view = new DataView(larger.buffer)
     }
+
     return at
   }
 
@@ -127,17 +143,28 @@ class Encoder {
     const info = max < 24 ? count : max < 2 ** 16 ? 25 : 27
     const at = this.#reserve(max < 24 ? 1 : max < 2 ** 16 ? 3 : 9)
     this.#view.setUint8(at, (type << 5) | info)
-    if (max < 24) return
-    if (info === 25) return this.#view.setUint16(at + 1, count)
+
+    if (max < 24) {
+      return
+    }
+
+    if (info === 25) {
+      return this.#view.setUint16(at + 1, count)
+    }
+
     this.#view.setUint32(at + 1, count / 2 ** 32)
     this.#view.setUint32(at + 5, count)
   }
 
   #writeText(text: string): void {
-    if (this.#writeShortText(text)) return
+    if (this.#writeShortText(text)) {
+      return
+    }
+
     const max = text.length * 3
     const start = this.#length
     this.#writeHead(TEXT, 0, max)
+
     const at = this.#reserve(max)
     const { written } = encoder.encodeInto(text, this.#bytes.subarray(at))
     this.#length = start
@@ -151,24 +178,35 @@ class Encoder {
    */
   #writeShortText(text: string): boolean {
     const { length } = text
-    if (length > SHORT_TEXT) return false
+    if (length > SHORT_TEXT) {
+      return false
+    }
+
     const at = this.#reserve(1 + length)
     this.#length = at
+
     for (let i = 0; i < length; i++) {
       const code = text.charCodeAt(i)
-      if (code > 127) return false
+      if (code > 127) {
+        return false
+      }
+
       this.#bytes[at + 1 + i] = code
     }
+
     this.#writeHead(TEXT, length)
     this.#length += length
     return true
   }
 
   #writeNumber(value: number): void {
-    if (Number.isSafeInteger(value) && !Object.is(value, -0))
+    if (Number.isSafeInteger(value) && !Object.is(value, -0)) {
       return value < 0 ? this.#writeHead(NEGATIVE, -1 - value) : this.#writeHead(INTEGER, value)
+    }
+
     const at = this.#reserve(9)
     this.#view.setUint8(at, FLOAT64)
+
     // Only some engines preserve the payload of a NaN, and peers must get the same bytes for a
     // value that they hash.
     this.#view.setFloat64(at + 1, Number.isNaN(value) ? Number.NaN : value)
@@ -189,16 +227,24 @@ class Encoder {
 
   #writeObject(value: object): void {
     const parents = this.#parents
-    if (parents.includes(value)) throw this.#refusal(value, 'contains itself')
-    if (parents.length === DEPTH_MAX)
+    if (parents.includes(value)) {
+      throw this.#refusal(value, 'contains itself')
+    }
+
+    if (parents.length === DEPTH_MAX) {
       throw this.#refusal(value, `is nested more than ${DEPTH_MAX} deep`)
+    }
+
     const prototype: unknown = Object.getPrototypeOf(value)
     parents.push(value)
-    if (Array.isArray(value)) this.#writeItems(ARRAY, value.length, value)
+
+    if (Array.isArray(value)) {
+      this.#writeItems(ARRAY, value.length, value)
+    }
     // This also accepts object literals from another realm, such as an iframe.
-    else if (prototype === null || Object.getPrototypeOf(prototype) === null)
+    else if (prototype === null || Object.getPrototypeOf(prototype) === null) {
       this.#writeFields(value)
-    else if (value instanceof Map) {
+    } else if (value instanceof Map) {
       this.#writeHead(TAG, MAP)
       this.#writeItems(OBJECT, value.size, [...value].flat())
     } else if (value instanceof Set) {
@@ -207,21 +253,30 @@ class Encoder {
     } else if (value instanceof Date) {
       this.#writeHead(TAG, DATE)
       this.#writeNumber(value.getTime() / 1_000)
-    } else this.#writeBinary(value)
+    } else {
+      this.#writeBinary(value)
+    }
+
     parents.pop()
   }
 
   #writeItems(type: number, count: number, items: Iterable<unknown>): void {
     this.#writeHead(type, count)
-    for (const item of items) this.#write(item)
+    for (const item of items) {
+      this.#write(item)
+    }
   }
 
   #writeFields(object: object): void {
     const keys = Object.keys(object)
     this.#writeHead(OBJECT, keys.length)
+
     for (const key of keys) {
       const value = (object as Record<string, unknown>)[key]
-      if (key === '__proto__') throw this.#refusal(value, 'is not allowed')
+      if (key === '__proto__') {
+        throw this.#refusal(value, 'is not allowed')
+      }
+
       this.#writeText(key)
       this.#write(value)
     }
@@ -229,11 +284,13 @@ class Encoder {
 
   #writeBinary(value: object): void {
     const tag = BINARY.find(([, type]) => value instanceof type)?.[0]
-    if (tag !== undefined) this.#writeHead(TAG, tag)
-    else if (!(value instanceof Uint8Array)) {
+    if (tag !== undefined) {
+      this.#writeHead(TAG, tag)
+    } else if (!(value instanceof Uint8Array)) {
       this.#parents.pop()
       throw this.#refusal(value, `is an instance of ${value.constructor.name}`)
     }
+
     // An ArrayBuffer has neither a `buffer` nor an offset.
     const { buffer = value as ArrayBuffer, byteOffset, byteLength } = value as Uint8Array
     this.#writeBytes(new Uint8Array(buffer, byteOffset, byteLength))
@@ -245,6 +302,7 @@ class Encoder {
     const advice = / (Blob|File)$/.test(problem)
       ? 'Send a file with `sendFile`'
       : 'Send text, numbers, bytes, Date, Map, Set, plain objects and arrays'
+
     return new TypeError(`${this.#name}${steps.join('')} ${problem}. ${advice}.`)
   }
 }
@@ -257,11 +315,19 @@ function stepTo(parent: object, child: unknown): string {
       : parent instanceof Map
         ? parent
         : Object.entries(parent)
+
   for (const [key, value] of entries) {
-    if (value !== child && key !== child) continue
-    if (/^[a-z_$][\w$]*$/i.test(String(key))) return `.${key}`
+    if (value !== child && key !== child) {
+      continue
+    }
+
+    if (/^[a-z_$][\w$]*$/i.test(String(key))) {
+      return `.${key}`
+    }
+
     return `[${typeof key === 'string' && !Array.isArray(parent) ? JSON.stringify(key) : String(key)}]`
   }
+
   return ''
 }
 
@@ -270,33 +336,69 @@ function stepTo(parent: object, child: unknown): string {
  * first byte of the value.
  */
 function readValue(from: Reader, depth: number, head = from.u8()): unknown {
-  if (head === FLOAT64) return from.f64()
+  if (head === FLOAT64) {
+    return from.f64()
+  }
+
   const count = readCount(from, head)
   const type = head >> 5
-  if (type === INTEGER) return count
-  if (type === NEGATIVE) return -1 - count
-  if (type === TEXT) return readText(from, count)
-  if (type === BYTES) return from.bytes(count).slice()
-  if (type === OTHER && count >= 20 && count < 24) return SIMPLE[count - 20]
+  if (type === INTEGER) {
+    return count
+  }
+
+  if (type === NEGATIVE) {
+    return -1 - count
+  }
+
+  if (type === TEXT) {
+    return readText(from, count)
+  }
+
+  if (type === BYTES) {
+    return from.bytes(count).slice()
+  }
+
+  if (type === OTHER && count >= 20 && count < 24) {
+    return SIMPLE[count - 20]
+  }
+
   // A tag is not a level of nesting, because the encoder allows a bigint at any depth.
-  if (type === TAG) return readTagged(from, count, depth)
-  if (depth === DEPTH_MAX || type === OTHER) throw new RangeError()
+  if (type === TAG) {
+    return readTagged(from, count, depth)
+  }
+
+  if (depth === DEPTH_MAX || type === OTHER) {
+    throw new RangeError()
+  }
+
   return type === ARRAY ? readItems(from, count, depth) : readFields(from, count, depth)
 }
 
 function readCount(from: Reader, head: number): number {
   const info = head & 31
-  if (info < 24) return info
-  if (info === 25) return from.u16()
+  if (info < 24) {
+    return info
+  }
+
+  if (info === 25) {
+    return from.u16()
+  }
+
   const count = from.u64()
-  if (info !== 27 || !Number.isSafeInteger(count)) throw new RangeError()
+  if (info !== 27 || !Number.isSafeInteger(count)) {
+    throw new RangeError()
+  }
+
   return count
 }
 
 /** A forged item count cannot exhaust memory, because reading fails at the end of the input. */
 function readItems(from: Reader, count: number, depth: number): unknown[] {
   const items: unknown[] = []
-  for (let i = 0; i < count; i++) items.push(readValue(from, depth + 1))
+  for (let i = 0; i < count; i++) {
+    items.push(readValue(from, depth + 1))
+  }
+
   return items
 }
 
@@ -304,9 +406,13 @@ function readFields(from: Reader, count: number, depth: number): object {
   const fields: Record<string, unknown> = {}
   for (let i = 0; i < count; i++) {
     const key = readValue(from, DEPTH_MAX)
-    if (typeof key !== 'string' || key === '__proto__') throw new RangeError()
+    if (typeof key !== 'string' || key === '__proto__') {
+      throw new RangeError()
+    }
+
     fields[key] = readValue(from, depth + 1)
   }
+
   return fields
 }
 
@@ -315,23 +421,42 @@ function readTagged(from: Reader, tag: number, depth: number): unknown {
   if (tag === MAP && head >> 5 === OBJECT && depth < DEPTH_MAX) {
     const items = readItems(from, readCount(from, head) * 2, depth)
     const map = new Map<unknown, unknown>()
-    for (let i = 0; i < items.length; i += 2) map.set(items[i], items[i + 1])
+
+    for (let i = 0; i < items.length; i += 2) {
+      map.set(items[i], items[i + 1])
+    }
+
     return map
   }
-  if (head >> 5 === TAG) throw new RangeError()
+
+  if (head >> 5 === TAG) {
+    throw new RangeError()
+  }
+
   const value = readValue(from, depth, head)
   if (tag === DATE && typeof value === 'number') {
     const seconds = Math.floor(value)
     return new Date(seconds * 1_000 + Math.round((value - seconds) * 1_000))
   }
-  if (tag === SET && Array.isArray(value)) return new Set(value)
-  if (!(value instanceof Uint8Array)) throw new RangeError()
+
+  if (tag === SET && Array.isArray(value)) {
+    return new Set(value)
+  }
+
+  if (!(value instanceof Uint8Array)) {
+    throw new RangeError()
+  }
+
   if (tag === BIGINT || tag === NEGATIVE_BIGINT) {
     const magnitude = BigInt(`0x0${toHex(value)}`)
     return tag === BIGINT ? magnitude : ~magnitude
   }
+
   const type = BINARY.find(([known]) => known === tag)?.[1]
-  if (type === undefined) throw new RangeError()
+  if (type === undefined) {
+    throw new RangeError()
+  }
+
   return type === ArrayBuffer ? value.buffer : new type(value.buffer as ArrayBuffer)
 }
 
@@ -343,8 +468,12 @@ function readText(from: Reader, count: number): string {
 function readAscii(bytes: Uint8Array): string | undefined {
   let text = ''
   for (const code of bytes) {
-    if (code > 127) return undefined
+    if (code > 127) {
+      return undefined
+    }
+
     text += String.fromCharCode(code)
   }
+
   return text
 }

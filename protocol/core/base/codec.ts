@@ -85,6 +85,7 @@ export function checked<Of extends Codec<unknown>>(
     const value = codec.read(from) as Infer<Of>
     return isValid(value) ? value : badValue()
   }
+
   return { ...codec, read }
 }
 

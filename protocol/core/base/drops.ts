@@ -45,7 +45,9 @@ export class DropCounts {
   readonly #counts = new Map<string, number>()
 
   count(reason: string, times = 1): void {
-    if (times > 0) this.#counts.set(reason, (this.#counts.get(reason) ?? 0) + times)
+    if (times > 0) {
+      this.#counts.set(reason, (this.#counts.get(reason) ?? 0) + times)
+    }
   }
 
   of(reason: string): number {

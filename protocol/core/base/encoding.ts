@@ -8,9 +8,12 @@ export function toBase64url(bytes: Uint8Array): string {
   for (let i = 0; i < bytes.length; i += 3) {
     const left = bytes.length - i
     const word = ((bytes[i] ?? 0) << 16) | ((bytes[i + 1] ?? 0) << 8) | (bytes[i + 2] ?? 0)
-    for (let digit = 0; digit <= Math.min(left, 3); digit++)
+
+    for (let digit = 0; digit <= Math.min(left, 3); digit++) {
       digits.push(BASE64URL_ALPHABET.charAt((word >>> (18 - 6 * digit)) & 63))
+    }
   }
+
   return digits.join('')
 }
 
@@ -20,8 +23,9 @@ export function toBase64url(bytes: Uint8Array): string {
  */
 const NO_VALUE = 255
 const VALUES = new Uint8Array(128).fill(NO_VALUE)
-for (let value = 0; value < BASE64URL_ALPHABET.length; value++)
+for (let value = 0; value < BASE64URL_ALPHABET.length; value++) {
   VALUES[BASE64URL_ALPHABET.charCodeAt(value)] = value
+}
 
 /**
  * Returns undefined unless the text is exactly what `toBase64url` would produce. Every value
@@ -32,17 +36,23 @@ export function fromBase64url(text: string): Uint8Array | undefined {
   let pending = 0
   let bits = 0
   let at = 0
+
   for (let i = 0; i < text.length; i++) {
     const value = VALUES[text.charCodeAt(i)] ?? NO_VALUE
-    if (value === NO_VALUE) return undefined
+    if (value === NO_VALUE) {
+      return undefined
+    }
+
     pending = ((pending << 6) | value) & 0xffff
     bits += 6
+
     if (bits >= 8) {
       bits -= 8
       bytes[at++] = (pending >>> bits) & 255
       pending &= (1 << bits) - 1
     }
   }
+
   return bits === 6 || pending !== 0 ? undefined : bytes
 }
 
@@ -52,7 +62,10 @@ const HEX = /* @__PURE__ */ Array.from({ length: 256 }, (_, byte) =>
 
 export function toHex(bytes: Uint8Array): string {
   const pairs: string[] = []
-  for (const byte of bytes) pairs.push(HEX[byte] as string)
+  for (const byte of bytes) {
+    pairs.push(HEX[byte] as string)
+  }
+
   return pairs.join('')
 }
 

@@ -110,6 +110,7 @@ export class WaypostError extends Error {
   ) {
     const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
     super(problem, options)
+
     // Consoles show the stack of an uncaught error, but not always its fields.
     this.stack += `\nHint: ${hint}`
     WaypostError.onError?.(code)

@@ -46,11 +46,18 @@ export class FrameSplitter {
   *push(chunk: Uint8Array): Generator<Uint8Array<ArrayBuffer>, void> {
     for (let unread = chunk; unread.length > 0; ) {
       const length = this.#length ?? this.#readHeader(unread)
-      if (length === undefined) return
+      if (length === undefined) {
+        return
+      }
+
       const part = unread.subarray(0, length - this.#received)
       unread = unread.subarray(part.length)
       this.#append(part, length)
-      if (this.#received < length) return
+
+      if (this.#received < length) {
+        return
+      }
+
       const frame = this.#frame
       this.#frame = NO_BYTES
       this.#length = undefined
@@ -66,13 +73,19 @@ export class FrameSplitter {
   #readHeader(unread: Uint8Array): number | undefined {
     const part = unread.subarray(0, this.#header.length - this.#received)
     this.#header.set(part, this.#received)
+
     const headerBytes = this.#received + part.length
     this.#length = this.#frameLength(this.#header.subarray(0, headerBytes))
+
     if (this.#length !== undefined) {
       this.#frame = new Uint8Array(Math.min(this.#length, PREALLOCATED_BYTES_MAX))
       this.#frame.set(this.#header.subarray(0, this.#received))
-    } else if (headerBytes === this.#header.length) throw new WireError('bad-value')
-    else this.#received = headerBytes
+    } else if (headerBytes === this.#header.length) {
+      throw new WireError('bad-value')
+    } else {
+      this.#received = headerBytes
+    }
+
     return this.#length
   }
 
@@ -83,6 +96,7 @@ export class FrameSplitter {
       larger.set(this.#frame)
       this.#frame = larger
     }
+
     this.#frame.set(part, this.#received)
     this.#received = needed
   }

@@ -20,7 +20,10 @@ export function isNetworkName(text: string): boolean {
  * excluded because a URL path cannot represent them.
  */
 export function isRoomName(text: string): boolean {
-  if (text === '.' || text === '..') return false
+  if (text === '.' || text === '..') {
+    return false
+  }
+
   return (
     text.length >= 1 &&
     text.length <= NAME_LENGTH_MAX &&
@@ -55,6 +58,9 @@ export function isReservedName(text: string): boolean {
  */
 export function shardOf(name: string, count: number): number {
   let hash = 0
-  for (let at = 0; at < name.length; at++) hash = (hash * 131 + name.charCodeAt(at)) % 65_521
+  for (let at = 0; at < name.length; at++) {
+    hash = (hash * 131 + name.charCodeAt(at)) % 65_521
+  }
+
   return hash % count
 }

@@ -61,8 +61,10 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
 
   push(item: T): void {
     const { priority } = item
-    if (this.#queues[priority].length === 0)
+    if (this.#queues[priority].length === 0) {
       this.#paid[priority] = Math.max(this.#paid[priority], this.#level)
+    }
+
     this.#queues[priority].push(item)
   }
 
@@ -73,38 +75,58 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
 
   shift(): T | undefined {
     const item = this.first()
-    if (this.#next === undefined) return undefined
+    if (this.#next === undefined) {
+      return undefined
+    }
+
     this.#queues[this.#next].shift()
     this.#level = this.#paid[this.#next]
     this.#paid[this.#next] +=
       (this.#settings?.priorityRatio ?? COST.high) ** PRIORITIES.indexOf(this.#next)
     this.#next = undefined
+
     return item
   }
 
   /** Keeps only the items that pass the test, in their original order. */
   retain(keep: (item: T) => boolean): void {
     const first = this.first()
-    for (const priority of PRIORITIES) this.#queues[priority].retain(keep)
-    if (this.#next !== undefined && this.#queues[this.#next].at(0) !== first) this.#next = undefined
+    for (const priority of PRIORITIES) {
+      this.#queues[priority].retain(keep)
+    }
+
+    if (this.#next !== undefined && this.#queues[this.#next].at(0) !== first) {
+      this.#next = undefined
+    }
   }
 
   clear(): void {
-    for (const priority of PRIORITIES) this.#queues[priority].clear()
+    for (const priority of PRIORITIES) {
+      this.#queues[priority].clear()
+    }
+
     this.#next = undefined
   }
 
   /** Iterates from the highest priority to the lowest. */
   *[Symbol.iterator](): Iterator<T> {
-    for (const priority of PRIORITIES) yield* this.#queues[priority]
+    for (const priority of PRIORITIES) {
+      yield* this.#queues[priority]
+    }
   }
 
   #cheapest(): Priority | undefined {
     let cheapest: Priority | undefined
     for (const priority of PRIORITIES) {
-      if (this.#queues[priority].length === 0) continue
-      if (cheapest === undefined || this.#paid[priority] < this.#paid[cheapest]) cheapest = priority
+      if (this.#queues[priority].length === 0) {
+        continue
+      }
+
+      if (cheapest === undefined || this.#paid[priority] < this.#paid[cheapest]) {
+        cheapest = priority
+      }
     }
+
     return cheapest
   }
 }

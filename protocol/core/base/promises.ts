@@ -43,7 +43,11 @@ interface Signal {
 export function orAborted<Value>(promise: PromiseLike<Value>, signal: Signal): Promise<Value> {
   const aborted = Promise.withResolvers<never>()
   const abort = () => aborted.reject(signal.reason)
-  if (signal.aborted) abort()
+
+  if (signal.aborted) {
+    abort()
+  }
+
   signal.addEventListener('abort', abort)
   return Promise.race([aborted.promise, promise]).finally(() =>
     signal.removeEventListener('abort', abort),
@@ -73,10 +77,12 @@ export function lazy<Value>(load: () => Promise<Value>): Lazy<Value> {
         get.promise = undefined
         throw error
       })
+
       return get.promise
     },
     { promise: undefined },
   )
+
   return get
 }
 

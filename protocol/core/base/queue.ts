@@ -24,13 +24,18 @@ export class Queue<T> {
   }
 
   shift(): T | undefined {
-    if (this.length === 0) return undefined
+    if (this.length === 0) {
+      return undefined
+    }
+
     const item = this.#items[this.#head]
     this.#items[this.#head++] = undefined
+
     if (this.#head >= GAP_MIN && this.#head * 2 >= this.#items.length) {
       this.#items = this.#items.slice(this.#head)
       this.#head = 0
     }
+
     return item
   }
 
@@ -46,6 +51,8 @@ export class Queue<T> {
   }
 
   *[Symbol.iterator](): Iterator<T> {
-    for (let i = this.#head; i < this.#items.length; i++) yield this.#items[i] as T
+    for (let i = this.#head; i < this.#items.length; i++) {
+      yield this.#items[i] as T
+    }
   }
 }

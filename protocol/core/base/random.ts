@@ -9,6 +9,7 @@ export function shuffled<Item>(items: Iterable<Item>, random: Random): Item[] {
     const other = Math.floor(random() * (last + 1))
     ;[result[last], result[other]] = [result[other] as Item, result[last] as Item]
   }
+
   return result
 }
 

@@ -25,12 +25,17 @@ export async function readStream(
 ): Promise<Uint8Array | undefined> {
   const reader = stream?.getReader()
   const chunks: Uint8Array[] = []
+
   for (let length = 0; length <= bytesMax; ) {
     const chunk = (await reader?.read())?.value
-    if (chunk === undefined) return concat(chunks)
+    if (chunk === undefined) {
+      return concat(chunks)
+    }
+
     chunks.push(chunk)
     length += chunk.length
   }
+
   // We cancel only to free the stream, so a failure to cancel does not affect the result.
   reader?.cancel().catch(() => {})
   return undefined

@@ -22,6 +22,7 @@ export function take(paidUntilMs: number, rate: Rate, cost: number, nowMs: numbe
   const until = from + (cost / rate.perSecond) * 1_000
   const savedMs = (Math.max(rate.burst, cost) / rate.perSecond) * 1_000
   const overMs = until - nowMs - savedMs
+
   // The tolerance absorbs floating-point rounding.
   return overMs <= 0.001
     ? { ok: true, paidUntilMs: until }

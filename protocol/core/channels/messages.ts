@@ -112,6 +112,7 @@ function readBody(values: readonly unknown[]): MessageBody | undefined {
   if (typeof first === 'number') {
     return { kind: 'reply', requestNumber: first, hasFailed: values.length === 1, value: second }
   }
+
   if (first === null && typeof second === 'number') {
     return { kind: 'cancel', requestNumber: second }
   }
@@ -133,6 +134,7 @@ function readContent(values: readonly unknown[]): ContentMessage | undefined {
   if (typeof channel !== 'string' || channel.length > CHANNEL_NAME_LENGTH_MAX) {
     return undefined
   }
+
   if (!(id instanceof Uint8Array) || id.length !== MESSAGE_ID_BYTES) {
     return undefined
   }
@@ -141,6 +143,7 @@ function readContent(values: readonly unknown[]): ContentMessage | undefined {
   if (requestNumber === undefined) {
     return { kind: 'message', ...content }
   }
+
   return typeof requestNumber === 'number'
     ? { kind: 'request', ...content, requestNumber }
     : undefined

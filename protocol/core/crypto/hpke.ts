@@ -31,7 +31,10 @@ export async function seal(
   how: Sealing,
 ): Promise<Uint8Array | undefined> {
   const encapsulated = await suite.kem.encapsulate(recipient)
-  if (encapsulated === undefined) return undefined
+  if (encapsulated === undefined) {
+    return undefined
+  }
+
   const { key, nonce } = await schedule(suite, encapsulated.sharedSecret, how)
   encapsulated.sharedSecret.fill(0)
   return concat([encapsulated.ciphertext, await key.seal(nonce, how.aad ?? EMPTY, plaintext)])
@@ -47,7 +50,10 @@ export async function open(
   how: Sealing,
 ): Promise<Uint8Array | undefined> {
   const sharedSecret = await recipient.decapsulate(sealed.subarray(0, SIZES.kemCiphertext))
-  if (sharedSecret === undefined) return undefined
+  if (sharedSecret === undefined) {
+    return undefined
+  }
+
   const { key, nonce } = await schedule(suite, sharedSecret, how)
   sharedSecret.fill(0)
   return key.open(nonce, how.aad ?? EMPTY, sealed.subarray(SIZES.kemCiphertext))
@@ -78,6 +84,10 @@ export async function schedule(suite: Suite, sharedSecret: Uint8Array, { info, p
   const keyBytes = await labeledExpand(secret, 'key', context, SIZES.aeadKey)
   const nonce = await labeledExpand(secret, 'base_nonce', context, SIZES.nonce)
   const key = await aead.key(keyBytes)
-  for (const used of [secret, keyBytes]) used.fill(0)
+
+  for (const used of [secret, keyBytes]) {
+    used.fill(0)
+  }
+
   return { key, nonce }
 }

@@ -41,29 +41,41 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']
       const seeds = expandKemSeed(seed)
       const half = await mlkem.keyPair(seeds.lattice)
       const curve = await curveKey(subtle, seeds.curve)
+
       return {
         publicKey: concat([half.publicKey, curve.publicKey]),
         decapsulate: async (ciphertext) => {
-          if (ciphertext.length !== SIZES.kemCiphertext) return undefined
+          if (ciphertext.length !== SIZES.kemCiphertext) {
+            return undefined
+          }
+
           const theirs = ciphertext.subarray(LATTICE_CIPHERTEXT)
           const secret = await half.decapsulate(ciphertext.subarray(0, LATTICE_CIPHERTEXT))
           const agreed = await agree(subtle, curve.key, theirs)
+
           return agreed && combineKem(secret, agreed, theirs, curve.publicKey)
         },
       }
     },
     encapsulate: async (publicKey) => {
-      if (publicKey.length !== SIZES.kemPublicKey) return undefined
+      if (publicKey.length !== SIZES.kemPublicKey) {
+        return undefined
+      }
+
       const theirs = publicKey.subarray(LATTICE_PUBLIC)
       try {
         const { ciphertext, secret } = await mlkem.encapsulate(
           publicKey.subarray(0, LATTICE_PUBLIC),
         )
+
         // In WebKitGTK, `generateKey` fails whenever it draws one of the keys that `curveKey`
         // avoids.
         const { key, publicKey: ours } = await curveKey(subtle, random(CURVE_BYTES))
         const agreed = await agree(subtle, key, theirs)
-        if (agreed === undefined) return undefined
+        if (agreed === undefined) {
+          return undefined
+        }
+
         return {
           ciphertext: concat([ciphertext, ours]),
           sharedSecret: combineKem(secret, agreed, ours, theirs),
@@ -111,8 +123,10 @@ export async function curveKey(
   ])
   const jwk = await subtle.exportKey('jwk', key)
   const publicKey = 'x' in jwk && jwk.x !== undefined ? fromBase64url(jwk.x) : undefined
-  if (publicKey?.length !== CURVE_BYTES)
+  if (publicKey?.length !== CURVE_BYTES) {
     throw new CryptoError('the platform did not export a valid X25519 public key')
+  }
+
   return { key, publicKey }
 }
 

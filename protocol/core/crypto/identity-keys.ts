@@ -40,6 +40,7 @@ export function identitySignatures(hash: Hash, mlDsa: MlDsa, ed25519: Ed25519): 
         hash.expand(seed, ML_DSA_SEED_LABEL, SIZES.signatureSeed),
         hash.expand(seed, ED25519_SEED_LABEL, SIZES.signatureSeed),
       ])
+
       // WebKitGTK refuses a seed that begins with a zero byte (2026-12,
       // https://webkit.org/b/307095).
       ed25519Seed[0] ||= 1
@@ -55,6 +56,7 @@ export function identitySignatures(hash: Hash, mlDsa: MlDsa, ed25519: Ed25519): 
       const header = concat([Uint8Array.of(KIND_BYTE[kind]), ed25519Key.publicKey])
       const publicKey = concat([header, mlDsaKey.publicKey])
       const preimage = await preimageOf(hash, publicKey)
+
       return {
         publicKey,
         preimage,
@@ -85,5 +87,6 @@ export function compactSignedBytes(
   if (context.length > 255) {
     throw new RangeError('a signature context has at most 255 bytes')
   }
+
   return concat([Uint8Array.of(context.length), context, preimage, message])
 }

@@ -25,7 +25,10 @@ export function pureKem(random: (length: number) => Uint8Array): Kem {
       return {
         publicKey,
         decapsulate: async (ciphertext) => {
-          if (ciphertext.length !== SIZES.kemCiphertext) return undefined
+          if (ciphertext.length !== SIZES.kemCiphertext) {
+            return undefined
+          }
+
           try {
             return ml_kem768_x25519.decapsulate(ciphertext, secretKey)
           } catch {
@@ -40,7 +43,10 @@ export function pureKem(random: (length: number) => Uint8Array): Kem {
 
 /** Encapsulates a secret using the given 64 random bytes. */
 function encapsulateWith(publicKey: Uint8Array, randomness: Uint8Array): Encapsulated | undefined {
-  if (publicKey.length !== SIZES.kemPublicKey) return undefined
+  if (publicKey.length !== SIZES.kemPublicKey) {
+    return undefined
+  }
+
   try {
     const { cipherText, sharedSecret } = ml_kem768_x25519.encapsulate(publicKey, randomness)
     return { ciphertext: cipherText, sharedSecret }

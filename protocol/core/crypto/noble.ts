@@ -15,7 +15,10 @@ export const pureAead: Aead = {
     return {
       seal: async (nonce, aad, plaintext) => chacha20poly1305(key, nonce, aad).encrypt(plaintext),
       open: async (nonce, aad, sealed) => {
-        if (sealed.length < SIZES.tag) return undefined
+        if (sealed.length < SIZES.tag) {
+          return undefined
+        }
+
         try {
           return chacha20poly1305(key, nonce, aad).decrypt(sealed)
         } catch {
@@ -38,8 +41,10 @@ export function pureMlDsa(random: (length: number) => Uint8Array): MlDsa {
       }
     },
     verify: async (publicKey, context, message, signature) => {
-      if (publicKey.length !== SIZES.mlDsaPublicKey || signature.length !== SIZES.signature)
+      if (publicKey.length !== SIZES.mlDsaPublicKey || signature.length !== SIZES.signature) {
         return false
+      }
+
       try {
         return ml_dsa65.verify(signature, message, publicKey, { context })
       } catch {
@@ -76,7 +81,11 @@ export function combineKem(
 ): Uint8Array {
   const input = concat([latticeSecret, curveSecret, curveCiphertext, curvePublicKey, XWING_LABEL])
   const sharedSecret = sha3_256(input)
-  for (const used of [latticeSecret, curveSecret, input]) used.fill(0)
+
+  for (const used of [latticeSecret, curveSecret, input]) {
+    used.fill(0)
+  }
+
   return sharedSecret
 }
 

@@ -28,5 +28,6 @@ export async function passphraseKey(
   const imported = await subtle.importKey('raw', secret, 'PBKDF2', false, ['deriveBits'])
   secret.fill(0)
   const how = { name: 'PBKDF2', hash: 'SHA-256', salt, iterations: rounds }
+
   return new Uint8Array(await subtle.deriveBits(how, imported, SIZES.aeadKey * 8))
 }

@@ -19,11 +19,14 @@ async function passesHashTest(hash: Hash): Promise<boolean> {
 
 async function passesSignatureTest(mlDsa: MlDsa): Promise<boolean> {
   const key = await mlDsa.signingKey(SEED)
-  if (hex(key.publicKey.subarray(0, 8), key.publicKey.subarray(-8)) !== KNOWN.signature)
+  if (hex(key.publicKey.subarray(0, 8), key.publicKey.subarray(-8)) !== KNOWN.signature) {
     return false
+  }
+
   const signature = await key.sign(utf8('context'), utf8('message'))
   const good = await mlDsa.verify(key.publicKey, utf8('context'), utf8('message'), signature)
   const bad = await mlDsa.verify(key.publicKey, utf8('another'), utf8('message'), signature)
+
   return good && !bad
 }
 
@@ -49,9 +52,11 @@ export async function platformSuite(subtle: Subtle): Promise<AdmissionSuite> {
     passesHashTest(suite.hash),
     passesSignatureTest(nativeMlDsa(subtle)),
   ]).catch(() => [false])
-  if (right.includes(false))
+  if (right.includes(false)) {
     throw new CryptoError(
       'this platform lacks a working native implementation of SHA-256 or ML-DSA-65',
     )
+  }
+
   return { ...suite, ed25519: nativeEd25519(subtle) }
 }

@@ -31,6 +31,7 @@ export const pureEd25519: Ed25519 = {
     const expected = Point.BASE.multiplyUnsafe(s).subtract(
       Point.fromBytes(publicKey).multiplyUnsafe(k),
     )
+
     return equalBytes(expected.toBytes(), r)
   },
 }

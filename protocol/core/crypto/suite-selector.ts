@@ -31,6 +31,7 @@ export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Sui
     chooseEd25519(subtle),
     chooseKem(subtle, random),
   ])
+
   return {
     hash: hash.part,
     aead: aead.part,
@@ -48,7 +49,10 @@ export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Sui
 }
 
 async function chooseHash(subtle: Subtle | undefined): Promise<Chosen<Hash>> {
-  if (subtle !== undefined) return { part: nativeHash(subtle), backend: 'native' }
+  if (subtle !== undefined) {
+    return { part: nativeHash(subtle), backend: 'native' }
+  }
+
   return { part: (await import('./noble-classical.ts')).pureHash, backend: 'pure' }
 }
 
@@ -78,7 +82,10 @@ async function tryPlatform<Part>(
 ): Promise<Part | undefined> {
   try {
     const part = subtle && open(subtle)
-    if (part !== undefined) await makeKey(part)
+    if (part !== undefined) {
+      await makeKey(part)
+    }
+
     return part
   } catch {
     return undefined
@@ -95,7 +102,10 @@ async function chooseKem(
 ): Promise<Chosen<Kem>> {
   const makeKey = (kem: Kem) => kem.keyPair(PROBE)
   const part = await tryPlatform(subtle, nativeKem, makeKey)
-  if (part !== undefined) return { part, backend: 'native' }
+  if (part !== undefined) {
+    return { part, backend: 'native' }
+  }
+
   const mixed =
     (await tryPlatform(
       subtle,
@@ -109,6 +119,10 @@ async function chooseKem(
       (subtle) => mixedKem(subtle, nobleLattice(random), random),
       () => curveKey(subtle as Subtle, PROBE),
     ))
-  if (mixed !== undefined) return { part: mixed, backend: 'mixed' }
+
+  if (mixed !== undefined) {
+    return { part: mixed, backend: 'mixed' }
+  }
+
   return { part: (await import('./noble-classical.ts')).pureKem(random), backend: 'pure' }
 }

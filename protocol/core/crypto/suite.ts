@@ -129,6 +129,7 @@ export class CryptoError extends Error {
 }
 
 export function checkSize(bytes: Uint8Array, size: number): void {
-  if (bytes.length !== size)
+  if (bytes.length !== size) {
     throw new CryptoError(`expected ${size} bytes, but got ${bytes.length}`)
+  }
 }

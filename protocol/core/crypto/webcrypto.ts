@@ -96,9 +96,13 @@ export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport
         const input = concat([output.subarray(at - SIZES.hash, at), info, Uint8Array.of(i)])
         const block = await hmac(key, input)
         output.set(block.subarray(0, length - at), at)
+
         // Callers erase the output, which would achieve nothing if these copies remained.
-        for (const copy of [input, block]) copy.fill(0)
+        for (const copy of [input, block]) {
+          copy.fill(0)
+        }
       }
+
       return output
     },
   }
@@ -132,6 +136,7 @@ export function nativeAead(subtle: Subtle): Aead {
         additionalData,
         tagLength: 128,
       })
+
       return {
         seal: async (nonce, aad, plaintext) =>
           new Uint8Array(await subtle.encrypt(how(nonce, aad), key, plaintext)),
@@ -155,7 +160,10 @@ export function nativeKem(subtle: Subtle): Kem {
       return {
         publicKey: await xwingPublicKey(subtle, key),
         decapsulate: async (ciphertext) => {
-          if (ciphertext.length !== SIZES.kemCiphertext) return undefined
+          if (ciphertext.length !== SIZES.kemCiphertext) {
+            return undefined
+          }
+
           return subtle.decapsulateBits(XWING, key, ciphertext).then(
             (secret) => new Uint8Array(secret),
             () => undefined,
@@ -164,12 +172,16 @@ export function nativeKem(subtle: Subtle): Kem {
       }
     },
     encapsulate: async (publicKey) => {
-      if (publicKey.length !== SIZES.kemPublicKey) return undefined
+      if (publicKey.length !== SIZES.kemPublicKey) {
+        return undefined
+      }
+
       try {
         const key = await subtle.importKey('raw-public', publicKey, XWING, false, [
           'encapsulateBits',
         ])
         const { sharedKey, ciphertext } = await subtle.encapsulateBits(XWING, key)
+
         return { ciphertext: new Uint8Array(ciphertext), sharedSecret: new Uint8Array(sharedKey) }
       } catch {
         return undefined
@@ -185,6 +197,7 @@ async function xwingPublicKey(subtle: Subtle, key: object): Promise<Uint8Array> 
     return fromBase64url(jwk.pub) ?? new Uint8Array()
   })
   checkSize(bytes, SIZES.kemPublicKey)
+
   return bytes
 }
 
@@ -200,6 +213,7 @@ export function nativeMlDsa(subtle: Subtle): MlDsa {
       checkSize(seed, SIZES.signatureSeed)
       const key = await subtle.importKey('raw-seed', seed, MLDSA, true, ['sign'])
       const publicKey = await rawPublicKey(subtle, key, 'verify')
+
       return {
         publicKey,
         sign: async (context, message) =>
@@ -207,8 +221,10 @@ export function nativeMlDsa(subtle: Subtle): MlDsa {
       }
     },
     verify: async (publicKey, context, message, signature) => {
-      if (publicKey.length !== SIZES.mlDsaPublicKey || signature.length !== SIZES.signature)
+      if (publicKey.length !== SIZES.mlDsaPublicKey || signature.length !== SIZES.signature) {
         return false
+      }
+
       try {
         const key = await subtle.importKey('raw-public', publicKey, MLDSA, false, ['verify'])
         return await subtle.verify({ name: MLDSA, context }, key, signature, message)

@@ -70,6 +70,7 @@ function roundRobin(): Strategy {
     const index = indexOfMin(targets, (target) => -owedTo(target))
     const chosen = targets[index] as Target
     owed.set(chosen.id, owedTo(chosen) - sumOf(targets.map(weightOf)))
+
     return index
   }
 
@@ -127,6 +128,7 @@ export function draw(
     left -= share
     return left < 0
   })
+
   return found < 0 ? shares.findLastIndex((share) => share > 0) : found
 }
 

@@ -88,7 +88,10 @@ export function bootstrapLimits(
 
 /** Returns undefined unless the value is a list of ICE servers with valid URLs. */
 export function parseIceServers(value: unknown): readonly IceServer[] | undefined {
-  if (!Array.isArray(value)) return undefined
+  if (!Array.isArray(value)) {
+    return undefined
+  }
+
   return value.every(isIceServer) ? value : undefined
 }
 
@@ -102,7 +105,10 @@ export function parseTurnServers(value: unknown): readonly TurnServer[] {
 
 export function parsePathInfo(value: unknown): PathInfo {
   const { centsMax, turnCents, site } = (value ?? {}) as Record<string, unknown>
-  if (typeof centsMax !== 'number' || typeof turnCents !== 'number') return DEFAULT_PATH_INFO
+  if (typeof centsMax !== 'number' || typeof turnCents !== 'number') {
+    return DEFAULT_PATH_INFO
+  }
+
   return { centsMax, turnCents, ...(typeof site === 'string' && { site }) }
 }
 
@@ -114,12 +120,16 @@ export function parseAttemptInfo(value: unknown): AttemptInfo | undefined {
 }
 
 function isIceServer(value: unknown): value is IceServer {
-  if (typeof value !== 'object' || value === null) return false
+  if (typeof value !== 'object' || value === null) {
+    return false
+  }
+
   const { urls, username, credential } = value as Record<string, unknown>
   const list = Array.isArray(urls) ? urls : [urls]
   const urlsGood =
     list.length > 0 &&
     list.every((url) => typeof url === 'string' && /^(stuns?|turns?):\S+$/.test(url))
+
   return (
     urlsGood &&
     [username, credential].every((text) => text === undefined || typeof text === 'string')

@@ -60,17 +60,25 @@ export interface SourceService {
 }
 
 export function addMetric(metrics: Metrics, name: string, by = 1): void {
-  if (by !== 0) metrics[name] = (metrics[name] ?? 0) + by
+  if (by !== 0) {
+    metrics[name] = (metrics[name] ?? 0) + by
+  }
 }
 
 /** Adds `more` to `sum`, and returns `sum`. */
 export function addMetrics(sum: Metrics, more: Metrics): Metrics {
-  for (const [name, value] of Object.entries(more)) addMetric(sum, name, value)
+  for (const [name, value] of Object.entries(more)) {
+    addMetric(sum, name, value)
+  }
+
   return sum
 }
 
 export function sumMetrics(all: Iterable<Metrics>): Metrics {
   const sum = {}
-  for (const each of all) addMetrics(sum, each)
+  for (const each of all) {
+    addMetrics(sum, each)
+  }
+
   return sum
 }

@@ -26,7 +26,10 @@ const HUBS: Readonly<Record<Region, readonly [north: number, east: number]>> = {
 const EARTH_MILES = 3_959
 
 export function milesBetween(one: Region, other: Region | undefined): number {
-  if (other === undefined) return 0
+  if (other === undefined) {
+    return 0
+  }
+
   const [[north, east], [north2, east2]] = [radians(HUBS[one]), radians(HUBS[other])]
   const cosine =
     Math.sin(north) * Math.sin(north2) + Math.cos(north) * Math.cos(north2) * Math.cos(east - east2)

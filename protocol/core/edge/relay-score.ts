@@ -32,5 +32,6 @@ export function relayScore(relay: RelayFacts, client: Region | undefined): numbe
   const isLocated = client !== undefined && region !== undefined
   const near = isLocated ? HALF.miles / (HALF.miles + milesBetween(client, region)) : 0.5
   const idle = load === undefined ? 0.5 : 1 - Math.min(1, Math.max(0, load))
+
   return 40 * latency + 25 * bandwidth + 20 * near + 10 * idle + 5 * reliability
 }

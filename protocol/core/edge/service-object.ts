@@ -34,7 +34,10 @@ export function serviceClient<Service>(
   return new Proxy({} as Remote<Service>, {
     get(_, method) {
       // The proxy must not have a `then` method, or `await` would treat it as a promise.
-      if (typeof method !== 'string' || method === 'then') return undefined
+      if (typeof method !== 'string' || method === 'then') {
+        return undefined
+      }
+
       return (...args: readonly unknown[]) =>
         env.SERVICE_OBJECTS.getByName(objectName).run(method, args)
     },

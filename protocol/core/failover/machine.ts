@@ -178,6 +178,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     this.#effects = []
     this.#receive(input, nowMs)
     this.#testDue(nowMs)
+
     return this.#effects
   }
 
@@ -185,25 +186,37 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     switch (input.kind) {
       case 'tested':
         return this.#tested(input.edge, input.answered, nowMs)
+
       case 'accepted':
         return this.#accepted(this.#at(input.edge))
+
       case 'lost':
         return this.#suspect(input.edge, nowMs)
+
       case 'silent':
         return this.#stoppedAnswering(input.edge, nowMs)
+
       case 'drained':
         return this.#fail(this.#at(input.edge), nowMs)
+
       case 'refused':
         return this.#refused(input.edge, nowMs)
+
       case 'networkChanged':
         for (const edge of this.#edges) {
-          if (edge.state !== 'failed') continue
+          if (edge.state !== 'failed') {
+            continue
+          }
+
           edge.pauses = 0
           edge.testAtMs = nowMs
         }
+
         return this.#suspect(this.#current, nowMs)
+
       case 'discovered':
         return this.#discovered(input.edge, input.rank, input.isNew, nowMs)
+
       case 'wake':
         return this.#returnIfDue(nowMs)
     }
@@ -211,7 +224,10 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   #at(edge: number): EdgeHealth {
     const health = this.#edges[edge]
-    if (health === undefined) throw new RangeError(`there is no edge ${edge}`)
+    if (health === undefined) {
+      throw new RangeError(`there is no edge ${edge}`)
+    }
+
     return health
   }
 
@@ -222,11 +238,18 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       this.#at(index).rank = rank
       return
     }
-    if (index === this.#current || index > this.#edges.length)
+
+    if (index === this.#current || index > this.#edges.length) {
       throw new RangeError(`cannot add a discovered edge at index ${index}`)
+    }
+
     const edge = untriedEdge(true, rank)
     this.#edges[index] = edge
-    if (isUsable(this.#at(this.#current))) return
+
+    if (isUsable(this.#at(this.#current))) {
+      return
+    }
+
     // No other edge works, so use this one as soon as it answers.
     edge.state = 'failed'
     edge.testAtMs = nowMs
@@ -235,8 +258,12 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   #tested(index: number, answered: boolean, nowMs: number): void {
     const edge = this.#at(index)
     edge.isTesting = false
-    if (answered) this.#answered(edge, index, nowMs)
-    else this.#silent(edge, nowMs)
+
+    if (answered) {
+      this.#answered(edge, index, nowMs)
+    } else {
+      this.#silent(edge, nowMs)
+    }
   }
 
   #answered(edge: EdgeHealth, index: number, nowMs: number): void {
@@ -244,37 +271,57 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.silentAtMs = NEVER
     edge.answeredAtMs = nowMs
     edge.isKnown = true
+
     if (edge.state === 'failed') {
       edge.state = 'recovering'
       edge.answers = 0
       edge.sinceMs = nowMs
     }
+
     if (edge.state !== 'recovering') {
       // An edge that answers tests but refuses sockets remains suspect.
-      if (edge.refusals === 0) edge.state = 'healthy'
+      if (edge.refusals === 0) {
+        edge.state = 'healthy'
+      }
+
       return
     }
+
     edge.answers++
     edge.testAtMs = nowMs + (EDGE_STEADY_MS / (EDGE_SUCCESSES - 1)) * (1 + this.#random() / 4)
-    if (!isUsable(this.#at(this.#current))) return this.#use(index, nowMs)
-    if (edge.answers < EDGE_SUCCESSES || nowMs - edge.sinceMs < edge.steadyMs) return
+
+    if (!isUsable(this.#at(this.#current))) {
+      return this.#use(index, nowMs)
+    }
+
+    if (edge.answers < EDGE_SUCCESSES || nowMs - edge.sinceMs < edge.steadyMs) {
+      return
+    }
+
     if (!this.#precedes(index)) {
       edge.state = 'healthy'
       edge.testAtMs = NEVER
       edge.pauses = 0
-    } else if (edge.returnAtMs === NEVER) edge.returnAtMs = this.#periodEnd(nowMs)
+    } else if (edge.returnAtMs === NEVER) {
+      edge.returnAtMs = this.#periodEnd(nowMs)
+    }
   }
 
   #silent(edge: EdgeHealth, nowMs: number): void {
     edge.silences++
+
     // A single failed check marks the edge as failed if it has never responded, or if it was still
     // recovering from an earlier failure.
-    if (!edge.isKnown || !isUsable(edge) || edge.silences >= EDGE_FAILURES_MAX)
+    if (!edge.isKnown || !isUsable(edge) || edge.silences >= EDGE_FAILURES_MAX) {
       return this.#fail(edge, nowMs)
+    }
+
     // A single failed check is also enough if the edge stopped answering pings and another edge has
     // responded since then. That response shows that our own network works.
-    if (this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs))
+    if (this.#edges.some(({ answeredAtMs }) => answeredAtMs >= edge.silentAtMs)) {
       return this.#fail(edge, nowMs)
+    }
+
     edge.state = 'suspect'
     edge.testAtMs = nowMs + SUSPECT_CHECK_MS * (0.5 + this.#random() / 2)
   }
@@ -284,15 +331,25 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.silences = 0
     edge.silentAtMs = NEVER
     edge.isKnown = true
-    if (edge.state === 'suspect' || edge.state === 'untried') edge.state = 'healthy'
+
+    if (edge.state === 'suspect' || edge.state === 'untried') {
+      edge.state = 'healthy'
+    }
   }
 
   /** Records a refused socket. Several refusals in quick succession count as a single failure. */
   #refused(index: number, nowMs: number): void {
     const edge = this.#at(index)
-    if (edge.state === 'failed' || nowMs - edge.refusedAtMs < SUSPECT_CHECK_MS) return
+    if (edge.state === 'failed' || nowMs - edge.refusedAtMs < SUSPECT_CHECK_MS) {
+      return
+    }
+
     edge.refusedAtMs = nowMs
-    if (++edge.refusals >= EDGE_FAILURES_MAX) return this.#fail(edge, nowMs)
+
+    if (++edge.refusals >= EDGE_FAILURES_MAX) {
+      return this.#fail(edge, nowMs)
+    }
+
     this.#suspect(index, nowMs)
   }
 
@@ -300,8 +357,11 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     const edge = this.#at(index)
     edge.silentAtMs = Math.min(edge.silentAtMs, nowMs)
     this.#suspect(index, nowMs)
+
     const next = this.#edges[this.#best(index) ?? -1]
-    if (next !== undefined && index === this.#current) next.testAtMs = nowMs
+    if (next !== undefined && index === this.#current) {
+      next.testAtMs = nowMs
+    }
   }
 
   /**
@@ -310,12 +370,24 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
    */
   #suspect(index: number, nowMs: number): void {
     const edge = this.#at(index)
-    if (edge.state === 'failed') return
-    if (edge.state !== 'recovering') edge.state = 'suspect'
+    if (edge.state === 'failed') {
+      return
+    }
+
+    if (edge.state !== 'recovering') {
+      edge.state = 'suspect'
+    }
+
     edge.testAtMs = Math.min(edge.testAtMs, nowMs)
-    if (index !== this.#current) return
+
+    if (index !== this.#current) {
+      return
+    }
+
     const next = this.#edges[this.#best(index) ?? index]
-    if (next !== undefined && next.state === 'untried') next.testAtMs = nowMs
+    if (next !== undefined && next.state === 'untried') {
+      next.testAtMs = nowMs
+    }
   }
 
   // ---- decisions --------------------------------------------------------------------------------
@@ -326,19 +398,29 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       const isRelapse = nowMs - edge.returnedAtMs < EDGE_RELAPSE_MS
       edge.steadyMs = isRelapse ? Math.min(EDGE_STEADY_MAX_MS, edge.steadyMs * 4) : EDGE_STEADY_MS
     }
+
     edge.returnedAtMs = undefined
     edge.state = 'failed'
     edge.returnAtMs = NEVER
     edge.refusals = 0
+
     const pauseMs = backoffMs(edge.pauses++, EDGE_PAUSE_MIN_MS, EDGE_PAUSE_MAX_MS)
     edge.testAtMs = nowMs + pauseMs * (0.5 + this.#random() / 2)
-    if (edge !== this.#at(this.#current)) return
+
+    if (edge !== this.#at(this.#current)) {
+      return
+    }
+
     const next = this.#best(this.#current)
-    if (next !== undefined) this.#use(next, nowMs)
-    else {
+    if (next !== undefined) {
+      this.#use(next, nowMs)
+    } else {
       // No edge works, so test them all and use the first that answers.
-      for (const other of this.#edges)
-        if (other !== edge && other.rank !== NEVER) other.testAtMs = Math.min(other.testAtMs, nowMs)
+      for (const other of this.#edges) {
+        if (other !== edge && other.rank !== NEVER) {
+          other.testAtMs = Math.min(other.testAtMs, nowMs)
+        }
+      }
     }
   }
 
@@ -354,6 +436,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
             : []
         })
         .sort((one, other) => one.rank - other.rank)[0]?.index
+
     return usable(false) ?? usable(true)
   }
 
@@ -366,13 +449,24 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     const edge = this.#at(index)
     edge.returnAtMs = NEVER
     edge.pauses = 0
-    if (edge.discovered && edge.state === 'untried') edge.testAtMs = nowMs
+
+    if (edge.discovered && edge.state === 'untried') {
+      edge.testAtMs = nowMs
+    }
+
     if (edge.state === 'recovering') {
       edge.state = 'healthy'
       edge.testAtMs = NEVER
-      if (isUsable(this.#at(this.#current)) && index !== this.#current) edge.returnedAtMs = nowMs
+
+      if (isUsable(this.#at(this.#current)) && index !== this.#current) {
+        edge.returnedAtMs = nowMs
+      }
     }
-    if (index === this.#current) return
+
+    if (index === this.#current) {
+      return
+    }
+
     this.#current = index
     this.#effects.push({ kind: 'use', edge: index })
   }
@@ -384,19 +478,33 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   #returnIfDue(nowMs: number): void {
     for (const [index, edge] of this.#edges.entries()) {
-      if (edge.returnAtMs > nowMs) continue
+      if (edge.returnAtMs > nowMs) {
+        continue
+      }
+
       edge.returnAtMs = NEVER
-      if (this.#precedes(index)) this.#use(index, nowMs)
-      else edge.state = 'healthy'
+
+      if (this.#precedes(index)) {
+        this.#use(index, nowMs)
+      } else {
+        edge.state = 'healthy'
+      }
     }
   }
 
   #testDue(nowMs: number): void {
     const hasListed = this.#edges.some(({ discovered, state }) => !discovered && state !== 'failed')
     for (const [index, edge] of this.#edges.entries()) {
-      if (edge.testAtMs > nowMs) continue
+      if (edge.testAtMs > nowMs) {
+        continue
+      }
+
       edge.testAtMs = NEVER
-      if (edge.isTesting || (edge.discovered && index !== this.#current && hasListed)) continue
+
+      if (edge.isTesting || (edge.discovered && index !== this.#current && hasListed)) {
+        continue
+      }
+
       edge.isTesting = true
       this.#effects.push({ kind: 'test', edge: index })
     }

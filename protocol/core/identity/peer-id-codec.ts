@@ -20,14 +20,17 @@ function fromBase32(text: string): Uint8Array {
   const bytes: number[] = []
   let bits = 0
   let pending = 0
+
   for (const digit of text) {
     pending = (pending << 5) | BASE32_ALPHABET.indexOf(digit)
     bits += 5
+
     if (bits >= 8) {
       bits -= 8
       bytes.push((pending >>> bits) & 255)
       pending &= (1 << bits) - 1
     }
   }
+
   return Uint8Array.from(bytes)
 }

@@ -18,17 +18,25 @@ export const BASE32_ALPHABET = 'abcdefghijklmnopqrstuvwxyz234567'
 export const PEER_ID_FORM = /^bciq[a-p][a-z2-7]{50}[aiqy]$/
 
 export function peerIdText(bytes: Uint8Array): PeerId {
-  if (bytes.length !== PEER_ID_BYTES)
+  if (bytes.length !== PEER_ID_BYTES) {
     throw new RangeError(`a peer id has ${PEER_ID_BYTES} bytes, not ${bytes.length}`)
+  }
+
   const multihash = new Uint8Array(MULTIHASH_SHA256.length + PEER_ID_BYTES)
   multihash.set(MULTIHASH_SHA256)
   multihash.set(bytes, MULTIHASH_SHA256.length)
+
   return `b${toBase32(multihash)}` as PeerId
 }
 
 export function checkPeerId(text: string): asserts text is PeerId {
-  if (typeof text !== 'string') throw new TypeError('a peer id must be a string')
-  if (!isPeerId(text)) throw new RangeError(`not a peer id: ${JSON.stringify(text)}`)
+  if (typeof text !== 'string') {
+    throw new TypeError('a peer id must be a string')
+  }
+
+  if (!isPeerId(text)) {
+    throw new RangeError(`not a peer id: ${JSON.stringify(text)}`)
+  }
 }
 
 export function isPeerId(text: string): text is PeerId {
@@ -43,15 +51,21 @@ function toBase32(bytes: Uint8Array): string {
   const codes: number[] = []
   let bits = 0
   let pending = 0
+
   for (let at = 0; at < bytes.length; at++) {
     pending = (pending << 8) | (bytes[at] as number)
     bits += 8
+
     while (bits >= 5) {
       bits -= 5
       codes.push(BASE32_ALPHABET.charCodeAt((pending >>> bits) & 31))
       pending &= (1 << bits) - 1
     }
   }
-  if (bits > 0) codes.push(BASE32_ALPHABET.charCodeAt((pending << (5 - bits)) & 31))
+
+  if (bits > 0) {
+    codes.push(BASE32_ALPHABET.charCodeAt((pending << (5 - bits)) & 31))
+  }
+
   return String.fromCharCode(...codes)
 }

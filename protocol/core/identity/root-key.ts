@@ -31,5 +31,6 @@ export async function identityFromRoot(
   const seed = await suite.hash.expand(root, IDENTITY_LABEL, SIZES.signatureSeed)
   const identity = await identityFromSeed(suite, seed)
   seed.fill(0)
+
   return identity
 }

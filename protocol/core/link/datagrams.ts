@@ -36,5 +36,6 @@ export function unpackDatagram(bytes: Uint8Array, repeater: Repeater | undefined
   if (datagram !== undefined && repeater !== undefined) {
     return repeater.receive(datagram)
   }
+
   return datagram?.kind === 'original' ? datagram : {}
 }

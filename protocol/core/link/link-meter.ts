@@ -44,7 +44,10 @@ export class LinkMeter {
   }
 
   sent(bytes: number, nowMs: number): void {
-    if (this.#pendingBytes === 0) this.#interval = { sinceMs: nowMs, bytes: 0, peakBytes: 0 }
+    if (this.#pendingBytes === 0) {
+      this.#interval = { sinceMs: nowMs, bytes: 0, peakBytes: 0 }
+    }
+
     this.#pendingBytes += bytes
     this.#interval.peakBytes = Math.max(this.#interval.peakBytes, this.#pendingBytes)
   }
@@ -55,19 +58,33 @@ export class LinkMeter {
    */
   settled(bytes: number, outcome: Via | 'failed' | 'cancelled', nowMs: number): void {
     this.#pendingBytes -= bytes
-    if (outcome === 'cancelled') return
+
+    if (outcome === 'cancelled') {
+      return
+    }
+
     const before = this.#reliability ?? 0
     const weight = 1 / Math.min(++this.#messages, RELIABILITY_MESSAGES)
     this.#reliability = before + weight * (Number(outcome !== 'failed') - before)
-    if (outcome === 'failed') return
+
+    if (outcome === 'failed') {
+      return
+    }
+
     this.#interval.bytes += bytes
+
     const { sinceMs, peakBytes, bytes: acknowledged } = this.#interval
-    if (this.#pendingBytes > 0 && nowMs - sinceMs < INTERVAL_MS) return
-    if (peakBytes >= BACKLOG_BYTES)
+    if (this.#pendingBytes > 0 && nowMs - sinceMs < INTERVAL_MS) {
+      return
+    }
+
+    if (peakBytes >= BACKLOG_BYTES) {
       this.#kbps[outcome] = smoothed(
         this.#kbps[outcome],
         (8 * acknowledged) / Math.max(1, nowMs - sinceMs),
       )
+    }
+
     this.#interval = { sinceMs: nowMs, bytes: 0, peakBytes: this.#pendingBytes }
   }
 }

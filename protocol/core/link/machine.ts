@@ -265,8 +265,12 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     for (const lane of LANES) {
       times.push(this.#sending[lane]?.nextDeadlineMs())
       times.push(this.#sending[lane]?.resendAtMs)
-      if (this.#owed.has(lane)) times.push(this.#acknowledgedAtMs[lane] + spacingOf(lane))
+
+      if (this.#owed.has(lane)) {
+        times.push(this.#acknowledgedAtMs[lane] + spacingOf(lane))
+      }
     }
+
     const due = times.filter((time) => time !== undefined)
     return due.length === 0 ? undefined : Math.min(...due)
   }
@@ -276,6 +280,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     this.#expectsVerdict = false
     this.#receive(input, nowMs)
     this.#settle(nowMs)
+
     return this.#effects
   }
 
@@ -293,43 +298,71 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
           expired: false,
         })
       }
+
       case 'cancel':
-        for (const lane of LANES) this.#sending[lane]?.cancel(input.token)
+        for (const lane of LANES) {
+          this.#sending[lane]?.cancel(input.token)
+        }
         return
+
       case 'datagram':
-        if (this.#path === undefined) return
+        if (this.#path === undefined) {
+          return
+        }
+
         for (const data of (this.#path === 'webrtc' && this.#direct?.pack(input.data, nowMs)) || [
           input.data,
-        ])
+        ]) {
           this.#transmit(this.#path, 'gossip', { kind: 'linkDatagram', data }, nowMs)
+        }
+
         return
+
       case 'frame':
         return this.#frame(input.path, input.bytes, nowMs)
+
       case 'pathUp':
         if (input.path === 'relay') {
           this.#relayUp = true
-          for (const lane of LANES) this.#sending[lane]?.measured(input.roundTripMs)
+          for (const lane of LANES) {
+            this.#sending[lane]?.measured(input.roundTripMs)
+          }
         } else {
           this.#direct = input.health
           this.#direct.opened(nowMs)
         }
+
         return
+
       case 'pathDown':
-        if (input.path === 'relay') this.#relayUp = false
-        else this.#direct?.closed()
+        if (input.path === 'relay') {
+          this.#relayUp = false
+        } else {
+          this.#direct?.closed()
+        }
+
         return
+
       case 'verdict':
-        if (input.ticket.epoch !== this.#receiving?.epoch) return
+        if (input.ticket.epoch !== this.#receiving?.epoch) {
+          return
+        }
+
         this.#receiving.lanes[input.ticket.lane]?.decide(input.ticket.seq, input.rejection)
         return this.#owe(input.ticket.lane, this.#owed.get(input.ticket.lane) ?? this.#path)
+
       case 'consumed':
         return this.#consumed(input.lane, input.bytes)
+
       case 'abandon':
         for (const lane of LANES) {
-          for (const { token } of this.#sending[lane]?.abandon() ?? [])
+          for (const { token } of this.#sending[lane]?.abandon() ?? []) {
             this.#emit({ kind: 'settled', token, outcome: 'abandoned' })
+          }
         }
+
         return
+
       case 'wake':
         return
     }
@@ -337,26 +370,46 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   /** Runs after every input to choose the path, expire messages, and send whatever is due. */
   #settle(nowMs: number): void {
-    if (this.#direct?.check(nowMs)) this.#emit({ kind: 'directSilent' })
-    for (const [path, token] of this.#direct?.pingsDue(this.#relayUp, nowMs) ?? [])
+    if (this.#direct?.check(nowMs)) {
+      this.#emit({ kind: 'directSilent' })
+    }
+
+    for (const [path, token] of this.#direct?.pingsDue(this.#relayUp, nowMs) ?? []) {
       this.#transmit(path, 'control', { kind: 'linkPing', token })
+    }
+
     this.#choosePath()
+
     for (const lane of LANES) {
       const sending = this.#sending[lane]
-      for (const { token } of sending?.expire(nowMs) ?? [])
+      for (const { token } of sending?.expire(nowMs) ?? []) {
         this.#emit({ kind: 'settled', token, outcome: 'timeout' })
-      if (sending !== undefined) this.#pump(sending, nowMs)
-      if (!this.#expectsVerdict) this.#acknowledge(lane, nowMs)
+      }
+
+      if (sending !== undefined) {
+        this.#pump(sending, nowMs)
+      }
+
+      if (!this.#expectsVerdict) {
+        this.#acknowledge(lane, nowMs)
+      }
     }
   }
 
   #choosePath(): void {
     const relay = this.#relayUp ? 'relay' : undefined
     const path = this.#direct?.choose(relay) ?? relay
-    if (path !== this.#path) this.#emit({ kind: 'pathChanged', path })
+    if (path !== this.#path) {
+      this.#emit({ kind: 'pathChanged', path })
+    }
+
     this.#path = path
+
     const isDirectAlive = this.#direct?.isAlive === true
-    if (isDirectAlive !== this.#isDirectAlive) this.#emit({ kind: 'directChanged' })
+    if (isDirectAlive !== this.#isDirectAlive) {
+      this.#emit({ kind: 'directChanged' })
+    }
+
     this.#isDirectAlive = isDirectAlive
   }
 
@@ -364,7 +417,11 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
     const path =
       sending.lane === 'streams' && this.#direct?.keepsStreams(nowMs) ? 'webrtc' : this.#path
     const moved = sending.moveTo(this.#epoch, path, this.windowBytesMax, nowMs)
-    if (path === undefined) return
+
+    if (path === undefined) {
+      return
+    }
+
     this.#transmitAll(path, moved, nowMs)
     const roundTripMs = this.roundTripMs(path) ?? RESEND_MIN_MS
     this.#transmitAll(
@@ -372,16 +429,25 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
       sending.resend(this.#epoch, path, roundTripMs, this.windowBytesMax, nowMs),
       nowMs,
     )
-    if (sending.takeUnanswered() && path === 'relay') this.#emit({ kind: 'unanswered' })
+
+    if (sending.takeUnanswered() && path === 'relay') {
+      this.#emit({ kind: 'unanswered' })
+    }
+
     for (;;) {
       const frame = sending.next(this.#epoch, path, this.windowBytesMax, nowMs)
-      if (frame === undefined) return
+      if (frame === undefined) {
+        return
+      }
+
       this.#transmitAll(path, [frame], nowMs)
-      if (this.#relayUp && this.#direct)
+
+      if (this.#relayUp && this.#direct) {
         this.#transmitAll(
           path === 'relay' ? 'webrtc' : 'relay',
           this.#direct.copiesOf(sending, this.#epoch),
         )
+      }
     }
   }
 
@@ -389,22 +455,33 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
 
   #frame(path: PathName, bytes: Uint8Array, nowMs: number): void {
     const frame = tryDecode(bytes)
-    if (this.#direct?.received(path, frame, nowMs)) this.#emit({ kind: 'directResponsive' })
+    if (this.#direct?.received(path, frame, nowMs)) {
+      this.#emit({ kind: 'directResponsive' })
+    }
+
     switch (frame?.kind) {
       case 'linkData':
         return this.#data(frame, path)
+
       case 'linkAck':
         return this.#acknowledged(frame, path, nowMs)
+
       case 'linkDatagram': {
         const { data, report }: Unpacked =
           path === 'relay' ? frame : (this.#direct?.unpack(frame.data) ?? {})
-        if (report) this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })
+        if (report) {
+          this.#transmit(path, 'control', { kind: 'linkDatagram', data: report })
+        }
+
         return data && this.#emit({ kind: 'deliverDatagram', data, via: path })
       }
+
       case 'linkPing':
         return this.#transmit(path, 'control', { kind: 'linkPong', token: frame.token })
+
       case 'linkPong':
         return this.#measured(path, this.#direct?.ponged(path, frame.token, nowMs))
+
       default:
         return this.#emit({
           kind: 'drop',
@@ -414,19 +491,30 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #data(frame: LinkDataFrame, path: PathName): void {
-    if (frame.base > frame.seq) return this.#emit({ kind: 'drop', reason: 'malformed' })
+    if (frame.base > frame.seq) {
+      return this.#emit({ kind: 'drop', reason: 'malformed' })
+    }
+
     const receiving = this.#receivingFor(frame.epoch)
-    if (receiving === undefined) return this.#emit({ kind: 'drop', reason: 'stale' })
+    if (receiving === undefined) {
+      return this.#emit({ kind: 'drop', reason: 'stale' })
+    }
+
     const needsVerdicts = this.#hasVerdicts(frame.lane)
     const lane =
       receiving.lanes[frame.lane] ??
       new ReceivingLane({ next: frame.base, rejected: [] }, this.#held[frame.lane], needsVerdicts)
     receiving.lanes[frame.lane] = lane
+
     const { messages, drop } = lane.take(frame)
-    if (drop !== undefined) this.#emit({ kind: 'drop', reason: drop })
+    if (drop !== undefined) {
+      this.#emit({ kind: 'drop', reason: drop })
+    }
+
     this.#owe(frame.lane, path)
     this.#expectsVerdict = needsVerdicts && messages.length > 0
-    for (const { data, seq } of messages)
+
+    for (const { data, seq } of messages) {
       this.#emit({
         kind: 'deliver',
         lane: frame.lane,
@@ -434,6 +522,7 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
         via: path,
         ticket: { lane: frame.lane, epoch: frame.epoch, seq },
       })
+    }
   }
 
   #hasVerdicts(lane: Lane): boolean {
@@ -444,27 +533,43 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
    * A higher epoch means that the peer has restarted the link. A frame with a lower epoch is stale.
    */
   #receivingFor(epoch: number): Receiving | undefined {
-    if (this.#receiving !== undefined && epoch < this.#receiving.epoch) return undefined
+    if (this.#receiving !== undefined && epoch < this.#receiving.epoch) {
+      return undefined
+    }
+
     if (this.#receiving?.epoch !== epoch) {
       this.#receiving = { epoch, lanes: {} }
       this.#owed.clear() // These acknowledgements were for the old epoch.
     }
+
     return this.#receiving
   }
 
   #acknowledged(frame: FrameOf<'linkAck'>, path: PathName, nowMs: number): void {
-    if (frame.epoch !== this.#epoch) return this.#emit({ kind: 'drop', reason: 'stale' })
+    if (frame.epoch !== this.#epoch) {
+      return this.#emit({ kind: 'drop', reason: 'stale' })
+    }
+
     const sending = this.#sendingOn(frame.lane)
     const { settled, roundTrip, drop } = sending.acknowledge(frame.next, frame.windowBytes, nowMs)
-    if (drop === undefined) this.#direct?.answered(path, nowMs, this.bytesInFlight > 0)
-    else this.#emit({ kind: 'drop', reason: drop })
+    if (drop === undefined) {
+      this.#direct?.answered(path, nowMs, this.bytesInFlight > 0)
+    } else {
+      this.#emit({ kind: 'drop', reason: drop })
+    }
+
     // Round-trip times on the streams lane are ignored, because they mostly consist of time spent
     // behind other stream data.
-    if (roundTrip !== undefined && CHANNEL_OF[frame.lane] === 'control')
+    if (roundTrip !== undefined && CHANNEL_OF[frame.lane] === 'control') {
       this.#measured(roundTrip.via, roundTrip.ms)
+    }
+
     const rejections = new Map(frame.rejected.map(({ seq, reason }) => [seq, reason]))
     for (const { message, seq, via } of settled) {
-      if (message.expired) continue
+      if (message.expired) {
+        continue
+      }
+
       const { token } = message
       const reason = rejections.get(seq)
       this.#emit(
@@ -483,13 +588,22 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   #consumed(lane: Lane, bytes: number): void {
     const held = this.#held[lane]
     held.bytes = Math.max(0, held.bytes - bytes - LINK_OVERHEAD_BYTES)
-    if (this.#advertised[lane] < LINK_WINDOW_BYTES / 2) this.#owe(lane, this.#path)
+
+    if (this.#advertised[lane] < LINK_WINDOW_BYTES / 2) {
+      this.#owe(lane, this.#path)
+    }
   }
 
   #measured(via: PathName, ms: number | undefined): void {
-    if (ms === undefined) return
-    if (via === 'webrtc') this.#direct?.measured(ms)
-    else this.#relayRoundTripMs = smoothed(this.#relayRoundTripMs, ms)
+    if (ms === undefined) {
+      return
+    }
+
+    if (via === 'webrtc') {
+      this.#direct?.measured(ms)
+    } else {
+      this.#relayRoundTripMs = smoothed(this.#relayRoundTripMs, ms)
+    }
   }
 
   // ---- sending -------------------------------------------------------------------------------
@@ -500,24 +614,37 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #owe(lane: Lane, path: PathName | undefined): void {
-    if (path !== undefined && this.#receiving?.lanes[lane] !== undefined) this.#owed.set(lane, path)
+    if (path !== undefined && this.#receiving?.lanes[lane] !== undefined) {
+      this.#owed.set(lane, path)
+    }
   }
 
   #acknowledge(lane: Lane, nowMs: number): void {
     const path = this.#owed.get(lane)
     const receiving = this.#receiving
     const state = receiving?.lanes[lane]
-    if (path === undefined || receiving === undefined || state === undefined) return
+    if (path === undefined || receiving === undefined || state === undefined) {
+      return
+    }
+
     const isEarly = nowMs - this.#acknowledgedAtMs[lane] < spacingOf(lane)
-    if (isEarly && state.unacknowledgedBytes < ACK_AFTER_BYTES) return
+    if (isEarly && state.unacknowledgedBytes < ACK_AFTER_BYTES) {
+      return
+    }
+
     state.unacknowledgedBytes = 0
     this.#owed.delete(lane)
     this.#acknowledgedAtMs[lane] = nowMs
+
     const way = path === 'webrtc' ? this.#direct?.up : this.#relayUp
     const to = way ? path : this.#path
-    if (to === undefined) return
+    if (to === undefined) {
+      return
+    }
+
     const { acknowledgement, windowBytes } = state
     this.#advertised[lane] = windowBytes
+
     // Acknowledgements always use the `control` channel, because on the `bulk` channel they would
     // wait behind our own stream data.
     this.#transmit(to, 'control', {
@@ -530,11 +657,16 @@ export class LinkMachine implements Machine<LinkInput, LinkEffect> {
   }
 
   #transmitAll(path: PathName, frames: readonly LinkDataFrame[], nowMs?: number): void {
-    for (const frame of frames) this.#transmit(path, CHANNEL_OF[frame.lane], frame, nowMs)
+    for (const frame of frames) {
+      this.#transmit(path, CHANNEL_OF[frame.lane], frame, nowMs)
+    }
   }
 
   #transmit(path: PathName, channel: ChannelName, frame: LinkFrame, nowMs?: number): void {
-    if (nowMs !== undefined) this.#direct?.sent(path, frame, nowMs)
+    if (nowMs !== undefined) {
+      this.#direct?.sent(path, frame, nowMs)
+    }
+
     this.#emit({ kind: 'transmit', path, channel, frame: encodeInPieces(frame) })
   }
 

@@ -131,6 +131,7 @@ export class PathHealth {
     if (!this.up) {
       return undefined
     }
+
     return this.#isIdle ? nowMs : Math.max(this.#receivedAtMs, this.#wokeAtMs)
   }
 
@@ -146,7 +147,10 @@ export class PathHealth {
 
   /** Returns the path for messages. `relay` is undefined while the relay is down. */
   choose(relay: 'relay' | undefined): PathName | undefined {
-    if (this.#state.kind === 'alive') return this.#choice.path
+    if (this.#state.kind === 'alive') {
+      return this.#choice.path
+    }
+
     return relay ?? (this.up ? 'webrtc' : undefined)
   }
 
@@ -174,6 +178,7 @@ export class PathHealth {
   /** The path is used at once, because opening it has taken a round trip on it. */
   opened(nowMs: number): void {
     this.#choice.opened()
+
     // The peer may have a new link, which numbers its datagrams from the start.
     this.#repeater = undefined
     this.#state = { kind: 'alive', sinceMs: nowMs }
@@ -201,23 +206,42 @@ export class PathHealth {
    */
   received(path: PathName, frame: Frame | undefined, nowMs: number): boolean {
     this.#count(frame, nowMs)
-    if (path === 'relay' || this.#state.kind === 'down') return false
+
+    if (path === 'relay' || this.#state.kind === 'down') {
+      return false
+    }
+
     this.#receivedAtMs = nowMs
-    if (frame?.kind === 'linkAck' || frame?.kind === 'linkPong') this.#unansweredSinceMs = undefined
-    if (this.#state.kind !== 'silent' && this.#hasAnswered) return false
+
+    if (frame?.kind === 'linkAck' || frame?.kind === 'linkPong') {
+      this.#unansweredSinceMs = undefined
+    }
+
+    if (this.#state.kind !== 'silent' && this.#hasAnswered) {
+      return false
+    }
+
     const forMs = backoffMs(this.#relapses - 1, PATH_PROVING_MS, PATH_PROVING_MAX_MS)
     this.#state = this.#hasAnswered
       ? { kind: 'proving', untilMs: nowMs + forMs }
       : { kind: 'alive', sinceMs: nowMs }
     this.#hasAnswered = true
+
     return true
   }
 
   sent(path: PathName, frame: Frame, nowMs: number): void {
     this.#count(frame, nowMs)
-    if (frame.kind !== 'linkData') return
-    if (path === 'relay') this.#choice.sentOnRelay(nowMs)
-    else this.#owedSinceMs ??= nowMs
+
+    if (frame.kind !== 'linkData') {
+      return
+    }
+
+    if (path === 'relay') {
+      this.#choice.sentOnRelay(nowMs)
+    } else {
+      this.#owedSinceMs ??= nowMs
+    }
   }
 
   #count(frame: Frame | undefined, nowMs: number): void {
@@ -231,7 +255,10 @@ export class PathHealth {
       const isBulk = frame.lane === 'streams' && frame.fragment.length > FRAGMENT_BYTES_MAX / 2
       this.#choice.carried(isBulk ? Number.POSITIVE_INFINITY : frame.fragment.length, nowMs)
     }
-    if (frame?.kind === 'linkDatagram') this.#choice.carried(frame.data.length, nowMs)
+
+    if (frame?.kind === 'linkDatagram') {
+      this.#choice.carried(frame.data.length, nowMs)
+    }
   }
 
   /** Returns what to send on the direct path for one datagram. */
@@ -261,16 +288,27 @@ export class PathHealth {
   copiesOf(sending: SendingLane, epoch: number): LinkDataFrame[] {
     const { inFlight, lane, bytesInFlight } = sending
     const message = inFlight.at(inFlight.length - 1)?.message
-    if (lane !== 'control' || message?.priority !== 'critical' || !this.up) return []
+    if (lane !== 'control' || message?.priority !== 'critical' || !this.up) {
+      return []
+    }
+
     const bytes = bytesInFlight + message.data.length - message.cut
-    if (bytes > FRAGMENT_BYTES_MAX || this.#settings.redundancy === 'off') return []
+    if (bytes > FRAGMENT_BYTES_MAX || this.#settings.redundancy === 'off') {
+      return []
+    }
+
     this.#hasCopied = true
+
     const copies: LinkDataFrame[] = []
     for (let i = inFlight.length - 1; i >= 0; i--) {
       const fragment = inFlight.at(i)
-      if (fragment?.repeated !== false) break
+      if (fragment?.repeated !== false) {
+        break
+      }
+
       copies.push(sending.again(fragment, epoch, fragment.via, fragment.sentAtMs))
     }
+
     return copies.reverse()
   }
 
@@ -278,15 +316,23 @@ export class PathHealth {
   answered(path: PathName, nowMs: number, moreOwed: boolean): void {
     // If both copies of a message arrive, only one of them may be acknowledged. A ping then keeps
     // the direct path from looking silent.
-    if (path === 'relay' && this.#hasCopied && this.#pendingPing === undefined)
+    if (path === 'relay' && this.#hasCopied && this.#pendingPing === undefined) {
       this.#isPingDue = this.#owedSinceMs !== undefined
-    if (path === 'relay') this.#choice.answeredOnRelay(nowMs, moreOwed)
-    else this.#owedSinceMs = moreOwed && this.#choice.path === 'webrtc' ? nowMs : undefined
+    }
+
+    if (path === 'relay') {
+      this.#choice.answeredOnRelay(nowMs, moreOwed)
+    } else {
+      this.#owedSinceMs = moreOwed && this.#choice.path === 'webrtc' ? nowMs : undefined
+    }
   }
 
   measured(roundTripMs: number): void {
     const known = this.#roundTripMs
-    if (known !== undefined) this.#jitterMs += (Math.abs(roundTripMs - known) - this.#jitterMs) / 4
+    if (known !== undefined) {
+      this.#jitterMs += (Math.abs(roundTripMs - known) - this.#jitterMs) / 4
+    }
+
     this.#roundTripMs = smoothed(known, roundTripMs)
   }
 
@@ -294,11 +340,19 @@ export class PathHealth {
   ponged(path: PathName, token: number, nowMs: number): number | undefined {
     if (path === 'relay' || token !== this.#token) {
       const roundTripMs = this.#choice.ponged(path, token, nowMs)
-      if (path === 'webrtc' && roundTripMs !== undefined) this.#owedSinceMs = undefined
+      if (path === 'webrtc' && roundTripMs !== undefined) {
+        this.#owedSinceMs = undefined
+      }
+
       return roundTripMs
     }
+
     this.#owedSinceMs = undefined
-    if (this.#pendingPing === token) this.#loss -= this.#loss / LOSS_PINGS
+
+    if (this.#pendingPing === token) {
+      this.#loss -= this.#loss / LOSS_PINGS
+    }
+
     this.#pendingPing = undefined
     return nowMs - this.#pingedAtMs
   }
@@ -306,15 +360,25 @@ export class PathHealth {
   /** Returns true if the path has just become silent. */
   check(nowMs: number): boolean {
     const state = this.#state
-    if (state.kind === 'proving' && nowMs >= state.untilMs)
+    if (state.kind === 'proving' && nowMs >= state.untilMs) {
       this.#state = { kind: 'alive', sinceMs: nowMs }
+    }
+
     this.#unansweredSinceMs ??= state.kind === 'silent' ? nowMs : this.#owedSinceMs
-    if (nowMs < this.#suspectAtMs()) return false
-    if (state.kind !== 'alive' && state.kind !== 'proving') return false
+
+    if (nowMs < this.#suspectAtMs()) {
+      return false
+    }
+
+    if (state.kind !== 'alive' && state.kind !== 'proving') {
+      return false
+    }
+
     const steady = state.kind === 'alive' && nowMs - state.sinceMs >= PATH_STEADY_MS
     this.#relapses = steady ? 1 : this.#relapses + 1
     this.#state = { kind: 'silent' }
     this.#owedSinceMs = undefined
+
     return state.kind === 'alive'
   }
 
@@ -331,13 +395,25 @@ export class PathHealth {
       this.#owedSinceMs ??= nowMs
       return PATHS.map((path) => [path, token])
     }
-    if (this.#state.kind === 'down' || nowMs < this.#nextPingMs()) return []
+
+    if (this.#state.kind === 'down' || nowMs < this.#nextPingMs()) {
+      return []
+    }
+
     this.#pingedAtMs = nowMs
     this.#isPingDue = false
-    if (this.#pendingPing !== undefined) this.#loss += (1 - this.#loss) / LOSS_PINGS
+
+    if (this.#pendingPing !== undefined) {
+      this.#loss += (1 - this.#loss) / LOSS_PINGS
+    }
+
     this.#token = (this.#token + 1) >>> 0
     this.#pendingPing = this.#token
-    if (this.#state.kind !== 'silent') this.#owedSinceMs ??= nowMs
+
+    if (this.#state.kind !== 'silent') {
+      this.#owedSinceMs ??= nowMs
+    }
+
     return [['webrtc', this.#token]]
   }
 
@@ -354,14 +430,21 @@ export class PathHealth {
     if (this.#isIdle && !isIdle) {
       this.#wokeAtMs = nowMs
     }
+
     this.#isIdle = isIdle
   }
 
   wakeAtMs(): number | undefined {
     const state = this.#state
-    if (state.kind === 'down') return undefined
+    if (state.kind === 'down') {
+      return undefined
+    }
+
     const times = [this.#nextPingMs(), this.#suspectAtMs(), this.#choice.wakeAtMs]
-    if (state.kind === 'proving') times.push(state.untilMs)
+    if (state.kind === 'proving') {
+      times.push(state.untilMs)
+    }
+
     return Math.min(...times)
   }
 
@@ -370,8 +453,10 @@ export class PathHealth {
    * incoming frames. If frames still arrive but our own go unanswered, the timeout is longer.
    */
   #suspectAtMs(): number {
-    if (this.#owedSinceMs === undefined || this.#state.kind === 'silent')
+    if (this.#owedSinceMs === undefined || this.#state.kind === 'silent') {
       return Number.POSITIVE_INFINITY
+    }
+
     const timeoutMs = silentAfterMs(this.#roundTripMs ?? PATH_SILENCE_MS, this.#jitterMs)
     const silentMs = Math.max(this.#owedSinceMs, this.#receivedAtMs) + timeoutMs
     return Math.min(silentMs, this.#owedSinceMs + 3 * PATH_SILENCE_MS)
@@ -379,12 +464,18 @@ export class PathHealth {
 
   #nextPingMs(): number {
     const { kind } = this.#state
-    if (this.#isPingDue) return this.#pingedAtMs
-    if (kind === 'silent' || kind === 'proving') return this.#pingedAtMs + PATH_SILENCE_MIN_MS
+    if (this.#isPingDue) {
+      return this.#pingedAtMs
+    }
+
+    if (kind === 'silent' || kind === 'proving') {
+      return this.#pingedAtMs + PATH_SILENCE_MIN_MS
+    }
 
     const activeMs = this.#settings.pingIntervalMs ?? PATH_PING_MS
     const idleMs = PATH_IDLE_PING_MS + (this.#idle.polite ? POLITE_DELAY_MS : 0)
     const intervalMs = this.#isIdle ? Math.max(activeMs, idleMs) : activeMs
+
     return Math.max(this.#receivedAtMs, this.#pingedAtMs) + intervalMs
   }
 }

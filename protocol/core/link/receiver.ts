@@ -85,6 +85,7 @@ export class ReceivingLane {
     const rejected = this.#rejected
       .filter(({ seq }) => seq < decidedUntil)
       .sort((a, b) => a.seq - b.seq)
+
     return {
       next: rejected[REJECTIONS_MAX]?.seq ?? decidedUntil,
       rejected: rejected.slice(0, REJECTIONS_MAX),
@@ -96,7 +97,9 @@ export class ReceivingLane {
   }
 
   decide(seq: number, reason: Rejection | undefined): void {
-    if (this.#undecided.delete(seq) && reason !== undefined) this.#rejected.push({ seq, reason })
+    if (this.#undecided.delete(seq) && reason !== undefined) {
+      this.#rejected.push({ seq, reason })
+    }
   }
 
   get windowBytes(): number {
@@ -105,26 +108,43 @@ export class ReceivingLane {
 
   take(frame: LinkDataFrame): ReceiveResult {
     this.#forgetBefore(frame.base)
-    if (frame.base > this.#next) this.#skipTo(frame.base)
-    if (frame.seq < this.#next || this.#early.has(frame.seq))
+
+    if (frame.base > this.#next) {
+      this.#skipTo(frame.base)
+    }
+
+    if (frame.seq < this.#next || this.#early.has(frame.seq)) {
       return { messages: [], drop: 'duplicate' }
+    }
+
     // The next expected fragment is exempt from the reorder limit.
     const ahead = frame.seq - this.#next
     const full =
       this.#held.bytes >= LINK_WINDOW_BYTES || (ahead > 0 && this.#earlyBytes > LINK_WINDOW_BYTES)
+
     // A sender that ignores our rejections must not be able to grow the rejection list without
     // bound.
-    if (full || ahead > AHEAD_MAX || this.#rejected.length > AHEAD_MAX)
+    if (full || ahead > AHEAD_MAX || this.#rejected.length > AHEAD_MAX) {
       return { messages: [], drop: 'over-window' }
-    if (frame.fragment.length > FRAGMENT_BYTES_MAX) return { messages: [], drop: 'too-large' }
+    }
+
+    if (frame.fragment.length > FRAGMENT_BYTES_MAX) {
+      return { messages: [], drop: 'too-large' }
+    }
+
     this.#early.set(frame.seq, { ...frame, fragment: detached(frame.fragment) })
     this.#earlyBytes += costOf(frame.fragment)
     this.unacknowledgedBytes += frame.fragment.length
+
     const messages: ReceivedMessage[] = []
     let tooLarge = false
+
     for (let next = this.#takeEarly(); next !== undefined; next = this.#takeEarly()) {
-      if (!this.#append(next, messages)) tooLarge = true
+      if (!this.#append(next, messages)) {
+        tooLarge = true
+      }
     }
+
     return tooLarge ? { messages, drop: 'too-large' } : { messages }
   }
 
@@ -133,10 +153,15 @@ export class ReceivingLane {
    * outcome.
    */
   #forgetBefore(base: number): void {
-    if (this.#rejected.some(({ seq }) => seq < base))
+    if (this.#rejected.some(({ seq }) => seq < base)) {
       this.#rejected = this.#rejected.filter(({ seq }) => seq >= base)
+    }
+
     for (const seq of this.#undecided) {
-      if (seq >= base) return
+      if (seq >= base) {
+        return
+      }
+
       this.#undecided.delete(seq)
     }
   }
@@ -144,20 +169,28 @@ export class ReceivingLane {
   /** Skips ahead, because the sender has abandoned all fragments before `base`. */
   #skipTo(base: number): void {
     for (const [seq, { fragment }] of this.#early) {
-      if (seq >= base) continue
+      if (seq >= base) {
+        continue
+      }
+
       this.#early.delete(seq)
       this.#earlyBytes -= costOf(fragment)
     }
+
     this.#pieces = []
     this.#next = base
   }
 
   #takeEarly(): LinkDataFrame | undefined {
     const frame = this.#early.get(this.#next)
-    if (frame === undefined) return undefined
+    if (frame === undefined) {
+      return undefined
+    }
+
     this.#early.delete(this.#next)
     this.#earlyBytes -= costOf(frame.fragment)
     this.#next++
+
     return frame
   }
 
@@ -171,19 +204,27 @@ export class ReceivingLane {
       this.#discard(frame)
       return true
     }
+
     this.#pieces.push(frame.fragment)
     this.#piecesBytes += frame.fragment.length
+
     if (this.#piecesBytes > LINK_MESSAGE_BYTES_MAX || this.#pieces.length > PIECES_MAX) {
       this.#discard(frame)
       return false
     }
+
     if (frame.last) {
       const data = this.#pieces.length === 1 ? frame.fragment : concat(this.#pieces)
       messages.push({ data, seq: frame.seq })
-      if (this.#needsVerdicts) this.#undecided.add(frame.seq)
+
+      if (this.#needsVerdicts) {
+        this.#undecided.add(frame.seq)
+      }
+
       this.#held.bytes += this.#piecesBytes + LINK_OVERHEAD_BYTES
       this.#pieces = []
     }
+
     return true
   }
 

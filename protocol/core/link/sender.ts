@@ -140,7 +140,10 @@ export class SendingLane {
    * slow or lossy.
    */
   takeUnanswered(): boolean {
-    if (this.#waitedMs < UNANSWERED_MS) return false
+    if (this.#waitedMs < UNANSWERED_MS) {
+      return false
+    }
+
     this.#waitedMs = 0
     return true
   }
@@ -156,21 +159,35 @@ export class SendingLane {
    */
   next(epoch: number, via: PathName, bytesMax: number, nowMs: number): LinkDataFrame | undefined {
     const message = this.#waiting.first()
-    if (message === undefined) return undefined
+    if (message === undefined) {
+      return undefined
+    }
+
     const bytes = message.data.subarray(message.cut, message.cut + FRAGMENT_BYTES_MAX)
     const cost =
       this.#bytesInFlight + bytes.length + (this.inFlight.length + 1) * LINK_OVERHEAD_BYTES
-    if (this.inFlight.length > 0 && cost > Math.min(this.#windowBytes, bytesMax)) return undefined
-    if (message.gate?.(bytes.length) === false) return undefined
+    if (this.inFlight.length > 0 && cost > Math.min(this.#windowBytes, bytesMax)) {
+      return undefined
+    }
+
+    if (message.gate?.(bytes.length) === false) {
+      return undefined
+    }
+
     const first = message.cut === 0
     message.cut += bytes.length
+
     const last = message.cut === message.data.length
-    if (last) this.#waiting.shift()
+    if (last) {
+      this.#waiting.shift()
+    }
+
     const seq = this.#nextSeq++
     const fragment = { seq, first, last, bytes, message, sentAtMs: nowMs, via, repeated: false }
     this.inFlight.push(fragment)
     this.#bytesInFlight += bytes.length
     this.#resendAtMs ??= nowMs + this.#timeoutMs
+
     return this.#frame(fragment, epoch)
   }
 
@@ -179,29 +196,45 @@ export class SendingLane {
       // The peer acknowledges a fragment that was never sent.
       return { settled: [], drop: 'unexpected' }
     }
+
     if (next < this.base) {
       // A later acknowledgement arrived first, so this window is outdated.
       return { settled: [] }
     }
+
     this.#windowBytes = Math.min(windowBytes, LINK_WINDOW_BYTES)
     const settled: Settled[] = []
     let roundTrip: Acknowledged['roundTrip']
     let progress = false
+
     for (
       let fragment = this.inFlight.at(0);
       fragment !== undefined;
       fragment = this.inFlight.at(0)
     ) {
-      if (fragment.seq >= next) break
+      if (fragment.seq >= next) {
+        break
+      }
+
       this.inFlight.shift()
       this.#bytesInFlight -= fragment.bytes.length
       progress = true
-      if (!fragment.repeated) roundTrip = { ms: nowMs - fragment.sentAtMs, via: fragment.via }
-      if (fragment.last)
+
+      if (!fragment.repeated) {
+        roundTrip = { ms: nowMs - fragment.sentAtMs, via: fragment.via }
+      }
+
+      if (fragment.last) {
         settled.push({ message: fragment.message, seq: fragment.seq, via: fragment.via })
+      }
     }
+
     this.measured(roundTrip?.ms)
-    if (progress) this.#progressed(next, nowMs)
+
+    if (progress) {
+      this.#progressed(next, nowMs)
+    }
+
     return roundTrip === undefined ? { settled } : { settled, roundTrip }
   }
 
@@ -210,8 +243,9 @@ export class SendingLane {
    * a slow path would retransmit every fragment.
    */
   measured(roundTripMs: number | undefined): void {
-    if (roundTripMs !== undefined)
+    if (roundTripMs !== undefined) {
       this.#resendMs = Math.min(RESEND_MAX_MS, Math.max(RESEND_MIN_MS, 2 * roundTripMs))
+    }
   }
 
   /** Returns the fragments to resend now, after a timeout or during loss recovery. */
@@ -222,21 +256,34 @@ export class SendingLane {
       this.#resendAtMs = nowMs + this.#timeoutMs
       this.#recovery = { sentTo: this.base, fragments: RESEND_FRAGMENTS, due: true }
     }
+
     const recovery = this.#recovery
-    if (recovery?.due !== true) return []
+    if (recovery?.due !== true) {
+      return []
+    }
+
     recovery.due = false
+
     const frames: LinkDataFrame[] = []
     for (let i = recovery.sentTo - this.base, bytes = 0; frames.length < recovery.fragments; i++) {
       const fragment = this.inFlight.at(i)
       bytes += fragment?.bytes.length ?? 0
-      if (fragment === undefined || bytes > bytesMax) break
+
+      if (fragment === undefined || bytes > bytesMax) {
+        break
+      }
+
       frames.push(this.again(fragment, epoch, via, nowMs))
     }
+
     recovery.sentTo += frames.length
+
     // In a small window, each acknowledgement ends exactly at `sentTo`, so recovery would go on and
     // send every new fragment twice.
-    if (bytesMax < LINK_WINDOW_BYTES && recovery.sentTo === this.#nextSeq)
+    if (bytesMax < LINK_WINDOW_BYTES && recovery.sentTo === this.#nextSeq) {
       this.#recovery = undefined
+    }
+
     return frames
   }
 
@@ -250,16 +297,26 @@ export class SendingLane {
     bytesMax: number,
     nowMs: number,
   ): LinkDataFrame[] {
-    if (via && via === this.#via) return []
+    if (via && via === this.#via) {
+      return []
+    }
+
     this.#via = via
     this.#waitedMs = 0
     this.#recovery = undefined
     this.#resendAtMs = undefined
-    if (via === undefined || this.inFlight.length === 0) return []
+
+    if (via === undefined || this.inFlight.length === 0) {
+      return []
+    }
+
     this.#resendMs = RESEND_MIN_MS
     this.#resendAtMs = nowMs + this.#timeoutMs
-    if (this.#bytesInFlight <= bytesMax)
+
+    if (this.#bytesInFlight <= bytesMax) {
       return [...this.inFlight].map((fragment) => this.again(fragment, epoch, via, nowMs))
+    }
+
     this.#resendAtMs = nowMs // Loss recovery resends them in batches instead, starting now.
     return []
   }
@@ -278,6 +335,7 @@ export class SendingLane {
     this.#resendAtMs = undefined
     this.#recovery = undefined
     this.#soonestMs = Number.POSITIVE_INFINITY
+
     return messages
   }
 
@@ -286,22 +344,43 @@ export class SendingLane {
    * unless part of it has already been sent.
    */
   expire(nowMs: number): Message[] {
-    if (nowMs < this.#soonestMs) return []
+    if (nowMs < this.#soonestMs) {
+      return []
+    }
+
     const overdue: Message[] = []
     this.#soonestMs = Number.POSITIVE_INFINITY
+
     for (const message of this.#unsettled()) {
       message.expired = message.deadlineMs <= nowMs
-      if (message.expired) overdue.push(message)
-      else this.#soonestMs = Math.min(this.#soonestMs, message.deadlineMs)
+      if (message.expired) {
+        overdue.push(message)
+      } else {
+        this.#soonestMs = Math.min(this.#soonestMs, message.deadlineMs)
+      }
     }
-    if (overdue.length > 0) this.#dropExpired()
+
+    if (overdue.length > 0) {
+      this.#dropExpired()
+    }
+
     return overdue
   }
 
   /** Treats the message as timed out, because its caller has cancelled it. */
   cancel(token: number): void {
-    for (const { message } of this.inFlight) if (message.token === token) message.expired = true
-    for (const message of this.#waiting) if (message.token === token) message.expired = true
+    for (const { message } of this.inFlight) {
+      if (message.token === token) {
+        message.expired = true
+      }
+    }
+
+    for (const message of this.#waiting) {
+      if (message.token === token) {
+        message.expired = true
+      }
+    }
+
     this.#dropExpired()
   }
 
@@ -323,8 +402,12 @@ export class SendingLane {
   #progressed(next: number, nowMs: number): void {
     this.#waitedMs = 0
     this.#resendAtMs = this.inFlight.length > 0 ? nowMs + this.#timeoutMs : undefined
+
     const recovery = this.#recovery
-    if (recovery === undefined || next < recovery.sentTo) return
+    if (recovery === undefined || next < recovery.sentTo) {
+      return
+    }
+
     if (next > recovery.sentTo || this.inFlight.length === 0) {
       this.#recovery = undefined // The receiver already had the following fragments.
     } else {
@@ -343,8 +426,14 @@ export class SendingLane {
    */
   #unsettled(): Message[] {
     const messages = new Set<Message>()
-    for (const { message } of this.inFlight) messages.add(message)
-    for (const message of this.#waiting) messages.add(message)
+    for (const { message } of this.inFlight) {
+      messages.add(message)
+    }
+
+    for (const message of this.#waiting) {
+      messages.add(message)
+    }
+
     return [...messages].filter((message) => !message.expired)
   }
 
@@ -353,6 +442,7 @@ export class SendingLane {
     fragment.repeated = true
     fragment.via = via
     fragment.sentAtMs = nowMs
+
     return this.#frame(fragment, epoch)
   }
 

@@ -244,8 +244,10 @@ export class ReconnectingSocket {
 
   /** The next deadline, or Infinity if there is none. */
   get wakeAtMs(): number {
-    if (this.#state === 'joined')
+    if (this.#state === 'joined') {
       return Math.min(this.#pingAtMs, this.#earlyPingAtMs, this.#pongByMs, this.#renewAtMs)
+    }
+
     return Math.min(this.#overAtMs, this.#giveUpAtMs)
   }
 
@@ -253,32 +255,49 @@ export class ReconnectingSocket {
     const state = this.#state
     switch (input.kind) {
       case 'start':
-        if (state !== 'idle') return
+        if (state !== 'idle') {
+          return
+        }
+
         this.#giveUpAtMs = nowMs + this.#firstWithinMs
         return this.#obtainPass()
+
       case 'pass':
         this.#renewAtMs = input.renewAtMs
         return state === 'admitting' ? this.#connect(input.pass, nowMs) : undefined
+
       case 'noPass':
-        if (state !== 'admitting') return
+        if (state !== 'admitting') {
+          return
+        }
         return input.isPermanent ? this.#end('no-pass') : this.#interrupted(nowMs)
+
       case 'preceded':
         this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
         return
+
       case 'socketText':
         this.received(input.socket)
         return
+
       case 'socketClosed':
         return this.#closed(input.socket, input.code, nowMs, input.reason)
+
       case 'networkChanged':
       case 'moved':
-        if (state === 'waiting' || input.kind === 'moved') this.#attempts = 0
+        if (state === 'waiting' || input.kind === 'moved') {
+          this.#attempts = 0
+        }
+
         // A pass that is still being obtained would be for the edge that we are leaving.
-        if (state === 'waiting' || (state === 'admitting' && input.kind === 'moved'))
+        if (state === 'waiting' || (state === 'admitting' && input.kind === 'moved')) {
           this.#obtainPass()
-        else if (input.kind === 'moved')
+        } else if (input.kind === 'moved') {
           return this.#isCurrent(this.#socket) ? this.renew(nowMs) : undefined
+        }
+
         return this.#suspected(nowMs)
+
       case 'suspected':
         return this.#suspected(nowMs)
     }
@@ -287,7 +306,10 @@ export class ReconnectingSocket {
   /** Records that something arrived on a socket. Returns false if that socket is obsolete. */
   received(socket: number): boolean {
     // Any message proves that the socket is alive.
-    if (socket === this.#socket) this.#pongByMs = this.#earlyPingAtMs = NEVER
+    if (socket === this.#socket) {
+      this.#pongByMs = this.#earlyPingAtMs = NEVER
+    }
+
     return this.#isCurrent(socket)
   }
 
@@ -327,6 +349,7 @@ export class ReconnectingSocket {
     this.#keepAliveMs = Math.min(KEEP_ALIVE_MAX_MS, Math.max(KEEP_ALIVE_MIN_MS, keepAliveMs))
     this.#wasAccepted = true
     this.#joinedAtMs = nowMs
+
     // Jitter the first ping, so that an edge that has restarted is not pinged by all clients at
     // once.
     this.#pingAtMs = nowMs + this.#keepAliveMs * this.#random()
@@ -339,17 +362,35 @@ export class ReconnectingSocket {
   wake(nowMs: number): void {
     const state = this.#state
     if (state !== 'joined') {
-      if (nowMs >= this.#giveUpAtMs) return this.#end('unreachable')
-      if (nowMs < this.#overAtMs) return
+      if (nowMs >= this.#giveUpAtMs) {
+        return this.#end('unreachable')
+      }
+
+      if (nowMs < this.#overAtMs) {
+        return
+      }
+
       return state === 'waiting' ? this.#obtainPass() : this.renew(nowMs)
     }
+
     // After a long task or an `alert()`, the pong may be waiting in the event queue behind this
     // timer, so we extend the deadline once.
-    if (nowMs - this.#pongByMs > LATE_TIMER_MS && this.#pongByMs !== this.#extendedToMs)
+    if (nowMs - this.#pongByMs > LATE_TIMER_MS && this.#pongByMs !== this.#extendedToMs) {
       this.#pongByMs = this.#extendedToMs = nowMs + PONG_SUSPECT_MS
-    if (nowMs >= this.#pongByMs) return this.renew(nowMs)
-    if (nowMs >= Math.min(this.#pingAtMs, this.#earlyPingAtMs)) this.#ping(nowMs)
-    if (nowMs < this.#renewAtMs) return
+    }
+
+    if (nowMs >= this.#pongByMs) {
+      return this.renew(nowMs)
+    }
+
+    if (nowMs >= Math.min(this.#pingAtMs, this.#earlyPingAtMs)) {
+      this.#ping(nowMs)
+    }
+
+    if (nowMs < this.#renewAtMs) {
+      return
+    }
+
     this.#renewAtMs = nowMs + PASS_RENEWAL_RETRY_MS
     this.#owner.wantPass()
   }
@@ -357,14 +398,21 @@ export class ReconnectingSocket {
   /** Closes the current socket, and schedules a new connection attempt. */
   renew(nowMs: number, isLeaving = false): void {
     this.#passRefusals = 0
-    if (this.#state === 'connecting') this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
+
+    if (this.#state === 'connecting') {
+      this.#lateAttemptUntilMs = nowMs + LATE_ATTEMPT_MS
+    }
+
     this.#closeSocket(isLeaving)
     this.#interrupted(nowMs)
   }
 
   /** Stops the machine without calling `ended`. */
   close(): void {
-    if (this.#isCurrent(this.#socket)) this.#closeSocket(true)
+    if (this.#isCurrent(this.#socket)) {
+      this.#closeSocket(true)
+    }
+
     this.#state = 'ended'
   }
 
@@ -391,7 +439,10 @@ export class ReconnectingSocket {
   }
 
   #closed(socket: number, code: number, nowMs: number, reason = ''): void {
-    if (!this.#isCurrent(socket)) return
+    if (!this.#isCurrent(socket)) {
+      return
+    }
+
     const refusal = nameOf(REFUSAL, code - CLOSE_CODE_BASE)
     if (refusal === undefined && this.#state === 'connecting') {
       // The connection broke, but a proxy or a tunnel may still deliver its request.
@@ -399,23 +450,36 @@ export class ReconnectingSocket {
     }
 
     const isLateAttempt = refusal === 'superseded' && nowMs < this.#lateAttemptUntilMs
+
     // Others may have taken our place while we were disconnected, so we wait for a free one.
     const isWaitingForPlace = refusal === 'room-full' && this.#wasAccepted
     if (FINAL.includes(refusal) && !isLateAttempt && !isWaitingForPlace) {
       return this.#end(refusal as SocketEnd)
     }
+
     // A token can expire on its way to the edge, so we give up only if the next token has expired
     // too.
-    if (refusal === 'token-expired' && ++this.#expiredTokens > 1) return this.#end('not-allowed')
+    if (refusal === 'token-expired' && ++this.#expiredTokens > 1) {
+      return this.#end('not-allowed')
+    }
+
     if (refusal === 'pass-expired' || refusal === 'pass-forged') {
       this.#owner.do({ kind: 'passRefused', pass: this.#pass, challenge: reason.split(' ')[1] })
+
       // If the edge has accepted us before, it is probably rotating its secret. The new secret
       // takes a while to reach all of the edge's servers.
-      if (++this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted)
+      if (++this.#passRefusals > PASS_REFUSALS_MAX && !this.#wasAccepted) {
         return this.#end('pass-refused')
+      }
+
       // A new pass usually helps, so the first retry is immediate.
-      if (this.#passRefusals === 1) return this.#obtainPass()
-    } else this.#passRefusals = 0
+      if (this.#passRefusals === 1) {
+        return this.#obtainPass()
+      }
+    } else {
+      this.#passRefusals = 0
+    }
+
     // The edge uses the normal code only to answer a close. We did not ask for this one, so the
     // browser did.
     this.#interrupted(nowMs, code === CLOSE_NORMAL ? NAVIGATION_WAIT_MS : 0)
@@ -423,9 +487,18 @@ export class ReconnectingSocket {
 
   /** Schedules the next attempt with backoff. */
   #interrupted(nowMs: number, extraDelayMs = 0): void {
-    if (nowMs >= this.#giveUpAtMs) return this.#end('unreachable')
-    if (this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS) this.#attempts = 0
-    if (this.#attempts === 0) this.#eagerUntilMs = nowMs + RECONNECT_GRACE_MS
+    if (nowMs >= this.#giveUpAtMs) {
+      return this.#end('unreachable')
+    }
+
+    if (this.#state === 'joined' && nowMs - this.#joinedAtMs >= STEADY_MS) {
+      this.#attempts = 0
+    }
+
+    if (this.#attempts === 0) {
+      this.#eagerUntilMs = nowMs + RECONNECT_GRACE_MS
+    }
+
     const maxMs = nowMs < this.#eagerUntilMs ? RECONNECT_EAGER_MAX_MS : RECONNECT_MAX_MS
     const capMs = backoffMs(this.#attempts++, RECONNECT_BASE_MS, maxMs)
     this.#state = 'waiting'
@@ -436,8 +509,14 @@ export class ReconnectingSocket {
 
   /** Pings immediately, with a shorter timeout than usual. */
   #suspected(nowMs: number): void {
-    if (this.#state !== 'joined') return
-    if (this.#pongByMs === NEVER) this.#ping(nowMs)
+    if (this.#state !== 'joined') {
+      return
+    }
+
+    if (this.#pongByMs === NEVER) {
+      this.#ping(nowMs)
+    }
+
     this.#pongByMs = Math.min(this.#pongByMs, nowMs + PONG_SUSPECT_MS)
   }
 
@@ -447,7 +526,11 @@ export class ReconnectingSocket {
 
   #ping(nowMs: number): void {
     this.pinged(nowMs)
-    if (this.#owner.replacePing?.(this.#socket)) return
+
+    if (this.#owner.replacePing?.(this.#socket)) {
+      return
+    }
+
     this.#owner.do({ kind: 'sendText', socket: this.#socket, text: KEEP_ALIVE_PING })
   }
 }

@@ -65,6 +65,7 @@ export class HostElection implements Machine<ElectionInput, ElectedHost> {
     if (oldest === undefined || isSame) {
       return []
     }
+
     this.#host = oldest
     return [oldest]
   }

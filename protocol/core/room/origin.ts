@@ -34,7 +34,10 @@ export function encodeOrigin({ cell, network, joinedAtSeconds }: Origin): Uint8A
 
 /** Returns undefined if the metadata is too short. */
 export function readOrigin(metadata: Uint8Array): Origin | undefined {
-  if (metadata.length < ORIGIN_BYTES) return undefined
+  if (metadata.length < ORIGIN_BYTES) {
+    return undefined
+  }
+
   const from = new Reader(metadata)
   return { cell: from.u16(), network: (from.u8() << 16) | from.u16(), joinedAtSeconds: from.u32() }
 }
@@ -53,7 +56,10 @@ export function isOwnEntry({ session }: Pick<RosterMember, 'session'>): boolean 
 
 /** Returns the grid square that contains the coordinates, or 0 if they are invalid. */
 export function cellOf(latitude: number, longitude: number): number {
-  if (!(Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180)) return 0
+  if (!(Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180)) {
+    return 0
+  }
+
   const row = Math.floor((latitude + 90) / SQUARE_DEGREES)
   return 1 + row * COLUMNS + Math.floor((longitude + 180) / SQUARE_DEGREES)
 }
@@ -63,11 +69,18 @@ export function cellOf(latitude: number, longitude: number): number {
  * quarter of the way around the globe.
  */
 export function distanceKm(one: number, other: number): number {
-  if (one === other) return 0
-  if (one === 0 || other === 0) return (EARTH_RADIUS_KM * Math.PI) / 2
+  if (one === other) {
+    return 0
+  }
+
+  if (one === 0 || other === 0) {
+    return (EARTH_RADIUS_KM * Math.PI) / 2
+  }
+
   const [a, b] = [latitudeOf(one), latitudeOf(other)]
   const across = radians((((one - 1) % COLUMNS) - ((other - 1) % COLUMNS)) * SQUARE_DEGREES)
   const cosine = Math.sin(a) * Math.sin(b) + Math.cos(a) * Math.cos(b) * Math.cos(across)
+
   return EARTH_RADIUS_KM * Math.acos(Math.max(-1, Math.min(1, cosine)))
 }
 

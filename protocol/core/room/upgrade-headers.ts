@@ -29,11 +29,15 @@ export const REGION_HEADER = 'x-waypost-region'
 export function offeredJoin(offered: string | null | undefined): JoinFrame | undefined {
   for (const part of (offered ?? '').split(',')) {
     const token = part.trim()
-    if (!token.startsWith(JOIN_SUBPROTOCOL_PREFIX)) continue
+    if (!token.startsWith(JOIN_SUBPROTOCOL_PREFIX)) {
+      continue
+    }
+
     const bytes = fromBase64url(token.slice(JOIN_SUBPROTOCOL_PREFIX.length))
     const frame = bytes && tryDecode(bytes)
     return frame?.kind === 'join' ? frame : undefined
   }
+
   return undefined
 }
 

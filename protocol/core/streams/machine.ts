@@ -174,11 +174,15 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   /** Allocates the number of a new stream, or returns undefined if too many are open. */
   reserve(): number | undefined {
-    if (this.#mine >= STREAMS_MAX || this.#nextOfMine >= IDS_END) return undefined
+    if (this.#mine >= STREAMS_MAX || this.#nextOfMine >= IDS_END) {
+      return undefined
+    }
+
     const id = this.#nextOfMine
     this.#nextOfMine += 2
     this.#mine++
     this.#streams.set(id, new Stream(id, true, this.#pool))
+
     return id
   }
 
@@ -204,11 +208,15 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    */
   progressAtMs(id: number, expectsData: boolean): number {
     const stream = this.#streams.get(id)
-    if (stream === undefined) return Number.NEGATIVE_INFINITY
+    if (stream === undefined) {
+      return Number.NEGATIVE_INFINITY
+    }
+
     const isInOurQueue =
       stream.ready || stream.openDue !== undefined || stream.unsettledMessages > 0
     const ours = isInOurQueue ? this.#settledAtMs : stream.settledAtMs
     const isInTheirQueue = expectsData || !stream.isAccepted || stream.sending === 'unconfirmed'
+
     return isInTheirQueue ? Math.max(ours, this.#peerBusyAtMs) : ours
   }
 
@@ -216,24 +224,33 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     this.#effects = []
     this.#receive(input, nowMs)
     this.#pump(nowMs)
+
     return this.#effects
   }
 
   #receive(input: StreamsInput, nowMs: number): void {
     switch (input.kind) {
       case 'message':
-        if (input.message.length === STREAMS_MESSAGE_BYTES_MAX) this.#peerBusyAtMs = nowMs
+        if (input.message.length === STREAMS_MESSAGE_BYTES_MAX) {
+          this.#peerBusyAtMs = nowMs
+        }
         return this.#message(input.message)
+
       case 'settled':
         return this.#settled(input.token, nowMs)
+
       case 'abandoned':
         return this.#abandoned()
+
       case 'wake':
         this.wakeAtMs = undefined
         return
+
       default: {
         const stream = this.#streams.get(input.stream)
-        if (stream !== undefined) this.#applicationCall(stream, input)
+        if (stream !== undefined) {
+          this.#applicationCall(stream, input)
+        }
       }
     }
   }
@@ -248,36 +265,56 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       case 'open':
         stream.openDue = input.label
         return this.#builder.queueControl(stream)
+
       case 'write':
-        if (stream.sending !== 'open') return
+        if (stream.sending !== 'open') {
+          return
+        }
+
         stream.write(input.bytes)
         return this.#builder.offer(stream)
+
       case 'end':
-        if (stream.sending !== 'open') return
+        if (stream.sending !== 'open') {
+          return
+        }
+
         stream.sending = 'ending'
         return this.#builder.offer(stream)
+
       case 'reset':
-        if (stream.sending === 'done') return
+        if (stream.sending === 'done') {
+          return
+        }
+
         // Once the `end` frame has been sent, the peer keeps the data, so no `reset` frame is sent.
         this.#breakOff(stream, stream.sending === 'unconfirmed' ? undefined : input.code)
         this.#builder.queueControl(stream)
         return this.#forgetIfOver(stream)
+
       case 'stop':
-        if (stream.receiving === 'open' || stream.confirmDue) stream.stopDue = input.code
+        if (stream.receiving === 'open' || stream.confirmDue) {
+          stream.stopDue = input.code
+        }
+
         stream.breakOffReceiving()
         this.#builder.queueControl(stream)
         return this.#forgetIfOver(stream)
+
       case 'accept':
         stream.isAccepted = stream.acceptDue = true
         return this.#builder.queueControl(stream)
+
       case 'refuse':
         this.#forget(stream)
         return this.#refuse(stream.id, input.reason)
+
       case 'read':
         if (stream.read(input.bytes)) {
           stream.windowDue = true
           this.#builder.queueControl(stream)
         }
+
         return this.#forgetIfOver(stream)
     }
   }
@@ -290,16 +327,29 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   // ---- messages from the peer ----------------------------------------------------------------
 
   #message(bytes: Uint8Array): void {
-    if (bytes.length > STREAMS_MESSAGE_BYTES_MAX) return this.#drop('too-large')
+    if (bytes.length > STREAMS_MESSAGE_BYTES_MAX) {
+      return this.#drop('too-large')
+    }
+
     const message = unlessMalformed(() => decodeStreams(bytes))
-    if (message === undefined || message.from === 0) return this.#drop('malformed')
-    if (message.from !== this.#peer) this.#peerInstanceChanged(message.from)
+    if (message === undefined || message.from === 0) {
+      return this.#drop('malformed')
+    }
+
+    if (message.from !== this.#peer) {
+      this.#peerInstanceChanged(message.from)
+    }
+
     this.#isPeerActive = true
+
     if (message.to !== 0 && message.to !== this.#instance) {
       this.#helloDue = true
       return this.#drop('stale')
     }
-    for (const frame of message.frames) this.#frame(frame)
+
+    for (const frame of message.frames) {
+      this.#frame(frame)
+    }
   }
 
   /**
@@ -308,72 +358,123 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
    * kept, because their frames were not addressed to a particular instance.
    */
   #peerInstanceChanged(peer: number): void {
-    if (this.#peer !== undefined && this.#isPeerActive) this.#loseAll()
+    if (this.#peer !== undefined && this.#isPeerActive) {
+      this.#loseAll()
+    }
+
     this.#peer = peer
     this.#nextOfPeer = this.#firstOfPeer
     this.#helloDue = true
   }
 
   #frame(frame: StreamFrame): void {
-    if (frame.kind === 'over') return this.#over(frame)
-    if (frame.kind === 'open') return this.#opened(frame.stream, frame.label)
+    if (frame.kind === 'over') {
+      return this.#over(frame)
+    }
+
+    if (frame.kind === 'open') {
+      return this.#opened(frame.stream, frame.label)
+    }
+
     const stream = this.#streams.get(frame.stream)
-    if (stream === undefined) return this.#drop(this.#isPast(frame.stream) ? 'stale' : 'unexpected')
+    if (stream === undefined) {
+      return this.#drop(this.#isPast(frame.stream) ? 'stale' : 'unexpected')
+    }
+
     switch (frame.kind) {
       case 'data':
         return this.#data(stream, frame.bytes)
+
       case 'end':
-        if (stream.receiving === 'done') return this.#drop('stale')
+        if (stream.receiving === 'done') {
+          return this.#drop('stale')
+        }
+
         stream.receiving = 'done'
         stream.windowDue = false
         stream.confirmDue = true
         this.#builder.queueControl(stream)
+
         return this.#emit({ kind: 'ended', stream: stream.id })
+
       case 'accept':
-        if (!stream.mine || stream.isAccepted) return this.#drop('unexpected')
+        if (!stream.mine || stream.isAccepted) {
+          return this.#drop('unexpected')
+        }
+
         stream.isAccepted = true
         return this.#emit({ kind: 'accepted', stream: stream.id })
+
       case 'confirm':
-        if (stream.sending !== 'unconfirmed')
+        if (stream.sending !== 'unconfirmed') {
           return this.#drop(stream.sending === 'done' ? 'stale' : 'unexpected')
+        }
+
         stream.sending = 'done'
         this.#emit({ kind: 'acknowledged', stream: stream.id })
         return this.#forgetIfOver(stream)
+
       case 'reset':
-        if (stream.receiving === 'done') return this.#drop('stale')
+        if (stream.receiving === 'done') {
+          return this.#drop('stale')
+        }
+
         stream.breakOffReceiving()
         this.#fail(stream.id, 'receiving', { why: 'reset', code: frame.code })
         return this.#forgetIfOver(stream)
+
       case 'stop':
-        if (stream.sending === 'done') return this.#drop('stale')
+        if (stream.sending === 'done') {
+          return this.#drop('stale')
+        }
+
         this.#breakOff(stream, undefined)
         this.#fail(stream.id, 'sending', { why: 'stop', code: frame.code })
         return this.#forgetIfOver(stream)
+
       case 'refuse':
-        if (!stream.mine) return this.#drop('unexpected')
+        if (!stream.mine) {
+          return this.#drop('unexpected')
+        }
+
         this.#forget(stream)
         return this.#fail(stream.id, 'both', { why: 'refused', reason: frame.reason })
+
       case 'window':
-        if (stream.sending === 'done') return this.#drop('stale')
+        if (stream.sending === 'done') {
+          return this.#drop('stale')
+        }
+
         stream.credit(frame.moreBytes)
         return this.#builder.offer(stream)
     }
   }
 
   #opened(id: number, label: string): void {
-    if (id % 2 !== this.#firstOfPeer) return this.#drop('unexpected')
-    if (id < this.#nextOfPeer) return this.#drop('duplicate')
+    if (id % 2 !== this.#firstOfPeer) {
+      return this.#drop('unexpected')
+    }
+
+    if (id < this.#nextOfPeer) {
+      return this.#drop('duplicate')
+    }
+
     this.#nextOfPeer = id + 2
+
     if (this.#streams.size - this.#mine >= STREAMS_MAX) {
       this.#drop('over-window')
       return this.#refuse(id, 'too-many')
     }
+
     this.#streams.set(id, new Stream(id, false, this.#pool))
     this.#emit({ kind: 'opened', stream: id, label })
   }
 
   #data(stream: Stream, view: Uint8Array): void {
-    if (stream.receiving === 'done') return this.#drop('stale')
+    if (stream.receiving === 'done') {
+      return this.#drop('stale')
+    }
+
     if (!stream.received(view.length)) {
       // The peer has exceeded the window, so we end this stream. Other streams are not affected.
       this.#drop('over-window')
@@ -381,9 +482,13 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       stream.breakOffReceiving()
       stream.stopDue = 0
       this.#builder.queueControl(stream)
+
       return this.#fail(stream.id, 'both', { why: 'over-window' })
     }
-    if (view.length > 0) this.#emit({ kind: 'data', stream: stream.id, bytes: view.slice() })
+
+    if (view.length > 0) {
+      this.#emit({ kind: 'data', stream: stream.id, bytes: view.slice() })
+    }
   }
 
   /**
@@ -396,7 +501,9 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
 
   #refuse(id: number, reason: StreamRefusal): void {
     const { refusals } = this.#builder
-    if (refusals.length < STREAM_REFUSALS_MAX) refusals.push({ id, reason })
+    if (refusals.length < STREAM_REFUSALS_MAX) {
+      refusals.push({ id, reason })
+    }
   }
 
   // ---- ending many streams -------------------------------------------------------------------
@@ -405,11 +512,14 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     // Stream numbers that refer to another instance do not apply to our streams.
     const mineToo = instance === this.#instance
     for (const stream of this.#streams.values()) {
-      if (stream.mine ? mineToo && stream.id < yoursBelow : stream.id < mineBelow)
+      if (stream.mine ? mineToo && stream.id < yoursBelow : stream.id < mineBelow) {
         this.#lose(stream)
+      }
     }
-    if (mineBelow % 2 === this.#firstOfPeer)
+
+    if (mineBelow % 2 === this.#firstOfPeer) {
       this.#nextOfPeer = Math.max(this.#nextOfPeer, mineBelow)
+    }
   }
 
   /**
@@ -420,6 +530,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
     this.#unsettled.clear()
     this.#unsettledBytes = 0
     this.#loseAll()
+
     const any = this.#nextOfMine > 1 || this.#nextOfPeer > 1 || this.#peer !== undefined
     const [instance, mineBelow, yoursBelow] = [this.#peer ?? 0, this.#nextOfMine, this.#nextOfPeer]
     this.#builder.over = any ? { kind: 'over', instance, mineBelow, yoursBelow } : undefined
@@ -427,7 +538,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   #loseAll(): void {
-    for (const stream of this.#streams.values()) this.#lose(stream)
+    for (const stream of this.#streams.values()) {
+      this.#lose(stream)
+    }
+
     this.#builder.clear()
   }
 
@@ -437,12 +551,20 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   }
 
   #forgetIfOver(stream: Stream): void {
-    if (stream.over) this.#forget(stream)
+    if (stream.over) {
+      this.#forget(stream)
+    }
   }
 
   #forget(stream: Stream): void {
-    if (!this.#streams.delete(stream.id)) return
-    if (stream.mine) this.#mine--
+    if (!this.#streams.delete(stream.id)) {
+      return
+    }
+
+    if (stream.mine) {
+      this.#mine--
+    }
+
     stream.breakOff()
     stream.release()
     this.#builder.forget(stream)
@@ -451,7 +573,10 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
   // ---- to the lane ------------------------------------------------------------------------------
 
   #pump(nowMs: number): void {
-    if (this.#unsettled.size === 0) this.wakeAtMs = undefined
+    if (this.#unsettled.size === 0) {
+      this.wakeAtMs = undefined
+    }
+
     while (
       this.#unsettled.size < STREAMS_UNSETTLED_MESSAGES_MAX &&
       this.#unsettledBytes < STREAMS_UNSETTLED_BYTES_MAX
@@ -459,6 +584,7 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
       // While the lane is busy, small writes wait so that they can be coalesced.
       const mayCoalesce =
         this.wakeAtMs !== undefined || this.#unsettledBytes >= STREAMS_UNSETTLED_BYTES_MAX / 2
+
       // After we have abandoned all streams, the peer may have restarted, so we use the instance
       // number 0, which every instance accepts.
       const to = this.#isPeerActive ? (this.#peer ?? 0) : 0
@@ -466,26 +592,46 @@ export class StreamsMachine implements Machine<StreamsInput, StreamsEffect> {
         mayCoalesce,
         evenEmpty: this.#helloDue,
       })
-      if (made === undefined) return
+      if (made === undefined) {
+        return
+      }
+
       this.#helloDue = false
+
       const { message, senders, drained, maybeEnded } = made
-      if (message.length === STREAMS_MESSAGE_BYTES_MAX) this.wakeAtMs = nowMs + 1
+      if (message.length === STREAMS_MESSAGE_BYTES_MAX) {
+        this.wakeAtMs = nowMs + 1
+      }
+
       const token = ++this.#tokens
       this.#unsettled.set(token, { bytes: message.length, senders })
       this.#unsettledBytes += message.length
       this.#emit({ kind: 'send', token, message })
-      for (const stream of senders) stream.unsettledMessages++
-      for (const stream of drained) this.#emit({ kind: 'drained', stream })
-      for (const stream of maybeEnded) this.#forgetIfOver(stream)
+
+      for (const stream of senders) {
+        stream.unsettledMessages++
+      }
+
+      for (const stream of drained) {
+        this.#emit({ kind: 'drained', stream })
+      }
+
+      for (const stream of maybeEnded) {
+        this.#forgetIfOver(stream)
+      }
     }
   }
 
   #settled(token: number, nowMs: number): void {
     const unsettled = this.#unsettled.get(token)
-    if (unsettled === undefined) return
+    if (unsettled === undefined) {
+      return
+    }
+
     this.#unsettled.delete(token)
     this.#unsettledBytes -= unsettled.bytes
     this.#settledAtMs = nowMs
+
     for (const stream of unsettled.senders) {
       stream.unsettledMessages--
       stream.settledAtMs = nowMs

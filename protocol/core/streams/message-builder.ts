@@ -61,14 +61,20 @@ export class MessageBuilder {
 
   /** Schedules the stream's pending control frames. */
   queueControl(stream: Stream): void {
-    if (stream.urgent || !stream.owes) return
+    if (stream.urgent || !stream.owes) {
+      return
+    }
+
     stream.urgent = true
     this.#urgent.push(stream)
   }
 
   /** Schedules the stream for a turn, if it has data to send. */
   offer(stream: Stream): void {
-    if (stream.isScheduled || !stream.ready) return
+    if (stream.isScheduled || !stream.ready) {
+      return
+    }
+
     stream.isScheduled = true
     this.#ring.push(stream)
   }
@@ -78,8 +84,15 @@ export class MessageBuilder {
    */
   forget(stream: Stream): void {
     stream.gone = true
-    if (!stream.urgent && !stream.isScheduled) return
-    if (++this.#gone < GONE_MAX || this.#gone * 2 < this.#urgent.length + this.#ring.length) return
+
+    if (!stream.urgent && !stream.isScheduled) {
+      return
+    }
+
+    if (++this.#gone < GONE_MAX || this.#gone * 2 < this.#urgent.length + this.#ring.length) {
+      return
+    }
+
     this.#gone = 0
     this.#urgent.retain(({ gone }) => !gone)
     this.#ring.retain(({ gone }) => !gone)
@@ -108,18 +121,32 @@ export class MessageBuilder {
     const writer = new Writer(isLarge ? STREAMS_MESSAGE_BYTES_MAX : SMALL_BYTES)
     const draft: Draft = { writer, senders: [], drained: [], maybeEnded: [] }
     writeStreamsHeader(from, to, writer)
-    if (this.over !== undefined) writeStreamFrame(this.over, writer)
+
+    if (this.over !== undefined) {
+      writeStreamFrame(this.over, writer)
+    }
+
     this.over = undefined
     this.#writeRefusals(draft)
-    if (this.#writeControlFrames(draft) && !waits) this.#writeTurns(draft)
-    if (writer.length === HEADER_BYTES && !how.evenEmpty) return undefined
+
+    if (this.#writeControlFrames(draft) && !waits) {
+      this.#writeTurns(draft)
+    }
+
+    if (writer.length === HEADER_BYTES && !how.evenEmpty) {
+      return undefined
+    }
+
     return { ...draft, message: writer.done() }
   }
 
   #writeRefusals({ writer }: Draft): void {
     while (STREAMS_MESSAGE_BYTES_MAX - writer.length >= REFUSE_BYTES) {
       const refusal = this.refusals.shift()
-      if (refusal === undefined) return
+      if (refusal === undefined) {
+        return
+      }
+
       writeStreamFrame({ kind: 'refuse', stream: refusal.id, reason: refusal.reason }, writer)
     }
   }
@@ -130,56 +157,95 @@ export class MessageBuilder {
    */
   #writeControlFrames({ writer, senders, maybeEnded }: Draft): boolean {
     for (let stream = this.#urgent.at(0); stream !== undefined; stream = this.#urgent.at(0)) {
-      if (STREAMS_MESSAGE_BYTES_MAX - writer.length < CONTROL_BYTES_MAX) return false
+      if (STREAMS_MESSAGE_BYTES_MAX - writer.length < CONTROL_BYTES_MAX) {
+        return false
+      }
+
       this.#urgent.shift()
       stream.urgent = false
-      if (stream.gone) continue
-      if (stream.openDue !== undefined) senders.push(stream)
+
+      if (stream.gone) {
+        continue
+      }
+
+      if (stream.openDue !== undefined) {
+        senders.push(stream)
+      }
+
       this.#writeDueFrames(stream, writer)
       maybeEnded.push(stream)
     }
+
     return true
   }
 
   #writeDueFrames(stream: Stream, writer: Writer): void {
     const { id, openDue, resetDue, stopDue } = stream
-    if (openDue !== undefined)
+    if (openDue !== undefined) {
       writeStreamFrame({ kind: 'open', stream: id, label: openDue }, writer)
-    if (stream.acceptDue) writeStreamFrame({ kind: 'accept', stream: id }, writer)
+    }
+
+    if (stream.acceptDue) {
+      writeStreamFrame({ kind: 'accept', stream: id }, writer)
+    }
+
     if (stream.confirmDue && stream.mayConfirm) {
       writeStreamFrame({ kind: 'confirm', stream: id }, writer)
       stream.confirmDue = false
     }
-    if (resetDue !== undefined)
+
+    if (resetDue !== undefined) {
       writeStreamFrame({ kind: 'reset', stream: id, code: resetDue }, writer)
-    if (stopDue !== undefined) writeStreamFrame({ kind: 'stop', stream: id, code: stopDue }, writer)
-    if (stream.windowDue)
+    }
+
+    if (stopDue !== undefined) {
+      writeStreamFrame({ kind: 'stop', stream: id, code: stopDue }, writer)
+    }
+
+    if (stream.windowDue) {
       writeStreamFrame({ kind: 'window', stream: id, moreBytes: stream.grant() }, writer)
+    }
+
     stream.openDue = stream.resetDue = stream.stopDue = undefined
     stream.windowDue = stream.acceptDue = false
   }
 
   #mayWait(): boolean {
     const [head, second] = [this.#ring.at(0), this.#ring.at(1)]
-    if (head === undefined || second !== undefined) return false
+    if (head === undefined || second !== undefined) {
+      return false
+    }
+
     return head.pendingBytes < TURN_BYTES && !head.full && !head.endReady
   }
 
   #writeTurns(draft: Draft): void {
     for (let stream = this.#ring.at(0); stream !== undefined; stream = this.#ring.at(0)) {
-      if (!stream.gone && !this.#writeTurn(stream, draft)) return
+      if (!stream.gone && !this.#writeTurn(stream, draft)) {
+        return
+      }
+
       this.#ring.shift()
       stream.isScheduled = false
       stream.turnBytes = 0
-      if (!stream.gone) this.offer(stream)
+
+      if (!stream.gone) {
+        this.offer(stream)
+      }
     }
   }
 
   /** Returns false if the message is full, in which case the turn continues in the next message. */
   #writeTurn(stream: Stream, { writer, senders, drained }: Draft): boolean {
-    if (stream.turnBytes === 0) stream.turnBytes = TURN_BYTES
+    if (stream.turnBytes === 0) {
+      stream.turnBytes = TURN_BYTES
+    }
+
     const space = STREAMS_MESSAGE_BYTES_MAX - writer.length - DATA_HEADER_BYTES
-    if (space <= 0) return false
+    if (space <= 0) {
+      return false
+    }
+
     const bytes = Math.min(stream.sendableBytes, stream.turnBytes, space)
     if (bytes > 0) {
       const full = stream.full
@@ -187,15 +253,24 @@ export class MessageBuilder {
       stream.moveTo(writer, bytes)
       stream.turnBytes -= bytes
       senders.push(stream)
-      if (full && !stream.full) drained.push(stream.id)
+
+      if (full && !stream.full) {
+        drained.push(stream.id)
+      }
     }
+
     if (stream.endReady) {
-      if (STREAMS_MESSAGE_BYTES_MAX - writer.length < END_BYTES) return false
+      if (STREAMS_MESSAGE_BYTES_MAX - writer.length < END_BYTES) {
+        return false
+      }
+
       writeStreamFrame({ kind: 'end', stream: stream.id }, writer)
       stream.sending = 'unconfirmed'
       senders.push(stream)
+
       return true
     }
+
     return stream.sendableBytes === 0 || stream.turnBytes === 0
   }
 }

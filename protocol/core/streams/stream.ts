@@ -106,7 +106,10 @@ export class Stream {
   }
 
   write(piece: Uint8Array): void {
-    if (piece.length === 0) return
+    if (piece.length === 0) {
+      return
+    }
+
     this.#pending.push(piece)
     this.#pendingBytes += piece.length
   }
@@ -119,13 +122,18 @@ export class Stream {
   moveTo(writer: Writer, bytes: number): void {
     this.#pendingBytes -= bytes
     this.#creditBytes -= bytes
+
     for (let left = bytes; left > 0; ) {
       const piece = this.#pending.at(0) as Uint8Array
       const length = Math.min(left, piece.length - this.#taken)
       writer.bytes(piece.subarray(this.#taken, this.#taken + length))
       left -= length
       this.#taken += length
-      if (this.#taken < piece.length) return
+
+      if (this.#taken < piece.length) {
+        return
+      }
+
       this.#pending.shift()
       this.#taken = 0
     }
@@ -145,7 +153,10 @@ export class Stream {
 
   /** Returns false if the peer sent more than its window. */
   received(bytes: number): boolean {
-    if (bytes > this.#remainingBytes) return false
+    if (bytes > this.#remainingBytes) {
+      return false
+    }
+
     this.#remainingBytes -= bytes
     this.#unreadBytes += bytes
     return true
@@ -171,6 +182,7 @@ export class Stream {
     const growth = this.#isHalfRead ? Math.min(grown - this.#windowBytes, this.#pool.bytes) : 0
     this.#windowBytes += growth
     this.#pool.bytes -= growth
+
     const moreBytes = this.#grantableBytes
     this.#remainingBytes += moreBytes
     return moreBytes

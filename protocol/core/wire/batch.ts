@@ -27,19 +27,33 @@ const LENGTH_BYTES = 2
  */
 export function framesOf(message: Uint8Array): readonly Uint8Array[] {
   if (message[0] !== FRAME.batch) {
-    if (message.length === 0) throw new WireError('empty')
+    if (message.length === 0) {
+      throw new WireError('empty')
+    }
+
     return [message]
   }
+
   const from = new Reader(message.subarray(1))
   const frames: Uint8Array[] = []
+
   while (from.remaining > 0) {
     const frame = from.bytes(from.u16())
-    if (frame.length === 0) throw new WireError('empty')
-    if (frame[0] === FRAME.batch || frames.length === BATCH_FRAMES_MAX)
+    if (frame.length === 0) {
+      throw new WireError('empty')
+    }
+
+    if (frame[0] === FRAME.batch || frames.length === BATCH_FRAMES_MAX) {
       throw new WireError('bad-value')
+    }
+
     frames.push(frame)
   }
-  if (frames.length === 0) throw new WireError('empty')
+
+  if (frames.length === 0) {
+    throw new WireError('empty')
+  }
+
   return frames
 }
 
@@ -65,6 +79,7 @@ export function messagesOf(frames: readonly Uint8Array[]): Uint8Array[] {
     )
     from = to
   }
+
   return messages
 }
 
@@ -88,12 +103,17 @@ export function packMessage(
 function fitting(frames: readonly Frame[], from: number, bytesMax: number) {
   let to = from
   let bytes = 1
+
   while (to < frames.length && to - from < BATCH_FRAMES_MAX) {
     const more = LENGTH_BYTES + lengthOf(frames[to] as Frame)
-    if (to > from && bytes + more > bytesMax) break
+    if (to > from && bytes + more > bytesMax) {
+      break
+    }
+
     bytes += more
     to++
   }
+
   return { to, bytes }
 }
 
@@ -105,17 +125,32 @@ function join(
 ): Uint8Array {
   const writer = new Writer(buffer)
   const isBatch = to - from > 1
-  if (isBatch) writer.u8(FRAME.batch)
+  if (isBatch) {
+    writer.u8(FRAME.batch)
+  }
+
   for (let i = from; i < to; i++) {
     const frame = frames[i] as Frame
-    if (isBatch) writer.u16(lengthOf(frame))
-    if (frame instanceof Uint8Array) writer.bytes(frame)
-    else for (const piece of frame) writer.bytes(piece)
+    if (isBatch) {
+      writer.u16(lengthOf(frame))
+    }
+
+    if (frame instanceof Uint8Array) {
+      writer.bytes(frame)
+    } else {
+      for (const piece of frame) {
+        writer.bytes(piece)
+      }
+    }
   }
+
   return writer.done()
 }
 
 function lengthOf(frame: Frame): number {
-  if (frame instanceof Uint8Array) return frame.length
+  if (frame instanceof Uint8Array) {
+    return frame.length
+  }
+
   return frame.reduce((sum, { length }) => sum + length, 0)
 }

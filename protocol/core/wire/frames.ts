@@ -50,7 +50,10 @@ const linkData: t.Codec<LinkDataFrame> = {
   read: (from) => {
     const epoch = from.u32()
     const flags = from.u8()
-    if (flags > (LANE_MASK | FLAG_FIRST | FLAG_LAST)) t.badValue()
+    if (flags > (LANE_MASK | FLAG_FIRST | FLAG_LAST)) {
+      t.badValue()
+    }
+
     return {
       kind: 'linkData',
       epoch,
@@ -118,6 +121,7 @@ const join: t.Codec<Join> = {
     const start = joinStart.read(from)
     const bytes = stayBytes.read(from)
     const optional = bytes.length > 0 && { stay: t.decode(stay, bytes) }
+
     return { ...start, ...optional, metadata: from.rest() }
   },
 }
@@ -229,15 +233,20 @@ export function relayInPlace(address: number, payload: Uint8Array): Uint8Array {
     payload.byteOffset - PAYLOAD_AT,
     PAYLOAD_AT + payload.length,
   )
+
   const view = new DataView(frame.buffer, frame.byteOffset, PAYLOAD_AT)
   view.setUint8(0, FRAME.relay)
   view.setUint32(1, address)
+
   return frame
 }
 
 /** Byte fields are views of the input. Throws a WireError if the frame is malformed. */
 export function decode(bytes: Uint8Array): Frame {
-  if (bytes.length === 0) throw new WireError('empty')
+  if (bytes.length === 0) {
+    throw new WireError('empty')
+  }
+
   return t.decode(FRAMES, bytes)
 }
 

@@ -73,7 +73,10 @@ export type Message =
   | { readonly kind: 'vertices'; readonly vertices: readonly Vertex[] }
 
 export function encodeMessage(message: Message): Uint8Array {
-  if (message.kind !== 'vertices') return t.encode(MESSAGE, message)
+  if (message.kind !== 'vertices') {
+    return t.encode(MESSAGE, message)
+  }
+
   return t.encode(MESSAGE, { ...message, vertices: message.vertices.map(({ bytes }) => bytes) })
 }
 

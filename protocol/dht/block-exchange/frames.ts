@@ -73,8 +73,14 @@ function frameReader<Frame>(
     try {
       return Array.from(splitter.push(chunk), decode)
     } catch (error) {
-      if (error instanceof RangeError) return 'too-large'
-      if (error instanceof WireError) return 'malformed'
+      if (error instanceof RangeError) {
+        return 'too-large'
+      }
+
+      if (error instanceof WireError) {
+        return 'malformed'
+      }
+
       throw error
     }
   }
@@ -87,7 +93,10 @@ export const wantReader = () =>
   }))
 
 function wantLength([kind, code]: Uint8Array): number | undefined {
-  if (kind !== KIND.want || (code !== undefined && !isHashCode(code))) badValue()
+  if (kind !== KIND.want || (code !== undefined && !isHashCode(code))) {
+    badValue()
+  }
+
   return code === undefined ? undefined : WANT_BYTES
 }
 
@@ -99,10 +108,22 @@ export const answerReader = () =>
   )
 
 function answerLength(header: Uint8Array): number | undefined {
-  if (header[0] === KIND.missing) return 1
-  if (header[0] !== KIND.block) badValue()
-  if (header.length < BLOCK_HEAD_BYTES) return undefined
+  if (header[0] === KIND.missing) {
+    return 1
+  }
+
+  if (header[0] !== KIND.block) {
+    badValue()
+  }
+
+  if (header.length < BLOCK_HEAD_BYTES) {
+    return undefined
+  }
+
   const length = new Reader(header.subarray(1)).u32()
-  if (length > BLOCK_BYTES_MAX) throw new RangeError(`a block of ${length} bytes is too large`)
+  if (length > BLOCK_BYTES_MAX) {
+    throw new RangeError(`a block of ${length} bytes is too large`)
+  }
+
   return BLOCK_HEAD_BYTES + length
 }

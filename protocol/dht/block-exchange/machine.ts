@@ -103,8 +103,12 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   receive(input: ExchangeInput, nowMs: number): readonly ExchangeEffect[] {
     this.#effects = []
     this.#receive(input, nowMs)
+
     // Progress on a stream only postpones its stall timeout, so no request has to be reassigned.
-    if (input.kind !== 'progress') this.#settle(nowMs)
+    if (input.kind !== 'progress') {
+      this.#settle(nowMs)
+    }
+
     this.#wakeAtMs = this.#nextWake()
     return this.#effects
   }
@@ -122,20 +126,34 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
       case 'wake':
         return this.#closeStalled(nowMs)
     }
+
     const provider = this.#providers.get(input.peer)
-    if (provider === undefined) return
+    if (provider === undefined) {
+      return
+    }
+
     provider.lastProgressAtMs = nowMs
+
     switch (input.kind) {
       case 'received':
         return this.#received(provider, input.block)
+
       case 'missing':
-        if (provider.requested.delete(input.block)) provider.missing.add(input.block)
+        if (provider.requested.delete(input.block)) {
+          provider.missing.add(input.block)
+        }
         return
+
       case 'lost':
         return provider.state === 'open' ? this.#backOff(provider, nowMs) : undefined
+
       case 'misbehaved':
         this.#emit({ kind: 'drop', reason: input.reason })
-        if (provider.state === 'open') this.#emit({ kind: 'close', peer: provider.peer })
+
+        if (provider.state === 'open') {
+          this.#emit({ kind: 'close', peer: provider.peer })
+        }
+
         provider.requested.clear()
         provider.state = 'dropped'
     }
@@ -145,11 +163,17 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   #received(provider: Provider, block: string): void {
     provider.requested.delete(block)
     provider.failures = 0
-    if (this.#wanted.delete(block)) this.#emit({ kind: 'completed', block, peer: provider.peer })
+
+    if (this.#wanted.delete(block)) {
+      this.#emit({ kind: 'completed', block, peer: provider.peer })
+    }
   }
 
   #add(peer: string): void {
-    if (this.#providers.has(peer) || this.#providers.size >= EXCHANGE_PEERS_MAX) return
+    if (this.#providers.has(peer) || this.#providers.size >= EXCHANGE_PEERS_MAX) {
+      return
+    }
+
     this.#providers.set(peer, {
       peer,
       state: 'backing-off',
@@ -163,7 +187,10 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
   #closeStalled(nowMs: number): void {
     for (const provider of this.#providers.values()) {
-      if (nowMs < stalledAtMs(provider)) continue
+      if (nowMs < stalledAtMs(provider)) {
+        continue
+      }
+
       this.#emit({ kind: 'close', peer: provider.peer })
       this.#backOff(provider, nowMs)
     }
@@ -177,13 +204,18 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   }
 
   #settle(nowMs: number): void {
-    for (const provider of this.#providers.values()) this.#open(provider, nowMs)
+    for (const provider of this.#providers.values()) {
+      this.#open(provider, nowMs)
+    }
+
     // Hand out requests round-robin, so that the first peer does not get all of them.
     for (let hasSent = true; hasSent; ) {
       hasSent = false
-      for (const provider of this.#providers.values())
+      for (const provider of this.#providers.values()) {
         hasSent = this.#requestOne(provider, nowMs) || hasSent
+      }
     }
+
     this.#failUnavailable()
   }
 
@@ -192,18 +224,33 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
    * the provider's limit on streams.
    */
   #open(provider: Provider, nowMs: number): void {
-    if (provider.state !== 'backing-off' || nowMs < provider.retryAtMs) return
-    if (this.#wanted.size === 0) return
+    if (provider.state !== 'backing-off' || nowMs < provider.retryAtMs) {
+      return
+    }
+
+    if (this.#wanted.size === 0) {
+      return
+    }
+
     provider.state = 'open'
     provider.lastProgressAtMs = nowMs
     this.#emit({ kind: 'open', peer: provider.peer })
   }
 
   #requestOne(provider: Provider, nowMs: number): boolean {
-    if (provider.state !== 'open' || provider.requested.size >= EXCHANGE_WINDOW) return false
+    if (provider.state !== 'open' || provider.requested.size >= EXCHANGE_WINDOW) {
+      return false
+    }
+
     const block = this.#nextFor(provider, nowMs)
-    if (block === undefined) return false
-    if (provider.requested.size === 0) provider.lastProgressAtMs = nowMs
+    if (block === undefined) {
+      return false
+    }
+
+    if (provider.requested.size === 0) {
+      provider.lastProgressAtMs = nowMs
+    }
+
     provider.requested.set(block, nowMs)
     this.#emit({ kind: 'request', peer: provider.peer, block })
     return true
@@ -212,9 +259,15 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
   #nextFor(provider: Provider, nowMs: number): string | undefined {
     let late: string | undefined
     for (const block of this.#wanted) {
-      if (provider.requested.has(block) || provider.missing.has(block)) continue
+      if (provider.requested.has(block) || provider.missing.has(block)) {
+        continue
+      }
+
       const others = this.#requestTimes(block)
-      if (others.length === 0) return block
+      if (others.length === 0) {
+        return block
+      }
+
       // A block that is already requested from one peer is requested a second time only from an
       // idle peer.
       const [sinceMs = NEVER] = others
@@ -222,9 +275,11 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
         others.length === 1 &&
         provider.requested.size === 0 &&
         nowMs >= sinceMs + EXCHANGE_STEAL_MS
-      )
+      ) {
         late ??= block
+      }
     }
+
     return late
   }
 
@@ -234,14 +289,21 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
   /** Fails the blocks that no known peer can supply, after searching once for more providers. */
   #failUnavailable(): void {
-    if (this.#searching && !this.#searched) return
+    if (this.#searching && !this.#searched) {
+      return
+    }
+
     const left = [...this.#providers.values()].filter(({ state }) => state !== 'dropped')
     for (const block of this.#wanted) {
-      if (left.some(({ missing }) => !missing.has(block))) continue
+      if (left.some(({ missing }) => !missing.has(block))) {
+        continue
+      }
+
       if (!this.#searched) {
         this.#searching = true
         return this.#emit({ kind: 'search' })
       }
+
       this.#wanted.delete(block)
       this.#emit({ kind: 'failed', block, why: left.length > 0 ? 'missing' : 'unreachable' })
     }
@@ -249,16 +311,27 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
 
   #nextWake(): number {
     let atMs = NEVER
-    if (this.#wanted.size === 0) return atMs
+    if (this.#wanted.size === 0) {
+      return atMs
+    }
+
     const idle = [...this.#providers.values()].some(
       ({ state, requested }) => state === 'open' && requested.size === 0,
     )
+
     for (const provider of this.#providers.values()) {
-      if (provider.state === 'backing-off') atMs = Math.min(atMs, provider.retryAtMs)
+      if (provider.state === 'backing-off') {
+        atMs = Math.min(atMs, provider.retryAtMs)
+      }
+
       atMs = Math.min(atMs, stalledAtMs(provider))
+
       const [oldestMs] = provider.requested.values()
-      if (idle && oldestMs !== undefined) atMs = Math.min(atMs, this.#stealAtMs(provider))
+      if (idle && oldestMs !== undefined) {
+        atMs = Math.min(atMs, this.#stealAtMs(provider))
+      }
     }
+
     return atMs
   }
 
@@ -272,9 +345,11 @@ export class ExchangeMachine implements Machine<ExchangeInput, ExchangeEffect> {
         (other) =>
           other.state === 'open' && other.requested.size === 0 && !other.missing.has(block),
       )
-      if (free && this.#wanted.has(block) && this.#requestTimes(block).length === 1)
+      if (free && this.#wanted.has(block) && this.#requestTimes(block).length === 1) {
         return sinceMs + EXCHANGE_STEAL_MS
+      }
     }
+
     return NEVER
   }
 

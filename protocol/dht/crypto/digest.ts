@@ -6,7 +6,10 @@ import { encodeValue } from '../records/record.ts'
 import { type HashCode, SHA2_256, type ValueRecord, type Verified } from '../types.ts'
 
 export async function digestOf(hash: Hash, code: HashCode, value: Uint8Array): Promise<Uint8Array> {
-  if (code === SHA2_256) return hash.sha256(value)
+  if (code === SHA2_256) {
+    return hash.sha256(value)
+  }
+
   const { blake3Of } = await import('./blake3.ts')
   return blake3Of(value)
 }

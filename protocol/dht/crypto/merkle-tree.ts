@@ -30,16 +30,28 @@ function hashOf(left: Uint8Array, right?: Uint8Array): Uint8Array {
   input.fill(0)
   input[0] = right ? NODE : LEAF
   input.set(left, 1)
-  if (right) input.set(right, 1 + HASH_BYTES)
+
+  if (right) {
+    input.set(right, 1 + HASH_BYTES)
+  }
+
   // SHA-256 pads its input with a one bit, then zeros, then the input's length in bits.
   input[length] = 0x80
   view.setUint32(padded - 4, 8 * length)
   sha256 ??= sha256Block()
+
   for (let at = 0; at < padded; at += BLOCK_BYTES) {
-    for (let i = 0; i < BLOCK_BYTES / 4; i++) sha256.w[i] = view.getInt32(at + 4 * i)
+    for (let i = 0; i < BLOCK_BYTES / 4; i++) {
+      sha256.w[i] = view.getInt32(at + 4 * i)
+    }
+
     sha256.compress(at === 0 ? sha256.initial : state, state)
   }
-  for (let i = 0; i < state.length; i++) view.setInt32(4 * i, state[i] as number)
+
+  for (let i = 0; i < state.length; i++) {
+    view.setInt32(4 * i, state[i] as number)
+  }
+
   return input.slice(0, HASH_BYTES)
 }
 
@@ -51,18 +63,24 @@ export interface Tree {
 
 /** Builds the tree over one or more 32-byte keys. */
 export function treeOf(keys: readonly Uint8Array[]): Tree {
-  if (keys.length === 0) throw new RangeError('a tree needs at least one leaf')
+  if (keys.length === 0) {
+    throw new RangeError('a tree needs at least one leaf')
+  }
+
   let level = keys.map((key) => hashOf(key))
   const levels = [level]
+
   while (level.length > 1) {
     const above: Uint8Array[] = []
     for (let i = 0; i < level.length; i += 2) {
       const [left, right] = [level[i] as Uint8Array, level[i + 1]]
       above.push(right === undefined ? left : hashOf(left, right))
     }
+
     level = above
     levels.push(level)
   }
+
   const path = (index: number) =>
     concat(levels.flatMap((nodes, height) => nodes[(index >> height) ^ 1] ?? []))
   return { root: level[0] as Uint8Array, path }
@@ -75,16 +93,27 @@ export function isInTree(
   index: number,
   path: Uint8Array,
 ): boolean {
-  if (key.length !== HASH_BYTES || !Number.isInteger(index) || index < 0 || index >= count)
+  if (key.length !== HASH_BYTES || !Number.isInteger(index) || index < 0 || index >= count) {
     return false
+  }
+
   let node = hashOf(key)
   let at = 0
+
   for (let position = index, width = count; width > 1; position >>= 1, width = (width + 1) >> 1) {
-    if ((position ^ 1) >= width) continue
+    if ((position ^ 1) >= width) {
+      continue
+    }
+
     const sibling = path.subarray(at, at + HASH_BYTES)
     at += HASH_BYTES
-    if (sibling.length < HASH_BYTES) return false
+
+    if (sibling.length < HASH_BYTES) {
+      return false
+    }
+
     node = position % 2 === 1 ? hashOf(sibling, node) : hashOf(node, sibling)
   }
+
   return at === path.length && equalBytes(node, root)
 }

@@ -45,19 +45,28 @@ export async function signProvided(
   providing: ProviderListOptions,
 ): Promise<Uint8Array> {
   const sorted = [...keys].sort(compareBytes)
-  if (sorted.length === 0 || sorted.length > DHT_PROVIDED_KEYS_MAX)
+  if (sorted.length === 0 || sorted.length > DHT_PROVIDED_KEYS_MAX) {
     throw new RangeError(
       `a provider list must have 1 to ${DHT_PROVIDED_KEYS_MAX} keys, not ${keys.length}`,
     )
-  if (sorted.some(({ length }) => length !== SIZES.hash))
+  }
+
+  if (sorted.some(({ length }) => length !== SIZES.hash)) {
     throw new RangeError(`each key must be ${SIZES.hash} bytes`)
-  if (sorted.some((one, i) => i > 0 && compareBytes(sorted[i - 1] as Uint8Array, one) === 0))
+  }
+
+  if (sorted.some((one, i) => i > 0 && compareBytes(sorted[i - 1] as Uint8Array, one) === 0)) {
     throw new RangeError('the provided keys must be distinct')
-  if (!isValidTtl('provided', providing.ttlSeconds))
+  }
+
+  if (!isValidTtl('provided', providing.ttlSeconds)) {
     throw new RangeError('the lifetime of the provider list is out of range')
+  }
+
   const { root } = treeOf(sorted)
   const covered = signedBytesOfList({ ...providing, count: sorted.length, root }, key.publicKey)
   const head = encodeHead(covered, await key.sign(SIGN_LIST, covered))
+
   return encodeList(head, sorted)
 }
 
@@ -76,13 +85,25 @@ export async function verifyProvided(
   bytes: Uint8Array,
   nowMs: number,
 ): Promise<VerifiedList | DhtRefusal> {
-  if (bytes.length > PROVIDED_LIST_BYTES_MAX) return 'too-large'
+  if (bytes.length > PROVIDED_LIST_BYTES_MAX) {
+    return 'too-large'
+  }
+
   const list = readProvidedList(bytes)
-  if (list === undefined) return 'malformed'
+  if (list === undefined) {
+    return 'malformed'
+  }
+
   const head = await proveHead(suite, list.head, nowMs)
-  if (typeof head === 'string') return head
+  if (typeof head === 'string') {
+    return head
+  }
+
   const tree = treeOf(list.keys)
-  if (!equalBytes(tree.root, head.root)) return 'wrong-key'
+  if (!equalBytes(tree.root, head.root)) {
+    return 'wrong-key'
+  }
+
   return {
     head,
     keys: list.keys.map((key, index) => ({ key: key.slice(), index, path: tree.path(index) })),
@@ -95,7 +116,10 @@ export async function verifyProvidedHead(
   bytes: Uint8Array,
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
-  if (bytes.length > PROVIDED_HEAD_BYTES_MAX) return 'too-large'
+  if (bytes.length > PROVIDED_HEAD_BYTES_MAX) {
+    return 'too-large'
+  }
+
   const head = readProvidedHead(bytes)
   return head === undefined ? 'malformed' : proveHead(suite, head, nowMs)
 }
@@ -114,7 +138,10 @@ export async function verifyProvidedKey(
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
   const verified = await verifyProvidedHead(suite, head, nowMs)
-  if (typeof verified === 'string') return verified
+  if (typeof verified === 'string') {
+    return verified
+  }
+
   return isProvided(verified, provided) ? verified : 'wrong-key'
 }
 
@@ -123,9 +150,16 @@ async function proveHead(
   { publicKey, covered, signature, createdMs, ttlSeconds, region, count, root, bytes }: ReadHead,
   nowMs: number,
 ): Promise<Verified<ProvidedTree> | DhtRefusal> {
-  if (!isCurrent('provided', { createdMs, ttlSeconds }, nowMs)) return 'expired'
-  if (!(await signatures.verify(publicKey, SIGN_LIST, covered, signature))) return 'wrong-signature'
+  if (!isCurrent('provided', { createdMs, ttlSeconds }, nowMs)) {
+    return 'expired'
+  }
+
+  if (!(await signatures.verify(publicKey, SIGN_LIST, covered, signature))) {
+    return 'wrong-signature'
+  }
+
   const [peer, id] = [await peerIdOf(hash, publicKey), await hash.sha256(bytes)]
+
   // The bytes are copied, because their original buffer also holds up to 1,024 keys.
   const head = {
     peer,
@@ -137,5 +171,6 @@ async function proveHead(
     root: root.slice(),
     bytes: bytes.slice(),
   }
+
   return head as Verified<ProvidedTree>
 }

@@ -43,7 +43,10 @@ interface Times {
 }
 
 export function isCurrent(kind: TtlKind, { createdMs, ttlSeconds }: Times, nowMs: number): boolean {
-  if (!isValidTtl(kind, ttlSeconds)) return false
+  if (!isValidTtl(kind, ttlSeconds)) {
+    return false
+  }
+
   return createdMs <= nowMs + DHT_AHEAD_MS && createdMs + ttlSeconds * 1_000 > nowMs
 }
 
@@ -61,10 +64,14 @@ export async function signRecord(
   record: NewRecord,
 ): Promise<Verified<SignedRecord>> {
   const terms = { ...record, salt: record.salt ?? NO_BYTES }
-  if (!isValidTtl(terms.kind, terms.ttlSeconds))
+  if (!isValidTtl(terms.kind, terms.ttlSeconds)) {
     throw new RangeError(`the lifetime of the ${terms.kind} is out of range`)
-  if (terms.kind === 'announcement' && tryDecodeAnnouncement(terms.value) === undefined)
+  }
+
+  if (terms.kind === 'announcement' && tryDecodeAnnouncement(terms.value) === undefined) {
     throw new RangeError('invalid announcement; make it with encodeAnnouncement()')
+  }
+
   const covered = signedBytesOfRecord(terms, key.publicKey)
   const bytes = encodeSigned(covered, await key.sign(SIGN_RECORD, covered))
   return (await signedRecord(hash, id, terms, bytes)) as Verified<SignedRecord>
@@ -78,30 +85,54 @@ export async function verifyRecord(
   nowMs: number,
 ): Promise<Verified<StoredRecord> | DhtRefusal> {
   const bytesMax = recordBytesMax(bytes)
-  if (bytesMax > 0 && bytes.length > bytesMax) return 'too-large'
+  if (bytesMax > 0 && bytes.length > bytesMax) {
+    return 'too-large'
+  }
+
   const read = key.length === SIZES.hash ? readRecord(bytes) : undefined
-  if (read === undefined) return 'malformed'
+  if (read === undefined) {
+    return 'malformed'
+  }
+
   // IPNS signatures cannot be verified here. The edge accepts IPNS records only at
   // /routing/v1/ipns.
-  if (read.kind === 'ipns')
+  if (read.kind === 'ipns') {
     return equalBytes(await ipnsKey(hash, read.name), key) ? 'wrong-signature' : 'wrong-key'
+  }
+
   if (read.kind === 'value') {
     const { code, ttlSeconds, value } = read
-    if (!isValidTtl('value', ttlSeconds)) return 'expired'
-    if (!equalBytes(await digestOf(hash, code, value), key)) return 'wrong-key'
+    if (!isValidTtl('value', ttlSeconds)) {
+      return 'expired'
+    }
+
+    if (!equalBytes(await digestOf(hash, code, value), key)) {
+      return 'wrong-key'
+    }
+
     return { kind: 'value', key, ttlSeconds, bytes } as Verified<StoredRecord>
   }
-  if (read.kind === 'announcement' && tryDecodeAnnouncement(read.value) === undefined)
+
+  if (read.kind === 'announcement' && tryDecodeAnnouncement(read.value) === undefined) {
     return 'malformed'
-  if (!isCurrent(read.kind, read, nowMs)) return 'expired'
+  }
+
+  if (!isCurrent(read.kind, read, nowMs)) {
+    return 'expired'
+  }
+
   const record = await signedRecord(hash, await peerIdOf(hash, read.publicKey), read, bytes)
-  if (!equalBytes(record.key, key)) return 'wrong-key'
+  if (!equalBytes(record.key, key)) {
+    return 'wrong-key'
+  }
+
   const isSigned = await signatures.verify(
     read.publicKey,
     SIGN_RECORD,
     read.covered,
     read.signature,
   )
+
   return isSigned ? (record as Verified<StoredRecord>) : 'wrong-signature'
 }
 

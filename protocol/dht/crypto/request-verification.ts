@@ -20,14 +20,27 @@ export async function verifyWrite(
   switch (request.kind) {
     case 'put': {
       const record = await verifyRecord(suite, request.record, request.key, nowMs)
-      if (typeof record === 'string') return record
-      if (record.kind === 'announcement' && !equalBytes(record.peer, sender)) return 'wrong-key'
+      if (typeof record === 'string') {
+        return record
+      }
+
+      if (record.kind === 'announcement' && !equalBytes(record.peer, sender)) {
+        return 'wrong-key'
+      }
+
       return { kind: 'put', record, owner: sender }
     }
+
     case 'provide': {
       const verified = await verifyProvided(suite, request.announcement, nowMs)
-      if (typeof verified === 'string') return verified
-      if (!equalBytes(verified.head.peer, sender)) return 'wrong-key'
+      if (typeof verified === 'string') {
+        return verified
+      }
+
+      if (!equalBytes(verified.head.peer, sender)) {
+        return 'wrong-key'
+      }
+
       return { kind: 'provide', head: verified.head, keys: verified.keys }
     }
   }

@@ -60,34 +60,56 @@ export class MeshLinks {
   }
 
   linked(candidate: Candidate, nowMs: number): void {
-    if (this.neighbours.get(candidate.neighbour) !== undefined)
+    if (this.neighbours.get(candidate.neighbour) !== undefined) {
       throw new RangeError(`${candidate.neighbour} is already linked`)
+    }
+
     this.#add(candidate, nowMs)
     this.#scheduleRefresh(nowMs)
   }
 
   unlinked(neighbour: Neighbour, nowMs: number): void {
     const pings = [...this.#pings]
-    for (const [, ping] of pings)
-      if (ping.candidate?.neighbour === neighbour) ping.candidate = undefined
-    if (!this.neighbours.remove(neighbour)) return
-    for (const [token, { entry, candidate }] of pings) {
-      if (entry.neighbour !== neighbour) continue
-      this.#pings.delete(token)
-      if (candidate !== undefined) this.#add(candidate, nowMs)
+    for (const [, ping] of pings) {
+      if (ping.candidate?.neighbour === neighbour) {
+        ping.candidate = undefined
+      }
     }
+
+    if (!this.neighbours.remove(neighbour)) {
+      return
+    }
+
+    for (const [token, { entry, candidate }] of pings) {
+      if (entry.neighbour !== neighbour) {
+        continue
+      }
+
+      this.#pings.delete(token)
+
+      if (candidate !== undefined) {
+        this.#add(candidate, nowMs)
+      }
+    }
+
     this.#scheduleRefresh(nowMs)
   }
 
   pong(entry: RoutingEntry, token: number, nowMs: number): boolean {
     const ping = this.#pings.get(token)
-    if (ping?.entry.neighbour !== entry.neighbour) return false
+    if (ping?.entry.neighbour !== entry.neighbour) {
+      return false
+    }
+
     this.#pings.delete(token)
     const roundTripMs = nowMs - ping.sentAtMs
     entry.roundTripMs =
       entry.roundTripMs === undefined ? roundTripMs : (entry.roundTripMs + roundTripMs) / 2
-    if (ping.candidate !== undefined)
+
+    if (ping.candidate !== undefined) {
       this.#emit({ kind: 'spare', neighbour: ping.candidate.neighbour })
+    }
+
     return true
   }
 
@@ -97,21 +119,37 @@ export class MeshLinks {
    */
   timedOut(entry: RoutingEntry, nowMs: number): void {
     this.neighbours.faulted(entry)
-    if (!this.#isPinged(entry)) this.#ping(entry, undefined, nowMs)
+    if (!this.#isPinged(entry)) {
+      this.#ping(entry, undefined, nowMs)
+    }
   }
 
   onWake(nowMs: number): void {
     const overdue = [...this.#pings].filter(([, { sentAtMs }]) => sentAtMs + MESH_PONG_MS <= nowMs)
-    for (const [token] of overdue) this.#pings.delete(token)
+    for (const [token] of overdue) {
+      this.#pings.delete(token)
+    }
+
     for (const [, { entry, candidate }] of overdue) {
-      if (this.neighbours.get(entry.neighbour) !== entry) continue
+      if (this.neighbours.get(entry.neighbour) !== entry) {
+        continue
+      }
+
       entry.silent = true
-      if (candidate === undefined) continue
+
+      if (candidate === undefined) {
+        continue
+      }
+
       this.#emit({ kind: 'spare', neighbour: entry.neighbour })
       this.neighbours.remove(entry.neighbour)
       this.#add(candidate, nowMs)
     }
-    if (this.#refreshAtMs > nowMs) return
+
+    if (this.#refreshAtMs > nowMs) {
+      return
+    }
+
     this.#refreshedAtMs = nowMs
     this.#emit({ kind: 'wanted', buckets: this.neighbours.empty })
     this.#refreshAtMs = nowMs + MESH_REFRESH_MS
@@ -121,11 +159,17 @@ export class MeshLinks {
   #add(candidate: Candidate, nowMs: number): void {
     const { neighbour, node, roundTripMs } = candidate
     const added = this.neighbours.add(neighbour, node, roundTripMs, nowMs)
-    if (added.kind === 'added') return
+    if (added.kind === 'added') {
+      return
+    }
+
     // Only one new peer at a time can wait to replace a given neighbour.
     const cannotReplace = added.oldest === undefined || this.#isPinged(added.oldest)
-    if (cannotReplace) this.#emit({ kind: 'spare', neighbour })
-    else this.#ping(added.oldest, candidate, nowMs)
+    if (cannotReplace) {
+      this.#emit({ kind: 'spare', neighbour })
+    } else {
+      this.#ping(added.oldest, candidate, nowMs)
+    }
   }
 
   #isPinged(entry: RoutingEntry): boolean {
@@ -134,7 +178,10 @@ export class MeshLinks {
 
   #ping(entry: RoutingEntry, candidate: Candidate | undefined, nowMs: number): void {
     let token = randomU32(this.#random)
-    while (this.#pings.has(token)) token = (token + 1) >>> 0
+    while (this.#pings.has(token)) {
+      token = (token + 1) >>> 0
+    }
+
     this.#pings.set(token, { entry, sentAtMs: nowMs, candidate })
     this.#emit({
       kind: 'send',
@@ -145,8 +192,10 @@ export class MeshLinks {
 
   #scheduleRefresh(nowMs: number): void {
     const isWanted = this.neighbours.size < MESH_NEAREST_WANTED || this.neighbours.empty.length > 0
-    if (!isWanted) this.#refreshAtMs = NEVER
-    else if (this.#refreshAtMs === NEVER)
+    if (!isWanted) {
+      this.#refreshAtMs = NEVER
+    } else if (this.#refreshAtMs === NEVER) {
       this.#refreshAtMs = Math.max(nowMs, this.#refreshedAtMs + MESH_REFRESH_MS)
+    }
   }
 }

@@ -105,8 +105,10 @@ export class Lookup {
   }
 
   get wantsPath(): boolean {
-    if (!this.#mayBeginMore || this.#active >= this.#allowed || this.#readBack === 'running')
+    if (!this.#mayBeginMore || this.#active >= this.#allowed || this.#readBack === 'running') {
       return false
+    }
+
     return this.#agreed === 0 || this.#agreed + this.#active + this.verifying < MESH_QUORUM
   }
 
@@ -129,7 +131,9 @@ export class Lookup {
    */
   endReadBack(wasFound: boolean): void {
     this.#readBack = wasFound ? 'done' : 'pending'
-    if (!wasFound) this.copies = Math.min(this.copies, MESH_COPIES) - MESH_COPIES_DISCOUNTED
+    if (!wasFound) {
+      this.copies = Math.min(this.copies, MESH_COPIES) - MESH_COPIES_DISCOUNTED
+    }
   }
 
   get #mayBeginMore(): boolean {
@@ -162,23 +166,45 @@ export class Lookup {
    * Allows one more parallel path if the running paths have not responded within `hedgeAfterMs`.
    */
   hedgeIfDue(nowMs: number, hedgeAfterMs: number): void {
-    if (nowMs < this.#hedgeAtMs) return
+    if (nowMs < this.#hedgeAtMs) {
+      return
+    }
+
     this.#allowed++
     this.#hedgeAtMs = nowMs + hedgeAfterMs
   }
 
   isOver(nowMs: number): boolean {
-    if (nowMs >= this.deadlineMs || (this.#graceAtMs !== undefined && nowMs >= this.#graceAtMs))
+    if (nowMs >= this.deadlineMs || (this.#graceAtMs !== undefined && nowMs >= this.#graceAtMs)) {
       return true
-    if (this.#readBack === 'running') return false
-    if (this.#active === 0 && this.verifying === 0 && !this.wantsPath) return true
-    if (isPut(this.plan.kind)) return this.copies >= MESH_COPIES
+    }
+
+    if (this.#readBack === 'running') {
+      return false
+    }
+
+    if (this.#active === 0 && this.verifying === 0 && !this.wantsPath) {
+      return true
+    }
+
+    if (isPut(this.plan.kind)) {
+      return this.copies >= MESH_COPIES
+    }
+
     return this.#best?.final === true || this.#agreed >= MESH_QUORUM
   }
 
   knows(bytes: Uint8Array): boolean {
-    if (this.#best !== undefined && equalBytes(this.#best.bytes, bytes)) return true
-    for (const item of this.#providers.values()) if (equalBytes(item.bytes, bytes)) return true
+    if (this.#best !== undefined && equalBytes(this.#best.bytes, bytes)) {
+      return true
+    }
+
+    for (const item of this.#providers.values()) {
+      if (equalBytes(item.bytes, bytes)) {
+        return true
+      }
+    }
+
     return false
   }
 
@@ -199,23 +225,33 @@ export class Lookup {
   addItem(item: VerifiedItem): boolean {
     if (this.plan.kind === 'getProviders') {
       const name = toBase64url(item.peer ?? item.digest)
-      if (this.#providers.has(name)) return false
+      if (this.#providers.has(name)) {
+        return false
+      }
+
       this.#providers.set(name, item)
       return true
     }
-    if (this.#best !== undefined && compareVersions(item, this.#best) <= 0) return false
+
+    if (this.#best !== undefined && compareVersions(item, this.#best) <= 0) {
+      return false
+    }
+
     this.#best = item
     return true
   }
 
   addNodes(nodes: readonly NodeId[]): void {
-    for (const node of nodes) this.#nodes.set(toBase64url(node), node.slice())
+    for (const node of nodes) {
+      this.#nodes.set(toBase64url(node), node.slice())
+    }
   }
 
   get result(): LookupResult {
     const items = this.#best === undefined ? [...this.#providers.values()] : [this.#best]
     const nodes = [...this.#nodes.values()].sort(byDistance(this.plan.key)).slice(0, MESH_NODES_MAX)
     const hops = this.#hopsOfFirst ?? this.#hops
+
     return { items, nodes, copies: this.copies, hops, paths: this.#begun }
   }
 }

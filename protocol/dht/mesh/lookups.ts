@@ -91,7 +91,10 @@ export class MeshRepublisher {
 
   get wakeAtMs(): number {
     let first = NEVER
-    for (const { dueAtMs } of this.#publications.values()) first = Math.min(first, dueAtMs)
+    for (const { dueAtMs } of this.#publications.values()) {
+      first = Math.min(first, dueAtMs)
+    }
+
     return first
   }
 
@@ -100,15 +103,18 @@ export class MeshRepublisher {
     // A key can have both a record and a provider entry, for example when a peer publishes a value
     // and also provides it.
     const name = publication.itemKind + toBase64url(publication.key)
-    if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX)
+    if (!this.#publications.has(name) && this.#publications.size >= MESH_PUBLISHED_MAX) {
       throw new RangeError(`more than ${MESH_PUBLISHED_MAX} records are published`)
+    }
+
     this.#publications.set(name, { ...publication, dueAtMs: nowMs })
   }
 
   /** Delays the records that are due, because too many are already being republished. */
   postpone(nowMs: number): void {
-    for (const publication of this.#publications.values())
+    for (const publication of this.#publications.values()) {
       publication.dueAtMs = Math.max(publication.dueAtMs, nowMs + POSTPONED_MS)
+    }
   }
 
   /**
@@ -117,12 +123,14 @@ export class MeshRepublisher {
    */
   takeDue(nowMs: number, dateMs: number, chance: number): MeshPublication | undefined {
     for (const [name, publication] of this.#publications) {
-      if (publication.item.expiresAtMs <= dateMs) this.#publications.delete(name)
-      else if (publication.dueAtMs <= nowMs) {
+      if (publication.item.expiresAtMs <= dateMs) {
+        this.#publications.delete(name)
+      } else if (publication.dueAtMs <= nowMs) {
         publication.dueAtMs = nowMs + MESH_REPUBLISH_MS * (0.75 + chance / 2)
         return publication
       }
     }
+
     return undefined
   }
 }
@@ -177,19 +185,30 @@ export class Lookups {
     const detours = isThorough ? MESH_DETOURS_THOROUGH : MESH_DETOURS
     const lookup = this.#begin(host, kind, key, NO_BYTES, detours)
     const { held, links, nowMs, dateMs } = this.#state
-    if (kind === 'findNode') return lookup.addNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
+
+    if (kind === 'findNode') {
+      return lookup.addNodes(links.neighbours.nodesNear(key, MESH_NODES_MAX))
+    }
+
     const record = kind === 'findValue' ? held.record(key, dateMs) : undefined
     const here =
       kind === 'getProviders' ? held.providers(key, dateMs) : record === undefined ? [] : [record]
-    for (const item of here) this.#addItem(lookup, item)
-    if (here.length > 0) lookup.countResult(0, nowMs, this.#hedgeAfterMs)
+    for (const item of here) {
+      this.#addItem(lookup, item)
+    }
+
+    if (here.length > 0) {
+      lookup.countResult(0, nowMs, this.#hedgeAfterMs)
+    }
   }
 
   put(host: number | undefined, itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
     const lookup = this.#begin(host, PUTS[itemKind], key, item.bytes, MESH_STORE_DETOURS)
     const { held, links, dateMs } = this.#state
     const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
-    if (isNear && held.put(itemKind, key, item, dateMs)) lookup.copies++
+    if (isNear && held.put(itemKind, key, item, dateMs)) {
+      lookup.copies++
+    }
   }
 
   publish(itemKind: PublicationKind, key: Key, item: VerifiedItem): void {
@@ -197,16 +216,24 @@ export class Lookups {
   }
 
   cancel(host: number): void {
-    for (const lookup of this.#lookups) if (lookup.plan.host === host) this.#forget(lookup)
+    for (const lookup of this.#lookups) {
+      if (lookup.plan.host === host) {
+        this.#forget(lookup)
+      }
+    }
   }
 
   onWake(): void {
     const { nowMs, dateMs, random } = this.#state
     while (this.#publishing < MESH_PUBLISHING_MAX) {
       const due = this.#published.takeDue(nowMs, dateMs, random())
-      if (due === undefined) return
+      if (due === undefined) {
+        return
+      }
+
       this.put(undefined, due.itemKind, due.key, due.item)
     }
+
     this.#published.postpone(nowMs)
   }
 
@@ -218,14 +245,29 @@ export class Lookups {
     const { nowMs } = this.#state
     for (const lookup of this.#lookups) {
       lookup.hedgeIfDue(nowMs, this.#hedgeAfterMs)
-      while (!lookup.isOver(nowMs) && lookup.wantsPath) this.#startPath(lookup)
-      if (!lookup.isOver(nowMs)) continue
-      if (nowMs < lookup.deadlineMs && lookup.wantsReadBack) this.#startReadBack(lookup)
-      if (!lookup.isOver(nowMs)) continue
+
+      while (!lookup.isOver(nowMs) && lookup.wantsPath) {
+        this.#startPath(lookup)
+      }
+
+      if (!lookup.isOver(nowMs)) {
+        continue
+      }
+
+      if (nowMs < lookup.deadlineMs && lookup.wantsReadBack) {
+        this.#startReadBack(lookup)
+      }
+
+      if (!lookup.isOver(nowMs)) {
+        continue
+      }
+
       this.#forget(lookup)
+
       const { host } = lookup.plan
-      if (host !== undefined)
+      if (host !== undefined) {
         this.#state.emit({ kind: 'done', lookup: host, result: lookup.result })
+      }
     }
   }
 
@@ -236,11 +278,18 @@ export class Lookups {
     bytes: Uint8Array,
     detours: number,
   ): Lookup {
-    if (key.length !== NODE_BYTES)
+    if (key.length !== NODE_BYTES) {
       throw new RangeError(`key has ${key.length} bytes, not ${NODE_BYTES}`)
-    if (host !== undefined && this.#lookups.size - this.#publishing >= MESH_LOOKUPS_MAX)
+    }
+
+    if (host !== undefined && this.#lookups.size - this.#publishing >= MESH_LOOKUPS_MAX) {
       throw new RangeError(`more than ${MESH_LOOKUPS_MAX} lookups`)
-    if (host === undefined) this.#publishing++
+    }
+
+    if (host === undefined) {
+      this.#publishing++
+    }
+
     const { paths = MESH_PATHS, pathsMax = MESH_PATHS_MAX } = isPut(kind)
       ? { paths: MESH_STORE_PATHS }
       : this.#config
@@ -254,6 +303,7 @@ export class Lookups {
       paths,
       pathsMax,
     }
+
     const lookup = new Lookup(plan, this.#state.nowMs, this.#hedgeAfterMs)
     this.#lookups.add(lookup)
     return lookup
@@ -307,6 +357,7 @@ export class Lookups {
         listener.ended(used.size > usedBefore)
       },
     }
+
     paths.add(path)
     const withinMs = Math.min(MESH_PATH_MS, lookup.deadlineMs - this.#state.nowMs)
     this.#router.begin(
@@ -332,6 +383,7 @@ export class Lookups {
     const { random } = this.#state
     const number = (BigInt(randomU32(random)) << 32n) | BigInt(randomU32(random))
     this.#router.markAsOurs(number)
+
     return number
   }
 
@@ -339,16 +391,25 @@ export class Lookups {
     const { kind, key } = lookup.plan
     const hops = nextHop(answer.hops)
     lookup.onPathEnded(hops)
-    if (answer.kind === 'stored') lookup.copies += Math.min(answer.copies, MESH_COPIES_OF_PATH)
+
+    if (answer.kind === 'stored') {
+      lookup.copies += Math.min(answer.copies, MESH_COPIES_OF_PATH)
+    }
+
     if (answer.kind === 'nodes') {
       lookup.addNodes(answer.nodes)
-      if (kind === 'findNode') lookup.countResult(hops, this.#state.nowMs, this.#hedgeAfterMs)
-      else lookup.onPathEmpty()
+      if (kind === 'findNode') {
+        lookup.countResult(hops, this.#state.nowMs, this.#hedgeAfterMs)
+      } else {
+        lookup.onPathEmpty()
+      }
     }
+
     const result: PathResult = { hops, agreed: false }
     for (const bytes of itemsIn(answer)) {
-      if (lookup.knows(bytes)) this.#countResult(lookup, result)
-      else {
+      if (lookup.knows(bytes)) {
+        this.#countResult(lookup, result)
+      } else {
         lookup.verifying++
         this.#state.verify(itemKindOf(kind), key, bytes, (item) =>
           this.#found(lookup, from, result, item),
@@ -363,28 +424,45 @@ export class Lookups {
     result: PathResult,
     item: VerifiedItem | undefined,
   ): void {
-    if (!this.#lookups.has(lookup)) return
+    if (!this.#lookups.has(lookup)) {
+      return
+    }
+
     lookup.verifying--
-    if (item === undefined) return this.#state.reject(from, 'unverified')
+
+    if (item === undefined) {
+      return this.#state.reject(from, 'unverified')
+    }
+
     this.#addItem(lookup, item)
     this.#countResult(lookup, result)
   }
 
   #addItem(lookup: Lookup, item: VerifiedItem): void {
     const { host } = lookup.plan
-    if (lookup.addItem(item) && host !== undefined)
+    if (lookup.addItem(item) && host !== undefined) {
       this.#state.emit({ kind: 'found', lookup: host, item })
+    }
   }
 
   #countResult(lookup: Lookup, result: PathResult): void {
-    if (!result.agreed) lookup.countResult(result.hops, this.#state.nowMs, this.#hedgeAfterMs)
+    if (!result.agreed) {
+      lookup.countResult(result.hops, this.#state.nowMs, this.#hedgeAfterMs)
+    }
+
     result.agreed = true
   }
 
   #forget(lookup: Lookup): void {
     this.#lookups.delete(lookup)
-    if (lookup.plan.host === undefined) this.#publishing--
-    if (lookup.paths.size > 0) this.#router.forget(lookup.paths)
+
+    if (lookup.plan.host === undefined) {
+      this.#publishing--
+    }
+
+    if (lookup.paths.size > 0) {
+      this.#router.forget(lookup.paths)
+    }
   }
 
   get #hedgeAfterMs(): number {
@@ -408,6 +486,7 @@ export class PathTimeout {
       this.#spreadMs = ms / 2
       return
     }
+
     this.#spreadMs += (Math.abs(ms - this.#meanMs) - this.#spreadMs) / 4
     this.#meanMs += (ms - this.#meanMs) / 8
   }
@@ -417,6 +496,7 @@ export class PathTimeout {
       this.#meanMs === undefined
         ? (roundTripMs ?? UNKNOWN_ROUND_TRIP_MS) * MESH_HEDGE_ROUND_TRIPS
         : this.#meanMs + 4 * this.#spreadMs
+
     return Math.min(MESH_HEDGE_MS_MAX, Math.max(MESH_HEDGE_MS_MIN, ms))
   }
 }

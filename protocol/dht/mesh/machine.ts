@@ -39,8 +39,10 @@ export class MeshNode implements MeshMachine {
 
   constructor(config: MeshConfig) {
     const { self, random } = config
-    if (self.length !== NODE_BYTES)
+    if (self.length !== NODE_BYTES) {
       throw new RangeError(`self has ${self.length} bytes, not ${NODE_BYTES}`)
+    }
+
     this.#dateOf = config.dateOf
     this.#state = new NodeState(self, random)
     this.#router = new RequestRouter(this.#state)
@@ -67,6 +69,7 @@ export class MeshNode implements MeshMachine {
     this.#state.effects = []
     this.#receive(input)
     this.#lookups.settle()
+
     return this.#state.effects
   }
 
@@ -75,11 +78,14 @@ export class MeshNode implements MeshMachine {
     switch (input.kind) {
       case 'linked':
         return links.linked(input, nowMs)
+
       case 'unlinked':
         links.unlinked(input.neighbour, nowMs)
         return this.#router.unlinked(input.neighbour)
+
       case 'message':
         return this.#message(input.neighbour, input.bytes)
+
       case 'find':
         return this.#lookups.find(
           input.lookup,
@@ -87,15 +93,19 @@ export class MeshNode implements MeshMachine {
           input.key,
           input.thorough ?? false,
         )
+
       case 'put':
         return this.#lookups.put(input.lookup, input.itemKind, input.key, input.item)
+
       case 'cancel':
         return this.#lookups.cancel(input.lookup)
+
       case 'publish':
         return this.#lookups.publish(input.itemKind, input.key, input.item)
 
       case 'verified':
         return this.#state.verified(input.task, input.item)
+
       case 'wake':
         links.onWake(nowMs)
         this.#router.onWake()
@@ -106,17 +116,30 @@ export class MeshNode implements MeshMachine {
   #message(neighbour: Neighbour, bytes: Uint8Array): void {
     const { links, nowMs } = this.#state
     const entry = links.neighbours.get(neighbour)
-    if (entry === undefined) return this.#state.drop('unknown-peer', neighbour)
-    if (!links.neighbours.admitMessage(entry, bytes.length, nowMs))
+    if (entry === undefined) {
+      return this.#state.drop('unknown-peer', neighbour)
+    }
+
+    if (!links.neighbours.admitMessage(entry, bytes.length, nowMs)) {
       return this.#state.drop('rate-limited', neighbour)
+    }
+
     const message = tryDecodeMesh(bytes)
-    if (message === undefined) return this.#state.reject(entry, 'malformed')
-    if (isRequest(message)) return this.#router.onRequest(entry, message)
+    if (message === undefined) {
+      return this.#state.reject(entry, 'malformed')
+    }
+
+    if (isRequest(message)) {
+      return this.#router.onRequest(entry, message)
+    }
+
     switch (message.kind) {
       case 'ping':
         return this.#state.send(entry, { kind: 'pong', token: message.token })
       case 'pong':
-        if (!links.pong(entry, message.token, nowMs)) this.#state.drop('stale', neighbour)
+        if (!links.pong(entry, message.token, nowMs)) {
+          this.#state.drop('stale', neighbour)
+        }
         return
       default:
         return this.#router.onAnswer(entry, message)

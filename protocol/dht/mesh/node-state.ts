@@ -43,7 +43,10 @@ export class NodeState {
 
   /** Does nothing if the neighbour is no longer linked. */
   send({ neighbour }: RoutingEntry, message: MeshMessage): void {
-    if (this.links.neighbours.get(neighbour) === undefined) return
+    if (this.links.neighbours.get(neighbour) === undefined) {
+      return
+    }
+
     this.emit({ kind: 'send', neighbour, bytes: encodeMesh(message) })
   }
 
@@ -67,7 +70,10 @@ export class NodeState {
 
   verified(task: number, item: VerifiedItem | undefined): void {
     const then = this.#tasks.get(task)
-    if (then === undefined) throw new RangeError(`no task ${task} is in progress`)
+    if (then === undefined) {
+      throw new RangeError(`no task ${task} is in progress`)
+    }
+
     this.#tasks.delete(task)
     then(item)
   }

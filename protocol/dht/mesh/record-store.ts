@@ -47,7 +47,10 @@ export class RecordStore {
    * version is stored, or if the store is full of keys that are closer to this node.
    */
   put(itemKind: PublicationKind, key: Key, item: VerifiedItem, nowMs: number): boolean {
-    if (item.expiresAtMs <= nowMs || item.bytes.length > MESH_HELD_BYTES_MAX) return false
+    if (item.expiresAtMs <= nowMs || item.bytes.length > MESH_HELD_BYTES_MAX) {
+      return false
+    }
+
     const name = toBase64url(key)
     const slot: Slot = this.#slots.get(name) ?? { key: key.slice(), items: new Map() }
     const id = itemKind === 'record' ? RECORD : toBase64url(item.peer ?? item.digest)
@@ -55,18 +58,27 @@ export class RecordStore {
     if (known !== undefined && known.expiresAtMs > nowMs) {
       const isOlder =
         id === RECORD ? compareVersions(known, item) > 0 : known.expiresAtMs > item.expiresAtMs
-      if (isOlder) return false
+      if (isOlder) {
+        return false
+      }
     }
+
     if (known === undefined && id !== RECORD) {
       const providers = new Map([...slot.items].filter(([other]) => other !== RECORD))
-      if (providers.size >= MESH_PROVIDERS_MAX)
+      if (providers.size >= MESH_PROVIDERS_MAX) {
         this.#remove(slot, this.#selection.toEvict(providers, nowMs))
+      }
     }
+
     this.records += known === undefined ? 1 : 0
     this.bytes += item.bytes.length - (known?.bytes.length ?? 0)
     slot.items.set(id, { ...item, bytes: item.bytes.slice() })
     this.#slots.set(name, slot)
-    if (this.#isFull) this.#evict(nowMs)
+
+    if (this.#isFull) {
+      this.#evict(nowMs)
+    }
+
     return this.#slots.has(name)
   }
 
@@ -86,14 +98,21 @@ export class RecordStore {
 
   /** Deletes all expired items, and then the farthest keys until the store is within its limits. */
   #evict(nowMs: number): void {
-    for (const slot of this.#slots.values())
-      for (const [id, { expiresAtMs }] of slot.items)
-        if (expiresAtMs <= nowMs) this.#remove(slot, id)
+    for (const slot of this.#slots.values()) {
+      for (const [id, { expiresAtMs }] of slot.items) {
+        if (expiresAtMs <= nowMs) {
+          this.#remove(slot, id)
+        }
+      }
+    }
+
     while (this.#isFull) {
       const farthest = [...this.#slots.values()].reduce((a, b) =>
         compareDistance(a.key, b.key, this.#self) < 0 ? b : a,
       )
-      for (const id of farthest.items.keys()) this.#remove(farthest, id)
+      for (const id of farthest.items.keys()) {
+        this.#remove(farthest, id)
+      }
     }
   }
 
@@ -101,6 +120,9 @@ export class RecordStore {
     this.records--
     this.bytes -= items.get(id)?.bytes.length ?? 0
     items.delete(id)
-    if (items.size === 0) this.#slots.delete(toBase64url(key))
+
+    if (items.size === 0) {
+      this.#slots.delete(toBase64url(key))
+    }
   }
 }

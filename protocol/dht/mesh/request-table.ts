@@ -102,7 +102,11 @@ export class RequestTable {
   ): void {
     const sent = { request, to, hedgeAtMs }
     this.#sent.set(token, sent)
-    if ('entry' in request.for && request.inFlight === 0) request.for.entry.forwarded++
+
+    if ('entry' in request.for && request.inFlight === 0) {
+      request.for.entry.forwarded++
+    }
+
     request.inFlight++
     this.#schedule(sent)
   }
@@ -117,7 +121,11 @@ export class RequestTable {
       this.#end(token, sent)
       return sent.request
     }
-    if (this.#late.get(token) !== neighbour) return undefined
+
+    if (this.#late.get(token) !== neighbour) {
+      return undefined
+    }
+
     this.#late.delete(token)
     return 'late'
   }
@@ -125,7 +133,10 @@ export class RequestTable {
   /** Ends requests whose answers are no longer needed. */
   forget(matches: (request: ForwardedRequest) => boolean): void {
     for (const [token, sent] of this.#sent) {
-      if (!matches(sent.request)) continue
+      if (!matches(sent.request)) {
+        continue
+      }
+
       sent.request.over = true
       this.#end(token, sent)
       this.#late.set(token, sent.to.neighbour)
@@ -136,17 +147,25 @@ export class RequestTable {
   takeSentTo(neighbour: Neighbour): ForwardedRequest[] {
     const taken: ForwardedRequest[] = []
     for (const [token, sent] of this.#sent) {
-      if (sent.to.neighbour !== neighbour) continue
+      if (sent.to.neighbour !== neighbour) {
+        continue
+      }
+
       this.#end(token, sent)
       taken.push(sent.request)
     }
+
     return taken
   }
 
   takeDue(nowMs: number): RequestTimer[] {
     const due: RequestTimer[] = []
-    if (this.wakeAtMs > nowMs) return due
+    if (this.wakeAtMs > nowMs) {
+      return due
+    }
+
     this.wakeAtMs = NEVER
+
     for (const [token, sent] of this.#sent) {
       const { request, to } = sent
       if (request.deadlineMs <= nowMs) {
@@ -155,12 +174,15 @@ export class RequestTable {
         due.push({ kind: 'expired', request, to })
         continue
       }
+
       if (sent.hedgeAtMs !== undefined && sent.hedgeAtMs <= nowMs) {
         sent.hedgeAtMs = undefined
         due.push({ kind: 'hedge', request, to })
       }
+
       this.#schedule(sent)
     }
+
     return due
   }
 
@@ -171,7 +193,13 @@ export class RequestTable {
   #end(token: number, { request }: Sent): void {
     this.#sent.delete(token)
     request.inFlight--
-    if ('entry' in request.for && request.inFlight === 0) request.for.entry.forwarded--
-    if (this.#sent.size === 0) this.wakeAtMs = NEVER
+
+    if ('entry' in request.for && request.inFlight === 0) {
+      request.for.entry.forwarded--
+    }
+
+    if (this.#sent.size === 0) {
+      this.wakeAtMs = NEVER
+    }
   }
 }

@@ -107,21 +107,38 @@ export class RequestRouter {
     const { links, nowMs } = this.#state
     const refuse = (reason: MeshRefusal) =>
       this.#state.send(entry, { kind: 'refused', token: message.token, reason })
+
     if (!links.neighbours.admitRequest(entry, nowMs)) {
       this.#state.drop('rate-limited', entry.neighbour)
       return refuse('busy')
     }
+
     // Answer from the local store even if this lookup was seen before. If we refused instead, an
     // attacker who knows the lookup's id could hide a record by sending us a request with that id
     // first.
-    if (this.#answerLocally(entry, message)) return
-    if (!this.#pending.canForward(entry)) return refuse('busy')
-    if (this.#seen.has(message.lookup)) return refuse('served')
+    if (this.#answerLocally(entry, message)) {
+      return
+    }
+
+    if (!this.#pending.canForward(entry)) {
+      return refuse('busy')
+    }
+
+    if (this.#seen.has(message.lookup)) {
+      return refuse('served')
+    }
+
     this.#seen.set(message.lookup, true)
+
     const request = this.#newRequest(message, { entry, token: message.token })
-    if (!isPut(message.kind) || links.neighbours.nearerThanUs(message.key) >= MESH_NEAR)
+    if (!isPut(message.kind) || links.neighbours.nearerThanUs(message.key) >= MESH_NEAR) {
       return this.#forward(request)
-    if (this.#verifying >= MESH_VERIFYING_MAX) return refuse('busy')
+    }
+
+    if (this.#verifying >= MESH_VERIFYING_MAX) {
+      return refuse('busy')
+    }
+
     this.#verifying++
     this.#state.verify(itemKindOf(message.kind), message.key, message.bytes, (item) =>
       this.#storeAndForward(request, entry, item),
@@ -132,14 +149,22 @@ export class RequestRouter {
     const { held, dateMs } = this.#state
     if (kind === 'findValue') {
       const record = held.record(key, dateMs)
-      if (record !== undefined)
+      if (record !== undefined) {
         this.#state.send(entry, { kind: 'record', token, hops: 0, bytes: record.bytes })
+      }
+
       return record !== undefined
     }
-    if (kind !== 'getProviders') return false
+
+    if (kind !== 'getProviders') {
+      return false
+    }
+
     const provided = held.providers(key, dateMs).map(({ bytes }) => bytes)
-    if (provided.length > 0)
+    if (provided.length > 0) {
       this.#state.send(entry, { kind: 'providers', token, hops: 0, provided })
+    }
+
     return provided.length > 0
   }
 
@@ -154,12 +179,17 @@ export class RequestRouter {
   ): void {
     const { kind, key, token } = request.message
     this.#verifying--
+
     if (item === undefined) {
       this.#state.reject(entry, 'unverified')
       this.#state.send(entry, { kind: 'refused', token, reason: 'invalid' })
       return
     }
-    if (this.#state.held.put(itemKindOf(kind), key, item, this.#state.dateMs)) request.copies = 1
+
+    if (this.#state.held.put(itemKindOf(kind), key, item, this.#state.dateMs)) {
+      request.copies = 1
+    }
+
     this.#forward(request)
   }
 
@@ -168,22 +198,39 @@ export class RequestRouter {
     const { message, tried } = request
     const { links, nowMs } = this.#state
     const withinMs = Math.floor(request.deadlineMs - nowMs - MESH_HOP_MS)
-    if (withinMs < MESH_HOP_MS_MIN) return this.#end(request, 'late')
-    if (message.hops === 0 || tried.length >= MESH_TRIES_MAX) return this.#end(request)
+    if (withinMs < MESH_HOP_MS_MIN) {
+      return this.#end(request, 'late')
+    }
+
+    if (message.hops === 0 || tried.length >= MESH_TRIES_MAX) {
+      return this.#end(request)
+    }
+
     const next = links.neighbours.next(message.key, isExcluded(request))
     const isOwn = !('entry' in request.for)
+
     // Our own paths may start with a hop away from the key, because each must start at a different
     // neighbour.
     const isFarther =
       !isOwn && next !== undefined && compareDistance(next.node, this.#state.self, message.key) >= 0
     const detours = message.detours - Math.max(request.reroutes, isFarther ? 1 : 0)
-    if (next === undefined || detours < 0) return this.#end(request)
+    if (next === undefined || detours < 0) {
+      return this.#end(request)
+    }
+
     // Near the key, a neighbour refuses because another path of this lookup has already reached it.
     // Trying a neighbour that is farther from the key would therefore find nothing new.
-    if (isFarther && tried.length > 0 && !isPut(message.kind)) return this.#end(request)
+    if (isFarther && tried.length > 0 && !isPut(message.kind)) {
+      return this.#end(request)
+    }
+
     const token = this.#token()
     tried.push(next.neighbour)
-    if (!('entry' in request.for)) request.for.used.add(next.neighbour)
+
+    if (!('entry' in request.for)) {
+      request.for.used.add(next.neighbour)
+    }
+
     const hedgeAtMs =
       isOwn || isPut(message.kind) || detours === 0
         ? undefined
@@ -197,32 +244,50 @@ export class RequestRouter {
    * thorough lookup. Each attempt uses up a detour.
    */
   #reroute(request: ForwardedRequest): void {
-    if (request.over) return
+    if (request.over) {
+      return
+    }
+
     request.reroutes++
     this.#forward(request)
   }
 
   onAnswer(entry: RoutingEntry, answer: Answer): void {
     const request = this.#pending.take(answer.token, entry.neighbour)
-    if (request === undefined) return this.#state.reject(entry, 'unexpected')
+    if (request === undefined) {
+      return this.#state.reject(entry, 'unexpected')
+    }
+
     if (request === 'late') {
       this.#state.links.neighbours.answered(entry)
       return this.#state.drop('stale', entry.neighbour)
     }
+
     if (!ANSWERS[request.message.kind].includes(answer.kind)) {
       this.#state.reject(entry, 'unexpected')
       return this.#forward(request)
     }
-    if (answer.kind === 'refused') return this.#forward(request)
+
+    if (answer.kind === 'refused') {
+      return this.#forward(request)
+    }
+
     this.#state.links.neighbours.answered(entry)
+
     if (!('entry' in request.for)) {
       this.#markAnswered(request)
       return request.for.answered(answer, entry)
     }
+
     const isNothing = answer.kind === 'nodes' && request.message.kind !== 'findNode'
-    if (isNothing && request.message.detours - request.reroutes > MESH_DETOURS)
+    if (isNothing && request.message.detours - request.reroutes > MESH_DETOURS) {
       return this.#reroute(request)
-    if (answer.kind === 'record') return this.#verifyAnswer(request, entry, answer)
+    }
+
+    if (answer.kind === 'record') {
+      return this.#verifyAnswer(request, entry, answer)
+    }
+
     this.#relayAnswer(request, answer)
   }
 
@@ -238,28 +303,44 @@ export class RequestRouter {
   ): void {
     const { key } = request.message
     const { held, links } = this.#state
-    if (this.#verifying >= MESH_VERIFYING_MAX) return this.#forward(request)
+
+    if (this.#verifying >= MESH_VERIFYING_MAX) {
+      return this.#forward(request)
+    }
+
     this.#verifying++
     request.checking++
     this.#state.verify('record', key, answer.bytes, (item) => {
       this.#verifying--
       request.checking--
+
       if (item === undefined) {
         this.#state.reject(entry, 'unverified')
         return this.#reroute(request)
       }
+
       const isNear = links.neighbours.nearerThanUs(key) < MESH_NEAR
-      if (isNear && item.final) held.put('record', key, item, this.#state.dateMs)
+      if (isNear && item.final) {
+        held.put('record', key, item, this.#state.dateMs)
+      }
+
       this.#relayAnswer(request, answer)
     })
   }
 
   #relayAnswer(request: ForwardedRequest, answer: PathAnswer): void {
-    if (request.over || !('entry' in request.for)) return
+    if (request.over || !('entry' in request.for)) {
+      return
+    }
+
     this.#markAnswered(request)
     const { entry: to, token } = request.for
     const hops = nextHop(answer.hops)
-    if (answer.kind !== 'stored') return this.#state.send(to, { ...answer, token, hops })
+
+    if (answer.kind !== 'stored') {
+      return this.#state.send(to, { ...answer, token, hops })
+    }
+
     // A path cannot have stored more copies than it has hops.
     const copies = request.copies + Math.min(answer.copies, request.message.hops)
     this.#state.send(to, { kind: 'stored', token, hops, copies })
@@ -270,20 +351,33 @@ export class RequestRouter {
    */
   #markAnswered(request: ForwardedRequest): void {
     request.over = true
-    if (request.inFlight > 0) this.#pending.forget((other) => other === request)
+    if (request.inFlight > 0) {
+      this.#pending.forget((other) => other === request)
+    }
   }
 
   /** Ends the path here and answers the request, unless another neighbour may still answer. */
   #end(request: ForwardedRequest, why?: 'late'): void {
-    if (request.over || request.inFlight > 0 || request.checking > 0) return
+    if (request.over || request.inFlight > 0 || request.checking > 0) {
+      return
+    }
+
     request.over = true
+
     const { message } = request
-    if (!('entry' in request.for)) return request.for.ended()
+    if (!('entry' in request.for)) {
+      return request.for.ended()
+    }
+
     const { entry, token } = request.for
-    if (why !== undefined && request.copies === 0)
+    if (why !== undefined && request.copies === 0) {
       return this.#state.send(entry, { kind: 'refused', token, reason: why })
-    if (isPut(message.kind))
+    }
+
+    if (isPut(message.kind)) {
       return this.#state.send(entry, { kind: 'stored', token, hops: 0, copies: request.copies })
+    }
+
     const { neighbours } = this.#state.links
     const nodes =
       message.kind === 'findNode' ? neighbours.nodesNear(message.key, MESH_NODES_MAX) : []
@@ -294,8 +388,11 @@ export class RequestRouter {
     const { links, nowMs } = this.#state
     for (const { kind, request, to } of this.#pending.takeDue(nowMs)) {
       links.timedOut(to, nowMs)
-      if (kind === 'expired') this.#end(request, 'late')
-      else this.#reroute(request)
+      if (kind === 'expired') {
+        this.#end(request, 'late')
+      } else {
+        this.#reroute(request)
+      }
     }
   }
 
@@ -303,12 +400,17 @@ export class RequestRouter {
     this.#pending.forget(
       (request) => 'entry' in request.for && request.for.entry.neighbour === neighbour,
     )
-    for (const request of this.#pending.takeSentTo(neighbour)) this.#forward(request)
+
+    for (const request of this.#pending.takeSentTo(neighbour)) {
+      this.#forward(request)
+    }
   }
 
   #token(): number {
-    do this.#nextToken = (this.#nextToken + 1) >>> 0
-    while (!this.#pending.isFree(this.#nextToken))
+    do {
+      this.#nextToken = (this.#nextToken + 1) >>> 0
+    } while (!this.#pending.isFree(this.#nextToken))
+
     return this.#nextToken
   }
 }
@@ -320,6 +422,7 @@ function isExcluded(request: ForwardedRequest): (entry: RoutingEntry) => boolean
     const { used } = request.for
     return ({ neighbour }) => used.has(neighbour)
   }
+
   const from = request.for.entry.neighbour
   return ({ neighbour }) => neighbour === from || tried.includes(neighbour)
 }

@@ -82,13 +82,18 @@ export class RoutingTable {
    */
   add(neighbour: Neighbour, node: NodeId, roundTripMs: number | undefined, nowMs: number): Added {
     const bucket = sharedBits(this.#self, node)
-    if (this.#entries.size >= MESH_NEIGHBOURS_MAX) return { kind: 'full', oldest: undefined }
+    if (this.#entries.size >= MESH_NEIGHBOURS_MAX) {
+      return { kind: 'full', oldest: undefined }
+    }
+
     const others = [...this.#entries.values()].filter((entry) => entry.bucket === bucket)
-    if (others.length >= MESH_BUCKET_MAX)
+    if (others.length >= MESH_BUCKET_MAX) {
       return {
         kind: 'full',
         oldest: others.reduce((a, b) => (b.lastSeenAtMs < a.lastSeenAtMs ? b : a)),
       }
+    }
+
     this.#entries.set(neighbour, {
       neighbour,
       node,
@@ -102,6 +107,7 @@ export class RoutingTable {
       messagesUntilMs: FULL,
       bytesUntilMs: FULL,
     })
+
     return { kind: 'added' }
   }
 
@@ -115,13 +121,20 @@ export class RoutingTable {
    */
   admitMessage(entry: RoutingEntry, bytes: number, nowMs: number): boolean {
     const messages = take(entry.messagesUntilMs, MESSAGE_RATE, 1, nowMs)
-    if (!messages.ok) return false
+    if (!messages.ok) {
+      return false
+    }
+
     const size = take(entry.bytesUntilMs, BYTE_RATE, bytes, nowMs)
-    if (!size.ok) return false
+    if (!size.ok) {
+      return false
+    }
+
     entry.messagesUntilMs = messages.paidUntilMs
     entry.bytesUntilMs = size.paidUntilMs
     entry.lastSeenAtMs = nowMs
     entry.silent = false
+
     return true
   }
 
@@ -131,7 +144,10 @@ export class RoutingTable {
    */
   admitRequest(entry: RoutingEntry, nowMs: number): boolean {
     const requests = take(entry.requestsUntilMs, MESH_REQUEST_RATE, 1, nowMs)
-    if (requests.ok) entry.requestsUntilMs = requests.paidUntilMs
+    if (requests.ok) {
+      entry.requestsUntilMs = requests.paidUntilMs
+    }
+
     return requests.ok
   }
 
@@ -150,19 +166,31 @@ export class RoutingTable {
   next(key: Uint8Array, isExcluded: (entry: RoutingEntry) => boolean): RoutingEntry | undefined {
     let best: RoutingEntry | undefined
     for (const entry of this.#entries.values()) {
-      if (isExcluded(entry)) continue
+      if (isExcluded(entry)) {
+        continue
+      }
+
       const suspect = isSuspect(entry)
       if (best !== undefined && suspect !== isSuspect(best)) {
-        if (!suspect) best = entry
-      } else if (best === undefined || compareDistance(entry.node, best.node, key) < 0) best = entry
+        if (!suspect) {
+          best = entry
+        }
+      } else if (best === undefined || compareDistance(entry.node, best.node, key) < 0) {
+        best = entry
+      }
     }
+
     return best
   }
 
   nearerThanUs(key: Uint8Array): number {
     let count = 0
-    for (const { node } of this.#entries.values())
-      if (compareDistance(node, this.#self, key) < 0) count++
+    for (const { node } of this.#entries.values()) {
+      if (compareDistance(node, this.#self, key) < 0) {
+        count++
+      }
+    }
+
     return count
   }
 

@@ -12,8 +12,10 @@ import type { StoredRecord } from '../types.ts'
  * with the same key are always equal.
  */
 export function compareRecords(a: StoredRecord, b: StoredRecord): number {
-  if (a.kind === 'value' || b.kind === 'value')
+  if (a.kind === 'value' || b.kind === 'value') {
     return Number(a.kind === 'value') - Number(b.kind === 'value')
+  }
+
   return compareVersions(a, b)
 }
 
@@ -24,6 +26,9 @@ export interface Version {
 }
 
 export function compareVersions(a: Version, b: Version): number {
-  if (a.sequence !== b.sequence) return a.sequence > b.sequence ? 1 : -1
+  if (a.sequence !== b.sequence) {
+    return a.sequence > b.sequence ? 1 : -1
+  }
+
   return compareBytes(a.digest, b.digest)
 }

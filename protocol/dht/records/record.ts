@@ -60,6 +60,7 @@ export function encodeValue({
     value.length <= DHT_VALUE_BYTES_MAX,
     `a value must not exceed ${DHT_VALUE_BYTES_MAX} bytes`,
   )
+
   return t.encode(VALUE, { code, ttlSeconds, value }, VALUE_HEAD_BYTES + value.length)
 }
 

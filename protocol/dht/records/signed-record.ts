@@ -96,6 +96,7 @@ export function signedBytesOfRecord(
     publicKey.length === PUBLIC_KEY_BYTES,
     `the public key must be ${PUBLIC_KEY_BYTES} bytes`,
   )
+
   return t.encode(COVERED, { ...terms, publicKey }, FIXED_BYTES + salt.length + value.length)
 }
 
@@ -104,6 +105,7 @@ export function encodeSigned(covered: Uint8Array, signature: Uint8Array): Uint8A
     signature.length === SIGNATURE_BYTES,
     `the signature must be ${SIGNATURE_BYTES} bytes`,
   )
+
   return concat([Uint8Array.of(SIGNED_TAG), covered, signature])
 }
 
@@ -113,5 +115,6 @@ export function readSigned(bytes: Uint8Array): ReadSigned | undefined {
     bytes.subarray(-SIGNATURE_BYTES),
   ]
   const terms = bytes[0] === SIGNED_TAG ? t.tryDecode(COVERED, covered) : undefined
+
   return terms && { ...terms, covered, signature }
 }

@@ -54,7 +54,10 @@ export class ExpirySweeper {
   }
 
   noteEnd(endsAtMs: number, nowMs: number): void {
-    if (this.#restUntilMs === 0) this.#restUntilMs = nowMs + SHARD_SWEEP_REST_MS
+    if (this.#restUntilMs === 0) {
+      this.#restUntilMs = nowMs + SHARD_SWEEP_REST_MS
+    }
+
     this.#earliestEndMs = Math.min(this.#earliestEndMs, endsAtMs)
   }
 
@@ -69,21 +72,28 @@ export class ExpirySweeper {
       this.#counted = 0
       this.#earliestEndMs = NEVER
     }
+
     const swept = this.#store.atomically(() => {
       const page = this.#store.sweep(cursor, SHARD_SWEEP_ROWS, nowMs)
       const quota = new Quota(this.#store, this.#config)
+
       for (const { owner, bytes, head } of page.gone) {
         quota.note(owner, -1, -bytes)
-        if (head !== undefined) quota.releaseHead(head, 1)
+        if (head !== undefined) {
+          quota.releaseHead(head, 1)
+        }
       }
+
       quota.flush()
       return page
     })
+
     this.#isFirst = false
     this.#counted += swept.left
     this.#earliestEndMs = Math.min(this.#earliestEndMs, swept.earliestEndMs)
     this.#cursor = swept.next
     this.#restUntilMs = nowMs + (swept.next === undefined ? SHARD_SWEEP_REST_MS : 0)
+
     return {
       gone: swept.gone.length,
       counted: swept.next === undefined ? this.#counted : undefined,

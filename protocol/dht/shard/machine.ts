@@ -64,14 +64,21 @@ class Load {
    */
   refuse(requests: readonly ShardRequest[], nowMs: number): number | undefined {
     let cost = 0
-    for (const request of requests)
+    for (const request of requests) {
       cost += request.kind === 'provide' ? 1 + request.keys.length / KEYS_OF_A_REQUEST : 1
+    }
+
     const taken = take(this.#paidUntilMs, this.#rate, cost, nowMs)
+
     // Refused requests also count towards the measured load, because they are a sign that the shard
     // should split.
     this.#perSecond = this.perSecond(nowMs) + cost / (SHARD_RATE_MS / 1_000)
     this.#atMs = nowMs
-    if (!taken.ok) return taken.retryAfterMs
+
+    if (!taken.ok) {
+      return taken.retryAfterMs
+    }
+
     this.#paidUntilMs = taken.paidUntilMs
     return undefined
   }
@@ -111,13 +118,19 @@ class SplitNotifier {
 
   /** Returns the splits to report now, and schedules the next report. */
   due(nowMs: number): string[] {
-    if (this.atMs > nowMs) return []
+    if (this.atMs > nowMs) {
+      return []
+    }
+
     this.postpone(nowMs)
     return [...this.#unreported]
   }
 
   acknowledged(prefixes: readonly string[]): void {
-    for (const prefix of prefixes) this.#unreported.delete(prefix)
+    for (const prefix of prefixes) {
+      this.#unreported.delete(prefix)
+    }
+
     this.#tries = 0
   }
 
@@ -210,16 +223,24 @@ export class ShardMachine<Origin, Child>
     this.#load = new Load(config.DHT_REQUESTS_PER_SECOND)
     this.#sweeper = new ExpirySweeper(store, config)
     this.#notifier = new SplitNotifier()
+
     const state = store.state()
     this.#records = state.records
     this.#recordsWritten = state.records
     this.#writtenEvery = Math.max(1, Math.floor(config.DHT_SPLIT_RECORDS / 64))
     this.#parent = isRoot(prefix) || state.isParentDrained ? 'drained' : 'unknown'
     this.#isDrained = state.isDrained
+
     for (const { prefix: split, atMs, reported } of store.splits()) {
       this.#splits.add(split)
-      if (split === prefix) this.#drainedAtMs = atMs + DHT_TTL_MS_MAX.value
-      if (!reported && !isRoot(prefix)) this.#notifier.add(split)
+
+      if (split === prefix) {
+        this.#drainedAtMs = atMs + DHT_TTL_MS_MAX.value
+      }
+
+      if (!reported && !isRoot(prefix)) {
+        this.#notifier.add(split)
+      }
     }
   }
 
@@ -243,8 +264,10 @@ export class ShardMachine<Origin, Child>
   gauges(): ShardGauges {
     // The stored row count may be off by up to `#writtenEvery`. That error is too large for a small
     // shard, so a small shard counts its rows once.
-    if (!this.#isCounted && this.#records < 8 * this.#writtenEvery)
+    if (!this.#isCounted && this.#records < 8 * this.#writtenEvery) {
       this.#records = this.#store.counted()
+    }
+
     this.#isCounted = true
     return { records: this.#records, bytes: this.#store.bytes, isSplit: this.isSplit }
   }
@@ -264,6 +287,7 @@ export class ShardMachine<Origin, Child>
 
   receive(input: ShardInput<Origin, Child>, nowMs: number): readonly ShardEffect<Origin, Child>[] {
     this.#effects = []
+
     switch (input.kind) {
       case 'requests':
         this.#onRequests(input.origin, input.requests, nowMs)
@@ -286,6 +310,7 @@ export class ShardMachine<Origin, Child>
         this.#sweep(nowMs)
         break
     }
+
     this.#reportSplits(nowMs)
     return this.#effects
   }
@@ -301,16 +326,24 @@ export class ShardMachine<Origin, Child>
   // ---- requests ---------------------------------------------------------------------------------
 
   #onRequests(origin: Origin, requests: readonly ShardRequest[], nowMs: number): void {
-    if (requests.length > SHARD_CALL_REQUESTS_MAX)
+    if (requests.length > SHARD_CALL_REQUESTS_MAX) {
       throw new RangeError(
         `a call may contain at most ${SHARD_CALL_REQUESTS_MAX} requests, not ${requests.length}`,
       )
-    if (this.isSplit) return this.#answerAll(origin, requests, this.#moved())
+    }
+
+    if (this.isSplit) {
+      return this.#answerAll(origin, requests, this.#moved())
+    }
+
     const retryAfterMs = this.#load.refuse(requests, nowMs)
     if (retryAfterMs === undefined) {
       const of = { kind: 'outside', origin, requests } as const
       this.#answerOrHold({ of, findings: new Findings(), lookups: [], rounds: 0 }, nowMs)
-    } else this.#answerAll(origin, requests, refusal('busy', retryAfterMs))
+    } else {
+      this.#answerAll(origin, requests, refusal('busy', retryAfterMs))
+    }
+
     this.#splitIfDue(nowMs)
   }
 
@@ -322,7 +355,10 @@ export class ShardMachine<Origin, Child>
     const { of } = held
     const hasMoved =
       of.kind === 'outside' ? this.isSplit : this.#parent !== 'unknown' && !this.isSplit
-    if (hasMoved) return this.#reject(held, this.#moved())
+    if (hasMoved) {
+      return this.#reject(held, this.#moved())
+    }
+
     const view = new View(
       this.#store,
       this.#prefix,
@@ -330,17 +366,23 @@ export class ShardMachine<Origin, Child>
       this.#parent !== 'drained',
       nowMs,
     )
+
     const missing = this.#missing(of, view)
     if (
       missing.length === 0 &&
       (this.#parent !== 'unknown' || (of.kind === 'child' && this.isSplit))
-    )
+    ) {
       return this.#answer(held, view, nowMs)
+    }
+
     const size = of.kind === 'outside' ? of.requests.length : 1
-    if (held.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX)
+    if (held.rounds >= SHARD_ROUNDS_MAX || this.#heldRequests + size > SHARD_HELD_MAX) {
       return this.#reject(held)
+    }
+
     held.rounds++
     held.lookups = missing
+
     const token = this.#token++
     this.#held.set(token, held)
     this.#heldRequests += size
@@ -348,10 +390,17 @@ export class ShardMachine<Origin, Child>
   }
 
   #missing(of: Held<Origin, Child>['of'], view: View): ShardLookup[] {
-    if (of.kind === 'child') return of.lookups.filter((lookup) => view.isMissing(lookup))
+    if (of.kind === 'child') {
+      return of.lookups.filter((lookup) => view.isMissing(lookup))
+    }
+
     const missing = new Map<string, ShardLookup>()
-    for (const request of of.requests)
-      for (const lookup of view.missingFor(request)) missing.set(lookupText(lookup), lookup)
+    for (const request of of.requests) {
+      for (const lookup of view.missingFor(request)) {
+        missing.set(lookupText(lookup), lookup)
+      }
+    }
+
     return [...missing.values()]
   }
 
@@ -361,12 +410,16 @@ export class ShardMachine<Origin, Child>
       const isDrained =
         this.#parent === 'drained' && (this.#isDrained || this.#drainedAtMs <= nowMs)
       const answer = { kind: 'split', isDrained, findings } as const
-      return void this.#effects.push({ kind: 'answerChild', to: of.child, answer })
+      this.#effects.push({ kind: 'answerChild', to: of.child, answer })
+      return
     }
+
     const answers = this.#decide(of.requests, view, nowMs)
-    if (answers === undefined)
+    if (answers === undefined) {
       this.#answerAll(of.origin, of.requests, refusal('internal', SHARD_RETRY_MS))
-    else this.#effects.push({ kind: 'answer', to: of.origin, answers })
+    } else {
+      this.#effects.push({ kind: 'answer', to: of.origin, answers })
+    }
   }
 
   /**
@@ -377,6 +430,7 @@ export class ShardMachine<Origin, Child>
     const [prefix, store] = [this.#prefix, this.#store]
     const quota = new Quota(store, this.#config)
     const isFull = this.#isAtMaxDepth && this.#isTooBig
+
     // Reads are synchronous and cannot be interleaved, so they skip the transaction, which would
     // cost more than the read itself.
     const isWritten = requests.some(isWrite)
@@ -385,15 +439,21 @@ export class ShardMachine<Origin, Child>
       const decided = requests.map((request) => decide(context, request))
       quota.flush()
       this.#writeRecords(this.#records + quota.records)
+
       return decided
     }
+
     try {
       const answers = isWritten ? store.atomically(decideAll) : decideAll()
       this.#records += quota.records
       this.#hasGrown ||= isWritten
-      for (const answer of answers)
-        if (answer.kind === 'stored' && answer.isNew)
+
+      for (const answer of answers) {
+        if (answer.kind === 'stored' && answer.isNew) {
           this.#sweeper.noteEnd(answer.expiresAtMs, nowMs)
+        }
+      }
+
       return answers
     } catch (error) {
       this.#effects.push({ kind: 'storeFailed', error })
@@ -410,48 +470,74 @@ export class ShardMachine<Origin, Child>
    * the parent is unreachable, or that too many requests are already waiting for the parent.
    */
   #reject({ of }: Held<Origin, Child>, moved?: Moved): void {
-    if (of.kind === 'outside')
+    if (of.kind === 'outside') {
       this.#answerAll(of.origin, of.requests, moved ?? refusal('busy', SHARD_RETRY_MS))
-    else this.#effects.push({ kind: 'answerChild', to: of.child, answer: moved })
+    } else {
+      this.#effects.push({ kind: 'answerChild', to: of.child, answer: moved })
+    }
   }
 
   // ---- the parent -------------------------------------------------------------------------------
 
   #parentAnswered(token: number, answer: ParentAnswer | undefined, nowMs: number): void {
     const held = this.#held.get(token)
-    if (held === undefined) return
+    if (held === undefined) {
+      return
+    }
+
     this.#held.delete(token)
     const { of } = held
     this.#heldRequests -= of.kind === 'outside' ? of.requests.length : 1
-    if (answer?.kind !== 'split') return this.#reject(held, answer)
-    if (this.#parent === 'unknown') this.#parent = 'split'
+
+    if (answer?.kind !== 'split') {
+      return this.#reject(held, answer)
+    }
+
+    if (this.#parent === 'unknown') {
+      this.#parent = 'split'
+    }
+
     held.findings.add(held.lookups, answer.findings)
+
     // Marking the parent as drained is safe even while other requests are waiting for it, because
     // it has no rows for them either.
-    if (answer.isDrained && this.#parent === 'split') this.#parentIsDrained()
+    if (answer.isDrained && this.#parent === 'split') {
+      this.#parentIsDrained()
+    }
+
     this.#answerOrHold(held, nowMs)
     this.#splitIfDue(nowMs)
   }
 
   #parentIsDrained(): void {
     this.#parent = 'drained'
-    if (this.#store.exists) this.#change(() => this.#writeState(this.#records))
+    if (this.#store.exists) {
+      this.#change(() => this.#writeState(this.#records))
+    }
   }
 
   #reportSplits(nowMs: number): void {
     const prefixes = this.#notifier.due(nowMs)
-    if (prefixes.length > 0)
+    if (prefixes.length > 0) {
       this.#effects.push({ kind: 'reportSplit', parent: this.#parentPrefix, prefixes })
+    }
   }
 
   #splitReported(prefixes: readonly string[], ok: boolean, nowMs: number): void {
-    if (!ok) return this.#notifier.postpone(nowMs)
+    if (!ok) {
+      return this.#notifier.postpone(nowMs)
+    }
+
     this.#change(() =>
       this.#store.atomically(() => {
-        for (const split of this.#store.splits())
-          if (prefixes.includes(split.prefix)) this.#store.putSplit({ ...split, reported: true })
+        for (const split of this.#store.splits()) {
+          if (prefixes.includes(split.prefix)) {
+            this.#store.putSplit({ ...split, reported: true })
+          }
+        }
       }),
     )
+
     this.#notifier.acknowledged(prefixes)
   }
 
@@ -469,13 +555,18 @@ export class ShardMachine<Origin, Child>
   }
 
   #splitIfDue(nowMs: number): void {
-    if (this.isSplit || this.#isAtMaxDepth || this.#parent === 'unknown') return
+    if (this.isSplit || this.#isAtMaxDepth || this.#parent === 'unknown') {
+      return
+    }
+
     // Reading the database's size costs as much as a `get`, so the size is checked only after
     // writes.
     const isTooBig = this.#hasGrown && this.#isTooBig
     this.#hasGrown = isTooBig
-    if (isTooBig || this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND)
+
+    if (isTooBig || this.#load.perSecond(nowMs) > this.#config.DHT_SPLIT_PER_SECOND) {
       this.#change(() => this.#noteSplits([this.#prefix], nowMs))
+    }
   }
 
   /**
@@ -486,17 +577,32 @@ export class ShardMachine<Origin, Child>
     const fresh = prefixes.filter(
       (prefix) => prefix.startsWith(this.#prefix) && !this.#splits.has(prefix),
     )
-    if (fresh.length === 0) return
+    if (fresh.length === 0) {
+      return
+    }
+
     const reported = isRoot(this.#prefix)
     this.#store.atomically(() => {
-      for (const prefix of fresh) this.#store.putSplit({ prefix, atMs: nowMs, reported })
+      for (const prefix of fresh) {
+        this.#store.putSplit({ prefix, atMs: nowMs, reported })
+      }
+
       this.#writeState(this.#records)
     })
+
     for (const prefix of fresh) {
       this.#splits.add(prefix)
-      if (!reported) this.#notifier.add(prefix)
-      if (prefix !== this.#prefix) continue
+
+      if (!reported) {
+        this.#notifier.add(prefix)
+      }
+
+      if (prefix !== this.#prefix) {
+        continue
+      }
+
       this.#drainedAtMs = nowMs + DHT_TTL_MS_MAX.value
+
       // A sweep in progress may have missed rows written before the split. Restart it, so that its
       // row count is accurate.
       this.#sweeper.restart(nowMs)
@@ -506,13 +612,24 @@ export class ShardMachine<Origin, Child>
   // ---- sweeps -----------------------------------------------------------------------------------
 
   #sweep(nowMs: number): void {
-    if (!this.#store.exists || !this.#sweeper.isDue(nowMs)) return
+    if (!this.#store.exists || !this.#sweeper.isDue(nowMs)) {
+      return
+    }
+
     try {
       const done = this.#sweeper.next(nowMs)
       this.#records = Math.max(0, this.#records - done.gone)
-      if (done.counted === undefined) return
+
+      if (done.counted === undefined) {
+        return
+      }
+
       this.#records = done.counted
-      if (this.isSplit && done.counted === 0) this.#isDrained = true
+
+      if (this.isSplit && done.counted === 0) {
+        this.#isDrained = true
+      }
+
       this.#change(() => this.#writeState(this.#records))
     } catch (error) {
       this.#sweeper.restart(nowMs)
@@ -526,6 +643,7 @@ export class ShardMachine<Origin, Child>
       isParentDrained: this.#parent === 'drained',
       isDrained: this.#isDrained,
     })
+
     this.#recordsWritten = records
   }
 
@@ -534,7 +652,9 @@ export class ShardMachine<Origin, Child>
    * would double the cost of a `put`.
    */
   #writeRecords(records: number): void {
-    if (Math.abs(records - this.#recordsWritten) >= this.#writtenEvery) this.#writeState(records)
+    if (Math.abs(records - this.#recordsWritten) >= this.#writtenEvery) {
+      this.#writeState(records)
+    }
   }
 
   #change(work: () => void): void {

@@ -43,12 +43,20 @@ export class ShardMonitor {
   answered(requests: readonly ShardRequest[], answers: readonly ShardAnswer[]): void {
     for (const [at, request] of requests.entries()) {
       const answer = answers[at]
+
       // A redirected request is counted by the shard that ends up handling it.
-      if (answer === undefined || answer.kind === 'moved') continue
+      if (answer === undefined || answer.kind === 'moved') {
+        continue
+      }
+
       this.#counts ??= {}
       addMetric(this.#counts, isWrite(request) ? 'dhtPuts' : 'dhtGets')
-      if (answer.kind === 'refused') addMetric(this.#counts, `dhtRefused ${answer.reason}`)
-      else if (hasResult(answer)) addMetric(this.#counts, 'dhtFound')
+
+      if (answer.kind === 'refused') {
+        addMetric(this.#counts, `dhtRefused ${answer.reason}`)
+      } else if (hasResult(answer)) {
+        addMetric(this.#counts, 'dhtFound')
+      }
     }
   }
 
@@ -58,7 +66,10 @@ export class ShardMonitor {
    */
   takeDue({ records, isSplit }: Contents, nowMs: number): boolean {
     const hasChanged = records !== this.#contents.records || isSplit !== this.#contents.isSplit
-    if (!hasChanged && (this.#counts === undefined || nowMs < this.#countsDueAtMs)) return false
+    if (!hasChanged && (this.#counts === undefined || nowMs < this.#countsDueAtMs)) {
+      return false
+    }
+
     this.#contents = { records, isSplit }
     this.#countsDueAtMs = nowMs + this.#everyMs
     return true
@@ -72,6 +83,7 @@ export class ShardMonitor {
     const counts = this.#counts
     this.#counts = undefined
     const gauges = { [isSplit ? 'splits' : 'shards']: 1, records: isReplica ? 0 : records, bytes }
+
     return { gauges: bytes === 0 ? undefined : gauges, counts }
   }
 }

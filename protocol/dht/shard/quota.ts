@@ -43,10 +43,17 @@ export class Quota {
   }
 
   canStore(owner: Uint8Array, records: number, bytes: number): boolean {
-    if (records <= 0 && bytes <= 0) return true
+    if (records <= 0 && bytes <= 0) {
+      return true
+    }
+
     const shares = owner.length === 0 ? SHARD_ANONYMOUS_SHARES : 1
     const { usage } = this.#account(owner)
-    if (isSource(owner)) return usage.records + records <= this.#config.DHT_ADDRESS_RECORDS
+
+    if (isSource(owner)) {
+      return usage.records + records <= this.#config.DHT_ADDRESS_RECORDS
+    }
+
     return (
       usage.records + records <= this.#config.DHT_PEER_RECORDS * shares &&
       usage.bytes + bytes <= this.#config.DHT_PEER_BYTES * shares
@@ -65,34 +72,54 @@ export class Quota {
   chargeHead(head: HeadRow, rows: number): void {
     const uses = this.#uses(head.id) ?? { head, before: 0, now: 0 }
     this.#heads.set(keyText(head.id), uses)
-    if (uses.now === 0) this.#charge(head.peer, 0, bytesOfRecord(head))
+
+    if (uses.now === 0) {
+      this.#charge(head.peer, 0, bytesOfRecord(head))
+    }
+
     uses.now += rows
   }
 
   releaseHead(id: Uint8Array, rows: number): void {
     const uses = this.#uses(id)
-    if (uses === undefined) return
+    if (uses === undefined) {
+      return
+    }
+
     uses.now -= rows
-    if (uses.now === 0) this.#charge(uses.head.peer, 0, -bytesOfRecord(uses.head))
+
+    if (uses.now === 0) {
+      this.#charge(uses.head.peer, 0, -bytesOfRecord(uses.head))
+    }
   }
 
   flush(): void {
-    for (const { owner, before, usage } of this.#accounts.values())
-      if (usage.records !== before.records || usage.bytes !== before.bytes)
+    for (const { owner, before, usage } of this.#accounts.values()) {
+      if (usage.records !== before.records || usage.bytes !== before.bytes) {
         this.#store.setUsage(owner, usage)
+      }
+    }
+
     for (const { head, before, now } of this.#heads.values()) {
-      if (before === 0 && now > 0) this.#store.putHead(head, now)
-      else if (before !== now) this.#store.setUses(head.id, now)
+      if (before === 0 && now > 0) {
+        this.#store.putHead(head, now)
+      } else if (before !== now) {
+        this.#store.setUses(head.id, now)
+      }
     }
   }
 
   #account(owner: Uint8Array): Account {
     const key = keyText(owner)
     const known = this.#accounts.get(key)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     const usage = this.#store.usage(owner)
     const made = { owner, before: usage, usage }
     this.#accounts.set(key, made)
+
     return made
   }
 
@@ -105,9 +132,15 @@ export class Quota {
   #uses(id: Uint8Array): Uses | undefined {
     const key = keyText(id)
     const known = this.#heads.get(key)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     const head = this.#store.head(id)
-    if (head === undefined) return undefined
+    if (head === undefined) {
+      return undefined
+    }
+
     const uses = { head, before: head.uses, now: head.uses }
     this.#heads.set(key, uses)
     return uses

@@ -32,7 +32,9 @@ export class Findings {
   add(lookups: readonly ShardLookup[], findings: readonly Finding[]): void {
     for (const [at, lookup] of lookups.entries()) {
       const finding = findings[at]
-      if (finding !== undefined) this.#findings.set(lookupText(lookup), finding)
+      if (finding !== undefined) {
+        this.#findings.set(lookupText(lookup), finding)
+      }
     }
   }
 
@@ -81,14 +83,30 @@ export class View {
 
   /** Returns the lookups that the parent has not answered yet for this request. */
   *missingFor(request: ShardRequest): Iterable<ShardLookup> {
-    if (!this.#hasParent) return
-    for (const lookup of this.#lookupsFor(request)) if (this.isMissing(lookup)) yield lookup
+    if (!this.#hasParent) {
+      return
+    }
+
+    for (const lookup of this.#lookupsFor(request)) {
+      if (this.isMissing(lookup)) {
+        yield lookup
+      }
+    }
   }
 
   isMissing(lookup: ShardLookup): boolean {
-    if (!this.#hasParent || this.#findings.get(lookup) !== undefined) return false
-    if (lookup.kind === 'record') return this.ownRecord(lookup.slot, lookup.key) === undefined
-    if (lookup.kind === 'provider') return this.ownProvider(lookup.key, lookup.peer) === undefined
+    if (!this.#hasParent || this.#findings.get(lookup) !== undefined) {
+      return false
+    }
+
+    if (lookup.kind === 'record') {
+      return this.ownRecord(lookup.slot, lookup.key) === undefined
+    }
+
+    if (lookup.kind === 'provider') {
+      return this.ownProvider(lookup.key, lookup.peer) === undefined
+    }
+
     return true
   }
 
@@ -96,19 +114,29 @@ export class View {
     switch (request.kind) {
       case 'get':
         for (const slot of SLOTS_OF[request.of ?? 'any']) {
-          if (isLive(this.ownRecord(slot, request.key), this.#nowMs)) return
+          if (isLive(this.ownRecord(slot, request.key), this.#nowMs)) {
+            return
+          }
+
           yield { kind: 'record', slot, key: request.key, withBytes: true }
         }
+
         return
+
       case 'put':
         yield recordLookup(request.record.kind, request.record.key)
         return
+
       case 'provide':
-        for (const { key } of request.keys) yield { kind: 'provider', key, peer: request.head.peer }
+        for (const { key } of request.keys) {
+          yield { kind: 'provider', key, peer: request.head.peer }
+        }
         return
+
       case 'providers':
         yield { kind: 'providers', key: request.key }
         return
+
       case 'closest':
         yield { kind: 'nearest', target: request.target, prefix: this.#prefix }
         return
@@ -118,13 +146,19 @@ export class View {
   /** Returns this shard's own row for the key, even if the row has expired. */
   ownRecord(slot: Slot, key: Key): RecordRow | undefined {
     const text = slot + keyText(key)
-    if (!this.#records.has(text)) this.#records.set(text, this.#store.record(slot, key))
+    if (!this.#records.has(text)) {
+      this.#records.set(text, this.#store.record(slot, key))
+    }
+
     return this.#records.get(text)
   }
 
   ownProvider(key: Key, peer: Uint8Array): ProviderRow | undefined {
     const text = keyText(key) + keyText(peer)
-    if (!this.#providerRows.has(text)) this.#providerRows.set(text, this.#store.provider(key, peer))
+    if (!this.#providerRows.has(text)) {
+      this.#providerRows.set(text, this.#store.provider(key, peer))
+    }
+
     return this.#providerRows.get(text)
   }
 
@@ -147,15 +181,21 @@ export class View {
     switch (lookup.kind) {
       case 'record': {
         const row = this.#record(lookup)
-        if (row === undefined) return NOTHING
+        if (row === undefined) {
+          return NOTHING
+        }
+
         return { ...NOTHING, records: [lookup.withBytes ? row : { ...row, bytes: NO_BYTES }] }
       }
+
       case 'providers':
         return this.#providers(lookup)
+
       case 'provider': {
         const row = this.provider(lookup.key, lookup.peer)
         return { ...NOTHING, providers: row === undefined ? [] : [row] }
       }
+
       case 'nearest':
         return { ...NOTHING, records: this.#nearest(lookup) }
     }
@@ -173,13 +213,20 @@ export class View {
     request: ShardRequest & { readonly kind: 'get' },
   ): Pick<RecordRow, 'bytes' | 'expiresAtMs'> | undefined {
     const { key, of = 'any' } = request
+
     // Most shards have no parent to consult, and can use a single query that reads only the fields
     // of the answer.
-    if (!this.#hasParent) return this.#store.live(key, of, this.#nowMs)
+    if (!this.#hasParent) {
+      return this.#store.live(key, of, this.#nowMs)
+    }
+
     for (const slot of SLOTS_OF[of]) {
       const row = this.record(slot, key)
-      if (row !== undefined) return row
+      if (row !== undefined) {
+        return row
+      }
     }
+
     return undefined
   }
 
@@ -201,7 +248,10 @@ export class View {
 
   provider(key: Key, peer: Uint8Array): ProviderRow | undefined {
     const own = this.ownProvider(key, peer)
-    if (own !== undefined) return isLive(own, this.#nowMs) ? own : undefined
+    if (own !== undefined) {
+      return isLive(own, this.#nowMs) ? own : undefined
+    }
+
     const theirs = this.#findings.get({ kind: 'provider', key, peer })?.providers[0]
     return isLive(theirs, this.#nowMs) ? theirs : undefined
   }
@@ -217,7 +267,10 @@ export class View {
 
   #record(lookup: ShardLookup & { readonly kind: 'record' }): RecordRow | undefined {
     const own = this.ownRecord(lookup.slot, lookup.key)
-    if (own !== undefined) return isLive(own, this.#nowMs) ? own : undefined
+    if (own !== undefined) {
+      return isLive(own, this.#nowMs) ? own : undefined
+    }
+
     const theirs = this.#findings.get(lookup)?.records[0]
     return isLive(theirs, this.#nowMs) ? theirs : undefined
   }
@@ -229,11 +282,14 @@ export class View {
     const older = theirs.providers.filter(({ peer }) => !peers.has(keyText(peer)))
     const providers = [...own, ...older].filter((row) => isLive(row, this.#nowMs))
     const heads = new Map<string, HeadRow>(theirs.heads.map((head) => [keyText(head.id), head]))
+
     for (const { head } of own) {
       const stored = heads.has(keyText(head)) ? undefined : this.#store.head(head)
-      if (stored !== undefined)
+      if (stored !== undefined) {
         heads.set(keyText(head), { id: stored.id, peer: stored.peer, bytes: stored.bytes })
+      }
     }
+
     const needed = new Set(providers.map(({ head }) => keyText(head)))
     return {
       ...NOTHING,
@@ -247,13 +303,20 @@ export class View {
     const scan = (from: Key, to: Key, direction: 'up' | 'down', limit: number) =>
       this.#store.announced(from, to, direction, limit, this.#nowMs)
     const rows: RecordRow[] = []
+
     for (const key of nearest(prefix, target, DHT_CLOSEST_MAX, scan)) {
       const row = this.#store.record('announcement', key)
-      if (row !== undefined) rows.push(row)
-    }
-    for (const row of this.#findings.get(lookup)?.records ?? [])
-      if (isLive(row, this.#nowMs) && this.#store.record('announcement', row.key) === undefined)
+      if (row !== undefined) {
         rows.push(row)
+      }
+    }
+
+    for (const row of this.#findings.get(lookup)?.records ?? []) {
+      if (isLive(row, this.#nowMs) && this.#store.record('announcement', row.key) === undefined) {
+        rows.push(row)
+      }
+    }
+
     rows.sort((a, b) => compareDistance(a.key, b.key, target))
     return rows.slice(0, DHT_CLOSEST_MAX)
   }
@@ -300,16 +363,19 @@ export function nearest(prefix: string, target: Key, limit: number, scan: Scan):
       found.push(...around.slice(0, wanted))
       break
     }
+
     // Keys that share more than `shared` bits with `aim` are all in this scan, and are closer than
     // any others.
     const nearer = around.filter((key) => sharedBits(key, aim) > shared)
     found.push(...nearer)
     wanted -= nearer.length
+
     // The remaining keys differ from `aim` in the next bit. Flipping that bit in `aim` does not
     // change their order by distance, and moves the next scan into their range.
     aim = aim.slice()
     aim[shared >>> 3] = (aim[shared >>> 3] ?? 0) ^ (0x80 >>> (shared & 7))
     depth = shared + 1
   }
+
   return found
 }

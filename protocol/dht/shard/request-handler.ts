@@ -66,16 +66,31 @@ type WriteVerdict = 'write' | 'leave' | 'stale'
 
 /** Compares a new row with the stored one. The stored row must not have expired. */
 function compare(next: RecordRow, existing: RecordRow, nowMs: number): WriteVerdict {
-  if (next.sequence !== existing.sequence)
+  if (next.sequence !== existing.sequence) {
     return next.sequence > existing.sequence ? 'write' : 'stale'
+  }
+
   const order = compareBytes(next.digest, existing.digest)
-  if (next.slot === 'value' || (next.slot !== 'ipns' && hasSameContent(next.bytes, existing.bytes)))
+  if (
+    next.slot === 'value' ||
+    (next.slot !== 'ipns' && hasSameContent(next.bytes, existing.bytes))
+  ) {
     return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
-  if (order === 0) return 'leave'
+  }
+
+  if (order === 0) {
+    return 'leave'
+  }
+
   // IPNS republishes a record with the same sequence number and a later expiry.
-  if (next.slot === 'ipns' && next.expiresAtMs > existing.expiresAtMs)
+  if (next.slot === 'ipns' && next.expiresAtMs > existing.expiresAtMs) {
     return isWorthWriting(next.expiresAtMs, existing.expiresAtMs, nowMs) ? 'write' : 'leave'
-  if (next.slot === 'ipns' && next.expiresAtMs < existing.expiresAtMs) return 'stale'
+  }
+
+  if (next.slot === 'ipns' && next.expiresAtMs < existing.expiresAtMs) {
+    return 'stale'
+  }
+
   return order > 0 ? 'write' : 'stale'
 }
 
@@ -89,10 +104,17 @@ function isWorthWriting(nextEndMs: number, existingEndMs: number, nowMs: number)
 
 /** Returns true if two records differ at most in their creation time, TTL and signature. */
 function hasSameContent(a: Uint8Array, b: Uint8Array): boolean {
-  if (a.length !== b.length) return false
+  if (a.length !== b.length) {
+    return false
+  }
+
   const end = a.length - SIGNATURE_BYTES
-  for (let at = 0; at < end; at = at === TIMES_AT - 1 ? TIMES_END : at + 1)
-    if (a[at] !== b[at]) return false
+  for (let at = 0; at < end; at = at === TIMES_AT - 1 ? TIMES_END : at + 1) {
+    if (a[at] !== b[at]) {
+      return false
+    }
+  }
+
   return true
 }
 
@@ -117,22 +139,30 @@ export interface ShardContext {
 
 export function decide(context: ShardContext, request: ShardRequest): ShardAnswer {
   const elsewhere = misplaced(context.prefix, request)
-  if (elsewhere !== undefined) return elsewhere
+  if (elsewhere !== undefined) {
+    return elsewhere
+  }
+
   switch (request.kind) {
     case 'get':
       return get(context, request)
+
     case 'put':
       return put(context, request)
+
     case 'provide':
       return provide(context, request)
+
     case 'providers':
       return providers(context, request)
+
     case 'closest': {
       const { records } = context.view.find({
         kind: 'nearest',
         target: request.target,
         prefix: context.prefix,
       })
+
       const limit = Math.min(request.limit, DHT_CLOSEST_MAX)
       return { kind: 'closest', records: records.slice(0, limit).map(closestEntry) }
     }
@@ -149,17 +179,27 @@ function closestEntry({ key, bytes, owner }: RecordRow): ClosestEntry {
  */
 function misplaced(prefix: string, request: ShardRequest): ShardAnswer | undefined {
   for (const key of keysOf(request)) {
-    if (hasPrefix(prefix, key)) continue
+    if (hasPrefix(prefix, key)) {
+      continue
+    }
+
     const root = rootOf(key)
     return { kind: 'moved', prefix: root, version: 0, leaves: [root] }
   }
+
   return undefined
 }
 
 function* keysOf(request: ShardRequest): Iterable<Uint8Array> {
-  if (request.kind === 'put') yield request.record.key
-  else if (request.kind === 'get' || request.kind === 'providers') yield request.key
-  else if (request.kind === 'provide') for (const { key } of request.keys) yield key
+  if (request.kind === 'put') {
+    yield request.record.key
+  } else if (request.kind === 'get' || request.kind === 'providers') {
+    yield request.key
+  } else if (request.kind === 'provide') {
+    for (const { key } of request.keys) {
+      yield key
+    }
+  }
 }
 
 function get(
@@ -178,22 +218,40 @@ function put(
 ): ShardAnswer {
   const { quota, view, nowMs } = context
   const next = rowOf(record, source ?? owner, nowMs)
-  if (next.expiresAtMs <= nowMs) return refusal('expired')
+  if (next.expiresAtMs <= nowMs) {
+    return refusal('expired')
+  }
+
   const existing = view.recordToReplace(next.slot, next.key)
   const verdict = existing === undefined ? 'write' : compare(next, existing, nowMs)
-  if (verdict === 'stale') return refusal('stale')
-  if (verdict === 'leave' && existing !== undefined)
+  if (verdict === 'stale') {
+    return refusal('stale')
+  }
+
+  if (verdict === 'leave' && existing !== undefined) {
     return { kind: 'stored', expiresAtMs: existing.expiresAtMs, isNew: false }
+  }
+
   const before = view.ownRecord(next.slot, next.key)
-  if (before === undefined && context.isFull) return refusal('busy', SHARD_FULL_RETRY_MS)
+  if (before === undefined && context.isFull) {
+    return refusal('busy', SHARD_FULL_RETRY_MS)
+  }
+
   const isSameOwner = before !== undefined && equalBytes(before.owner, next.owner)
   const more =
     bytesOfRecord(next) - (isSameOwner && before !== undefined ? bytesOfRecord(before) : 0)
-  if (!quota.canStore(next.owner, isSameOwner ? 0 : 1, more)) return refusal('over-quota')
-  if (before !== undefined) quota.note(before.owner, -1, -bytesOfRecord(before))
+  if (!quota.canStore(next.owner, isSameOwner ? 0 : 1, more)) {
+    return refusal('over-quota')
+  }
+
+  if (before !== undefined) {
+    quota.note(before.owner, -1, -bytesOfRecord(before))
+  }
+
   quota.note(next.owner, 1, bytesOfRecord(next))
   const endsAtMs = Math.max(next.expiresAtMs, view.recordHidesUntilMs(next.slot, next.key))
   view.putRecord({ ...next, endsAtMs })
+
   return { kind: 'stored', expiresAtMs: next.expiresAtMs, isNew: true }
 }
 
@@ -207,6 +265,7 @@ function providers(
     Math.min(request.limit, SHARD_PROVIDERS_MAX),
     request.near,
   )
+
   const heads: Uint8Array[] = []
   const headIndexes = new Map<string, number>()
   const entries = chosen.flatMap((row) => {
@@ -214,13 +273,18 @@ function providers(
     let head = headIndexes.get(id)
     if (head === undefined) {
       const bytes = found.heads.find((each) => keyText(each.id) === id)?.bytes
-      if (bytes === undefined) return []
+      if (bytes === undefined) {
+        return []
+      }
+
       head = heads.push(bytes) - 1
       headIndexes.set(id, head)
     }
+
     const { peer, index, path, expiresAtMs } = row
     return [{ peer, head, index, path, expiresAtMs }]
   })
+
   return { kind: 'providers', heads, providers: entries }
 }
 
@@ -242,19 +306,33 @@ function provide(
 ): ShardAnswer {
   const { head } = request
   const expiresAtMs = Math.min(expiryOf(head), context.nowMs + DHT_TTL_MS_MAX.provided)
-  if (expiresAtMs <= context.nowMs) return refusal('expired')
+  if (expiresAtMs <= context.nowMs) {
+    return refusal('expired')
+  }
+
   const planned: Planned[] = []
   let [accepted, firstEndMs] = [0, Number.POSITIVE_INFINITY]
+
   for (const each of unique(request.keys)) {
     const existing = context.view.provider(each.key, head.peer)
-    if (existing !== undefined && existing.createdMs > head.createdMs) continue
+    if (existing !== undefined && existing.createdMs > head.createdMs) {
+      continue
+    }
+
     const isFresh =
       existing !== undefined && !isWorthWriting(expiresAtMs, existing.expiresAtMs, context.nowMs)
-    if (!isFresh) planned.push(planFor(context, head, each, expiresAtMs))
+    if (!isFresh) {
+      planned.push(planFor(context, head, each, expiresAtMs))
+    }
+
     accepted++
     firstEndMs = Math.min(firstEndMs, isFresh ? existing.expiresAtMs : expiresAtMs)
   }
-  if (accepted === 0) return refusal('stale')
+
+  if (accepted === 0) {
+    return refusal('stale')
+  }
+
   const rejected = planned.length === 0 ? undefined : write(context, head, planned)
   return (
     rejected ?? { kind: 'stored', expiresAtMs: firstEndMs, isNew: planned.length > 0, accepted }
@@ -269,6 +347,7 @@ function planFor(
 ): Planned {
   const before = view.ownProvider(key, head.peer)
   let out: ProviderRow | undefined
+
   if (before === undefined) {
     const others = store.providers(key)
     if (others.length >= SHARD_PROVIDERS_MAX) {
@@ -277,6 +356,7 @@ function planFor(
       out = byPeer.get(selection.toEvict(byPeer, nowMs))
     }
   }
+
   const { peer, id, region, createdMs } = head
   const endsAtMs = Math.max(expiresAtMs, view.providerHidesUntilMs(key, peer))
   return {
@@ -296,22 +376,41 @@ function write(
 ): ShardAnswer | undefined {
   let [records, bytes] = [0, quota.hasHead(head.id) ? 0 : bytesOfRecord(head)]
   for (const { row, before } of planned) {
-    if (before === undefined) records++
+    if (before === undefined) {
+      records++
+    }
+
     bytes += bytesOfProvider(row) - (before === undefined ? 0 : bytesOfProvider(before))
   }
-  if (isFull && records > 0) return refusal('busy', SHARD_FULL_RETRY_MS)
-  if (!quota.canStore(head.peer, records, bytes)) return refusal('over-quota')
+
+  if (isFull && records > 0) {
+    return refusal('busy', SHARD_FULL_RETRY_MS)
+  }
+
+  if (!quota.canStore(head.peer, records, bytes)) {
+    return refusal('over-quota')
+  }
+
   quota.chargeHead({ id: head.id, peer: head.peer, bytes: head.bytes }, planned.length)
+
   for (const { row, before, out } of planned) {
     for (const gone of [before, out]) {
-      if (gone === undefined) continue
+      if (gone === undefined) {
+        continue
+      }
+
       quota.note(gone.peer, -1, -bytesOfProvider(gone))
       quota.releaseHead(gone.head, 1)
     }
-    if (out !== undefined) view.removeProvider(out)
+
+    if (out !== undefined) {
+      view.removeProvider(out)
+    }
+
     quota.note(row.peer, 1, bytesOfProvider(row))
     view.putProvider(row)
   }
+
   return undefined
 }
 

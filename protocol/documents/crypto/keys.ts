@@ -158,7 +158,10 @@ export class EpochKeys {
 
   /** Resolves to undefined if the ciphertext is forged or was sealed for a different use. */
   async open(use: Use, sealed: Uint8Array): Promise<Uint8Array | undefined> {
-    if (sealed.length < SIZES.nonce + SIZES.tag) return undefined
+    if (sealed.length < SIZES.nonce + SIZES.tag) {
+      return undefined
+    }
+
     return this.#cipher.open(sealed.slice(0, SIZES.nonce), utf8(use), sealed.slice(SIZES.nonce))
   }
 
@@ -173,6 +176,7 @@ export class EpochKeys {
       this.#mac().then((key) => key.seal(nonce, update, NO_BYTES)),
     ])
     const signature = hasReaders ? await (await this.#signer()).sign(sealed) : NO_BYTES
+
     return concat([Uint8Array.of(signature.length), signature, sealed, mac])
   }
 
@@ -184,7 +188,10 @@ export class EpochKeys {
       frame.slice(-SIZES.tag),
     ]
     const update = await this.open('live', sealed)
-    if (update === undefined) return undefined
+    if (update === undefined) {
+      return undefined
+    }
+
     const isAuthentic = this.#isWriter
       ? await (await this.#mac()).open(sealed.slice(0, SIZES.nonce), update, mac)
       : await this.#suite.ed25519.verify(this.#roleKey, signature, sealed).catch(() => false)
@@ -207,6 +214,7 @@ export class EpochKeys {
       secret,
       envelopeContext(recipient, previous),
     )
+
     return envelope ?? new Uint8Array(KEY_ENVELOPE_BYTES)
   }
 }
@@ -229,6 +237,7 @@ export async function openEpochs(
     epochs[epoch] = keys
     secret = await keys.open('previous key', roster.epochs[epoch]?.previousKey ?? NO_BYTES)
   }
+
   return epochs
 }
 
@@ -240,10 +249,11 @@ async function openSecret(
   member: MemberKeys,
 ) {
   const { envelope, sealingKey } = slot
-  if (envelope === undefined)
+  if (envelope === undefined) {
     return concat(
       await Promise.all(['read', 'write'].map((use) => deriveDocumentKey(suite, member.seed, use))),
     )
+  }
 
   const sealed = roster.envelopeAt(envelope)
   if (sealed === undefined) {

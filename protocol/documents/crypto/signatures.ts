@@ -103,8 +103,10 @@ export class EntrySignatures {
       const isCovered = covered.has(`${entry.signer} ${toBase64url(entry.hash)}`)
       covered.add(`${entry.signer} ${toBase64url(entry.previous)}`)
       const isAllowed = this.#roster.allows(entry) && entry.envelopes.length === 0
+
       return slot && isAllowed && (isCovered || this.#isSignedBy(slot, entry))
     })
+
     return (await Promise.all(checks)).every(Boolean)
   }
 
@@ -122,6 +124,7 @@ export class EntrySignatures {
     })
     const signer =
       first.kind === 'create' ? this.#roster.check(first)?.added : this.#roster.signerOf(first)
+
     return isChain && signer !== undefined && this.#isSignedBy(signer, last)
   }
 
@@ -141,6 +144,7 @@ export class EntrySignatures {
     if (first === undefined || envelopes.length !== locations.length) {
       return false
     }
+
     return equalBytes(await this.#suite.hash.sha256(concat(envelopes)), first.hash)
   }
 
@@ -167,12 +171,26 @@ export class EntrySignatures {
     }
 
     const { added, proof = NO_BYTES } = change
-    if (added === undefined) return change
-    if (!(await isKeyOf(hash, added.id, added.signingKey))) return undefined
-    if (entry.kind === 'create')
+    if (added === undefined) {
+      return change
+    }
+
+    if (!(await isKeyOf(hash, added.id, added.signingKey))) {
+      return undefined
+    }
+
+    if (entry.kind === 'create') {
       return equalBytes(await documentId(hash, added.id, proof), this.#id) ? change : undefined
-    if (entry.kind === 'invite' || entry.kind === 'group') return change
-    if (entry.kind === 'add') return (await this.#ownsSealingKey(added, proof)) ? change : undefined
+    }
+
+    if (entry.kind === 'invite' || entry.kind === 'group') {
+      return change
+    }
+
+    if (entry.kind === 'add') {
+      return (await this.#ownsSealingKey(added, proof)) ? change : undefined
+    }
+
     const message = proofMessage(entry, entry.body.subarray(0, -proof.length))
     return (await signatures.verify(added.signingKey, proofContext(entry.kind), message, proof))
       ? change
@@ -192,6 +210,7 @@ export class EntrySignatures {
       (slot) =>
         !slot.invitation && equalBytes(slot.id, id) && equalBytes(slot.sealingKey, sealingKey),
     )
+
     return (
       isKnown || this.#suite.signatures.verify(signingKey, SEALING_KEY_CONTEXT, sealingKey, proof)
     )

@@ -85,13 +85,25 @@ export async function openEnvelope(
   nowMs: number,
 ): Promise<OpenResult> {
   const outside = readOutside(envelope)
-  if (outside === undefined) return dropped('malformed')
+  if (outside === undefined) {
+    return dropped('malformed')
+  }
+
   const candidate = await findTurn(suite, me.sessionRecords, outside)
-  if (candidate !== undefined) return openLater(suite, me, candidate, outside, envelope, nowMs)
-  if (!hasSlot(envelope.length)) return dropped('not-for-us')
+  if (candidate !== undefined) {
+    return openLater(suite, me, candidate, outside, envelope, nowMs)
+  }
+
+  if (!hasSlot(envelope.length)) {
+    return dropped('not-for-us')
+  }
+
   const prekeys = forgetOldPrekeys(me.prekeys, nowMs)
   const found = await findPrekey(suite, me.id, prekeys, envelope)
-  if (found === undefined) return dropped('not-for-us')
+  if (found === undefined) {
+    return dropped('not-for-us')
+  }
+
   return openFirst(suite, me, prekeys, found, outside, envelope, nowMs).finally(() =>
     found.shared.fill(0),
   )
@@ -125,8 +137,11 @@ async function findTurn(
       tried.map(({ headerKeys }) => tagOf(hash, headerKeys.tags, salt)),
     )
     const found = tags.findIndex((one) => equalMacs(one, tag))
-    if (found >= 0) return tried[found]
+    if (found >= 0) {
+      return tried[found]
+    }
   }
+
   return undefined
 }
 
@@ -137,6 +152,7 @@ function candidatesOf(sessionRecord: SessionRecord): readonly Candidate[] {
     const received = receiving.flatMap((chain) =>
       chain.headerKeys === undefined ? [] : [{ headerKeys: chain.headerKeys, chain }],
     )
+
     return [...answer, ...received].map((candidate) => ({ sessionRecord, session, ...candidate }))
   })
 }
@@ -155,12 +171,18 @@ async function openLater(
   const { key, nonce } = await salted(suite, candidate.headerKeys.headers, SEAL_HEADER, salt)
   const bytes = await key.open(nonce, envelope.slice(0, at), envelope.slice(at, end))
   const header = bytes && t.tryDecode(HEADER, bytes)
-  if (header === undefined) return dropped('unopened')
+  if (header === undefined) {
+    return dropped('unopened')
+  }
+
   const session =
     candidate.chain === undefined
       ? await nextTurn(suite, candidate, header, nowMs)
       : candidate.session
-  if (typeof session === 'string') return dropped(session)
+  if (typeof session === 'string') {
+    return dropped(session)
+  }
+
   const turn = candidate.chain?.turn ?? session.turn
   return openWithChain(
     suite,
@@ -183,17 +205,29 @@ async function nextTurn(
   nowMs: number,
 ): Promise<Session | MailDrop> {
   const { phase, receiving } = session
-  if (phase.kind !== 'sending') return 'unopened'
+  if (phase.kind !== 'sending') {
+    return 'unopened'
+  }
+
   const pair = await suite.kem.keyPair(phase.seed)
   const sharedSecret = await pair.decapsulate(header.ciphertext)
-  if (sharedSecret === undefined || (await suite.kem.encapsulate(header.ratchetKey)) === undefined)
+  if (
+    sharedSecret === undefined ||
+    (await suite.kem.encapsulate(header.ratchetKey)) === undefined
+  ) {
     return 'not-a-key'
+  }
+
   const [last, ...older] = receiving
   const previous = last && (await closeChain(suite.hash, last, header.before, nowMs))
-  if (previous === 'too-far') return previous
+  if (previous === 'too-far') {
+    return previous
+  }
+
   const turn = session.turn + 1
   const { root, chain } = await turnSecrets(suite.hash, session, turn, sharedSecret, header)
   const begun: ReceivingChain = { turn, headerKeys, key: chain, next: 0, skipped: [] }
+
   return {
     ...session,
     turn,
@@ -228,14 +262,21 @@ async function openWithChain(
   const chain = session.receiving.find((one) => one.turn === turn)
   const received =
     chain === undefined ? 'replayed' : await receivingKey(suite.hash, chain, number, nowMs)
-  if (typeof received === 'string') return dropped(received)
+  if (typeof received === 'string') {
+    return dropped(received)
+  }
+
   const at = bodyAt(turn === 0 ? 'first' : 'later', envelope.length)
   const content = await openBody(
     await salted(suite, received.messageKey, SEAL_BODY, salt),
     envelope,
     at,
   )
-  if (typeof content === 'string') return dropped(content)
+
+  if (typeof content === 'string') {
+    return dropped(content)
+  }
+
   const receiving = session.receiving.map((one) => (one === chain ? received.chain : one))
   return {
     kind: 'opened',
@@ -261,7 +302,7 @@ async function openFirst(
   const { session: id, number } = found.address
   for (const sessionRecord of me.sessionRecords) {
     const session = sessionRecord.sessions.find((one) => equalBytes(one.id, id))
-    if (session !== undefined)
+    if (session !== undefined) {
       return openWithChain(
         suite,
         me,
@@ -270,13 +311,24 @@ async function openFirst(
         envelope,
         nowMs,
       )
+    }
   }
-  if (isRemembered(prekeys, id)) return dropped('replayed')
+
+  if (isRemembered(prekeys, id)) {
+    return dropped('replayed')
+  }
+
   const accepted = await openIntroduction(suite, me.id, prekeys, found, envelope, nowMs)
-  if (typeof accepted === 'string') return dropped(accepted)
+  if (typeof accepted === 'string') {
+    return dropped(accepted)
+  }
+
   const { from, mailbox, session } = accepted
   const { oneTimeId } = found.address
-  if (isZero(oneTimeId) && !canRememberSender(prekeys, from)) return dropped('too-much-held')
+  if (isZero(oneTimeId) && !canRememberSender(prekeys, from)) {
+    return dropped('too-much-held')
+  }
+
   // Each of the sender's devices has a different mailbox id, so we keep a separate session record
   // for each.
   const known = me.sessionRecords.find(
@@ -291,7 +343,11 @@ async function openFirst(
     envelope,
     nowMs,
   )
-  if (opened.kind === 'drop') return opened
+
+  if (opened.kind === 'drop') {
+    return opened
+  }
+
   return {
     ...opened,
     prekeys: consumePrekey(prekeys, found.signed, oneTimeId, id, from),
@@ -321,13 +377,19 @@ async function findPrekey(
   for (const signed of all) {
     const pair = await keyPairOf(suite, signed)
     const shared = await pair.decapsulate(envelope.slice(SLOT_AT, ADDRESS_AT))
-    if (shared === undefined) continue
+    if (shared === undefined) {
+      continue
+    }
+
     const { key, nonce } = await addressBox(suite, shared, id)
     const sealed = envelope.slice(ADDRESS_AT, INTRODUCTION_AT)
     const bytes = await key.open(nonce, envelope.slice(0, ADDRESS_AT), sealed)
     const address = bytes && t.tryDecode(ADDRESS, bytes)
-    if (address !== undefined) return { signed, signedKey: pair.publicKey, shared, address }
+    if (address !== undefined) {
+      return { signed, signedKey: pair.publicKey, shared, address }
+    }
   }
+
   return undefined
 }
 
@@ -341,9 +403,15 @@ async function openIntroduction(
 ) {
   const { oneTimeId, ciphertext, session } = address
   const pair = await oneTimePair(suite, prekeys, address)
-  if (typeof pair === 'string') return pair
+  if (typeof pair === 'string') {
+    return pair
+  }
+
   const secret = await (pair ?? (await keyPairOf(suite, signed))).decapsulate(ciphertext)
-  if (secret === undefined) return 'not-a-key'
+  if (secret === undefined) {
+    return 'not-a-key'
+  }
+
   const psk = { id: oneTimeId, key: await introductionPsk(suite, secret) }
   const { key, nonce } = await introductionBox(suite, shared, id, psk)
   const end = bodyAt('first', envelope.length)
@@ -357,15 +425,23 @@ async function openIntroduction(
     oneTimeId,
     ciphertext,
   }
+
   const accepted =
     initialMessage &&
     (await acceptSession(suite, to, session.slice(), secret, initialMessage, nowMs))
-  for (const used of [secret, psk.key]) used.fill(0)
+
+  for (const used of [secret, psk.key]) {
+    used.fill(0)
+  }
+
   return accepted ?? 'unopened'
 }
 
 async function oneTimePair(suite: Suite, prekeys: Prekeys, { oneTimeId }: Address) {
-  if (isZero(oneTimeId)) return canRemember(prekeys) ? undefined : 'too-much-held'
+  if (isZero(oneTimeId)) {
+    return canRemember(prekeys) ? undefined : 'too-much-held'
+  }
+
   const oneTime = findOneTime(prekeys, oneTimeId)
   return oneTime === undefined ? 'prekey-used' : suite.kem.keyPair(oneTime.seed)
 }

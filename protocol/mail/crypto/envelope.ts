@@ -65,7 +65,10 @@ export function contentMax(kind: MessageKind, size: EnvelopeSize): number | unde
 /** Returns the smallest size that fits the content. Throws a RangeError if no size does. */
 export function sizeFor(kind: MessageKind, contentBytes: number): EnvelopeSize {
   const size = MAIL_ENVELOPE_CLASSES.find((each) => (contentMax(kind, each) ?? -1) >= contentBytes)
-  if (size !== undefined) return size
+  if (size !== undefined) {
+    return size
+  }
+
   const max = contentMax(kind, MAIL_ENVELOPE_CLASSES[MAIL_ENVELOPE_CLASSES.length - 1] ?? SMALLEST)
   throw new RangeError(`a ${kind} message holds at most ${max} bytes, not ${contentBytes}`)
 }
@@ -111,7 +114,10 @@ export interface Outside {
 /** Returns the unencrypted fields. Returns undefined if the size or the version is unknown. */
 export function readOutside(envelope: Uint8Array): Outside | undefined {
   const isClass = MAIL_ENVELOPE_CLASSES.some((size) => size === envelope.length)
-  if (!isClass || envelope[0] !== VERSION) return undefined
+  if (!isClass || envelope[0] !== VERSION) {
+    return undefined
+  }
+
   return { salt: envelope.slice(1, 1 + SALT_BYTES), tag: envelope.slice(1 + SALT_BYTES, SLOT_AT) }
 }
 
@@ -140,6 +146,7 @@ export async function salted(
     nonce: both.slice(SIZES.aeadKey),
   }
   both.fill(0)
+
   return made
 }
 
@@ -156,6 +163,7 @@ export async function sealBody(
   const padded = new Uint8Array(size - before.length - SIZES.tag)
   padded.set(u32(content.length))
   padded.set(content, LENGTH_BYTES)
+
   return concat([before, await key.seal(nonce, before, padded)])
 }
 
@@ -165,9 +173,15 @@ export async function openBody(
   at: number,
 ): Promise<Uint8Array | 'unopened' | 'malformed'> {
   const padded = await key.open(nonce, envelope.slice(0, at), envelope.slice(at))
-  if (padded === undefined) return 'unopened'
+  if (padded === undefined) {
+    return 'unopened'
+  }
+
   const length = new DataView(padded.buffer, padded.byteOffset).getUint32(0)
   const end = LENGTH_BYTES + length
-  if (end > padded.length || !isZero(padded.subarray(end))) return 'malformed'
+  if (end > padded.length || !isZero(padded.subarray(end))) {
+    return 'malformed'
+  }
+
   return padded.slice(LENGTH_BYTES, end)
 }

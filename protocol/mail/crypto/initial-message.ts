@@ -64,6 +64,7 @@ function transcriptOf(
   const { recipient, signedPrekey, oneTimeKey = NO_KEY, oneTimeId, ciphertext } = to
   const { hour, createdAtMs, mailbox, ratchetKey } = initialMessage
   const keys = [recipient, signedPrekey, oneTimeKey, oneTimeId, ciphertext]
+
   return hash.sha256(TRANSCRIPT, ...keys, sender, u32(hour), u48(createdAtMs), mailbox, ratchetKey)
 }
 
@@ -113,6 +114,7 @@ export async function initiateSession(
     oneTimeId: bundle.oneTime?.id ?? new Uint8Array(ID_BYTES),
     ciphertext,
   }
+
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
   const unsigned = { hour: hourOf(nowMs), createdAtMs, mailbox, ratchetKey }
@@ -130,6 +132,7 @@ export async function initiateSession(
     }),
     untilMs: nowMs + MAIL_REPEAT_MS,
   }
+
   const { root, chain } = await firstTurn(suite.hash, secret, transcript)
   secret.fill(0)
   return {
@@ -156,7 +159,10 @@ export async function initiateSession(
 
 export async function encapsulated(suite: Suite, publicKey: Uint8Array) {
   const made = await suite.kem.encapsulate(publicKey)
-  if (made === undefined) throw new TypeError('invalid prekey: readBundle should have rejected it')
+  if (made === undefined) {
+    throw new TypeError('invalid prekey: readBundle should have rejected it')
+  }
+
   return made
 }
 
@@ -179,16 +185,27 @@ export async function acceptSession(
   nowMs: number,
 ): Promise<AcceptedSession | MailDrop> {
   const from = await peerIdOf(suite.hash, initialMessage.publicKey)
+
   // An introduction with a timestamp in the future is accepted. The sender's clock is probably just
   // wrong, and the sender has already been told that the message was stored.
-  if (initialMessage.hour * HOUR_MS < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS)
+  if (initialMessage.hour * HOUR_MS < nowMs - MAIL_REPEAT_MS - MAIL_LATE_MS - MAIL_CLOCK_SKEW_MS) {
     return 'hour'
+  }
+
   const transcript = await transcriptOf(suite, to, from, initialMessage)
-  if (!equalBytes(transcript.subarray(0, SESSION_ID_BYTES), id)) return 'misaddressed'
+  if (!equalBytes(transcript.subarray(0, SESSION_ID_BYTES), id)) {
+    return 'misaddressed'
+  }
+
   const { publicKey, signature } = initialMessage
-  if (!(await suite.signatures.verify(publicKey, SIGN_FIRST, transcript, signature)))
+  if (!(await suite.signatures.verify(publicKey, SIGN_FIRST, transcript, signature))) {
     return 'signature'
-  if ((await suite.kem.encapsulate(initialMessage.ratchetKey)) === undefined) return 'not-a-key'
+  }
+
+  if ((await suite.kem.encapsulate(initialMessage.ratchetKey)) === undefined) {
+    return 'not-a-key'
+  }
+
   const { root, chain } = await firstTurn(suite.hash, secret, transcript)
   const session: Session = {
     id,
@@ -201,5 +218,6 @@ export async function acceptSession(
     phase: { kind: 'receiving', peerKey: initialMessage.ratchetKey.slice(), before: 0 },
     receiving: [{ turn: 0, headerKeys: undefined, key: chain, next: 0, skipped: [] }],
   }
+
   return { from, mailbox: initialMessage.mailbox.slice(), session }
 }

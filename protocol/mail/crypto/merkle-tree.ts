@@ -28,6 +28,7 @@ export async function treeOf(hash: Hash, leaves: readonly Uint8Array[]): Promise
   const levels: (readonly Uint8Array[])[] = [
     Array.from({ length: MAIL_ONE_TIME_MAX }, (_, i) => leaves[i] ?? NONE),
   ]
+
   for (let depth = 0; depth < TREE_DEPTH; depth++) {
     const below = levels[depth] ?? []
     const pairs = Array.from({ length: below.length / 2 }, (_, i) => [
@@ -38,6 +39,7 @@ export async function treeOf(hash: Hash, leaves: readonly Uint8Array[]): Promise
       await Promise.all(pairs.map(([left = NONE, right = NONE]) => hash.sha256(NODE, left, right))),
     )
   }
+
   const sibling = (level: number, index: number) => levels[level]?.[(index >> level) ^ 1] ?? NONE
   return {
     root: levels[TREE_DEPTH]?.[0] ?? NONE,
@@ -59,5 +61,6 @@ export async function isInTree(
     const isRight = ((index >> level) & 1) === 1
     node = await (isRight ? hash.sha256(NODE, sibling, node) : hash.sha256(NODE, node, sibling))
   }
+
   return equalBytes(node, root)
 }

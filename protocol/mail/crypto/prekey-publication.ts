@@ -76,7 +76,10 @@ export interface Split {
 export function splitPublication(bytes: Uint8Array): Split | undefined {
   const head = bytes.subarray(0, HEAD_BYTES)
   const oneTime = t.tryDecode(t.list(t.bytes(ONE_TIME_BYTES)), bytes.subarray(HEAD_BYTES))
-  if (oneTime === undefined || oneTime.length !== readHead(head)?.count) return undefined
+  if (oneTime === undefined || oneTime.length !== readHead(head)?.count) {
+    return undefined
+  }
+
   return oneTime.every(([index], position) => index === position) ? { head, oneTime } : undefined
 }
 
@@ -96,10 +99,19 @@ async function checkHead(
   owner: Uint8Array,
   nowMs: number,
 ): Promise<PrekeyDrop | undefined> {
-  if (!(await isKeyOf(hash, owner, head.ownerKey))) return 'wrong-owner'
+  if (!(await isKeyOf(hash, owner, head.ownerKey))) {
+    return 'wrong-owner'
+  }
+
   const [madeMs, endMs] = [head.madeHour * HOUR_MS, head.endHour * HOUR_MS]
-  if (madeMs > nowMs + MAIL_CLOCK_SKEW_MS) return 'too-early'
-  if (endMs <= nowMs || endMs <= madeMs || endMs - madeMs > MAIL_PREKEY_MS) return 'expired'
+  if (madeMs > nowMs + MAIL_CLOCK_SKEW_MS) {
+    return 'too-early'
+  }
+
+  if (endMs <= nowMs || endMs <= madeMs || endMs - madeMs > MAIL_PREKEY_MS) {
+    return 'expired'
+  }
+
   const signed = signedHead(owner, coveredHead(head))
   const isSigned = await signatures.verify(head.ownerKey, SIGN_PREKEYS, signed, head.signature)
   return isSigned ? undefined : 'signature'
@@ -118,15 +130,27 @@ export async function verifyPublication(
   const split = splitPublication(bytes)
   const head = split && readHead(split.head)
   const oneTime = split?.oneTime.map(readOneTime) ?? []
-  if (head === undefined || !oneTime.every((one) => one !== undefined)) return 'malformed'
-  if (new Set(oneTime.map(({ id }) => String(id))).size !== oneTime.length) return 'malformed'
+  if (head === undefined || !oneTime.every((one) => one !== undefined)) {
+    return 'malformed'
+  }
+
+  if (new Set(oneTime.map(({ id }) => String(id))).size !== oneTime.length) {
+    return 'malformed'
+  }
+
   const wrong = await checkHead(suite, head, owner, nowMs)
-  if (wrong !== undefined) return wrong
+  if (wrong !== undefined) {
+    return wrong
+  }
+
   const leaves = await Promise.all(
     oneTime.map(({ id, publicKey }) => leafOf(suite.hash, id, publicKey)),
   )
   const tree = await treeOf(suite.hash, leaves)
-  if (!equalBytes(tree.root, head.root)) return 'root'
+  if (!equalBytes(tree.root, head.root)) {
+    return 'root'
+  }
+
   return oneTime.every(({ index, path }) => equalBytes(path, tree.path(index))) ? undefined : 'path'
 }
 
@@ -149,18 +173,30 @@ export async function readBundle(
   const hasOneTime = bytes.length === HEAD_BYTES + ONE_TIME_BYTES
   const head = readHead(bytes.slice(0, HEAD_BYTES))
   const oneTime = hasOneTime ? readOneTime(bytes.slice(HEAD_BYTES)) : undefined
-  if (head === undefined || (!hasOneTime && bytes.length !== HEAD_BYTES))
+
+  if (head === undefined || (!hasOneTime && bytes.length !== HEAD_BYTES)) {
     return dropped('malformed')
+  }
+
   const wrong = await checkHead(suite, head, owner, nowMs)
-  if (wrong !== undefined) return dropped(wrong)
+  if (wrong !== undefined) {
+    return dropped(wrong)
+  }
+
   if (oneTime !== undefined) {
     const { index, id, publicKey, path } = oneTime
     const leaf = await leafOf(suite.hash, id, publicKey)
-    if (index >= head.count || !(await isInTree(suite.hash, head.root, index, leaf, path)))
+    if (index >= head.count || !(await isInTree(suite.hash, head.root, index, leaf, path))) {
       return dropped('path')
+    }
   }
+
   // Reject invalid keys here, because encrypting to them would throw later.
-  for (const key of [head.publicKey, ...(oneTime === undefined ? [] : [oneTime.publicKey])])
-    if ((await suite.kem.encapsulate(key)) === undefined) return dropped('not-a-key')
+  for (const key of [head.publicKey, ...(oneTime === undefined ? [] : [oneTime.publicKey])]) {
+    if ((await suite.kem.encapsulate(key)) === undefined) {
+      return dropped('not-a-key')
+    }
+  }
+
   return { kind: 'bundle', owner, signedPrekey: head.publicKey, endHour: head.endHour, oneTime }
 }

@@ -98,8 +98,10 @@ export async function replenish(
 ): Promise<Published> {
   const retained = forgetOldPrekeys(before, nowMs)
   const newest = retained.signed[0]
-  if (newest === undefined || newest.endHour <= hourOf(nowMs))
+  if (newest === undefined || newest.endHour <= hourOf(nowMs)) {
     throw new TypeError('cannot add one-time prekeys, because there is no valid signed prekey')
+  }
+
   return publish(suite, owner, retained, count)
 }
 
@@ -110,16 +112,23 @@ async function publish(
   count: number,
 ): Promise<Published> {
   const signed = retained.signed[0]
-  if (signed === undefined) throw new TypeError('there is no signed prekey to publish')
-  if (!Number.isInteger(count) || count < 0 || count > MAIL_ONE_TIME_MAX)
+  if (signed === undefined) {
+    throw new TypeError('there is no signed prekey to publish')
+  }
+
+  if (!Number.isInteger(count) || count < 0 || count > MAIL_ONE_TIME_MAX) {
     throw new RangeError(`a publication has at most ${MAIL_ONE_TIME_MAX} one-time prekeys`)
+  }
+
   const { publicKey } = await keyPairOf(suite, signed)
   const generated: (OneTimePrekey & { readonly publicKey: Uint8Array })[] = []
+
   for (let index = 0; index < count; index++) {
     const [id, seed] = [suite.random(ID_BYTES), suite.random(SIZES.kemSeed)]
     const pair = await suite.kem.keyPair(seed)
     generated.push({ id, seed, eraseHour: signed.eraseHour, publicKey: pair.publicKey })
   }
+
   const leaves = await Promise.all(
     generated.map((one) => leafOf(suite.hash, one.id, one.publicKey)),
   )
@@ -133,6 +142,7 @@ async function publish(
     ...generated.map(({ id, seed, eraseHour }) => ({ id, seed, eraseHour })),
     ...retained.oneTime,
   ]
+
   return {
     publication: concat([covered, key.publicKey, signature, ...parts]),
     prekeys: { ...retained, oneTime: oneTime.slice(0, MAIL_ONE_TIME_RETAINED_MAX) },
@@ -157,7 +167,10 @@ function withEarlierErasure<Key extends { readonly eraseHour: number }>(
 export function forgetOldPrekeys(prekeys: Prekeys, nowMs: number): Prekeys {
   const isLive = ({ eraseHour }: { readonly eraseHour: number }) => eraseHour > hourOf(nowMs)
   const { signed, oneTime, remembered } = prekeys
-  if ([...signed, ...oneTime, ...remembered].every(isLive)) return prekeys
+  if ([...signed, ...oneTime, ...remembered].every(isLive)) {
+    return prekeys
+  }
+
   return {
     signed: signed.filter(isLive),
     oneTime: oneTime.filter(isLive),
@@ -187,6 +200,7 @@ export function canRememberSender({ remembered }: Prekeys, sender: Uint8Array): 
   const own = remembered.filter((one) =>
     equalBytes(one.session.subarray(SESSION_PREFIX_BYTES), prefix),
   )
+
   return own.length < MAIL_REMEMBERED_OF_PEER_MAX
 }
 
@@ -201,13 +215,16 @@ export function consumePrekey(
   sessionId: Uint8Array,
   sender: Uint8Array,
 ): Prekeys {
-  if (!isZero(oneTimeId))
+  if (!isZero(oneTimeId)) {
     return { ...prekeys, oneTime: prekeys.oneTime.filter(({ id }) => !equalBytes(id, oneTimeId)) }
+  }
+
   const session = concat([
     sessionId.subarray(0, SESSION_PREFIX_BYTES),
     sender.subarray(0, SENDER_PREFIX_BYTES),
   ])
   const remembered = [...prekeys.remembered, { session, eraseHour: signed.eraseHour }]
+
   return { ...prekeys, remembered }
 }
 
@@ -225,5 +242,6 @@ export function keyPairOf(
   pairs.set(kem, known)
   const pair = known.get(seed) ?? kem.keyPair(seed)
   known.set(seed, pair)
+
   return pair
 }

@@ -64,12 +64,16 @@ export async function checkAccess(
   digest: Uint8Array,
   nowMs: number,
 ): Promise<boolean> {
-  if (!isDayNear(day, nowMs)) return false
+  if (!isDayNear(day, nowMs)) {
+    return false
+  }
+
   let matches = false
   for (const key of keys) {
     const same = equalMacs(await accessMac(hash, key, mailbox, day, digest), received)
     matches = same || matches
   }
+
   return matches
 }
 
@@ -100,7 +104,10 @@ export async function senderSource(
   mailbox: Uint8Array,
   address: string | undefined,
 ): Promise<number | undefined> {
-  if (address === undefined) return undefined
+  if (address === undefined) {
+    return undefined
+  }
+
   return new Reader(await hash.sha256(mailbox, utf8(address))).u16() || 1
 }
 
@@ -129,17 +136,30 @@ export async function verifyProof(
   rules: AccessRules,
   nowMs: number,
 ): Promise<Proven | MailRefusal> {
-  if (envelope.length > MAIL_ENVELOPE_BYTES_MAX) return 'too-large'
+  if (envelope.length > MAIL_ENVELOPE_BYTES_MAX) {
+    return 'too-large'
+  }
+
   const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
-  if (!sizes.includes(envelope.length)) return 'malformed'
+  if (!sizes.includes(envelope.length)) {
+    return 'malformed'
+  }
+
   const { hash, mailbox } = context
   if (proof.kind === 'access') {
-    if (rules.keys.length === 0 || !isDayNear(proof.day, nowMs)) return 'bad-access'
+    if (rules.keys.length === 0 || !isDayNear(proof.day, nowMs)) {
+      return 'bad-access'
+    }
+
     const digest = await envelopeHash(hash, envelope)
     const matches = await checkAccess(hash, rules.keys, mailbox, proof, digest, nowMs)
     return matches ? { sender: 'contact', id: envelopeIdOf(digest) } : 'bad-access'
   }
-  if (!rules.strangers) return 'blocked'
+
+  if (!rules.strangers) {
+    return 'blocked'
+  }
+
   return verifyProofOfWork(context, proof, envelope, nowMs)
 }
 
@@ -151,10 +171,15 @@ export async function verifyProofOfWork(
 ): Promise<Proven | MailRefusal> {
   const resource = await mailResource(hash, audience, mailbox)
   const challenge = await checkChallenge(hash, ring, bytes, { scope: SCOPE.mail, resource }, nowMs)
-  if (typeof challenge === 'string')
+  if (typeof challenge === 'string') {
     return challenge === 'expired' ? 'stale-proof-of-work' : 'bad-proof-of-work'
+  }
+
   const digest = await envelopeHash(hash, envelope)
   const binding = await proofOfWorkBinding(hash, resource, digest)
-  if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) return 'bad-proof-of-work'
+  if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) {
+    return 'bad-proof-of-work'
+  }
+
   return { sender: 'stranger', id: envelopeIdOf(digest) }
 }

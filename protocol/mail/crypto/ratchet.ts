@@ -42,7 +42,11 @@ export async function turnSecrets(
     root: await expand(hash, prk, TURN_ROOT, about),
     chain: await expand(hash, prk, TURN_CHAIN, about),
   }
-  for (const used of [sharedSecret, prk]) used.fill(0)
+
+  for (const used of [sharedSecret, prk]) {
+    used.fill(0)
+  }
+
   return secrets
 }
 
@@ -78,19 +82,25 @@ export async function nextSendingKey(suite: Suite, session: Session): Promise<Se
   const phase = begun.phase as SendingPhase
   const { messageKey, chain } = await step(suite.hash, phase.key)
   const sending = { ...phase, key: chain, next: phase.next + 1 }
+
   return { session: { ...begun, phase: sending }, sending, messageKey, number: phase.next }
 }
 
 /** Begins a turn of ours, unless one is already in progress. */
 async function beginTurn(suite: Suite, session: Session): Promise<Session> {
   const { phase, root } = session
-  if (phase.kind === 'sending') return session
+  if (phase.kind === 'sending') {
+    return session
+  }
+
   const turn = session.turn + 1
   const seed = suite.random(SIZES.kemSeed)
   const { publicKey: ratchetKey } = await suite.kem.keyPair(seed)
   const encapsulated = await suite.kem.encapsulate(phase.peerKey)
-  if (encapsulated === undefined)
+  if (encapsulated === undefined) {
     throw new TypeError('invalid ratchet key: it should have been rejected when it was received')
+  }
+
   const { ciphertext, sharedSecret } = encapsulated
   const secrets = await turnSecrets(suite.hash, session, turn, sharedSecret, {
     ciphertext,
@@ -108,6 +118,7 @@ async function beginTurn(suite: Suite, session: Session): Promise<Session> {
     seed,
     answer: await headerKeysOf(suite.hash, secrets.root, turn + 1),
   }
+
   return { ...session, turn, root: secrets.root, phase: sending }
 }
 
@@ -131,15 +142,18 @@ async function advanceTo(
   const skipped = [...chain.skipped]
   let key = chain.key
   let next = chain.next
+
   // Only the last keys would be retained, so the earlier ones are not even derived.
   for (; key !== undefined && next < number - MAIL_SKIPPED_MAX; next++) {
     key = await expand(hash, key, CHAIN_STEP, [])
   }
+
   for (; key !== undefined && next < number; next++) {
     const { messageKey, chain: after } = await step(hash, key)
     skipped.push({ number: next, key: messageKey, untilMs: nowMs + MAIL_LATE_MS })
     key = after
   }
+
   return { ...chain, key, next, skipped }
 }
 
@@ -153,8 +167,14 @@ export async function closeChain(
   length: number,
   nowMs: number,
 ): Promise<ReceivingChain | 'too-far'> {
-  if (chain.key === undefined) return chain
-  if (length - chain.next > MAIL_GAP_MAX) return 'too-far'
+  if (chain.key === undefined) {
+    return chain
+  }
+
+  if (length - chain.next > MAIL_GAP_MAX) {
+    return 'too-far'
+  }
+
   return { ...(await advanceTo(hash, chain, length, nowMs)), key: undefined }
 }
 
@@ -178,11 +198,24 @@ export async function receivingKey(
     const skipped = chain.skipped.filter((one) => one !== late)
     return { chain: { ...chain, skipped }, messageKey: late.key }
   }
-  if (number < chain.next) return 'replayed'
-  if (chain.key === undefined) return 'unopened'
-  if (number - chain.next > MAIL_GAP_MAX) return 'too-far'
+
+  if (number < chain.next) {
+    return 'replayed'
+  }
+
+  if (chain.key === undefined) {
+    return 'unopened'
+  }
+
+  if (number - chain.next > MAIL_GAP_MAX) {
+    return 'too-far'
+  }
+
   const reached = await advanceTo(hash, chain, number, nowMs)
-  if (reached.key === undefined) return 'unopened'
+  if (reached.key === undefined) {
+    return 'unopened'
+  }
+
   const { messageKey, chain: after } = await step(hash, reached.key)
   return { chain: { ...reached, key: after, next: number + 1 }, messageKey }
 }

@@ -42,8 +42,10 @@ export type { SessionRecord } from './session.ts'
  * peer which of our records is newer.
  */
 export function newSessionRecord(peer: Uint8Array, nowMs: number): SessionRecord {
-  if (peer.length !== PEER_ID_BYTES)
+  if (peer.length !== PEER_ID_BYTES) {
     throw new RangeError(`a peer id must have ${PEER_ID_BYTES} bytes, not ${peer.length}`)
+  }
+
   return {
     peer,
     createdAtMs: Math.max(1, Math.floor(nowMs)),
@@ -68,8 +70,10 @@ export function sessionToSendOn(record: SessionRecord, nowMs: number): Session |
   const received = sessions.filter(
     ({ peerCreatedAtMs }) => peerCreatedAtMs > 0 && peerCreatedAtMs === createdAtMs,
   )
-  if (received.length > 0)
+  if (received.length > 0) {
     return received.reduce((smallest, one) => (isLess(one.id, smallest.id) ? one : smallest))
+  }
+
   return sessions.find(
     ({ phase }) => phase.kind === 'sending' && nowMs < (phase.introduction?.untilMs ?? 0),
   )
@@ -102,9 +106,12 @@ export async function withProof(
   proof: Uint8Array | undefined,
 ) {
   const [used, ...others] = record.sessions as [Session, ...Session[]]
-  for (const { id, isVerified } of others)
-    if (proof && isVerified && equalBytes(proof, await hash.sha256(DEVICE_PROOF, id, used.id)))
+  for (const { id, isVerified } of others) {
+    if (proof && isVerified && equalBytes(proof, await hash.sha256(DEVICE_PROOF, id, used.id))) {
       return { ...record, sessions: [{ ...used, isVerified: true }, ...others] }
+    }
+  }
+
   return record
 }
 
@@ -186,8 +193,10 @@ export async function seal(
   content: Uint8Array,
   { nowMs, bundle }: Sealing,
 ): Promise<Sealed> {
-  if (me.mailbox.length !== MAILBOX_BYTES)
+  if (me.mailbox.length !== MAILBOX_BYTES) {
     throw new RangeError(`a mailbox id must have ${MAILBOX_BYTES} bytes`)
+  }
+
   const kind = nextKind(sessionRecord, nowMs)
   const size = sizeFor(kind, content.length)
   const known = sessionToSendOn(sessionRecord, nowMs)
@@ -215,6 +224,7 @@ function withoutExpiredIntroduction(session: Session, nowMs: number): Session {
   if (phase.kind !== 'sending' || nowMs < (phase.introduction?.untilMs ?? Infinity)) {
     return session
   }
+
   return { ...session, phase: { ...phase, introduction: undefined } }
 }
 
@@ -225,10 +235,18 @@ function begin(
   bundle: Bundle | undefined,
   nowMs: number,
 ): Promise<Session> {
-  if (bundle === undefined) throw new TypeError('a first message needs a bundle')
-  if (!equalBytes(bundle.owner, peer))
+  if (bundle === undefined) {
+    throw new TypeError('a first message needs a bundle')
+  }
+
+  if (!equalBytes(bundle.owner, peer)) {
     throw new TypeError('the prekey bundle belongs to another peer')
-  if (bundle.endHour * HOUR_MS <= nowMs) throw new TypeError('the prekey bundle has expired')
+  }
+
+  if (bundle.endHour * HOUR_MS <= nowMs) {
+    throw new TypeError('the prekey bundle has expired')
+  }
+
   return initiateSession(suite, me, bundle, createdAtMs, nowMs)
 }
 
@@ -250,6 +268,7 @@ async function sealFirst(
   const withAddress = concat([open, await address.key.seal(address.nonce, open, addressed)])
   const box = await introductionBox(suite, sharedSecret, recipient, { id: oneTimeId, key: psk })
   sharedSecret.fill(0)
+
   const before = concat([withAddress, await box.key.seal(box.nonce, withAddress, initialMessage)])
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), before, content, size)
 }
@@ -262,10 +281,13 @@ async function sealLater(
   size: EnvelopeSize,
 ): Promise<Uint8Array> {
   const { headerKeys, ciphertext, ratchetKey, before } = sending
-  if (headerKeys === undefined)
+  if (headerKeys === undefined) {
     throw new TypeError('the session has neither header keys nor an introduction')
+  }
+
   const salt = suite.random(SALT_BYTES)
   const outside = writeOutside({ salt, tag: await tagOf(suite.hash, headerKeys.tags, salt) })
+
   // All KEM ciphertexts look alike, so the decoy can be encapsulated to any key. The resulting
   // secret is discarded.
   const decoy = hasSlot(size)
@@ -277,6 +299,7 @@ async function sealLater(
     { ciphertext, ratchetKey, createdAtMs, number, before },
     HEADER_BYTES,
   )
+
   const { key, nonce } = await salted(suite, headerKeys.headers, SEAL_HEADER, salt)
   const withHeader = concat([open, await key.seal(nonce, open, header)])
   return sealBody(await salted(suite, messageKey, SEAL_BODY, salt), withHeader, content, size)
@@ -308,8 +331,10 @@ export function forgetOldKeys(sessionRecord: SessionRecord, nowMs: number): Sess
   const tooMany = live.length - MAIL_SKIPPED_MAX
   const isTidy = ({ receiving }: Session) =>
     receiving.length <= MAIL_CHAINS_MAX && receiving.slice(1).every(hasKeys)
-  if (live.length === all.length && tooMany <= 0 && sessionRecord.sessions.every(isTidy))
+  if (live.length === all.length && tooMany <= 0 && sessionRecord.sessions.every(isTidy)) {
     return sessionRecord
+  }
+
   const byAge = [...live].sort((one, other) => one.untilMs - other.untilMs)
   const retained = new Set(tooMany > 0 ? byAge.slice(tooMany) : live)
   const tidied = (session: Session): Session => {
@@ -320,8 +345,10 @@ export function forgetOldKeys(sessionRecord: SessionRecord, nowMs: number): Sess
     const receiving = chains
       .filter((chain, i) => i === 0 || hasKeys(chain))
       .slice(0, MAIL_CHAINS_MAX)
+
     return { ...session, receiving }
   }
+
   return { ...sessionRecord, sessions: sessionRecord.sessions.map(tidied) }
 }
 

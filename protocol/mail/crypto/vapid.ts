@@ -41,6 +41,7 @@ export async function vapidKey(subtle: VapidSubtle, secret: Uint8Array) {
   ])
   const { x, y } = await subtle.exportKey('jwk', key)
   const publicKey = toBase64url(Uint8Array.of(UNCOMPRESSED_POINT, ...bytesOf(x), ...bytesOf(y)))
+
   return {
     publicKey,
     /**
@@ -53,6 +54,7 @@ export async function vapidKey(subtle: VapidSubtle, secret: Uint8Array) {
         sub: contact,
         exp: Math.floor(nowMs / 1_000) + VAPID_LIFETIME_S,
       }
+
       const signed = `${partOf({ typ: 'JWT', alg: 'ES256' })}.${partOf(claims)}`
       const signature = await subtle.sign({ name: 'ECDSA', hash: 'SHA-256' }, key, utf8(signed))
       return `vapid t=${signed}.${toBase64url(new Uint8Array(signature))}, k=${publicKey}`

@@ -69,6 +69,7 @@ export function mailboxConfig(env: MailboxSettings): MailboxConfig {
     perSecond,
     burst: perSecond * burstSeconds,
   })
+
   return {
     envelopesMax: settings.MAILBOX_MESSAGES_MAX,
     bytesMax: settings.MAILBOX_BYTES_MAX,

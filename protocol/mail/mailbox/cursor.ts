@@ -44,12 +44,19 @@ export class ReadPosition {
   next<T>(first: (priority: Priority, afterSeq: number) => T | undefined): T | undefined {
     let next: T | undefined
     let lowest = Number.POSITIVE_INFINITY
+
     for (const priority of PRIORITIES) {
       const { seq, lead } = this.queues[priority]
-      if (lead >= lowest) continue
+      if (lead >= lowest) {
+        continue
+      }
+
       const found = first(priority, seq)
-      if (found !== undefined) [next, lowest] = [found, lead]
+      if (found !== undefined) {
+        ;[next, lowest] = [found, lead]
+      }
     }
+
     return next
   }
 
@@ -59,7 +66,10 @@ export class ReadPosition {
    */
   read({ priority, seq }: { readonly priority: Priority; readonly seq: number }): void {
     const level = this.queues[priority].lead
-    for (const queue of Object.values(this.queues)) queue.lead = Math.max(0, queue.lead - level)
+    for (const queue of Object.values(this.queues)) {
+      queue.lead = Math.max(0, queue.lead - level)
+    }
+
     this.queues[priority].lead += COST[priority]
     this.queues[priority].seq = seq
   }

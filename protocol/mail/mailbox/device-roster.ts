@@ -100,6 +100,7 @@ export function admitDevice(
       known.loggedInAtMs === loggedInAtMs && nowMs - known.seenAtMs < SEEN_PRECISION_MS
     const isRegular = known.isRegular || nowMs - known.enrolledAtMs >= DAY_MS
     const seen = { ...known, loggedInAtMs, seenAtMs: nowMs, isRegular }
+
     return { kind: 'known', slot, roster: isCurrent ? roster : withDevice(roster, slot, seen) }
   }
 
@@ -137,6 +138,7 @@ export function admitDevice(
     replacements: [...replacements, replacement].slice(-REPLACEMENTS_MAX),
     unclearedIds: [...unclearedExcept(roster, replaced.id), id],
   }
+
   return { kind: 'replaced', slot, replacement, roster: withDevice(next, slot, newcomer) }
 }
 

@@ -27,7 +27,10 @@ export function mailboxObjectName(network: string, id: Uint8Array | PeerId, slot
  */
 export function parseMailboxName(name: string | null | undefined): MailboxAddress | undefined {
   const [network = '', id = '', ...more] = (name ?? '').replace(/#\d+$/, '').split('/')
-  if (!isNetworkName(network) || !isPeerId(id) || more.length > 0) return undefined
+  if (!isNetworkName(network) || !isPeerId(id) || more.length > 0) {
+    return undefined
+  }
+
   return { network, id: parsePeerId(id) }
 }
 

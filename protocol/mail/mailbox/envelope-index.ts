@@ -25,8 +25,10 @@ export class EnvelopeIndex {
     this.#byId.set(toMapKey(head.id), head)
     this.#queues[head.priority].push(head)
     this.usage.change(head, 1)
-    if (this.#nextExpiryMs !== undefined)
+
+    if (this.#nextExpiryMs !== undefined) {
       this.#nextExpiryMs = Math.min(this.#nextExpiryMs, head.expiresAtMs)
+    }
   }
 
   remove(head: EnvelopeHead): void {
@@ -34,7 +36,10 @@ export class EnvelopeIndex {
     const queue = this.#queues[head.priority]
     queue.splice(indexAfter(queue, head.seq - 1), 1)
     this.usage.change(head, -1)
-    if (head.expiresAtMs === this.#nextExpiryMs) this.#nextExpiryMs = undefined
+
+    if (head.expiresAtMs === this.#nextExpiryMs) {
+      this.#nextExpiryMs = undefined
+    }
   }
 
   get(id: Uint8Array): EnvelopeHead | undefined {
@@ -55,9 +60,11 @@ export class EnvelopeIndex {
   get nextExpiryMs(): number {
     if (this.#nextExpiryMs === undefined) {
       this.#nextExpiryMs = Number.POSITIVE_INFINITY
-      for (const { expiresAtMs } of this)
+      for (const { expiresAtMs } of this) {
         this.#nextExpiryMs = Math.min(this.#nextExpiryMs, expiresAtMs)
+      }
     }
+
     return this.#nextExpiryMs
   }
 

@@ -104,7 +104,11 @@ class OwnerConnection {
   ): OwnerConnection {
     const { window = DEFAULT_WINDOW, position = new ReadPosition() } =
       t.tryDecode(CONNECTION_STATE, state) ?? {}
-    for (const priority of PRIORITIES) position.stepBack(priority, seqAtStart)
+
+    for (const priority of PRIORITIES) {
+      position.stepBack(priority, seqAtStart)
+    }
+
     return new OwnerConnection(window, position, stored)
   }
 
@@ -118,7 +122,10 @@ class OwnerConnection {
    * once nothing else is in flight.
    */
   hasRoomFor({ bytes }: EnvelopeHead): boolean {
-    if (this.#envelopes >= this.#window.envelopes) return false
+    if (this.#envelopes >= this.#window.envelopes) {
+      return false
+    }
+
     return this.#envelopes === 0 || this.#bytes + bytes <= this.#window.bytes
   }
 
@@ -129,7 +136,10 @@ class OwnerConnection {
   }
 
   forget(head: EnvelopeHead): void {
-    if (!this.position.has(head)) return
+    if (!this.position.has(head)) {
+      return
+    }
+
     this.#envelopes--
     this.#bytes -= head.bytes
   }
@@ -139,15 +149,22 @@ class OwnerConnection {
    * pushed again.
    */
   rewind(heads: Iterable<EnvelopeHead>, stored: Iterable<EnvelopeHead>): void {
-    for (const { priority, seq } of heads) this.position.stepBack(priority, seq - 1)
+    for (const { priority, seq } of heads) {
+      this.position.stepBack(priority, seq - 1)
+    }
+
     this.#count(stored)
   }
 
   #count(stored: Iterable<EnvelopeHead>): void {
     this.#envelopes = 0
     this.#bytes = 0
+
     for (const head of stored) {
-      if (!this.position.has(head)) continue
+      if (!this.position.has(head)) {
+        continue
+      }
+
       this.#envelopes++
       this.#bytes += head.bytes
     }
@@ -198,63 +215,86 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * fails.
    */
   constructor(store: EnvelopeStore, config: MailboxConfig, incarnation: number) {
-    if (!Number.isInteger(incarnation) || incarnation < 0 || incarnation >= SEQ_LIMIT)
+    if (!Number.isInteger(incarnation) || incarnation < 0 || incarnation >= SEQ_LIMIT) {
       throw new RangeError(
         `incarnation must be an integer from 0 to 2^48 - 1, but was ${incarnation}`,
       )
+    }
+
     this.#store = store
     this.#incarnation = incarnation
     this.#config = config
     this.#rateLimits = new RateLimits(config.rates)
+
     for (const head of store.heads()) {
       this.#heads.add(head)
       this.#seq = head.seq
     }
+
     this.#seqAtStart = this.#seq
     this.#counts = { ...store.counts() }
   }
 
   get wakeAtMs(): number | undefined {
-    if (this.#retryAtMs !== undefined) return this.#retryAtMs
+    if (this.#retryAtMs !== undefined) {
+      return this.#retryAtMs
+    }
+
     let atMs = this.#heads.nextExpiryMs
-    for (const { expiresAtMs } of this.#expired.values()) atMs = Math.min(atMs, expiresAtMs)
+    for (const { expiresAtMs } of this.#expired.values()) {
+      atMs = Math.min(atMs, expiresAtMs)
+    }
+
     return atMs === Number.POSITIVE_INFINITY ? undefined : atMs
   }
 
   receive(input: MailboxInput, nowMs: number): readonly MailboxEffect[] {
     this.#effects = []
     this.#moved = false
-    if (this.#retryAtMs !== undefined && this.#retryAtMs <= nowMs) this.#retryAtMs = undefined
+
+    if (this.#retryAtMs !== undefined && this.#retryAtMs <= nowMs) {
+      this.#retryAtMs = undefined
+    }
+
     this.#hideExpired(nowMs)
+
     switch (input.kind) {
       case 'put':
         this.#put(input.put, nowMs)
         break
+
       case 'hello':
         this.#attachOwner(
           new OwnerConnection(input.window, this.#positionOf(input.cursor), this.#heads),
           nowMs,
         )
         break
+
       case 'resumed':
         this.#attachOwner(
           OwnerConnection.restore(input.state, this.#heads, this.#seqAtStart),
           nowMs,
         )
         break
+
       case 'ack':
         this.#ack(input.ids, nowMs)
         break
+
       case 'ownerLeft':
         this.#owner = undefined
         break
+
       case 'wake':
         this.#sweep(nowMs)
         this.#push(nowMs)
         break
     }
-    if (this.#owner !== undefined && this.#moved)
+
+    if (this.#owner !== undefined && this.#moved) {
       this.#effects.push({ kind: 'save', state: this.#owner.state() })
+    }
+
     return this.#effects
   }
 
@@ -279,7 +319,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       addMetric(gauges, `depth ${priority}`, depth)
       addMetric(gauges, `accepted ${priority}`, depth + deleted)
     }
-    for (const { priority } of this.#expired.values()) addMetric(gauges, `accepted ${priority}`)
+
+    for (const { priority } of this.#expired.values()) {
+      addMetric(gauges, `accepted ${priority}`)
+    }
 
     const oldestAtMs = Math.min(
       ...PRIORITIES.map((priority) => this.#heads.first(priority, 0)?.storedAtMs ?? Infinity),
@@ -287,6 +330,7 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     if (oldestAtMs !== Infinity) {
       addMetric(gauges, `oldestHour ${Math.floor(oldestAtMs / HOUR_MS)}`)
     }
+
     return gauges
   }
 
@@ -301,7 +345,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    * nothing counts as delivered.
    */
   page(cursor: Uint8Array | undefined, limit: number, nowMs: number): Page | undefined {
-    if (cursor !== undefined && t.tryDecode(CURSOR, cursor) === undefined) return undefined
+    if (cursor !== undefined && t.tryDecode(CURSOR, cursor) === undefined) {
+      return undefined
+    }
+
     this.#hideExpired(nowMs)
     const position = this.#positionOf(cursor)
     const max = Math.min(Math.max(1, Math.floor(limit)), MAILBOX_PAGE_ENVELOPES_MAX)
@@ -310,18 +357,27 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
     let bytes = 0
     let head = this.#next(position)
     while (head !== undefined && envelopes.length < max) {
-      if (envelopes.length > 0 && bytes + head.bytes > MAILBOX_PAGE_BYTES_MAX) break
+      if (envelopes.length > 0 && bytes + head.bytes > MAILBOX_PAGE_BYTES_MAX) {
+        break
+      }
+
       const envelope = this.#store.envelope(head)
-      if (envelope === undefined) this.#unindex(head)
-      else {
+      if (envelope === undefined) {
+        this.#unindex(head)
+      } else {
         read.push(head)
         envelopes.push({ ...head, envelope })
         bytes += head.bytes
         position.read(head)
       }
+
       head = this.#next(position)
     }
-    for (const each of read) this.#noteDelivered(each)
+
+    for (const each of read) {
+      this.#noteDelivered(each)
+    }
+
     return { envelopes, cursor: this.#cursorOf(position), more: head !== undefined }
   }
 
@@ -330,8 +386,15 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   #put(put: Put, nowMs: number): void {
     const outcome = checkSizes(put) ?? this.#outcomeIfKnown(put) ?? this.#insert(put, nowMs)
     this.#effects.push({ kind: 'outcome', outcome })
-    if (!outcome.ok) return this.countRefusal(outcome.reason)
-    if (outcome.known) return addMetric(this.#counts, 'known')
+
+    if (!outcome.ok) {
+      return this.countRefusal(outcome.reason)
+    }
+
+    if (outcome.known) {
+      return addMetric(this.#counts, 'known')
+    }
+
     this.changes++
     this.#push(nowMs, put)
   }
@@ -355,19 +418,27 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
       storedAtMs: Math.floor(nowMs),
       expiresAtMs: expiryOf(allowedTtlMs(put), nowMs),
     }
-    if (!this.#heads.usage.hasRoomFor(head, this.#config))
+
+    if (!this.#heads.usage.hasRoomFor(head, this.#config)) {
       return refused('over-quota', MAILBOX_FULL_RETRY_MS)
+    }
+
     const charge = this.#rateLimits.check(put, nowMs)
-    if ('reason' in charge) return charge
+    if ('reason' in charge) {
+      return charge
+    }
+
     try {
       this.#store.insert({ ...head, envelope })
     } catch (error) {
       this.#effects.push({ kind: 'storeFailed', doing: 'insert', error })
       return refused('internal', MAILBOX_STORE_RETRY_MS)
     }
+
     this.#rateLimits.commit(charge, nowMs)
     this.#heads.add(head)
     this.#seq = head.seq
+
     return { ok: true, known: false, expiresAtMs: head.expiresAtMs }
   }
 
@@ -379,7 +450,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    */
   #positionOf(bytes: Uint8Array | undefined): ReadPosition {
     const cursor = bytes && t.tryDecode(CURSOR, bytes)
-    if (cursor?.incarnation !== this.#incarnation) return new ReadPosition()
+    if (cursor?.incarnation !== this.#incarnation) {
+      return new ReadPosition()
+    }
+
     const isPastEnd = Object.values(cursor.position.queues).some(({ seq }) => seq > this.#seq)
     return isPastEnd ? new ReadPosition() : cursor.position
   }
@@ -391,7 +465,13 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   #attachOwner(owner: OwnerConnection, nowMs: number): void {
     this.#owner = owner
     this.#moved = true
-    for (const head of this.#heads) if (owner.position.has(head)) this.#delivered.add(head)
+
+    for (const head of this.#heads) {
+      if (owner.position.has(head)) {
+        this.#delivered.add(head)
+      }
+    }
+
     this.#push(nowMs)
   }
 
@@ -401,18 +481,27 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
    */
   #push(nowMs: number, fresh?: Put): void {
     const owner = this.#owner
-    if (owner === undefined) return
+    if (owner === undefined) {
+      return
+    }
+
     for (
       let head = this.#next(owner.position);
       head !== undefined;
       head = this.#next(owner.position)
     ) {
-      if (this.#retryAtMs !== undefined || !owner.hasRoomFor(head)) return
+      if (this.#retryAtMs !== undefined || !owner.hasRoomFor(head)) {
+        return
+      }
+
       const stored =
         fresh && head.seq === this.#seq
           ? { ...head, envelope: fresh.envelope }
           : this.#read(head, nowMs)
-      if (stored === undefined) continue
+      if (stored === undefined) {
+        continue
+      }
+
       owner.pushed(head)
       this.#moved = true
       this.#noteDelivered(head)
@@ -427,17 +516,21 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   #read(head: EnvelopeHead, nowMs: number): StoredEnvelope | undefined {
     try {
       const envelope = this.#store.envelope(head)
-      if (envelope !== undefined) return { ...head, envelope }
+      if (envelope !== undefined) {
+        return { ...head, envelope }
+      }
     } catch (error) {
       this.#storeFailed('read', error, nowMs)
       return undefined
     }
+
     this.#unindex(head)
     this.#effects.push({
       kind: 'storeFailed',
       doing: 'read',
       error: new Error('a stored envelope is missing'),
     })
+
     return undefined
   }
 
@@ -453,7 +546,10 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   #noteDelivered(head: EnvelopeHead): void {
-    if (this.#delivered.has(head)) return
+    if (this.#delivered.has(head)) {
+      return
+    }
+
     this.#delivered.add(head)
     addMetric(this.#counts, `delivered ${head.priority}`)
   }
@@ -463,10 +559,14 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   #ack(ids: readonly Uint8Array[], nowMs: number): void {
     const deleted = new Set(ids.flatMap((id) => this.#heads.get(id) ?? []))
     if (this.#remove([...deleted], 'acknowledged', nowMs)) {
-      for (const head of deleted) this.#forget(head)
+      for (const head of deleted) {
+        this.#forget(head)
+      }
+
       this.#effects.push({ kind: 'deleted', envelopes: deleted.size })
       return this.#push(nowMs)
     }
+
     // The deletion failed, but the owner has no way of knowing that. Push the envelopes again after
     // the retry delay, so that the owner acknowledges them again.
     this.#owner?.rewind(deleted, this.#heads)
@@ -485,20 +585,32 @@ export class MailboxMachine implements Machine<MailboxInput, MailboxEffect> {
   }
 
   #sweep(nowMs: number): void {
-    if (this.#retryAtMs !== undefined) return
-    if (this.#remove([...this.#expired.values()], 'expired', nowMs)) this.#expired.clear()
+    if (this.#retryAtMs !== undefined) {
+      return
+    }
+
+    if (this.#remove([...this.#expired.values()], 'expired', nowMs)) {
+      this.#expired.clear()
+    }
   }
 
   #remove(heads: readonly EnvelopeHead[], as: 'acknowledged' | 'expired', nowMs: number): boolean {
-    if (heads.length === 0) return true
+    if (heads.length === 0) {
+      return true
+    }
+
     const counts = { ...this.#counts }
-    for (const { priority } of heads) addMetric(counts, `${as} ${priority}`)
+    for (const { priority } of heads) {
+      addMetric(counts, `${as} ${priority}`)
+    }
+
     try {
       this.#store.remove(heads, counts)
     } catch (error) {
       this.#storeFailed('remove', error, nowMs)
       return false
     }
+
     this.#counts = counts
     this.changes += heads.length
     return true

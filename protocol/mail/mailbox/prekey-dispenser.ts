@@ -34,11 +34,15 @@ export class PrekeyDispenser {
    * one. Throws if the store fails.
    */
   publish(publication: Split): void {
-    if (this.isNewest(publication)) return
+    if (this.isNewest(publication)) {
+      return
+    }
+
     const { head, oneTime } = publication
     const [before, now] = [this.#store.prekeyHead(), head].map(
       (each) => each && readHead(each)?.publicKey,
     )
+
     // A different signed prekey may come from another device, which does not have the secrets of
     // the existing one-time prekeys.
     this.#store.publish(
@@ -54,15 +58,26 @@ export class PrekeyDispenser {
     const head = this.#store.prekeyHead()
     const draws = this.#store.draws()
     const own = draws.filter((draw) => source !== undefined && draw.source === source)
-    if (own.length >= MAILBOX_SOURCE_DRAWS_MAX) return { head }
+    if (own.length >= MAILBOX_SOURCE_DRAWS_MAX) {
+      return { head }
+    }
+
     const hasNewProof =
       challenge !== undefined && draws.every((draw) => draw.challenge !== challenge)
-    if (!hasNewProof && draws.length >= MAILBOX_FREE_DRAWS)
+    if (!hasNewProof && draws.length >= MAILBOX_FREE_DRAWS) {
       return { head, proofOfWorkNeeded: this.#store.oneTimeLeft > 0 }
+    }
+
     const token = take(this.#paidUntilMs, DRAW_RATE, 1, nowMs)
-    if (!token.ok) return { head }
+    if (!token.ok) {
+      return { head }
+    }
+
     const drawn = this.#store.drawOneTime(request)
-    if (drawn !== undefined) this.#paidUntilMs = token.paidUntilMs
+    if (drawn !== undefined) {
+      this.#paidUntilMs = token.paidUntilMs
+    }
+
     return drawn ?? { head }
   }
 }

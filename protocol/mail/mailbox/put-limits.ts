@@ -40,7 +40,10 @@ export function refused(reason: MailRefusal, retryAfterMs = 0): Refused {
 
 /** Returns a refusal if the envelope has an invalid size, or if its id is malformed. */
 export function checkSizes({ id, envelope }: Pick<Put, 'id' | 'envelope'>): Refused | undefined {
-  if (envelope.length > MAIL_ENVELOPE_BYTES_MAX) return refused('too-large')
+  if (envelope.length > MAIL_ENVELOPE_BYTES_MAX) {
+    return refused('too-large')
+  }
+
   const sizes: readonly number[] = MAIL_ENVELOPE_CLASSES
   return id.length === ENVELOPE_ID_BYTES && sizes.includes(envelope.length)
     ? undefined
@@ -91,6 +94,7 @@ export class RateLimits {
   check({ sender, source, envelope }: Put, nowMs: number): Charge | Refused {
     const rates = this.#rates[sender]
     const charge: Charge = new Map()
+
     for (const payer of source === undefined ? [sender] : [source, sender]) {
       const paid = this.#buckets.get(payer) ?? { envelopes: FULL, bytes: FULL }
       const share = payer === sender ? 1 : MAILBOX_SOURCE_RATE_SHARE
@@ -100,16 +104,24 @@ export class RateLimits {
         const waits = [byCount, byBytes].map((taken) => (taken.ok ? 0 : taken.retryAfterMs))
         return refused('rate-limited', Math.max(...waits))
       }
+
       charge.set(payer, { envelopes: byCount.paidUntilMs, bytes: byBytes.paidUntilMs })
     }
+
     return charge
   }
 
   /** Applies a charge, and drops the buckets that have filled up again. */
   commit(charge: Charge, nowMs: number): void {
-    for (const [payer, buckets] of charge) this.#buckets.set(payer, buckets)
-    for (const [payer, { envelopes, bytes }] of this.#buckets)
-      if (Math.max(envelopes, bytes) <= nowMs) this.#buckets.delete(payer)
+    for (const [payer, buckets] of charge) {
+      this.#buckets.set(payer, buckets)
+    }
+
+    for (const [payer, { envelopes, bytes }] of this.#buckets) {
+      if (Math.max(envelopes, bytes) <= nowMs) {
+        this.#buckets.delete(payer)
+      }
+    }
   }
 }
 
@@ -134,11 +146,21 @@ function quotasOf({ priority, sender, source, bytes }: Measured): [Group, share:
   const priorities =
     sender === 'stranger' ? PRIORITIES : PRIORITIES.slice(0, PRIORITIES.indexOf(priority) + 1)
   const quotas = priorities.map((each): [Group, number] => [each, MAILBOX_SHARES[each]])
-  if (sender !== 'stranger') return quotas
+
+  if (sender !== 'stranger') {
+    return quotas
+  }
+
   quotas.push(['strangers', MAILBOX_STRANGERS_SHARE])
-  if (source !== undefined) quotas.push([source, MAILBOX_STRANGERS_SHARE * MAILBOX_SOURCE_SHARE])
-  if (bytes > MAILBOX_SMALL_BYTES_MAX)
+
+  if (source !== undefined) {
+    quotas.push([source, MAILBOX_STRANGERS_SHARE * MAILBOX_SOURCE_SHARE])
+  }
+
+  if (bytes > MAILBOX_SMALL_BYTES_MAX) {
     quotas.push(['large', MAILBOX_STRANGERS_SHARE * MAILBOX_LARGE_SHARE])
+  }
+
   return quotas
 }
 
@@ -158,7 +180,10 @@ export class Usage {
   hasRoomFor(head: Measured, { envelopesMax, bytesMax }: MailboxConfig): boolean {
     return quotasOf(head).every(([group, share]) => {
       const used = this.#groups.get(group)
-      if (used === undefined) return true
+      if (used === undefined) {
+        return true
+      }
+
       return (
         used.envelopes + 1 <= envelopesMax * share && used.bytes + head.bytes <= bytesMax * share
       )
@@ -169,8 +194,11 @@ export class Usage {
   change(head: Measured, by: 1 | -1): void {
     for (const [group] of quotasOf(head)) {
       const { envelopes, bytes } = this.#groups.get(group) ?? NOTHING
-      if (envelopes + by === 0) this.#groups.delete(group)
-      else this.#groups.set(group, { envelopes: envelopes + by, bytes: bytes + by * head.bytes })
+      if (envelopes + by === 0) {
+        this.#groups.delete(group)
+      } else {
+        this.#groups.set(group, { envelopes: envelopes + by, bytes: bytes + by * head.bytes })
+      }
     }
   }
 }

@@ -87,9 +87,11 @@ export class Device {
 
     if (through > this.cursor.acknowledged) {
       this.cursor.acknowledged = through
+
       if (through >= this.cursor.stored) {
         this.cursor.repeatAtMs = undefined
       }
+
       this.stallAtMs = through < this.linkedThrough ? nowMs + MAIL_LINK_STALL_MS : Infinity
       this.retryIfRefused()
     }
@@ -111,6 +113,7 @@ export class Device {
     this.cursor.repeatAtMs = undefined
     this.startsOver = true
     this.linkedThrough = 0
+
     if (this.put !== undefined) {
       this.put.isObsolete = true
     }
@@ -127,15 +130,18 @@ export class Device {
     if (outcome.kind === 'later' && !outcome.isAnswered) {
       this.unansweredThrough = Math.max(this.unansweredThrough, this.put?.through ?? 0)
     }
+
     this.put = undefined
     this.refusal = undefined
 
     if (outcome.kind === 'stored') {
       this.failures = 0
+
       if (isCurrent) {
         this.cursor.stored = outcome.through
         this.cursor.repeatAtMs ??= outcome.repeatAtMs
       }
+
       return
     }
 
@@ -147,6 +153,7 @@ export class Device {
       const delayMs = backoffMs(this.failures, MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS, random)
       this.retryAtMs = nowMs + Math.max(delayMs, Math.min(requestedMs, MAIL_RETRY_MAX_MS))
     }
+
     this.failures += 1
   }
 }

@@ -73,6 +73,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     for (const record of stored.streams) {
       this.#streams.set(streamKey(record), new OutboxStream(record, this.#context))
     }
+
     for (const message of stored.messages.toSorted((one, other) => one.number - other.number)) {
       const stream = this.#streams.get(streamKey(message)) ?? this.#openStream(message, 0)
       stream.restore({ ...message })
@@ -116,6 +117,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       if (this.#requests >= OUTBOX_REQUESTS_MAX) {
         break
       }
+
       this.#waitingForRequest.delete(stream)
       stream.advance(nowMs)
     }
@@ -132,6 +134,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       this.#catchUp = { beganAtMs: dateMs }
       this.#effects.push({ kind: 'catchUp' })
     }
+
     return this.#effects
   }
 
@@ -141,45 +144,57 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       case 'add':
         this.#add(input.message, nowMs)
         return []
+
       case 'cancel':
         return this.#cancel(input.id)
+
       case 'replaced':
         for (const message of this.#streamsTo(input.former).flatMap((stream) =>
           stream.takeUnsent(input.userId),
         )) {
           this.#add({ ...message, to: input.to }, nowMs)
         }
+
         return this.#streamsTo(input.former)
+
       case 'denied': {
         const streams = input.to === undefined ? this.#all : this.#streamsTo(input.to)
         return update(streams, (stream) => stream.deny(input.failure))
       }
+
       case 'caughtUp':
         this.#caughtUp(input.isComplete, nowMs)
         return this.#all.filter((stream) => stream.needsCatchUp)
+
       case 'mailboxEmptied':
         return update(this.#all, (stream) => stream.repeatStored())
+
       case 'networkChanged':
         this.#catchUpRetryAtMs = 0
         this.#caughtUpAtMs = 0 // The clock may have been set back.
         return update(this.#all, (stream) => stream.retryNow())
+
       case 'wake':
         return this.#all.filter((stream) => stream.wakeAtMs <= nowMs)
+
       case 'listed':
       case 'putEnded':
       case 'acknowledged': {
         if (input.kind !== 'acknowledged') {
           this.#requests -= 1
         }
+
         const streams = this.#all.filter(({ record }) => record.id === input.stream)
         return update(streams, (stream) => stream.receive(input, nowMs))
       }
+
       default:
         if (input.kind === 'linked') {
           this.#links.set(`${input.to} ${input.device}`, input)
         } else if (input.kind === 'unlinked') {
           this.#links.delete(`${input.to} ${input.device}`)
         }
+
         return update(this.#streamsTo(input.to), (stream) => stream.receive(input, nowMs))
     }
   }
@@ -215,11 +230,13 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
         if (fits() || !isConfirmed(message)) {
           break
         }
+
         count -= 1
         bytes -= message.bytes
         stream.delete(message)
       }
     }
+
     return fits()
   }
 
@@ -236,6 +253,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
       keys: [],
       devices: [],
     }
+
     const stream = new OutboxStream(record, this.#context)
     this.#streams.set(streamKey(record), stream)
 
@@ -244,6 +262,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
         stream.receive(link, nowMs)
       }
     }
+
     return stream
   }
 
@@ -261,6 +280,7 @@ export class OutboxMachine implements Machine<OutboxInput, OutboxEffect> {
     if (isComplete) {
       this.#caughtUpAtMs = this.#catchUp?.beganAtMs ?? 0
     }
+
     this.#catchUp = undefined
     this.#catchUpFailures = isComplete ? 0 : this.#catchUpFailures + 1
     this.#catchUpRetryAtMs =

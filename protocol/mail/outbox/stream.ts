@@ -99,6 +99,7 @@ export class OutboxStream {
   constructor({ devices, ...record }: StreamRecord, context: StreamContext) {
     this.record = record
     this.#context = context
+
     for (const cursor of devices) {
       const device = new Device({ ...cursor })
       device.unansweredThrough = this.#transmittedThrough
@@ -127,6 +128,7 @@ export class OutboxStream {
     this.record.lastNumber = number
     this.record.usedAtMs = this.#context.dateMs(nowMs)
     this.#isListStale ||= this.record.listVersion === '' && this.#listingThrough === undefined
+
     for (const device of this.#devices.values()) {
       device.retryIfRefused()
     }
@@ -145,6 +147,7 @@ export class OutboxStream {
       this.messages.delete(message.id)
       this.bytes -= message.bytes
     }
+
     return unsent
   }
 
@@ -158,6 +161,7 @@ export class OutboxStream {
     for (const device of this.#devices.values()) {
       device.refusal = { failure, through: this.record.lastNumber }
     }
+
     this.#failQueued(failure, (message) => this.#isRefused(message))
   }
 
@@ -170,12 +174,14 @@ export class OutboxStream {
         device.rewind()
       }
     }
+
     this.#save()
   }
 
   retryNow(): void {
     this.#listRetryAtMs = 0
     this.#failedLookups = 0
+
     for (const device of this.#devices.values()) {
       device.retryAtMs = 0
     }
@@ -191,6 +197,7 @@ export class OutboxStream {
     } else {
       this.#deviceChanged(input, nowMs)
     }
+
     this.#save()
   }
 
@@ -211,6 +218,7 @@ export class OutboxStream {
         this.delete(message)
         continue
       }
+
       if (!isNeeded && message.bytes > 0) {
         this.#erasePlaintext(message)
         this.#context.emit({ kind: 'saveMessage', message })
@@ -243,6 +251,7 @@ export class OutboxStream {
       }
 
       device.checkStall(nowMs)
+
       if (device.link === 'working') {
         this.#sendByLink(device, nowMs)
       } else if (!this.#isListStale && device.put === undefined && device.retryAtMs <= nowMs) {
@@ -267,6 +276,7 @@ export class OutboxStream {
       retryAtMs,
       (cursor.repeatAtMs ?? Infinity) - offsetMs,
     ])
+
     const timers = [listAtMs, ...deviceTimers]
     const deadlineMs = Math.min(this.#nextDeadlineMs, this.obsoleteAtMs) - offsetMs
     this.wakeAtMs = Math.min(deadlineMs, ...timers.filter((atMs) => atMs > nowMs))
@@ -278,9 +288,11 @@ export class OutboxStream {
     if (this.bytes === 0 || this.#listingThrough !== undefined) {
       return Infinity
     }
+
     if (this.#isListStale) {
       return -Infinity
     }
+
     // A put checks the list too.
     if ([...this.#devices.values()].some((device) => device.put !== undefined)) {
       return Infinity
@@ -300,6 +312,7 @@ export class OutboxStream {
   #listed(listing: Listing | undefined, nowMs: number): void {
     const through = this.#listingThrough ?? 0
     this.#listingThrough = undefined
+
     if (listing === undefined) {
       this.#listRetryAtMs =
         nowMs +
@@ -377,6 +390,7 @@ export class OutboxStream {
     const acknowledged = Math.min(this.record.listedThrough, (unconfirmed?.number ?? Infinity) - 1)
     const device = new Device({ id, acknowledged, stored: 0, repeatAtMs: undefined })
     this.#devices.set(id, device)
+
     return device
   }
 
@@ -389,10 +403,13 @@ export class OutboxStream {
       if (!taken.ok) {
         return
       }
+
       this.#paidUntilMs.greetings = taken.paidUntilMs
     }
+
     if (device === undefined) {
       this.#isListStale ||= kind === 'linked' || kind === 'seen'
+
       // The link must work even if the edge cannot confirm the device right now.
       if (kind === 'linked' && this.#devices.size < 2 * MAIL_DEVICES_MAX) {
         this.#addDevice(id).resetLink('working')
@@ -417,6 +434,7 @@ export class OutboxStream {
       LINK_WINDOW,
       this.#context.dateMs(nowMs),
     )
+
     const fresh = window.filter(({ message }) => message.number > device.linkedThrough)
     const last = fresh.at(-1)
     if (last !== undefined) {
@@ -456,6 +474,7 @@ export class OutboxStream {
     } else {
       device.retryAtMs = nowMs + taken.retryAfterMs
     }
+
     return taken.ok
   }
 
@@ -480,11 +499,14 @@ export class OutboxStream {
         selected.push({ message, after: [...predecessors] })
         bytes += message.bytes
       }
+
       if (selected.length >= window.messages || bytes >= window.bytes) {
         break
       }
+
       addPredecessor(predecessors, { number, expiresAtMs })
     }
+
     return selected
   }
 
@@ -512,8 +534,10 @@ export class OutboxStream {
         after,
         ackKey: ackKey.key,
       })
+
       ackKey.through = Math.max(ackKey.through, number)
     }
+
     this.#save()
 
     const userId = findUser(selected.map(({ message }) => message))
@@ -532,6 +556,7 @@ export class OutboxStream {
     if (outcome.kind === 'stored' && this.record.listVersion !== '') {
       this.#confirmList(device.put.newest, nowMs)
     }
+
     // Another device may have taken the place of one that refuses us.
     const mayBeGone =
       outcome.kind === 'refused' && !['quota', 'mailbox-full'].includes(outcome.failure.code)
@@ -553,6 +578,7 @@ export class OutboxStream {
     const through = Math.min(lastNumber(runs), key.through)
     const device = this.#devices.get(key.device)
     device?.acknowledge(through, via, nowMs)
+
     if (hasGap) {
       device?.reportGap(device.cursor.acknowledged, nowMs)
     }
@@ -561,6 +587,7 @@ export class OutboxStream {
       if (message.number > through) {
         break
       }
+
       const fate = message.state === 'finished' ? 'skipped' : findFate(runs, message.number)
       if (fate === 'skipped' || fate === message.state) {
         continue
@@ -569,12 +596,15 @@ export class OutboxStream {
       if (message.state === 'queued') {
         this.#context.emit({ kind: 'sent', id: message.id, via })
       }
+
       if (message.state !== 'delivered' && fate !== 'refused') {
         this.#context.emit({ kind: 'receipt', message, state: 'delivered' })
       }
+
       if (fate !== 'delivered') {
         this.#context.emit({ kind: 'receipt', message, state: fate === 'read' ? 'read' : 'failed' })
       }
+
       message.state = fate === 'delivered' ? 'delivered' : 'finished'
       this.#context.emit({ kind: 'saveMessage', message })
     }

@@ -56,6 +56,7 @@ export async function sealBoxes(suite: Suite, route: CellRoute, payload: Payload
   const { tick, middleKey, delivery, deliveryKey } = route
   const plain = new Uint8Array(DELIVERY_BOX_BYTES - SEAL_BYTES)
   PAYLOAD.write(payload, new Writer(plain))
+
   const inner = await seal(suite, deliveryKey, plain, infoOf('delivery', tick))
   return (
     inner &&
@@ -75,7 +76,13 @@ export async function openBox(
 ): Promise<BoxContent | undefined> {
   const sealed = box.subarray(0, layer === 'middle' ? MIDDLE_BOX_BYTES : DELIVERY_BOX_BYTES)
   const plain = await open(suite, key, sealed, infoOf(layer, tick))
-  if (plain === undefined) return undefined
-  if (layer === 'middle') return { kind: 'forward', ...t.decode(FORWARD, plain) }
+  if (plain === undefined) {
+    return undefined
+  }
+
+  if (layer === 'middle') {
+    return { kind: 'forward', ...t.decode(FORWARD, plain) }
+  }
+
   return t.tryDecode(t.extensible(PAYLOAD), plain)
 }

@@ -47,13 +47,16 @@ export async function sealPrivateEnvelope(
   const body = t.encode(BODY, content)
   const plain = new Uint8Array(PRIVATE_ENVELOPE_BYTES - SEAL_BYTES)
   plain.set(body, BODY_AT)
-  if (content.kind !== 'loop')
+
+  if (content.kind !== 'loop') {
     plain.set(
       concat([
         identity.publicKey,
         await identity.sign(CONTEXT, concat([parsePeerId(to.id), body])),
       ]),
     )
+  }
+
   return seal(suite, to.prekey, plain, INFO)
 }
 
@@ -67,11 +70,17 @@ export async function openPrivateEnvelope(
   prekeys: readonly KemKeyPair[],
   envelope: Uint8Array,
 ): Promise<EnvelopeBody | undefined> {
-  if (envelope.length !== PRIVATE_ENVELOPE_BYTES) return undefined
+  if (envelope.length !== PRIVATE_ENVELOPE_BYTES) {
+    return undefined
+  }
+
   for (const prekey of prekeys) {
     const plain = await open(suite, prekey, envelope, INFO)
-    if (plain !== undefined) return readBody(suite, self, plain)
+    if (plain !== undefined) {
+      return readBody(suite, self, plain)
+    }
   }
+
   return undefined
 }
 
@@ -81,7 +90,10 @@ async function readBody(
   plain: Uint8Array,
 ): Promise<EnvelopeBody | undefined> {
   const body = t.tryDecode(t.extensible(BODY), plain.subarray(BODY_AT))
-  if (body === undefined || body.kind === 'loop') return body
+  if (body === undefined || body.kind === 'loop') {
+    return body
+  }
+
   // A body has only one encoding, so encoding it again yields the signed bytes without the padding.
   const signed = concat([parsePeerId(self), t.encode(BODY, body)])
   const identity = plain.subarray(0, SIZES.signaturePublicKey)
@@ -93,5 +105,6 @@ async function readBody(
       signed,
       plain.subarray(identity.length, BODY_AT),
     ))
+
   return isSigned ? body : undefined
 }

@@ -43,7 +43,10 @@ export async function readHopRecord(
   hop: PeerId,
   record: Uint8Array,
 ): Promise<HopKey | undefined> {
-  if (record.length !== HOP_RECORD_BYTES) return undefined
+  if (record.length !== HOP_RECORD_BYTES) {
+    return undefined
+  }
+
   const { hopKey, identity, signature } = t.decode(RECORD, record)
   const isValid =
     (await isKeyOf(suite.hash, parsePeerId(hop), identity)) &&
@@ -56,5 +59,6 @@ export async function readHopRecord(
     // With an invalid key, a user could not send a cell in any tick whose route includes this hop.
     // Those gaps would reveal the user's routes.
     (await suite.kem.encapsulate(hopKey.key)) !== undefined
+
   return isValid ? hopKey : undefined
 }

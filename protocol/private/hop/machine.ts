@@ -97,7 +97,10 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
 
   receive(input: HopInput, nowMs: number): readonly HopEffect[] {
     const tick = Math.floor(nowMs / this.#ports.tickMs)
-    if (tick <= this.#tick) return this.#handle(input)
+    if (tick <= this.#tick) {
+      return this.#handle(input)
+    }
+
     return [...this.#begin(tick), ...this.#handle(input)]
   }
 
@@ -105,30 +108,48 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     switch (input.kind) {
       case 'hello':
         return this.#admit(input.from, input.mailbox)
+
       case 'cell':
         return this.#accept(input.from, input.cell)
+
       case 'end':
-        if (!this.#isSender(input.from)) return drop('unexpected')
+        if (!this.#isSender(input.from)) {
+          return drop('unexpected')
+        }
+
         this.#batchOf(input.tick)?.ended.add(input.from)
         return []
+
       case 'opened':
-        if (input.content === undefined) return drop('unopened')
+        if (input.content === undefined) {
+          return drop('unopened')
+        }
         return this.#batches.get(input.tick)?.contents.push(input.content) ? [] : drop('stale')
+
       case 'wake':
         return []
     }
   }
 
   #admit(id: PeerId, mailbox: PeerId): HopEffect[] {
-    if (this.#ports.layer === 'middle') return drop('unexpected')
+    if (this.#ports.layer === 'middle') {
+      return drop('unexpected')
+    }
+
     const known = this.#users.get(id)
-    if (known === undefined && this.#users.size >= this.#ports.usersMax) return drop('overloaded')
+    if (known === undefined && this.#users.size >= this.#ports.usersMax) {
+      return drop('overloaded')
+    }
+
     this.#users.set(id, { mailbox, lastSeenTick: this.#tick, queue: known?.queue ?? [] })
     return []
   }
 
   #isSender(peer: PeerId): boolean {
-    if (this.#ports.layer === 'entry') return this.#users.has(peer)
+    if (this.#ports.layer === 'entry') {
+      return this.#users.has(peer)
+    }
+
     return this.#ports.layerOf(peer) === LAYERS[this.#delay - 2]
   }
 
@@ -138,33 +159,53 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
    */
   #batchOf(tick: number): Batch | undefined {
     const due = this.#tick + 1 - this.#delay
-    if (tick !== due && tick !== due + 1) return undefined
+    if (tick !== due && tick !== due + 1) {
+      return undefined
+    }
+
     const batch = this.#batches.get(tick) ?? {
       senders: new Map(),
       seen: new Set(),
       ended: new Set(),
       contents: [],
     }
+
     this.#batches.set(tick, batch)
     return batch
   }
 
   #accept(from: PeerId, cell: Cell): HopEffect[] {
-    if (!this.#isSender(from)) return drop('unexpected')
+    if (!this.#isSender(from)) {
+      return drop('unexpected')
+    }
+
     const batch = this.#batchOf(cell.tick)
-    if (batch === undefined) return drop('stale')
+    if (batch === undefined) {
+      return drop('stale')
+    }
+
     const isEntry = this.#ports.layer === 'entry'
     const count = batch.senders.get(from) ?? 0
-    if (count >= (isEntry ? 1 : HOP_CELLS_MAX)) return drop('rate-limited')
+    if (count >= (isEntry ? 1 : HOP_CELLS_MAX)) {
+      return drop('rate-limited')
+    }
+
     batch.senders.set(from, count + 1)
+
     if (isEntry) {
-      if (cell.next !== undefined)
+      if (cell.next !== undefined) {
         batch.contents.push({ kind: 'forward', to: cell.next, box: cell.box })
+      }
+
       return []
     }
+
     // A replayed box would stand out as two cells with the same destination.
     const beginning = toBase64url(cell.box.subarray(0, SEEN_BYTES))
-    if (batch.seen.has(beginning)) return drop('replayed')
+    if (batch.seen.has(beginning)) {
+      return drop('replayed')
+    }
+
     batch.seen.add(beginning)
     return [{ kind: 'open', cell }]
   }
@@ -173,15 +214,27 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     this.#tick = tick
     const due = tick - this.#delay
     const batch = this.#batches.get(due)
-    for (const old of this.#batches.keys()) if (old <= due) this.#batches.delete(old)
-    for (const [id, { lastSeenTick }] of this.#users)
-      if (tick - lastSeenTick > USER_IDLE_TICKS) this.#users.delete(id)
+
+    for (const old of this.#batches.keys()) {
+      if (old <= due) {
+        this.#batches.delete(old)
+      }
+    }
+
+    for (const [id, { lastSeenTick }] of this.#users) {
+      if (tick - lastSeenTick > USER_IDLE_TICKS) {
+        this.#users.delete(id)
+      }
+    }
+
     const contents = shuffled(batch?.contents ?? [], this.#ports.random)
     switch (this.#ports.layer) {
       case 'entry':
         return this.#forwardAsEntry(due, contents)
       case 'middle':
-        if ((batch?.ended.size ?? 0) >= TICK_ENTRIES_MIN) return this.#forward(due, contents)
+        if ((batch?.ended.size ?? 0) >= TICK_ENTRIES_MIN) {
+          return this.#forward(due, contents)
+        }
         return contents.flatMap(() => drop('too-few-peers'))
       case 'delivery':
         return this.#deliver(due, contents)
@@ -199,8 +252,11 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
       digests,
       middles,
     })
-    if (contents.length < TICK_USERS_MIN)
+
+    if (contents.length < TICK_USERS_MIN) {
       return [...contents.flatMap(() => drop('too-few-peers')), ...status]
+    }
+
     return [...this.#forward(tick, contents), ...sendAll(middles, { kind: 'end', tick }), ...status]
   }
 
@@ -217,22 +273,35 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
     const queues = new Map([...this.#users.values()].map(({ mailbox, queue }) => [mailbox, queue]))
     const others: HopEffect[] = []
     let puts = 0
+
     for (const content of contents) {
-      if (content.kind === 'mailbox')
+      if (content.kind === 'mailbox') {
         others.push(
           ...(++puts > TICK_PUTS_MAX
             ? drop('rate-limited')
             : [{ ...content, kind: 'put' as const }]),
         )
-      if (content.kind !== 'user') continue
+      }
+
+      if (content.kind !== 'user') {
+        continue
+      }
+
       const queue = queues.get(content.mailbox)
-      if (queue === undefined) others.push(...drop('unknown-peer'))
+      if (queue === undefined) {
+        others.push(...drop('unknown-peer'))
+      }
       // The user would mistake this envelope for cover traffic. It would then not know why its loop
       // cells were delayed, and would blame its hops.
-      else if (isCover(content.envelope)) others.push(...drop('malformed'))
-      else if (queue.length >= USER_QUEUE_MAX) others.push(...drop('too-much-held'))
-      else queue.push(content.envelope)
+      else if (isCover(content.envelope)) {
+        others.push(...drop('malformed'))
+      } else if (queue.length >= USER_QUEUE_MAX) {
+        others.push(...drop('too-much-held'))
+      } else {
+        queue.push(content.envelope)
+      }
     }
+
     const cells = [...this.#users].map(
       ([to, { queue }]): HopEffect => ({
         kind: 'send',
@@ -240,6 +309,7 @@ export class HopMachine implements Machine<HopInput, HopEffect> {
         frame: { kind: 'cell', tick, box: queue.shift() ?? COVER },
       }),
     )
+
     return [...cells, ...others]
   }
 }

@@ -42,8 +42,11 @@ export class Loops {
    */
   received(tick?: number): void {
     for (const [sentTick, loop] of this.#inTransit) {
-      if (sentTick === tick) loop.hasReturned = true
-      else if (tick === undefined) loop.others++
+      if (sentTick === tick) {
+        loop.hasReturned = true
+      } else if (tick === undefined) {
+        loop.others++
+      }
     }
   }
 
@@ -57,12 +60,23 @@ export class Loops {
       // The delivery hop also drops loops when the user's queue is full. We ignore those losses, so
       // that an attacker cannot force the user to switch hops by flooding that queue.
       const counts = loop.hasReturned || loop.others < USER_QUEUE_MAX
-      if (counts && !loop.hasReturned && tick - sentTick <= LOOP_TICKS + loop.others) break
+      if (counts && !loop.hasReturned && tick - sentTick <= LOOP_TICKS + loop.others) {
+        break
+      }
+
       this.#inTransit.delete(sentTick)
-      if (!counts) continue
+
+      if (!counts) {
+        continue
+      }
+
       this.#finished = [...this.#finished.slice(1 - LAYER_HOPS_MAX * LOOP_WINDOW), loop]
-      if (!loop.hasReturned) return this.#blame(loop.middle)
+
+      if (!loop.hasReturned) {
+        return this.#blame(loop.middle)
+      }
     }
+
     return undefined
   }
 
@@ -86,11 +100,20 @@ export class Loops {
     const via = (loops: readonly Loop[], hop: PeerId) =>
       loops.filter(({ middle }) => middle === hop)
     const lostInARow = all.slice(all.findLastIndex(({ hasReturned }) => hasReturned) + 1)
-    if (new Set(lostInARow.map(({ middle }) => middle)).size >= LAYER_HOPS_MIN) return 'ends'
+    if (new Set(lostInARow.map(({ middle }) => middle)).size >= LAYER_HOPS_MIN) {
+      return 'ends'
+    }
+
     const lost = lostOf(all)
     const ofWorst = Math.max(...lost.map(({ middle }) => via(lost, middle).length))
-    if (lost.length - ofWorst > LOOPS_LOST_MAX) return 'ends'
-    if (lostOf(via(all, suspect)).length <= LOOPS_LOST_MAX) return undefined
+    if (lost.length - ofWorst > LOOPS_LOST_MAX) {
+      return 'ends'
+    }
+
+    if (lostOf(via(all, suspect)).length <= LOOPS_LOST_MAX) {
+      return undefined
+    }
+
     this.#finished = all.filter(({ middle }) => middle !== suspect)
     return suspect
   }
@@ -128,13 +151,22 @@ export class HopChoice {
   }
 
   see(hops: readonly Hop[], tick: number): void {
-    for (const [hop, untilTick] of this.#avoided) if (untilTick <= tick) this.#avoided.delete(hop)
+    for (const [hop, untilTick] of this.#avoided) {
+      if (untilTick <= tick) {
+        this.#avoided.delete(hop)
+      }
+    }
+
     const ids = hops.map(({ id }) => id)
+
     // Rank only the hops of layers that have reached their minimum size. Without this rule, the
     // first hop of a new network would top everyone's ranking and attract all users.
     const ofFullLayers = hops.filter(({ layer }) => hopsIn(hops, layer).length >= LAYER_HOPS_MIN)
     const added = ofFullLayers.map(({ id }) => id).filter((id) => !this.ranking.includes(id))
-    if (added.length === 0) return
+    if (added.length === 0) {
+      return
+    }
+
     const retained = this.ranking.filter((id, rank) => rank < RANKING_MAX || ids.includes(id))
     this.ranking = [...retained, ...shuffled(added, this.#ports.random)]
   }
@@ -165,12 +197,15 @@ export class HopChoice {
       Number(!this.ranking.includes(id)),
       this.ranking.indexOf(id),
     ]
+
     const [best] = allowed.sort((a, b) => {
       const ofB = costs(b)
       return costs(a).reduce((order, cost, at) => order || cost - (ofB[at] as number), 0)
     })
-    if (best !== undefined && this.ranking.includes(best.id))
+    if (best !== undefined && this.ranking.includes(best.id)) {
       this.ranking = [best.id, ...this.ranking.filter((id) => id !== best.id)]
+    }
+
     return best
   }
 }

@@ -122,21 +122,34 @@ export class SenderMachine<Item extends Outgoing>
       case 'remove':
         this.#outbox[input.kind](input.item)
         return []
+
       case 'status':
-        if (this.#noteActivity('entry', input.from)) this.#status = input
+        if (this.#noteActivity('entry', input.from)) {
+          this.#status = input
+        }
         return []
+
       case 'cell':
-        if (this.#noteActivity('delivery', input.from) && input.content !== 'cover')
+        if (this.#noteActivity('delivery', input.from) && input.content !== 'cover') {
           this.#loops.received(input.content === 'envelope' ? undefined : input.content)
+        }
         return []
+
       case 'gone':
-        for (const end of ENDS) if (this.hopAt(end) === input.hop) this.#leave(end, 'absent')
+        for (const end of ENDS) {
+          if (this.hopAt(end) === input.hop) {
+            this.#leave(end, 'absent')
+          }
+        }
+
         return []
+
       case 'wake': {
         const expired = this.#outbox
           .expire(nowMs)
           .map((item) => ({ kind: 'expired', item }) as const)
         const tick = Math.floor(nowMs / this.#ports.tickMs)
+
         return tick > this.#tick ? [...expired, ...this.#begin(tick, nowMs)] : expired
       }
     }
@@ -144,7 +157,10 @@ export class SenderMachine<Item extends Outgoing>
 
   #noteActivity(end: End, from: PeerId): boolean {
     const chosen = this.#chosen[end]
-    if (chosen?.hop.id !== from) return false
+    if (chosen?.hop.id !== from) {
+      return false
+    }
+
     chosen.silentTicks = 0
     return true
   }
@@ -154,17 +170,25 @@ export class SenderMachine<Item extends Outgoing>
     const hops = this.#ports.hops(tick)
     this.choice.see(hops, tick)
     this.#evaluateLoops()
+
     if (
       this.#status !== undefined &&
       censusOf(hops).isEnough &&
       !(this.#canMix(hops) && this.#hasCommonList())
-    )
-      if (this.#ports.random() < LEAVE_CHANCE) this.#leave('entry', 'absent')
+    ) {
+      if (this.#ports.random() < LEAVE_CHANCE) {
+        this.#leave('entry', 'absent')
+      }
+    }
+
     const effects: SenderEffect<Item>[] = []
     for (const end of ENDS) {
       const to = this.#ensureHop(end, hops)
-      if (to !== undefined) effects.push({ kind: 'hello', to, end })
+      if (to !== undefined) {
+        effects.push({ kind: 'hello', to, end })
+      }
     }
+
     const isResponsive = (end: End) =>
       (this.#chosen[end]?.silentTicks ?? Number.POSITIVE_INFINITY) <= SILENT_TICKS
     this.isReady =
@@ -172,20 +196,30 @@ export class SenderMachine<Item extends Outgoing>
       censusOf(hops).isEnough &&
       this.#canMix(hops) &&
       this.#hasCommonList()
+
     const cell = this.#cell(tick, hops, nowMs)
     return cell === undefined ? effects : [...effects, cell]
   }
 
   #evaluateLoops(): void {
     const lossy = this.#loops.evaluate(this.#tick)
-    if (lossy === undefined) return
-    if (lossy !== 'ends') return this.choice.avoid(lossy, this.#tick + AVOID_TICKS.lossy)
+    if (lossy === undefined) {
+      return
+    }
+
+    if (lossy !== 'ends') {
+      return this.choice.avoid(lossy, this.#tick + AVOID_TICKS.lossy)
+    }
+
     // Loops do not reveal which end drops cells. We replace the entry hop first and both hops the
     // second time, so that a hostile delivery hop cannot make its user try every entry hop in turn.
     const isBoth = this.#tick - this.#triedEntryTick < AVOID_TICKS.lossy
     this.#triedEntryTick = isBoth ? Number.NEGATIVE_INFINITY : this.#tick
     this.#leave('entry', 'lossy')
-    if (isBoth) this.#leave('delivery', 'lossy')
+
+    if (isBoth) {
+      this.#leave('delivery', 'lossy')
+    }
   }
 
   /**
@@ -199,20 +233,31 @@ export class SenderMachine<Item extends Outgoing>
     ]
     if (chosen !== undefined && this.#ports.isOnline(chosen.hop.id)) {
       chosen.ageTicks++
-      if (chosen.silentTicks !== undefined) chosen.silentTicks++
+
+      if (chosen.silentTicks !== undefined) {
+        chosen.silentTicks++
+      }
+
       const listed = hopsIn(hops, end)
+
       // After an edge outage the list is incomplete for a while, so a hop counts as unlisted only
       // if its layer has enough hops.
       const isUnlisted =
         listed.length >= LAYER_HOPS_MIN && !listed.some(({ id }) => id === chosen.hop.id)
       const silentTicks = chosen.silentTicks ?? chosen.ageTicks - SILENT_TICKS
+
       // If both ends are silent, our own connection may be down. We wait for the next directory
       // poll to find out.
       const limit = SILENT_TICKS + ((other?.silentTicks ?? 0) >= SILENT_TICKS ? POLL_TICKS : 0)
-      if (isUnlisted || silentTicks > limit) this.#leave(end, 'absent')
+      if (isUnlisted || silentTicks > limit) {
+        this.#leave(end, 'absent')
+      }
     }
-    if (chosen?.isProvisional && this.choice.ranking.includes(chosen.hop.id))
+
+    if (chosen?.isProvisional && this.choice.ranking.includes(chosen.hop.id)) {
       this.#leave(end, 'provisional')
+    }
+
     if (this.#chosen[end] === undefined) {
       const hop = this.choice.choose(end, hops, other?.hop)
       this.#chosen[end] = hop && {
@@ -221,17 +266,31 @@ export class SenderMachine<Item extends Outgoing>
         ageTicks: 0,
       }
     }
+
     return this.hopAt(end)
   }
 
   #leave(end: End, why: keyof typeof AVOID_TICKS | 'provisional'): void {
     const chosen = this.#chosen[end]
-    if (chosen === undefined) return
-    if (why !== 'provisional') this.choice.avoid(chosen.hop.id, this.#tick + AVOID_TICKS[why])
+    if (chosen === undefined) {
+      return
+    }
+
+    if (why !== 'provisional') {
+      this.choice.avoid(chosen.hop.id, this.#tick + AVOID_TICKS[why])
+    }
+
     this.#chosen[end] = undefined
     this.#loops.clear()
-    if (end === 'entry') this.#status = undefined
-    if (why === 'lossy') return this.#outbox.lostSince(0)
+
+    if (end === 'entry') {
+      this.#status = undefined
+    }
+
+    if (why === 'lossy') {
+      return this.#outbox.lostSince(0)
+    }
+
     // If the entry hop failed, our latest cells were lost. If the delivery hop failed, the receipts
     // for them were lost.
     this.#outbox.lostSince(
@@ -272,7 +331,10 @@ export class SenderMachine<Item extends Outgoing>
    * two others remain, so that an entry hop cannot dictate the route by dropping cells.
    */
   #middles(hops: readonly Hop[]): PeerId[] {
-    if (!this.isReady) return idsIn(hops, 'middle')
+    if (!this.isReady) {
+      return idsIn(hops, 'middle')
+    }
+
     const reached = this.#reached(hops)
     const good = reached.filter((id) => !this.choice.isAvoided(id))
     return good.length >= 2 ? good : reached
@@ -284,21 +346,28 @@ export class SenderMachine<Item extends Outgoing>
     const middles = this.#middles(hops)
     const deliveries = idsIn(hops, 'delivery')
     const isLate = nowMs > (tick + SEND_UNTIL) * tickMs
-    if (isLate || entry === undefined || middles.length === 0 || deliveries.length === 0)
+    if (isLate || entry === undefined || middles.length === 0 || deliveries.length === 0) {
       return undefined
+    }
+
     const slots = this.#schedule.slots(tick, deliveries)
     const pickMiddle = (other?: PeerId) =>
       pickOne(
         middles.filter((id) => id !== other),
         random,
       ) as PeerId
+
     const attempt = this.isReady
       ? this.#outbox.next(tick, slots, deliveries, pickMiddle)
       : undefined
     const { delivery, middle } = attempt ?? { delivery: slots[0] as PeerId, middle: pickMiddle() }
     this.#schedule.take(delivery)
+
     const isLoop = attempt === undefined && this.isReady && delivery === this.hopAt('delivery')
-    if (isLoop) this.#loops.sent(tick, middle)
+    if (isLoop) {
+      this.#loops.sent(tick, middle)
+    }
+
     const sendAtMs = (tick + SEND_FROM + random() * (SEND_UNTIL - SEND_FROM)) * tickMs
     return {
       kind: 'cell',

@@ -30,11 +30,18 @@ export class DeliverySchedule {
       this.#tick === undefined ? Math.floor(this.#random() * size) : tick - this.#tick - 1
     this.#tick = tick
     this.#slots = this.#slots.filter((slot) => hops.includes(slot))
+
     for (let left = Math.min(missed, LAYER_HOPS_MAX * SLOTS_PER_HOP); ; left--) {
       // Append the next cycle early, so that a message can still find a slot near the end of a
       // cycle.
-      if (this.#slots.length < size) this.#slots.push(...shuffled(cycle, this.#random))
-      if (left <= 0) return this.#slots
+      if (this.#slots.length < size) {
+        this.#slots.push(...shuffled(cycle, this.#random))
+      }
+
+      if (left <= 0) {
+        return this.#slots
+      }
+
       this.#slots.shift()
     }
   }
@@ -91,14 +98,20 @@ export class PrivateOutbox<Item extends Outgoing> {
   /** Removes and returns the items whose deadline has passed. */
   expire(nowMs: number): Item[] {
     const expired = [...this.#items.keys()].filter(({ deadlineMs }) => deadlineMs <= nowMs)
-    for (const item of expired) this.remove(item)
+    for (const item of expired) {
+      this.remove(item)
+    }
+
     return expired
   }
 
   /** Marks the cells sent in or after this tick as lost, so that their items are sent again. */
   lostSince(tick: number): void {
-    for (const progress of this.#items.values())
-      if ((progress.last?.tick ?? -1) >= tick) progress.last = undefined
+    for (const progress of this.#items.values()) {
+      if ((progress.last?.tick ?? -1) >= tick) {
+        progress.last = undefined
+      }
+    }
   }
 
   /**
@@ -114,19 +127,33 @@ export class PrivateOutbox<Item extends Outgoing> {
     for (const [item, progress] of this.#items) {
       const { last } = progress
       const hop = item.delivery()
-      if (!deliveries.includes(hop)) progress.mailTick ??= tick + RETRY_TICKS
+      if (!deliveries.includes(hop)) {
+        progress.mailTick ??= tick + RETRY_TICKS
+      }
+
       const isMail =
         item.kind === 'message' && tick >= (progress.mailTick ?? Number.POSITIVE_INFINITY)
       const way = isMail ? 'mailbox' : 'user'
       const isRepeat = last?.way === way && (isMail || last.delivery === hop)
-      if (isRepeat && tick < last.tick + RETRY_TICKS) continue
+      if (isRepeat && tick < last.tick + RETRY_TICKS) {
+        continue
+      }
+
       const delivery = slots.find((slot) => (isMail ? slot !== last?.delivery : slot === hop))
-      if (delivery === undefined) continue
+      if (delivery === undefined) {
+        continue
+      }
+
       progress.mailTick ??= tick + 2 * RETRY_TICKS
       progress.last = { item, way, tick, delivery, middle: pickMiddle(last?.middle) }
-      if (item.kind === 'receipt') this.remove(item)
+
+      if (item.kind === 'receipt') {
+        this.remove(item)
+      }
+
       return progress.last
     }
+
     return undefined
   }
 }

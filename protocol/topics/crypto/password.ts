@@ -36,6 +36,7 @@ export async function topicCipher(
   const salt = utf8(`waypost/1 topic password${JSON.stringify([network, name])}`)
   const root = await passphraseKey(subtle, password, salt)
   const key = await aead.key(await hash.expand(root, utf8('waypost/1 topic bodies'), SIZES.aeadKey))
+
   return {
     tag: toBase64url(await hash.expand(root, utf8('waypost/1 topic tag'), TAG_BYTES)),
     seal: (header, body) => key.seal(header.slice(0, ID_BYTES), header, body),

@@ -55,6 +55,7 @@ export async function relayKeys(
       secret,
       utf8(`waypost/1 topic ${purpose}${JSON.stringify([network, name, tag, ...about])}`),
     )
+
   const group = async (index: number) =>
     toHex((await derive('group', index)).subarray(0, GROUP_BYTES))
   return {
@@ -63,6 +64,7 @@ export async function relayKeys(
       const draw = new Reader(await derive('draw', peer))
       const home = draw.u32() % count
       const temporary = count === 1 ? home : (home + 1 + (draw.u32() % (count - 1))) % count
+
       return { home: await group(home), temporary: await group(temporary) }
     },
   }
@@ -116,6 +118,7 @@ export class TopicSignatures {
           MESSAGE_CONTEXT,
           this.#covered(publisherKey, content),
         )
+
         return parseMessage(concat([content, signature]))
       },
     }
@@ -138,6 +141,7 @@ export class TopicSignatures {
     const verifier = await this.#verifierOf(publisherKey)
     const covered = this.#covered(publisherKey, bytes.subarray(0, -SIZES.compactSignature))
     const signature = bytes.subarray(-SIZES.compactSignature)
+
     return verifier?.verify(MESSAGE_CONTEXT, covered, signature) ?? false
   }
 
@@ -153,6 +157,7 @@ export class TopicSignatures {
     const user = utf8(userJson)
     const signature = await edgeKey.sign(this.#covered(publisherKey, user))
     const unendorsed = publisherKey.bytes.subarray(0, PUBLISHER_KEY_BYTES)
+
     return parsePublisherKey(concat([unendorsed, signature, user]))
   }
 
@@ -160,6 +165,7 @@ export class TopicSignatures {
     const { bytes } = publisherKey
     const signature = bytes.subarray(PUBLISHER_KEY_BYTES, USER_AT)
     const covered = this.#covered(publisherKey, bytes.subarray(USER_AT))
+
     return this.#suite.ed25519.verify(edgeKey, signature, covered).catch(() => false)
   }
 
@@ -186,6 +192,7 @@ export class TopicSignatures {
     if (verifier !== undefined) {
       this.#verifiers.set(publisherKey, verifier)
     }
+
     return verifier
   }
 }

@@ -30,19 +30,30 @@ export class Confirmations {
   /** Records that a peer has the message. Several tabs of one peer count once. */
   confirmed(id: string, peer: string): void {
     const entry = this.pending.get(id)
-    if (entry === undefined || entry.peers.has(peer)) return
+    if (entry === undefined || entry.peers.has(peer)) {
+      return
+    }
+
     const count = entry.peers.add(peer).size
-    if (count === entry.needed) this.pending.delete(id)
+    if (count === entry.needed) {
+      this.pending.delete(id)
+    }
+
     this.#ports.emit({ kind: 'confirmed', id, count })
   }
 
   wake(nowMs: number): void {
-    if (nowMs < this.wakeAtMs) return
+    if (nowMs < this.wakeAtMs) {
+      return
+    }
+
     this.wakeAtMs = this.pending.size === 0 ? NEVER : nowMs + this.#ports.settings.wantMs
+
     for (const [to, { peer }] of this.#ports.neighbours) {
       const ids = [...this.pending].flatMap(([id, { peers }]) => (peers.has(peer) ? [] : [id]))
-      for (const frame of idFrames('confirm', ids))
+      for (const frame of idFrames('confirm', ids)) {
         this.#ports.emit({ kind: 'send', to, frames: [frame] })
+      }
     }
   }
 }

@@ -79,8 +79,12 @@ export class Continuity {
   }
 
   get wakeAtMs(): number {
-    if (this.#missing.size === 0) return this.#reportAtMs
+    if (this.#missing.size === 0) {
+      return this.#reportAtMs
+    }
+
     const noticedAtMs = this.#missing.values().next().value as number
+
     // While the relay is disconnected, wait longer, because its replay can still fill the gap.
     const repairedByMs = this.isLive ? Math.max(noticedAtMs, this.#liveAtMs) + REPAIR_MS : NEVER
     return Math.min(this.#reportAtMs, repairedByMs, noticedAtMs + REPLAY_MS)
@@ -89,22 +93,29 @@ export class Continuity {
   /** `stepMs` is how far this welcome has moved our estimate of the edge's clock. */
   welcomed(edgeMs: number, stepMs: number, nowMs: number): void {
     this.#welcomedAtMs = edgeMs
+
     if (this.#expectedSinceMs === NEVER) {
       this.#expectedSinceMs = edgeMs
       this.#hasMoved = false
       return this.replayed(nowMs)
     }
+
     // If our clock has jumped ahead, the last ping may have been timestamped in the future.
     this.#relayedUpToMs = Math.max(this.#relayedUpToMs, this.#pingedAtMs + Math.min(0, stepMs))
     this.#pingedAtMs = -NEVER
     this.#relay = 'replaying'
+
     // The margin allows for reconnecting to a different relay object, which may have received a
     // message earlier than the previous object did.
     const sinceMs = Math.floor(
       Math.max(this.#expectedSinceMs, this.#relayedUpToMs - CLOCK_ERROR_MS),
     )
     this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'resume', sinceMs }] })
-    if (this.#hasMoved) this.lost(nowMs)
+
+    if (this.#hasMoved) {
+      this.lost(nowMs)
+    }
+
     this.#hasMoved = false
   }
 
@@ -132,12 +143,16 @@ export class Continuity {
 
   /** Records that the relay delivered a message that was sent at `edgeMs`. */
   relayed(edgeMs: number): void {
-    if (this.isLive) this.#relayedUpToMs = Math.max(this.#relayedUpToMs, edgeMs)
+    if (this.isLive) {
+      this.#relayedUpToMs = Math.max(this.#relayedUpToMs, edgeMs)
+    }
   }
 
   /** Records that the relay answered a ping that we sent at `edgeMs`. */
   pinged(edgeMs: number): void {
-    if (this.isLive) this.#pingedAtMs = edgeMs
+    if (this.isLive) {
+      this.#pingedAtMs = edgeMs
+    }
   }
 
   /**
@@ -145,13 +160,18 @@ export class Continuity {
    * predecessor, and `edgeMs` is when it was sent.
    */
   skipped(id: string, edgeMs: number, nowMs: number): void {
-    if (edgeMs > this.#expectedSinceMs + TIMESTAMP_LEAD_MS) this.expect(id, nowMs)
+    if (edgeMs > this.#expectedSinceMs + TIMESTAMP_LEAD_MS) {
+      this.expect(id, nowMs)
+    }
   }
 
   /** Marks a message as missing. A loss is reported unless the message arrives in time. */
   expect(id: string, nowMs: number): void {
-    if (this.#missing.size >= MISSING_IDS_MAX) this.lost(nowMs)
-    else if (!this.#missing.has(id)) this.#missing.set(id, nowMs)
+    if (this.#missing.size >= MISSING_IDS_MAX) {
+      this.lost(nowMs)
+    } else if (!this.#missing.has(id)) {
+      this.#missing.set(id, nowMs)
+    }
   }
 
   found(id: string): void {
@@ -159,7 +179,10 @@ export class Continuity {
   }
 
   lost(nowMs: number): void {
-    if (this.#relay === 'replaying') this.#expectedSinceMs = this.#welcomedAtMs
+    if (this.#relay === 'replaying') {
+      this.#expectedSinceMs = this.#welcomedAtMs
+    }
+
     this.#reportAtMs = Math.min(
       this.#reportAtMs,
       Math.max(nowMs, this.#reportedAtMs + MISSED_EVERY_MS),
@@ -167,7 +190,10 @@ export class Continuity {
   }
 
   wake(nowMs: number): void {
-    if (nowMs < this.wakeAtMs) return
+    if (nowMs < this.wakeAtMs) {
+      return
+    }
+
     // One `missed` event covers every loss that is known so far.
     this.#missing.clear()
     this.#reportAtMs = NEVER

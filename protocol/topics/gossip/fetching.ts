@@ -51,14 +51,21 @@ export class Wants {
   announced(id: string, source: string, requestAtMs: number): void {
     const wanted = this.#wanted.get(id) ?? { sources: [], requestAtMs }
     this.#wanted.set(id, wanted)
-    if (!wanted.sources.includes(source)) wanted.sources.push(source)
+
+    if (!wanted.sources.includes(source)) {
+      wanted.sources.push(source)
+    }
+
     this.wakeAtMs = Math.min(this.wakeAtMs, wanted.requestAtMs)
   }
 
   request(neighbour: string, ids: readonly string[], nowMs: number): void {
-    for (const id of ids)
-      if (!this.#deadlines.has(`${id} ${neighbour}`))
+    for (const id of ids) {
+      if (!this.#deadlines.has(`${id} ${neighbour}`)) {
         this.#deadlines.set(`${id} ${neighbour}`, nowMs + this.#settings.promiseMs)
+      }
+    }
+
     this.wakeAtMs = Math.min(this.wakeAtMs, nowMs + this.#settings.promiseMs)
     const isSession = (id: string) => id.length < 2 * ID_BYTES
     const publisherKeys = ids
@@ -76,7 +83,10 @@ export class Wants {
    * that neighbour.
    */
   answered(id: string, neighbour: string): boolean {
-    if (this.#deadlines.size === 0 || !this.#deadlines.delete(`${id} ${neighbour}`)) return false
+    if (this.#deadlines.size === 0 || !this.#deadlines.delete(`${id} ${neighbour}`)) {
+      return false
+    }
+
     this.#emit({ kind: 'conduct', neighbour, conduct: 'delivered' })
     return true
   }
@@ -86,24 +96,38 @@ export class Wants {
   }
 
   wake(nowMs: number): void {
-    if (nowMs < this.wakeAtMs) return
+    if (nowMs < this.wakeAtMs) {
+      return
+    }
+
     this.wakeAtMs = NEVER
+
     const requests = new Map<string, string[]>()
     for (const [id, wanted] of this.#wanted) {
       if (wanted.requestAtMs <= nowMs) {
         const source = wanted.sources.shift()
-        if (source === undefined) this.#wanted.delete(id)
-        else requests.get(source)?.push(id) ?? requests.set(source, [id])
+        if (source === undefined) {
+          this.#wanted.delete(id)
+        } else {
+          requests.get(source)?.push(id) ?? requests.set(source, [id])
+        }
+
         wanted.requestAtMs = nowMs + this.#settings.wantMs
       }
+
       this.wakeAtMs = Math.min(this.wakeAtMs, wanted.requestAtMs)
     }
-    for (const [neighbour, ids] of requests) this.request(neighbour, ids, nowMs)
+
+    for (const [neighbour, ids] of requests) {
+      this.request(neighbour, ids, nowMs)
+    }
+
     for (const [key, dueAtMs] of this.#deadlines) {
       if (dueAtMs > nowMs) {
         this.wakeAtMs = Math.min(this.wakeAtMs, dueAtMs)
         break
       }
+
       this.#deadlines.delete(key)
       this.#emit({
         kind: 'conduct',
@@ -160,17 +184,24 @@ export class PublisherKeys {
   /** Only the relay may replace a known key, which it does when it adds the edge's endorsement. */
   received(from: string, publisherKey: PublisherKey, nowMs: number): void {
     const known = this.#known.get(publisherKey.session)
-    if (known !== undefined && (from !== RELAY || equalBytes(known.bytes, publisherKey.bytes)))
+    if (known !== undefined && (from !== RELAY || equalBytes(known.bytes, publisherKey.bytes))) {
       return
-    if (from === RELAY) this.#heldFor(publisherKey.session, nowMs).requestedAtMs = nowMs
+    }
+
+    if (from === RELAY) {
+      this.#heldFor(publisherKey.session, nowMs).requestedAtMs = nowMs
+    }
+
     this.#emit({ kind: 'check', from, publisherKey })
   }
 
   add(publisherKey: PublisherKey): void {
     this.#known.set(publisherKey.session, publisherKey)
     this.#wants.found(publisherKey.session)
-    for (const arrival of this.#release(publisherKey.session))
+
+    for (const arrival of this.#release(publisherKey.session)) {
       this.#emit({ kind: 'check', publisherKey, ...arrival })
+    }
   }
 
   /** Forgets all other keys, so that they are fetched and verified again. */
@@ -187,30 +218,49 @@ export class PublisherKeys {
     const { from, message } = arrival
     const { session } = message
     const publisherKey = this.#known.get(session)
-    if (publisherKey !== undefined) return this.#emit({ kind: 'check', publisherKey, ...arrival })
+    if (publisherKey !== undefined) {
+      return this.#emit({ kind: 'check', publisherKey, ...arrival })
+    }
+
     const held = this.#heldFor(session, nowMs)
     const cost = (this.#heldCost.get(from) ?? 0) + costOf(message)
-    if (cost > HELD.costMax) return this.#emit({ kind: 'drop', reason: 'too-much-held' })
+    if (cost > HELD.costMax) {
+      return this.#emit({ kind: 'drop', reason: 'too-much-held' })
+    }
+
     this.#heldCost.set(from, cost)
     held.arrivals.push(arrival)
-    if (from !== RELAY) return this.#wants.announced(session, from, nowMs)
-    if (held.requestedAtMs !== undefined && nowMs < held.requestedAtMs + HELD.retryMs) return
+
+    if (from !== RELAY) {
+      return this.#wants.announced(session, from, nowMs)
+    }
+
+    if (held.requestedAtMs !== undefined && nowMs < held.requestedAtMs + HELD.retryMs) {
+      return
+    }
+
     held.requestedAtMs = nowMs
     this.#emit({ kind: 'send', to: from, frames: [{ kind: 'wantPublisherKey', session }] })
   }
 
   /** Repeats pending key requests, which were lost with the previous socket. */
   repeatRelayRequests(): void {
-    for (const [session, { requestedAtMs }] of this.#held)
-      if (requestedAtMs !== undefined)
+    for (const [session, { requestedAtMs }] of this.#held) {
+      if (requestedAtMs !== undefined) {
         this.#emit({ kind: 'send', to: RELAY, frames: [{ kind: 'wantPublisherKey', session }] })
+      }
+    }
   }
 
   #heldFor(session: string, nowMs: number): Held {
     for (const [oldest, { sinceMs }] of this.#held) {
-      if (nowMs - sinceMs < HELD.ms) break
+      if (nowMs - sinceMs < HELD.ms) {
+        break
+      }
+
       this.#release(oldest)
     }
+
     const held = this.#held.get(session) ?? { arrivals: [], sinceMs: nowMs }
     this.#held.set(session, held)
     return held
@@ -219,11 +269,16 @@ export class PublisherKeys {
   #release(session: string): readonly Arrival[] {
     const { arrivals = [] } = this.#held.get(session) ?? {}
     this.#held.delete(session)
+
     for (const { from, message } of arrivals) {
       const cost = (this.#heldCost.get(from) ?? 0) - costOf(message)
-      if (cost < 0.5) this.#heldCost.delete(from)
-      else this.#heldCost.set(from, cost)
+      if (cost < 0.5) {
+        this.#heldCost.delete(from)
+      } else {
+        this.#heldCost.set(from, cost)
+      }
     }
+
     return arrivals
   }
 }

@@ -138,6 +138,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       neighbours: this.#neighbours,
       emit: this.#emit,
     })
+
     this.#outbox = new Outbox({
       settings,
       neighbours: this.#neighbours,
@@ -156,6 +157,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       this.#outbox.wakeAtMs,
       this.#continuity.wakeAtMs,
     )
+
     const ownAtMs = Math.min(this.#heartbeatAtMs, this.#stableAtMs, gapAtMs, probeAtMs)
     const atMs = Math.min(ownAtMs, partsAtMs, this.#confirmations.wakeAtMs)
     return atMs === NEVER ? undefined : atMs
@@ -179,18 +181,26 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#wake(nowMs)
     const effects = this.#effects
     this.#effects = []
+
     return effects
   }
 
   #handle(input: GossipInput, nowMs: number): void {
     switch (input.kind) {
       case 'frames':
-        for (const frame of input.frames)
-          if (input.from === RELAY) this.#fromRelay(frame, nowMs)
-          else this.#fromNeighbour(input.from, frame, nowMs)
+        for (const frame of input.frames) {
+          if (input.from === RELAY) {
+            this.#fromRelay(frame, nowMs)
+          } else {
+            this.#fromNeighbour(input.from, frame, nowMs)
+          }
+        }
+
         return
+
       case 'checked':
         return this.#checked(input, nowMs)
+
       case 'linked': {
         const unknown = { isReady: false, wantsBodies: false, isRelayPeer: false }
         this.#neighbours.set(input.neighbour, {
@@ -199,28 +209,41 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
           paidUntilMs: FULL,
           ...unknown,
         })
+
         return this.#send(input.neighbour, this.#modeFrame('hello'))
       }
+
       case 'unlinked':
-        return void this.#neighbours.delete(input.neighbour)
+        this.#neighbours.delete(input.neighbour)
+        return
+
       case 'relayLost':
         this.#stableAtMs = NEVER
         this.#setMode(true, this.#isRelayPeer)
         this.#continuity.interrupted()
+
         return this.#outbox.disconnected()
+
       case 'pong':
         return this.#continuity.pinged(this.edgeTime(input.pingedAtMs))
+
       case 'moved':
         return this.#continuity.moved()
+
       case 'relayPeer':
         return this.#setMode(this.wantsBodies, input.isRelayPeer)
+
       case 'publish':
-        if (this.#publisherKeys.get(input.publisherKey.session) === undefined)
+        if (this.#publisherKeys.get(input.publisherKey.session) === undefined) {
           this.#publisherKeys.add(input.publisherKey)
+        }
+
         this.#store.see(input.message.id, this.edgeTime(nowMs))
         return this.#outbox.publish(input.message, nowMs)
+
       case 'collect':
         return this.#confirmations.collect(input.id, input.needed, nowMs)
+
       case 'cancel':
         this.#confirmations.pending.delete(input.id)
         return this.#outbox.cancel(input.id)
@@ -232,7 +255,9 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       case 'message':
         return this.#relayed(frame.message, nowMs)
       case 'have':
-        for (const id of frame.ids) this.#outbox.confirmed(id, nowMs)
+        for (const id of frame.ids) {
+          this.#outbox.confirmed(id, nowMs)
+        }
         return
       case 'refused':
         return this.#outbox.refused(frame, nowMs)
@@ -258,16 +283,31 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const edgeMs = this.edgeTime(nowMs)
     const isTimely = this.#isTimely(id, nowMs)
     this.#gaps.delete(id)
-    if (isTimely) this.#continuity.relayed(Math.min(timeOf(id, edgeMs), edgeMs))
-    if (this.#store.has(id)) return this.#outbox.confirmed(id, nowMs)
-    if (isReliable && (!isTimely || this.#publisherKeys.get(session) === undefined))
+
+    if (isTimely) {
+      this.#continuity.relayed(Math.min(timeOf(id, edgeMs), edgeMs))
+    }
+
+    if (this.#store.has(id)) {
+      return this.#outbox.confirmed(id, nowMs)
+    }
+
+    if (isReliable && (!isTimely || this.#publisherKeys.get(session) === undefined)) {
       this.#continuity.expect(id, nowMs)
-    if (isTimely)
+    }
+
+    if (isTimely) {
       return this.#publisherKeys.check({ from: RELAY, message, isUnrelayed: false }, nowMs)
+    }
+
     this.#emit({ kind: 'drop', reason: 'stale' })
+
     // Our estimate of the edge's clock may be wrong. Reconnecting corrects the estimate and makes
     // the relay replay the message, so we reconnect unless a replay is already running.
-    if (!this.#continuity.isLive) return
+    if (!this.#continuity.isLive) {
+      return
+    }
+
     this.#continuity.interrupted()
     this.#emit({ kind: 'reconnect' })
   }
@@ -285,10 +325,14 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const errorMs = edgeMs - this.edgeTime(nowMs)
     const stepMs = isFirst || Math.abs(errorMs) > CLOCK_STEP_MS ? errorMs : 0
     this.#offsetMs += stepMs
+
     if (isFirst) {
       this.#subscribedAtMs = edgeMs
       this.#nextProbeAtMs = nowMs + this.#random() * this.#settings.probeMs
-    } else this.#stableAtMs = nowMs + this.#settings.stableMs
+    } else {
+      this.#stableAtMs = nowMs + this.#settings.stableMs
+    }
+
     this.#connectedAtMs = edgeMs
     this.#continuity.welcomed(edgeMs, stepMs, nowMs)
     this.#publisherKeys.repeatRelayRequests()
@@ -297,42 +341,62 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
   #fromNeighbour(from: string, frame: TopicFrame, nowMs: number): void {
     const neighbour = this.#neighbours.get(from)
-    if (neighbour === undefined) return
+    if (neighbour === undefined) {
+      return
+    }
+
     switch (frame.kind) {
       case 'message':
       case 'unrelayed':
         return this.#pushed(from, neighbour, frame.message, frame.kind === 'unrelayed', nowMs)
+
       case 'have':
-        if (this.#charge(neighbour, frame.ids.length * ID_COST, nowMs))
+        if (this.#charge(neighbour, frame.ids.length * ID_COST, nowMs)) {
           this.#announced(from, frame.ids, nowMs)
+        }
         return
+
       case 'confirm': {
-        if (!this.#charge(neighbour, frame.ids.length * ID_COST, nowMs)) return
+        if (!this.#charge(neighbour, frame.ids.length * ID_COST, nowMs)) {
+          return
+        }
+
         this.#announced(from, frame.ids, nowMs)
         const ids = frame.ids.filter((id) => this.#store.has(id) && !this.#invalid.has(id))
         return ids.length === 0 ? undefined : this.#send(from, { kind: 'confirmed', ids })
       }
+
       case 'confirmed':
-        for (const id of frame.ids) this.#confirmations.confirmed(id, neighbour.peer)
+        for (const id of frame.ids) {
+          this.#confirmations.confirmed(id, neighbour.peer)
+        }
         return
+
       case 'want':
         return this.#serve(from, neighbour, frame.ids, nowMs)
+
       case 'publisherKey': {
         const { publisherKey } = frame
+
         // A late key still counts if this neighbour's message is waiting for it, because during an
         // outage there may be no other source.
         const isWanted =
           this.#wants.answered(publisherKey.session, from) ||
           (this.#publisherKeys.isAwaited(publisherKey.session, from) &&
             this.#charge(neighbour, costOf(publisherKey), nowMs))
+
         return isWanted ? this.#publisherKeys.received(from, publisherKey, nowMs) : undefined
       }
+
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)
-        if (publisherKey && this.#charge(neighbour, costOf(publisherKey), nowMs))
+        if (publisherKey && this.#charge(neighbour, costOf(publisherKey), nowMs)) {
           this.#send(from, { kind: 'publisherKey', publisherKey })
+        }
+
         return
       }
+
       case 'hello':
       case 'bodies': {
         const isNew = frame.kind === 'hello' || !neighbour.isReady
@@ -341,7 +405,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
           wantsBodies: frame.wantsBodies,
           isRelayPeer: frame.isRelayPeer,
         })
-        if (!isNew || !this.#charge(neighbour, MESH_RATE.burst / 10, nowMs)) return
+
+        if (!isNew || !this.#charge(neighbour, MESH_RATE.burst / 10, nowMs)) {
+          return
+        }
+
         const ids = idFrames('have', this.#store.recentIds())
         return this.#send(
           from,
@@ -349,6 +417,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
           ...ids,
         )
       }
+
       default:
         return this.#emit({ kind: 'drop', reason: 'unexpected' })
     }
@@ -356,8 +425,12 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
   #charge(neighbour: Neighbour, cost: number, nowMs: number, rate = MESH_RATE): boolean {
     const paid = take(neighbour.paidUntilMs, rate, cost, nowMs)
-    if (paid.ok) neighbour.paidUntilMs = paid.paidUntilMs
-    else this.#emit({ kind: 'drop', reason: 'rate-limited' })
+    if (paid.ok) {
+      neighbour.paidUntilMs = paid.paidUntilMs
+    } else {
+      this.#emit({ kind: 'drop', reason: 'rate-limited' })
+    }
+
     return paid.ok
   }
 
@@ -369,24 +442,37 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     nowMs: number,
   ): void {
     const { id } = message
+
     // Duplicates are not verified, so a duplicate must match our copy byte for byte to count in the
     // neighbour's favour.
     const known = this.#store.get(id)
-    if (known !== undefined && known !== message && !equalBytes(known.bytes, message.bytes)) return
+    if (known !== undefined && known !== message && !equalBytes(known.bytes, message.bytes)) {
+      return
+    }
+
     this.#wants.answered(id, from)
-    if (!this.#charge(neighbour, costOf(message), nowMs, rateFor(MESH_RATE, message))) return
-    if (this.#store.has(id)) this.#outbox.seenByNeighbour(id)
-    else if (!this.#isTimely(id, nowMs)) this.#emit({ kind: 'drop', reason: 'stale' })
-    else if (this.#isSinceSubscription(id, nowMs))
+
+    if (!this.#charge(neighbour, costOf(message), nowMs, rateFor(MESH_RATE, message))) {
+      return
+    }
+
+    if (this.#store.has(id)) {
+      this.#outbox.seenByNeighbour(id)
+    } else if (!this.#isTimely(id, nowMs)) {
+      this.#emit({ kind: 'drop', reason: 'stale' })
+    } else if (this.#isSinceSubscription(id, nowMs)) {
       this.#publisherKeys.check({ from, message, isUnrelayed }, nowMs)
+    }
   }
 
   #announced(from: string, ids: readonly string[], nowMs: number): void {
     const requestAtMs = this.wantsBodies ? nowMs : nowMs + this.#settings.wantMs
     for (const id of ids) {
-      if (this.#store.has(id)) this.#outbox.seenByNeighbour(id)
-      else if (this.#isTimely(id, nowMs) && this.#isSinceSubscription(id, nowMs))
+      if (this.#store.has(id)) {
+        this.#outbox.seenByNeighbour(id)
+      } else if (this.#isTimely(id, nowMs) && this.#isSinceSubscription(id, nowMs)) {
         this.#wants.announced(id, from, requestAtMs)
+      }
     }
   }
 
@@ -394,9 +480,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const frames: TopicFrame[] = []
     for (const id of ids) {
       const message = this.#store.get(id)
-      if (message !== undefined && this.#charge(neighbour, costOf(message), nowMs))
+      if (message !== undefined && this.#charge(neighbour, costOf(message), nowMs)) {
         frames.push({ kind: 'message', message })
+      }
     }
+
     this.#send(to, ...frames)
   }
 
@@ -421,42 +509,73 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
         ? undefined
         : this.#emit({ kind: 'conduct', neighbour: from, conduct: 'forged' })
     }
-    if (message === undefined)
+
+    if (message === undefined) {
       return verdict === 'valid'
         ? this.#publisherKeys.add(publisherKey)
         : this.#emit({ kind: 'drop', reason: 'not-allowed' })
+    }
+
     const { id } = message
-    if (from === RELAY) this.#gaps.delete(id)
-    if (this.#store.has(id)) return
+    if (from === RELAY) {
+      this.#gaps.delete(id)
+    }
+
+    if (this.#store.has(id)) {
+      return
+    }
+
     const edgeMs = this.edgeTime(nowMs)
     const timeMs = timeOf(id, edgeMs)
     const lifeMs = publisherKey.expiresAtMs - timeMs
-    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS)
+    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) {
       return this.#emit({ kind: 'drop', reason: 'stale' })
+    }
+
     if (
       from !== RELAY &&
       this.#meshRate.take(publisherKey.peer, message, costOf(message), nowMs) > 0
     ) {
-      if (message.isReliable) this.#continuity.expect(id, nowMs)
+      if (message.isReliable) {
+        this.#continuity.expect(id, nowMs)
+      }
+
       return this.#emit({ kind: 'drop', reason: 'rate-limited' })
     }
+
     this.#store.see(id, edgeMs)
     this.#wants.found(id)
     this.#continuity.found(id)
+
     const isFirstCopy = this.#noteDates(publisherKey, message, nowMs)
     this.#checkPredecessor(publisherKey, message, nowMs)
+
     const isFromPublisher = this.#neighbours.get(from)?.peer === publisherKey.peer
     if (verdict === 'invalid') {
       this.#invalid.set(id, true)
       return this.#emit({ kind: 'drop', reason: 'malformed' })
     }
-    if (isFirstCopy) this.#emit({ kind: 'deliver', publisherKey, message, from, value })
+
+    if (isFirstCopy) {
+      this.#emit({ kind: 'deliver', publisherKey, message, from, value })
+    }
+
     const isRepair = from !== RELAY && !isUnrelayed && !isFromPublisher
-    if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs)
+    if (isRepair && this.#outbox.isConnected && timeMs > this.#connectedAtMs) {
       this.#gaps.set(id, nowMs + this.#settings.gapMs)
-    if (isUnrelayed && isFromPublisher) this.#submitForNeighbour(publisherKey, message, nowMs)
-    if (this.#isRelayPeer) this.#forward(from, message, isUnrelayed, isRepair, nowMs)
-    if (nowMs >= this.#nextProbeAtMs) this.#planProbe(message, nowMs)
+    }
+
+    if (isUnrelayed && isFromPublisher) {
+      this.#submitForNeighbour(publisherKey, message, nowMs)
+    }
+
+    if (this.#isRelayPeer) {
+      this.#forward(from, message, isUnrelayed, isRepair, nowMs)
+    }
+
+    if (nowMs >= this.#nextProbeAtMs) {
+      this.#planProbe(message, nowMs)
+    }
   }
 
   /** Returns false if we may already have delivered the message with another date. */
@@ -465,14 +584,17 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (this.#redated.has(`${peer} ${originalId ?? message.id}`)) {
       return false
     }
+
     if (originalId === undefined) {
       return true
     }
 
     this.#redated.set(`${peer} ${originalId}`, true)
+
     if (this.#publisherKeys.get(sessionOf(originalId))?.peer === peer) {
       this.#continuity.found(originalId)
     }
+
     if (!this.#store.has(originalId)) {
       return true
     }
@@ -481,6 +603,7 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     if (!this.#store.hasCertainly(originalId)) {
       this.#continuity.lost(nowMs)
     }
+
     return false
   }
 
@@ -498,8 +621,12 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
       costOf(publisherKey) + costOf(message),
       nowMs,
     )
+
     // The publisher already sends critical messages through both the relay and the links.
-    if (!paid.ok || !this.#outbox.isConnected || message.priority === 'critical') return
+    if (!paid.ok || !this.#outbox.isConnected || message.priority === 'critical') {
+      return
+    }
+
     this.#submitPaidUntilMs = paid.paidUntilMs
     this.#send(RELAY, { kind: 'publisherKey', publisherKey }, { kind: 'message', message })
   }
@@ -513,17 +640,27 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   ): void {
     const skipped = [from]
     for (const [to, { wantsBodies }] of this.#neighbours) {
-      if (to === from || !(wantsBodies || isUnrelayed)) continue
+      if (to === from || !(wantsBodies || isUnrelayed)) {
+        continue
+      }
+
       skipped.push(to)
       this.#send(to, { kind: isUnrelayed ? 'unrelayed' : 'message', message })
     }
-    if (!message.isReliable) return
+
+    if (!message.isReliable) {
+      return
+    }
+
     this.#store.cache(message)
     this.#unannounced.push({ id: message.id, skipped })
+
     // If our relay missed the message, our neighbours' relays may have too, so we announce the
     // message without waiting for the heartbeat.
     const delayMs = isRepair ? 0 : this.#random() * this.#settings.heartbeatMs
-    if (isRepair || this.#heartbeatAtMs === NEVER) this.#heartbeatAtMs = nowMs + delayMs
+    if (isRepair || this.#heartbeatAtMs === NEVER) {
+      this.#heartbeatAtMs = nowMs + delayMs
+    }
   }
 
   /**
@@ -532,7 +669,10 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
    * compared with it.
    */
   #planProbe(message: TopicMessage, nowMs: number): void {
-    if (!message.isReliable || message.bytes.length > PROBE.bytesMax) return
+    if (!message.isReliable || message.bytes.length > PROBE.bytesMax) {
+      return
+    }
+
     this.#store.cache(message)
     this.#probe = { id: message.id, atMs: nowMs + PROBE.afterMs }
     this.#nextProbeAtMs = nowMs + this.#settings.probeMs
@@ -540,9 +680,11 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
 
   #shareOwn(message: TopicMessage, as: 'message' | 'unrelayed' | undefined): void {
     const isNew = message.isReliable && this.#store.cache(message)
-    for (const [to, { wantsBodies }] of this.#neighbours)
-      if (as !== undefined || (isNew && wantsBodies))
+    for (const [to, { wantsBodies }] of this.#neighbours) {
+      if (as !== undefined || (isNew && wantsBodies)) {
         this.#send(to, { kind: as ?? 'message', message })
+      }
+    }
   }
 
   #wake(nowMs: number): void {
@@ -550,20 +692,39 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     this.#outbox.wake(nowMs)
     this.#continuity.wake(nowMs)
     this.#confirmations.wake(nowMs)
-    if (nowMs >= this.#heartbeatAtMs) this.#announce()
+
+    if (nowMs >= this.#heartbeatAtMs) {
+      this.#announce()
+    }
+
     if (this.#probe !== undefined && nowMs >= this.#probe.atMs) {
-      for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#neighbours)
-        if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs)
+      for (const [neighbour, { isRelayPeer, linkedAtMs }] of this.#neighbours) {
+        if (isRelayPeer && linkedAtMs + 2 * PROBE.afterMs < nowMs) {
           this.#wants.request(neighbour, [this.#probe.id], nowMs)
+        }
+      }
+
       this.#probe = undefined
     }
+
     for (const [id, atMs] of this.#gaps) {
-      if (atMs > nowMs) break
+      if (atMs > nowMs) {
+        break
+      }
+
       this.#gaps.delete(id)
-      if (this.#outbox.isConnected) this.#stableAtMs = nowMs + this.#settings.stableMs
+
+      if (this.#outbox.isConnected) {
+        this.#stableAtMs = nowMs + this.#settings.stableMs
+      }
+
       this.#setMode(true, this.#isRelayPeer)
     }
-    if (nowMs < this.#stableAtMs) return
+
+    if (nowMs < this.#stableAtMs) {
+      return
+    }
+
     this.#stableAtMs = NEVER
     this.#setMode(false, this.#isRelayPeer)
   }
@@ -572,18 +733,32 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
     const unannounced = this.#unannounced
     this.#unannounced = []
     this.#heartbeatAtMs = NEVER
+
     for (const to of this.#neighbours.keys()) {
       const ids: string[] = []
-      for (const { id, skipped } of unannounced) if (!skipped.includes(to)) ids.push(id)
-      if (ids.length > 0) this.#emit({ kind: 'send', to, frames: idFrames('have', ids) })
+      for (const { id, skipped } of unannounced) {
+        if (!skipped.includes(to)) {
+          ids.push(id)
+        }
+      }
+
+      if (ids.length > 0) {
+        this.#emit({ kind: 'send', to, frames: idFrames('have', ids) })
+      }
     }
   }
 
   #setMode(wantsBodies: boolean, isRelayPeer: boolean): void {
-    if (wantsBodies === this.wantsBodies && isRelayPeer === this.#isRelayPeer) return
+    if (wantsBodies === this.wantsBodies && isRelayPeer === this.#isRelayPeer) {
+      return
+    }
+
     this.wantsBodies = wantsBodies
     this.#isRelayPeer = isRelayPeer
-    for (const to of this.#neighbours.keys()) this.#send(to, this.#modeFrame('bodies'))
+
+    for (const to of this.#neighbours.keys()) {
+      this.#send(to, this.#modeFrame('bodies'))
+    }
   }
 
   #modeFrame(kind: 'hello' | 'bodies'): TopicFrame {
@@ -591,6 +766,8 @@ export class Gossip implements Machine<GossipInput, GossipEffect> {
   }
 
   #send(to: string, ...frames: readonly TopicFrame[]): void {
-    if (frames.length > 0) this.#emit({ kind: 'send', to, frames })
+    if (frames.length > 0) {
+      this.#emit({ kind: 'send', to, frames })
+    }
   }
 }

@@ -109,19 +109,32 @@ export class Outbox {
     const entry: Entry = { message, publishedAtMs: nowMs, dueAtMs: NEVER, ...flags }
     this.#entries.set(message.id, entry)
     this.#toRelay([message])
-    if (!this.isConnected || message.priority === 'critical') this.#flood(entry)
+
+    if (!this.isConnected || message.priority === 'critical') {
+      this.#flood(entry)
+    }
     // The first message under a new key goes only to the relay, which decides whether we may
     // publish.
-    else if (this.size < SMALL_TOPIC_BELOW && message.session === this.#accepted)
+    else if (this.size < SMALL_TOPIC_BELOW && message.session === this.#accepted) {
       // Earlier messages go first, so that this one does not overtake them.
-      for (const each of this.#entries.values()) if (!each.isEchoed) this.#flood(each, 'message')
-    if (message.isReliable)
+      for (const each of this.#entries.values()) {
+        if (!each.isEchoed) {
+          this.#flood(each, 'message')
+        }
+      }
+    }
+
+    if (message.isReliable) {
       return this.#schedule(entry, nowMs + this.#ports.settings.relayTimeoutMs)
+    }
+
     this.#entries.delete(message.id)
   }
 
   cancel(id: string): void {
-    if (this.#entries.get(id)?.isSettled === false) this.#entries.delete(id)
+    if (this.#entries.get(id)?.isSettled === false) {
+      this.#entries.delete(id)
+    }
   }
 
   connected(): void {
@@ -133,15 +146,21 @@ export class Outbox {
     this.isConnected = false
     this.#sessionSentToRelay = undefined
     this.#answeredAtMs = 0
+
     for (const entry of this.#entries.values()) {
       entry.isConfirmed = false
-      if (!entry.isSettled || !entry.isEchoed) this.#flood(entry)
+      if (!entry.isSettled || !entry.isEchoed) {
+        this.#flood(entry)
+      }
     }
   }
 
   confirmed(id: string, nowMs: number): void {
     const entry = this.#entries.get(id)
-    if (entry === undefined || entry.isConfirmed) return
+    if (entry === undefined || entry.isConfirmed) {
+      return
+    }
+
     entry.isConfirmed = true
     this.#accepted = entry.message.session
     this.#settle(entry)
@@ -159,6 +178,7 @@ export class Outbox {
 
     const entry = this.#entries.get(id)
     this.#entries.delete(id)
+
     if (entry === undefined || entry.isSettled) {
       return
     }
@@ -173,6 +193,7 @@ export class Outbox {
     if (isRelayable(timeOf(id, edgeMs), edgeMs)) {
       this.#ports.emit({ kind: 'reconnect' })
     }
+
     this.#ports.emit({ kind: 'stale', id })
   }
 
@@ -182,7 +203,10 @@ export class Outbox {
    * unconfirmed messages with the key.
    */
   publisherKeyWanted(nowMs: number): void {
-    if (nowMs < this.#answeredAtMs + this.#ports.settings.relayTimeoutMs) return
+    if (nowMs < this.#answeredAtMs + this.#ports.settings.relayTimeoutMs) {
+      return
+    }
+
     this.#sessionSentToRelay = undefined
     this.#answeredAtMs = nowMs
     this.#toRelay(this.#unconfirmed())
@@ -191,14 +215,20 @@ export class Outbox {
   /** Records that a neighbour has received this message. */
   seenByNeighbour(id: string): void {
     const entry = this.#entries.get(id)
-    if (entry !== undefined) entry.isEchoed = true
+    if (entry !== undefined) {
+      entry.isEchoed = true
+    }
   }
 
   wake(nowMs: number): void {
     this.#sendUnreliable(nowMs)
 
-    if (nowMs < this.#entriesDueAtMs) return
+    if (nowMs < this.#entriesDueAtMs) {
+      return
+    }
+
     this.#entriesDueAtMs = NEVER
+
     for (const [id, entry] of this.#entries) {
       const dueAtMs = entry.dueAtMs <= nowMs ? this.#tryLinks(entry) : entry.dueAtMs
       if (dueAtMs > nowMs) {
@@ -207,6 +237,7 @@ export class Outbox {
       }
 
       this.#entries.delete(id)
+
       if (!entry.isSettled) {
         this.#ports.emit({ kind: 'stale', id })
       }
@@ -220,22 +251,32 @@ export class Outbox {
   #tryLinks(entry: Entry): number {
     const isEchoMissing =
       !entry.isEchoed && [...this.#ports.neighbours.values()].some(({ isRelayPeer }) => isRelayPeer)
-    if (!entry.isConfirmed || isEchoMissing) this.#flood(entry)
+    if (!entry.isConfirmed || isEchoMissing) {
+      this.#flood(entry)
+    }
+
     return entry.publishedAtMs + (entry.isConfirmed ? RESENT_MS : RELAYED_AGE_MAX_MS)
   }
 
   #toRelay(messages: readonly TopicMessage[]): void {
-    if (!this.isConnected || messages.length === 0) return
+    if (!this.isConnected || messages.length === 0) {
+      return
+    }
+
     const frames: TopicFrame[] = []
     for (const message of messages) {
       const publisherKey =
         message.session === this.#sessionSentToRelay
           ? undefined
           : this.#ports.publisherKeyOf(message.session)
-      if (publisherKey !== undefined) frames.push({ kind: 'publisherKey', publisherKey })
+      if (publisherKey !== undefined) {
+        frames.push({ kind: 'publisherKey', publisherKey })
+      }
+
       this.#sessionSentToRelay = message.session
       frames.push({ kind: 'message', message })
     }
+
     this.#ports.emit({ kind: 'send', to: RELAY, frames })
   }
 
@@ -243,23 +284,38 @@ export class Outbox {
   #unconfirmed(): TopicMessage[] {
     const messages: TopicMessage[] = []
     let cost = 0
+
     for (const { message, isConfirmed } of [...this.#entries.values()].reverse()) {
-      if (isConfirmed) continue
+      if (isConfirmed) {
+        continue
+      }
+
       cost += costOf(message)
-      if (cost > PUBLISH_RATE.burst) break
+
+      if (cost > PUBLISH_RATE.burst) {
+        break
+      }
+
       messages.unshift(message)
     }
+
     return messages
   }
 
   #flood(entry: Entry, as: 'message' | 'unrelayed' = 'unrelayed'): void {
-    if (entry.isFlooded) return
+    if (entry.isFlooded) {
+      return
+    }
+
     entry.isFlooded = true
     this.#ports.share(entry.message, as)
   }
 
   #settle(entry: Entry): void {
-    if (!entry.isSettled) this.#ports.emit({ kind: 'sent', id: entry.message.id })
+    if (!entry.isSettled) {
+      this.#ports.emit({ kind: 'sent', id: entry.message.id })
+    }
+
     entry.isSettled = true
   }
 

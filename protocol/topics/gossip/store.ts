@@ -36,7 +36,10 @@ export class MessageStore {
   }
 
   has(id: string): boolean {
-    if (this.#seen.has(id)) return true
+    if (this.#seen.has(id)) {
+      return true
+    }
+
     const upToMs = this.#forgottenUpToMs.get(sessionOf(id)) ?? this.#othersForgottenUpToMs
     return upToMs !== undefined && timeOf(id, upToMs) <= upToMs
   }
@@ -53,21 +56,34 @@ export class MessageStore {
 
   see(id: string, edgeMs: number): void {
     this.#seen.add(id)
-    if (Math.abs(edgeMs - this.#sweptAtMs) < AHEAD_MAX_MS) return
+
+    if (Math.abs(edgeMs - this.#sweptAtMs) < AHEAD_MAX_MS) {
+      return
+    }
+
     this.#sweptAtMs = edgeMs
+
     for (const seen of this.#seen) {
       const timeMs = timeOf(seen, edgeMs)
-      if (edgeMs - timeMs > AGE_MAX_MS) this.#forget(seen, timeMs)
+      if (edgeMs - timeMs > AGE_MAX_MS) {
+        this.#forget(seen, timeMs)
+      }
     }
   }
 
   /** Adds the message to the cache. Returns false if it was already there. */
   cache(message: TopicMessage): boolean {
-    if (this.#bodies.has(message.id)) return false
+    if (this.#bodies.has(message.id)) {
+      return false
+    }
+
     this.#bodies.set(message.id, message)
     this.#bytes += message.bytes.length
-    while (this.#bytes > this.#bytesMax)
+
+    while (this.#bytes > this.#bytesMax) {
       this.#deleteBody(this.#bodies.keys().next().value as string)
+    }
+
     return true
   }
 
@@ -78,6 +94,7 @@ export class MessageStore {
   #forget(id: string, timeMs: number): void {
     this.#seen.delete(id)
     this.#deleteBody(id)
+
     const session = sessionOf(id)
     this.#forgottenUpToMs.set(
       session,

@@ -49,6 +49,7 @@ export class UnreliablePacer {
     if (perSecond < PUBLISH_RATE.perSecond) {
       this.#pausedUntilMs = nowMs + Math.min(PAUSE_MAX_MS, (1_000 * costOf(message)) / perSecond)
     }
+
     return message
   }
 

@@ -247,7 +247,10 @@ class Subscribers<Socket> {
   /** Replaces any older socket with the same connection id. */
   add(socket: Socket, subscriber: Subscriber): void {
     const older = this.#byConnection.get(subscriber.connectionId)
-    if (older !== undefined) this.remove(older, 'superseded')
+    if (older !== undefined) {
+      this.remove(older, 'superseded')
+    }
+
     this.all.set(socket, subscriber)
     this.#byConnection.set(subscriber.connectionId, socket)
     this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) + 1)
@@ -255,19 +258,26 @@ class Subscribers<Socket> {
 
   remove(socket: Socket, code?: RefusalCode): void {
     const subscriber = this.all.get(socket)
-    if (subscriber === undefined) return
+    if (subscriber === undefined) {
+      return
+    }
+
     this.all.delete(socket)
     this.#slow.delete(socket)
     this.#byConnection.delete(subscriber.connectionId)
     this.#byRegion.set(subscriber.region, this.inRegion(subscriber.region) - 1)
     this.#onRemove(subscriber)
-    if (code !== undefined) this.#emit({ kind: 'close', socket, code })
+
+    if (code !== undefined) {
+      this.#emit({ kind: 'close', socket, code })
+    }
   }
 
   write(socket: Socket, frames: readonly TopicFrame[]): void {
     this.#check(socket)
-    if (this.all.has(socket) && frames.length > 0)
+    if (this.all.has(socket) && frames.length > 0) {
       this.#emit({ kind: 'write', sockets: [socket], frames })
+    }
   }
 
   /**
@@ -276,41 +286,61 @@ class Subscribers<Socket> {
    */
   writeAll(frames: readonly TopicFrame[]): void {
     const isDue = this.#uncheckedBytes >= CHECK_EVERY_BYTES
-    for (const socket of isDue ? this.all.keys() : this.#slow) this.#check(socket)
+    for (const socket of isDue ? this.all.keys() : this.#slow) {
+      this.#check(socket)
+    }
+
     this.#uncheckedBytes = (isDue ? 0 : this.#uncheckedBytes) + bytesOf(frames)
+
     const sockets = [...this.all.keys()]
-    if (this.#slow.size === 0) return this.#emit({ kind: 'write', sockets, frames })
+    if (this.#slow.size === 0) {
+      return this.#emit({ kind: 'write', sockets, frames })
+    }
+
     this.#emit({
       kind: 'write',
       sockets: sockets.filter((socket) => !this.#slow.has(socket)),
       frames,
     })
+
     const isSkipped = ({ isReliable, priority }: TopicMessage) => !isReliable || priority === 'low'
     const needed = frames.filter((frame) => frame.kind !== 'message' || !isSkipped(frame.message))
+
     if (
       frames.some(
         (frame) => frame.kind === 'message' && frame.message.isReliable && isSkipped(frame.message),
       )
-    )
+    ) {
       needed.push({ kind: 'missed' })
-    if (needed.length > 0) this.#emit({ kind: 'write', sockets: [...this.#slow], frames: needed })
+    }
+
+    if (needed.length > 0) {
+      this.#emit({ kind: 'write', sockets: [...this.#slow], frames: needed })
+    }
   }
 
   #check(socket: Socket): void {
     const bytes = this.#unreadBytes(socket)
-    if (bytes > UNREAD_BYTES.closed) this.remove(socket, 'slow-reader')
-    else if (bytes > UNREAD_BYTES.skipping && this.all.has(socket)) this.#slow.add(socket)
-    else this.#slow.delete(socket)
+    if (bytes > UNREAD_BYTES.closed) {
+      this.remove(socket, 'slow-reader')
+    } else if (bytes > UNREAD_BYTES.skipping && this.all.has(socket)) {
+      this.#slow.add(socket)
+    } else {
+      this.#slow.delete(socket)
+    }
   }
 }
 
 function bytesOf(frames: readonly TopicFrame[]): number {
   let bytes = 0
   for (const frame of frames) {
-    if (frame.kind === 'message') bytes += frame.message.bytes.length
-    else
+    if (frame.kind === 'message') {
+      bytes += frame.message.bytes.length
+    } else {
       bytes += frame.kind === 'publisherKey' ? frame.publisherKey.bytes.length : SMALL_FRAME_BYTES
+    }
   }
+
   return bytes
 }
 
@@ -396,11 +426,16 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         this.#hasLogChanged ||= publisherKey !== undefined
       },
     )
+
     for (const [socket, subscriber] of subscribers) {
       this.#subscribers.add(socket, subscriber)
       this.#restore(subscriber)
-      if (subscriber.log !== undefined) this.#logHolder = socket
+
+      if (subscriber.log !== undefined) {
+        this.#logHolder = socket
+      }
     }
+
     this.tree = new Tree(node, this.subscribers.size, settings.TOPIC_SOCKETS_MAX, stored)
     this.#isActive = stored?.isActive ?? false
     this.#hasCrashed = this.#isActive && this.subscribers.size === 0
@@ -422,7 +457,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   get wakeAtMs(): number | undefined {
-    if (this.#queue.length > 0) return this.#pausedUntilMs
+    if (this.#queue.length > 0) {
+      return this.#pausedUntilMs
+    }
+
     return this.#lossNotices.size > 0 ? Math.min(...this.#lossNotices.values()) : undefined
   }
 
@@ -437,20 +475,36 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const { tree } = this
     const { TOPIC_SOCKETS_MAX, TOPIC_REGION_MIN } = this.#settings
     const isFull = tree.localSize >= TOPIC_SOCKETS_MAX
+
     // The node that the Worker had cached may be full or empty by now. In that case the subscriber
     // starts again from the root, which keeps the tree shallow.
-    if (tree.node !== ROOT && redirect === undefined)
+    if (tree.node !== ROOT && redirect === undefined) {
       return isFull || tree.localSize === 0 ? { node: ROOT } : undefined
+    }
+
     let node: string | undefined
     if (tree.node === ROOT && region !== '' && tree.size + 1 >= SMALL_TOPIC_BELOW) {
       const home = this.subscribers.values().next().value?.region || undefined
       const isCrowded = isFull || this.#subscribers.inRegion(region) + 1 >= TOPIC_REGION_MIN
       node = tree.regionFor(region, home, isCrowded)
     }
-    if (node === region && !tree.regions.includes(region)) this.#evict(region)
-    if (isFull) node ??= tree.childWithCapacity()
-    if (node === undefined) return undefined
-    if (tree.isEmpty(node)) this.#newChildren.add(node)
+
+    if (node === region && !tree.regions.includes(region)) {
+      this.#evict(region)
+    }
+
+    if (isFull) {
+      node ??= tree.childWithCapacity()
+    }
+
+    if (node === undefined) {
+      return undefined
+    }
+
+    if (tree.isEmpty(node)) {
+      this.#newChildren.add(node)
+    }
+
     tree.expect(node, nowMs)
     return { node, outside: tree.tallyFor(node, nowMs).size }
   }
@@ -460,9 +514,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * reconnect to replays any messages that they miss in the meantime.
    */
   #evict(region?: string): void {
-    for (const [socket, subscriber] of this.subscribers)
-      if (region === undefined || subscriber.region === region)
+    for (const [socket, subscriber] of this.subscribers) {
+      if (region === undefined || subscriber.region === region) {
         this.#subscribers.remove(socket, 'edge-busy')
+      }
+    }
   }
 
   /** Returns the reply to a call, after `receive` has handled it. */
@@ -472,29 +528,47 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   receive(input: RelayInput<Socket>, nowMs: number): readonly RelayEffect<Socket>[] {
     const wasEmpty = this.tree.isEmpty()
+
     // A close event means that a socket survived, so the object was hibernating and did not crash.
-    if (this.#hasCrashed && input.kind !== 'leave') this.#lost(undefined, nowMs)
+    if (this.#hasCrashed && input.kind !== 'leave') {
+      this.#lost(undefined, nowMs)
+    }
+
     this.#hasCrashed = false
     this.#handle(input, nowMs)
+
     // The first flush after hibernation calls the neighbouring objects, so a sweep that changes
     // nothing would wake the whole tree.
     const isIdleSweep =
       input.kind === 'frame' && input.frame.kind === 'sweep' && this.#effects.length === 0
-    if (!isIdleSweep && (this.#queue.length === 0 || nowMs >= this.#pausedUntilMs))
+    if (!isIdleSweep && (this.#queue.length === 0 || nowMs >= this.#pausedUntilMs)) {
       this.#flush(input, nowMs)
+    }
+
     this.#countSockets()
-    if (wasEmpty !== this.tree.isEmpty())
+
+    if (wasEmpty !== this.tree.isEmpty()) {
       this.#updateCompleteness(input.kind === 'join' ? input.subscriber.joinedAtMs : nowMs)
-    if (this.#queue.length === 0) this.#saveLog(nowMs)
+    }
+
+    if (this.#queue.length === 0) {
+      this.#saveLog(nowMs)
+    }
+
     const isForwarding = this.#isActive && this.#queue.length + this.#openCalls > 0
     this.#isActive = this.subscribers.size > 0 || this.#lossNotices.size > 0 || isForwarding
+
     const row = this.tree.changedRow(this.#isActive)
-    if (row !== undefined) this.#effects.unshift({ kind: 'store', ...row })
+    if (row !== undefined) {
+      this.#effects.unshift({ kind: 'store', ...row })
+    }
+
     const effects = this.#effects
     this.#isVerifying = effects.some(
       (effect) => effect.kind === 'verify' && effect.message !== undefined,
     )
     this.#effects = []
+
     return effects
   }
 
@@ -505,19 +579,33 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         this.tree.outside = input.outside ?? this.tree.outside
         this.#countSockets()
         this.#subscribers.write(input.socket, [{ kind: 'size', size: this.tree.size }])
+
         return this.#sendGroups(input.socket, input.subscriber)
+
       case 'leave':
         return this.#leave(input.socket, input.attachment, nowMs)
+
       case 'frame':
         return this.#frame(input.socket, input.frame, input.maySend, nowMs)
+
       case 'verified':
-        if (input.message === undefined) return this.#acceptKey(input.socket, input.publisherKey)
+        if (input.message === undefined) {
+          return this.#acceptKey(input.socket, input.publisherKey)
+        }
         return this.#enqueue(input.message, this.#cacheKey(input.publisherKey), undefined, nowMs)
+
       case 'call':
         return this.#called(input.call, nowMs)
+
       case 'reply':
-        if (mustArrive(input.call)) this.#openCalls--
-        if (input.tally === undefined) return this.#callFailed(input.from, input.call, nowMs)
+        if (mustArrive(input.call)) {
+          this.#openCalls--
+        }
+
+        if (input.tally === undefined) {
+          return this.#callFailed(input.from, input.call, nowMs)
+        }
+
         return this.tree.update(input.from, input.tally, nowMs)
     }
   }
@@ -527,17 +615,23 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    * the attachment.
    */
   #leave(socket: Socket, attachment: Subscriber | undefined, nowMs: number): void {
-    if (attachment === undefined || this.subscribers.has(socket))
+    if (attachment === undefined || this.subscribers.has(socket)) {
       return this.#subscribers.remove(socket)
+    }
+
     this.#restore(attachment)
     this.#hasLogChanged ||= (attachment.log ?? attachment.publisherKey) !== undefined
-    if (attachment.log !== undefined) this.#updateCompleteness(nowMs)
+
+    if (attachment.log !== undefined) {
+      this.#updateCompleteness(nowMs)
+    }
   }
 
   #callFailed(node: string, call: RelayCall, nowMs: number): void {
     this.tree.callFailed(node)
-    if (mustArrive(call))
+    if (mustArrive(call)) {
       this.#lossNotices.set(node, this.#lossNotices.get(node) ?? nowMs + LOSS_NOTICE_EVERY_MS)
+    }
   }
 
   /**
@@ -550,9 +644,13 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #restore({ publisherKey, absentPublisherKeys = [], log }: Subscriber): void {
-    for (const each of [publisherKey ?? [], absentPublisherKeys].flat())
+    for (const each of [publisherKey ?? [], absentPublisherKeys].flat()) {
       this.#cacheKey(each).isAnnounced = true
-    if (log !== undefined) this.#log.restore(log)
+    }
+
+    if (log !== undefined) {
+      this.#log.restore(log)
+    }
   }
 
   /**
@@ -561,11 +659,18 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    */
   #saveLog(nowMs: number): void {
     const hasHolder = this.#logHolder !== undefined && this.subscribers.has(this.#logHolder)
-    if (hasHolder && !this.#hasLogChanged) return
+    if (hasHolder && !this.#hasLogChanged) {
+      return
+    }
+
     const socket = hasHolder ? this.#logHolder : this.subscribers.keys().next().value
-    if (socket === undefined) return
+    if (socket === undefined) {
+      return
+    }
+
     const subscriber = this.subscribers.get(socket) as Subscriber
     subscriber.log = this.#log.snapshot(nowMs, HIBERNATED_LOG_BYTES_MAX)
+
     const usedBytes =
       subscriber.log.bytes.length +
       (subscriber.publisherKey?.bytes.length ?? 0) +
@@ -591,12 +696,16 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         .map(({ session }) => session)
         .reverse(),
     )
-    for (const { publisherKey } of this.subscribers.values())
+
+    for (const { publisherKey } of this.subscribers.values()) {
       absent.delete(publisherKey?.session ?? '')
+    }
+
     const publisherKeys = [...absent].flatMap(
       (session) => this.#publisherKeys.get(session)?.publisherKey ?? [],
     )
     let freeBytes = bytesMax
+
     return publisherKeys.filter(({ bytes }) => {
       freeBytes -= bytes.length + ATTACHED_KEY_FIELDS_BYTES
       return freeBytes >= 0
@@ -609,30 +718,50 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
 
   #frame(socket: Socket, frame: TopicFrame, maySend: boolean, nowMs: number): void {
     const subscriber = this.subscribers.get(socket)
-    if (subscriber === undefined) return
+    if (subscriber === undefined) {
+      return
+    }
+
     // The token bucket is not saved, because it refills before the object can hibernate.
     const paid = take(subscriber.paidUntilMs, SOCKET_RATE, this.#costOf(frame), nowMs)
-    if (!paid.ok) return this.#subscribers.remove(socket, 'flooding')
+    if (!paid.ok) {
+      return this.#subscribers.remove(socket, 'flooding')
+    }
+
     subscriber.paidUntilMs = paid.paidUntilMs
+
     switch (frame.kind) {
       case 'message':
         return this.#publish(socket, subscriber, frame.message, maySend, nowMs)
+
       case 'publisherKey':
-        if (!maySend && frame.publisherKey.peer === subscriber.peer) return
-        if (this.#isVerified(frame.publisherKey)) return this.#acceptKey(socket, frame.publisherKey)
-        return void this.#effects.push({ kind: 'verify', socket, publisherKey: frame.publisherKey })
+        if (!maySend && frame.publisherKey.peer === subscriber.peer) {
+          return
+        }
+
+        if (this.#isVerified(frame.publisherKey)) {
+          return this.#acceptKey(socket, frame.publisherKey)
+        }
+
+        this.#effects.push({ kind: 'verify', socket, publisherKey: frame.publisherKey })
+        return
+
       case 'wantPublisherKey': {
         const publisherKey = this.#publisherKeys.get(frame.session)?.publisherKey
         return (
           publisherKey && this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
         )
       }
+
       case 'wantGroups':
         return this.#sendGroups(socket, subscriber)
+
       case 'resume':
         return this.#replay(socket, frame.sinceMs, nowMs)
+
       case 'sweep':
         return // The host looks for silent sockets before it dispatches any frame.
+
       default:
         return this.#subscribers.remove(socket, 'unexpected')
     }
@@ -644,9 +773,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
   }
 
   #costOf(frame: TopicFrame): number {
-    if (frame.kind === 'message') return costOf(frame.message)
-    if (frame.kind === 'publisherKey' && !this.#isVerified(frame.publisherKey))
+    if (frame.kind === 'message') {
+      return costOf(frame.message)
+    }
+
+    if (frame.kind === 'publisherKey' && !this.#isVerified(frame.publisherKey)) {
       return FRAME_COST.newPublisherKey
+    }
+
     return FRAME_COST[frame.kind as keyof typeof FRAME_COST] ?? FRAME_COST.other
   }
 
@@ -665,18 +799,31 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const refuse = (reason: RefusalReason, retryAfterMs = 0) =>
       this.#subscribers.write(socket, [{ kind: 'refused', id, reason, retryAfterMs }])
     const known = this.#publisherKeys.get(session)
-    if (!maySend && (known?.publisherKey.peer ?? subscriber.peer) === subscriber.peer)
+    if (!maySend && (known?.publisherKey.peer ?? subscriber.peer) === subscriber.peer) {
       return refuse('not-allowed')
-    if (this.#log.has(id)) return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
+    }
+
+    if (this.#log.has(id)) {
+      return this.#subscribers.write(socket, [{ kind: 'have', ids: [id] }])
+    }
+
     // Check the timestamp before requesting the key. A closed edge never accepts the key of a
     // publisher whose clock is ahead, so that publisher must be told that its message is stale.
     const timeMs = timeOf(id, nowMs)
-    if (!isRelayable(timeMs, nowMs)) return refuse('stale')
-    if (known === undefined)
+    if (!isRelayable(timeMs, nowMs)) {
+      return refuse('stale')
+    }
+
+    if (known === undefined) {
       return this.#subscribers.write(socket, [{ kind: 'wantPublisherKey', session }])
+    }
+
     const { publisherKey, isAnnounced } = known
     const lifeMs = publisherKey.expiresAtMs - timeMs
-    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) return refuse('stale')
+    if (lifeMs < 0 || lifeMs > PUBLISHER_KEY_LIFETIME_MS) {
+      return refuse('stale')
+    }
+
     // Forwarded messages have a separate rate limit, so that they cannot use up the subscriber's
     // own.
     const sender =
@@ -685,23 +832,34 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         : `${subscriber.address} for others`
     const cost = costOf(message) + (isAnnounced ? 0 : costOf(publisherKey))
     const waitMs = this.#rate.take(sender, message, cost, nowMs)
-    if (waitMs > 0) return refuse('rate-limited', waitMs)
+    if (waitMs > 0) {
+      return refuse('rate-limited', waitMs)
+    }
+
     this.#effects.push({ kind: 'verify', socket, publisherKey, message })
   }
 
   #acceptKey(socket: Socket, publisherKey: PublisherKey): void {
     const isAnnounced = this.#publisherKeys.get(publisherKey.session)?.isAnnounced ?? false
     this.#publisherKeys.set(publisherKey.session, { publisherKey, isAnnounced })
+
     const subscriber = this.subscribers.get(socket)
-    if (subscriber?.peer !== publisherKey.peer) return
+    if (subscriber?.peer !== publisherKey.peer) {
+      return
+    }
+
     subscriber.publisherKey = publisherKey
+
     // The new key needs space on the attachment, and may replace a key that logged messages still
     // need. Saving the log again solves both problems.
     subscriber.absentPublisherKeys = []
     this.#hasLogChanged = true
+
     // Return the endorsed key, so that the publisher can present it to neighbours that request it.
-    if (publisherKey.bytes.length > PUBLISHER_KEY_BYTES)
+    if (publisherKey.bytes.length > PUBLISHER_KEY_BYTES) {
       this.#subscribers.write(socket, [{ kind: 'publisherKey', publisherKey }])
+    }
+
     this.#effects.push({ kind: 'save', socket, subscriber })
   }
 
@@ -711,19 +869,28 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       isAnnounced: false,
     }
     this.#publisherKeys.set(publisherKey.session, known)
+
     return known
   }
 
   #called(call: RelayCall, nowMs: number): void {
     this.tree.update(call.from, call, nowMs)
-    if (call.mustMerge && this.tree.objects === 1) this.#evict()
+
+    if (call.mustMerge && this.tree.objects === 1) {
+      this.#evict()
+    }
+
     const publisherKeys = new Map(
       call.publisherKeys.map((publisherKey) => [
         publisherKey.session,
         this.#cacheKey(publisherKey),
       ]),
     )
-    if (call.hasLost) this.#lost(call, nowMs)
+
+    if (call.hasLost) {
+      this.#lost(call, nowMs)
+    }
+
     for (const message of call.messages) {
       // A duplicate means that the caller timed out and retried. The caller will not retry again,
       // so this object marks itself as active in order to detect its own crash.
@@ -731,10 +898,17 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       this.#rate.count(message, costOf(message), nowMs)
       this.#enqueue(message, publisherKeys.get(message.session) as KnownPublisherKey, call, nowMs)
     }
+
     // Restore the log last, because it contains this call's messages, which would otherwise count
     // as duplicates.
-    if (call.log === undefined) return
-    if (this.tree.isEmpty()) this.#log.completeSinceMs = NEVER
+    if (call.log === undefined) {
+      return
+    }
+
+    if (this.tree.isEmpty()) {
+      this.#log.completeSinceMs = NEVER
+    }
+
     this.#log.restore(call.log)
     this.#hasLogChanged = true
   }
@@ -747,8 +921,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     this.#log.completeSinceMs = Math.max(this.#log.completeSinceMs, nowMs)
     this.#hasLogChanged = true
     this.#subscribers.writeAll([{ kind: 'missed' }])
-    for (const node of this.tree.nextHops(call?.from, call?.regions ?? []))
+
+    for (const node of this.tree.nextHops(call?.from, call?.regions ?? [])) {
       this.#lossNotices.set(node, nowMs)
+    }
   }
 
   #enqueue(
@@ -757,7 +933,10 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     call: Queued['call'],
     nowMs: number,
   ): void {
-    if (this.#log.has(message.id)) return
+    if (this.#log.has(message.id)) {
+      return
+    }
+
     this.#log.add(message, nowMs)
     this.#hasLogChanged ||= message.isReliable
     this.#queue.push({ message, known, call })
@@ -768,6 +947,7 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const queue = this.#queue
     this.#queue = []
     this.#countSockets()
+
     const calls = this.#callOthers(queue, cause, nowMs)
     const frames: TopicFrame[] = []
     const { size } = this.tree
@@ -777,18 +957,26 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
       frames.push({ kind: 'size', size })
       this.#announcedSize = size
     }
+
     for (const { message, known } of queue) {
       const isNew =
         known.publisherKey.expiresAtMs - PUBLISHER_KEY_LIFETIME_MS > nowMs - NEW_PUBLISHER_KEY_MS
-      if (isNew && !known.isAnnounced)
+      if (isNew && !known.isAnnounced) {
         frames.push({ kind: 'publisherKey', publisherKey: known.publisherKey })
+      }
+
       known.isAnnounced = true
       frames.push({ kind: 'message', message })
     }
-    if (frames.length > 0) this.#subscribers.writeAll(frames)
+
+    if (frames.length > 0) {
+      this.#subscribers.writeAll(frames)
+    }
+
     const pauseMs = (this.subscribers.size * this.#settings.TOPIC_PAUSE_MICROSECONDS) / 1_000
-    if (queue.length > 0 && this.subscribers.size > 0)
+    if (queue.length > 0 && this.subscribers.size > 0) {
       this.#pausedUntilMs = nowMs + pauseMs + calls * CALL_PAUSE_MS
+    }
   }
 
   /**
@@ -797,18 +985,33 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
    */
   #callOthers(queue: readonly Queued[], cause: RelayInput<Socket>, nowMs: number): number {
     const batches = new Map<string, Queued[]>()
-    for (const queued of queue)
-      for (const node of this.tree.nextHops(queued.call?.from, queued.call?.regions ?? []))
+    for (const queued of queue) {
+      for (const node of this.tree.nextHops(queued.call?.from, queued.call?.regions ?? [])) {
         batches.get(node)?.push(queued) ?? batches.set(node, [queued])
+      }
+    }
+
     // An object that has just called us needs no separate call, because our reply carries the
     // subscriber count. After a failed call, we wait for a later event before we send counts again.
     const hasFailed = cause.kind === 'reply' && cause.tally === undefined
-    for (const node of hasFailed ? [] : this.tree.outdated(nowMs))
-      if (!batches.has(node) && (cause.kind !== 'call' || cause.call.from !== node))
+    for (const node of hasFailed ? [] : this.tree.outdated(nowMs)) {
+      if (!batches.has(node) && (cause.kind !== 'call' || cause.call.from !== node)) {
         batches.set(node, [])
-    for (const [node, atMs] of this.#lossNotices)
-      if (atMs <= nowMs && !batches.has(node)) batches.set(node, [])
-    for (const node of this.#newChildren) if (!batches.has(node)) batches.set(node, [])
+      }
+    }
+
+    for (const [node, atMs] of this.#lossNotices) {
+      if (atMs <= nowMs && !batches.has(node)) {
+        batches.set(node, [])
+      }
+    }
+
+    for (const node of this.#newChildren) {
+      if (!batches.has(node)) {
+        batches.set(node, [])
+      }
+    }
+
     for (const [to, batch] of batches) {
       const messages = batch.map(({ message }) => message)
       const log = this.#newChildren.delete(to) ? this.#log.snapshot(nowMs) : undefined
@@ -826,9 +1029,14 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
         hasLost: this.#lossNotices.delete(to),
         log,
       }
-      if (mustArrive(call)) this.#openCalls++
+
+      if (mustArrive(call)) {
+        this.#openCalls++
+      }
+
       this.#effects.push({ kind: 'call', to, call })
     }
+
     return batches.size
   }
 
@@ -840,7 +1048,11 @@ export class Relay<Socket> implements Machine<RelayInput<Socket>, RelayEffect<So
     const frames = this.#log
       .since(sinceMs, nowMs)
       .map((message): TopicFrame => ({ kind: 'message', message }))
-    if (!this.#log.covers(sinceMs, nowMs)) frames.push({ kind: 'missed' })
+
+    if (!this.#log.covers(sinceMs, nowMs)) {
+      frames.push({ kind: 'missed' })
+    }
+
     this.#subscribers.write(socket, [...frames, { kind: 'replayed' }])
   }
 }

@@ -56,8 +56,12 @@ export class ReplayLog {
 
     this.#entries.set(message.id, { message, atMs })
     this.#bytes += message.bytes.length
+
     for (const [id, oldest] of this.#entries) {
-      if (this.#entries.size <= REPLAY_MAX.messages && this.#bytes <= REPLAY_MAX.bytes) break
+      if (this.#entries.size <= REPLAY_MAX.messages && this.#bytes <= REPLAY_MAX.bytes) {
+        break
+      }
+
       this.#entries.delete(id)
       this.#bytes -= oldest.message.bytes.length
       this.completeSinceMs = Math.max(this.completeSinceMs, oldest.atMs + 1)
@@ -85,12 +89,21 @@ export class ReplayLog {
     let { completeSinceMs } = this
     let bytes = 0
     const included: Entry[] = []
+
     for (const entry of [...this.#entries.values()].reverse()) {
-      if (entry.atMs < nowMs - REPLAY_MS) continue
+      if (entry.atMs < nowMs - REPLAY_MS) {
+        continue
+      }
+
       bytes += ENTRY_HEADER_BYTES + entry.message.bytes.length
-      if (bytes <= bytesMax) included.push(entry)
-      else completeSinceMs = Math.max(completeSinceMs, entry.atMs + 1)
+
+      if (bytes <= bytesMax) {
+        included.push(entry)
+      } else {
+        completeSinceMs = Math.max(completeSinceMs, entry.atMs + 1)
+      }
     }
+
     // The bytes are copied, because serializing a view would include the writer's whole buffer.
     return { completeSinceMs, bytes: t.encode(t.list(ENTRY), included.reverse()).slice() }
   }
@@ -101,7 +114,10 @@ export class ReplayLog {
    */
   restore({ completeSinceMs, bytes }: LogSnapshot): void {
     this.completeSinceMs = Math.min(this.completeSinceMs, completeSinceMs)
-    for (const { message, atMs } of t.decode(t.list(ENTRY), bytes))
-      if (!this.has(message.id)) this.add(message, atMs)
+    for (const { message, atMs } of t.decode(t.list(ENTRY), bytes)) {
+      if (!this.has(message.id)) {
+        this.add(message, atMs)
+      }
+    }
   }
 }

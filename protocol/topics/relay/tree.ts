@@ -106,9 +106,14 @@ export class Tree {
     this.#stored = stored
     this.outside = stored?.outside ?? 0
     this.#siblings = stored?.regions ?? []
-    for (const [child, size, objects] of stored?.children ?? [])
+
+    for (const [child, size, objects] of stored?.children ?? []) {
       this.#children.set(child, { size, objects, retainedUntilMs: 0 })
-    if (this.#parent !== undefined && stored === undefined) this.#reported.set(this.#parent, 0)
+    }
+
+    if (this.#parent !== undefined && stored === undefined) {
+      this.#reported.set(this.#parent, 0)
+    }
   }
 
   get size(): number {
@@ -117,7 +122,10 @@ export class Tree {
 
   get objects(): number {
     let objects = 1
-    for (const child of this.#children.values()) objects += child.objects
+    for (const child of this.#children.values()) {
+      objects += child.objects
+    }
+
     return objects
   }
 
@@ -127,7 +135,10 @@ export class Tree {
 
   get #inside(): number {
     let size = this.localSize
-    for (const child of this.#children.values()) size += child.size
+    for (const child of this.#children.values()) {
+      size += child.size
+    }
+
     return size
   }
 
@@ -141,6 +152,7 @@ export class Tree {
     const below = [...this.#children.keys()].filter(
       (child) => child !== from && !covered.includes(child),
     )
+
     return [...above, ...below]
   }
 
@@ -150,22 +162,31 @@ export class Tree {
     const nodes = [...this.#children.keys()].filter((child) =>
       hasDrifted(size, this.#reported.get(child)),
     )
-    if (this.#parent === undefined) return nodes
+
+    if (this.#parent === undefined) {
+      return nodes
+    }
+
     const inside = this.#inside
     const isDue =
       hasDrifted(inside, this.#reported.get(this.#parent)) ||
       (inside > 0 && nowMs >= this.#repeatAtMs)
+
     return isDue ? [this.#parent, ...nodes] : nodes
   }
 
   tallyFor(node: string, nowMs: number): Tally {
     const child = this.#children.get(node)
     const isBelow = parentOf(node) === this.node
-    if (isBelow) this.#reported.set(node, this.size)
+    if (isBelow) {
+      this.#reported.set(node, this.size)
+    }
+
     if (node === this.#parent) {
       this.#reported.set(node, this.#inside)
       this.#repeatAtMs = nowMs + COUNT_REPEAT_MS
     }
+
     const size = isBelow ? this.size - (child?.size ?? 0) : this.#inside
     return { size, objects: this.objects, regions: this.regions }
   }
@@ -173,12 +194,16 @@ export class Tree {
   update(node: string, { size, objects, regions }: Tally, nowMs: number): void {
     if (node === this.#parent) {
       this.outside = size
-      if (isRegion(this.node)) this.#siblings = regions.filter((region) => region !== this.node)
+      if (isRegion(this.node)) {
+        this.#siblings = regions.filter((region) => region !== this.node)
+      }
     } else if (parentOf(node) === this.node) {
       const retainedUntilMs = this.#children.get(node)?.retainedUntilMs ?? 0
-      if (size > 0 || nowMs < retainedUntilMs)
+      if (size > 0 || nowMs < retainedUntilMs) {
         this.#children.set(node, { size, objects, retainedUntilMs })
-      else this.#children.delete(node)
+      } else {
+        this.#children.delete(node)
+      }
     }
   }
 
@@ -187,7 +212,9 @@ export class Tree {
    * arrived, so we resend it on the next event.
    */
   callFailed(node: string): void {
-    if (node === this.#parent) this.#repeatAtMs = 0
+    if (node === this.#parent) {
+      this.#repeatAtMs = 0
+    }
   }
 
   /**
@@ -195,10 +222,19 @@ export class Tree {
    * the subscriber stays in the root's own subtree.
    */
   regionFor(region: Region, home: Region | undefined, isCrowded: boolean): string | undefined {
-    if (this.#children.has(region)) return region
-    if (region === home || !isCrowded) return undefined
+    if (this.#children.has(region)) {
+      return region
+    }
+
+    if (region === home || !isCrowded) {
+      return undefined
+    }
+
     const regions = this.regions as readonly Region[]
-    if (regions.length + 1 < BRANCHES_MAX) return region
+    if (regions.length + 1 < BRANCHES_MAX) {
+      return region
+    }
+
     const [nearest] = [...(home === undefined ? [] : [home]), ...regions].sort(
       (a, b) => milesBetween(region, a) - milesBetween(region, b),
     )
@@ -211,13 +247,17 @@ export class Tree {
    */
   childWithCapacity(): string {
     const names = Array.from({ length: BRANCHES_MAX }, (_, i) => `${this.node}.${i + 1}`)
+
     // Prefer existing children, because a new one cannot replay what a subscriber missed while
     // reconnecting.
     names.sort((a, b) => Number(this.#children.has(b)) - Number(this.#children.has(a)))
+
     for (let objects = 1; ; objects = objects * BRANCHES_MAX + 1) {
       const capacity = objects * Math.floor(this.#socketsMax * CHILD_FILL)
       const child = names.find((name) => (this.#children.get(name)?.size ?? 0) < capacity)
-      if (child !== undefined) return child
+      if (child !== undefined) {
+        return child
+      }
     }
   }
 
@@ -228,8 +268,11 @@ export class Tree {
   childToMerge(nowMs: number): string | undefined {
     for (const [node, { size, objects, retainedUntilMs }] of this.#children) {
       const fits = objects === 1 && this.localSize + size <= this.#socketsMax * MERGE_FILL
-      if (fits && !isRegion(node) && nowMs >= retainedUntilMs) return node
+      if (fits && !isRegion(node) && nowMs >= retainedUntilMs) {
+        return node
+      }
     }
+
     return undefined
   }
 
@@ -263,14 +306,17 @@ export class Tree {
     const isNeeded = this.#children.size > 0 || (this.#parent !== undefined && isActive)
     if (
       isNeeded ? before?.isActive === isActive && !this.#differsFrom(before) : before === undefined
-    )
+    ) {
       return undefined
+    }
+
     const children = [...this.#children].map(
       ([node, { size, objects }]) => [node, size, objects] as const,
     )
     this.#stored = isNeeded
       ? { children, outside: this.outside, regions: this.#siblings, isActive }
       : undefined
+
     return { stored: this.#stored }
   }
 

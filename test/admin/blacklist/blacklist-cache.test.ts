@@ -47,7 +47,11 @@ describe('a cached list', () => {
   it('is evicted when the cache holds too many lists', () => {
     const cache = new BlacklistCache()
     cache.of('first').update(list, NOW)
-    for (let n = 1; n < COPIES_MAX; n++) cache.of(`${n}`)
+
+    for (let n = 1; n < COPIES_MAX; n++) {
+      cache.of(`${n}`)
+    }
+
     expect(cache.of('first').version).toBe('a')
     cache.of('one more')
     expect(cache.of('first').version).toBeUndefined()
@@ -66,7 +70,10 @@ describe('a table of rate limit buckets', () => {
 
   it('allows a burst and then a steady rate, separately for each name', () => {
     const buckets = new BucketTable(10)
-    for (let n = 0; n < 20; n++) expect(buckets.take('a', rate, NOW).ok).toBe(true)
+    for (let n = 0; n < 20; n++) {
+      expect(buckets.take('a', rate, NOW).ok).toBe(true)
+    }
+
     expect(buckets.take('a', rate, NOW)).toEqual({ ok: false, retryAfterMs: 100 })
     expect([buckets.waitMs('a', rate, NOW), buckets.waitMs('b', rate, NOW)]).toEqual([100, 0])
     expect(buckets.take('b', rate, NOW).ok).toBe(true)
@@ -76,10 +83,18 @@ describe('a table of rate limit buckets', () => {
   it('reserves part of the burst for urgent requests', () => {
     const buckets = new BucketTable(10)
     let low = 0
-    while (buckets.take('a', rate, NOW, 0.5).ok) low++
+
+    while (buckets.take('a', rate, NOW, 0.5).ok) {
+      low++
+    }
+
     expect(low).toBe(10)
     let critical = 0
-    while (buckets.take('a', rate, NOW, 1).ok) critical++
+
+    while (buckets.take('a', rate, NOW, 1).ok) {
+      critical++
+    }
+
     expect(critical).toBe(10)
   })
 
@@ -87,7 +102,11 @@ describe('a table of rate limit buckets', () => {
     const buckets = new BucketTable(10)
     const used = (nowMs: number) => buckets.used('a', rate, nowMs)
     expect(used(NOW)).toBe(0)
-    for (let n = 0; n < 5; n++) buckets.take('a', rate, NOW)
+
+    for (let n = 0; n < 5; n++) {
+      buckets.take('a', rate, NOW)
+    }
+
     expect([used(NOW), used(NOW + 100), used(NOW + 9_999)]).toEqual([0.25, 0.2, 0])
     buckets.take('b', rate, NOW, 1, 40)
     expect(buckets.used('b', rate, NOW)).toBe(1)
@@ -95,7 +114,10 @@ describe('a table of rate limit buckets', () => {
 
   it('evicts the least recently used bucket', () => {
     const buckets = new BucketTable(2)
-    for (const name of ['a', 'b', 'a', 'c']) buckets.take(name, rate, NOW)
+    for (const name of ['a', 'b', 'a', 'c']) {
+      buckets.take(name, rate, NOW)
+    }
+
     expect(['a', 'b', 'c'].map((name) => buckets.used(name, rate, NOW) > 0)).toEqual([
       true,
       false,
@@ -105,10 +127,17 @@ describe('a table of rate limit buckets', () => {
 
   it('evicts unused buckets first, and never holds more than the maximum number of buckets', () => {
     const buckets = new BucketTable(3)
-    for (let n = 0; n < 100; n++) buckets.take(`${n}`, rate, NOW + n)
+    for (let n = 0; n < 100; n++) {
+      buckets.take(`${n}`, rate, NOW + n)
+    }
+
     expect(buckets.size).toBeLessThanOrEqual(3)
     const kept = new BucketTable(2)
-    for (let n = 0; n < 20; n++) kept.take('flooder', rate, NOW)
+
+    for (let n = 0; n < 20; n++) {
+      kept.take('flooder', rate, NOW)
+    }
+
     kept.take('a', rate, NOW)
     kept.take('b', rate, NOW + 200)
     expect(kept.take('flooder', rate, NOW + 200)).toMatchObject({ ok: true })

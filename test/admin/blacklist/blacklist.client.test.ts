@@ -19,6 +19,7 @@ async function blacklist(id: string, untilMs: number): Promise<void> {
     headers: { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' },
     body: JSON.stringify({ network: 'demo', id, reason: 'admin', untilMs }),
   })
+
   expect(status).toBe(201)
 }
 
@@ -27,6 +28,7 @@ it('join() rejects with the end time of the ban, whether or not the blacklisted 
   await (await alice.join('lobby')).close()
   await using mallory = await connect(edge.url, { network: 'demo' })
   const untilMs = Math.floor(Date.now() / 1_000) * 1_000 + 3_600_000
+
   for (const client of [mallory, alice]) {
     await blacklist(client.id, untilMs)
     const error = await client.join('lobby').catch((problem: WaypostError) => problem)
@@ -38,6 +40,7 @@ it('join() rejects with the end time of the ban, whether or not the blacklisted 
       Math.abs(Date.now() + Number((error as WaypostError).retryAfterMs) - untilMs),
     ).toBeLessThan(10_000)
   }
+
   await using bob = await connect(edge.url, { network: 'demo' })
   expect((await bob.join('lobby')).state).toBe('connected')
 })

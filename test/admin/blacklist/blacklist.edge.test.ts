@@ -52,6 +52,7 @@ describe('a peer that an administrator has banned', () => {
         offences: {},
         note: 'spoke of nothing else',
       }
+
       expect([status, body]).toEqual([201, entry])
       expect((await asAdmin('GET', `/network/blacklist?network=${network}`)).body).toEqual({
         network,
@@ -85,6 +86,7 @@ describe('a peer that an administrator has banned', () => {
       await mallory.welcomed()
       const home = await MailSocket.owner(owner)
       await home.next('ready')
+
       // This bans the peer without notifying the room, as happens when another object reports the
       // peer.
       await blacklistClient(env as never, network).list(owner.id, {
@@ -110,14 +112,18 @@ describe('a peer that an administrator has banned', () => {
     const alice = await RoomSocket.join('hall', owner.id, { network })
     const home = await MailSocket.owner(owner)
     await Promise.all([mallory.welcomed(), alice.welcomed(), home.next('ready')])
+
     // This bans the peer without notifying the room, as happens when another object reports the
     // peer.
     await blacklistClient(env as never, network).list(peer, { reason: 'flooding', untilMs: null })
     const now = Date.now.bind(Date)
     const clock = vi.spyOn(Date, 'now').mockImplementation(() => now() + COPY_FRESH_MS)
     onTestFinished(() => clock.mockRestore())
-    for (let n = 0; n < MESSAGES_PER_CHECK; n++)
+
+    for (let n = 0; n < MESSAGES_PER_CHECK; n++) {
       alice.send({ kind: 'relay', address: 0, payload: Uint8Array.of(1) })
+    }
+
     expect(await mallory.closing()).toMatchObject(BLACKLISTED)
     expect((await alice.next('left')).reason).toBe('revoked')
     await (await MailSocket.owner(owner)).next('ready')
@@ -156,6 +162,7 @@ describe('a peer that an administrator has banned', () => {
         'Sec-WebSocket-Protocol': SUBPROTOCOL,
         [JOIN_HEADER]: toBase64url(encode(joinOf(peer))),
       }
+
       const url = new URL('https://edge.example/')
       setSocketCaller(url, { peer: toBase64url(peer) })
       const enters = () => roomObject('direct', network).fetch(url, { headers } as never)
@@ -173,10 +180,18 @@ describe('a peer that commits offences', () => {
       const [peer, network] = [newPeer(), 'offenders']
       const mallory = await RoomSocket.join('slips', peer, { network })
       await mallory.welcomed()
-      for (let n = 0; n < SLIPS; n++) mallory.sendBytes(Uint8Array.of(0xee, n))
+
+      for (let n = 0; n < SLIPS; n++) {
+        mallory.sendBytes(Uint8Array.of(0xee, n))
+      }
+
       await mallory.settled()
       expect(await isListed(peer, network)).toBe(false)
-      for (let n = 0; n < 4 * SLIPS; n++) mallory.sendBytes(Uint8Array.of(0xee, n))
+
+      for (let n = 0; n < 4 * SLIPS; n++) {
+        mallory.sendBytes(Uint8Array.of(0xee, n))
+      }
+
       expect(await mallory.closing()).toMatchObject(BLACKLISTED)
       const { body } = await asAdmin('GET', `/network/blacklist?network=${network}`)
       expect(body.entries).toMatchObject([
@@ -187,6 +202,7 @@ describe('a peer that commits offences', () => {
           offences: { malformed: 50 },
         },
       ])
+
       const [{ sinceMs, untilMs }] = body.entries as [{ sinceMs: number; untilMs: number }]
       expect(untilMs - sinceMs).toBe(60_000)
     }))
@@ -196,18 +212,24 @@ describe('a peer that commits offences', () => {
       const [peer, network] = [newPeer(), 'flooders']
       const mallory = await RoomSocket.join('flood', peer, { network })
       await mallory.welcomed()
+
       // The clock is frozen, so that even on a slow machine all messages arrive within the same
       // second.
       const clock = vi.spyOn(Date, 'now').mockReturnValue(Date.now())
-      for (let n = 0; n < 1_010; n++) mallory.sendBytes(Uint8Array.of(0x20, 0, 0, 0, 0))
+      for (let n = 0; n < 1_010; n++) {
+        mallory.sendBytes(Uint8Array.of(0x20, 0, 0, 0, 0))
+      }
+
       expect((await mallory.closing()).reason).toBe('flooding')
       await expect.poll(() => isListed(peer, network)).toBe(true)
+
       // With the clock frozen, the room still considers the empty blacklist that it fetched earlier
       // to be fresh.
       const enters = async () => {
         const again = await RoomSocket.join('flood', peer, { network })
         return (await again.closing()).reason
       }
+
       // The first attempt may be admitted and then disconnected. The second is refused, because the
       // room now knows of the ban.
       expect(await enters()).toBe('blacklisted')
@@ -218,7 +240,10 @@ describe('a peer that commits offences', () => {
 
   it('is banned for storing DHT records under the wrong key', async () => {
     const peer = await newIdentity()
-    for (let n = 0; n < 6; n++) expect(await badlyPut(peer)).toBe('wrong-key')
+    for (let n = 0; n < 6; n++) {
+      expect(await badlyPut(peer)).toBe('wrong-key')
+    }
+
     await expect.poll(() => isListed(peer.id, 'default')).toBe(true)
   })
 
@@ -228,11 +253,13 @@ describe('a peer that commits offences', () => {
       network,
       secret: 'B'.repeat(44),
     })
+
     for (let n = 0; n < 12; n++) {
       const socket = RoomSocket.of(await upgrade(`/v1/rooms/framing?network=${network}`, offered))
       socket.sendBytes(Uint8Array.of(0xee))
       expect((await socket.closing()).reason).toBe('pass-forged')
     }
+
     expect(await isListed(peer, network)).toBe(false)
   })
 })
@@ -246,6 +273,7 @@ async function badlyPut(as: Awaited<ReturnType<typeof newIdentity>>): Promise<st
       body: randomBytes(20),
     } as Parameters<typeof ask>[1],
   )
+
   return ((await response.json()) as { error: { code: string } }).error.code
 }
 
@@ -277,6 +305,7 @@ describe('admin routes', () => {
       const from = { 'CF-Connecting-IP': '198.51.100.7' }
       const guess = (token: string) =>
         asAdmin('GET', '/network/audit', undefined, { ...from, Authorization: `Bearer ${token}` })
+
       for (let n = 0; n < 15; n++) {
         expect((await guess(`${n}`)).status).toBe(403)
         expect((await guess(ADMIN_TOKEN)).status).toBe(200)
@@ -305,6 +334,7 @@ describe('admin routes', () => {
         const { status, body } = await asAdmin('POST', '/network/blacklist', wrong)
         expect([status, body.error.code], JSON.stringify(wrong)).toEqual([400, 'malformed'])
       }
+
       const long = await asAdmin('POST', '/network/blacklist', { ...good, note: 'x'.repeat(5_000) })
       expect([long.status, long.body.error.code]).toEqual([413, 'too-large'])
       const text = await asAdmin('POST', '/network/blacklist', good, {

@@ -32,7 +32,10 @@ async function relay(from: Room, to: Room): Promise<void> {
 
 it('a join waits for only one object call even in a fresh isolate, and several joins share one fetch of the blacklist', async () => {
   await using edge = await start()
-  for (let peers = 0; peers < 3; peers++) await (await peerOf(edge)).join('lobby')
+  for (let peers = 0; peers < 3; peers++) {
+    await (await peerOf(edge)).join('lobby')
+  }
+
   const chains = (await edge.requests()).flatMap(({ chain }) => (chain.length > 0 ? [chain] : []))
   expect(chains).toEqual(Array(3).fill(['SignalingRoom.fetch']))
   expect(await fetches(edge)).toBe(1)
@@ -46,11 +49,13 @@ it('a quiet room fetches the blacklist once every five minutes', async () => {
   await expect.poll(() => ada.peers.length).toBe(1)
   await relay(ada, bob)
   await edge.resetMeters()
+
   for (let ms = 0; ms <= 2 * COPY_QUIET_MS; ms += COPY_FRESH_MS) {
     await edge.advance(COPY_FRESH_MS)
     await relay(ada, bob)
     await relay(bob, ada)
   }
+
   expect(await fetches(edge)).toBe(2)
 })
 

@@ -28,8 +28,11 @@ it('the blacklist bans a peer for flooding after hundreds of refused requests', 
     const peer = newPeer()
     const headers = { Authorization: `Bearer ${await passFor(peer)}` }
     const asks = async (times: number) => {
-      for (let n = 0; n < times; n++) await ask('/v1/turn', { headers })
+      for (let n = 0; n < times; n++) {
+        await ask('/v1/turn', { headers })
+      }
     }
+
     const listing = () => listingOf(peer)
     await asks(7 + REQUEST_REFUSALS_BURST)
     expect(await listing()).toBe(undefined)
@@ -43,7 +46,10 @@ it('on a closed edge, the blacklist stores nothing about a flooding caller that 
     vi.spyOn(Date, 'now').mockReturnValue(Date.now())
     const peer = newPeer()
     const headers = { Authorization: `Bearer ${await passFor(peer)}` }
-    for (let n = 0; n < 20 + REQUEST_REFUSALS_BURST; n++)
+
+    for (let n = 0; n < 20 + REQUEST_REFUSALS_BURST; n++) {
       expect((await ask('/v1/turn', { headers })).code).toBe('not-allowed')
+    }
+
     expect(await listingOf(peer)).toBe(undefined)
   }))

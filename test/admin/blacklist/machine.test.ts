@@ -56,6 +56,7 @@ describe('the blacklist machine', () => {
       untilMs: NOW + 60_000,
       offences: { flooding: 1 },
     })
+
     expect(machine.listing(MALLORY, NOW + 59_999)).toEqual(listing)
     expect(machine.listing(MALLORY, NOW + 60_000)).toBeUndefined()
     expect(machine.listings(NOW + 60_000)).toEqual([])
@@ -77,12 +78,17 @@ describe('the blacklist machine', () => {
   it('bans a repeat offender for longer each time, up to a day', () => {
     const machine = new BlacklistMachine()
     let nowMs = NOW
+
     for (const termMs of [...LISTING_TERMS_MS, LISTING_TERMS_MS.at(-1) as number]) {
       const [listing] = listed(offends(machine, nowMs, { flooding: 1 }))
       expect(listing?.untilMs).toBe(nowMs + termMs)
       nowMs += Math.min(termMs, DAY - 1)
-      if (termMs === DAY) nowMs += 1
+
+      if (termMs === DAY) {
+        nowMs += 1
+      }
     }
+
     // An administrator cuts the last ban short, so that the peer is banned more times than there
     // are entries in `LISTING_TERMS_MS`.
     lists(machine, nowMs - DAY, nowMs - DAY + 5)
@@ -91,7 +97,10 @@ describe('the blacklist machine', () => {
 
   it('shortens the next ban by one step for each day without a ban', () => {
     const machine = new BlacklistMachine()
-    for (let n = 0; n < 3; n++) offends(machine, NOW + n * 4_000_000, { flooding: 1 })
+    for (let n = 0; n < 3; n++) {
+      offends(machine, NOW + n * 4_000_000, { flooding: 1 })
+    }
+
     const lastMs = NOW + 2 * 4_000_000
     expect(machine.listing(MALLORY, lastMs)?.untilMs).toBe(lastMs + LISTING_TERMS_MS[2])
     const [again] = listed(offends(machine, lastMs + DAY, { flooding: 1 }))
@@ -157,8 +166,13 @@ describe('the storage of the blacklist machine', () => {
     const machine = new BlacklistMachine([], 3)
     const [struck, one, other, third, fourth] = [1, 2, 3, 4, 5].map(idOf) as [PeerId, ...PeerId[]]
     const slips = (id?: PeerId) => listed(offends(machine, NOW, { malformed: 18 }, id)).length
-    for (let n = 3; n > 0; n--) offends(machine, NOW - n * 10_000_000, { flooding: 1 }, struck)
+
+    for (let n = 3; n > 0; n--) {
+      offends(machine, NOW - n * 10_000_000, { flooding: 1 }, struck)
+    }
+
     expect([one, other, one, third].map(slips)).toEqual([0, 0, 0, 0])
+
     // Both peers are now reported for the third time, but the machine has forgotten the earlier
     // reports about `other`.
     expect([slips(one), slips(other), slips(other)]).toEqual([1, 0, 0])
@@ -176,6 +190,7 @@ describe('the storage of the blacklist machine', () => {
         effect.kind === 'store' ? [effect.offender] : [],
       ),
     )
+
     const machine = new BlacklistMachine(kept, 1)
     lists(machine, NOW, null, idOf(1))
     expect(machine.listings(NOW)).toHaveLength(2)
@@ -185,7 +200,11 @@ describe('the storage of the blacklist machine', () => {
     const machine = new BlacklistMachine([], 3)
     lists(machine, NOW, null, idOf(10))
     offends(machine, NOW, { flooding: 1 }, idOf(11))
-    for (let n = 20; n < 40; n++) offends(machine, NOW, { malformed: 1 }, idOf(n))
+
+    for (let n = 20; n < 40; n++) {
+      offends(machine, NOW, { malformed: 1 }, idOf(n))
+    }
+
     expect(machine.listings(NOW).map(({ id }) => id)).toEqual([idOf(10), idOf(11)])
     expect(
       offends(machine, NOW, { flooding: 1 }, idOf(12)).some(({ kind }) => kind === 'forget'),
@@ -201,7 +220,10 @@ describe('the storage of the blacklist machine', () => {
 
 describe('offences', () => {
   it('every offence has a weight, and the kind with the highest total weight is reported as the reason', () => {
-    for (const reason of OFFENCES) expect(weightOf({ [reason]: 1 })).toBeGreaterThan(0)
+    for (const reason of OFFENCES) {
+      expect(weightOf({ [reason]: 1 })).toBeGreaterThan(0)
+    }
+
     expect(mostSevere({ malformed: 7, forged: 1 })).toBe('forged')
     expect(mostSevere({ malformed: 9, forged: 1 })).toBe('malformed')
     expect(['rate-limited', 'slow-receiver', 'toString', 'stale'].map(offenceOf)).toEqual(
@@ -221,8 +243,11 @@ describe('offences', () => {
     const needed = OFFENCE_REPORTED_AT / weightOf({ malformed: 1 })
     for (let n = 1; n < needed; n++) {
       expect(offences.count(mallory, 'malformed')).toBeUndefined()
-      if (n < 4) expect(offences.count(alice, 'malformed')).toBeUndefined()
+      if (n < 4) {
+        expect(offences.count(alice, 'malformed')).toBeUndefined()
+      }
     }
+
     expect(offences.count(mallory, 'malformed')).toEqual({
       peer: mallory,
       counts: { malformed: needed },
@@ -233,8 +258,14 @@ describe('offences', () => {
 
   it('the offence counter evicts the oldest peer when it tracks too many', () => {
     const offences = new OffenceCounter()
-    for (let n = 0; n < 9; n++) offences.count(bytesOf(0), 'malformed')
-    for (let n = 1; n <= OFFENDERS_COUNTED_MAX; n++) offences.count(bytesOf(n), 'malformed')
+    for (let n = 0; n < 9; n++) {
+      offences.count(bytesOf(0), 'malformed')
+    }
+
+    for (let n = 1; n <= OFFENDERS_COUNTED_MAX; n++) {
+      offences.count(bytesOf(n), 'malformed')
+    }
+
     expect(offences.count(bytesOf(0), 'malformed')).toBeUndefined()
   })
 })

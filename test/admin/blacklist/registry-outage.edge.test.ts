@@ -32,6 +32,7 @@ async function withoutBlacklists<T>(run: () => Promise<T>): Promise<T> {
   const away = () => Promise.reject(new Error('the object cannot be reached'))
   const stub = new Proxy({}, { get: () => away })
   bindings.SERVICE_OBJECTS = { getByName: () => stub }
+
   try {
     return await run()
   } finally {
@@ -48,7 +49,10 @@ async function asksForPass(network: string, signing = newKey()) {
     ((await boot.json()) as { challenge: string }).challenge,
   ) as Uint8Array
   const challenge = readChallenge(bytes)
-  if (challenge === undefined) throw new Error('no challenge')
+  if (challenge === undefined) {
+    throw new Error('no challenge')
+  }
+
   const bid = await bidForPass(hash, ORIGIN, network, key.publicKey)
   const searcher = nonceSearcher(
     sha256Block(),
@@ -57,13 +61,15 @@ async function asksForPass(network: string, signing = newKey()) {
     challenge.bits,
     PROOF_OF_WORK_PUZZLES,
   )
-  while (!searcher.step(10_000));
+
+  while (!searcher.step(10_000)) {}
   const body = await encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key)
   const init = { method: 'POST', body, headers: { 'Content-Type': 'application/octet-stream' } }
   const answer = await exports.default.fetch(
     `${ORIGIN}/v1/passes?network=${network}`,
     init as never,
   )
+
   return {
     status: answer.status,
     body: (await answer.json()) as { error?: { code: string; message: string } },

@@ -11,8 +11,10 @@ const drain = (method: string, headers = {}) =>
   administered(() => fetchEdge('/v1/drain', { method, headers }))
 
 it('only an administrator can start or end a drain', async () => {
-  for (const method of ['PUT', 'DELETE'])
+  for (const method of ['PUT', 'DELETE']) {
     expect((await drain(method)).body.error.code).toBe('admin-missing')
+  }
+
   expect((await drain('GET')).body).toEqual({ drained: false })
 })
 

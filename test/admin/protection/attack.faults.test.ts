@@ -10,18 +10,22 @@ it('the alert about an attack reaches the webhook, even if the edge is killed be
   const edge = await LocalEdge.start({
     vars: { ALERT_URL: webhook.url, ATTACK_SENSITIVITY: 'high' },
   })
+
   try {
     webhook.status = 500
     const headers = {
       'CF-Connecting-IP': '198.51.100.1',
       'Test-CF': '{"country":"NZ","asn":64500}',
     }
-    while (webhook.received.length === 0)
+
+    while (webhook.received.length === 0) {
       await Promise.all(
         Array.from({ length: 20 }, async () =>
           (await fetch(`${edge.url}/v1/turn`, { headers })).text(),
         ),
       )
+    }
+
     await edge.kill()
     webhook.received.length = 0
     webhook.status = 200

@@ -15,6 +15,7 @@ const JOIN_EVERY_MS = 250
 
 export async function attack(terms: FloodTerms) {
   const webhook = await Webhook.start()
+
   /** The number of joins by peers that have a pass, keyed by outcome. */
   const joins: Record<string, number> = {}
   let startMs = 0
@@ -25,12 +26,14 @@ export async function attack(terms: FloodTerms) {
       joins[outcome] = (joins[outcome] ?? 0) + 1
     }
   }
+
   try {
     const story = await flood({
       ...terms,
       vars: { ...terms.vars, ALERT_URL: webhook.url },
       meanwhile,
     })
+
     const first = webhook.received.find(({ body }) => JSON.parse(body).alert === 'attack')
     return {
       ...story,
@@ -53,6 +56,7 @@ async function join({ port }: LocalEdge, number: number): Promise<string> {
     'CF-Connecting-IP': `10.1.${(number >> 8) & 255}.${number & 255}`,
     'User-Agent': 'flood/1.0',
   })
+
   return new Promise<string>((resolve) => {
     socket.onClose = () => resolve('closed')
     socket.onMessage = (message) => {

@@ -32,8 +32,12 @@ function flooding(hasPasses: boolean): LongRun {
         floodMs: 80_000,
         print,
       }
+
       const { before, during, alertMs, joins, notices, hostile, edgeShare } = await attack(terms)
-      for (const { text } of notices) print(text)
+      for (const { text } of notices) {
+        print(text)
+      }
+
       const faults = [
         !(alertMs !== undefined && alertMs < ALERT_MS_MAX) && 'no alert arrived within 60 s',
         during.p95Ms > 2 * before.p95Ms &&
@@ -42,12 +46,14 @@ function flooding(hasPasses: boolean): LongRun {
           'a peer with a pass was refused',
         during.closed > 0 && `${during.closed} user sockets were closed`,
       ]
+
       const counts = {
         alertMs,
         joins: JSON.stringify(joins),
         edgeShare: JSON.stringify(edgeShare),
         ...hostile,
       }
+
       return { faults: faults.filter((fault) => fault !== false), counts }
     },
   }

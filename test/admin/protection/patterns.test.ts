@@ -22,12 +22,14 @@ describe('an address list', () => {
             .toString(16)
             .padStart(32, '0')
             .replace(/(.{4})(?=.)/g, '$1:')
+
     const cases = fc.tuple(
       fc.constantFrom(32, 128),
       fc.bigInt(0n, 2n ** 128n - 1n),
       fc.nat(),
       fc.nat(),
     )
+
     fc.assert(
       fc.property(cases, ([bits, random, length, flipped]) => {
         const first = BigInt.asUintN(bits, random)
@@ -81,9 +83,12 @@ describe('the attack detector', () => {
     pattern: Pattern = PATTERN,
   ) {
     let isAttack = false
-    for (let atMs = fromMs; atMs < untilMs; atMs += 10)
-      if (detector.count(pattern, (atMs / 10) % servedEvery !== 0, 500, atMs, `${atMs}`))
+    for (let atMs = fromMs; atMs < untilMs; atMs += 10) {
+      if (detector.count(pattern, (atMs / 10) % servedEvery !== 0, 500, atMs, `${atMs}`)) {
         isAttack = true
+      }
+    }
+
     return isAttack
   }
 
@@ -142,8 +147,12 @@ describe('the attack detector', () => {
       expect(detector.count({ ...PATTERN, client: `${number}` }, true, 100, 0, `${number}`)).toBe(
         undefined,
       )
-      if (number % 20 === 0) detector.count(PATTERN, true, 100, 0, `${number}`)
+
+      if (number % 20 === 0) {
+        detector.count(PATTERN, true, 100, 0, `${number}`)
+      }
     }
+
     expect(detector.isAttacker('bot', 0)).toBe(true)
   })
 })

@@ -40,6 +40,7 @@ async function passRequest(network: string, socket?: Uint8Array) {
     key,
     socket,
   )
+
   return { method: 'POST', body }
 }
 
@@ -85,6 +86,7 @@ it('attackers must do the hardest proof of work and are then blocked, unless the
         vi.setSystemTime(Date.now() + 20_000)
         await attack()
       }
+
       const tries = await codes(() => turn('192.0.2.2'), 9)
       expect(tries).toEqual([...Array(8).fill('pass-missing'), 'rate-limited'])
       expect(
@@ -97,6 +99,7 @@ it('attackers must do the hardest proof of work and are then blocked, unless the
           })
         ).code,
       ).toBe('rate-limited')
+
       expect((await turn('192.0.2.2', ADMIN)).code).toBe('pass-malformed')
       expect((await turn('192.0.2.2', { 'User-Agent': 'user' })).code).toBe('pass-missing')
 
@@ -110,11 +113,14 @@ it('a flood raises an alert even if every request has a different pattern', () =
   administered(
     async () => {
       vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 3_600_000 })
-      for (let sent = 0; sent < 400; sent++)
+
+      for (let sent = 0; sent < 400; sent++) {
         await ask('/v1/turn', {
           from: `198.51.100.${sent % 50}`,
           headers: { 'User-Agent': `${sent}` },
         })
+      }
+
       await expect.poll(alerts).toContain('A flood with no common pattern')
     },
     { ATTACK_SENSITIVITY: 'high' },
@@ -130,11 +136,13 @@ it('a full network admits only peers that already have a pass, and issues new pa
           (await ask(`/v1/passes?network=${network}`, await passRequest(network))).code ?? 'given'
         )
       }
+
       const join = async (room: string) => {
         const member = await RoomSocket.join(room, newPeer(), { network: 'capped' })
         await member.welcomed()
         return member
       }
+
       const members = await Promise.all(['a', 'a', 'b', 'c'].map(join))
       await expect
         .poll(async () => [await newPass('capped'), await alerts()].join())
@@ -155,7 +163,10 @@ it('a full network admits only peers that already have a pass, and issues new pa
       expect((await refusedFor(RoomSocket.of(answer))).code).toBe('edge-busy')
       members.push(await join('d'))
 
-      for (const member of members) member.close()
+      for (const member of members) {
+        member.close()
+      }
+
       await expect.poll(() => newPass('capped')).toBe('given')
     },
     { CONNECTIONS_MAX: 5 },
@@ -168,6 +179,7 @@ it('with CONNECTIONS_MAX set, no pass is issued while the metrics service is unr
     `${ORIGIN}/v1/passes?network=silent`,
     await passRequest('silent'),
   )
+
   expect(await answer.json()).toMatchObject({
     error: { code: 'edge-busy', message: expect.stringContaining('cannot count') },
   })

@@ -34,6 +34,7 @@ it('the audit log records every admin route', () =>
     const routes = withCore(features).flatMap((feature) => Object.entries(feature.routes ?? {}))
     const actions = routes.flatMap(([action, { access }]) => (access === 'admin' ? [action] : []))
     expect(actions).toContain('PUT /v1/backup/storage')
+
     // The routes are called in an order that ends the drain after starting it.
     for (const action of actions.toSorted().toReversed()) {
       const [method = '', path = ''] = action.split(' ')
@@ -44,6 +45,7 @@ it('the audit log records every admin route', () =>
         from('192.0.2.1'),
       )
     }
+
     expect((await entriesOf('192.0.2.1')).map(({ action }) => action).sort()).toEqual(
       actions.toSorted(),
     )
@@ -59,12 +61,14 @@ it('the audit log contains the parameters and outcome of a change, but neither t
       content,
       headers,
     )
+
     await asAdmin(
       'POST',
       '/network/blacklist',
       { id, reason: 'admin', note: `oops ${ADMIN_TOKEN}` },
       headers,
     )
+
     await asAdmin('DELETE', STORAGE, undefined, headers)
     await asAdmin('DELETE', STORAGE, undefined, { ...headers, Authorization: 'Bearer wrong' })
     const object = { binding: 'MAILBOXES', name: 'audited/1' }
@@ -88,11 +92,13 @@ it('the audit log contains the parameters and outcome of a change, but neither t
 it('the audit log cannot be read, replaced or rolled back through the backup routes', () =>
   administered(async () => {
     const path = `/v1/backup/storage?binding=SERVICE_OBJECTS&name=%23audit&replace=true&last=true&at=${Date.now() - 1}`
-    for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
+    for (const method of ['GET', 'PUT', 'POST', 'DELETE']) {
       expect(
         (await asAdmin(method, path, method === 'PUT' ? EMPTY : undefined, from('192.0.2.3')))
           .status,
       ).toBe(400)
+    }
+
     expect(await entriesOf('192.0.2.3')).toHaveLength(4)
   }))
 
@@ -100,6 +106,7 @@ it('an admin route does nothing if its audit entry cannot be stored', () =>
   administered(async () => {
     const bindings = env as unknown as { -readonly [Key in keyof ServiceEnv]: ServiceEnv[Key] }
     const { SERVICE_OBJECTS } = bindings
+
     // The failure is a RangeError because that does not trip the circuit breakers, which the other
     // tests share.
     const failing = { run: () => Promise.reject(new RangeError('no storage')) }
@@ -115,8 +122,10 @@ it('an admin route does nothing if its audit entry cannot be stored', () =>
 
 it('the audit log records each object that is read, so one read cannot hide another', () =>
   administered(async () => {
-    for (const path of [STORAGE, STORAGE.replace('audited', 'second')])
+    for (const path of [STORAGE, STORAGE.replace('audited', 'second')]) {
       await asAdmin('GET', path, undefined, from('192.0.2.9'))
+    }
+
     expect(await entriesOf('192.0.2.9')).toMatchObject([
       { details: { name: 'second/1' } },
       { details: { name: 'audited/1' } },

@@ -54,8 +54,11 @@ it('restore recovers mail, documents, attachments and the blacklist after the ed
   expect(statSync(file).mode & 0o077).toBe(0)
   expect(readFileSync(file).length).toBeGreaterThan(4_096)
   await edge.kill()
-  for (const name of readdirSync(edge.objects))
+
+  for (const name of readdirSync(edge.objects)) {
     rmSync(join(edge.objects, name), { recursive: true })
+  }
+
   await edge.up()
   expect(await blacklist()).not.toContain(spammer)
 

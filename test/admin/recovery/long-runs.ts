@@ -16,6 +16,7 @@ export const runs: LongRuns = {
         edge.stop(),
       )
       print(output)
+
       const seconds = Number(/passed in ([\d.]+) s/.exec(output)?.[1])
       return {
         faults: seconds < GOAL_S ? [] : [`the drill did not pass within ${GOAL_S} s`],

@@ -32,7 +32,11 @@ async function read(name: string) {
   for (let query = ''; ; ) {
     const { content, next } = (await asAdmin('GET', path(name, query))).body as unknown as Page
     contents.push(content)
-    if (next === null) return contents
+
+    if (next === null) {
+      return contents
+    }
+
     query = `&cursor=${encodeURIComponent(next)}`
   }
 }
@@ -41,6 +45,7 @@ function fill(storage: DurableObjectStorage): Promise<void> {
   const { sql, kv } = storage
   sql.exec(`CREATE TABLE "odd ""name" (a, b); CREATE INDEX by_b ON "odd ""name" (b);
     CREATE TABLE keyed (x BLOB, y TEXT, z BLOB, PRIMARY KEY (y, x)) WITHOUT ROWID`)
+
   for (let row = 0; row < 40; row++) {
     sql.exec('INSERT INTO "odd ""name" VALUES (?, ?)', row % 2 ? null : 1.5, `"\n${row % 3}`)
     sql.exec(
@@ -48,8 +53,10 @@ function fill(storage: DurableObjectStorage): Promise<void> {
       Uint8Array.of(row).buffer,
       `${row % 2}`,
     )
+
     kv.put(`key ${row}`, VALUE)
   }
+
   return storage.setAlarm(ALARM_AT_MS)
 }
 
@@ -71,6 +78,7 @@ it('a backup copies arbitrary tables, indexes, values and the alarm in pages, an
         '&restore=b&replace=true&page=1&last=true',
       ),
     ).toMatch(/no such table/)
+
     expect(await read('n/copy')).toMatchObject([{ schema: [], entries: [['newer', 1]] }])
 
     expect(await put('n/copy', pages[1], '&restore=b&replace=true&page=1&last=true')).toBe(
@@ -98,13 +106,18 @@ it('the backup version of an object changes after a write to a table or a key, b
 
 it('the backup routes refuse a missing admin token, a binding that is not backed up, and a request to erase a real network', () =>
   administered(async () => {
-    for (const method of ['GET', 'PUT', 'POST', 'DELETE'])
+    for (const method of ['GET', 'PUT', 'POST', 'DELETE']) {
       expect((await fetchEdge(path('n/source'), { method })).status).toBe(401)
+    }
+
     expect((await fetchEdge('/v1/backup/objects')).status).toBe(401)
-    for (const binding of ['ROOMS', 'ADMIN_TOKEN', 'constructor'])
+
+    for (const binding of ['ROOMS', 'ADMIN_TOKEN', 'constructor']) {
       expect((await asAdmin('GET', `/v1/backup/storage?binding=${binding}&name=a`)).status).toBe(
         400,
       )
+    }
+
     expect((await asAdmin('GET', path('n/source', '&cursor=nonsense'))).status).toBe(400)
     expect((await asAdmin('DELETE', path('n/source'))).body.error.message).toMatch(
       /only objects in the network of a drill/,

@@ -78,9 +78,12 @@ export class Attacker implements Adversary {
       asked: new Map(),
       isOver: false,
     }
+
     this.#attack = attack
-    if (tactic === 'split' || tactic === 'withhold')
+
+    if (tactic === 'split' || tactic === 'withhold') {
       world.queue.after(300, () => this.#lead(attack, 0, EDGE_KEY))
+    }
   }
 
   /**
@@ -89,11 +92,19 @@ export class Attacker implements Adversary {
    */
   relent(): void {
     const attack = this.#attack
-    if (attack === undefined) return
+    if (attack === undefined) {
+      return
+    }
+
     attack.isOver = true
-    for (const votes of this.#votes[attack.number]?.values() ?? []) this.#certify(attack, votes, 1)
-    for (const peer of this.#world.honest)
+
+    for (const votes of this.#votes[attack.number]?.values() ?? []) {
+      this.#certify(attack, votes, 1)
+    }
+
+    for (const peer of this.#world.honest) {
       this.#world.dispatch(peer, { kind: 'edge', isConnected: peer.side === 0 })
+    }
   }
 
   signed(vote: Vote): void {
@@ -101,23 +112,42 @@ export class Attacker implements Adversary {
     const byBallot = this.#votes[number] ?? new Map<string, Vote[]>()
     const key = `${phase}${round}${vertex}`
     const votes = byBallot.get(key) ?? []
-    if (phase === 'offer' || votes.some((each) => each.signer === signer)) return
+    if (phase === 'offer' || votes.some((each) => each.signer === signer)) {
+      return
+    }
+
     this.#votes[number] = byBallot.set(key, votes)
-    if (votes.push(vote) !== this.#missing) return
+
+    if (votes.push(vote) !== this.#missing) {
+      return
+    }
+
     if (phase === 'commit') {
       this.#certified[number] ??= vertex
-      if (this.#certified[number] !== vertex) this.forks.add(number)
+      if (this.#certified[number] !== vertex) {
+        this.forks.add(number)
+      }
     }
+
     const attack = this.#attack
-    if (attack?.number !== number || !attack.led.has(round)) return
+    if (attack?.number !== number || !attack.led.has(round)) {
+      return
+    }
+
     const shares = attack.isOver ? [1] : phase === 'prepare' ? [1, 1, 0.7, 0.3] : [0, 0, 0.3, 1]
     this.#certify(attack, votes, this.#world.random.pick(shares))
   }
 
   intercepts(_from: string, message: Message): boolean {
     const attack = this.#attack
-    if (attack === undefined || attack.isOver || message.kind === 'certificate') return false
-    if (attack.tactic === 'censor') return true
+    if (attack === undefined || attack.isOver || message.kind === 'certificate') {
+      return false
+    }
+
+    if (attack.tactic === 'censor') {
+      return true
+    }
+
     return (
       (attack.tactic === 'split' || attack.tactic === 'withhold') &&
       (message.kind === 'vote' || message.kind === 'status')
@@ -126,24 +156,30 @@ export class Attacker implements Adversary {
 
   receive(to: Peer, from: string, message: Message): void {
     const [attack, world] = [this.#attack, this.#world]
-    if (attack === undefined || (attack.tactic === 'silent' && !attack.isOver)) return
+    if (attack === undefined || (attack.tactic === 'silent' && !attack.isOver)) {
+      return
+    }
+
     const { number, vertices } = attack
-    if (message.kind === 'proposal' && from === EDGE)
+    if (message.kind === 'proposal' && from === EDGE) {
       world.send(to.id, EDGE, {
         kind: 'status',
         number,
         round: 0,
         approved: [...vertices, message.vertex].map(({ id }) => id),
       })
-    else if (message.kind === 'status' && message.number === number)
+    } else if (message.kind === 'status' && message.number === number) {
       this.#echo(attack, to, from, message)
-    else if (
+    } else if (
       message.kind === 'certificate' &&
       message.phase !== 'commit' &&
       message.number === number
     ) {
       const phase = message.phase === 'offer' ? 'prepare' : 'commit'
-      if (!attack.isOver && !world.random.chance(0.7)) return
+      if (!attack.isOver && !world.random.chance(0.7)) {
+        return
+      }
+
       const { round } = message
       world.send(to.id, from, voteOf(to.id, { number, phase, round, vertex: message.vertex.id }))
     }
@@ -156,15 +192,21 @@ export class Attacker implements Adversary {
   #echo(attack: Attack, self: Peer, from: string, status: Status): void {
     const { number, members, asked, led } = attack
     const key = self.id + from
-    if ((asked.get(key) ?? -1) >= status.round) return
+    if ((asked.get(key) ?? -1) >= status.round) {
+      return
+    }
+
     asked.set(key, status.round)
     this.#world.send(self.id, from, status)
+
     if (
       status.round === 0 ||
       led.has(status.round) ||
       members[(number + status.round) % members.length] !== self.id
-    )
+    ) {
       return
+    }
+
     led.add(status.round)
     this.#world.queue.after(1_500, () => this.#lead(attack, status.round, self.id))
   }
@@ -172,6 +214,7 @@ export class Attacker implements Adversary {
   #lead(attack: Attack, round: number, signer: string): void {
     const { number, vertices, targets, members, tactic } = attack
     attack.led.add(round)
+
     const certified = vertices.findIndex(({ id }) => id === this.#certified[number])
     for (const to of members) {
       const isSecond = certified >= 0 ? certified === 0 : tactic === 'split' && !targets.has(to)
@@ -198,28 +241,38 @@ export class Attacker implements Adversary {
     const { phase, number, round } = ballot
     const vertex = vertices.find(({ id }) => id === ballot.vertex)
     const missing = this.#missing
-    if (vertex === undefined || honest.length < missing) return
+    if (vertex === undefined || honest.length < missing) {
+      return
+    }
+
     const votes = [
       ...world.hostile.map(({ id }) => voteOf(id, ballot)),
       ...honest.slice(0, missing),
     ]
     const certificate: Certificate = { kind: 'certificate', phase, number, round, vertex, votes }
     const from = world.hostile[0]?.id ?? EDGE
-    if (isOver) world.send(from, EDGE, certificate)
+
+    if (isOver) {
+      world.send(from, EDGE, certificate)
+    }
+
     // After two conflicting offers, each lock is sent only to the members that were offered its
     // vertex.
     const isForSide =
       tactic === 'split' && phase === 'prepare' && !isOver && world.random.chance(0.7)
     const peers = isForSide ? honest.map(({ signer }) => signer) : world.honest.map(({ id }) => id)
     const lateShare = isOver ? 0 : world.random.pick([0, 0, 0.3])
-    for (const id of peers)
-      if (world.random.chance(share))
+
+    for (const id of peers) {
+      if (world.random.chance(share)) {
         world.send(
           from,
           id,
           certificate,
           world.random.chance(lateShare) ? world.random.below(8_000) : 0,
         )
+      }
+    }
   }
 
   /** How many honest votes a certificate needs besides the hostile ones. */

@@ -48,6 +48,7 @@ export function percentiles(times: number[]): { p50: number; p99: number } {
 export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
   const counts = newCounts()
   const times: number[] = []
+
   for (
     let run = 0;
     counts.decided + counts.forks < setup.decisions && counts.undecided < setup.decisions;
@@ -57,27 +58,44 @@ export function attacked(setup: Setup): Counts & { p50: number; p99: number } {
     const attacker = new Attacker(world)
     world.adversary = attacker
     watch(world, counts)
-    if (setup.hasFaults !== false) world.approves = () => world.random.chance(0.98)
+
+    if (setup.hasFaults !== false) {
+      world.approves = () => world.random.chance(0.98)
+    }
+
     while (world.decisions.length < HISTORY && counts.decided < setup.decisions) {
       const beganAtMs = world.queue.nowMs
       const isDecided = decideOne(world, attacker, setup, counts)
-      if (attacker.forks.size > 0) break
+
+      if (attacker.forks.size > 0) {
+        break
+      }
+
       counts[isDecided ? 'decided' : 'undecided']++
-      if (!isDecided) break
+
+      if (!isDecided) {
+        break
+      }
+
       times.push(world.queue.nowMs - beganAtMs)
     }
+
     counts.forks += attacker.forks.size
     counts.ledByMembers += world.decisions.filter(({ round }) => round > 0).length
     counts.epochs += world.decisions.filter(({ vertex }) => vertex.key === 'members').length
     setup.ended?.(world)
   }
+
   return { ...counts, ...percentiles(times) }
 }
 
 function watch(world: World, counts: Counts): void {
   let isAccused = false
   world.observe = (_, effect) => {
-    if (effect.kind !== 'accuse' || isAccused) return
+    if (effect.kind !== 'accuse' || isAccused) {
+      return
+    }
+
     isAccused = true
     counts.edgeAccused++
   }
@@ -99,15 +117,20 @@ function propose(
     ({ id, machine }) =>
       machine?.ledger.number === seen + 1 && machine.ledger.epoch.isValidator(id),
   )
-  if (able.length === 0) return undefined
+  if (able.length === 0) {
+    return undefined
+  }
+
   const peer = world.random.pick(able)
   const vertex = world.vertex(peer.id, seen, key, makeValue(machineOf(peer).ledger.epoch.members))
   world.dispatch(peer, { kind: 'propose', vertex })
+
   return vertex
 }
 
 function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Counts): boolean {
   const { random, queue } = world
+
   // Most peers learn the last decision before the next proposal.
   queue.runs(random.pick([50, 300, 300]))
   const number = world.decisions.length + 1
@@ -123,23 +146,37 @@ function decideOne(world: World, attacker: Attacker, setup: Setup, counts: Count
       key,
       makeValue(),
     )
+
     world.send(vertex.proposer, EDGE, { kind: 'proposal', vertex })
     return vertex
   }
+
   const first = propose(world, key, makeValue) ?? own()
   const second = (random.chance(0.3) ? propose(world, key, makeValue) : undefined) ?? own()
   attacker.begin(number, random.pick(setup.tactics ?? TACTICS), members, [first, second])
+
   const attackMs = setup.attackMs ?? random.pick([2_000, 8_000, 40_000])
-  if (hasFaults) addFaults(world, counts, 8_000)
+  if (hasFaults) {
+    addFaults(world, counts, 8_000)
+  }
+
   const isOver = () => world.decisions.length >= number || attacker.forks.size > 0
-  if (queue.runUntil(isOver, attackMs)) return true
+  if (queue.runUntil(isOver, attackMs)) {
+    return true
+  }
+
   attacker.relent()
+
   // Proposes again if needed, because the proposers may have reloaded, or too few members may have
   // approved.
   for (let waits = 0; waits < 15; waits++) {
-    if (queue.runUntil(isOver, 20_000)) return true
+    if (queue.runUntil(isOver, 20_000)) {
+      return true
+    }
+
     propose(world, key, makeValue)
   }
+
   return false
 }
 
@@ -157,17 +194,29 @@ function addFaults(world: World, counts: Counts, withinMs: number): void {
       random.pick(honest),
     )
     counts.reloads += peers.length
-    for (const peer of peers) queue.after(random.below(withinMs), () => world.reload(peer))
+
+    for (const peer of peers) {
+      queue.after(random.below(withinMs), () => world.reload(peer))
+    }
   }
-  if (!random.chance(0.1)) return
+
+  if (!random.chance(0.1)) {
+    return
+  }
+
   counts.partitions++
   const [fromMs, share] = [random.below(1_000), random.pick([0.2, 0.5, 1])]
   const cut = honest.filter(() => random.chance(share))
   queue.after(fromMs, () => {
-    for (const peer of cut) world.moveTo(peer, 1)
+    for (const peer of cut) {
+      world.moveTo(peer, 1)
+    }
   })
+
   queue.after(fromMs + random.below(withinMs), () => {
-    for (const peer of cut) world.moveTo(peer, 0)
+    for (const peer of cut) {
+      world.moveTo(peer, 0)
+    }
   })
 }
 
@@ -190,5 +239,6 @@ export function undisturbed({
       times.push(world.queue.nowMs - beganAtMs)
     }
   }
+
   return percentiles(times)
 }

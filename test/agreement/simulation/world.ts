@@ -85,7 +85,12 @@ class WholeMsSimulator extends Simulator {
   /** Runs events until the condition holds. Returns false if it does not hold within `withinMs`. */
   runUntil(condition: () => boolean, withinMs: number): boolean {
     const untilMs = this.nowMs + withinMs
-    while (!condition()) if (!this.step(untilMs)) return false
+    while (!condition()) {
+      if (!this.step(untilMs)) {
+        return false
+      }
+    }
+
     return true
   }
 }
@@ -132,9 +137,11 @@ export class World {
         side: 0,
       }
     })
+
     this.byId = new Map(this.peers.map((peer) => [peer.id, peer]))
     this.hostile = this.peers.slice(0, options.hostile)
     this.honest = this.peers.slice(options.hostile)
+
     const members = random.sample(idsOf(this.peers.slice(0, -1)), options.members)
     this.founding = {
       ...this.vertex(members[0] as string, 0, 'founding', [EDGE_KEY, ...members]),
@@ -142,7 +149,10 @@ export class World {
     }
     this.#firstEpoch = new Epoch(this.founding)
     this.#log = new LogMachine(new Ledger(this.founding), undefined)
-    for (const peer of this.honest) this.reload(peer)
+
+    for (const peer of this.honest) {
+      this.reload(peer)
+    }
   }
 
   vertex(proposer: string, seen: number, key: string, value: unknown): Vertex {
@@ -167,7 +177,11 @@ export class World {
       new Ledger(this.founding, new Map(), 1, this.#firstEpoch),
       () => this.random.unit(),
     )
-    for (const message of saved) this.dispatch(peer, { kind: 'message', from: EDGE, message })
+
+    for (const message of saved) {
+      this.dispatch(peer, { kind: 'message', from: EDGE, message })
+    }
+
     this.dispatch(peer, { kind: 'restore', record: peer.record, device: peer.device })
     this.dispatch(peer, { kind: 'edge', isConnected: peer.side === 0 })
   }
@@ -175,19 +189,33 @@ export class World {
   moveTo(peer: Peer, side: number): void {
     const changes = (side === 0) !== (peer.side === 0)
     peer.side = side
-    if (changes) this.dispatch(peer, { kind: 'edge', isConnected: side === 0 })
+
+    if (changes) {
+      this.dispatch(peer, { kind: 'edge', isConnected: side === 0 })
+    }
   }
 
   dispatch(peer: Peer, input: MemberInput): void {
     const { machine } = peer
-    if (machine === undefined) return
-    for (const effect of machine.receive(input, this.queue.nowMs))
+    if (machine === undefined) {
+      return
+    }
+
+    for (const effect of machine.receive(input, this.queue.nowMs)) {
       this.#perform(peer, machine, effect)
+    }
+
     const atMs = machine.wakeAtMs ?? NEVER
-    if (atMs >= peer.wakeAtMs) return
+    if (atMs >= peer.wakeAtMs) {
+      return
+    }
+
     peer.wakeAtMs = atMs
     this.queue.at(Math.ceil(atMs), () => {
-      if (peer.wakeAtMs !== atMs) return
+      if (peer.wakeAtMs !== atMs) {
+        return
+      }
+
       peer.wakeAtMs = NEVER
       this.deliver(peer, { kind: 'wake' })
     })
@@ -200,22 +228,36 @@ export class World {
   send(from: string, to: string, message: Message, delayMs = 0): void {
     const [sender, receiver] = [this.byId.get(from), this.byId.get(to)]
     const isHostile = (sender && !sender.machine) || (receiver && !receiver.machine)
-    if (!isHostile && (sender?.side ?? 0) !== (receiver?.side ?? 0)) return
+    if (!isHostile && (sender?.side ?? 0) !== (receiver?.side ?? 0)) {
+      return
+    }
+
     const latencyMs = from === to ? 0 : (sender?.latencyMs ?? 0) + (receiver?.latencyMs ?? 0)
-    if (from !== to) this.sent(message)
+    if (from !== to) {
+      this.sent(message)
+    }
+
     this.queue.after(latencyMs + delayMs, () => {
-      if (receiver === undefined) this.#receiveAtEdge(from, message)
-      else if (receiver.machine === undefined) this.adversary?.receive(receiver, from, message)
-      else this.deliver(receiver, { kind: 'message', from, message })
+      if (receiver === undefined) {
+        this.#receiveAtEdge(from, message)
+      } else if (receiver.machine === undefined) {
+        this.adversary?.receive(receiver, from, message)
+      } else {
+        this.deliver(receiver, { kind: 'message', from, message })
+      }
     })
   }
 
   #perform(peer: Peer, machine: MemberMachine, effect: MemberEffect): void {
-    if (effect.kind === 'send') return this.#sendAll(peer, machine, effect.to, effect.message)
-    if (effect.kind === 'save') peer.record = effect.record
-    else if (effect.kind === 'decided')
+    if (effect.kind === 'send') {
+      return this.#sendAll(peer, machine, effect.to, effect.message)
+    }
+
+    if (effect.kind === 'save') {
+      peer.record = effect.record
+    } else if (effect.kind === 'decided') {
       this.decisions[effect.certificate.number - 1] ??= effect.certificate
-    else if (effect.kind === 'requestApproval' && !this.leavesApprovals) {
+    } else if (effect.kind === 'requestApproval' && !this.leavesApprovals) {
       const kind =
         isHousekeeping(effect.vertex.key) || this.approves(peer, effect.vertex)
           ? 'approved'
@@ -228,24 +270,38 @@ export class World {
         withdrawalKey(effect.vertex),
         null,
       )
-      if (this.withdraws)
+
+      if (this.withdraws) {
         this.queue.after(0, () => this.dispatch(peer, { kind: 'propose', vertex }))
+      }
     } else if (effect.kind === 'vote') {
       const vote = voteOf(peer.id, effect.ballot)
       this.adversary?.signed(vote)
       this.send(peer.id, effect.to, vote)
     }
+
     this.observe(peer, effect)
   }
 
   #sendAll(peer: Peer, { ledger }: MemberMachine, to: string, message: Message): void {
-    if (to === VALIDATORS) for (const id of ledger.epoch.validators) this.send(peer.id, id, message)
-    else if (to === EVERYONE) for (const { id } of this.peers) this.send(peer.id, id, message)
-    else this.send(peer.id, to, message)
+    if (to === VALIDATORS) {
+      for (const id of ledger.epoch.validators) {
+        this.send(peer.id, id, message)
+      }
+    } else if (to === EVERYONE) {
+      for (const { id } of this.peers) {
+        this.send(peer.id, id, message)
+      }
+    } else {
+      this.send(peer.id, to, message)
+    }
   }
 
   #receiveAtEdge(from: string, message: Message): void {
-    if (this.adversary?.intercepts(from, message)) return
+    if (this.adversary?.intercepts(from, message)) {
+      return
+    }
+
     if (message.kind === 'sync') {
       const { ledger, current } = this.#log
       const decisions = this.#stored.slice(message.number - 1, message.number - 1 + SYNC_DECISIONS)
@@ -254,16 +310,23 @@ export class World {
         ...decisions,
         ...rest,
         { kind: 'head', number: ledger.number, isFull: false } as const,
-      ])
+      ]) {
         this.send(EDGE, from, each)
+      }
+
       return
     }
+
     for (const effect of this.#log.receive({ kind: 'message', from, message })) {
       if (effect.kind === 'broadcast') {
-        for (const { id } of this.peers) this.send(EDGE, id, effect.message)
-      } else if (effect.kind === 'storeDecision') this.#stored.push(effect.certificate)
-      else if (effect.kind === 'vote')
+        for (const { id } of this.peers) {
+          this.send(EDGE, id, effect.message)
+        }
+      } else if (effect.kind === 'storeDecision') {
+        this.#stored.push(effect.certificate)
+      } else if (effect.kind === 'vote') {
         this.#receiveAtEdge(EDGE_KEY, voteOf(EDGE_KEY, effect.ballot))
+      }
     }
   }
 }

@@ -37,6 +37,7 @@ describe('on an open edge', () => {
       body: 'hello',
       headers: { 'x-partykit-props': '{"admin":true}' },
     }
+
     const answer = await PartySocket.fetch(room, init)
     expect(await answer.json()).toEqual({
       room: 'a%20b',
@@ -63,8 +64,9 @@ describe('on an open edge', () => {
   })
 
   it('a socket whose onConnect throws does not count against the limits of the room', async () => {
-    for (let i = 0; i < 3; i++)
+    for (let i = 0; i < 3; i++) {
       expect(await closeReasonOf(open('game-room/2?fail'))).toMatch(/^Uncaught/)
+    }
   })
 
   it('slow readers that share one IP address cannot make a room restart', async () => {
@@ -76,15 +78,28 @@ describe('on an open edge', () => {
       Array.from({ length: 55 }, () => open('chat/big', '203.0.113.3')),
     )
     const last = await open('chat/big', '203.0.113.4')
-    for (const reader of readers) reader.stopsReading()
+
+    for (const reader of readers) {
+      reader.stopsReading()
+    }
+
     alice.send('x'.repeat(1_000_000))
-    for (const honest of [bob, last]) await honest.until(() => honest.texts.length === 1)
-    for (const reader of readers) reader.destroy()
+
+    for (const honest of [bob, last]) {
+      await honest.until(() => honest.texts.length === 1)
+    }
+
+    for (const reader of readers) {
+      reader.destroy()
+    }
   })
 
   it('closes a socket that floods the room', async () => {
     const mallory = await open('chat/flood')
-    for (let i = 0; i < 20; i++) mallory.send('x'.repeat(1_000_000))
+    for (let i = 0; i < 20; i++) {
+      mallory.send('x'.repeat(1_000_000))
+    }
+
     expect(await closeReasonOf(mallory)).toBe('rate-limited')
   })
 
@@ -141,6 +156,7 @@ describe('with other settings', () => {
     const expiresAt = new Date(Date.now() + 5_000)
     const listener = await open(`chat/a?token=${await createToken(TOKEN_SECRET, { expiresAt })}`)
     const speaker = await open(`chat/a?token=${await createToken(TOKEN_SECRET, {})}`)
+
     // An object hibernates after ten idle seconds.
     await new Promise((resolve) => setTimeout(resolve, 13_000))
     speaker.send('secret')

@@ -10,8 +10,11 @@ export class Chat extends Server {
   static override options = { hibernate: true }
 
   override onMessage(from: Connection, message: WSMessage): void {
-    if (typeof message === 'string' && message.startsWith('echo')) from.send(message)
-    else this.broadcast(message, [from.id])
+    if (typeof message === 'string' && message.startsWith('echo')) {
+      from.send(message)
+    } else {
+      this.broadcast(message, [from.id])
+    }
   }
 
   override async onRequest(request: Request): Promise<Response> {
@@ -28,7 +31,10 @@ export class GameRoom extends Server {
   override onMessage = (from: Connection, message: WSMessage) => from.send(message)
 
   override onConnect(connection: Connection, { request }: ConnectionContext): void {
-    if (request.url.includes('fail')) throw new Error('onConnect failed')
+    if (request.url.includes('fail')) {
+      throw new Error('onConnect failed')
+    }
+
     connection.send(`user ${new URL(request.url).searchParams.get('waypostUser')}`)
   }
 }

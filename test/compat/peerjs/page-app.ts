@@ -10,6 +10,7 @@ let said = ''
 
 export async function start(host: string): Promise<void> {
   const video = { width: 64, height: 48, frameRate: 2 }
+
   // Do not request a microphone, because processing audio for eight pages takes most of a CPU core.
   camera = await navigator.mediaDevices.getUserMedia({ video })
   const { hostname, port } = new URL(`http://${host}`)
@@ -19,6 +20,7 @@ export async function start(host: string): Promise<void> {
     path: '/compat/peerjs',
     config: { iceServers: [] },
   })
+
   peer.on('connection', (connection) => connection.on('open', () => connection.send(said)))
   peer.on('call', (call) => call.answer(camera))
   peer.on('disconnected', () => setTimeout(() => peer.reconnect(), 300))
@@ -27,7 +29,11 @@ export async function start(host: string): Promise<void> {
 
 export async function say(text: string): Promise<string> {
   said = text
-  if (!peer.open) await new Promise((resolve) => peer.once('open', resolve))
+
+  if (!peer.open) {
+    await new Promise((resolve) => peer.once('open', resolve))
+  }
+
   return peer.id
 }
 
@@ -49,6 +55,10 @@ async function watch(id: string): Promise<void> {
   const video = Object.assign(document.createElement('video'), { autoplay: true, muted: true })
   video.srcObject = await new Promise<MediaStream>((resolve) => call.on('stream', resolve))
   await new Promise((resolve) => video.addEventListener('loadeddata', resolve))
-  if (video.videoWidth === 0) throw new Error('the call has no video')
+
+  if (video.videoWidth === 0) {
+    throw new Error('the call has no video')
+  }
+
   call.close()
 }

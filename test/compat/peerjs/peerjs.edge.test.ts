@@ -58,6 +58,7 @@ it('an offer is delivered to a peer that connects late, and expires if the peer 
   await expect.poll(async () => (await shardOf('late').probe()).waiting).toBe(1)
   expect(await (await peer('late')).next()).toEqual({ ...offer('late'), src: 'caller' })
   caller.send(offer('absent'))
+
   // The caller also sends an offer to itself. Its arrival shows that the caller's shard has handled
   // the first offer.
   await expect.poll(async () => (await shardOf('absent').probe()).waiting).toBe(1)
@@ -78,26 +79,34 @@ it('hostile frames reach no peer, and a flood closes only the socket that sent i
     peer('m'),
     peer('l'),
   ])
+
   for (const wrong of [
     { type: 'EXPIRE' },
     { type: 'ERROR' },
     { payload: null },
     { dst: ['b'] },
     { payload: { connectionId: 'c'.repeat(200) } },
-  ])
+  ]) {
     mallory.send({ ...offer('b'), ...wrong })
+  }
+
   const growing = `[${Array(4_000).fill('1e20')}]`
   mallory.socket.send(`{"type":"LEAVE","dst":"b","payload":${growing}}`)
   mallory.send({ ...offer('b'), src: 'a', extra: 1 })
   expect(await bob.next()).toEqual({ ...offer('b'), src: 'm' })
   await evictDurableObject(shardOf('b'))
+
   // The clock is frozen, so that the rate limit buckets do not refill.
   await later(0, async () => {
     const frame = 'x'.repeat(FLOOD.frameLengthMax)
-    for (let i = 0; i < 30; i++) mallory.socket.send(frame)
+    for (let i = 0; i < 30; i++) {
+      mallory.socket.send(frame)
+    }
+
     large.socket.send(`${frame}x`)
     expect([await mallory.closeReason, await large.closeReason]).toEqual(['flooding', 'too-large'])
   })
+
   expect(await isTaken('m')).toBe(true)
   alice.send(offer('b'))
   expect(await bob.next()).toEqual({ ...offer('b'), src: 'a' })
@@ -107,13 +116,18 @@ it('signals above the rate limit are dropped, but their sender keeps its socket'
   const victim = await peer('victim')
   const padded = (length: number) => ({ ...offer('victim'), padding: 'x'.repeat(length) })
   victim.send(padded(frameLengthMax))
-  for (let i = 0; i < 60; i++) victim.send(padded(60_000))
+
+  for (let i = 0; i < 60; i++) {
+    victim.send(padded(60_000))
+  }
+
   await expect
     .poll(() => {
       victim.send({ type: 'LEAVE', dst: 'victim' })
       return victim.unread.at(-1)
     })
     .toMatchObject({ type: 'LEAVE' })
+
   expect(
     victim.unread.filter((each) => (each as { type: string }).type === 'OFFER').length,
   ).toBeLessThan(60)
@@ -179,6 +193,7 @@ it('a random id is released after a clean close, and stays reserved for a minute
     true,
     false,
   ])
+
   await peer(returning)
   await later(PEERJS_RESERVED_MS + 1_000, async () => {
     expect([await isTaken(returning), await isTaken(gone)]).toEqual([true, false])

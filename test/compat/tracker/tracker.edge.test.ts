@@ -29,6 +29,7 @@ async function member(network: string, name: string, more = {}) {
   const client = await jsonClient(`/compat/tracker?network=${network}`)
   client.send(announce(name, more))
   expect(await client.next()).toHaveProperty('interval')
+
   return client
 }
 
@@ -38,7 +39,11 @@ it('after hibernation, offers are distributed to the members in rotation, and an
   const alice = await member('relay', 'alice', { offers: [OFFER] })
   alice.send(announce('alice', { offers: [OFFER] }))
   expect(await alice.next()).toMatchObject({ complete: 0, incomplete: 3 })
-  for (const other of [bob, carol]) expect(await other.next()).toEqual(announce('alice', OFFER))
+
+  for (const other of [bob, carol]) {
+    expect(await other.next()).toEqual(announce('alice', OFFER))
+  }
+
   bob.send(announce('bob', { ...ANSWER, to_peer_id: id('alice') }))
   expect(await alice.next()).toEqual(announce('bob', ANSWER))
 })
@@ -67,9 +72,12 @@ it('a scrape does not count members that stopped or closed their sockets', async
 
 it('hostile frames reach no member, and a malformed frame closes only the socket that sent it', async () => {
   const [bob, mallory] = [await member('hostile', 'bob'), await member('hostile', 'mallory')]
-  for (const wrong of [null, 1, 'text', [null], [{ ...OFFER, offer: 1 }], { length: 1e9 }])
-    for (const field of ['offers', 'answer', 'info_hash', 'peer_id'])
+  for (const wrong of [null, 1, 'text', [null], [{ ...OFFER, offer: 1 }], { length: 1e9 }]) {
+    for (const field of ['offers', 'answer', 'info_hash', 'peer_id']) {
       mallory.send(announce('mallory', { to_peer_id: id('bob'), [field]: wrong }))
+    }
+  }
+
   mallory.send(announce('mallory', { offers: [{ ...OFFER, offer_id: 'x'.repeat(200) }] }))
   mallory.send(announce('bob', { event: 'stopped' }))
   mallory.socket.send('{')
@@ -87,6 +95,7 @@ it('a member still receives its answers after older sockets announce the same pe
     client.send(announce('alice'))
     await client.next()
   }
+
   bob.send(announce('bob', { ...ANSWER, to_peer_id: id('alice') }))
   bob.send({ action: 'scrape' })
   await bob.next()
@@ -97,9 +106,15 @@ it('a member still receives its answers after older sockets announce the same pe
 it('limits the number of swarms per socket, even after hibernation', async () => {
   const client = await member('many', 'many')
   const join = (i: number) => client.send(announce('€', { info_hash: id(`€${i}`) }))
-  for (let i = 1; i < TRACKER_SWARMS_MAX; i++) join(i)
-  for (let i = 1; i < TRACKER_SWARMS_MAX; i++)
+
+  for (let i = 1; i < TRACKER_SWARMS_MAX; i++) {
+    join(i)
+  }
+
+  for (let i = 1; i < TRACKER_SWARMS_MAX; i++) {
     expect(await client.next()).toHaveProperty('interval')
+  }
+
   await evictDurableObject(TRACKERS.getByName('many/0'))
   join(0)
   expect(await client.next()).toHaveProperty('failure reason')
@@ -113,9 +128,14 @@ it('limits the number of open sockets per address, and does not count silent soc
       headers: { Upgrade: 'websocket' },
     })
     answer.webSocket?.accept()
+
     return answer.status
   }
-  for (let i = 0; i < ADDRESS_CONNECTIONS_MAX; i++) expect(await statusFor('one')).toBe(101)
+
+  for (let i = 0; i < ADDRESS_CONNECTIONS_MAX; i++) {
+    expect(await statusFor('one')).toBe(101)
+  }
+
   expect([await statusFor('one'), await statusFor('another')]).toEqual([503, 101])
   expect(await later(TRACKER_LIMITS.silenceMs + 1_000, () => statusFor('one'))).toBe(101)
 })
@@ -128,21 +148,28 @@ it('a swarm spans several objects, even after all of them have hibernated', () =
         objects.map((each) => runInDurableObject(each, (_, ctx) => ctx.getWebSockets().length)),
       )
     const members = [await member('wide', 'm0'), await member('wide', 'm1')]
-    while ((await socketCounts()).includes(0))
+
+    while ((await socketCounts()).includes(0)) {
       members.push(await member('wide', `m${members.length}`))
-    for (const each of objects) await evictDurableObject(each)
+    }
+
+    for (const each of objects) {
+      await evictDurableObject(each)
+    }
 
     const alice = await member('wide', 'alice')
     for (const _ of members) {
       alice.send(announce('alice', { offers: [OFFER] }))
       expect(await alice.next()).toMatchObject({ incomplete: members.length + 1 })
     }
+
     for (const [at, other] of members.entries()) {
       expect(await other.next()).toEqual(announce('alice', OFFER))
       other.send(announce(`m${at}`, { ...ANSWER, to_peer_id: id('alice') }))
       expect(await alice.next()).toEqual(announce(`m${at}`, ANSWER))
       other.socket.close(1000)
     }
+
     const other =
       ['a', 'b', 'c'].map(id).find((hash) => shardOf(hash, 3) !== shardOf(id('swarm'), 3)) ?? ''
     alice.send(announce('alice', { info_hash: other, left: 0 }))

@@ -14,12 +14,20 @@ export function start(host: string): void {
   }
   new WebrtcProvider('open', open, options)
   new WebrtcProvider('secret', secret, { ...options, password: 'password' })
-  for (const doc of [open, secret])
+
+  for (const doc of [open, secret]) {
     doc.on('update', () => {
-      for (const text of open.getMap().keys()) if (secret.getMap().has(text)) received.add(text)
+      for (const text of open.getMap().keys()) {
+        if (secret.getMap().has(text)) {
+          received.add(text)
+        }
+      }
     })
+  }
 }
 
 export function say(text: string): void {
-  for (const doc of [open, secret]) doc.getMap().set(text, true)
+  for (const doc of [open, secret]) {
+    doc.getMap().set(text, true)
+  }
 }

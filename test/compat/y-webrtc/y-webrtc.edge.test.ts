@@ -24,6 +24,7 @@ async function subscriber(first: string, ...others: readonly string[]) {
   send({ type: 'subscribe', topics: [first, ...others] })
   publish(first)
   await expect.poll(last).toMatchObject({ topic: first })
+
   return { ...client, send, last, publish }
 }
 
@@ -33,6 +34,7 @@ it('subscriptions and subscriber counts survive hibernation', async () => {
     'b',
     ...Array.from({ length: 98 }, (_, i) => `${i}`.padEnd(40, '語')),
   )
+
   const bob = await subscriber('a', 'b')
   bob.send({ type: 'unsubscribe', topics: ['a'] })
   bob.publish('a')
@@ -68,12 +70,15 @@ it('a hostile frame closes only the socket that sent it', async () => {
       JSON.stringify({ type: 'subscribe', topics: ['x'.repeat(20_000)] }),
     ],
   }
-  for (const [reason, frames] of Object.entries(hostile))
+
+  for (const [reason, frames] of Object.entries(hostile)) {
     for (const frame of frames) {
       const mallory = await subscriber('honest')
       mallory.socket.send(frame)
       expect(await mallory.closed).toBe(reason)
     }
+  }
+
   alice.publish('honest')
   await expect.poll(alice.last).toEqual(published('honest', 1))
 })
@@ -84,20 +89,32 @@ it('a client cannot amplify its frames without limit by subscribing on many sock
     Array.from({ length: 10 }, () => compatClient('y-webrtc?network=fan', address)),
   )
   const hub = Y_WEBRTC_HUBS.getByName('fan/compat/y-webrtc')
-  for (const { socket } of clients) socket.send('{"type":"subscribe","topics":["fan"]}')
+
+  for (const { socket } of clients) {
+    socket.send('{"type":"subscribe","topics":["fan"]}')
+  }
+
   // The clock is frozen, so that the rate limit buckets do not refill. Each frame is so large that
   // the limit counts it as 15 copies per subscriber.
   await later(0, async () => {
     const frame = JSON.stringify({ type: 'publish', topic: 'fan', data: 'x'.repeat(60_000) })
     for (let round = 0; round < 30; round++) {
-      for (const { socket } of clients) socket.send(frame)
+      for (const { socket } of clients) {
+        socket.send(frame)
+      }
+
       await runInDurableObject(hub, () => {})
     }
-    for (const { socket } of clients) socket.send('{"type":"ping","answered":"by the object"}')
+
+    for (const { socket } of clients) {
+      socket.send('{"type":"ping","answered":"by the object"}')
+    }
+
     await expect
       .poll(() => clients.every(({ frames }) => frames.includes('{"type":"pong"}')))
       .toBe(true)
   })
+
   const copies = clients.flatMap(({ frames }) => frames).length - clients.length
   expect(copies).toBeGreaterThan(1_000)
   expect(copies).toBeLessThanOrEqual(COPIES_RATE.burst / 15)

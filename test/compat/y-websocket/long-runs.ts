@@ -21,11 +21,13 @@ async function openClient(port: number) {
       disableBc: true,
     },
   )
+
   await new Promise((resolve) => provider.once('sync', resolve))
   const close = () => {
     provider.destroy()
     doc.destroy()
   }
+
   return { list: doc.getArray<number>(), close }
 }
 
@@ -38,22 +40,32 @@ const kills: LongRun = {
     const faults: string[] = []
     let received: number[] = []
     let edits = 0
+
     for (let kill = 0; ; kill++) {
       const [writer, reader] = await Promise.all([openClient(edge.port), openClient(edge.port)])
       const stored = new Set(reader.list.toArray())
       const lost = received.filter((edit) => !stored.has(edit))
-      if (lost.length > 0)
+      if (lost.length > 0) {
         faults.push(`kill ${kill} lost ${lost.length} edits that a client had received`)
+      }
+
       if (kill < size) {
         const typing = setInterval(() => writer.list.push([edits++]), 1)
         await sleep(random() * 100)
         await edge.kill()
         clearInterval(typing)
       }
+
       received = reader.list.toArray()
-      for (const client of [writer, reader]) client.close()
-      if (kill === size)
+
+      for (const client of [writer, reader]) {
+        client.close()
+      }
+
+      if (kill === size) {
         return { faults, counts: { kills: size, edits, 'edits received': received.length } }
+      }
+
       await edge.up()
     }
   },

@@ -63,6 +63,7 @@ it.each(Object.keys(SHAPES))(
     console.log(
       `${shape}: ${parts * count} take ${(bytes / MIB).toFixed(1)} MiB, and ${parts * snapshot.length} bytes in storage`,
     )
+
     // Before the room refuses an update, it may hold both a full document and an update of the same
     // size in memory.
     expect(2 * bytes).toBeLessThan(64_000_000)

@@ -27,6 +27,7 @@ function open(room: string, params = {}) {
   const closed = new Promise((resolve) =>
     provider.once('connection-close', (event) => resolve(event?.reason)),
   )
+
   return { provider, doc, text: doc.getText(), synced, closed }
 }
 
@@ -45,17 +46,31 @@ async function storedText(room: string): Promise<string> {
 it('killing the edge loses no edit that was forwarded, and offline edits merge afterwards', async () => {
   const room = crypto.randomUUID()
   const [alice, bob] = await syncedPair(room)
-  for (let i = 0; i < 520; i++) alice.text.insert(i, `${i % 10}`)
+
+  for (let i = 0; i < 520; i++) {
+    alice.text.insert(i, `${i % 10}`)
+  }
+
   await expect.poll(() => bob.text.length).toBe(520)
   await edge.kill()
-  for (const { provider } of [alice, bob]) provider.disconnect()
+
+  for (const { provider } of [alice, bob]) {
+    provider.disconnect()
+  }
+
   await edge.up()
   const before = bob.text.toString()
   expect(await storedText(room)).toBe(before)
   alice.text.insert(0, 'a')
   bob.text.insert(520, 'b')
-  for (const { provider } of [alice, bob]) provider.connect()
-  for (const { text } of [alice, bob]) await expect.poll(() => text.toString()).toBe(`a${before}b`)
+
+  for (const { provider } of [alice, bob]) {
+    provider.connect()
+  }
+
+  for (const { text } of [alice, bob]) {
+    await expect.poll(() => text.toString()).toBe(`a${before}b`)
+  }
 })
 
 it('a 4 MB document survives killing the edge, and an update that exceeds the limit is refused', async () => {
@@ -76,6 +91,7 @@ it('a 4 MB document survives killing the edge, and an update that exceeds the li
 it("a client's awareness state is removed when its socket closes, and restored when it reconnects", async () => {
   const [alice, bob] = await syncedPair(crypto.randomUUID())
   const seen = () => bob.provider.awareness.getStates().get(alice.doc.clientID)
+
   // The timeout is short because clients resend their state after 15 s, which would hide a bug.
   const soon = { timeout: 10_000 }
   alice.provider.awareness.setLocalState({ name: 'Alice' })
@@ -103,6 +119,7 @@ it('a malformed frame closes only the socket that sent it, and does not change t
     // For the last of these truncated updates, Yjs applies the text before it throws.
     ...Array.from(update, (_, length) => syncFrame('update', update.slice(0, length))),
   ]
+
   for (const frame of frames) {
     const socket = new WebSocket(`${url()}/${room}`)
     socket.onopen = () => socket.send(frame)
@@ -111,8 +128,10 @@ it('a malformed frame closes only the socket that sent it, and does not change t
         socket.addEventListener('close', ({ reason }) => resolve(reason)),
       ),
     ).toBe('malformed')
+
     alice.text.insert(0, 'a')
   }
+
   await expect.poll(() => bob.text.toString()).toBe('a'.repeat(frames.length))
   expect(await storedText(room)).toBe(bob.text.toString())
   expect(await Promise.race([alice.closed, bob.closed, 'open'])).toBe('open')

@@ -28,6 +28,7 @@ async function open(room: string) {
   const count = (kind: string) => frames().filter((frame) => frame?.kind === kind).length
   const entries = () =>
     frames().flatMap((frame) => (frame?.kind === 'awareness' ? frame.entries : []))
+
   return { ...client, frames, count, entries }
 }
 
@@ -35,7 +36,11 @@ function keystrokes(count: number): readonly Uint8Array[] {
   const doc = new Doc()
   const frames: Uint8Array[] = []
   doc.on('update', (update) => frames.push(syncFrame('update', update)))
-  for (let i = 0; i < count; i++) doc.getText().insert(i, 'a')
+
+  for (let i = 0; i < count; i++) {
+    doc.getText().insert(i, 'a')
+  }
+
   return frames
 }
 
@@ -44,6 +49,7 @@ it('after hibernation a new client gets the awareness states, and a closed socke
   const entry = { client: 4_000_000_000, clock: 3, state: '{}' }
   alice.socket.send(awarenessFrame([entry]))
   await expect.poll(bob.entries).toEqual([entry])
+
   // Real clients echo the awareness states that they receive. After Bob's echo, the state must
   // still belong to Alice's socket.
   bob.socket.send(awarenessFrame([entry]))
@@ -62,14 +68,23 @@ it('after hibernation a new client gets the awareness states, and a closed socke
 it('a burst of updates is stored with only a few writes, and small changes share a row', async () => {
   const alice = await open('rows')
   const copy = new Doc()
-  for (const frame of keystrokes(510)) alice.socket.send(frame)
+
+  for (const frame of keystrokes(510)) {
+    alice.socket.send(frame)
+  }
+
   await expect
     .poll(() => {
-      for (const frame of alice.frames())
-        if (frame?.kind === 'update') applyUpdate(copy, frame.bytes)
+      for (const frame of alice.frames()) {
+        if (frame?.kind === 'update') {
+          applyUpdate(copy, frame.bytes)
+        }
+      }
+
       return copy.getText().length
     })
     .toBe(510)
+
   expect(alice.count('update')).toBeLessThan(100)
   const rows = await runInDurableObject(objectOf('rows'), (_, { storage }) =>
     storage.sql.exec('SELECT id FROM updates').toArray(),
@@ -86,7 +101,10 @@ it('opening an empty document stores nothing', async () => {
 
 it('the room requests the missing edits when an update depends on edits that it does not have', async () => {
   const alice = await open('gap')
-  for (const frame of keystrokes(2).slice(1)) alice.socket.send(frame)
+  for (const frame of keystrokes(2).slice(1)) {
+    alice.socket.send(frame)
+  }
+
   await expect.poll(() => alice.count('state-vector')).toBe(2)
   expect(alice.count('update')).toBe(0)
 })
@@ -100,9 +118,13 @@ it('a socket receives no update after its access has ended', () =>
     const [expired, alice] = [await until(10_000), await until(60_000)]
     await evictDurableObject(objectOf('expiry'))
     await later(11_000, async () => {
-      for (const frame of keystrokes(1)) alice.socket.send(frame)
+      for (const frame of keystrokes(1)) {
+        alice.socket.send(frame)
+      }
+
       expect(await expired.closed).toBe('lease-ended')
     })
+
     expect(expired.count('update')).toBe(0)
   }))
 
@@ -121,17 +143,25 @@ testCompatRules({
  */
 async function storeEdit(room: string, staysConnected = false) {
   const alice = await open(room)
-  for (const frame of keystrokes(1)) alice.socket.send(frame)
+  for (const frame of keystrokes(1)) {
+    alice.socket.send(frame)
+  }
+
   await expect.poll(() => alice.count('update')).toBe(1)
+
   if (!staysConnected) {
     alice.socket.close(1000)
     await alice.closed
   }
+
   return async (days: number) => {
     await runInDurableObject(objectOf(room), (_, { storage: { kv } }) => {
       const usedAtMs = kv.get<number>('used-at')
-      if (usedAtMs !== undefined) kv.put('used-at', usedAtMs - days * 86_400_000)
+      if (usedAtMs !== undefined) {
+        kv.put('used-at', usedAtMs - days * 86_400_000)
+      }
     })
+
     await runDurableObjectAlarm(objectOf(room))
     return runInDurableObject(
       objectOf(room),
@@ -166,5 +196,6 @@ it('a document does not expire after it was opened on a closed edge', async () =
     bob.socket.close(1000)
     await bob.closed
   })
+
   expect(await isStoredAfter(31)).toBe(true)
 })

@@ -177,6 +177,7 @@ export const actions = {
     const token = () => createToken(tokenSecret, { userId })
     const secret = () => createIdentitySecret(`identities of ${tokenSecret}`, { userId })
     waypost = await environment.connect(edge, { token, identity: { name: userId, secret } })
+
     return waypost.id
   },
   findUser: (userId: string) => findUser(waypost, userId),
@@ -188,6 +189,7 @@ export const actions = {
       identity: { name, secret: () => recoveryPhraseSecret(phrase) },
     })
     await client.close()
+
     return client.id
   },
   exportIdentity: (name: string, passphrase: string) => identities.export(name, passphrase),

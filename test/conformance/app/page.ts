@@ -35,6 +35,7 @@ export const pageActions = {
         autoplay: true,
         muted: true,
       })
+
       video.addEventListener('loadeddata', () =>
         received.push(`video: ${video.videoWidth > 0 ? 'plays' : 'empty'}`),
       )

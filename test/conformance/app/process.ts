@@ -29,8 +29,9 @@ export const processActions = {
   closePeer: () => peer.close(),
   /** Opens further hops and users of private routes in this process. */
   async openCrowd(edge: string, { hops, users }: { hops: number; users: number }) {
-    for (let index = 0; index < hops + users; index++)
+    for (let index = 0; index < hops + users; index++) {
       await openPrivateRoutes(await connect(edge), { hop: index < hops })
+    }
   },
   async startEdge(options: EdgeOptions) {
     const edge = await startEdge(options)

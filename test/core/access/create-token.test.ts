@@ -18,6 +18,7 @@ it('signs the access as a JWT', async () => {
     issuedAt: new Date(1_500),
     expiresAt: new Date(4e12 + 999),
   }
+
   const { payload, protectedHeader } = await verified(createToken(SECRET, access))
   expect(protectedHeader).toEqual({ alg: 'HS256', typ: 'JWT' })
   expect(payload).toEqual({
@@ -43,6 +44,7 @@ it('refuses a weak secret and an invalid access', async () => {
       'at least 32 characters',
     )
   }
+
   await expect(createToken(SECRET, { room: 'a' } as never)).rejects.toThrow('unknown field')
 })
 
@@ -50,7 +52,10 @@ it('creates tokens up to the length that the edge accepts', async () => {
   const withName = (length: number) =>
     createToken(SECRET, { rooms: ['x'.repeat(length)], issuedAt: new Date(0) })
   let length = 2_900
-  while ((await withName(length)).length < TOKEN_LENGTH_MAX) length++
+  while ((await withName(length)).length < TOKEN_LENGTH_MAX) {
+    length++
+  }
+
   expect(await withName(length)).toHaveLength(TOKEN_LENGTH_MAX)
   await expect(withName(length + 1)).rejects.toThrow('exceeds')
 })
@@ -61,10 +66,14 @@ it("derives an identity's secret from the user and the version", async () => {
     const secret = await createIdentitySecret(SECRET, { userId: 'ada', version })
     expect(secret).toBe(IDENTITY_SECRET_PREFIX + mac.digest('base64url'))
   }
-  for (const userId of ['', undefined as never])
+
+  for (const userId of ['', undefined as never]) {
     await expect(createIdentitySecret(SECRET, { userId })).rejects.toThrow('userId must be')
-  for (const version of [0, 1.5])
+  }
+
+  for (const version of [0, 1.5]) {
     await expect(createIdentitySecret(SECRET, { userId: 'ada', version })).rejects.toThrow(
       'version must be',
     )
+  }
 })

@@ -14,7 +14,10 @@ const edge = edgeWith(features)({
 export default {
   async fetch(request: Request, env: never, context: ExecutionContext): Promise<Response> {
     const [, name] = new URL(request.url).pathname.split(/^\/users\//)
-    if (name === undefined) return edge.fetch(request, env, context)
+    if (name === undefined) {
+      return edge.fetch(request, env, context)
+    }
+
     users.set(name, await request.json())
     return new Response()
   },

@@ -38,6 +38,7 @@ it.each([true, { room: ['kitchen'] }, { rooms: 'kitchen' }])(
 it('changing the result of the authorize hook updates a member’s claims and rights, and `false` removes the member', async () => {
   await Promise.all([setAnswer('anonymous', {}), setAnswer('bob', { claims: { role: 'editor' } })])
   const name = newRoom()
+
   // This client has no token, like an application that uses cookies.
   const watcher = await (await openClient(`${edge.url}/edge`)).join(name)
   const bob = await join('bob', name)

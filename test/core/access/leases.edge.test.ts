@@ -88,6 +88,7 @@ it('a stranger without a token wakes no room by claiming to reconnect', async ()
     const offered = joinSubprotocols(join, credentials).join(', ')
     const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': offered }
     const settings = { ...CLOSED, TOKENS_REVOKED: 'bob', ROOMS: { getByName } }
+
     return askWith(settings, `${ORIGIN}/v1/rooms/asleep`, { headers })
   }
 

@@ -58,6 +58,7 @@ async function call(
     handler: (c) => c.body(null, 200),
     ...route,
   }
+
   const all = {
     settings: settings(bindings),
     network: 'default',
@@ -65,12 +66,18 @@ async function call(
     priority: 'high',
     ...variables,
   }
+
   let context!: EdgeContext
   const app = new Hono<Edge>().post('/:room?', async (c) => {
     context = c
-    for (const [name, value] of Object.entries(all)) c.set(name as keyof Variables, value as never)
+
+    for (const [name, value] of Object.entries(all)) {
+      c.set(name as keyof Variables, value as never)
+    }
+
     return (await checkAccess(c, full)) ?? full.handler(c)
   })
+
   const init = {
     method: 'POST',
     headers: { ...headers, ...(bearer && { Authorization: `Bearer ${bearer}` }) },
@@ -80,6 +87,7 @@ async function call(
     ? {}
     : ((await response.json()) as { error?: Record<string, string> })
   const outcome = error ? `${response.status} ${error.code}` : response.status
+
   return { outcome, error, context, audit, ...context.var }
 }
 
@@ -117,7 +125,9 @@ describe('a route for operators', () => {
 
   it('has no admin token unless one is set', async () => {
     const { context } = await call('public')
-    for (const guess of ['', 'undefined']) expect(await isAdminToken(context, guess)).toBe(false)
+    for (const guess of ['', 'undefined']) {
+      expect(await isAdminToken(context, guess)).toBe(false)
+    }
   })
 })
 
@@ -129,6 +139,7 @@ describe('a route for peers', () => {
       pass: { subject: ada },
       lease: undefined,
     })
+
     expect(await outcomeOf({})).toBe('401 pass-missing')
     expect(await outcomeOf({}, { bearer: await passFor(ada, { secret: ADMIN_TOKEN }) })).toBe(
       '401 pass-forged',
@@ -162,12 +173,14 @@ describe('a route for peers', () => {
     expect(await outcomeOf({ anonymous: true })).toBe(200)
     const hook = { variables: { authorize: () => ({}) } }
     expect(accessMode((await call('public', hook)).context)).toBe('hook')
+
     for (const closed of [
       { env: CLOSED },
       { env: { TOKEN_JWKS_URL: 'https://login.example' } },
       hook,
-    ])
+    ]) {
       expect(await outcomeOf({ anonymous: true }, closed)).toBe('401 pass-missing')
+    }
   })
 
   it('applies the rate limit and the blacklist only to peers whom the application allows', async () => {
@@ -188,8 +201,11 @@ describe('a route for peers', () => {
 async function firstRateLimit(access: RouteAccess, how: Call) {
   for (let tries = 0; tries < 100; tries++) {
     const { outcome, error } = await call(access, how)
-    if (outcome === '429 rate-limited') return error
+    if (outcome === '429 rate-limited') {
+      return error
+    }
   }
+
   return undefined
 }
 
@@ -214,6 +230,7 @@ describe('on a closed edge', () => {
       user: '{"userId":"ada"}',
       lifetimeMs: 600_000,
     }
+
     const access = { userId: 'ada', readOnly: ['lobby'] }
     expect(await asUser(access, 'lobby')).toMatchObject({
       lease,
@@ -221,6 +238,7 @@ describe('on a closed edge', () => {
       signed: access,
       userId: 'ada',
     })
+
     expect((await asUser({ expiresAt: new Date(Date.now() + 50_000) })).lease?.lifetimeMs).toBe(
       60_000,
     )
@@ -257,6 +275,7 @@ describe('on a closed edge', () => {
       const how = { env, bearer, url: '/lobby', route: { onDenied } }
       expect(await outcomeOf({}, how)).toBe('403 not-allowed')
     }
+
     expect(onDenied).toHaveBeenCalled()
     expect(onDenied.mock.calls.length).toBeLessThan(100)
   })
@@ -276,8 +295,10 @@ describe('on a closed edge', () => {
       pass: 'pass',
       token: longest,
     })
-    for (const suffix of ['', '.', '.!', `.${toBase64url(utf8(`${longest}x`))}`])
+
+    for (const suffix of ['', '.', '.!', `.${toBase64url(utf8(`${longest}x`))}`]) {
       expect(splitCredentials(`pass${suffix}`)).toEqual({ pass: 'pass' })
+    }
   })
 
   const withHook = (decision: unknown, access: Access = {}, env: object = CLOSED) =>
@@ -292,6 +313,7 @@ describe('on a closed edge', () => {
       room: 'lobby',
       access: { userId: 'ada' },
     }
+
     expect(authorize.mock.calls).toMatchObject([[{ ...question, token: expect.any(String) }]])
     expect(lease?.lifetimeMs).toBe(60_000)
   })
@@ -361,14 +383,17 @@ describe("a route for another library's clients", () => {
         await withToken({ networks: ['default'], rooms: ['lobby'], rights: ['join', 'send'] }),
       ),
     ).toBe(200)
+
     const refused: Access[] = [
       { rooms: [] },
       { readOnly: ['lobby'] },
       { rights: ['join'] },
       { rights: ['send'] },
     ]
-    for (const access of refused)
+
+    for (const access of refused) {
       expect(await outcomeOf(rule, await withToken(access))).toBe('403 not-allowed')
+    }
   })
 
   it('asks the hook, unless the token is too long', async () => {
@@ -387,8 +412,10 @@ describe("a route for another library's clients", () => {
         rule,
         await withToken({ expiresAt: new Date((startS + lifetimeS) * 1_000) }),
       )
+
       return (compat.client.untilMs ?? 0) / 1_000 - startS
     }
+
     expect(await secondsOf(600)).toBe(600)
     expect(Math.floor((await secondsOf(86_400)) / 3_600)).toBe(1)
   })
@@ -402,6 +429,7 @@ describe("a route for another library's clients", () => {
       env,
       variables: { features: [{ name: 'blacklist', admit }] },
     }
+
     expect(await outcomeOf(rule, how)).toBe('403 blacklisted')
     expect(admit.mock.calls[0]?.[1]).toEqual(
       await hash.sha256(utf8(`waypost/1 compat user ${userId}`)),

@@ -30,6 +30,7 @@ describe('an access', () => {
     invalid: ['a', ['a', 1], null],
     expected: 'a list of strings',
   }
+
   const date = { valid: [new Date(0)], invalid: [0, new Date(Number.NaN)], expected: 'a Date' }
   it.each(
     Object.entries({
@@ -50,15 +51,20 @@ describe('an access', () => {
       issuedAt: date,
     }),
   )('has a type for %s', (name, { valid, invalid, expected }) => {
-    for (const value of [undefined, ...valid])
+    for (const value of [undefined, ...valid]) {
       expect(accessProblem({ [name]: value })).toBeUndefined()
-    for (const value of invalid)
+    }
+
+    for (const value of invalid) {
       expect(accessProblem({ [name]: value })).toContain(`${name} must be ${expected}`)
+    }
   })
 
   it('must be a plain object without unknown fields', () => {
-    for (const value of [true, null, [], new Error('refused'), new Response()])
+    for (const value of [true, null, [], new Error('refused'), new Response()]) {
       expect(accessProblem(value)).toBe('the access must be an object')
+    }
+
     expect(accessProblem({ room: ['a'] })).toContain("unknown field 'room'; use userId, loggedInAt")
   })
 
@@ -96,6 +102,7 @@ it('a pattern matches a whole name, or a prefix if it ends with an asterisk', ()
     'team-',
     'team-a',
   ])
+
   expect([matches(undefined, 'a'), matches([], 'a')]).toEqual([true, false])
 })
 
@@ -108,6 +115,7 @@ it('a prefix makes rooms read-only, but a document needs its whole id or an aste
     { document: 'news-1' },
     {},
   ]
+
   expect(needs.map((need) => isReadOnly(access, need))).toEqual([true, false, true, false, false])
   expect(needs.map((need) => isReadOnly({ readOnly: ['*'] }, need))).toEqual([
     true,
@@ -116,6 +124,7 @@ it('a prefix makes rooms read-only, but a document needs its whole id or an aste
     true,
     false,
   ])
+
   expect(needs.some((need) => isReadOnly({}, need))).toBe(false)
 })
 

@@ -197,6 +197,7 @@ it('members see each other’s user id and claims', async () => {
   expect(await bob.join(first.name)).toMatchObject({ claims: undefined, peers: [user] })
   await expect.poll(() => first.peers).toMatchObject([{ userId: 'bob' }])
   bob.channel('who').on('message', (_, { from }) => from)
+
   // Claims belong to a room, so the client's own channels have none on any path.
   expect(await zoe.channel('who').request('', { to: bob.id })).toEqual({
     id: zoe.id,
@@ -212,10 +213,12 @@ it('a spectator receives messages, but cannot send or publish presence, even wit
   const stage = await player.join(newRoom())
   const seats = await spectator.join(stage.name, { presence: { name: 'Eve' } })
   const received: unknown[] = []
+
   for (const owner of [stage, player]) {
     owner.channel('chat').on('message', (text) => received.push(text))
     owner.channel('chat').on('file', (file) => void file.accept())
   }
+
   const sendAll = () =>
     Promise.all(
       [seats, spectator].flatMap((owner) => [
@@ -223,6 +226,7 @@ it('a spectator receives messages, but cannot send or publish presence, even wit
         codeOf(owner.channel('chat').sendFile(new Blob(['boo']), { to: player.id })),
       ]),
     )
+
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
   clientOf(spectator).rooms.get(stage.name)?.connection.machine.roster.access.clear()
   expect(await sendAll()).toEqual(Array(4).fill('not-allowed'))
@@ -255,7 +259,10 @@ it('a peer that has left the room cannot message the application through a share
     await openClient(edge.url, withAccess({})),
     await openClient(edge.url, withAccess({})),
   ]
-  for (const client of [ada, eve]) await meet(hostOf(client, 'test'), 'waypost/test').wait()
+  for (const client of [ada, eve]) {
+    await meet(hostOf(client, 'test'), 'waypost/test').wait()
+  }
+
   const received: unknown[] = []
   ada.channel('chat').on('message', (text) => received.push(text))
   const room = await ada.join(newRoom())
@@ -288,7 +295,11 @@ it('a member is shown as reconnecting, not as having left, if its token endpoint
   room.channel('chat').on('message', (text) => received.push(text))
   await expect.poll(() => watcher.peers.length).toBe(1)
   const events: string[] = []
-  for (const event of ['join', 'leave'] as const) watcher.on(event, () => events.push(event))
+
+  for (const event of ['join', 'leave'] as const) {
+    watcher.on(event, () => events.push(event))
+  }
+
   isDown = true
   await expect.poll(() => watcher.peers[0]?.state).not.toBe('connected')
   expect(watcher.peers).toMatchObject([{ state: 'reconnecting' }])
@@ -303,10 +314,14 @@ it('a token that expires before it reaches the edge is replaced', async () => {
   const expired = signed('HS256', { exp: Math.floor(Date.now() / 1_000) - 3_600 })
   let isFirst = true
   const token = (room?: string) => {
-    if (room === undefined || !isFirst) return ours({})()
+    if (room === undefined || !isFirst) {
+      return ours({})()
+    }
+
     isFirst = false
     return expired()
   }
+
   const room = await (await openClient(edge.url, { token })).join(newRoom())
   expect([isFirst, room.state]).toEqual([false, 'connected'])
 })

@@ -32,6 +32,7 @@ describe('a token that is signed with TOKEN_SECRET', () => {
       readOnly: ['o'],
       rights: ['join'],
     }
+
     const fields = { ...lists, claims: { a: 1 }, mayReplaceIdentity: false }
     const access = await verify(
       signed({ ...fields, sub: 'ada', iat: 1.5, loggedInAt: 1.001, unknown: 1 }),
@@ -60,15 +61,19 @@ describe('a token that is signed with TOKEN_SECRET', () => {
   it("needs no audience, but must not have another application's", async () => {
     const raw = { TOKEN_SECRET, TOKEN_AUDIENCE: 'ours' }
     const payloads = [{}, { aud: 'waypost' }, { aud: 'ours' }, { aud: ['theirs', 'ours'] }]
-    for (const payload of payloads) expect(await verify(signed(payload), raw)).toEqual(ACCEPTED)
+    for (const payload of payloads) {
+      expect(await verify(signed(payload), raw)).toEqual(ACCEPTED)
+    }
+
     expect(await verify(signed({ aud: 'theirs' }), raw)).toEqual(OTHER_AUDIENCE)
   })
 
   it('can be revoked by its user or by its own id', async () => {
-    for (const payload of [{ sub: 'gone' }, { jti: 'gone' }])
+    for (const payload of [{ sub: 'gone' }, { jti: 'gone' }]) {
       expect(await verify(signed(payload), { TOKEN_SECRET, TOKENS_REVOKED: 'gone' })).toBe(
         'the token was revoked',
       )
+    }
   })
 })
 
@@ -96,9 +101,11 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
         ? new Response('down', { status: 503 })
         : Response.json({ keys: published }),
     )
+
     vi.spyOn(Date, 'now').mockImplementation(() => nowMs)
     vi.spyOn(globalThis, 'fetch').mockImplementation(download)
   })
+
   afterEach(() => void vi.restoreAllMocks())
 
   it.each(['ES256', 'EdDSA', 'Ed25519'])(
@@ -152,6 +159,7 @@ describe('a token that is signed with a key at TOKEN_JWKS_URL', () => {
   it('logs why a download failed', async () => {
     const log = vi.spyOn(console, 'log').mockImplementation(() => {})
     published = 'down'
+
     // The log is rate-limited, and earlier tests have written to it at later times.
     nowMs += 86_400_000
 

@@ -47,11 +47,15 @@ describe('a pass', () => {
     const before = await passesGiven(edge)
     const renewed = Edge.prototype.renewed
     const passes: string[] = []
+
     // Makes the first pass due for renewal immediately.
     vi.spyOn(Edge.prototype, 'renewed').mockImplementation(function (this: Edge, pass) {
       renewed.call(this, pass)
-      if (passes.push(pass) === 1) this.renewAtMs = 0
+      if (passes.push(pass) === 1) {
+        this.renewAtMs = 0
+      }
     })
+
     const waypost = await openClient(edge.url)
     const room = await waypost.join(newRoom())
     await expect.poll(() => passes.length).toBe(2)
@@ -86,6 +90,7 @@ describe('proof of work for a pass', () => {
       await new Promise((resolve) => setTimeout(resolve, ms))
       return process.cpuUsage(before).user / 1_000
     }
+
     const waypost = await openClient(edge.url)
     const joining = codeOf(waypost.join(newRoom()))
     await expect.poll(() => workedMs(400), { timeout: 40_000 }).toBeGreaterThan(100)

@@ -90,6 +90,7 @@ describe('admission to a room', () => {
     await expectRefused(await offerOf(joinOf(), { secret: SECRETS[0] }), 'pass-forged')
     const join = joinOf()
     const pass = await passFor(join.peer)
+
     // Changes one character in each field in turn: version, subject, network, expiry and MAC.
     for (const [at, code] of [
       [0, 'pass-malformed'],
@@ -112,16 +113,20 @@ describe('admission to a room', () => {
     await expectRefused([version, hello, another, pass], 'pass-malformed')
     await expectRefused([version, hello, pass, another], 'pass-malformed')
     const text = pass.slice(PASS_SUBPROTOCOL_PREFIX.length)
-    for (const none of ['', 'A', 'A'.repeat(84), `${text}A`, text.slice(0, -1)])
+    for (const none of ['', 'A', 'A'.repeat(84), `${text}A`, text.slice(0, -1)]) {
       await expectRefused([version, hello, PASS_SUBPROTOCOL_PREFIX + none], 'pass-malformed')
+    }
   })
 
   it('ignores a pass in the URL', async () => {
     const join = joinOf()
     const pass = await passFor(join.peer)
     const [version = '', hello = ''] = joinSubprotocols(join, pass)
-    for (const name of ['pass', 'waypost.pass', 'token'])
+
+    for (const name of ['pass', 'waypost.pass', 'token']) {
       await expectRefused([version, hello], 'pass-malformed', `/v1/rooms/gate?${name}=${pass}`)
+    }
+
     const stranger = await passFor(newPeer())
     await (await enters(join, await offerOf(join), `/v1/rooms/gate?pass=${stranger}`)).welcomed()
   })
@@ -140,6 +145,7 @@ describe('rotation of PASS_SECRET', () => {
     await deployedWith({ PASS_SECRET: third, PASS_SECRET_PREVIOUS: second }, () =>
       expectRefused(offered, 'pass-forged'),
     )
+
     // If a secret has leaked, the operator replaces it without keeping it as PASS_SECRET_PREVIOUS.
     await deployedWith({ PASS_SECRET: second }, () => expectRefused(offered, 'pass-forged'))
   })
@@ -194,7 +200,10 @@ describe('a renewed pass', () => {
     const member = await RoomSocket.join('greedy')
     await member.welcomed()
     const most = Math.floor(TOKENS_BURST / (TOKEN_COST.message + TOKEN_COST.pass))
-    for (let i = 0; i < 2 * most; i++) member.send({ kind: 'passWanted' })
+    for (let i = 0; i < 2 * most; i++) {
+      member.send({ kind: 'passWanted' })
+    }
+
     expect(await member.next('refusal')).toMatchObject({
       code: 'rate-limited',
       refusedType: FRAME.passWanted,

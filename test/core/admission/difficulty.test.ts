@@ -43,7 +43,10 @@ describe('the proof-of-work difficulty', () => {
 describe('the load estimate', () => {
   it('tracks the rate at which passes are issued, and decays when no more are issued', () => {
     const load = new PassLoad()
-    for (let ms = 0; ms < 120_000; ms += 10) load.note(ms)
+    for (let ms = 0; ms < 120_000; ms += 10) {
+      load.note(ms)
+    }
+
     expect(load.perSecond(120_000)).toBeGreaterThan(95)
     expect(load.perSecond(120_000)).toBeLessThan(105)
     expect(load.perSecond(130_000)).toBeCloseTo(load.perSecond(120_000) / 2, 0)
@@ -68,6 +71,7 @@ describe('the replay cache', () => {
       expect(spent.isSpent(challenge(1))).toBe(false)
       expect(spent.take(challenge(1), 1_000)).toBe(true)
     }
+
     expect(spent.take(challenge(1), 1_000)).toBe(false)
     spent.take(challenge(2), 1_000 + CHALLENGE_LIFETIME_MS)
     spent.take(challenge(3), 1_001 + CHALLENGE_LIFETIME_MS)
@@ -78,12 +82,23 @@ describe('the replay cache', () => {
   it('evicts a challenge after twice the challenge lifetime, or when the cache is full', () => {
     const late = new ReplayCache()
     const full = new ReplayCache()
-    for (let i = 0; i < CHALLENGE_TRIES_MAX; i++)
-      for (const spent of [late, full]) spent.take(challenge(1), 1)
-    for (let turn = 1; turn <= 2; turn++)
+
+    for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
+      for (const spent of [late, full]) {
+        spent.take(challenge(1), 1)
+      }
+    }
+
+    for (let turn = 1; turn <= 2; turn++) {
       late.take(challenge(2), 2 + turn * (CHALLENGE_LIFETIME_MS + 1))
+    }
+
     expect(late.isSpent(challenge(1))).toBe(false)
-    for (let i = 2; i < 2 + 2 * SPENT_REMEMBERED_MAX; i++) full.take(challenge(i), 1)
+
+    for (let i = 2; i < 2 + 2 * SPENT_REMEMBERED_MAX; i++) {
+      full.take(challenge(i), 1)
+    }
+
     expect(full.isSpent(challenge(1))).toBe(false)
   })
 })

@@ -44,7 +44,8 @@ export function proofOfWorkOf(challenge: Challenge, binding: Uint8Array): Uint8A
     challenge.bits,
     PROOF_OF_WORK_PUZZLES,
   )
-  while (!searcher.step(10_000));
+
+  while (!searcher.step(10_000)) {}
   return searcher.proofOfWork()
 }
 
@@ -78,6 +79,7 @@ export async function requestOf({ keys, key, nowMs = NOW_MS, bits = 4, origin, n
     nowMs,
     random,
   )
+
   const challenge = readChallenge(given)!
   const bid = await bidForPass(hash, origin ?? ORIGIN, network ?? NETWORK, key.publicKey)
   return encodePassRequest(challenge, bid.audience, proofOfWorkOf(challenge, bid.binding), key)

@@ -50,6 +50,7 @@ async function newVisitor(kind: IdentityKind = 'ephemeral'): Promise<Visitor> {
   const key = await signatures.signingKey(random(32), kind)
   const peer = await peerIdOf(hash, key.publicKey)
   const join = joinOf(peer)
+
   return {
     join,
     request: async ({
@@ -63,6 +64,7 @@ async function newVisitor(kind: IdentityKind = 'ephemeral'): Promise<Visitor> {
       const audience = await audienceOf(hash, origin, network)
       const proofOfWork = await proofOfWorkOf(answered, audience, peer)
       const socket = socketOfRoom(room, session ?? (await sessionOf(hash, peer, join.session)))
+
       return toBase64url(await encodePassRequest(answered, audience, proofOfWork, key, socket))
     },
   }
@@ -73,7 +75,10 @@ async function proofOfWorkOf(
   audience: Uint8Array,
   peer: Uint8Array,
 ): Promise<Uint8Array> {
-  if (challenge.bits === 0) return new Uint8Array(PROOF_OF_WORK_BYTES)
+  if (challenge.bits === 0) {
+    return new Uint8Array(PROOF_OF_WORK_BYTES)
+  }
+
   const binding = await proofOfWorkBinding(hash, audience, peer)
   const searcher = nonceSearcher(
     sha256Block(),
@@ -82,7 +87,8 @@ async function proofOfWorkOf(
     challenge.bits,
     PROOF_OF_WORK_PUZZLES,
   )
-  while (!searcher.step(10_000));
+
+  while (!searcher.step(10_000)) {}
   return searcher.proofOfWork()
 }
 
@@ -92,7 +98,11 @@ async function enter(join: JoinFrame, pass: string, address?: string): Promise<R
     Upgrade: 'websocket',
     'Sec-WebSocket-Protocol': joinSubprotocols(join, pass).join(', '),
   })
-  if (address !== undefined) headers.set('CF-Connecting-IP', address)
+
+  if (address !== undefined) {
+    headers.set('CF-Connecting-IP', address)
+  }
+
   return RoomSocket.of(await exports.default.fetch(`${ORIGIN}/v1/rooms/lobby`, { headers }), join)
 }
 
@@ -101,7 +111,10 @@ async function challengeOf(socket: RoomSocket): Promise<Challenge> {
   const [name, text = ''] = closed.reason.split(' ')
   expect([code, name]).toEqual(['pass-expired', 'pass-expired'])
   const challenge = readChallenge(fromBase64url(text) ?? new Uint8Array())
-  if (challenge === undefined) throw new Error(`no challenge in "${closed.reason}"`)
+  if (challenge === undefined) {
+    throw new Error(`no challenge in "${closed.reason}"`)
+  }
+
   return challenge
 }
 
@@ -136,6 +149,7 @@ describe('a first-time visitor', () => {
         const { join, request } = await newVisitor()
         await (await enter(join, await request(), address)).welcomed()
       }
+
       const { join, request } = await newVisitor()
       const challenge = await challengeOf(await enter(join, await request(), address))
       expect(challenge.bits).toBeGreaterThanOrEqual(3)
@@ -177,10 +191,13 @@ describe('a signed pass request', () => {
       { network: 'another' },
       { origin: 'https://another.example' },
     ]
-    for (const elsewhere of made)
+
+    for (const elsewhere of made) {
       expect((await refusedFor(await enter(join, await request(elsewhere)))).code).toBe(
         'pass-malformed',
       )
+    }
+
     const thief = { ...join, peer: newPeer() }
     expect((await refusedFor(await enter(thief, await request()))).code).toBe('pass-malformed')
   })
@@ -201,10 +218,12 @@ it('the edge verifies signed pass requests only while the client’s IP address 
   await deployedWith({ FREE_PASSES_PER_HOUR: '3' }, async () => {
     const { join, request } = await newVisitor()
     const codes: string[] = []
+
     for (let attempt = 0; attempt < 5; attempt++) {
       const forged = await request({ room: 'another' })
       codes.push((await refusedFor(await enter(join, forged, '192.0.2.79'))).code)
     }
+
     expect(codes).toEqual([...Array(3).fill('pass-malformed'), ...Array(2).fill('pass-expired')])
   })
 })

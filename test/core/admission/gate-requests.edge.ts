@@ -18,6 +18,7 @@ export async function ask(path: string, { from, headers, ...init }: Asking = {})
   } as never)
   const text = await response.text()
   const error = text.startsWith('{"error"') ? JSON.parse(text).error : undefined
+
   return { status: response.status, headers: response.headers, code: error?.code, error, text }
 }
 
@@ -40,6 +41,7 @@ export async function enters(
   const offered = (await offerOf(join, { network })).join(', ')
   const init = { headers: { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': offered, ...headers } }
   const path = `https://edge.example/v1/rooms/${room}?network=${network}`
+
   return RoomSocket.of(await exports.default.fetch(path, init), join)
 }
 
@@ -47,6 +49,9 @@ let addresses = 0
 export const newAddress = () => `203.0.113.${++addresses}`
 export const codes = async (asked: () => Promise<{ code?: string }>, times: number) => {
   const all: (string | undefined)[] = []
-  for (let n = 0; n < times; n++) all.push((await asked()).code)
+  for (let n = 0; n < times; n++) {
+    all.push((await asked()).code)
+  }
+
   return all
 }

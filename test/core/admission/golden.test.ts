@@ -16,12 +16,18 @@ import { counting, hash, hex, NETWORK, NOW_MS, ORIGIN, proofOfWorkOf, signatures
 
 const sha256 = (...parts: (string | Uint8Array)[]) => {
   const digest = createHash('sha256')
-  for (const part of parts) digest.update(part)
+  for (const part of parts) {
+    digest.update(part)
+  }
+
   return digest.digest()
 }
 const hmac = (key: Uint8Array, ...parts: (string | Uint8Array)[]) => {
   const digest = createHmac('sha256', key)
-  for (const part of parts) digest.update(part)
+  for (const part of parts) {
+    digest.update(part)
+  }
+
   return digest.digest()
 }
 const u16 = (value: number) => Buffer.from([value >> 8, value & 255])
@@ -75,6 +81,7 @@ it('a challenge matches its documented layout', async () => {
     counting(4, 7),
     audience.subarray(0, 4),
   ])
+
   const day = expand(
     root,
     Buffer.concat([Buffer.from('waypost/1 challenge key'), u32(Math.floor(timeS / 86_400))]),
@@ -91,10 +98,12 @@ it('a proof of work consists of the first valid nonce of each puzzle', async () 
   expect(hex(binding)).toBe(hex(sha256('waypost/1 proof of work', audience, id)))
   const nonces = Array.from({ length: 16 }, (_, i) => {
     for (let nonce = 0; ; nonce++) {
-      if ((sha256(bytes, Uint8Array.of(i), binding, u32(nonce))[0] ?? 0) >> 2 === 0)
+      if ((sha256(bytes, Uint8Array.of(i), binding, u32(nonce))[0] ?? 0) >> 2 === 0) {
         return u32(nonce)
+      }
     }
   })
+
   expect(hex(proofOfWorkOf(challenge, binding))).toBe(hex(Buffer.concat(nonces)))
   expect(hex(proofOfWorkOf(challenge, binding))).toBe(GOLDEN.proofOfWork)
 })
@@ -140,6 +149,7 @@ it('a pass matches its documented layout', async () => {
     sha256('waypost/1 network', NETWORK).subarray(0, 10),
     u32(expiresAtMs / 1_000),
   ])
+
   const mac = hmac(expand(root, 'waypost/1 pass key'), claims).subarray(0, 16)
   const pass = await mintPass(hash, keys, NETWORK, {
     subject: id,

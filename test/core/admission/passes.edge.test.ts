@@ -63,7 +63,10 @@ async function challengeOf(network = 'demo', origin = ORIGIN): Promise<Uint8Arra
 
 async function requestOn(bytes: Uint8Array, network = 'demo', origin = ORIGIN) {
   const challenge = readChallenge(bytes)
-  if (challenge === undefined) throw new Error('no challenge')
+  if (challenge === undefined) {
+    throw new Error('no challenge')
+  }
+
   const bid = await bidForPass(hash, origin, network, key.publicKey)
   const searcher = nonceSearcher(
     sha256Block(),
@@ -72,7 +75,8 @@ async function requestOn(bytes: Uint8Array, network = 'demo', origin = ORIGIN) {
     challenge.bits,
     PROOF_OF_WORK_PUZZLES,
   )
-  while (!searcher.step(10_000));
+
+  while (!searcher.step(10_000)) {}
   return encodePassRequest(challenge, bid.audience, searcher.proofOfWork(), key)
 }
 
@@ -123,6 +127,7 @@ describe('POST /v1/passes', () => {
         const { status, body: given } = await post(body)
         expect([status, readPass(given.pass)?.subject]).toEqual([200, id])
       }
+
       await expectRefusal(post(body), 409, 'spent')
     }))
 
@@ -179,6 +184,7 @@ describe('POST /v1/passes', () => {
       415,
       'unsupported-media-type',
     )
+
     await expectRefusal(post(body, '%20'), 400, 'bad-name')
     const { status, headers } = await fetchEdge('/v1/passes')
     expect([status, headers.get('Allow')]).toEqual([405, 'POST, OPTIONS'])
@@ -197,10 +203,14 @@ describe('POST /v1/passes', () => {
       const body = await requestOn(await challengeOf())
       const pieces = new ReadableStream<Uint8Array>({
         start(to) {
-          for (let at = 0; at < body.length; at += 500) to.enqueue(body.subarray(at, at + 500))
+          for (let at = 0; at < body.length; at += 500) {
+            to.enqueue(body.subarray(at, at + 500))
+          }
+
           to.close()
         },
       })
+
       expect((await post(pieces)).status).toBe(200)
     }))
 })
@@ -228,8 +238,11 @@ describe('PASS_SECRET', () => {
         { network: 'demo', subject: id },
         Date.now(),
       )
-    for (const pass of [old, renewed])
+
+    for (const pass of [old, renewed]) {
       expect(await check(pass, second, first)).toMatchObject({ subject: id })
+    }
+
     // After a second rotation the new pass is still valid, but the secret that signed the old pass
     // has been removed.
     expect(await check(renewed, third, second)).toMatchObject({ subject: id })
@@ -256,7 +269,10 @@ describe('PASS_SECRET', () => {
           const { status, body } = await answer
           expect([status, body.error.code]).toEqual([500, 'misconfigured'])
           expect(body.error.message).toContain(name)
-          if (name !== 'PROOF_OF_WORK_BITS') expect(body.error.message).not.toContain(value)
+
+          if (name !== 'PROOF_OF_WORK_BITS') {
+            expect(body.error.message).not.toContain(value)
+          }
         }
       })
     },
@@ -266,7 +282,10 @@ describe('PASS_SECRET', () => {
 describe('the cost of issuing a pass', () => {
   it('is less than 10 ms of CPU time for verifying the proof of work and the signature', async () => {
     const challenge = readChallenge(await challengeOf())
-    if (challenge === undefined) throw new Error('no challenge')
+    if (challenge === undefined) {
+      throw new Error('no challenge')
+    }
+
     const { binding, audience } = await bidForPass(hash, ORIGIN, 'demo', key.publicKey)
     const searcher = nonceSearcher(
       sha256Block(),
@@ -275,11 +294,13 @@ describe('the cost of issuing a pass', () => {
       challenge.bits,
       PROOF_OF_WORK_PUZZLES,
     )
-    while (!searcher.step(10_000));
+
+    while (!searcher.step(10_000)) {}
     const proofOfWork = searcher.proofOfWork()
     const signature = await key.sign(audience, binding)
 
     const durationsMs: number[] = []
+
     // In production, a Worker's clock advances only during I/O. In tests it runs normally, so we
     // can measure CPU time.
     for (let i = 0; i < 20; i++) {
@@ -288,6 +309,7 @@ describe('the cost of issuing a pass', () => {
       expect(await signatures.verify(key.publicKey, audience, binding, signature)).toBe(true)
       durationsMs.push(performance.now() - began)
     }
+
     // The free plan allows 10 ms of CPU time per request. On two busy cores we measured 0.3 ms for
     // the proof of work and 0.15 ms for the signature. Other processes can only add time, so the
     // fastest round is closest to the CPU time.

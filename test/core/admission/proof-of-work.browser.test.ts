@@ -32,6 +32,7 @@ beforeAll(async () => {
     `export { solveChallenge } from './client/core/edge/proof-of-work.ts'
 export { readChallenge } from './protocol/core/admission/challenge.ts'`,
   )
+
   browser = await TestBrowser.launch()
 })
 afterEach(async () => {
@@ -55,13 +56,20 @@ function challengeOf(bits: number): number[] {
 async function open(workers: 'allowed' | 'forbidden' | 'missing' = 'allowed'): Promise<Page> {
   page = await browser.page()
   await page.evaluate((how) => {
-    if (how === 'missing') Reflect.deleteProperty(globalThis, 'Worker')
-    if (how !== 'forbidden') return
+    if (how === 'missing') {
+      Reflect.deleteProperty(globalThis, 'Worker')
+    }
+
+    if (how !== 'forbidden') {
+      return
+    }
+
     const policy = document.createElement('meta')
     policy.httpEquiv = 'Content-Security-Policy'
     policy.content = "worker-src 'none'"
     document.head.append(policy)
   }, workers)
+
   await page.evaluate(script)
   return page
 }
@@ -73,7 +81,9 @@ function make(page: Page, challenge: number[]): Promise<number[]> {
 /** Runs in the page. */
 async function makeInPage(task: { challenge: number[]; binding: number[] }): Promise<number[]> {
   const challenge = proofs.readChallenge(Uint8Array.from(task.challenge))
-  if (challenge === undefined) throw new Error('no challenge')
+  if (challenge === undefined) {
+    throw new Error('no challenge')
+  }
 
   let isSolving = true
   const paint = () => {
@@ -81,6 +91,7 @@ async function makeInPage(task: { challenge: number[]; binding: number[] }): Pro
       requestAnimationFrame(paint)
     }
   }
+
   await new Promise(requestAnimationFrame)
   paint()
 
@@ -113,6 +124,7 @@ describe('a proof of work at the default difficulty', () => {
       expect(begun.filter((url) => url.startsWith('blob:'))).toHaveLength(
         workers === 'allowed' ? 1 : 0,
       )
+
       // These are CPU times, so other processes cannot make the page look unresponsive.
       expect(work.longestTaskMs).toBeLessThan(250)
       expect(work.perFrameMs).toBeLessThan(100)
@@ -128,11 +140,15 @@ describe('an aborted proof of work', () => {
       running++
       worker.once('close', () => running--)
     })
+
     // Solving a challenge of this difficulty would take minutes.
     const answer = await page.evaluate(
       async ({ challenge, binding }) => {
         const hard = proofs.readChallenge(Uint8Array.from(challenge))
-        if (hard === undefined) throw new Error('no challenge')
+        if (hard === undefined) {
+          throw new Error('no challenge')
+        }
+
         const stop = new AbortController()
         const made = proofs.solveChallenge(hard, Uint8Array.from(binding), { signal: stop.signal })
         await new Promise((resolve) => setTimeout(resolve, 300))
@@ -143,10 +159,12 @@ describe('an aborted proof of work', () => {
           (error) => error.code,
         )
         const late = new Promise((resolve) => setTimeout(resolve, 100, 'still working'))
+
         return Promise.race([code, late])
       },
       { challenge: challengeOf(22), binding: [...BINDING] },
     )
+
     expect(answer).toBe('aborted')
     await expect.poll(() => running).toBe(0)
   })
@@ -156,7 +174,10 @@ describe('an aborted proof of work', () => {
     const code = await page.evaluate(
       async ({ challenge, binding }) => {
         const hard = proofs.readChallenge(Uint8Array.from(challenge))
-        if (hard === undefined) throw new Error('no challenge')
+        if (hard === undefined) {
+          throw new Error('no challenge')
+        }
+
         const made = proofs.solveChallenge(hard, Uint8Array.from(binding), {
           signal: AbortSignal.abort(),
         })
@@ -164,6 +185,7 @@ describe('an aborted proof of work', () => {
       },
       { challenge: challengeOf(22), binding: [...BINDING] },
     )
+
     expect(code).toBe('aborted')
   })
 })

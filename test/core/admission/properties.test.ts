@@ -51,6 +51,7 @@ it('refuses a pass request of random bytes with a known reason', async () => {
     bytes(PASS_REQUEST_BYTES),
     bytes(EPHEMERAL_PASS_REQUEST_BYTES),
   )
+
   await fc.assert(
     fc.asyncProperty(any, async (body) => {
       expect(ADMISSION_REFUSALS).toContain(await decide(desk, body))
@@ -76,6 +77,7 @@ it('refuses random text as a pass, with a known reason', async () => {
     minLength: PASS_LENGTH,
     maxLength: PASS_LENGTH,
   })
+
   await fc.assert(
     fc.asyncProperty(fc.oneof(fc.string(), letters), async (text) => {
       expect(ADMISSION_REFUSALS).toContain(
@@ -100,6 +102,7 @@ it('a challenge round-trips, and random bytes parse to a valid challenge or to u
           timeS * 1_000,
           random,
         )
+
         expect(readChallenge(made)).toEqual({
           bytes: made,
           timeMs: timeS * 1_000,
@@ -109,6 +112,7 @@ it('a challenge round-trips, and random bytes parse to a valid challenge or to u
       },
     ),
   )
+
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 2 * CHALLENGE_BYTES }), (any) => {
       const read = readChallenge(any)
@@ -129,8 +133,10 @@ it('the platform’s SHA-256 accepts the nonces that our solver finds', async ()
         expect(await isValidProofOfWork(hash, proven, binding, proofOfWork)).toBe(true)
         expect(await isValidProofOfWork(hash, proven, binding, proofOfWork.subarray(1))).toBe(false)
         const elsewhere = binding.map((byte) => byte ^ 1)
-        if (bits === 10)
+
+        if (bits === 10) {
           expect(await isValidProofOfWork(hash, proven, elsewhere, proofOfWork)).toBe(false)
+        }
       },
     ),
     { numRuns: cases(30) },
@@ -142,10 +148,12 @@ it('the solver finds the same proof of work regardless of its step size', () => 
     nonceSearcher(sha256Block(), counting(32), counting(32, 9), 5, PROOF_OF_WORK_PUZZLES)
   const [slow, fast] = [searcher(), searcher()]
   let solved = 0
+
   while (!slow.step(1)) {
     expect(slow.solved()).toBeGreaterThanOrEqual(solved)
     solved = slow.solved()
   }
+
   expect(fast.step(1_000_000)).toBe(true)
   expect(slow.proofOfWork()).toEqual(fast.proofOfWork())
   expect(fast.step(1)).toBe(true)

@@ -42,16 +42,20 @@ describe('a challenge', () => {
 
   it('is valid from 30 seconds before its timestamp until ten minutes after it', async () => {
     const bytes = await challengeAt(NOW_MS)
-    for (const laterMs of [-30_000, 0, 600_000])
+    for (const laterMs of [-30_000, 0, 600_000]) {
       expect(await check(bytes, NOW_MS + laterMs)).toMatchObject({ bits: 4, timeMs: NOW_MS })
-    for (const laterMs of [-30_001, 600_001, 86_400_000])
+    }
+
+    for (const laterMs of [-30_001, 600_001, 86_400_000]) {
       expect(await check(bytes, NOW_MS + laterMs)).toBe('expired')
+    }
   })
 
   it('stays valid across midnight, when the daily challenge key changes', async () => {
     const midnight = Date.UTC(2026, 10, 22)
     const bytes = await challengeAt(midnight - 1_000)
     expect(await check(bytes, midnight + 300_000)).toMatchObject({ timeMs: midnight - 1_000 })
+
     // A challenge that one server issued just after midnight is also valid on a server whose clock
     // has not reached midnight yet.
     expect(await check(await challengeAt(midnight), midnight - 5_000)).toMatchObject({
@@ -64,6 +68,7 @@ describe('a challenge', () => {
     expect(
       await checkChallenge(hash, { current: keys }, bytes, { ...terms, scope: SCOPE.mail }, NOW_MS),
     ).toBe('foreign')
+
     for (const [origin, network] of [
       ['https://other.example', NETWORK],
       ['http://edge.example', NETWORK],
@@ -94,18 +99,22 @@ describe('a challenge', () => {
   it('is refused if any of its bits is flipped', async () => {
     const bytes = await challengeAt(NOW_MS)
     const refusals = new Set<unknown>()
+
     for (let bit = 0; bit < 256; bit++) {
       const answer = await check(changed(bytes, bit >> 3, 1 << (bit & 7)))
       expect(answer).toBeTypeOf('string')
       refusals.add(answer)
     }
+
     expect(refusals).toEqual(new Set(['malformed', 'foreign', 'expired', 'forged']))
   })
 
   it('is malformed if it has the wrong length, number of puzzles or difficulty', async () => {
     const bytes = await challengeAt(NOW_MS)
-    for (const wrong of [new Uint8Array(), bytes.subarray(1), Uint8Array.of(...bytes, 0)])
+    for (const wrong of [new Uint8Array(), bytes.subarray(1), Uint8Array.of(...bytes, 0)]) {
       expect(await check(wrong)).toBe('malformed')
+    }
+
     expect(await check(changed(bytes, 5, 16 + 4 + 8))).toBe('malformed') // 24 bits
     expect(await check(changed(bytes, 6))).toBe('malformed')
     expect(await check(changed(bytes, 7))).toBe('malformed')
@@ -151,6 +160,7 @@ describe('a pass', () => {
     ).toMatchObject({
       subject,
     })
+
     expect(await checkPass(hash, { current: third, previous: second }, pass, asked, NOW_MS)).toBe(
       'forged',
     )
@@ -159,6 +169,7 @@ describe('a pass', () => {
   it('is refused if any character changed, and has only one valid encoding', async () => {
     const pass = await mint()
     const refusals = new Set<unknown>()
+
     for (let i = 0; i < pass.length; i++) {
       const answer = await check(
         `${pass.slice(0, i)}${pass[i] === 'A' ? 'B' : 'A'}${pass.slice(i + 1)}`,
@@ -166,11 +177,13 @@ describe('a pass', () => {
       expect(answer).toBeTypeOf('string')
       refusals.add(answer)
     }
+
     expect(
       [...refusals].every((refusal) =>
         ['malformed', 'foreign', 'forged', 'expired'].includes(refusal as string),
       ),
     ).toBe(true)
+
     for (const wrong of [
       '',
       pass.slice(1),
@@ -179,8 +192,9 @@ describe('a pass', () => {
       ` ${pass}`,
       `${pass.slice(0, 83)}+`,
       `${pass.slice(0, 83)}\n`,
-    ])
+    ]) {
       expect(await check(wrong)).toBe('malformed')
+    }
   })
 })
 
@@ -199,8 +213,9 @@ describe('a pass request', () => {
 
   it('is malformed if it has the wrong length', async () => {
     const body = await requestOf({ keys, key })
-    for (const wrong of [new Uint8Array(), body.subarray(1), Uint8Array.of(...body, 0)])
+    for (const wrong of [new Uint8Array(), body.subarray(1), Uint8Array.of(...body, 0)]) {
       await refusal(wrong, 'malformed')
+    }
   })
 
   it('is refused by the cheapest check that can detect the modification', async () => {
@@ -211,6 +226,7 @@ describe('a pass request', () => {
     await refusal(changed(body, 12), 'foreign') // resource tag
     await refusal(changed(body, 31), 'forged') // MAC
     await refusal(changed(body, 32 + 1), 'wrong-proof-of-work') // a nonce
+
     // the public key, so the proof of work now belongs to a different key
     await refusal(changed(body, 32 + 64), 'wrong-proof-of-work')
     await refusal(changed(body, body.length - 1_000), 'wrong-signature')
@@ -223,6 +239,7 @@ describe('a pass request', () => {
       'wrong-proof-of-work',
     )
     await refusal(await requestOf({ keys, key, network: 'other' }), 'wrong-proof-of-work')
+
     // At a difficulty of 0 bits every proof of work is valid, so the request fails the signature
     // check instead.
     await refusal(
@@ -246,6 +263,7 @@ describe('a pass request', () => {
     const desk = await deskWith(keys)
     const body = await requestOf({ keys, key })
     const subject = await peerIdOf(hash, key.publicKey)
+
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
       const given = await decide(desk, body, NOW_MS + i * 1_000)
       const pass = typeof given === 'string' ? '' : given.pass
@@ -253,15 +271,22 @@ describe('a pass request', () => {
         await checkPass(hash, { current: keys }, pass, { network: NETWORK, subject }, NOW_MS),
       ).toBeTypeOf('object')
     }
+
     expect(await decide(desk, body)).toBe('spent')
+
     // The limit also holds for simultaneous requests.
     const again = await requestOf({ keys, key })
     const atOnce = await Promise.all(Array.from({ length: 20 }, () => decide(desk, again)))
     expect(atOnce.filter((answer) => answer === 'spent')).toHaveLength(20 - CHALLENGE_TRIES_MAX)
+
     // The limit also holds for requests that reuse one valid proof of work with invalid signatures.
     const wrong = changed(await requestOf({ keys, key }), 4_000)
     const answers: unknown[] = []
-    for (let i = 0; i <= CHALLENGE_TRIES_MAX; i++) answers.push(await decide(desk, wrong))
+
+    for (let i = 0; i <= CHALLENGE_TRIES_MAX; i++) {
+      answers.push(await decide(desk, wrong))
+    }
+
     expect(answers.filter((answer) => answer === 'wrong-signature')).toHaveLength(
       CHALLENGE_TRIES_MAX,
     )

@@ -19,10 +19,12 @@ it('responses and log lines never contain a secret, a token or a pass', () =>
   administered(
     async () => {
       const said: string[] = []
-      for (const log of LOGS)
+      for (const log of LOGS) {
         vi.spyOn(console, log).mockImplementation(
           (...words: unknown[]) => void said.push(words.map(String).join(' ')),
         )
+      }
+
       const peer = newPeer()
       const pass = await passFor(peer)
       const shown = [TEST_SECRET, PREVIOUS, ADMIN_TOKEN, pass]
@@ -38,12 +40,17 @@ it('responses and log lines never contain a secret, a token or a pass', () =>
             headers,
             body,
           } as never)
+
           said.push(JSON.stringify([...response.headers]))
+
           // An event stream never ends, so its body is cancelled instead of read.
-          if (response.headers.get('Content-Type')?.startsWith('text/event-stream'))
+          if (response.headers.get('Content-Type')?.startsWith('text/event-stream')) {
             await response.body?.cancel()
-          else said.push(await response.text())
+          } else {
+            said.push(await response.text())
+          }
         }
+
         const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': `waypost.1, ${token}` }
         const { webSocket } = await exports.default.fetch('https://edge.example/v1/rooms/a', {
           headers,
@@ -51,10 +58,14 @@ it('responses and log lines never contain a secret, a token or a pass', () =>
         const socket = RoomSocket.of({ webSocket, status: 101 } as Response)
         said.push(JSON.stringify([await socket.closing(), socket.frames]))
       }
+
       expect(said.length).toBeGreaterThan(PATHS.length * shown.length)
-      for (const secret of shown)
-        for (const words of said)
+
+      for (const secret of shown) {
+        for (const words of said) {
           expect(words.includes(secret), `${words} contains ${secret}`).toBe(false)
+        }
+      }
     },
     { PASS_SECRET_PREVIOUS: PREVIOUS },
   ))

@@ -71,8 +71,14 @@ describe("a client's own challenge", () => {
     )
 
   it('is valid for a minute either way, and only for a pass', async () => {
-    for (const laterMs of [-60_000, 60_000]) expect(await check(laterMs)).toEqual(challenge)
-    for (const laterMs of [-60_001, 60_001]) expect(await check(laterMs)).toBe('expired')
+    for (const laterMs of [-60_000, 60_000]) {
+      expect(await check(laterMs)).toEqual(challenge)
+    }
+
+    for (const laterMs of [-60_001, 60_001]) {
+      expect(await check(laterMs)).toBe('expired')
+    }
+
     expect(await check(0, SCOPE.voucher)).toBe('foreign')
   })
 
@@ -100,7 +106,10 @@ it('a challenge can have any whole number of bits up to the maximum', async () =
   const make = (bits: number) =>
     makeChallenge(hash, keys, { scope: SCOPE.pass, resource: audience }, bits, NOW_MS, random)
   expect(readChallenge(await make(PROOF_OF_WORK_BITS_MAX))?.bits).toBe(PROOF_OF_WORK_BITS_MAX)
-  for (const bits of [-1, 0.5]) await expect(make(bits)).rejects.toThrow('a challenge can require')
+
+  for (const bits of [-1, 0.5]) {
+    await expect(make(bits)).rejects.toThrow('a challenge can require')
+  }
 })
 
 describe('a voucher', () => {
@@ -113,6 +122,7 @@ describe('a voucher', () => {
       NOW_MS,
       random,
     )
+
     return encodePassRequest(readChallenge(bytes)!, audience, NO_WORK, signer)
   }
 
@@ -127,8 +137,11 @@ describe('a voucher', () => {
   it('is used up by its owner, but not by somebody who has only seen it', async () => {
     const [submit, request] = [await edge(), await voucherRequest()]
     const forged = request.with(-100, ~request.at(-100)!)
-    for (let i = 0; i < CHALLENGE_TRIES_MAX; i++)
+
+    for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
       expect(await submit(forged, { address: 'eve' })).toBe('wrong-signature')
+    }
+
     expect(await submit(forged, { address: 'eve' })).toBe('spent')
     const addresses = Array.from({ length: CHALLENGE_TRIES_MAX + 1 }, (_, i) => `address ${i}`)
     const results = await Promise.all(addresses.map((address) => submit(request, { address })))
@@ -155,6 +168,7 @@ it('the key ring needs a valid secret, and may have a previous one', async () =>
   for (const none of [{}, { PASS_SECRET_PREVIOUS: '' }]) {
     expect((await ringWith(none)).previous).toBeUndefined()
   }
+
   for (const name of ['PASS_SECRET', 'PASS_SECRET_PREVIOUS']) {
     await expect(ringWith({ [name]: 'short' })).rejects.toThrow(
       `${name} must have at least 32 characters`,
@@ -168,8 +182,10 @@ it('fetches a generated secret again after a failure, but not after a success', 
     if (++calls === 1) {
       throw new Error('the object was reset')
     }
+
     return '\x01'.repeat(32)
   }
+
   const env = { SERVICE_OBJECTS: { getByName: () => ({ run }) } }
 
   await expect(keyRing(hash, env)).rejects.toThrow('the object was reset')

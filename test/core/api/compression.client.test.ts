@@ -23,6 +23,7 @@ async function pair() {
   const [[waypost, { id: to }], [ada, bob]] = [clients as [Waypost, Waypost], rooms as [Room, Room]]
   const received: unknown[] = []
   bob.channel('log').on('message', (message) => received.push(message))
+
   return { waypost, to, ada, bob, received, log: ada.channel('log', { compress: true }) }
 }
 
@@ -32,8 +33,10 @@ it('compresses only the channels that ask for it, and the receiver needs no opti
     const { counts } = clientOf(waypost).links
     const before = counts.sentBytes
     await send()
+
     return counts.sentBytes - before
   }
+
   const sizes = [
     await bytesOf(() => log.send(TEXT)),
     await bytesOf(() => ada.channel('plain').send(TEXT)),
@@ -54,6 +57,7 @@ it('keeps the order of large, small and incompressible messages and requests, to
     TEXT,
     3,
   ]
+
   const calls = messages.map((message, i) => log.send(message, i % 2 === 0 ? {} : { to }))
   const reply = log.request(TEXT, { to })
   await Promise.all(calls)
@@ -71,6 +75,7 @@ it('validates the decompressed message, and sends nothing that was aborted while
     log.send(`aborted ${TEXT}`, { to, signal: stop.signal }),
     log.send(TEXT, { to }),
   ]
+
   stop.abort()
   expect(await Promise.all(calls.map(codeOf))).toEqual(['declined', 'aborted', 'none'])
   expect(received).toEqual([TEXT])
@@ -94,6 +99,7 @@ it('rejects decompression bombs and damaged data, and goes on delivering', async
     const sending = clientOf(waypost).views.get(ada.name)?.send(bytes, { to }) as Promise<unknown>
     expect(await codeOf(sending)).toBe('declined')
   }
+
   await log.send(TEXT)
   expect(received).toEqual([TEXT])
 })

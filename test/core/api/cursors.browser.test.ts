@@ -36,6 +36,7 @@ async function openPage(): Promise<Page> {
   await page.evaluate(async (url) => {
     globalThis.cursors = await (await next.connect(url)).join<Cursor>('cursors')
   }, edge.url)
+
   return page
 }
 
@@ -50,16 +51,20 @@ it('the other page sees cursor movement within 50 ms, and always gets the last p
         const delays: number[] = []
         cursors.on('update', ({ presence: { x = 0, sentAtMs = 0 } }) => {
           delays.push(Date.now() - sentAtMs)
-          if (x === 200) resolve({ delays, x })
+          if (x === 200) {
+            resolve({ delays, x })
+          }
         })
       }),
   )
+
   await ada.evaluate(async () => {
     for (let x = 1; x <= 200; x++) {
       cursors.updatePresence({ x, sentAtMs: Date.now() })
       await new Promise((resolve) => setTimeout(resolve, 10))
     }
   })
+
   const { delays } = await seeing
   const [median = 0] = delays.sort((a, b) => a - b).slice(delays.length / 2)
   console.log(`cursors: ${delays.length} updates in 2 s, median delay ${median} ms`)

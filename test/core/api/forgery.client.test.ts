@@ -61,6 +61,7 @@ it("sends nothing to a peer that has been given the recipient's former connectio
   const [ada, eve] = clients as [Waypost, Waypost]
   const stolen: unknown[] = []
   rooms[1]!.channel('dm').on('message', (text) => stolen.push(text))
+
   // This is the peer object that Ada's application still holds after Bob has left, and the edge has
   // reused his connection id.
   const to = {
@@ -73,6 +74,7 @@ it("sends nothing to a peer that has been given the recipient's former connectio
     channel.request('secret', { to }),
     hostOf(ada, 'test').send(to, utf8('secret')),
   ]
+
   expect([await Promise.all(calls.map(codeOf)), stolen]).toEqual([
     calls.map(() => 'peer-unreachable'),
     [],
@@ -85,6 +87,7 @@ it("accepts no reply from a peer that has been given the recipient's former conn
     Waypost,
     Waypost,
   ]
+
   bob.channel('vote').on('message', () => 'yes')
   const { channels } = clientOf(ada)
   const receive = channels.receive.bind(channels)
@@ -93,8 +96,10 @@ it("accepts no reply from a peer that has been given the recipient's former conn
     if (reply.kind === 'reply') {
       receive({ ...reply, endpoint, value: 'no!', handling: UNACKNOWLEDGED })
     }
+
     receive(reply)
   }
+
   expect(await ada.channel('vote').request('Do you agree?', { to: bob.id })).toBe('yes')
 })
 
@@ -108,14 +113,17 @@ it("offers no file to a peer that is given the recipient's connection id while t
   const client = clientOf(ada)
   const { links } = client
   const openStream = client.openStream.bind(client)
+
   // The network can delay that download until the link to Bob has ended, and the edge can then
   // reuse his connection id.
   client.openStream = (endpoint) => {
     const opening = openStream(endpoint)
     links.end(links.all.get(bob.connectionId)!)
     links.all.set(bob.connectionId, links.all.get(eve.connectionId)!)
+
     return opening
   }
+
   const code = await codeOf(
     rooms[0]!.channel('files').sendFile(new Blob(['secret']), { to: bob.id }),
   )

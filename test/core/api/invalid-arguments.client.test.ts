@@ -170,6 +170,7 @@ describe('a listener', () => {
         loosely(() => {}),
       ),
     ).toThrow(/'wrod'.*word/)
+
     expect(() => make().add('word', loosely('listener'))).toThrow(TypeError)
   })
 

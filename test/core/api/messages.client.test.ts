@@ -45,8 +45,11 @@ describe('a message', () => {
   it('arrives once and in order on each channel', async () => {
     const { ada, bob } = await pair()
     const heard: Record<string, unknown[]> = { chat: [], moves: [] }
-    for (const name of ['chat', 'moves'])
+
+    for (const name of ['chat', 'moves']) {
       bob.channel(name).on('message', (i) => heard[name]?.push(i))
+    }
+
     const numbers = Array.from({ length: 500 }, (_, i) => i)
     const sending = numbers.flatMap((i) => [
       ada.channel('chat').send(i),
@@ -71,14 +74,19 @@ describe('a message', () => {
     const name = newRoom()
     const ada = await openClient(edge.url)
     const room = await ada.join(name)
+
     for (const tab of [1, 2]) {
       const bob = await openClient(edge.url, { identity: 'bob', directory })
       bob.channel('which').on('message', () => tab)
       await bob.join(name, { presence: { tab } })
     }
+
     await expect.poll(() => room.peers.map(({ presence }) => presence.tab).sort()).toEqual([1, 2])
-    for (const to of room.peers)
+
+    for (const to of room.peers) {
       expect(await ada.channel('which').request('', { to })).toBe(to.presence.tab)
+    }
+
     rmSync(directory, { recursive: true, force: true })
   })
 
@@ -89,8 +97,10 @@ describe('a message', () => {
     for (const sending of [
       chat.send('secret', { to } as never),
       chat.sendFile(new File([], 'secret'), { to } as never),
-    ])
+    ]) {
       await expect(sending).rejects.toThrow('`to` is undefined')
+    }
+
     expect(() => ada.addMedia(undefined as never, { to } as never)).toThrow('`to` is undefined')
     await expect(chat.request('secret', undefined as never)).rejects.toThrow('`to` is missing')
     await expect(chat.open(undefined as never)).rejects.toThrow('`to` is missing')
@@ -114,6 +124,7 @@ describe('a message', () => {
         loosely(() => {}),
       ),
     ).toThrow("Did you mean 'message'?")
+
     await expect(chat.send({ photo: new Blob() })).rejects.toThrow('`sendFile`')
     expect(() => ada.addMedia(loosely({}), { metadata: 'x'.repeat(3_000) })).toThrow(
       'at most 3000 bytes',
@@ -155,6 +166,7 @@ describe('a message', () => {
   }, async () => {
     const { ada, clients } = await pair()
     const chat = ada.channel('chat')
+
     // The first message fills the flow-control window, and nothing is acknowledged during this
     // turn, so the others wait in the queue.
     const codes = Array.from({ length: LINK_QUEUE_MESSAGES_MAX + 1 }, (_, i) =>
@@ -162,6 +174,7 @@ describe('a message', () => {
         chat.send(i === 0 ? new Uint8Array(2 * LINK_WINDOW_BYTES) : i, { timeoutMs: 600_000 }),
       ),
     )
+
     expect(await codes.at(-1)).toBe('queue-full')
     await clients[0].close()
     expect(new Set(await Promise.all(codes))).toContain('queue-full')
@@ -201,6 +214,7 @@ describe('a message', () => {
         types: { output: '' },
       },
     }
+
     const heard: string[] = []
     bob.channel('chat', { schema }).on('message', (text) => heard.push(text))
     await expect(ada.channel('chat').send({ text: 'hello' })).rejects.toMatchObject({
@@ -216,7 +230,11 @@ describe('messages that wait for a listener', () => {
   it('stay in order if an asynchronous schema is added to the channel while they wait', async () => {
     const { ada, bob } = await pair()
     const heard: unknown[] = []
-    for (const number of [1, 2]) await ada.channel('late').send(number)
+
+    for (const number of [1, 2]) {
+      await ada.channel('late').send(number)
+    }
+
     bob.channel('late', {
       schema: { '~standard': { validate: async (value: unknown) => ({ value }) } },
     })
@@ -249,7 +267,11 @@ describe('messages that wait for a listener', () => {
     )
     expect(new Set(await Promise.all(flood))).toEqual(new Set(['none', 'declined']))
     expect(await codeOf(rooms[2]!.channel('honest').send(0, { to }))).toBe('none')
-    for (const name of [0, 1]) rooms[0]!.channel(`${name}`)
+
+    for (const name of [0, 1]) {
+      rooms[0]!.channel(`${name}`)
+    }
+
     expect(await codeOf(rooms[1]!.channel('further').send(0, { to }))).toBe('none')
   })
 })
@@ -279,6 +301,7 @@ describe('a request', () => {
       rejects: () => Promise.reject(mistake),
       returnsFunction: () => () => {},
     }
+
     for (const [name, listener] of Object.entries(listeners)) {
       bob.channel(name).on('message', listener)
       expect(await codeOf(ada.channel(name).request(1, { to: ada.peers[0]! }))).toBe('declined')
@@ -323,6 +346,7 @@ describe('the signal of a request’s listener', () => {
           .channel('quiz')
           .request(new Uint8Array(LINK_WINDOW_BYTES), { to: clients[1].id, signal: abort.signal }),
       )
+
       const signal = await signalOn(receiver.channel('quiz'))
       expect(signal.aborted).toBe(false)
       abort.abort()
@@ -337,11 +361,14 @@ describe('the signal of a request’s listener', () => {
     void signalOn(bob.channel('quiz')).then((first) => {
       signal = first
     })
+
     // On a slow machine, a request can expire before it has arrived.
-    for (let timeoutMs = 100; signal === undefined; timeoutMs *= 2)
+    for (let timeoutMs = 100; signal === undefined; timeoutMs *= 2) {
       expect(await codeOf(ada.channel('quiz').request(1, { to: ada.peers[0]!, timeoutMs }))).toBe(
         'timeout',
       )
+    }
+
     await expect.poll(() => signal?.reason?.code).toBe('aborted')
   })
 
@@ -354,8 +381,12 @@ describe('the signal of a request’s listener', () => {
     const signals = await Promise.all(sides.map((side) => signalOn(side.channel('quiz'))))
     await sides[0]!.close()
     const { links } = clientOf(clients[1])
+
     // Skips the grace period.
-    if (kind === 'client') links.end(links.all.get(clients[0].connectionId)!)
+    if (kind === 'client') {
+      links.end(links.all.get(clients[0].connectionId)!)
+    }
+
     expect(await Promise.all(asking)).toEqual(['closed', 'peer-unreachable'])
     expect(signals.map(({ reason }) => reason?.code)).toEqual(['closed', 'peer-unreachable'])
   })
@@ -383,13 +414,22 @@ describe('the signal of a request’s listener', () => {
       await expect.poll(() => receive.mock.calls.length).toBe(2)
       const messages = receive.mock.calls.flat()
       receive.mockRestore()
-      if (how === 'overtaken') messages.reverse()
-      if (how === 'forged')
+
+      if (how === 'overtaken') {
+        messages.reverse()
+      }
+
+      if (how === 'forged') {
         messages[1] = {
           ...messages[1]!,
           endpoint: { id: STRANGER, connectionId: clients[0].connectionId },
         }
-      for (const message of messages) channels.receive(message)
+      }
+
+      for (const message of messages) {
+        channels.receive(message)
+      }
+
       const heard: unknown[] = []
       bob.channel('quiz').on('message', (text) => heard.push(text))
       await ada.channel('quiz').request('new', { to })
@@ -420,6 +460,7 @@ describe('closing', () => {
       room.channel('chat').on('message', (text) => texts.push(text))
       return texts
     })
+
     await speaker.channel('chat').send('hello')
     await expect.poll(() => heard).toEqual(others.map(() => ['hello']))
     void speaker.channel('chat').send('goodbye')
@@ -446,6 +487,7 @@ describe('closing', () => {
       await expect.poll(() => bob.peers.length).toBe(2)
       await expect.poll(() => room.peers.length).toBe(2)
     }
+
     await expect.poll(() => bob.peers.length).toBe(1)
   })
 })

@@ -35,6 +35,7 @@ async function createIdentity(name: string): Promise<string> {
   const waypost = await openClient(edge.url, as(name))
   await isOpen(waypost)
   await waypost.close()
+
   return waypost.id
 }
 
@@ -48,6 +49,7 @@ async function readMail(name: string, from: Waypost): Promise<unknown[]> {
   waypost.channel('mail').on('message', (text) => void texts.push(text))
   await from.channel('mail').send('the last', { to: waypost.id })
   await expect.poll(() => texts).toContain('the last')
+
   return texts
 }
 
@@ -90,6 +92,7 @@ describe('a client that connects while the edge is unreachable', () => {
     const bob = await createIdentity('bob')
     await createIdentity('alice')
     await edge.kill()
+
     for (const text of ['one', 'two']) {
       const alice = await openClient(edge.url, as('alice'))
       const sending = codeOf(alice.channel('mail').send(text, { to: bob }))
@@ -97,6 +100,7 @@ describe('a client that connects while the edge is unreachable', () => {
       await alice.close()
       expect(await sending).toBe('closed')
     }
+
     await edge.up()
     const alice = await openClient(edge.url, as('alice'))
     await expect.poll(() => reportOf(alice).mail?.outbox).toBe(0)

@@ -13,11 +13,15 @@ function receiver() {
     get: async (key: string) => rows.get(key),
     list: async (folder: string) => [...rows].filter(([key]) => key.startsWith(folder)),
     async commit(changes: Map<string, Uint8Array | undefined>) {
-      for (const [key, value] of changes) value ? rows.set(key, value) : rows.delete(key)
+      for (const [key, value] of changes) {
+        value ? rows.set(key, value) : rows.delete(key)
+      }
     },
   }
+
   const downloads = new Downloads({ storage, onFailure: expect.unreachable } as never)
   let call = 0
+
   /**
    * Offers a file of `parts` whole parts and one byte. The sender stops at the offset `sent`, and
    * ends the stream.
@@ -31,6 +35,7 @@ function receiver() {
         .pipeTo(writable)
         .catch(() => {}) // The receiver reports failures.
     }
+
     const stream = { readable, writable: new WritableStream({ write }), reset() {} }
     const header = {
       name: 'photo.jpg',
@@ -40,14 +45,17 @@ function receiver() {
       call: call++,
       ...more,
     }
+
     const offered = await downloads.offered(stream as never, { id: 'eve' } as never, header)
     return (offered as { file: IncomingFile }).file
   }
+
   const receive = async (...args: Parameters<typeof offer>) => {
     await (await offer(...args)).accept().catch(() => {})
     // A failed download does not wait for its last write.
     await new Promise((resolve) => setImmediate(resolve))
   }
+
   /** Records an incomplete file in the index, without spending the memory for its parts. */
   const pretend = (id: string, parts: number) =>
     rows.set(`files/index/${id}`, encodeCbor([Date.now() - 1_000, parts, parts, ''], 'index'))
@@ -58,6 +66,7 @@ it('does not orphan parts when a smaller file with the same hash completes', asy
   const { rows, offer, receive } = receiver()
   await receive(8, 3 * PART_BYTES)
   await (await offer(1, PART_BYTES + 1)).accept()
+
   // The index is the only record of the parts, so without it they could never be deleted.
   expect([(await offer(8)).receivedBytes, rows.size]).toEqual([3 * PART_BYTES, 4])
 })
@@ -71,6 +80,7 @@ it('reports received bytes only for the size, name and type that the user has ac
     offer(8, 0, { name: 'other.exe' }),
     offer(8, 0, { type: 'text/html' }),
   ]
+
   expect((await Promise.all(offers)).map((file) => file.receivedBytes)).toEqual([
     PART_BYTES,
     0,

@@ -20,7 +20,9 @@ beforeAll(async () => {
   edge = await LocalEdge.start()
 }, 90_000)
 afterEach(() => {
-  for (const { socket } of attackers.splice(0)) socket.close()
+  for (const { socket } of attackers.splice(0)) {
+    socket.close()
+  }
 })
 afterAll(() => edge.stop())
 
@@ -47,6 +49,7 @@ async function attack(room: string, credentials: Uint8Array = new Uint8Array(113
   const member = await NodeMember.join(edge.url, room, { ...newJoin(), stay })
   attackers.push(member)
   await member.next('roster')
+
   return member
 }
 
@@ -95,10 +98,12 @@ describe('room passwords', { timeout: 90_000 }, () => {
 
     const cy = await enter(name, 'Cy')
     await sees(cy.room, ['Ada', 'Bob'])
+
     for (const { waypost } of [...members, cy]) {
       await drops(waypost, 'mac').toBe(1)
       await expect.poll(() => clientOf(waypost).links.all.size).toBe(2)
     }
+
     expect(eve.frames.filter(({ kind }) => kind === 'relay')).toEqual([])
   })
 
@@ -112,6 +117,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
 
       const ada = await enter(name, 'Ada')
       const adasInbox = inboxOf(ada.room)
+
       if (isLinked) {
         const lobby = newRoom()
         const pings = inboxOf(await ada.waypost.join(lobby))
@@ -176,6 +182,7 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const [ada, eve] = clients as [Waypost, Waypost]
     const name = newRoom()
     const room = await ada.join(name, { password, presence: { name: 'Ada' } })
+
     // Eve's client stays in the room only if it sees a member that does not advertise a password.
     attackers.push(await NodeMember.join(edge.url, name))
     await attackers.at(-1)!.next('roster')
@@ -217,7 +224,11 @@ describe('room passwords', { timeout: 90_000 }, () => {
     const name = newRoom()
     const names = [...'abcdefghijklmnopqrstuvwxyz'].slice(0, SMALL_ROOM_PEERS_MAX)
     const inboxes: unknown[][] = []
-    for (const each of names) inboxes.push(inboxOf((await enter(name, each)).room))
+
+    for (const each of names) {
+      inboxes.push(inboxOf((await enter(name, each)).room))
+    }
+
     const { room } = await enter(name, 'last')
     await sees(room, names)
     await room.channel('chat').send('all')
@@ -320,6 +331,7 @@ it.each([{}, { password }])(
       await openClient(edge.url),
       await openClient(edge.url),
     ]
+
     await bob.join(name, options)
     const { connectionId } = clientOf(bob).parts.identity
     expect(
@@ -328,6 +340,7 @@ it.each([{}, { password }])(
         () => {},
       ),
     ).toBeDefined()
+
     const room = await ada.join(name, options)
     await expect.poll(() => room.peers.map(({ id }) => id)).toEqual([bob.id])
   },

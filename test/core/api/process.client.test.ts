@@ -47,12 +47,14 @@ function program(source: string, url: string): Run {
     const [url, room] = process.argv.slice(1)
     const say = (text) => void console.log(text)
   `
+
   // Only the time after the program's last statement counts, since its startup can be slow.
   const tail = `
     setTimeout(() => {
       say('something keeps the process alive')
       process.exit(1)
     }, ${EXIT_WITHIN_MS}).unref()`
+
   const flags = ['--disable-warning=ExperimentalWarning', '--input-type=module', '-e']
   const child = spawn(process.execPath, [...flags, head + source + tail, url, newRoom()], {
     cwd: root,
@@ -60,10 +62,14 @@ function program(source: string, url: string): Run {
   })
   const lines: string[] = []
   child.stdout.on('data', (chunk: Buffer) => lines.push(...chunk.toString().trim().split('\n')))
+
   // Node warns that parts of WebCrypto are experimental.
   child.stderr.on('data', (chunk: Buffer) => {
-    if (!/Warning|trace-warnings/.test(chunk.toString())) lines.push(chunk.toString().trim())
+    if (!/Warning|trace-warnings/.test(chunk.toString())) {
+      lines.push(chunk.toString().trim())
+    }
   })
+
   return {
     lines,
     endInput: () => child.stdin.end(),
@@ -83,6 +89,7 @@ describe('a process that uses the client', () => {
       say('closed')`,
       edge.url,
     )
+
     expect([await ended, lines]).toEqual([0, ['hello', 'closed']])
   })
 
@@ -99,6 +106,7 @@ describe('a process that uses the client', () => {
       await bob.close()`,
       edge.url,
     )
+
     expect(await ended).toBe(0)
     expect(['peer-unreachable', 'closed']).toContain(lines[0])
   })
@@ -115,6 +123,7 @@ describe('a process that uses the client', () => {
       say(await Promise.race([waypost.close().then(() => 'closed at once'), late]))`,
       proxy.url,
     )
+
     await expect.poll(() => lines.includes('joined')).toBe(true)
     proxy.goSilent()
     endInput()
@@ -137,6 +146,7 @@ describe('a process that uses the client', () => {
       await bob.close()`,
       edge.url,
     )
+
     expect(await ended).toBe(0)
     expect(lines.filter((line) => line.startsWith('uncaught')).sort()).toEqual([
       'uncaught async message',
@@ -145,6 +155,7 @@ describe('a process that uses the client', () => {
       'uncaught message',
       'uncaught message',
     ])
+
     expect(lines).toContain('heard all the same')
     expect(lines).toContain('and again')
   })
@@ -171,15 +182,22 @@ describe('an unmodified partysocket', () => {
       hello: new Uint8Array(),
       metadata: new Uint8Array(),
     } as const
+
     const url = `${edge.url.replace('http', 'ws')}/v1/rooms/${encodeURIComponent(name)}?network=default`
     const socket = new WebSocketOfParty(url, await offerOf(hello), { minReconnectionDelay: 50 })
     socket.binaryType = 'arraybuffer'
     const kinds: string[] = []
     const texts: unknown[] = []
     socket.onmessage = ({ data }: MessageEvent<unknown>) => {
-      if (!(data instanceof ArrayBuffer)) texts.push(data)
-      else for (const frame of framesOf(new Uint8Array(data))) kinds.push(decode(frame).kind)
+      if (!(data instanceof ArrayBuffer)) {
+        texts.push(data)
+      } else {
+        for (const frame of framesOf(new Uint8Array(data))) {
+          kinds.push(decode(frame).kind)
+        }
+      }
     }
+
     try {
       await expect.poll(() => kinds.slice(0, 2)).toEqual(['welcome', 'roster'])
       const joined = `join ${peerIdText(peer)}`
@@ -187,6 +205,7 @@ describe('an unmodified partysocket', () => {
 
       socket.send(KEEP_ALIVE_PING)
       await expect.poll(() => texts).toEqual([KEEP_ALIVE_PONG])
+
       // This message is not encrypted, so the client drops it.
       socket.send(encode({ kind: 'broadcast', address: 0, payload: utf8('hello') }))
       await expect.poll(() => reportOf(waypost).drops.malformed).toBe(1)
@@ -200,6 +219,7 @@ describe('an unmodified partysocket', () => {
     } finally {
       socket.close()
     }
+
     await expect.poll(() => room.peers.length).toBe(0)
   })
 })

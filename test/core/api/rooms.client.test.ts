@@ -29,6 +29,7 @@ const pair = async () => {
     { name: 'Bob' },
   ])
   const [ada, bob] = rooms as [Room<Person>, Room<Person>]
+
   return { ada, bob, clients, name }
 }
 
@@ -120,9 +121,11 @@ describe('presence', () => {
       bob.updatePresence({ cursor: { x, y: 0 } })
       await new Promise((resolve) => setTimeout(resolve, 2))
     }
+
     expect(bob.presence).toEqual({ name: 'Bob', cursor: { x, y: 0 } })
     await expect.poll(() => ada.peers[0]?.presence).toEqual(bob.presence)
     expect(seen.length).toBeGreaterThan(5)
+
     // at most 60 updates per second
     expect(seen.length).toBeLessThan((performance.now() - beganAtMs) / 10)
     const xs = seen.map(({ presence }) => presence.cursor?.x ?? 0)
@@ -163,10 +166,14 @@ describe('a room', () => {
 
   it('accepts any printable name up to the maximum length', async () => {
     const waypost = await openClient(edge.url)
-    for (const name of ['a/b?c#d', 'ümläut 🎉', '%2e%2e', '...', ' '])
+    for (const name of ['a/b?c#d', 'ümläut 🎉', '%2e%2e', '...', ' ']) {
       expect((await waypost.join(name)).name).toBe(name)
-    for (const name of ['', '.', '..', 'a\nb', 'x'.repeat(129), '\ud800', 'waypost/mesh'])
+    }
+
+    for (const name of ['', '.', '..', 'a\nb', 'x'.repeat(129), '\ud800', 'waypost/mesh']) {
       await expect(waypost.join(name)).rejects.toThrow(RangeError)
+    }
+
     await expect(waypost.join(7 as never)).rejects.toThrow(TypeError)
     await expect(waypost.join('x', { presense: {} } as never)).rejects.toThrow(
       "Did you mean 'presence'?",
@@ -195,11 +202,14 @@ describe('a room', () => {
       room.channel('chat').on('message', (message) => messages.push(message))
       return messages
     })
+
     const speakers = rooms.slice(0, 3)
     await Promise.all(speakers.map((room, i) => room.channel('chat').send(i)))
     const others = (i: number) => [0, 1, 2].filter((speaker) => speaker !== i)
-    for (const [i, messages] of heard.entries())
+
+    for (const [i, messages] of heard.entries()) {
       await expect.poll(() => [...messages].sort()).toEqual(others(i))
+    }
   })
 })
 
@@ -210,7 +220,11 @@ describe('a blocked peer', () => {
     const heard: unknown[] = []
     const events: string[] = []
     ada.channel('chat').on('message', (text) => heard.push(text))
-    for (const event of ['join', 'leave'] as const) ada.on(event, () => events.push(event))
+
+    for (const event of ['join', 'leave'] as const) {
+      ada.on(event, () => events.push(event))
+    }
+
     await waypost.block(other.id)
     expect([ada.peers, events]).toEqual([[], ['leave']])
     await expect(bob.channel('chat').send('you do not hear this')).rejects.toMatchObject({
@@ -256,8 +270,13 @@ describe('two tabs of one identity', () => {
       room.channel('chat').on('message', (text) => messages.push(text))
       return messages
     })
+
     await bob.channel('chat').send('to both', { to: tabs[0]?.id ?? '' })
-    for (const peer of bob.peers) await bob.channel('chat').send(peer.connectionId, { to: peer })
+
+    for (const peer of bob.peers) {
+      await bob.channel('chat').send(peer.connectionId, { to: peer })
+    }
+
     await expect.poll(() => heard.map(({ length }) => length)).toEqual([2, 2])
     expect(heard.map(([first]) => first)).toEqual(['to both', 'to both'])
     expect(heard.map(([, second]) => second).sort()).toEqual(
@@ -278,7 +297,11 @@ describe('a large room', () => {
     const waypost = await openClient(edge.url)
     const room = await waypost.join<Person>(name, { presence: { name: 'Ada' } })
     await expect.poll(() => namesOf(room)).toEqual(people.map(({ name }) => name).sort())
-    for (const other of rooms) await expect.poll(() => namesOf(other)).toContain('Ada')
+
+    for (const other of rooms) {
+      await expect.poll(() => namesOf(other)).toContain('Ada')
+    }
+
     // A link reports a round-trip time only after it has been used.
     expect(
       waypost.status().links.filter(({ roundTripMs }) => roundTripMs !== undefined).length,
@@ -300,13 +323,16 @@ describe('a channel', () => {
       { name: 'Bob' },
       { name: 'Cleo' },
     ])
+
     const heard = rooms.map((room) => {
       const messages: unknown[] = []
       room.channel('chat').on('message', (message, { from }) => {
         messages.push([from.presence.name, message])
       })
+
       return messages
     })
+
     const [ada, bob] = rooms as [Room<Person>, Room<Person>]
     const value = {
       at: new Date(0),
@@ -314,6 +340,7 @@ describe('a channel', () => {
       big: 2n ** 70n,
       bytes: new Uint8Array([1, 2]),
     }
+
     await ada.channel('chat').send(value)
     await ada
       .channel('chat')
@@ -324,6 +351,7 @@ describe('a channel', () => {
         ['Ada', value],
         ['Ada', 'for you'],
       ])
+
     await bob.channel('chat').send('hello')
     await expect.poll(() => heard[0]).toEqual([['Bob', 'hello']])
     expect(heard[1]).toEqual([['Ada', value]])
@@ -343,7 +371,10 @@ describe('a channel', () => {
 
   it('buffers messages in order until the first listener is added', async () => {
     const { ada, bob } = await pair()
-    for (const text of ['one', 'two', 'three']) await ada.channel('chat').send(text)
+    for (const text of ['one', 'two', 'three']) {
+      await ada.channel('chat').send(text)
+    }
+
     const heard: unknown[] = []
     bob.channel('chat').on('message', (text) => heard.push(text))
     await expect.poll(() => heard).toEqual(['one', 'two', 'three'])

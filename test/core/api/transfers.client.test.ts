@@ -38,14 +38,17 @@ describe('a file', () => {
           'image/jpeg',
           300_000,
         ])
+
         file.accept({ onProgress: (fraction) => received.push(fraction) }).then(resolve, reject)
       })
     })
+
     cleo.channel('files').on('file', (file) => file.decline())
     await ada.channel('files').sendFile(photo, { onProgress: (fraction) => sent.push(fraction) })
     const file = await accepted
     expect([file.name, file.type]).toEqual(['photo.jpg', 'image/jpeg'])
     expect(new Uint8Array(await file.arrayBuffer())).toEqual(bytesOf(300_000))
+
     for (const fractions of [sent, received]) {
       expect(fractions).toEqual([...fractions].sort((a, b) => a - b))
       expect(fractions.at(-1)).toBe(1)
@@ -65,8 +68,11 @@ describe('a file', () => {
     const sending = ada.channel('files').sendFile(new Blob([]))
     await new Promise((resolve) => setTimeout(resolve, 300))
     const sizes: number[] = []
-    for (const room of [bob, cleo])
+
+    for (const room of [bob, cleo]) {
       room.channel('files').on('file', async (file) => void sizes.push((await file.accept()).size))
+    }
+
     await sending
     await expect.poll(() => sizes).toEqual([0, 0])
   })
@@ -74,6 +80,7 @@ describe('a file', () => {
 
 describe('an incomplete file', () => {
   const PART = 4 * 1_024 * 1_024
+
   // What follows the first part is more than a stream's window, so it cannot have arrived when the
   // transfer is stopped.
   const bytes = new Uint8Array(randomBytes(PART + 2_600_000))
@@ -81,6 +88,7 @@ describe('an incomplete file', () => {
     new Promise<IncomingFile>((resolve) => room.channel('files').on('file', resolve))
   const equals = async (file: Blob | Response, expected: Uint8Array) =>
     Buffer.from(await file.arrayBuffer()).equals(expected)
+
   /** Returns a function that loads the page of an identity. */
   const pages = () => {
     const [directory, name] = [mkdtempSync(join(tmpdir(), 'waypost-')), newRoom()]
@@ -90,6 +98,7 @@ describe('an incomplete file', () => {
       return { waypost, room: await waypost.join(name) }
     }
   }
+
   /** Accepts the file, and stops the transfer after its first part. */
   const acceptPart = async (offer: IncomingFile, stop: () => void) => {
     await new Promise<void>(
@@ -98,6 +107,7 @@ describe('an incomplete file', () => {
           .accept({ onProgress: (fraction) => fraction > 0.64 && resolve() })
           .catch(() => {}),
     )
+
     stop()
   }
 
@@ -117,6 +127,7 @@ describe('an incomplete file', () => {
       first.id,
       { album: 7 },
     ])
+
     const fractions: number[] = []
     expect(
       await equals(
@@ -124,6 +135,7 @@ describe('an incomplete file', () => {
         bytes,
       ),
     ).toBe(true)
+
     expect(fractions[0]).toBeGreaterThan(PART / bytes.length)
     await sending
   })
@@ -137,8 +149,10 @@ describe('an incomplete file', () => {
         .channel('files')
         .sendFile(file, { to: bob.waypost.id })
         .catch(() => {})
+
       return nextOffer(bob.room)
     }
+
     await acceptPart(await offer(ada.room, bytes), () => ada.waypost.close())
     const { room } = await load('ada')
     expect((await offer(eve.room, bytes)).receivedBytes).toBe(0)
@@ -167,6 +181,7 @@ describe('a stream', () => {
         .channel('echo')
         .on('stream', ({ readable, writable }) => resolve(readable.pipeTo(writable)))
     })
+
     const to = ada.peers.find(({ id }) => bob.peers.every((peer) => peer.id !== id)) ?? ''
     const { readable, writable } = await ada.channel('echo').open({ to })
     const echoed = new Response(readable).arrayBuffer()
@@ -182,13 +197,17 @@ describe('a file or stream transfer', () => {
     const [ada, bob] = rooms as [Room, Room]
     return { ada, bob, to: clients[1]!.id, clients: clients as [Waypost, Waypost] }
   }
+
   const sendText = async (room: Room, to: string, text: string) =>
     new Blob([text]).stream().pipeTo((await room.channel('bytes').open({ to })).writable)
 
   it('fails if too many streams are waiting for a listener, and the waiting streams stay readable after the sender closes', async () => {
     const { ada, bob, to, clients } = await pair()
     const texts = Array.from({ length: 16 }, (_, i) => `stream ${i}`)
-    for (const text of texts) await sendText(ada, to, text)
+    for (const text of texts) {
+      await sendText(ada, to, text)
+    }
+
     expect(await codeOf(sendText(ada, to, 'one too many'))).toBe('declined')
     await clients[0].close()
     await expect.poll(() => bob.peers).toEqual([])
@@ -227,6 +246,7 @@ describe('a file or stream transfer', () => {
           resolve(codeOf(file.accept({ signal: stop.signal, onProgress: () => stop.abort() }))),
         ),
     )
+
     const early: FileResult[] = []
     const onResult = (result: FileResult) => early.push(result)
     const sending = ada.channel('files').sendFile(new Blob([bytesOf(300_000)]), { onResult })
@@ -238,6 +258,7 @@ describe('a file or stream transfer', () => {
       [clients[2]!.id, 'failed', 'reset'],
       [clients[3]!.id, 'failed', 'declined'],
     ])
+
     expect([(await received).size, await aborted]).toEqual([300_000, 'aborted'])
   })
 
@@ -282,6 +303,7 @@ describe('a file or stream transfer', () => {
       await openClient(proxy.url),
       newRoom(),
     ]
+
     const [bob, ada] = [await receiver.join(name), await sender.join(name)]
     let cuts = 0
     const onProgress = (fraction: number) => fraction > 0.01 && cuts++ === 0 && proxy.cut()

@@ -59,8 +59,10 @@ class Pair {
     room: 'room',
     audience: () => [BOB],
     endpointOf: () => {
-      if (this.state === 'reconnecting')
+      if (this.state === 'reconnecting') {
         throw new WaypostError('peer-unreachable', 'Bob is not in the room')
+      }
+
       return BOB
     },
     checkRight: () => {},
@@ -77,6 +79,7 @@ class Pair {
     const slice = (from: number, to: number) => ({
       arrayBuffer: async () => bytes.slice(from, to).buffer,
     })
+
     return this.sendBlob(
       Object.defineProperties(new Blob([]), {
         size: { value: bytes.length },
@@ -117,7 +120,10 @@ class Pair {
         remote: {
           hasLeft: () => this.hasLeft,
           probe: async () => {
-            while (this.state === 'silent') await sleep(1_000)
+            while (this.state === 'silent') {
+              await sleep(1_000)
+            }
+
             return this.state === 'up'
           },
           siblings: () => [BOB],
@@ -126,9 +132,16 @@ class Pair {
           const epoch = this.#epoch
           queue = queue.then(async () => {
             await sleep(1 + message.length / this.bytesPerMs)
-            while (this.state !== 'up') await sleep(1_000)
-            if (epoch === this.#epoch) other().message(message)
+
+            while (this.state !== 'up') {
+              await sleep(1_000)
+            }
+
+            if (epoch === this.#epoch) {
+              other().message(message)
+            }
           })
+
           return queue
         },
         turn: () => undefined,
@@ -136,7 +149,10 @@ class Pair {
         opened: (stream) =>
           receiveStream(stream, (offer) => this.downloads.offered(stream, this.from, offer)).then(
             (incoming) => {
-              if (incoming.resume) return incoming.resume()
+              if (incoming.resume) {
+                return incoming.resume()
+              }
+
               stream.accept()
               this.incoming.push(incoming)
             },
@@ -151,7 +167,10 @@ class Pair {
 function streamOf(...chunks: Uint8Array[]): ReadableStream<Uint8Array> {
   return new ReadableStream({
     start: (controller) => {
-      for (const chunk of chunks) controller.enqueue(chunk)
+      for (const chunk of chunks) {
+        controller.enqueue(chunk)
+      }
+
       controller.close()
     },
   })
@@ -166,6 +185,7 @@ function outcomeOf(promise: Promise<unknown>): { is: unknown } {
     () => Object.assign(outcome, { is: 'resolved' }),
     (error) => Object.assign(outcome, { is: error instanceof WaypostError ? error.code : error }),
   )
+
   return outcome
 }
 
@@ -281,6 +301,7 @@ describe('a file', () => {
 describe('a file that an outage interrupts', () => {
   const BYTES = Uint8Array.from({ length: 300_000 }, (_, i) => i % 251)
   const HOUR_MS = 3_600_000
+
   /**
    * The network goes silent when the receiver has `fraction` of the file, and the link gives up
    * after `silentMs`.
@@ -291,8 +312,11 @@ describe('a file that an outage interrupts', () => {
     const chunks: Uint8Array[] = []
     let isCut = false
     const onProgress = (now: number) => {
-      if (now >= fraction && !isCut) [pair.state, isCut] = ['silent', true]
+      if (now >= fraction && !isCut) {
+        ;[pair.state, isCut] = ['silent', true]
+      }
     }
+
     const readable = (await pair.offer()).stream({ onProgress, ...receive })
     const receiving = outcomeOf(
       readable.pipeTo(new WritableStream({ write: (bytes) => void chunks.push(bytes) })),
@@ -304,6 +328,7 @@ describe('a file that an outage interrupts', () => {
       await pass(ms)
       return [sending.is, receiving.is]
     }
+
     return { pair, outcomesAfter, isIntact: () => Buffer.concat(chunks).equals(BYTES) }
   }
 
@@ -414,7 +439,11 @@ describe('a hostile sender', () => {
     const writer = pair.ada.open('channel').writable.getWriter()
     await writer.write(header('room', 'files', { hash: '0'.repeat(64), call: 1, ...file }))
     const offer = await pair.offer()
-    for (const chunk of chunks) await writer.write(chunk)
+
+    for (const chunk of chunks) {
+      await writer.write(chunk)
+    }
+
     outcomeOf(writer.close())
     await pass(100)
     return offer
@@ -428,14 +457,16 @@ describe('a hostile sender', () => {
           ...lengths.map((length) => new Uint8Array(length)),
         )
       ).accept()
+
     expect((await accept(3, 2)).size).toBe(5)
     await expect(accept(3, 3)).rejects.toMatchObject({ code: 'unverified' })
     await expect(accept(4)).rejects.toMatchObject({ code: 'unverified' })
   })
 
   it('cannot include a directory in a file name', async () => {
-    for (const name of ['../../etc/passwd', 'C:\\windows\\passwd', 'passwd'])
+    for (const name of ['../../etc/passwd', 'C:\\windows\\passwd', 'passwd']) {
       expect((await announce({ name, type: '', size: 0 })).name).toBe('passwd')
+    }
   })
 
   it.each([

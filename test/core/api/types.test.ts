@@ -49,6 +49,7 @@ async function useTypes(waypost: Waypost): Promise<void> {
   const toPeer = { to: 'bciq', timeoutMs: 1_000 }
   expectTypeOf(await chat.sendFile(new Blob(), toPeer)).toBeVoid()
   expectTypeOf(await chat.sendFile(new Blob())).toBeArray()
+
   // The compiler explains a mismatch with the last overload, which must therefore be the one that
   // takes `to`.
   expectTypeOf<ReturnType<typeof chat.sendFile>>().toEqualTypeOf<Promise<void>>()

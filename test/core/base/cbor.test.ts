@@ -114,6 +114,7 @@ describe('a supported value', () => {
       withSet: true,
       withTypedArray: true,
     })
+
     fc.assert(
       fc.property(value, (sent) => {
         expect(arriving([sent])).toEqual([sent])
@@ -157,9 +158,13 @@ describe('unsupported values', () => {
   it('the encoder and the decoder have the same nesting limit', () => {
     const nested = (depth: number, wrap: (inner: unknown) => unknown) => {
       let value: unknown = 1
-      for (let i = 0; i < depth; i++) value = wrap(value)
+      for (let i = 0; i < depth; i++) {
+        value = wrap(value)
+      }
+
       return value
     }
+
     for (const wrap of [
       (inner: unknown) => [inner],
       (inner: unknown) => ({ inner }),
@@ -211,6 +216,7 @@ describe('untrusted input', () => {
         good[at % good.length] = (good[at % good.length] as number) ^ flip
         return good
       })
+
     fc.assert(
       fc.property(fc.oneof(anyBytes, flipped), (hostile) => {
         try {
@@ -221,6 +227,7 @@ describe('untrusted input', () => {
       }),
       { numRuns: cases(2_000) },
     )
+
     expect(({} as { isAdmin?: boolean }).isAdmin).toBeUndefined()
   })
 })

@@ -22,6 +22,7 @@ it.each(['timeout', 'aborted', 'cancelled'] as const)('releases everything: %s',
     aborted: () => controller.abort(),
     cancelled: cancel,
   }
+
   endings[ending]()
 
   expect(giveUp.mock.calls).toEqual(ending === 'cancelled' ? [] : [[ending]])

@@ -10,8 +10,14 @@ import { FrameSplitter } from '../../../protocol/core/base/frame-splitter.ts'
  * the payload.
  */
 function frameLength(header: Uint8Array): number | undefined {
-  if (header[0] === 0) return 1
-  if (header[0] !== 1) throw new WireError('unknown-type')
+  if (header[0] === 0) {
+    return 1
+  }
+
+  if (header[0] !== 1) {
+    throw new WireError('unknown-type')
+  }
+
   return header.length < 5 ? undefined : 5 + new Reader(header.subarray(1)).u32()
 }
 
@@ -22,8 +28,11 @@ function split(frames: readonly Uint8Array[], chunkBytes: number): Uint8Array[] 
   const stream = frames.reduce((all, frame) => all.bytes(frame), new Writer()).done()
   const splitter = new FrameSplitter(5, frameLength)
   const found: Uint8Array[] = []
-  for (let at = 0; at < stream.length; at += chunkBytes)
+
+  for (let at = 0; at < stream.length; at += chunkBytes) {
     found.push(...splitter.push(stream.subarray(at, at + chunkBytes)))
+  }
+
   expect(splitter.hasPartialFrame).toBe(false)
   return found
 }

@@ -12,6 +12,7 @@ function failing(times: number) {
     if (++calls <= times) {
       throw new TypeError('Failed to fetch')
     }
+
     return 'code'
   })
 }
@@ -34,6 +35,7 @@ it('reports a lasting failure with its cause, and starts afresh with the next ca
     message: expect.stringContaining('Failed to fetch'),
     hint: expect.stringContaining('reload the page'),
   })
+
   expect(await outcomeOf(loadCode(download))).toBe('code')
 })
 

@@ -15,7 +15,12 @@ interface Item {
 
 function filled(each: number): PriorityQueue<Item> {
   const queue = new PriorityQueue<Item>()
-  for (let n = 0; n < each; n++) for (const priority of PRIORITIES) queue.push({ priority, n })
+  for (let n = 0; n < each; n++) {
+    for (const priority of PRIORITIES) {
+      queue.push({ priority, n })
+    }
+  }
+
   return queue
 }
 
@@ -23,26 +28,43 @@ describe('the priority queue', () => {
   it('serves backlogged priorities in the ratio 8 : 4 : 2 : 1', () => {
     const queue = filled(1_000)
     const served: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
-    for (let i = 0; i < 150; i++) served[queue.shift()?.priority as Priority]++
+
+    for (let i = 0; i < 150; i++) {
+      served[queue.shift()?.priority as Priority]++
+    }
+
     expect(served).toEqual({ critical: 80, high: 40, normal: 20, low: 10 })
   })
 
   it('serves every item, and preserves the order within each priority', () => {
     const queue = filled(50)
     const seen = new Map<Priority, number[]>()
+
     for (let item = queue.shift(); item !== undefined; item = queue.shift()) {
       seen.set(item.priority, [...(seen.get(item.priority) ?? []), item.n])
     }
-    for (const priority of PRIORITIES)
+
+    for (const priority of PRIORITIES) {
       expect(seen.get(priority)).toEqual(Array.from({ length: 50 }, (_, n) => n))
+    }
+
     expect(queue.length).toBe(0)
   })
 
   it('does not let an idle priority accumulate credit', () => {
     const queue = new PriorityQueue<Item>()
-    for (let n = 0; n < 1_000; n++) queue.push({ priority: 'critical', n })
-    for (let n = 0; n < 500; n++) queue.shift()
-    for (let n = 0; n < 100; n++) queue.push({ priority: 'low', n })
+    for (let n = 0; n < 1_000; n++) {
+      queue.push({ priority: 'critical', n })
+    }
+
+    for (let n = 0; n < 500; n++) {
+      queue.shift()
+    }
+
+    for (let n = 0; n < 100; n++) {
+      queue.push({ priority: 'low', n })
+    }
+
     const next = Array.from({ length: 18 }, () => queue.shift()?.priority)
     expect(next.filter((priority) => priority === 'low').length).toBeLessThanOrEqual(3)
   })

@@ -25,7 +25,9 @@ const WRITE: Cost = { rows: 2, bytes: 1_000, retentionDays: 30 }
 function drain(ledger: Ledger, payer: number, cost: Cost, nowMs: number) {
   for (let grants = 0; ; grants++) {
     const draw = ledger.draw(payer, cost, NOTHING, nowMs)
-    if ('exhausted' in draw) return { grants, ...draw }
+    if ('exhausted' in draw) {
+      return { grants, ...draw }
+    }
   }
 }
 
@@ -42,7 +44,10 @@ describe('the ledger', () => {
 
   it('refuses everyone until the next day once the deployment’s budget is reached, even after a restart', () => {
     const ledger = new Ledger(1)
-    for (let payer = 0; payer < 100; payer++) drain(ledger, payer, WRITE, DAY_MS)
+    for (let payer = 0; payer < 100; payer++) {
+      drain(ledger, payer, WRITE, DAY_MS)
+    }
+
     expect(ledger.state.total.rows).toBeLessThanOrEqual(DEPLOYMENT_BUDGET.rows)
     const restarted = new Ledger(1, ledger.state)
     expect(restarted.exhausted(2 * DAY_MS - 1)).toContain("the edge's daily")
@@ -53,6 +58,7 @@ describe('the ledger', () => {
   it('stays within the storage limit and has capacity left every day, even if ten addresses store all they can for a year', () => {
     const ledger = new Ledger(1)
     const large = { rows: 2, bytes: 500_000, retentionDays: 180 }
+
     for (let day = 1; day <= 365; day++) {
       expect(ledger.exhausted(day * DAY_MS), `day ${day}`).toBeUndefined()
       expect(drain(ledger, 0, large, day * DAY_MS).grants).toBeGreaterThan(0)
@@ -60,7 +66,11 @@ describe('the ledger', () => {
         ledger.exhausted(day * DAY_MS),
         'after one address has used up its budget',
       ).toBeUndefined()
-      for (let payer = 1; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
+
+      for (let payer = 1; payer < 10; payer++) {
+        drain(ledger, payer, large, day * DAY_MS)
+      }
+
       expect(ledger.storedBytes).toBeLessThanOrEqual(STORED_BYTES_MAX)
     }
   })
@@ -68,8 +78,13 @@ describe('the ledger', () => {
   it('reports that storage is nearly full when that reduces the budget, and restores the full budget when data is released', () => {
     const ledger = new Ledger(1)
     const large = { rows: 2, bytes: 100_000, retentionDays: 180 }
-    for (let day = 1; day <= 20; day++)
-      for (let payer = 0; payer < 10; payer++) drain(ledger, payer, large, day * DAY_MS)
+
+    for (let day = 1; day <= 20; day++) {
+      for (let payer = 0; payer < 10; payer++) {
+        drain(ledger, payer, large, day * DAY_MS)
+      }
+    }
+
     expect(drain(ledger, 0, { ...large, bytes: 1_000_000 }, 20 * DAY_MS).exhausted).toContain(
       'storage is nearly full',
     )
@@ -80,6 +95,7 @@ describe('the ledger', () => {
 
 describe('allowances', () => {
   let nowMs = 0
+
   /** Advances the clock to a new day, so that the isolate starts without any allowances. */
   function start() {
     nowMs += DAY_MS
@@ -88,6 +104,7 @@ describe('allowances', () => {
       calls.count++
       return ledger.draw(...(args as [number, Cost, Amount]), nowMs)
     }
+
     return {
       calls,
       newBudget: () => new Budget({ SERVICE_OBJECTS: { getByName: () => ({ run }) } }, () => nowMs),
@@ -156,6 +173,7 @@ it('reports how far the budgets of payers have shrunk', () => {
   for (let payer = 1; payer < 12; payer++) {
     drain(ledger, payer, WRITE, 0)
   }
+
   expect(ledger.exhausted(0)).toBeUndefined()
   expect(ledger.payerShare(0)).toBeLessThan(0.5)
   expect(ledger.payerShare(DAY_MS)).toBe(1)

@@ -39,6 +39,7 @@ it.each([
         for (let user = 0; user < lightUsers; user++) {
           expect(isGranted(ledger, LIGHT_USER - user, LIGHT_DAY), `user ${user}`).toBe(true)
         }
+
         expect(ledger.exhausted(0)).toBeUndefined()
       }
     }

@@ -18,6 +18,7 @@ function drain(ledger: Ledger, payer: number | undefined, nowMs = 0): number {
   while ('advance' in ledger.draw(payer as number, COST, NOTHING, nowMs)) {
     rows += 10
   }
+
   return rows
 }
 
@@ -26,6 +27,7 @@ function exhaustedLedger(): Ledger {
   for (let payer = 100; ledger.exhausted(0) === undefined; payer++) {
     drain(ledger, payer)
   }
+
   drain(ledger, 1)
   return ledger
 }
@@ -68,6 +70,7 @@ function emptyLedger(): Ledger {
   for (let payer = 100; payer < 120; payer++) {
     drain(ledger, withReserve(payer))
   }
+
   return ledger
 }
 

@@ -27,6 +27,7 @@ class Room {
       if (message?.kind === 'request') {
         this.#lastRequest = message.requestNumber
       }
+
       return 'relay'
     },
     endpointOf: () => bob,
@@ -61,6 +62,7 @@ class Room {
     const stop = this.channels.open(name).on('message', () => delivered++)
     await flushPromises()
     stop()
+
     return delivered
   }
 
@@ -79,6 +81,7 @@ class Room {
       size,
       handling: { accept: () => {}, finish: () => {}, refuse },
     })
+
     return isAccepted
   }
 }

@@ -22,31 +22,46 @@ function scene(objectsMax?: number) {
     /** Returns true if the call was allowed. */
     call(name: string, outcome: CallOutcome = 'succeeded'): boolean {
       const call = scene.begins(name)
-      if (call !== undefined) table.record(call, outcome, scene.nowMs)
+      if (call !== undefined) {
+        table.record(call, outcome, scene.nowMs)
+      }
+
       return call !== undefined
     },
     refusedBy(name: string): 'object' | 'class' | undefined {
       const verdict = table.tryCall(name, scene.nowMs)
-      if (!verdict.pass) return verdict.by
+      if (!verdict.pass) {
+        return verdict.by
+      }
+
       table.record(verdict.call, 'inconclusive', scene.nowMs)
       return undefined
     },
   }
+
   return scene
 }
 
 describe('the breaker table', () => {
   it('does not open the class breaker because of one failing object', () => {
     const one = scene()
+
     // All calls begin before the first one fails, so they are not probes of an open breaker.
     const calls = Array.from({ length: 500 }, () => one.begins('bad'))
-    for (const call of calls) if (call !== undefined) one.table.record(call, 'failed', one.nowMs)
+    for (const call of calls) {
+      if (call !== undefined) {
+        one.table.record(call, 'failed', one.nowMs)
+      }
+    }
+
     expect(one.table.tryCall('bad', one.nowMs)).toMatchObject({ by: 'object', retryAfterMs: 1_000 })
+
     for (let i = 0; i < 200; i++) {
       one.nowMs += 500
       one.call('bad', 'failed')
       expect(one.refusedBy(`good ${i}`)).toBe(undefined)
     }
+
     expect([one.refusedBy('bad'), one.table.state]).toEqual(['object', 'closed'])
   })
 
@@ -54,24 +69,43 @@ describe('the breaker table', () => {
     const table = new BreakerTable(() => 0)
     const fails = (name: string) => {
       const verdict = table.tryCall(name, START)
-      if (verdict.pass) table.record(verdict.call, 'failed', START)
+      if (verdict.pass) {
+        table.record(verdict.call, 'failed', START)
+      }
     }
-    for (let i = 0; i < 5; i++) fails('bad')
+
+    for (let i = 0; i < 5; i++) {
+      fails('bad')
+    }
+
     expect(table.tryCall('bad', START)).toEqual({ pass: false, by: 'object', retryAfterMs: 750 })
-    for (let i = 0; i < 15; i++) fails(`object ${i}`)
+
+    for (let i = 0; i < 15; i++) {
+      fails(`object ${i}`)
+    }
+
     expect(table.tryCall('good', START)).toEqual({ pass: false, by: 'class', retryAfterMs: 750 })
   })
 
   it('opens the class breaker when several objects fail while their own breakers are still closed', () => {
     const one = scene()
-    for (let i = 0; i < 20; i++) one.call(`object ${i % 5}`, 'failed')
+    for (let i = 0; i < 20; i++) {
+      one.call(`object ${i % 5}`, 'failed')
+    }
+
     expect(one.refusedBy('another')).toBe('class')
   })
 
   it('closes the breakers of an object and its class after two successful calls in a row', () => {
     const one = scene()
-    for (let i = 0; i < 5; i++) one.call('bad', 'failed')
-    for (let i = 0; i < 15; i++) one.call(`object ${i}`, 'failed')
+    for (let i = 0; i < 5; i++) {
+      one.call('bad', 'failed')
+    }
+
+    for (let i = 0; i < 15; i++) {
+      one.call(`object ${i}`, 'failed')
+    }
+
     one.nowMs += 1_000
     one.call('bad')
     expect(one.table.objects()['half-open']).toBe(1)
@@ -91,12 +125,19 @@ describe('the breaker table', () => {
   it('refuses all calls when every object is failing, and allows them again after successful probes', () => {
     const one = scene()
     let passed = 0
-    for (let i = 0; i < 100; i++) if (one.call(`object ${i}`, 'failed')) passed++
+
+    for (let i = 0; i < 100; i++) {
+      if (one.call(`object ${i}`, 'failed')) {
+        passed++
+      }
+    }
+
     expect([passed, one.refusedBy('another'), one.table.health(one.nowMs)]).toEqual([
       20,
       'class',
       'unhealthy',
     ])
+
     one.nowMs += 1_000
     expect([one.call('another'), one.call('third')]).toEqual([true, true])
     expect([one.table.state, one.refusedBy('fourth')]).toEqual(['closed', undefined])
@@ -104,8 +145,14 @@ describe('the breaker table', () => {
 
   it('does not use up an object’s probe when the class breaker refuses the call', () => {
     const one = scene()
-    for (let i = 0; i < 5; i++) one.call('bad', 'failed')
-    for (let i = 0; i < 30; i++) one.call(`object ${i}`, 'failed')
+    for (let i = 0; i < 5; i++) {
+      one.call('bad', 'failed')
+    }
+
+    for (let i = 0; i < 30; i++) {
+      one.call(`object ${i}`, 'failed')
+    }
+
     one.nowMs += 1_000
     const probe = one.begins('another') as ObjectCall
     expect([one.refusedBy('bad'), one.refusedBy('bad')]).toEqual(['class', 'class'])
@@ -116,12 +163,23 @@ describe('the breaker table', () => {
 
   it('keeps state only for objects that failed recently, up to a limit', () => {
     const one = scene(3)
-    for (let i = 0; i < 1_000; i++) one.call(`good ${i}`)
+    for (let i = 0; i < 1_000; i++) {
+      one.call(`good ${i}`)
+    }
+
     expect(one.table.objects()).toEqual({ closed: 0, 'half-open': 0, open: 0 })
-    for (const name of ['a', 'b', 'c', 'd']) one.call(name, 'failed')
+
+    for (const name of ['a', 'b', 'c', 'd']) {
+      one.call(name, 'failed')
+    }
+
     expect(one.table.objects().closed).toBe(3)
     one.nowMs += 10_000
-    for (const name of ['b', 'c', 'd']) one.call(name)
+
+    for (const name of ['b', 'c', 'd']) {
+      one.call(name)
+    }
+
     expect(one.table.objects()).toEqual({ closed: 0, 'half-open': 0, open: 0 })
   })
 })

@@ -23,7 +23,11 @@ describe('the circuit breaker of an object class', () => {
       throw new Error('no room')
     })
     const codes: string[] = []
-    for (let i = 0; i < CLASS_CALLS_MIN; i++) codes.push((await joinRefusal(`r${i}`)).code)
+
+    for (let i = 0; i < CLASS_CALLS_MIN; i++) {
+      codes.push((await joinRefusal(`r${i}`)).code)
+    }
+
     expect(new Set(codes)).toEqual(new Set(['internal']))
     const { code, frames } = await joinRefusal('busy')
     failing.mockRestore()

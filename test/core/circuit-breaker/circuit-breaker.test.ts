@@ -25,7 +25,10 @@ function scene(callsMin?: number) {
     nowMs: START,
     begins(): BreakerCall {
       const verdict = breaker.tryCall(scene.nowMs)
-      if (!verdict.pass) throw new Error('refused')
+      if (!verdict.pass) {
+        throw new Error('refused')
+      }
+
       return verdict.call
     },
     calls(outcome: CallOutcome, times = 1, tookMs = 10): void {
@@ -40,30 +43,45 @@ function scene(callsMin?: number) {
      * sliding window.
      */
     ended(outcome: CallOutcome, times = 1, tookMs = 10): void {
-      for (let i = 0; i < times; i++)
+      for (let i = 0; i < times; i++) {
         breaker.recordUntracked(scene.nowMs - tookMs, outcome, scene.nowMs)
+      }
     },
     refusal(): number | undefined {
       const verdict: BreakerVerdict = breaker.tryCall(scene.nowMs)
-      if (!verdict.pass) return verdict.retryAfterMs
+      if (!verdict.pass) {
+        return verdict.retryAfterMs
+      }
+
       breaker.record(verdict.call, 'inconclusive', scene.nowMs)
       return undefined
     },
     opens(): void {
-      while (breaker.state === 'closed') scene.calls('failed')
+      while (breaker.state === 'closed') {
+        scene.calls('failed')
+      }
+
       expect(breaker.state).toBe('open')
     },
   }
+
   return scene
 }
 
 describe('a closed breaker', () => {
   it('stays closed while fewer than half of the calls fail', () => {
     const one = scene()
-    for (let i = 0; i < 100; i++) one.calls(i % 5 > 2 ? 'failed' : 'succeeded')
+    for (let i = 0; i < 100; i++) {
+      one.calls(i % 5 > 2 ? 'failed' : 'succeeded')
+    }
+
     expect(one.breaker.state).toBe('closed')
     const half = scene()
-    for (let i = 0; i < 6; i++) half.calls(i % 2 ? 'failed' : 'succeeded')
+
+    for (let i = 0; i < 6; i++) {
+      half.calls(i % 2 ? 'failed' : 'succeeded')
+    }
+
     expect(half.breaker.state).toBe('open')
   })
 
@@ -149,12 +167,14 @@ describe('an open breaker', () => {
   it('doubles its open period with each failed probe, up to a limit', () => {
     const one = scene()
     one.opens()
+
     for (const openMs of [1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000]) {
       expect(one.refusal()).toBe(openMs)
       one.nowMs += openMs
       one.calls('failed', 1, 0)
       expect(one.breaker.state).toBe('open')
     }
+
     one.nowMs += 30_000
     one.calls('succeeded', 2)
     one.opens()
@@ -203,10 +223,18 @@ describe('an open breaker', () => {
     one.opens()
     one.nowMs += 1_000
     const probe = one.begins()
-    for (const call of old) one.breaker.record(call, 'succeeded', one.nowMs)
+
+    for (const call of old) {
+      one.breaker.record(call, 'succeeded', one.nowMs)
+    }
+
     expect(one.breaker.state).toBe('half-open')
     one.breaker.record(probe, 'failed', one.nowMs)
-    for (const call of old) one.breaker.record(call, 'failed', one.nowMs)
+
+    for (const call of old) {
+      one.breaker.record(call, 'failed', one.nowMs)
+    }
+
     expect(one.refusal()).toBe(2_000)
   })
 
@@ -216,7 +244,11 @@ describe('an open breaker', () => {
     one.opens()
     one.nowMs += 1_000
     one.calls('succeeded', 2)
-    for (const call of old) one.breaker.record(call, 'failed', one.nowMs)
+
+    for (const call of old) {
+      one.breaker.record(call, 'failed', one.nowMs)
+    }
+
     expect(one.breaker.state).toBe('closed')
     expect(one.breaker.counts(one.nowMs)).toMatchObject({ calls: 2, failed: 0 })
   })
@@ -224,10 +256,14 @@ describe('an open breaker', () => {
   it('adds jitter to its open period, so that callers probe at different times', () => {
     const openForMs = (random: number) => {
       const breaker = new CircuitBreaker(undefined, () => random)
-      for (let i = 0; i < 5; i++) breaker.recordUntracked(START, 'failed', START)
+      for (let i = 0; i < 5; i++) {
+        breaker.recordUntracked(START, 'failed', START)
+      }
+
       const verdict = breaker.tryCall(START)
       return verdict.pass ? 0 : verdict.retryAfterMs
     }
+
     expect([openForMs(0), openForMs(0.999)]).toEqual([750, 1_250])
   })
 })
@@ -235,7 +271,10 @@ describe('an open breaker', () => {
 describe('a breaker’s health', () => {
   const healthAfter = (...calls: readonly (readonly [CallOutcome, number, number])[]) => {
     const one = scene(1_000)
-    for (const [outcome, times, tookMs] of calls) one.ended(outcome, times, tookMs)
+    for (const [outcome, times, tookMs] of calls) {
+      one.ended(outcome, times, tookMs)
+    }
+
     return one.breaker.health(one.nowMs)
   }
 
@@ -270,11 +309,13 @@ it('a breaker recovers after any sequence of calls, allows one probe at a time, 
     tookMs: fc.nat(12_000),
     tryCall: fc.boolean(),
   })
+
   fc.assert(
     fc.property(fc.array(step, { maxLength: 80 }), (steps) => {
       const breaker = new CircuitBreaker()
       let nowMs = START
       const out: BreakerCall[] = []
+
       for (const { afterMs, outcome, tryCall } of steps) {
         nowMs += afterMs
         const before = breaker.state
@@ -282,20 +323,36 @@ it('a breaker recovers after any sequence of calls, allows one probe at a time, 
         if (verdict?.pass) {
           expect(breaker.state).toBe(before === 'closed' ? 'closed' : 'half-open')
           const others = out.filter(({ epoch }) => epoch === verdict.call.epoch)
-          if (breaker.state === 'half-open') expect(others).toEqual([])
+
+          if (breaker.state === 'half-open') {
+            expect(others).toEqual([])
+          }
+
           out.push(verdict.call)
-        } else if (verdict !== undefined) expect(verdict.retryAfterMs).toBeGreaterThan(0)
+        } else if (verdict !== undefined) {
+          expect(verdict.retryAfterMs).toBeGreaterThan(0)
+        }
+
         const [done] = tryCall ? [] : out.splice(0, 1)
-        if (done !== undefined) breaker.record(done, outcome, nowMs)
+        if (done !== undefined) {
+          breaker.record(done, outcome, nowMs)
+        }
+
         const { calls, failed, bad, late } = breaker.counts(nowMs)
         expect(0 <= failed && failed <= bad && bad <= late && late <= calls).toBe(true)
       }
+
       nowMs += 60_000
+
       for (let i = 0; i < 4; i++) {
         const verdict = breaker.tryCall(nowMs)
-        if (verdict.pass) breaker.record(verdict.call, 'succeeded', nowMs)
+        if (verdict.pass) {
+          breaker.record(verdict.call, 'succeeded', nowMs)
+        }
+
         nowMs += 60_000
       }
+
       expect(breaker.state).toBe('closed')
     }),
     { numRuns: cases(500) },

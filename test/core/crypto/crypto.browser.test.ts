@@ -41,6 +41,7 @@ export { Findings } from './test/core/crypto/findings.ts'
 export { compareMeetings } from './test/core/crypto/meetings.ts'
 export { everySuite } from './test/core/crypto/suites.ts'`,
   )
+
   browser = await TestBrowser.launch()
   page = await browser.page()
   await page.evaluate(script)
@@ -79,10 +80,12 @@ describe('cryptography in Chromium', () => {
           const suites = await everySuite()
           const findings = new Findings()
           await compareMeetings(suites[one], suites[other], findings)
+
           return { wrong: findings.wrong, checks: findings.checks }
         },
         [one, other] as const,
       )
+
       // A comparison stops early when it fails, so the count confirms that all checks ran.
       expect(found).toEqual({ wrong: [], checks: 14 })
     },
@@ -94,6 +97,7 @@ describe('cryptography in Chromium', () => {
       const aead = { key: (bytes: Uint8Array) => native.aead.key(bytes.toReversed()) }
       return (await cryptography.differential({ right: native, wrong: { ...native, aead } })).wrong
     })
+
     expect(wrong.filter((what) => what.startsWith('aead, right with wrong'))).not.toEqual([])
     expect(wrong.filter((what) => what.startsWith('handshake, wrong with right'))).not.toEqual([])
     expect(wrong.filter((what) => what.includes('wrong with wrong'))).toEqual([])

@@ -25,15 +25,18 @@ async function compareHashes(one: Suite, other: Suite, findings: Findings): Prom
       await hash.extract(bytes, bytes),
       await hash.expand(new Uint8Array(32).fill(7), bytes, 100),
     ]
+
     const [mine, theirs] = [await by(one), await by(other)]
-    for (const [i, what] of ['SHA-256', 'HMAC', 'HKDF-Extract', 'HKDF-Expand'].entries())
+    for (const [i, what] of ['SHA-256', 'HMAC', 'HKDF-Extract', 'HKDF-Expand'].entries()) {
       findings.same(`${what} of ${length} bytes is the same`, mine[i], theirs[i])
+    }
   }
 }
 
 async function compareAead(one: Suite, other: Suite, findings: Findings): Promise<void> {
   const [bytes, nonce, aad] = [one.random(32), one.random(12), one.random(20)]
   const key = await other.aead.key(bytes)
+
   for (const length of [0, 100, 32 * 1024]) {
     const text = one.random(length)
     const sealed = await (await one.aead.key(bytes)).seal(nonce, aad, text)
@@ -42,12 +45,14 @@ async function compareAead(one: Suite, other: Suite, findings: Findings): Promis
       sealed,
       await key.seal(nonce, aad, text),
     )
+
     findings.same(
       `${length} encrypted bytes can be decrypted`,
       await key.open(nonce, aad, sealed),
       text,
     )
   }
+
   const sealed = await (await one.aead.key(bytes)).seal(nonce, aad, one.random(100))
   const wrong = await other.aead.key(flipped(bytes, 255))
   const refused = {
@@ -59,8 +64,11 @@ async function compareAead(one: Suite, other: Suite, findings: Findings): Promis
     nothing: key.open(nonce, aad, new Uint8Array()),
     'another key': wrong.open(nonce, aad, sealed),
   }
-  for (const [what, opened] of Object.entries(refused))
+
+  for (const [what, opened] of Object.entries(refused)) {
     findings.holds(`decryption fails with ${what}`, (await opened) === undefined)
+  }
+
   await findings.refuses('a key of 31 bytes is refused', other.aead.key(new Uint8Array(31)))
 }
 
@@ -68,8 +76,12 @@ async function compareKem(one: Suite, other: Suite, findings: Findings): Promise
   const seed = one.random(SIZES.kemSeed)
   const [pair, theirs] = [await one.kem.keyPair(seed), await other.kem.keyPair(seed)]
   findings.same('a seed gives the same key', pair.publicKey, theirs.publicKey)
+
   const made = await other.kem.encapsulate(pair.publicKey)
-  if (made === undefined) return findings.holds('a valid public key is accepted', false)
+  if (made === undefined) {
+    return findings.holds('a valid public key is accepted', false)
+  }
+
   const { ciphertext, sharedSecret } = made
   findings.holds('a ciphertext has the expected length', ciphertext.length === SIZES.kemCiphertext)
   findings.same(
@@ -77,22 +89,28 @@ async function compareKem(one: Suite, other: Suite, findings: Findings): Promise
     await pair.decapsulate(ciphertext),
     sharedSecret,
   )
+
   for (const bit of [0, 8 * 1_087, 8 * 1_100]) {
     const altered = await pair.decapsulate(flipped(ciphertext, bit))
     findings.differ(`flipping ciphertext bit ${bit} changes the secret`, altered, sharedSecret)
     const alsoAltered = await theirs.decapsulate(flipped(ciphertext, bit))
     findings.same(`both suites agree after bit ${bit} is flipped`, altered, alsoAltered)
   }
+
   const smallOrder = ciphertext.slice().fill(0, 1_088)
   const refused = await pair.decapsulate(smallOrder)
   findings.holds('a ciphertext with a small-order point is rejected', refused === undefined)
+
   const short = await pair.decapsulate(new Uint8Array(SIZES.kemCiphertext - 1))
   findings.holds('a ciphertext of the wrong length is rejected', short === undefined)
-  for (const noKey of [new Uint8Array(10), pair.publicKey.slice().fill(0, 1_184)])
+
+  for (const noKey of [new Uint8Array(10), pair.publicKey.slice().fill(0, 1_184)]) {
     findings.holds(
       'an invalid public key is rejected',
       (await other.kem.encapsulate(noKey)) === undefined,
     )
+  }
+
   await findings.refuses('a seed of 64 bytes is refused', other.kem.keyPair(new Uint8Array(64)))
 }
 
@@ -102,17 +120,20 @@ async function compareSignatures(one: Suite, other: Suite, findings: Findings): 
   const { publicKey, sign } = await one.signatures.signingKey(seed)
   const theirs = await other.signatures.signingKey(seed)
   findings.same('a seed gives the same key', publicKey, theirs.publicKey)
+
   const signature = await sign(context, message)
   findings.differ(
     'two signatures differ, since they are hedged',
     signature,
     await sign(context, message),
   )
+
   const { verify } = other.signatures
   findings.holds(
     'a valid signature is accepted',
     await verify(publicKey, context, message, signature),
   )
+
   const refused = {
     'in another context': verify(publicKey, utf8('waypost/1 other'), message, signature),
     'of another message': verify(publicKey, context, flipped(message, 9), signature),
@@ -121,8 +142,11 @@ async function compareSignatures(one: Suite, other: Suite, findings: Findings): 
     'that is shorter': verify(publicKey, context, message, signature.subarray(1)),
     'by no key': verify(new Uint8Array(), context, message, signature),
   }
-  for (const [what, good] of Object.entries(refused))
+
+  for (const [what, good] of Object.entries(refused)) {
     findings.holds(`a signature ${what} is rejected`, !(await good))
+  }
+
   await findings.refuses(
     'a seed of 33 bytes is refused',
     other.signatures.signingKey(new Uint8Array(33)),
@@ -176,6 +200,7 @@ export async function differential(
       }
     }
   }
+
   const kinds = (algorithm: Algorithm) =>
     [...new Set(named.map(([, { status }]) => status[algorithm]))].sort()
   return {

@@ -28,11 +28,14 @@ it('makes the same keys and signatures, and refuses every signature with a chang
   expect([ours.publicKey, signature]).toEqual([theirs.publicKey, await theirs.sign(TEXT)])
   expect(await verdicts(ours.publicKey, signature, TEXT)).toEqual([true, true])
   expect(await verdicts(ours.publicKey, signature, utf8('Hallo'))).toEqual([false, false])
-  for (const [at, byte] of signature.entries())
+
+  for (const [at, byte] of signature.entries()) {
     expect(await verdicts(ours.publicKey, signature.with(at, byte ^ 1), TEXT)).toEqual([
       false,
       false,
     ])
+  }
+
   const unreduced = numberToBytesLE(bytesToNumberLE(signature.subarray(32)) + Point.Fn.ORDER, 32)
   expect(
     await verdicts(ours.publicKey, concat([signature.subarray(0, 32), unreduced]), TEXT),
@@ -45,6 +48,7 @@ it('agrees on the signatures of a publisher who adds a point of small order to i
     .add(Point.fromHex(ED25519_TORSION_SUBGROUP[1] as string))
     .toBytes()
   const seen = new Set<string>()
+
   for (let nonce = 1n; nonce <= 40n; nonce++) {
     const r = Point.BASE.multiply(nonce).toBytes()
     const k = bytesToNumberLE(sha512(concat([r, publicKey, TEXT])))
@@ -52,5 +56,6 @@ it('agrees on the signatures of a publisher who adds a point of small order to i
     expect(ed25519.verify(signature, TEXT, publicKey), 'the equation with the cofactor').toBe(true)
     seen.add(`${await verdicts(publicKey, signature, TEXT)}`)
   }
+
   expect(seen).toEqual(new Set(['true,true', 'false,false']))
 })

@@ -50,6 +50,7 @@ it.each([12, 32, 44, 65])(
       copies.push(input, new Uint8Array(block))
       return block
     }
+
     const [key, info] = [random(32), utf8('info')]
     const output = await nativeHash(platformWith({ sign })).expand(key, info, length)
     expect(output).toEqual(await pureHash.expand(key, info, length))

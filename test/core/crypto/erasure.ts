@@ -33,6 +33,7 @@ export function watchSecrets(base: Suite) {
           const secret = await pair.decapsulate(ciphertext)
           return secret && note('shared', secret)
         }
+
         return { publicKey: pair.publicKey, decapsulate }
       },
       encapsulate: async (publicKey) => {
@@ -41,16 +42,21 @@ export function watchSecrets(base: Suite) {
       },
     },
   }
+
   /**
    * Returns the secrets of these kinds that have not been overwritten. It throws if there never was
    * one, so no test passes vacuously.
    */
   const remaining = (...kinds: readonly SecretKind[]) => {
-    for (const kind of kinds)
-      if (!seen.some((one) => one.kind === kind))
+    for (const kind of kinds) {
+      if (!seen.some((one) => one.kind === kind)) {
         throw new Error(`no secret of the kind "${kind}" was used`)
+      }
+    }
+
     return seen.filter(({ kind, bytes }) => kinds.includes(kind) && !isErased(bytes))
   }
+
   return { suite, remaining }
 }
 

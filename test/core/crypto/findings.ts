@@ -12,7 +12,9 @@ export class Findings {
 
   holds(what: string, good: boolean): void {
     this.checks++
-    if (!good) this.wrong.push(what)
+    if (!good) {
+      this.wrong.push(what)
+    }
   }
 
   same(what: string, one: Bytes, other: Bytes): void {

@@ -14,8 +14,10 @@ export function fixedRandom(name: string): (length: number) => Uint8Array {
   let drawn = 0
   return (length) => {
     const blocks: Buffer[] = []
-    for (let got = 0; got < length; got += 32)
+    for (let got = 0; got < length; got += 32) {
       blocks.push(createHash('sha256').update(`${name} ${drawn++}`).digest())
+    }
+
     return new Uint8Array(Buffer.concat(blocks).subarray(0, length))
   }
 }

@@ -17,6 +17,7 @@ function counted() {
     count.imports++
     return subtle.importKey(...asked)
   }
+
   return {
     count,
     subtle: Object.assign(Object.create(subtle) as Subtle, {
@@ -40,7 +41,11 @@ it.each([
 ])('the HMAC key cache %s', async (_, kept, imports) => {
   const { count, subtle } = counted()
   const hash = nativeHash(subtle, kept === 0 ? undefined : cachedHmacKeys(subtle, kept))
-  for (let turn = 0; turn < 3; turn++) await macsAreRight(hash)
+
+  for (let turn = 0; turn < 3; turn++) {
+    await macsAreRight(hash)
+  }
+
   expect(count.imports).toBe(imports)
 })
 

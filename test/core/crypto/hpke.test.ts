@@ -33,10 +33,12 @@ function referenceCiphertext(
       0,
       length,
     )
+
   const cipher = createCipheriv('chacha20-poly1305', expand('key', 32), expand('base_nonce', 12), {
     authTagLength: 16,
   })
   cipher.setAAD(aad, { plaintextLength: text.length })
+
   return concat([cipher.update(text), cipher.final(), cipher.getAuthTag()])
 }
 
@@ -50,8 +52,10 @@ it.each<[string, Sealing]>([
   )) as Uint8Array
   expect(sealed.subarray(SIZES.kemCiphertext)).toEqual(referenceCiphertext(sharedSecret, how))
   expect(await open(suite, pair, sealed, how)).toEqual(text)
-  for (const change of [{ info: NONE }, { aad: info }, { psk: { ...psk, key: random(32) } }])
+
+  for (const change of [{ info: NONE }, { aad: info }, { psk: { ...psk, key: random(32) } }]) {
     expect(await open(suite, pair, sealed, { ...how, ...change })).toBeUndefined()
+  }
 })
 
 it('returns undefined for an invalid public key or encapsulated key', async () => {

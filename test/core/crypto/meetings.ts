@@ -14,6 +14,7 @@ async function introduced(one: Suite, other: Suite) {
   const [alice, bob] = [await identityNo(one, 1), await identityNo(other, 2)]
   const initiator = await dial(one, alice, bob, { binding: DTLS })
   const responder = await listen(other, bob, { binding: DTLS })
+
   return { alice, bob, ...(await meet(initiator, responder)) }
 }
 
@@ -58,19 +59,29 @@ async function talk(one: Suite, other: Suite, alices: Session, bobs: Session, fi
       opened.kind === 'opened' ? opened.body : undefined,
       utf8(what),
     )
+
     return record
   }
+
   await carry(alice, bob, 'hello', 'data')
   const early = await carry(bob, alice, 'hello to you', 'data')
   const again = await alice.open(CONTROL, early, NOW)
   findings.holds('a replayed record is dropped', again.kind === 'drop')
+
   const offer = await offering.offer()
   const answer = offer && (await answering.receive('rekeyOffer', offer, NOW))
-  if (answer?.kind !== 'send') return findings.holds('the key update offer is accepted', false)
+  if (answer?.kind !== 'send') {
+    return findings.holds('the key update offer is accepted', false)
+  }
+
   const done = await offering.receive('rekeyAnswer', answer.body, NOW)
   findings.holds('the key update completes', done.kind === 'send')
   await carry(alice, bob, '', 'rekeyDone')
+
   const fresh = await carry(bob, alice, 'under fresh keys', 'data')
   findings.holds('the new keys are in use', early[1] !== fresh[1] && alice.settled && bob.settled)
-  for (const end of [alice, bob, offering, answering]) end.close()
+
+  for (const end of [alice, bob, offering, answering]) {
+    end.close()
+  }
 }

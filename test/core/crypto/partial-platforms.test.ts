@@ -28,6 +28,7 @@ it('never gives the platform an X25519 key that begins with a zero byte, which W
     algorithm === 'MLKEM768-X25519' || (format === 'pkcs8' && (bytes as Uint8Array).at(-32) === 0)
       ? Promise.reject(new DOMException('refused', 'DataError'))
       : platform.importKey(format, bytes, algorithm, ...rest)
+
   // There, `generateKey` fails whenever it draws such a key.
   const subtle = platformWith({
     importKey,

@@ -21,11 +21,14 @@ it('derives the same key from both Unicode encodings of a passphrase, and erases
     copies.push(secret)
     return crypto.subtle.importKey('raw', secret, name, isExtractable, uses)
   }
+
   const expected = new Uint8Array(pbkdf2Sync('caf\u00e9 fi', 'salt', 3, 32, 'sha256'))
-  for (const passphrase of ['caf\u00e9 fi', 'cafe\u0301 \ufb01'])
+  for (const passphrase of ['caf\u00e9 fi', 'cafe\u0301 \ufb01']) {
     expect(await passphraseKey(platformWith({ importKey }), passphrase, utf8('salt'), 3)).toEqual(
       expected,
     )
+  }
+
   expect(copies.map(isErased)).toEqual([true, true])
 })
 

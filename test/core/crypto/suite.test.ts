@@ -20,6 +20,7 @@ describe('the default suite', () => {
       aead: 'native',
       signature: 'native',
     })
+
     expect(['native', 'mixed']).toContain(suites.native.status.kem)
     const mixed = { hash: 'native', aead: 'pure', kem: 'mixed', signature: 'pure' }
     expect(suites.mixed.status).toEqual(mixed)

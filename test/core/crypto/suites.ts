@@ -23,6 +23,7 @@ export function suiteOf(best: Backend): Promise<Suite> {
     mixed: platformWith({ importKey: importOlderKey }),
     pure: undefined,
   }
+
   return chooseSuite({ subtle: platforms[best], random })
 }
 
@@ -32,7 +33,10 @@ export const BACKENDS = ['native', 'mixed', 'pure'] as const
 export function platformWith(own: Readonly<Record<string, unknown>>): Subtle {
   return new Proxy(platform, {
     get: (target, name) => {
-      if (typeof name === 'string' && name in own) return own[name]
+      if (typeof name === 'string' && name in own) {
+        return own[name]
+      }
+
       const value: unknown = Reflect.get(target, name)
       return typeof value === 'function' ? value.bind(target) : value
     },
@@ -56,6 +60,7 @@ export async function everySuite(): Promise<Record<SuiteName, Suite>> {
     encapsulateBits: undefined,
     decapsulateBits: undefined,
   })
+
   return {
     native: await suiteOf('native'),
     mixed: await suiteOf('mixed'),

@@ -25,13 +25,16 @@ function cases(file: string): { group: Group; test: Case }[] {
   ) as {
     testGroups: Group[]
   }
+
   return testGroups.flatMap((group) => group.tests.map((test) => ({ group, test })))
 }
 
 describe('public test vectors', needs('the public test vectors'), () => {
   const suites = {} as Record<Backend, Suite>
   beforeAll(async () => {
-    for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
+    for (const backend of BACKENDS) {
+      suites[backend] = await suiteOf(backend)
+    }
   })
 
   it.each([
@@ -49,7 +52,10 @@ describe('public test vectors', needs('the public test vectors'), () => {
     let signed = 0
     for (const { group, test } of cases('mldsa_65_sign_seed_test')) {
       const seed = hex(group.privateSeed)
-      if (test.result !== 'valid' || test.msg === undefined || seed.length !== 32) continue
+      if (test.result !== 'valid' || test.msg === undefined || seed.length !== 32) {
+        continue
+      }
+
       const signature = ml_dsa65.sign(hex(test.msg), ml_dsa65.keygen(seed).secretKey, {
         context: hex(test.ctx),
         extraEntropy: test.rnd === undefined ? false : hex(test.rnd),
@@ -60,6 +66,7 @@ describe('public test vectors', needs('the public test vectors'), () => {
       })
       signed++
     }
+
     expect(signed).toBeGreaterThan(30)
   })
 
@@ -68,10 +75,14 @@ describe('public test vectors', needs('the public test vectors'), () => {
     for (const { test } of cases('mlkem_768_keygen_seed_test')) {
       expect((await keyPair(hex(test.seed))).publicKey).toEqual(hex(test.ek))
     }
+
     for (const { test } of cases('mlkem_768_test')) {
       const decapsulated = keyPair(hex(test.seed)).then((pair) => pair.decapsulate(hex(test.c)))
-      if (test.result === 'valid') expect(await decapsulated).toEqual(hex(test.K))
-      else await expect(decapsulated).rejects.toThrow()
+      if (test.result === 'valid') {
+        expect(await decapsulated).toEqual(hex(test.K))
+      } else {
+        await expect(decapsulated).rejects.toThrow()
+      }
     }
   })
 
@@ -80,7 +91,9 @@ describe('public test vectors', needs('the public test vectors'), () => {
       const encapsulated = nobleLattice(() => hex(test.m)).encapsulate(hex(test.ek))
       if (test.result === 'valid') {
         expect(await encapsulated).toEqual({ ciphertext: hex(test.c), secret: hex(test.K) })
-      } else await expect(encapsulated).rejects.toThrow()
+      } else {
+        await expect(encapsulated).rejects.toThrow()
+      }
     }
   })
 
@@ -88,7 +101,10 @@ describe('public test vectors', needs('the public test vectors'), () => {
     'ChaCha20-Poly1305 (%s) encrypts and decrypts the test vectors',
     async (backend) => {
       for (const { test } of cases('chacha20_poly1305_test')) {
-        if (hex(test.iv).length !== 12) continue
+        if (hex(test.iv).length !== 12) {
+          continue
+        }
+
         const key = await suites[backend].aead.key(hex(test.key))
         const sealed = concat([hex(test.ct), hex(test.tag)])
         const opened = await key.open(hex(test.iv), hex(test.aad), sealed)
@@ -96,8 +112,10 @@ describe('public test vectors', needs('the public test vectors'), () => {
           id: test.tcId,
           opened: test.result === 'valid' ? hex(test.msg) : undefined,
         })
-        if (test.result === 'valid')
+
+        if (test.result === 'valid') {
           expect(await key.seal(hex(test.iv), hex(test.aad), hex(test.msg))).toEqual(sealed)
+        }
       }
     },
   )
@@ -105,7 +123,10 @@ describe('public test vectors', needs('the public test vectors'), () => {
   it.each(BACKENDS)('HKDF-SHA-256 (%s) derives the keys of the test vectors', async (backend) => {
     const { hash } = suites[backend]
     for (const { test } of cases('hkdf_sha256_test')) {
-      if (test.result !== 'valid') continue
+      if (test.result !== 'valid') {
+        continue
+      }
+
       const key = await hash.extract(hex(test.salt), hex(test.ikm))
       expect(await hash.expand(key, hex(test.info), Number(test.size))).toEqual(hex(test.okm))
     }

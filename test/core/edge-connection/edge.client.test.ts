@@ -60,8 +60,10 @@ class FalseEdge {
     this.#server = server
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
     const address = server.address()
-    if (typeof address === 'object' && address !== null)
+    if (typeof address === 'object' && address !== null) {
       this.url = `http://127.0.0.1:${address.port}/`
+    }
+
     return this
   }
 
@@ -77,6 +79,7 @@ class FalseEdge {
       Date.now(),
       random,
     )
+
     bytes[5] = this.bits
     return toBase64url(bytes)
   }
@@ -86,10 +89,17 @@ class FalseEdge {
       this.asked.challenges++
       return { status: 200, body: { challenge: await this.challenge() } }
     }
+
     this.asked.passes++
-    for await (const _ of request);
+
+    for await (const _ of request) {
+    }
+
     const refusal = this.refusals.shift()
-    if (refusal === undefined) return { status: 200, body: { pass: await passOf(this.subject) } }
+    if (refusal === undefined) {
+      return { status: 200, body: { pass: await passOf(this.subject) } }
+    }
+
     const { status, code } = refusal
     return { status, body: { error: { code, message: `because ${code}` } } }
   }
@@ -104,7 +114,9 @@ async function falseEdge(): Promise<FalseEdge> {
 
 afterEach(() => {
   vi.useRealTimers()
-  for (const server of servers.splice(0)) server.stop()
+  for (const server of servers.splice(0)) {
+    server.stop()
+  }
 })
 
 describe('a client of a real edge', () => {

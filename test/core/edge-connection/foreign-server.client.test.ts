@@ -32,10 +32,14 @@ async function serves(
   onUpgrade?: (request: IncomingMessage, socket: Duplex) => void,
 ): Promise<string> {
   const server = createServer(listener)
-  if (onUpgrade !== undefined) server.on('upgrade', onUpgrade)
+  if (onUpgrade !== undefined) {
+    server.on('upgrade', onUpgrade)
+  }
+
   servers.push(server)
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const address = server.address()
+
   return `http://127.0.0.1:${typeof address === 'object' && address !== null ? address.port : 0}`
 }
 
@@ -52,7 +56,10 @@ const bootstrap = (wire: number, challenge?: string) =>
 
 async function bytesOf(request: IncomingMessage): Promise<Uint8Array> {
   const chunks: Buffer[] = []
-  for await (const chunk of request) chunks.push(chunk as Buffer)
+  for await (const chunk of request) {
+    chunks.push(chunk as Buffer)
+  }
+
   return Buffer.concat(chunks)
 }
 
@@ -63,10 +70,16 @@ function withoutRooms(
   const challenge = new Uint8Array(32)
   challenge.set([SCOPE.pass, 1, PROOF_OF_WORK_PUZZLES], 4)
   new DataView(challenge.buffer).setUint32(0, Date.now() / 1_000)
+
   return serves(async (request, response) => {
-    if (request.url?.startsWith('/v1/rooms/')) return response.writeHead(404).end()
-    if (request.method !== 'POST')
+    if (request.url?.startsWith('/v1/rooms/')) {
+      return response.writeHead(404).end()
+    }
+
+    if (request.method !== 'POST') {
       return response.end(bootstrap(WIRE_VERSION, toBase64url(challenge)))
+    }
+
     const subject = await subjectOfRequest(await bytesOf(request))
     return response.end(JSON.stringify({ pass: await passFor(subject) }))
   }, onUpgrade)
@@ -140,10 +153,12 @@ describe('join', () => {
             `Sec-WebSocket-Accept: ${createHash('sha1').update(key).digest('base64')}\r\n` +
             `Sec-WebSocket-Protocol: ${SUBPROTOCOL}\r\n\r\n`,
         )
+
         const code = Buffer.alloc(2)
         code.writeUInt16BE(CLOSE_CODE_BASE + REFUSAL[refusal])
         socket.end(Buffer.concat([Buffer.of(0x88, 2), code]))
       })
+
       const waypost = await openClient(url)
       const error = await waypost.join('lobby').catch((each: unknown) => each)
       expect(error).toMatchObject({
@@ -171,7 +186,11 @@ describe('join', () => {
     const waypost = await openClient(await withoutRooms())
     const aborts = [new AbortController(), new AbortController()]
     const waiting = aborts.map(({ signal }) => codeOf(waypost.join('lobby', { signal })))
-    for (const abort of aborts) abort.abort()
+
+    for (const abort of aborts) {
+      abort.abort()
+    }
+
     expect(await Promise.all(waiting)).toEqual(['aborted', 'aborted'])
     expect(reportOf(waypost).rooms).toEqual([])
   })

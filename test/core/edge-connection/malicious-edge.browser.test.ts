@@ -52,12 +52,16 @@ async function talks(peer: PageClient, to: PageClient): Promise<void> {
       const chat = tab.room.channel('chat')
       tab.waypost.on('status', ({ links }) => talk.vias.push(links[0]?.via ?? 'none'))
       const next = () => {
-        if (!talk.on) return
+        if (!talk.on) {
+          return
+        }
+
         const text = `${secret} ${talk.said++}`
         chat.send(`unreliable ${text}`, { to, reliable: false }).catch(() => {})
         talk.sends.push(chat.send(text, { to }).then(({ via }) => talk.vias.push(via)))
         setTimeout(next, 40)
       }
+
       next()
     },
     [to.id, SECRET] as const,
@@ -74,6 +78,7 @@ function stopsTalking(peer: PageClient): Promise<{ said: number; vias: string[] 
     const { talk } = globalThis as unknown as { talk: Talk }
     talk.on = false
     await Promise.all(talk.sends)
+
     return { said: talk.said, vias: [...new Set(talk.vias)] }
   })
 }
@@ -84,6 +89,7 @@ function acknowledgedBy(peer: PageClient): Promise<number[]> {
     const { talk } = globalThis as unknown as { talk: Talk }
     talk.on = false
     const outcomes = await Promise.allSettled(talk.sends)
+
     return outcomes.flatMap(({ status }, number) => (status === 'fulfilled' ? [number] : []))
   })
 }
@@ -107,8 +113,12 @@ async function unreliableHeard(peer: PageClient): Promise<number> {
 
 async function dropsOf(...peers: PageClient[]): Promise<Record<string, number>> {
   const all: Record<string, number> = {}
-  for (const { drops } of await Promise.all(peers.map((peer) => peer.report())))
-    for (const [reason, count] of Object.entries(drops)) all[reason] = (all[reason] ?? 0) + count
+  for (const { drops } of await Promise.all(peers.map((peer) => peer.report()))) {
+    for (const [reason, count] of Object.entries(drops)) {
+      all[reason] = (all[reason] ?? 0) + count
+    }
+  }
+
   return all
 }
 
@@ -132,6 +142,7 @@ describe('a malicious edge', () => {
     const [alice, bob] = await pair(room)
     await Promise.all([alice.sends('met', { to: bob }), bob.sends('met', { to: alice })])
     await Promise.all([talks(alice, bob), talks(bob, alice)])
+
     // Clients retry a failed connection, so we wait until each has made two attempts.
     const opened = async (peer: PageClient) => (await overheardBy(mallory)).opened[peer.id] ?? 0
     const fellForIt = async () =>
@@ -150,8 +161,10 @@ describe('a malicious edge', () => {
     await heardOnce(bob, byAlice.said)
     await expect.poll(() => unreliableHeard(alice)).toBe(byBob.said)
     await expect.poll(() => unreliableHeard(bob)).toBe(byAlice.said)
-    for (const { via } of [...(await alice.received()), ...(await bob.received())])
+
+    for (const { via } of [...(await alice.received()), ...(await bob.received())]) {
       expect(via).toBe('relay')
+    }
 
     const { messages } = await overheardBy(mallory)
     expect(messages.some((message) => message.startsWith('WPH1'))).toBe(true)
@@ -181,7 +194,10 @@ describe('a malicious relay', () => {
       await heardOnce(bob, byAlice.said)
       await unreliableHeard(alice)
       await unreliableHeard(bob)
-      if (drop !== undefined) expect((await dropsOf(alice, bob))[drop]).toBeGreaterThan(10)
+
+      if (drop !== undefined) {
+        expect((await dropsOf(alice, bob))[drop]).toBeGreaterThan(10)
+      }
     },
   )
 
@@ -211,6 +227,7 @@ describe('a malicious relay', () => {
       await Promise.all([receivesNumber(alice, 10), receivesNumber(bob, 10)])
       const [recipient, other] = who === 'alice' ? [alice, bob] : [bob, alice]
       await order(edge, room, { do: 'restart', who: other.id, recipient: recipient.id })
+
       // The handshake with the fake tab fails, because the real peer has a different session.
       await expect.poll(async () => (await dropsOf(recipient)).unopened ?? 0).toBeGreaterThan(1)
       await order(edge, room, { do: 'nothing' })
@@ -218,6 +235,7 @@ describe('a malicious relay', () => {
         () => (globalThis as unknown as { talk: Talk }).talk.said,
       )
       await Promise.all([receivesNumber(alice, said + 20), receivesNumber(bob, said + 20)])
+
       // Messages to the fake tab may fail. All others have arrived once and in order.
       const [byAlice, byBob] = await Promise.all([acknowledgedBy(alice), acknowledgedBy(bob)])
       for (const [peer, acknowledged] of [
@@ -234,8 +252,10 @@ describe('a malicious relay', () => {
   it('cannot get a message delivered by announcing a member under another peer’s id', async () => {
     const room = newRoom()
     const [alice, bob, carol] = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
-    if (alice === undefined || bob === undefined || carol === undefined)
+    if (alice === undefined || bob === undefined || carol === undefined) {
       throw new Error('three pages should have been opened')
+    }
+
     // Bob is in another room.
     await bob.joins(edge.url, newRoom(), { relayOnly })
     await carol.joins(edge.url, room, { relayOnly })
@@ -248,6 +268,7 @@ describe('a malicious relay', () => {
         () => 'delivered',
         (error: Error) => /timeout|acknowledged/.exec(error.message)?.[0] ?? error.message,
       )
+
     const outcomes = await Promise.all([failing(alice, bob), failing(carol, alice)])
     expect(outcomes).not.toContain('delivered')
     expect([
@@ -255,6 +276,7 @@ describe('a malicious relay', () => {
       ...(await bob.received()),
       ...(await carol.received()),
     ]).toEqual([])
+
     const drops = await dropsOf(alice, carol)
     expect((drops['wrong-peer'] ?? 0) + (drops.unopened ?? 0)).toBeGreaterThan(0)
   })

@@ -48,6 +48,7 @@ it.each([
     } else {
       setTimeout(() => socket.onmessage(), answer)
     }
+
     return socket as unknown as WebSocket
   })
 
@@ -100,12 +101,16 @@ function startTransport() {
 
     const [, key = '', number] = `${new Headers(headers).get('Authorization')}`.split(/[ .]/)
     const socket = Number(number)
+
     if (url.pathname === '/v1/tunnels/sockets') {
       emit(key, { socket, key })
     } else {
       posted.push(`${body}`)
-      if (`${body}`.includes('"code"')) emit(key, { socket, ...BROKEN })
+      if (`${body}`.includes('"code"')) {
+        emit(key, { socket, ...BROKEN })
+      }
     }
+
     return new Response(null, { status: 204 })
   })
 
@@ -114,6 +119,7 @@ function startTransport() {
   const transport = new TunnelTransport(edge, webSockets)
   const open = () => transport.open(edge.address('v1/rooms/lobby'), [])
   const openStreams = () => streams.filter(({ signal }) => !signal.aborted)
+
   return { open, openStreams, posted, faults, webSockets }
 }
 
@@ -126,7 +132,10 @@ it('carries eight sockets in one stream, even if the edge refuses the first', as
   expect(sockets.filter(({ readyState }) => readyState === WebSocket.OPEN)).toHaveLength(8)
   expect(openStreams()).toHaveLength(1)
 
-  for (const socket of sockets) socket.close()
+  for (const socket of sockets) {
+    socket.close()
+  }
+
   await pass(100)
   expect([openStreams().length, vi.getTimerCount()]).toEqual([0, 0])
 })
@@ -136,7 +145,11 @@ it('does not pile up streams when a few of many sockets stay open', async () => 
   for (let count = 0; count < 6 * TUNNEL_SOCKETS_MAX; count++) {
     const socket = open()
     await pass(10)
-    if (count % TUNNEL_SOCKETS_MAX !== 0) socket.close()
+
+    if (count % TUNNEL_SOCKETS_MAX !== 0) {
+      socket.close()
+    }
+
     expect(openStreams().length).toBeLessThanOrEqual(2)
   }
 })
@@ -174,6 +187,7 @@ it('keeps probing, and sends what is queued before it gives up a working tunnel'
     socket.send('last')
     return true
   })
+
   await pass(64_000)
 
   const events = [
@@ -181,6 +195,7 @@ it('keeps probing, and sends what is queued before it gives up a working tunnel'
     { message: 'last' },
     { code: CLOSE_RECONNECTING, reason: '' },
   ]
+
   expect(posted.join('')).toBe(events.map(encodeEvent).join(''))
   expect(webSockets.onRestored).toHaveBeenCalledOnce()
   expect([openStreams().length, vi.getTimerCount()]).toEqual([0, 0])

@@ -34,6 +34,7 @@ async function openInsideAndOutside() {
   const [inside, outside] = [await openClient(proxy.url), await openClient(edge.url)]
   const rooms = await Promise.all([inside.join(name), outside.join(name)])
   await expect.poll(() => rooms.map(({ peers }) => peers.length)).toEqual([1, 1])
+
   return { name, inside, outside, rooms }
 }
 
@@ -48,6 +49,7 @@ it('two pages behind a proxy can chat through the tunnel and connect directly, a
     transport: 'http',
   })
   await bob.dies()
+
   // The crash must be noticed before the room's presence timeout.
   await expect.poll(() => alice.page.evaluate(() => tab.room.peers[0]?.state)).toBe('reconnecting')
   await browser.closePages()
@@ -70,12 +72,14 @@ it('the tunnel carries large messages in both directions, and loses none if the 
     room.channel('chat').on('message', (message) => void (all.push(message) === 2 && proxy.cut()))
     return all
   })
+
   await Promise.all(
     rooms.flatMap((room) => messages.map((message) => room.channel('chat').send(message))),
   )
   await expect
     .poll(() => heard.map(({ length }) => length))
     .toEqual([messages.length, messages.length])
+
   for (const [large, ...others] of heard) {
     expect(Buffer.compare(large as Uint8Array, messages[0] as Uint8Array)).toBe(0)
     expect(others).toEqual(messages.slice(1))
@@ -91,7 +95,9 @@ it('a page keeps eight rooms connected over HTTP/1.1, and leaves them all when i
   const names = Array.from({ length: 8 }, () => newRoom())
   const outside = await openClient(edge.url)
   const rooms = await Promise.all(names.map((name) => outside.join(name)))
-  for (const room of rooms) room.channel('chat').on('message', () => {})
+  for (const room of rooms) {
+    room.channel('chat').on('message', () => {})
+  }
 
   const alice = await PageClient.open(browser)
   await alice.joins(proxy.url, newRoom(), { relayOnly: true })
@@ -100,6 +106,7 @@ it('a page keeps eight rooms connected over HTTP/1.1, and leaves them all when i
     await Promise.all(joined.map((room) => room.channel('chat').send('hello')))
     return joined.map(({ state }) => state)
   }, names)
+
   expect(states).toEqual(names.map(() => 'connected'))
 
   await expect.poll(() => rooms.flatMap(({ peers }) => peers).length).toBe(8)
@@ -116,8 +123,10 @@ it('the client leaves a working tunnel once WebSockets get through, without a lo
     room.on('leave', disturbed)
     room.on('missed', disturbed)
     room.channel('chat').on('message', (message) => void all.push(message))
+
     return all
   })
+
   let hasReconnected = false
   rooms[0].on('state', (state) => {
     hasReconnected = state === 'connected'

@@ -45,6 +45,7 @@ export class Crowd {
       const size = ROOM_SIZES[room % ROOM_SIZES.length] as number
       await Promise.all(Array.from({ length: size }, () => crowd.#join(`room ${room}`, size - 1)))
     }
+
     await crowd.timeToUse(crowd.first)
     return crowd
   }
@@ -68,12 +69,17 @@ export class Crowd {
         say(member, at, MESSAGE_PERIOD_MS)
       }, inMs)
     }
-    for (const [at, member] of this.#members.entries())
+
+    for (const [at, member] of this.#members.entries()) {
       say(member, at, Math.random() * MESSAGE_PERIOD_MS)
+    }
   }
 
   async pause(): Promise<void> {
-    for (const timer of this.#timers.splice(0)) clearTimeout(timer)
+    for (const timer of this.#timers.splice(0)) {
+      clearTimeout(timer)
+    }
+
     await Promise.all(this.#sending)
   }
 
@@ -84,15 +90,24 @@ export class Crowd {
   async timeToUse(edge: LocalEdge) {
     const beganMs = performance.now()
     const until = async (isDone: () => boolean) => {
-      while (!isDone() && performance.now() - beganMs < WAIT_MAX_MS) await sleep(50)
+      while (!isDone() && performance.now() - beganMs < WAIT_MAX_MS) {
+        await sleep(50)
+      }
+
       return isDone() ? Math.round(performance.now() - beganMs) : Number.POSITIVE_INFINITY
     }
+
     const waiting = new Set(this.#members)
     const countWaiting = () => {
-      for (const member of waiting)
-        if (member.waypost.status().edge === `${edge.url}/`) waiting.delete(member)
+      for (const member of waiting) {
+        if (member.waypost.status().edge === `${edge.url}/`) {
+          waiting.delete(member)
+        }
+      }
+
       return waiting.size
     }
+
     const isJoined = ({ room, others }: Member) =>
       room.state === 'connected' &&
       room.peers.filter(({ via }) => via !== undefined).length === others
@@ -111,10 +126,13 @@ export class Crowd {
     const count = (of: (heard: number[]) => number) =>
       this.#members.reduce((sum, { heard }) => sum + of(heard), 0)
     const countLost = () => this.#expected - count((heard) => new Set(heard).size)
+
     // `send` resolves as soon as one member has the message, so delivery to the others may still be
     // in progress.
-    for (let waitedMs = 0; countLost() > 0 && waitedMs < ARRIVAL_MAX_MS; waitedMs += 100)
+    for (let waitedMs = 0; countLost() > 0 && waitedMs < ARRIVAL_MAX_MS; waitedMs += 100) {
       await sleep(100)
+    }
+
     const lost = countLost()
     const twice = count((heard) => heard.length - new Set(heard).size)
     const problems = {
@@ -123,8 +141,10 @@ export class Crowd {
       'doubled messages': twice,
       'leave events': this.#leaves,
     }
+
     await Promise.all(this.#members.map(({ waypost }) => waypost.close()))
     await Promise.all([this.first.stop(), this.second.stop()])
+
     const faults = Object.entries(problems).flatMap(([what, number]) =>
       number === 0 ? [] : `${number} ${what}`,
     )

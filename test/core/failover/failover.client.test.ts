@@ -119,6 +119,7 @@ describe('two edges', () => {
       await openClient(both(), as('bob')),
     ]
     await Promise.all([isOpen(alice), isOpen(bob)])
+
     // Sending mail requires the recipient's prekeys, so wait until both edges have them.
     await expect
       .poll(() => edgesOf(alice).concat(edgesOf(bob)))
@@ -133,6 +134,7 @@ describe('two edges', () => {
 
     const again = await openClient(both(), as('bob'))
     const heard = messagesOf(again)
+
     // Bob reports the gap, so Alice repeats the first message through the second edge.
     const sent = ['at the first', 'at the second', 'at the second too']
     await expect.poll(() => heard).toEqual(sent)
@@ -159,6 +161,7 @@ describe('discovered edges', () => {
     const alice = await openClient(first.url, as('alice'))
     await isOpen(alice)
     expect(reportOf(alice).edges).toBe(undefined)
+
     // After connecting, a client with a persistent identity fetches the list of other edges.
     // `refreshInfo` resolves once that list is stored.
     await vi.waitFor(() => expect(asked).toHaveResolved(), 20_000)
@@ -173,6 +176,7 @@ describe('discovered edges', () => {
         { url: `${first.url}/`, state: 'failed', inUse: false, discovered: false },
         { url: `${second.url}/`, state: 'healthy', inUse: true, discovered: true },
       ])
+
     await again.join(newRoom())
     await again.close()
     const hidden = await openClient(first.url, { ...as('alice'), relayOnly: true })

@@ -31,8 +31,9 @@ class Scene {
 
   give(input: Parameters<FailoverMachine['receive']>[0]): void {
     for (const { kind, edge } of this.machine.receive(input, this.nowMs)) {
-      if (kind === 'use') this.uses.push({ edge, atMs: this.nowMs })
-      else {
+      if (kind === 'use') {
+        this.uses.push({ edge, atMs: this.nowMs })
+      } else {
         this.looks.push({ edge, atMs: this.nowMs })
         this.#answers.push({ edge, atMs: this.nowMs + this.answerMs })
       }
@@ -51,13 +52,20 @@ class Scene {
       const [answer] = this.#answers
       const wakeAtMs = this.machine.wakeAtMs ?? Number.POSITIVE_INFINITY
       const atMs = Math.min(answer?.atMs ?? Number.POSITIVE_INFINITY, wakeAtMs)
-      if (atMs > untilMs) break
+      if (atMs > untilMs) {
+        break
+      }
+
       this.nowMs = Math.max(this.nowMs, atMs)
+
       if (answer !== undefined && answer.atMs <= atMs) {
         this.#answers.shift()
         this.give({ kind: 'tested', edge: answer.edge, answered: this.there[answer.edge] === true })
-      } else this.give({ kind: 'wake' })
+      } else {
+        this.give({ kind: 'wake' })
+      }
     }
+
     this.nowMs = untilMs
     return this
   }
@@ -79,14 +87,21 @@ function timeAway(scene: Scene): number {
   scene.pass(5_000).there[0] = true
   const sinceMs = scene.nowMs
   expect(scene.machine.current).toBe(1)
-  while (scene.machine.current !== 0) scene.pass(1_000)
+
+  while (scene.machine.current !== 0) {
+    scene.pass(1_000)
+  }
+
   return scene.nowMs - sinceMs
 }
 
 describe('the failover machine', () => {
   it('forgets the relapses of an edge that has since worked for ten minutes', () => {
     const scene = two()
-    for (let relapses = 0; relapses < 3; relapses++) timeAway(scene)
+    for (let relapses = 0; relapses < 3; relapses++) {
+      timeAway(scene)
+    }
+
     expect(timeAway(scene)).toBeGreaterThan(300_000)
     expect(timeAway(scene.pass(600_000))).toBeLessThan(60_000)
   })
@@ -94,12 +109,14 @@ describe('the failover machine', () => {
   it('counts no relapse for an edge that it used only because no other one worked', () => {
     const scene = two()
     scene.there[1] = false
+
     for (let failures = 0; failures < 3; failures++) {
       scene.there[0] = false
       scene.give({ kind: 'lost', edge: 0 })
       scene.pass(5_000).there[0] = true
       scene.pass(10_000)
     }
+
     scene.there[1] = true
     expect(timeAway(scene.pass(60_000))).toBeLessThan(60_000)
   })
@@ -132,10 +149,14 @@ describe('the failover machine', () => {
     const scene = two()
     for (let i = 0; i < 3; i++) {
       // When ten rooms are refused at the same time, that counts as a single failure.
-      for (let room = 0; room < 10; room++) scene.give({ kind: 'refused', edge: 0 })
+      for (let room = 0; room < 10; room++) {
+        scene.give({ kind: 'refused', edge: 0 })
+      }
+
       expect(scene.uses.length).toBe(i === 2 ? 1 : 0)
       scene.pass(1_000)
     }
+
     expect(scene.machine.current).toBe(1)
   })
 
@@ -159,6 +180,7 @@ describe('the failover machine', () => {
   it('waits longer before returning to an edge each time that edge fails again', () => {
     const scene = two()
     const returns: number[] = []
+
     for (let round = 0; round < 3; round++) {
       scene.there[0] = false
       scene.give({ kind: 'lost', edge: 0 })
@@ -167,9 +189,11 @@ describe('the failover machine', () => {
       const upMs = scene.nowMs
       scene.pass(600_000)
       returns.push((scene.uses.at(-1)?.atMs ?? 0) - upMs)
+
       // Moves the clock back, so that the next failure comes soon after the return.
       scene.nowMs -= 500_000
     }
+
     expect(returns[1]).toBeGreaterThan(20_000)
     expect(returns[2]).toBeGreaterThan(80_000)
   })
@@ -229,6 +253,7 @@ describe('the failover machine', () => {
     scene.give({ kind: 'lost', edge: 2 })
     scene.pass(5_000)
     expect(scene.uses.map(({ edge }) => edge)).toEqual([2, 1])
+
     // While no edge works, a newly discovered edge replaces the expired one and gets a health check
     // immediately.
     scene.there[1] = false
@@ -252,6 +277,7 @@ describe('the failover machine', () => {
       scene.give({ kind: 'lost', edge: 0 })
       scene.pass(60_000)
     }
+
     breaks(true)
     expect(contacts()).toBe(0)
     breaks(false)
@@ -275,6 +301,7 @@ describe('the failover machine', () => {
     for (let seed = 1; seed <= 300; seed++) {
       const random = seeded(seed)
       const scene = new Scene([false, false, true], seed, 3_000).start()
+
       for (let step = 0; step < 60; step++) {
         const edge = Math.floor(random() * 3)
         scene.there[edge] = random() < 0.5
@@ -288,8 +315,11 @@ describe('the failover machine', () => {
         expect(scene.looks.length - before).toBeLessThan(150)
         expect(scene.machine.order[0]).toBe(scene.machine.current)
       }
-      for (const [i, use] of scene.uses.entries())
+
+      for (const [i, use] of scene.uses.entries()) {
         expect(use.edge).not.toBe(scene.uses[i - 1]?.edge ?? 0)
+      }
+
       scene.there.fill(true)
       scene.pass(900_000)
       expect(scene.machine.current).toBe(0)

@@ -24,17 +24,28 @@ export async function playOutages(
   const faults: string[] = []
   for (const { name, signal, isTalking, goalMs } of OUTAGES) {
     const crowd = await Crowd.start(clients)
-    if (isTalking) crowd.talk()
+    if (isTalking) {
+      crowd.talk()
+    }
+
     await sleep(SETTLE_MS)
     process.kill(crowd.first.pid, signal)
+
     const times = await crowd.timeToUse(crowd.second)
-    if (!isTalking) crowd.talk()
+    if (!isTalking) {
+      crowd.talk()
+    }
+
     await sleep(3_000)
     const result = await crowd.finish()
     print(`${name}: ${timesText(times)}. ${JSON.stringify(result.counts)}`)
-    if (times.lastMs > goalMs)
+
+    if (times.lastMs > goalMs) {
       faults.push(`${name}: the last client failed over after more than ${goalMs} ms`)
+    }
+
     faults.push(...result.faults.map((fault) => `${name}: ${fault}`))
   }
+
   return { faults, counts: {} }
 }

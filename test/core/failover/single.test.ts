@@ -67,6 +67,7 @@ describe('at startup', () => {
       random: () => 0.5,
       phaseMs: 0,
     })
+
     const give = (input: FailoverInput) =>
       machine.receive(input, 1_000_000).map(({ kind, edge }) => `${kind} ${edge}`)
     expect(give({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])
@@ -89,6 +90,7 @@ describe('an edge', () => {
     expect(one.give({ kind: 'lost', edge: 1 })).toEqual([])
     expect(one.give({ kind: 'tested', edge: 1, answered: true })).toEqual([])
     expect(one.states).toEqual(['healthy', 'healthy', 'untried'])
+
     // The next edge is already known to be healthy, so it gets no health check.
     expect(one.give({ kind: 'lost', edge: 0 })).toEqual(['test 0'])
     expect(one.states).toEqual(['suspect', 'healthy', 'untried'])
@@ -100,10 +102,18 @@ describe('an edge', () => {
     for (const kind of ['tested', 'accepted'] as const) {
       const one = new Alone([false, false])
       one.give({ kind: 'lost', edge: 0 })
-      for (let n = 1; n < EDGE_FAILURES_MAX; n++) one.looks(0, false)
+
+      for (let n = 1; n < EDGE_FAILURES_MAX; n++) {
+        one.looks(0, false)
+      }
+
       one.give(kind === 'tested' ? { kind, edge: 0, answered: true } : { kind, edge: 0 })
       one.give({ kind: 'lost', edge: 0 })
-      for (let n = 1; n < EDGE_FAILURES_MAX; n++) expect(one.looks(0, false)).not.toContain('use 1')
+
+      for (let n = 1; n < EDGE_FAILURES_MAX; n++) {
+        expect(one.looks(0, false)).not.toContain('use 1')
+      }
+
       expect(one.states[0]).toBe('suspect')
     }
   })
@@ -116,6 +126,7 @@ describe('an edge', () => {
     }
     expect(shut()).toEqual(['test 0', 'test 1'])
     expect(one.states[0]).toBe('suspect')
+
     // The edge stays suspect even though it responds to a health check.
     one.give({ kind: 'tested', edge: 0, answered: true })
     expect(one.states[0]).toBe('suspect')
@@ -132,10 +143,12 @@ describe('an edge', () => {
     one.give({ kind: 'tested', edge: 1, answered: true })
     one.fails(0)
     const waits: number[] = []
+
     for (let n = 0; n < 3; n++) {
       waits.push((one.machine.wakeAtMs ?? 0) - one.nowMs)
       one.looks(0, false)
     }
+
     expect(waits.map((ms) => ms / waits[0]!)).toEqual([1, 2, 4])
     expect(one.give({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])
     one.give({ kind: 'tested', edge: 1, answered: true })
@@ -155,7 +168,11 @@ describe('a failed edge', () => {
     one.looks(0, false)
     expect(one.states[0]).toBe('failed')
     const sinceMs = one.nowMs
-    while (one.machine.current !== 0) one.looks(0, true)
+
+    while (one.machine.current !== 0) {
+      one.looks(0, true)
+    }
+
     expect(one.states[0]).toBe('healthy')
     expect(one.nowMs - sinceMs).toBeGreaterThan(EDGE_STEADY_MS)
   })
@@ -168,11 +185,14 @@ describe('when no edge works', () => {
     one.give({ kind: 'lost', edge: 0 })
     one.give({ kind: 'tested', edge: 0, answered: true })
     one.give({ kind: 'lost', edge: 0 })
-    for (const edge of [1, 0])
+
+    for (const edge of [1, 0]) {
       for (let n = 0; n < EDGE_FAILURES_MAX; n++) {
         one.nowMs += SUSPECT_CHECK_MS
         one.give({ kind: 'refused', edge })
       }
+    }
+
     expect(one.states).toEqual(['failed', 'failed', 'untried'])
     one.give({ kind: 'tested', edge: 1, answered: false })
     expect(one.give({ kind: 'tested', edge: 1, answered: true })).toEqual(['use 1'])

@@ -63,11 +63,15 @@ async function talk(from: Client, to: Client, going: () => boolean): Promise<voi
       await from.room.channel('chat').send(n, { to: to.waypost.id })
       from.acknowledged.set(to.waypost.id, n + 1)
     } catch (error) {
-      if (!(error instanceof WaypostError)) throw error
+      if (!(error instanceof WaypostError)) {
+        throw error
+      }
+
       from.failures.push(error)
       n-- // The message may still have arrived, in which case the number arrives twice.
       await sleep(200)
     }
+
     await sleep(50)
   }
 }
@@ -87,42 +91,54 @@ it('despite random failures, acknowledged messages arrive once and in order, and
       .reduce((sum, count) => sum + count, 0)
   const lasts = (ms: number) => performance.now() < beganMs + ms
   let killed = false
+
   while (lasts(CHAOS_MS) || (acknowledged() <= MESSAGES_LEAST && lasts(CHAOS_MS_MAX))) {
     await sleep(100 + random() * 400)
     const { proxy } = clients[Math.floor(random() * CLIENTS)] as Client
-    if (random() < 0.5) proxy.cut()
-    else {
+
+    if (random() < 0.5) {
+      proxy.cut()
+    } else {
       proxy.goSilent()
       setTimeout(() => proxy.speak(), 500 + random() * 6_000)
     }
+
     if (!killed && !lasts(CHAOS_MS / 2)) {
       killed = true
       await edge.kill()
       await edge.up()
     }
   }
+
   await sleep(7_000) // Waits until every proxy is forwarding traffic again.
   going = false
   await Promise.all(talks)
   expect(roomErrors).toEqual([])
+
   for (const client of clients) {
     await expect.poll(() => client.room.peers.length, { timeout: 60_000 }).toBe(CLIENTS - 1)
   }
+
   for (const from of clients) {
     for (const [to, count] of from.acknowledged) {
       const receiver = clients.find(({ waypost }) => waypost.id === to)
       const heard = receiver?.heard.get(from.waypost.id) ?? []
+
       // Only a number whose first send failed may arrive twice.
       const once = heard.filter((n, i) => i === 0 || n !== heard[i - 1])
       expect(once).toEqual(Array.from({ length: count }, (_, n) => n))
       expect(heard.length - once.length).toBeLessThanOrEqual(from.failures.length)
     }
   }
+
   const messages = acknowledged()
   const failures = clients.flatMap(({ failures }) => failures.map(({ code }) => code))
   console.log(
     `chaos: ${messages} messages acknowledged, ${failures.length} sends failed with a reason`,
   )
   expect(messages).toBeGreaterThan(MESSAGES_LEAST)
-  for (const code of failures) expect(['peer-unreachable', 'timeout']).toContain(code)
+
+  for (const code of failures) {
+    expect(['peer-unreachable', 'timeout']).toContain(code)
+  }
 })

@@ -35,6 +35,7 @@ async function answerTo(protocols: readonly string[]): Promise<string> {
       '\r\n',
     ].join('\r\n'),
   )
+
   const [head] = await once(tcp, 'data')
   tcp.destroy()
   return String(head).split('\r\n\r\n')[0] as string
@@ -50,6 +51,7 @@ describe('a WebSocket', () => {
       hello: new Uint8Array(),
       metadata: new Uint8Array(),
     } as const
+
     for (const protocols of [await offerOf(join), [SUBPROTOCOL]]) {
       const head = await answerTo(protocols)
       expect(head).toMatch(/^HTTP\/1\.1 101 /)

@@ -12,13 +12,18 @@ it('a connection that the proxy breaks delivers a prefix of the stream, without 
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
   const { port } = server.address() as { port: number }
   const proxy = await FlakyProxy.before(port)
+
   try {
     const near = connect(Number(new URL(proxy.url).port), '127.0.0.1')
     near.on('error', () => {})
     const far = await accepted.promise
+
     // The server does not read yet. The network buffers fill up, and the rest waits in the proxy.
     const sent = Buffer.alloc(32 * MIB)
-    for (let at = 0; at < sent.length; at += 4) sent.writeUInt32LE(at, at)
+    for (let at = 0; at < sent.length; at += 4) {
+      sent.writeUInt32LE(at, at)
+    }
+
     const half = sent.length / 2
     await new Promise((resolve) => near.write(sent.subarray(0, half), resolve))
     proxy.cutMidway()

@@ -16,7 +16,10 @@ beforeAll(async () => {
   edge = await LocalEdge.start()
 })
 afterAll(async () => {
-  for (const { socket } of members) socket.close()
+  for (const { socket } of members) {
+    socket.close()
+  }
+
   await edge?.stop()
 })
 

@@ -20,6 +20,7 @@ async function join(url: string, name: string): Promise<Member> {
   const room = await waypost.join(name, { presence: { name: 'Ada' } })
   const left: string[] = []
   room.on('leave', ({ id }) => left.push(id))
+
   return { waypost, room, left }
 }
 
@@ -41,17 +42,28 @@ describe('a peer whose network goes silent', () => {
     const proxy = await FlakyProxy.before(edge.port)
     const name = newRoom()
     const others: Member[] = []
-    for (let i = 0; i < 3; i++) others.push(await join(edge.url, name))
+
+    for (let i = 0; i < 3; i++) {
+      others.push(await join(edge.url, name))
+    }
+
     const { waypost } = await join(proxy.url, name)
-    for (const other of others) await expect.poll(() => other.room.peers.length).toBe(3)
+    for (const other of others) {
+      await expect.poll(() => other.room.peers.length).toBe(3)
+    }
+
     proxy.goSilent()
     const beganAtMs = performance.now()
     const stateFor = ({ room }: Member) => room.peers.find(({ id }) => id === waypost.id)?.state
-    for (const other of others)
+
+    for (const other of others) {
       await expect.poll(() => stateFor(other), { timeout: 60_000 }).toBe('reconnecting')
+    }
+
     const tookMs = performance.now() - beganAtMs
-    for (const { left } of others)
+    for (const { left } of others) {
       await expect.poll(() => left, { timeout: RECONNECT_GRACE_MS + 5_000 }).toEqual([waypost.id])
+    }
 
     if (comesBack) {
       proxy.speak()

@@ -25,8 +25,14 @@ beforeAll(async () => {
   edge = await LocalEdge.start()
 })
 afterAll(async () => {
-  for (const socket of sockets) socket.destroy()
-  for (const { socket } of members) socket.close()
+  for (const socket of sockets) {
+    socket.destroy()
+  }
+
+  for (const { socket } of members) {
+    socket.close()
+  }
+
   await edge?.stop()
 })
 
@@ -50,18 +56,24 @@ it('a slow member does not delay other members, and the edge queues only a limit
   for (let n = 0; n < CHUNKS; n++) {
     const payload = new Uint8Array(CHUNK).fill(n)
     alice.member.send({ kind: 'relay', address, payload })
-    if (n % 5 !== 0) continue
+
+    if (n % 5 !== 0) {
+      continue
+    }
+
     // Meanwhile two other members exchange messages.
     const beganAtMs = performance.now()
     bob.member.send({ kind: 'relay', address: carol.address, payload: utf8(`${n}`) })
     expect((await carol.member.next('relay')).payload).toEqual(utf8(`${n}`))
     waits.push(performance.now() - beganAtMs)
   }
+
   expect(await alice.member.next('undeliverable')).toEqual({
     kind: 'undeliverable',
     address,
     reason: 'slow',
   })
+
   // This message arrives after the room's responses to all chunks.
   alice.member.send({ kind: 'relay', address: alice.address, payload: utf8('done') })
   await alice.member.next('relay')
@@ -79,6 +91,7 @@ it('a slow member does not delay other members, and the edge queues only a limit
   )
   const bytes = relayed().reduce((sum, frame) => sum + encode(frame).length, 0)
   slow.send(encode({ kind: 'drained', bytes }))
+
   // Once the slow member reports how many bytes it has read, it receives messages again.
   // This message follows the report on the same socket, so it shows that the room has the report.
   slow.send(encode({ kind: 'relay', address: alice.address, payload: utf8('drained') }))

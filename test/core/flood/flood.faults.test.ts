@@ -14,6 +14,7 @@ it('a flooded edge serves honest clients, and refuses the flood', async () => {
     expect(answeredShare).toBeGreaterThan(0.9)
     expect(closed).toBe(0)
   }
+
   expect(after.enteredShare).toBeGreaterThan(0)
   const refused = Object.keys(hostile)
   expect(refused).toContain('forged: pass-forged')

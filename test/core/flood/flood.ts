@@ -59,9 +59,14 @@ class Child {
   async hears<Message>(name: string): Promise<Message> {
     for (;;) {
       const at = this.#heard.findIndex((message) => name in message)
-      if (at >= 0) return this.#heard.splice(at, 1)[0] as Message
-      if (this.#process.exitCode !== null)
+      if (at >= 0) {
+        return this.#heard.splice(at, 1)[0] as Message
+      }
+
+      if (this.#process.exitCode !== null) {
         throw new Error(`a child process exited with code ${this.#process.exitCode}`)
+      }
+
       await new Promise<void>((resolve) => {
         this.#changed = resolve
         this.#process.once('exit', () => resolve())
@@ -87,32 +92,39 @@ export async function flood(terms: FloodTerms): Promise<FloodStory> {
     meanwhile,
     print = () => {},
   } = terms
+
   const edge = await LocalEdge.start({ vars })
   const [honest, hostile] = [new Child('./honest.ts'), new Child('./hostile.ts')]
+
   try {
     await Promise.all([honest.hears('ready'), hostile.hears('ready')])
     honest.say({ settle: { port: edge.port, people } })
     await honest.hears('settled')
     honest.say({ phase: 'arriving' })
     await honest.hears('over')
+
     const edgeShare = { before: 0, during: 0, after: 0 }
     const phase = async (name: Phase, ms: number) => {
       const usedBefore = cpuSeconds(edge.pid)
       await sleep(ms)
       edgeShare[name] = Math.round(((cpuSeconds(edge.pid) - usedBefore) / ms) * 100_000) / 100
       honest.say({ phase: name })
+
       const { tally } = await honest.hears<{ tally: Tally }>('over')
       print(`${name}: ${JSON.stringify(tally)}`)
       return tally
     }
+
     const before = await phase('before', calmMs)
     hostile.say({
       flood: { port: edge.port, connections, perSecond, hasPasses: terms.hasPasses ?? true },
     })
+
     const flooding = new AbortController()
     const measure = phase('during', floodMs).finally(() => flooding.abort())
     const [during] = await Promise.all([measure, meanwhile?.(edge, flooding.signal)])
     hostile.say('stop')
+
     const { outcomes } = await hostile.hears<{ outcomes: Record<string, number> }>('outcomes')
     const after = await phase('after', calmMs)
     return { before, during, after, edgeShare, hostile: outcomes }

@@ -75,10 +75,15 @@ class Member {
   constructor(socket: Socket) {
     this.#socket = socket
     socket.onClose = () => {
-      if (this.address !== 0) counting.closed++
+      if (this.address !== 0) {
+        counting.closed++
+      }
     }
+
     socket.onMessage = (message) => {
-      for (const bytes of framesOf(message)) this.#hear(decode(bytes.slice()))
+      for (const bytes of framesOf(message)) {
+        this.#hear(decode(bytes.slice()))
+      }
     }
   }
 
@@ -94,20 +99,29 @@ class Member {
     const socket = await openSocket(port, `/v1/rooms/${room}`, headers)
     const member = new Member(socket)
     socket.start()
+
     const untilMs = performance.now() + JOIN_TIMEOUT_MS
     while (member.address === 0) {
       if (socket.closeReason !== '') {
         member.leave()
         throw new Error(socket.closeReason)
       }
-      if (performance.now() > untilMs) throw new Error('nobody answered')
+
+      if (performance.now() > untilMs) {
+        throw new Error('nobody answered')
+      }
+
       await new Promise((resolve) => setTimeout(resolve, 5))
     }
+
     return member
   }
 
   ask(): void {
-    if (this.neighbour === undefined) return
+    if (this.neighbour === undefined) {
+      return
+    }
+
     const number = ++this.#last
     const of = counting
     of.asked++
@@ -133,13 +147,26 @@ class Member {
   }
 
   #hear(frame: ReturnType<typeof decode>): void {
-    if (frame.kind === 'welcome') this.address = frame.address
-    if (frame.kind !== 'relay') return
+    if (frame.kind === 'welcome') {
+      this.address = frame.address
+    }
+
+    if (frame.kind !== 'relay') {
+      return
+    }
+
     const payload = Buffer.from(frame.payload)
     const number = payload.readUInt32BE(1)
-    if (payload[0] === ASK) return this.#say(frame.address, ANSWER, number)
+
+    if (payload[0] === ASK) {
+      return this.#say(frame.address, ANSWER, number)
+    }
+
     const asked = this.#asked.get(number)
-    if (asked === undefined || !this.#asked.delete(number)) return
+    if (asked === undefined || !this.#asked.delete(number)) {
+      return
+    }
+
     asked.of.came++
     asked.of.waits.push(performance.now() - asked.atMs)
   }
@@ -148,6 +175,7 @@ class Member {
 async function arrive(port: number, person: number): Promise<void> {
   const of = counting
   of.comers++
+
   const beganMs = performance.now()
   while (performance.now() < beganMs + ARRIVE_LATE_MS) {
     const member = await enter(port, person).catch(() => undefined)
@@ -155,8 +183,10 @@ async function arrive(port: number, person: number): Promise<void> {
       of.arrivals.push(performance.now() - beganMs)
       return member.leave()
     }
+
     await new Promise((resolve) => setTimeout(resolve, AGAIN_MS))
   }
+
   of.left++
 }
 
@@ -169,6 +199,7 @@ async function enter(port: number, person: number): Promise<Member> {
   const join = { ...newJoin(), peer: await peerIdOf(suite.hash, key.publicKey) }
   const bid = await bidForPass(suite.hash, 'http://localhost', 'default', key.publicKey)
   let challenge = makeClientChallenge(Date.now(), randomBytes)
+
   for (;;) {
     const searcher = nonceSearcher(
       sha256Block(),
@@ -177,7 +208,8 @@ async function enter(port: number, person: number): Promise<Member> {
       challenge.bits,
       PROOF_OF_WORK_PUZZLES,
     )
-    while (!searcher.step(10_000));
+
+    while (!searcher.step(10_000)) {}
     const socket = socketOfRoom(room, await sessionOf(suite.hash, join.peer, join.session))
     const request = await encodePassRequest(
       challenge,
@@ -186,12 +218,16 @@ async function enter(port: number, person: number): Promise<Member> {
       key,
       socket,
     )
+
     try {
       return await Member.join(port, room, person, joinSubprotocols(join, toBase64url(request)))
     } catch (error) {
       const [, given = ''] = (error as Error).message.split('pass-expired ')
       const next = readChallenge(fromBase64url(given) ?? new Uint8Array())
-      if (next === undefined) throw error
+      if (next === undefined) {
+        throw error
+      }
+
       challenge = next
     }
   }
@@ -210,6 +246,7 @@ async function settle(port: number, people: number): Promise<void> {
       setInterval(() => member.keepPlace(), KEEP_ALIVE_MS)
     }
   }
+
   let person = people
   setInterval(() => void arrive(port, person++), NEWCOMER_EVERY_MS)
 }
@@ -218,8 +255,10 @@ async function settle(port: number, people: number): Promise<void> {
 async function ended(of: Counting): Promise<Tally> {
   const untilMs = performance.now() + LATE_MS
   const isOver = () => of.came === of.asked || performance.now() > untilMs
-  while (!isOver() || of.arrivals.length + of.left < of.comers)
+  while (!isOver() || of.arrivals.length + of.left < of.comers) {
     await new Promise((resolve) => setTimeout(resolve, 50))
+  }
+
   return tallied(of)
 }
 
@@ -228,8 +267,10 @@ process.on(
   (message: { settle: { port: number; people: number } } | { phase: string }) => {
     if ('settle' in message) {
       const { port, people } = message.settle
-      return void settle(port, people).then(() => process.send?.({ settled: true }))
+      settle(port, people).then(() => process.send?.({ settled: true }))
+      return
     }
+
     const over = counting
     counting = counts()
     void ended(over).then((tally) => process.send?.({ over: message.phase, tally }))

@@ -62,16 +62,39 @@ interface Attacker {
 
 async function act(attacker: Attacker): Promise<void> {
   const { kind } = attacker
-  if (kind === 'bootstrap') return ask(attacker, 'GET', '/v1/bootstrap?network=default')
-  if (kind === 'passes') return ask(attacker, 'POST', '/v1/passes?network=default', NO_PASS_REQUEST)
-  if (kind === 'forged') return enter(attacker, 'honest-0')
-  if (kind === 'slow-reader') return readNothing(attacker)
-  if (kind === 'oversize' && attacker.number % 2 === 0)
+  if (kind === 'bootstrap') {
+    return ask(attacker, 'GET', '/v1/bootstrap?network=default')
+  }
+
+  if (kind === 'passes') {
+    return ask(attacker, 'POST', '/v1/passes?network=default', NO_PASS_REQUEST)
+  }
+
+  if (kind === 'forged') {
+    return enter(attacker, 'honest-0')
+  }
+
+  if (kind === 'slow-reader') {
+    return readNothing(attacker)
+  }
+
+  if (kind === 'oversize' && attacker.number % 2 === 0) {
     return ask(attacker, 'POST', `/v1/mailboxes/${'A'.repeat(43)}/messages`, LONG_BODY)
-  if (attacker.socket === undefined) await enter(attacker, `hostile-${attacker.number % 200}`)
+  }
+
+  if (attacker.socket === undefined) {
+    await enter(attacker, `hostile-${attacker.number % 200}`)
+  }
+
   const { socket } = attacker
-  if (socket === undefined) return
-  for (const message of kind === 'oversize' ? LONG_MESSAGE : FRAMES) sendLong(socket, message)
+  if (socket === undefined) {
+    return
+  }
+
+  for (const message of kind === 'oversize' ? LONG_MESSAGE : FRAMES) {
+    sendLong(socket, message)
+  }
+
   count(kind, 'sent')
 }
 
@@ -80,7 +103,10 @@ async function act(attacker: Attacker): Promise<void> {
  * by itself.
  */
 function sendLong(socket: Socket, message: Uint8Array): void {
-  if (message.length < 65_536) return socket.send(message)
+  if (message.length < 65_536) {
+    return socket.send(message)
+  }
+
   const head = Buffer.alloc(10)
   head[0] = 0x82
   head[1] = 0x80 | 127
@@ -95,6 +121,7 @@ async function ask(attacker: Attacker, method: string, path: string, body?: Buff
     'Content-Type': 'application/octet-stream',
     ...(body && { 'Content-Length': body.length }),
   }
+
   const status = await new Promise<number | undefined>((resolve, reject) => {
     const asked = request({ agent, host: '127.0.0.1', port: attacker.port, method, path, headers })
     asked.once('error', reject)
@@ -103,8 +130,10 @@ async function ask(attacker: Attacker, method: string, path: string, body?: Buff
       answer.once('end', () => resolve(answer.statusCode))
       answer.resume()
     })
+
     asked.end(body)
   })
+
   count(attacker.kind, String(status))
 }
 
@@ -114,6 +143,7 @@ async function enter(attacker: Attacker, room: string): Promise<void> {
     'User-Agent': AGENT,
     'CF-Connecting-IP': addressOf(attacker.number),
   }
+
   const socket = await openSocket(attacker.port, `/v1/rooms/${room}`, headers)
   attacker.socket = socket
   held.push(socket)
@@ -124,15 +154,24 @@ async function enter(attacker: Attacker, room: string): Promise<void> {
   socket.onMessage = (message) => {
     for (const bytes of framesOf(message)) {
       const frame = decode(bytes.slice())
-      if (frame.kind === 'welcome') count(attacker.kind, 'entered')
-      if (frame.kind === 'refusal') count(attacker.kind, frame.code)
+      if (frame.kind === 'welcome') {
+        count(attacker.kind, 'entered')
+      }
+
+      if (frame.kind === 'refusal') {
+        count(attacker.kind, frame.code)
+      }
     }
   }
+
   socket.start()
 }
 
 async function readNothing(attacker: Attacker): Promise<void> {
-  if (attacker.silent) return
+  if (attacker.silent) {
+    return
+  }
+
   attacker.silent = true
   const tcp: TcpSocket = connect({ port: attacker.port, host: '127.0.0.1' })
   held.push(tcp)
@@ -142,6 +181,7 @@ async function readNothing(attacker: Attacker): Promise<void> {
       `Connection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: ${randomBytes(16).toString('base64')}\r\n` +
       `CF-Connecting-IP: ${addressOf(attacker.number)}\r\nSec-WebSocket-Protocol: ${attacker.offered}\r\n\r\n`,
   )
+
   tcp.pause()
   count(attacker.kind, 'connected')
 }
@@ -167,6 +207,7 @@ async function begin({ port, connections, perSecond, hasPasses }: Terms): Promis
     .filter(([kind]) => hasPasses || ['forged', 'bootstrap', 'passes'].includes(kind))
     .flatMap(([kind, share]) => Array<Kind>(share).fill(kind as Kind))
   const attackers: Attacker[] = []
+
   for (let number = 0; number < connections; number++) {
     // Interleaves the kinds of attack, so that they are spread over the IP addresses.
     const kind = kinds[(number * 37) % kinds.length] as Kind
@@ -174,13 +215,24 @@ async function begin({ port, connections, perSecond, hasPasses }: Terms): Promis
     const offered = (await offerOf(newJoin(), secret)).join(', ')
     attackers.push({ port, number, kind, offered, socket: undefined, silent: false })
   }
-  for (const attacker of attackers) void acts(attacker, (connections / perSecond) * 1_000)
+
+  for (const attacker of attackers) {
+    void acts(attacker, (connections / perSecond) * 1_000)
+  }
 }
 
 process.on('message', (message: { flood: Terms } | 'stop') => {
-  if (message !== 'stop') return void begin(message.flood)
+  if (message !== 'stop') {
+    begin(message.flood)
+    return
+  }
+
   going = false
-  for (const socket of [...held]) socket.destroy()
+
+  for (const socket of [...held]) {
+    socket.destroy()
+  }
+
   agent.destroy()
   process.send?.({ outcomes })
 })

@@ -13,12 +13,15 @@ const SHARE_LEAST = 0.99
 export async function floodAsAProgram(perSecond: number, print: (line: string) => void) {
   const story = await flood({ ...TERMS, perSecond, print })
   const { hostile, edgeShare, before, during, after } = story
-  for (const [phase, share] of Object.entries(edgeShare))
+  for (const [phase, share] of Object.entries(edgeShare)) {
     print(`edge CPU usage (% of one core), ${phase}: ${share}`)
+  }
+
   const faults = Object.entries({ before, during, after }).flatMap(([phase, tally]) => [
     ...(tally.answeredShare < SHARE_LEAST ? [`${phase}: answered ${tally.answeredShare}`] : []),
     ...(tally.enteredShare < SHARE_LEAST ? [`${phase}: entered ${tally.enteredShare}`] : []),
     ...(tally.closed > 0 ? [`${phase}: ${tally.closed} honest sockets closed`] : []),
   ])
+
   return { faults, counts: hostile }
 }

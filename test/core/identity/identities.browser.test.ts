@@ -39,7 +39,10 @@ function connects(
         Object.assign(globalThis, { waypost })
         return waypost.id
       } catch (error) {
-        if (error instanceof sdk.WaypostError) return error.code
+        if (error instanceof sdk.WaypostError) {
+          return error.code
+        }
+
         throw error
       }
     },
@@ -61,9 +64,13 @@ function identitiesOf(page: Page, call: string, ...args: readonly unknown[]): Pr
           string,
           (...args: unknown[]) => Promise<unknown>
         >
+
         return await calls[call as string]?.(...(args as unknown[]))
       } catch (error) {
-        if (error instanceof sdk.WaypostError) return error.code
+        if (error instanceof sdk.WaypostError) {
+          return error.code
+        }
+
         throw error
       }
     },
@@ -83,6 +90,7 @@ function everythingKept(page: Page): Promise<string[]> {
         request.onsuccess = () => resolve(request.result)
         request.onerror = () => reject(request.error)
       })
+
     const say = async (value: unknown): Promise<void> => {
       if (value instanceof CryptoKey) {
         const taken = await crypto.subtle.exportKey('raw', value).then(
@@ -93,9 +101,14 @@ function everythingKept(page: Page): Promise<string[]> {
       } else if (value instanceof Uint8Array) {
         said.push([...value].map((byte) => byte.toString(16).padStart(2, '0')).join(''))
       } else if (typeof value === 'object' && value !== null) {
-        for (const each of Object.values(value)) await say(each)
-      } else said.push(String(value))
+        for (const each of Object.values(value)) {
+          await say(each)
+        }
+      } else {
+        said.push(String(value))
+      }
     }
+
     for (const { name } of await indexedDB.databases()) {
       const database = await asked(indexedDB.open(name as string))
       for (const store of database.objectStoreNames) {
@@ -104,10 +117,14 @@ function everythingKept(page: Page): Promise<string[]> {
           asked(objects.getAllKeys()),
           asked(objects.getAll()),
         ])
-        for (const each of [...keys, ...values]) await say(each)
+        for (const each of [...keys, ...values]) {
+          await say(each)
+        }
       }
+
       database.close()
     }
+
     return said
   })
 }
@@ -126,6 +143,7 @@ describe('an identity', () => {
         }
         return (await waypost.join('identities')).peers.map(({ id }) => id)
       })
+
     await meets(alice)
     await reloads(alice)
     expect(await connects(alice, 'alice')).toBe(id)
@@ -138,6 +156,7 @@ describe('an identity', () => {
   it('can be opened after each of several reloads, even though the page never closes it', async () => {
     const page = await browser.page()
     const id = await connects(page, 'alice')
+
     for (let i = 0; i < 4; i++) {
       await reloads(page)
       expect(await connects(page, 'alice')).toBe(id)
@@ -213,8 +232,10 @@ describe('an identity in IndexedDB', () => {
       const kept = await everythingKept(page)
       expect(kept).toContain('key secret AES-GCM false InvalidAccessError')
       expect(kept.filter((each) => each.startsWith('key '))).toHaveLength(1)
+
       // The id is stored in plaintext, so finding it confirms that this search works.
       expect(kept.join(' ')).toContain(hex(id))
+
       for (const secret of [ROOT, seed]) {
         expect(kept.join(' ')).not.toContain(hex(secret).slice(0, 16))
         expect(kept.join(' ')).not.toContain(hex(secret).slice(-16))
@@ -246,13 +267,18 @@ describe('an identity in IndexedDB', () => {
           const reading = store.get('~identity')
           reading.onsuccess = () => {
             const stored = reading.result
-            if (how === 'a bit') stored.sealed[20] ^= 1
+            if (how === 'a bit') {
+              stored.sealed[20] ^= 1
+            }
+
             store.put(how === 'a bit' ? stored : { rowKey: '~identity' }).onsuccess = () =>
               resolve()
           }
         })
+
         database.close()
       }, how)
+
     await change('a bit')
     expect(await connects(page, 'alice')).toBe('identity-damaged')
     await change('all of it')
@@ -276,11 +302,15 @@ describe('a page', () => {
   async function onPlainHttp(page: Page): Promise<void> {
     await page.route('http://plain.test/**', async (route) => {
       const { pathname } = new URL(route.request().url())
-      if (pathname === '/v1/bootstrap') return route.fulfill({ json: bootstrap })
+      if (pathname === '/v1/bootstrap') {
+        return route.fulfill({ json: bootstrap })
+      }
+
       return route.fulfill({
         response: await route.fetch({ url: new URL(pathname, browser.url).href }),
       })
     })
+
     await page.goto('http://plain.test/')
     await page.waitForFunction('globalThis.ready === true')
   }
@@ -297,6 +327,7 @@ describe('a page', () => {
           : ['none', String(failing)]
       const listing = await sdk.identities.list().catch((error) => error.code as string)
       const { id } = await sdk.connect(edge)
+
       return { code, message, listing, id: id as string }
     })
 

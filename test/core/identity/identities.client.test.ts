@@ -30,10 +30,15 @@ describe('an identity', () => {
   it('is different for each name, and for each client that gives no name', async () => {
     const names = ['alice', 'Alice', 'al.ice', 'al:ice~@', 'alice-2', 'alice-2-3']
     const made: PersistentIdentity[] = []
-    for (const name of names) made.push(await create(name))
+
+    for (const name of names) {
+      made.push(await create(name))
+    }
+
     const [one, other] = [await openClient(url), await openClient(url)]
     expect(new Set([...made.map(({ id }) => id), one.id, other.id]).size).toBe(names.length + 2)
     expect((await here().list()).map(({ name }) => name)).toEqual([...names].sort())
+
     // The identity 'alice-2' must not be affected by 'alice-2-3', whose name has the same prefix.
     await openClient(url, as('alice-2-3'))
     expect((await openClient(url, as('alice-2'))).id).toBe(made[4]?.id)
@@ -45,8 +50,11 @@ describe('an identity', () => {
     const { storage, release } = await openPersistentIdentity({ name: 'alice', directory: home })
     await storage.commit(new Map([['ticket', new Uint8Array(9)]]))
     expect(statSync(home).mode & 0o777).toBe(0o700)
-    for (const file of readdirSync(home))
+
+    for (const file of readdirSync(home)) {
       expect(statSync(join(home, file)).mode & 0o777).toBe(0o600)
+    }
+
     await release()
     expect(readdirSync(home)).toEqual(['alice.sqlite'])
   })
@@ -110,6 +118,7 @@ describe('several processes', () => {
       await storage.lock('tab')
       say('locked')
       setInterval(() => {}, 1_000)`)
+
     await expect.poll(() => says(), SLOWLY).toEqual(['locked'])
     const { storage, release } = await openPersistentIdentity({ name: 'alice', directory })
     let isHeld = false

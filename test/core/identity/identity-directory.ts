@@ -27,11 +27,13 @@ beforeAll(async () => {
     network: 'default',
     iceServers: [],
   }
+
   server = createServer((request, response) => {
     const refused = request.url?.includes('network=refused')
     response.writeHead(refused ? 403 : 200).end(JSON.stringify(refused ? {} : bootstrap))
   })
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+
   const address = server.address()
   url = `http://127.0.0.1:${typeof address === 'object' && address !== null ? address.port : 0}`
 })
@@ -43,7 +45,10 @@ beforeEach(() => {
   directory = mkdtempSync(join(tmpdir(), 'waypost-identities-'))
 })
 afterEach(async () => {
-  for (const child of children.splice(0)) await kill(child)
+  for (const child of children.splice(0)) {
+    await kill(child)
+  }
+
   rmSync(directory, { recursive: true, force: true })
 })
 
@@ -56,6 +61,7 @@ export async function create(name: string, passphrase?: string): Promise<Persist
     directory,
     ...(passphrase && { passphrase }),
   })
+
   await release()
   return { name, id: identity.id, locked: passphrase !== undefined }
 }
@@ -68,7 +74,10 @@ export const as = (name: string, passphrase?: string) => ({
 export async function kill(child: ChildProcess): Promise<void> {
   const gone = new Promise((resolve) => child.once('exit', resolve))
   child.kill('SIGKILL')
-  if (child.exitCode === null && child.signalCode === null) await gone
+
+  if (child.exitCode === null && child.signalCode === null) {
+    await gone
+  }
 }
 
 /**
@@ -87,9 +96,11 @@ export function program(source: string): { child: ChildProcess; says: () => stri
   })
   logStreams(child.stderr)
   children.push(child)
+
   let text = ''
   child.stdout?.on('data', (chunk: Buffer) => {
     text += chunk.toString()
   })
+
   return { child, says: () => text.split('\n').slice(0, -1) }
 }

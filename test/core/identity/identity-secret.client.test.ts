@@ -85,13 +85,17 @@ it('stops waiting for secret() when the call is aborted, and lets another tab as
 
 it('createIdentitySecret never changes its result, and rejects weak or missing input', async () => {
   const key = 'k'.repeat(32)
+
   // Changing the derivation would lock every user out of their documents.
   expect(await createIdentitySecret(key, { userId: 'ada' })).toBe(
     'waypost-secret-1ab7Mi1YxHakaevIc7b_D-gZBbJMSFOUfvfX2tVHUv8',
   )
   await expect(createIdentitySecret('short', { userId: 'ada' })).rejects.toThrow(TypeError)
-  for (const userId of ['', undefined, 7])
+
+  for (const userId of ['', undefined, 7]) {
     await expect(createIdentitySecret(key, { userId: userId as string })).rejects.toThrow(TypeError)
+  }
+
   await expect(createIdentitySecret(key, { userId: 'ada', version: Number.NaN })).rejects.toThrow(
     TypeError,
   )

@@ -30,13 +30,16 @@ describe('a peer id', () => {
     const text = peerIdText(new Uint8Array(PEER_ID_BYTES).fill(7))
     for (let at = 0; at < text.length; at++) {
       const other = text.slice(0, at) + (text[at] === 'c' ? 'd' : 'c') + text.slice(at + 1)
-      if (isPeerId(other)) expect(peerIdText(parsePeerId(other))).toBe(other)
+      if (isPeerId(other)) {
+        expect(peerIdText(parsePeerId(other))).toBe(other)
+      }
     }
   })
 
   it('has exactly 32 bytes', () => {
-    for (const length of [0, 31, 33])
+    for (const length of [0, 31, 33]) {
       expect(() => peerIdText(new Uint8Array(length))).toThrow(RangeError)
+    }
   })
 
   const good = peerIdText(new Uint8Array(PEER_ID_BYTES).fill(0xa5))

@@ -23,6 +23,7 @@ it('empties the log once a reader has finished, without another write', async ()
     vi.useRealTimers()
     rmSync(directory, { recursive: true })
   })
+
   const logBytes = () => statSync(join(directory, 'ada.sqlite-wal')).size
 
   await database.write(new Map([['key', Uint8Array.of(1)]]))

@@ -24,15 +24,19 @@ export const changesOf = (changes: Changes) => new Map(Object.entries(changes))
 export function bytesOf(seed: number, length: number): Uint8Array {
   const value = new Uint8Array(length)
   let state = (seed * 2_654_435_761 + 1) >>> 0
+
   for (let i = 0; i < length; i++) {
     state = (state * 1_664_525 + 1_013_904_223) >>> 0
     value[i] = state >>> 24
   }
+
   return value
 }
 
 function expectThat(condition: boolean, what: string): void {
-  if (!condition) throw new Error(`expected: ${what}`)
+  if (!condition) {
+    throw new Error(`expected: ${what}`)
+  }
 }
 
 const show = (entries: readonly Entry[]) =>
@@ -42,8 +46,10 @@ async function expectEntries(storage: Storage, expected: Changes, folder = ''): 
   const found = show(await storage.list(folder)).sort()
   const wanted = show(Object.entries(expected) as [string, Uint8Array][]).sort()
   expectThat(found.join('\n') === wanted.join('\n'), `${wanted.join(' ')}, not ${found.join(' ')}`)
-  for (const [key, value] of Object.entries(expected))
+
+  for (const [key, value] of Object.entries(expected)) {
     expectThat((await storage.get(key))?.join() === value?.join(), `get(${key}) returns the same`)
+  }
 }
 
 async function expectCode(code: string, refused: Promise<unknown>): Promise<void> {
@@ -76,7 +82,11 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     changes.set('b', value)
     await committing
     ;(await storage.get('a'))?.fill(9)
-    for (const [, each] of await storage.list('')) each.fill(9)
+
+    for (const [, each] of await storage.list('')) {
+      each.fill(9)
+    }
+
     await expectEntries(storage, { a: bytes(1, 2) })
     await storage.commit(changesOf({ part: bytes(0, 1, 2, 3).subarray(1, 3) }))
     await expectEntries(storage, { a: bytes(1, 2), part: bytes(1, 2) })
@@ -97,18 +107,24 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
       '../../..',
       '😀',
     ]
+
     await storage.commit(new Map(keys.map((key, i) => [key, bytes(i)])))
     const list = async (folder: string) =>
       (await storage.list(folder))
         .map(([key]) => key)
         .sort()
         .join(' ')
+
     expectThat((await list('out/')) === 'out/a out/a/1 out/a/b/c', 'the keys under out/')
     expectThat((await list('out/a/')) === 'out/a/1 out/a/b/c', 'the keys under out/a/')
     expectThat((await list('a/')) === 'a//b', 'a key with an empty segment is listed')
     expectThat((await list('nowhere/')) === '', 'no keys under nowhere/')
     expectThat((await list('')) === [...keys].sort().join(' '), 'all keys are listed')
-    for (const [i, key] of keys.entries()) expectThat((await storage.get(key))?.[0] === i, key)
+
+    for (const [i, key] of keys.entries()) {
+      expectThat((await storage.get(key))?.[0] === i, key)
+    }
+
     await release()
   },
 
@@ -118,6 +134,7 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     const shuffled = [...numbers].sort((one, other) => (one % 7) - (other % 7))
     await storage.commit(new Map(shuffled.map((number) => [`log/bob/${number}`, bytes(1)])))
     await storage.commit(changesOf({ 'log/carol/5': bytes(1), 'log/bob': bytes(1) }))
+
     const list = async (...args: Parameters<Storage['list']>) =>
       (await storage.list(...args)).map(([key]) => key.split('/')[2]).join(' ')
     expectThat((await list('log/bob/')) === numbers.join(' '), 'all in order')
@@ -138,17 +155,21 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     const { storage, release } = await host.open('alice')
     const commits: Promise<void>[] = []
     const lists: Promise<readonly Entry[]>[] = []
+
     for (let i = 0; i < 20; i++) {
       // Large values take longer to encrypt than the small ones after them.
       const large = bytesOf(i, i % 2 === 0 ? 100_000 : 1)
       commits.push(storage.commit(changesOf({ large, small: bytes(i), [`only ${i}`]: bytes(i) })))
       lists.push(storage.list(''))
     }
+
     await Promise.all(commits)
+
     for (const [i, entries] of (await Promise.all(lists)).entries()) {
       const values = new Map(entries)
       const [large, small] = [values.get('large'), values.get('small')]
       expectThat(values.size >= i + 3, `a list after commit ${i} includes that commit`)
+
       const shown = small?.[0] as number
       expectThat(
         large?.length === (shown % 2 === 0 ? 100_000 : 1),
@@ -156,6 +177,7 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
       )
       expectThat(large?.[0] === bytesOf(shown, 1)[0], 'both values come from the same commit')
     }
+
     expectThat((await storage.get('small'))?.[0] === 19, 'the value of the last commit is stored')
     await release()
   },
@@ -175,13 +197,16 @@ export const STORAGE_CHECKS: Readonly<Record<string, Check<Pick<StorageHost, 'op
     const work = async () => {
       const unlock = await storage.lock('a/b')
       expectThat(++holders === 1, 'only one caller holds the lock')
+
       const count = (await storage.get('count'))?.[0] ?? 0
       await storage.commit(changesOf({ count: bytes(count + 1) }))
       holders--
       unlock()
     }
+
     await Promise.all([work(), work(), work()])
     expectThat((await storage.get('count'))?.[0] === 3, 'all three increments were stored')
+
     const [one, other] = [await storage.lock('one'), await storage.lock('other')]
     one()
     other()
@@ -196,6 +221,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     for (let round = 0; round < 4; round++) {
       const { storage, release } = await host.open('alice')
       await expectEntries(storage, expected)
+
       const [gone] = Object.keys(expected)
       const added = {
         [`round/${round}`]: bytesOf(round, round * 50_000),
@@ -204,9 +230,17 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
       await storage.commit(
         changesOf({ ...added, ...(gone !== undefined && { [gone]: undefined }) }),
       )
-      if (gone !== undefined) delete expected[gone]
+
+      if (gone !== undefined) {
+        delete expected[gone]
+      }
+
       Object.assign(expected, added)
-      if (gone === 'last') delete expected.last
+
+      if (gone === 'last') {
+        delete expected.last
+      }
+
       await expectEntries(storage, expected)
       await release()
     }
@@ -216,10 +250,13 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     const [one, other] = [await host.open('alice'), await host.open('alice')]
     await one.storage.commit(changesOf({ a: bytes(1) }))
     await expectEntries(other.storage, { a: bytes(1) })
+
     const writes = [one, other].map(async ({ storage }, who) => {
-      for (let i = 0; i < 20; i++)
+      for (let i = 0; i < 20; i++) {
         await storage.commit(changesOf({ a: bytes(who, i), b: bytes(who, i) }))
+      }
     })
+
     const reads = [one, other].map(async ({ storage }) => {
       for (let i = 0; i < 20; i++) {
         const { a, b } = Object.fromEntries(await storage.list(''))
@@ -229,6 +266,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
         )
       }
     })
+
     await Promise.all([...writes, ...reads])
     await Promise.all([one.release(), other.release()])
   },
@@ -236,6 +274,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
   'grants a lock to the next caller when the holder closes its storage': async (host) => {
     const [one, other] = [await host.open('alice'), await host.open('alice')]
     await one.storage.lock('tab')
+
     let isHeld = false
     const waiting = other.storage.lock('tab').then(() => {
       isHeld = true
@@ -244,6 +283,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     expectThat(!isHeld, 'the second caller waits for the lock')
     await one.release()
     await waiting
+
     const third = await host.open('alice')
     const refused = third.storage.lock('tab')
     refused.catch(() => {})
@@ -258,6 +298,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     const stale = await one.storage.fence('tab', () => lost++)
     const unrelated = await one.storage.fence('tabs', () => lost++)
     await stale(changesOf({ a: bytes(1), b: bytes(1) }))
+
     const current = await other.storage.fence('tab', () => lost++)
     await current(changesOf({ a: bytes(2) }))
     await expectCode('storage-failed', stale(changesOf({ a: bytes(3), b: undefined })))
@@ -279,6 +320,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     await expectCode('closed', storage.list(''))
     await expectCode('closed', storage.lock('a'))
     await release()
+
     const again = await host.open('alice')
     await expectEntries(again.storage, { 0: bytes(0), 1: bytes(1), 2: bytes(2) })
     await again.release()
@@ -289,6 +331,7 @@ export const KEPT_CHECKS: Readonly<Record<string, Check<StorageHost>>> = {
     await storage.commit(changesOf({ a: bytes(1) }))
     await release()
     await host.forget('alice')
+
     const again = await host.open('alice')
     await expectEntries(again.storage, {})
     await again.release()

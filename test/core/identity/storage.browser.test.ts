@@ -43,6 +43,7 @@ async function page(beside?: Page): Promise<Page> {
   const made = beside === undefined ? await browser.page() : await browser.tabBeside(beside)
   pages.push(made)
   await made.evaluate(script)
+
   return made
 }
 
@@ -103,7 +104,10 @@ describe('storage in IndexedDB', () => {
     await tab.reload()
     await tab.evaluate(script)
     await opens(tab)
-    for (let read = 0; read < 20; read++) expect(await lists(tab)).toEqual(['first', 'second'])
+
+    for (let read = 0; read < 20; read++) {
+      expect(await lists(tab)).toEqual(['first', 'second'])
+    }
   })
 
   it('survives a reload, and does not store keys or values in plaintext', async () => {
@@ -126,16 +130,22 @@ describe('storage in IndexedDB', () => {
       database.close()
       const asText = (_: string, value: unknown) =>
         value instanceof Uint8Array ? value.join(' ') : value
+
       return { value: storages.bytesOf(1, 10).join(' '), stored: JSON.stringify(rows, asText) }
     }, DATABASE)
+
     expect(stored.length).toBeGreaterThan(300)
-    for (const word of ['carol', 'outbox', 'inbox', value]) expect(stored).not.toContain(word)
+
+    for (const word of ['carol', 'outbox', 'inbox', value]) {
+      expect(stored).not.toContain(word)
+    }
   })
 
   it('changes nothing if a commit fails on a full disk, and works again when there is space', async () => {
     const tab = await page()
     const session = await tab.context().newCDPSession(tab)
     const origin = new URL(browser.url).origin
+
     // Chromium caches the free space for a while, so the quota must be set before the first write.
     await session.send('Storage.overrideQuotaForOrigin', { origin, quotaSize: 500_000 })
     await opens(tab)
@@ -185,6 +195,7 @@ describe('storage in IndexedDB', () => {
         }),
       DATABASE,
     )
+
     expect(await commits(tab, { b: 1 })).toBe('storage-evicted')
     await opens(tab)
     expect(await lists(tab)).toEqual([])
@@ -194,6 +205,7 @@ describe('storage in IndexedDB', () => {
   it('preserves every acknowledged commit when its tab is killed, and applies the pending one atomically', async () => {
     let beside = await page()
     let said = 0
+
     for (let round = 0; round < 4; round++) {
       const tab = await page(beside)
       await opens(tab)
@@ -207,8 +219,11 @@ describe('storage in IndexedDB', () => {
       const last = [...numbers][0] ?? 0
       expect(last).toBeGreaterThanOrEqual(said)
       tab.on('console', (message) => {
-        if (message.text().startsWith('committed ')) said = Number(message.text().slice(10))
+        if (message.text().startsWith('committed ')) {
+          said = Number(message.text().slice(10))
+        }
       })
+
       await tab.evaluate((last) => {
         void (async () => {
           for (let number = last + 1; ; number++) {
@@ -222,11 +237,13 @@ describe('storage in IndexedDB', () => {
           }
         })()
       }, last)
+
       await expect.poll(() => said, { interval: 5 }).toBeGreaterThan(last)
       await new Promise((resolve) => setTimeout(resolve, Math.random() * 200))
       await browser.killPage(tab)
       beside = await page(beside)
     }
+
     expect(said).toBeGreaterThan(3)
   })
 })

@@ -54,7 +54,11 @@ describe('storage in SQLite', () => {
       readFileSync(`${directory}/${file}`, 'latin1'),
     )
     expect(files.join('').length).toBeGreaterThan(1_000)
-    for (const word of ['outbox', 'carol', 'message']) expect(files.join('')).not.toContain(word)
+
+    for (const word of ['outbox', 'carol', 'message']) {
+      expect(files.join('')).not.toContain(word)
+    }
+
     await release()
   })
 

@@ -29,21 +29,33 @@ describe('a process that is killed while it commits', () => {
     const { storage, release } = await openPersistentIdentity({ name: 'alice', directory })
     const found = new Map(await storage.list(''))
     await release()
-    if (found.size === 0) return 0
+
+    if (found.size === 0) {
+      return 0
+    }
+
     const number = Number(new TextDecoder().decode(found.get('number')))
     const expected = new Map<string, Uint8Array>([
       ['number', new TextEncoder().encode(String(number))],
     ])
-    for (let i = 0; i < 10; i++)
+
+    for (let i = 0; i < 10; i++) {
       expected.set(`value/${i}`, bytesOf(number + i, (number * 977 + i * 4_111) % 9_000))
-    for (let batch = Math.max(1, number - 19); batch <= number; batch++)
+    }
+
+    for (let batch = Math.max(1, number - 19); batch <= number; batch++) {
       expected.set(`batch/${batch}`, bytesOf(batch, 100))
+    }
+
     expect([...found.keys()].sort()).toEqual([...expected.keys()].sort())
-    for (const [key, value] of expected)
+
+    for (const [key, value] of expected) {
       expect(
         Buffer.compare(found.get(key) as Uint8Array, value),
         `${key} of commit ${number}`,
       ).toBe(0)
+    }
+
     return number
   }
 
@@ -52,12 +64,16 @@ describe('a process that is killed while it commits', () => {
   }, async () => {
     await create('alice')
     let last = 0
+
     for (let round = 0; round < ROUNDS; round++) {
       const { child, says } = program(source)
       const ended = new Promise((resolve) => child.stdout?.once('end', resolve))
+
       // In some rounds the process is killed while it opens the storage.
-      if (round % 4 !== 3)
+      if (round % 4 !== 3) {
         await expect.poll(() => says().length, { interval: 5, timeout: 120_000 }).toBeGreaterThan(0)
+      }
+
       await new Promise((resolve) => setTimeout(resolve, Math.random() * 250))
       await kill(child)
       await ended
@@ -70,6 +86,7 @@ describe('a process that is killed while it commits', () => {
       expect(found).toBeLessThanOrEqual(said + 1)
       last = found
     }
+
     expect(last).toBeGreaterThan(ROUNDS)
   })
 })

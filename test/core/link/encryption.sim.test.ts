@@ -23,24 +23,32 @@ describe('schedules that once failed', () => {
 describe('encrypted links', () => {
   it(`deliver all messages in ${SCHEDULES} schedules`, { timeout: 120_000 }, async () => {
     const told: ScheduleResult[] = []
-    for (let seed = 1; seed <= SCHEDULES; seed++) told.push(await schedule(seed))
+    for (let seed = 1; seed <= SCHEDULES; seed++) {
+      told.push(await schedule(seed))
+    }
+
     // Check that the schedules actually exercised the events that they are meant to cover.
     const sum = (of: (one: ScheduleResult) => number) => told.reduce((all, one) => all + of(one), 0)
     expect(sum(({ messages }) => messages)).toBeGreaterThan(20 * SCHEDULES)
     expect(sum(({ direct }) => direct)).toBeGreaterThan(SCHEDULES / 2)
     expect(sum(({ links }) => links)).toBeGreaterThan(2 * SCHEDULES)
-    for (const reason of ['mac', 'unexpected', 'stale', 'replayed', 'unopened'])
+
+    for (const reason of ['mac', 'unexpected', 'stale', 'replayed', 'unopened']) {
       expect(
         sum(({ drops }) => drops[reason] ?? 0),
         reason,
       ).toBeGreaterThan(0)
+    }
   })
 
   it(`pass ${SCHEDULES} schedules with several rooms, some of which are malicious or relay nothing`, {
     timeout: 120_000,
   }, async () => {
     let messages = 0
-    for (let seed = 1; seed <= SCHEDULES; seed++) messages += (await roomsSchedule(seed)).messages
+    for (let seed = 1; seed <= SCHEDULES; seed++) {
+      messages += (await roomsSchedule(seed)).messages
+    }
+
     expect(messages).toBeGreaterThan(15 * SCHEDULES)
   })
 
@@ -50,6 +58,7 @@ describe('encrypted links', () => {
       await schedule('told twice'),
       await schedule('told once'),
     ]
+
     const [first, second, other] = hashes.map(({ hash }) => hash)
     expect((await roomsSchedule('twice')).hash).toBe((await roomsSchedule('twice')).hash)
     expect(second).toBe(first)

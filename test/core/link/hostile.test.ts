@@ -92,7 +92,11 @@ describe('a forged acknowledgement', () => {
     const victim = new Victim()
     victim.sends(10 * MIB)
     let sent = 0
-    for (let i = 0; i < 1_000; i++) sent += transmitted(victim.hears({ ...ACK, next: 0 }))
+
+    for (let i = 0; i < 1_000; i++) {
+      sent += transmitted(victim.hears({ ...ACK, next: 0 }))
+    }
+
     expect(sent).toBe(0)
   })
 })
@@ -102,6 +106,7 @@ describe('forged data', () => {
     for (const size of [FRAGMENT_BYTES_MAX, 1, 0]) {
       const lane = newLane()
       let dropped = 0
+
       for (let seq = 0; seq < 3_000; seq++) {
         const fragment = new Uint8Array(size)
         const { messages, drop } = lane.take({
@@ -111,9 +116,14 @@ describe('forged data', () => {
           seq,
           fragment,
         })
+
         expect(messages).toEqual([])
-        if (drop !== undefined) dropped++
+
+        if (drop !== undefined) {
+          dropped++
+        }
       }
+
       expect(dropped).toBe(1)
       const { messages } = lane.take({ ...DATA, seq: 3_000 })
       expect(messages.length).toBe(1)
@@ -124,12 +134,14 @@ describe('forged data', () => {
     const lane = newLane()
     expect(lane.take({ ...DATA, fragment: new Uint8Array(100) }).messages).toHaveLength(1)
     const { windowBytes } = lane
+
     for (let n = 0; n < 1_000; n++) {
       expect(lane.take({ ...DATA, fragment: new Uint8Array(100) })).toEqual({
         messages: [],
         drop: 'duplicate',
       })
     }
+
     expect(lane.windowBytes).toBe(windowBytes)
   })
 
@@ -142,10 +154,14 @@ describe('forged data', () => {
   it('is buffered after a gap only up to the window size', () => {
     const lane = newLane()
     let kept = 0
+
     for (let seq = 1; seq < 70_000; seq++) {
       const { drop } = lane.take({ ...DATA, seq, fragment: new Uint8Array(1) })
-      if (drop === undefined) kept++
+      if (drop === undefined) {
+        kept++
+      }
     }
+
     expect(kept).toBeLessThanOrEqual(LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES)
     expect(lane.windowBytes).toBeLessThan(KIB)
   })
@@ -155,19 +171,24 @@ describe('forged data', () => {
     const lane = newLane()
     lane.take({ ...DATA, seq: 1, fragment: message.subarray(0, 10) })
     const { messages } = lane.take({ ...DATA, fragment: message.subarray(10, 20) })
-    for (const { data } of messages) expect(data.buffer.byteLength).toBeLessThan(KIB)
+    for (const { data } of messages) {
+      expect(data.buffer.byteLength).toBeLessThan(KIB)
+    }
   })
 
   it('cannot obtain a fresh window by starting a new epoch', () => {
     const victim = new Victim()
     let held = 0
     const fragment = new Uint8Array(FRAGMENT_BYTES_MAX)
+
     for (let epoch = 1; epoch < 100; epoch++) {
       for (let seq = 0; seq < 40; seq++) {
-        for (const bytes of delivered(victim.hears({ ...DATA, epoch, seq, fragment })))
+        for (const bytes of delivered(victim.hears({ ...DATA, epoch, seq, fragment }))) {
           held += bytes
+        }
       }
     }
+
     expect(held).toBeLessThanOrEqual(LINK_WINDOW_BYTES + FRAGMENT_BYTES_MAX)
   })
 
@@ -176,6 +197,7 @@ describe('forged data', () => {
     victim.hears({ ...DATA, epoch: 9 })
     expect(drops(victim.hears({ ...DATA, epoch: 8, seq: 1 }))).toEqual(['stale'])
     expect(drops(victim.hears({ ...DATA, epoch: 10, seq: 1, base: 2 }))).toEqual(['malformed'])
+
     // The malformed frame did not begin epoch 10.
     expect(delivered(victim.hears({ ...DATA, epoch: 9, seq: 1 }))).toEqual([0])
   })
@@ -248,6 +270,7 @@ describe('random frames', () => {
           victim.nowMs,
         )
         victim.sends(2 * MIB)
+
         for (const { bytes, afterMs } of inputs) {
           victim.nowMs += afterMs
           const path = direct ? 'webrtc' : 'relay'
@@ -255,11 +278,16 @@ describe('random frames', () => {
             { kind: 'frame', path, bytes },
             victim.nowMs,
           )) {
-            if (effect.kind === 'deliver')
+            if (effect.kind === 'deliver') {
               expect(effect.data.length).toBeLessThanOrEqual(LINK_MESSAGE_BYTES_MAX)
+            }
           }
+
           const { wakeAtMs } = victim.machine
-          if (wakeAtMs === undefined) continue
+          if (wakeAtMs === undefined) {
+            continue
+          }
+
           victim.nowMs = Math.max(victim.nowMs, wakeAtMs)
           victim.machine.receive({ kind: 'wake' }, victim.nowMs)
           expect(victim.machine.wakeAtMs ?? Number.POSITIVE_INFINITY).toBeGreaterThan(victim.nowMs)

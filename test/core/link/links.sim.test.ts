@@ -12,7 +12,10 @@ const BAD_NETWORK: Conditions = { lossShare: 0.2, duplicateShare: 0.1, jitterMs:
 
 function gathered(seed: string | number, people: number, conditions: Conditions): RoomSimulation {
   const sim = new RoomSimulation(seed, { conditions })
-  for (let i = 0; i < people; i++) sim.joins(`person ${i}`)
+  for (let i = 0; i < people; i++) {
+    sim.joins(`person ${i}`)
+  }
+
   sim.settles(30_000)
   return sim
 }
@@ -31,9 +34,13 @@ class Paths {
     const path = this.#paths.get(pair)
     if (path === undefined) {
       const made = DirectConnection.between(this.#sim.network, a, b)
-      if (made !== undefined) this.#paths.set(pair, made)
+      if (made !== undefined) {
+        this.#paths.set(pair, made)
+      }
+
       return
     }
+
     const { random } = this.#sim
     if (random.chance(0.5)) {
       path.closes()
@@ -46,7 +53,9 @@ class Paths {
 
   /** Resumes all silent paths, so that the remaining messages can arrive. */
   rest(): void {
-    for (const path of this.#paths.values()) path.resumes()
+    for (const path of this.#paths.values()) {
+      path.resumes()
+    }
   }
 }
 
@@ -67,9 +76,16 @@ function talk(sim: RoomSimulation, { minutes, incidentEveryMs, messageEveryMs }:
   const speak = () => {
     const [from, to] = [sim.someone(), sim.someone()]
     const long = random.chance(0.03) ? random.below(120_000) : random.below(200)
-    if (from !== to) sim.sends(from, to, random.pick(['control', 'streams', 'service']), long)
-    if (world.nowMs < untilMs) world.after(random.exponential(messageEveryMs), speak)
+
+    if (from !== to) {
+      sim.sends(from, to, random.pick(['control', 'streams', 'service']), long)
+    }
+
+    if (world.nowMs < untilMs) {
+      world.after(random.exponential(messageEveryMs), speak)
+    }
   }
+
   const trouble = () => {
     const [a, b] = [sim.someone(), sim.someone()]
     random.pick([
@@ -83,21 +99,28 @@ function talk(sim: RoomSimulation, { minutes, incidentEveryMs, messageEveryMs }:
       () => random.chance(0.3) && sim.edge.restarts(random.below(3_000)),
       () => sim.cutsOff(a, random.below(5_000)),
     ])()
-    if (world.nowMs < untilMs) world.after(random.exponential(incidentEveryMs), trouble)
+
+    if (world.nowMs < untilMs) {
+      world.after(random.exponential(incidentEveryMs), trouble)
+    }
   }
+
   speak()
   trouble()
   sim.runs(untilMs - world.nowMs)
   paths.rest()
   sim.network.heal()
+
   return paths
 }
 
 function expectAllDelivered(sim: RoomSimulation): void {
   sim.settles(60_000)
   sim.world.runsUntil('all acknowledged', () => sim.unsettled.length === 0, 120_000)
-  for (const { outcome, deliveries, text } of sim.sent)
+
+  for (const { outcome, deliveries, text } of sim.sent) {
     expect([outcome, deliveries], text.slice(0, 20)).toEqual(['acknowledged', 1])
+  }
 }
 
 describe('between two clients', () => {
@@ -125,6 +148,7 @@ describe('a message to a peer that appears to be gone', () => {
       const sim = gathered(seed, 2, GOOD_NETWORK)
       const [alice, bob] = [sim.alive.get('person 0')!, sim.alive.get('person 1')!]
       sim.runs(seed * 1_000) // Each seed starts the failure at a different time between two pings.
+
       // Bob’s socket breaks, and he reconnects at once. Alice’s own socket fails before she learns
       // of this.
       bob.connection?.breaks()
@@ -152,10 +176,12 @@ describe('with many clients', () => {
   it('while clients join and leave, senders learn the outcome of every message, and none arrives twice in a session', () => {
     const sim = gathered('lives', 10, POOR_NETWORK)
     const { world, random } = sim
+
     for (let i = 0; i < 200; i++) {
       const name = `person ${random.below(12)}`
-      if (!sim.alive.has(name)) sim.joins(name)
-      else
+      if (!sim.alive.has(name)) {
+        sim.joins(name)
+      } else {
         random.pick([
           () => sim.leaves(name),
           () => sim.vanishes(name),
@@ -163,9 +189,11 @@ describe('with many clients', () => {
           () => {},
           () => {},
         ])()
+      }
+
       for (let words = 0; words < 5 && sim.alive.size > 1; words++) {
         const [from, to] = [sim.someone(), sim.someone()]
-        if (from !== to)
+        if (from !== to) {
           sim.sends(
             from,
             to,
@@ -173,15 +201,21 @@ describe('with many clients', () => {
             random.below(500),
             60_000,
           )
+        }
       }
+
       sim.runs(random.exponential(2_000))
     }
+
     sim.settles(60_000)
     const ofTheLiving = () => sim.unsettled.filter(({ by }) => sim.alive.get(by.name) === by)
     world.runsUntil('all settled', () => ofTheLiving().length === 0, 120_000)
     const acknowledged = sim.sent.filter(({ outcome }) => outcome === 'acknowledged')
     expect(acknowledged.length).toBeGreaterThan(sim.sent.length / 2)
-    for (const { deliveries } of acknowledged) expect(deliveries).toBeGreaterThan(0)
+
+    for (const { deliveries } of acknowledged) {
+      expect(deliveries).toBeGreaterThan(0)
+    }
   })
 
   it('the simulation is reproducible from its seed', () => {
@@ -190,6 +224,7 @@ describe('with many clients', () => {
       talk(sim, { minutes: 2, incidentEveryMs: 1_000, messageEveryMs: 50 })
       return sim.world.hash
     }
+
     expect(tell()).toBe(tell())
   })
 })

@@ -83,7 +83,11 @@ describe('retransmission', () => {
     const world = new World()
     world.opens('relay')
     world.passes = () => false
-    for (let i = 0; i < 5_000; i++) world.sends(world.a, `${i}`)
+
+    for (let i = 0; i < 5_000; i++) {
+      world.sends(world.a, `${i}`)
+    }
+
     world.passes = () => true
     world.after(RESEND_MIN_MS + 1_000)
     expect(world.b.delivered.length).toBe(5_000)
@@ -94,10 +98,12 @@ describe('retransmission', () => {
     const world = new World()
     world.weather.relay = { delayMs: 700, jitterMs: 0, loss: 0, repeat: 0 }
     world.opens('relay')
+
     for (let i = 0; i < 20; i++) {
       world.sends(world.a, `${i}`)
       world.after(10_000)
     }
+
     expect(world.b.delivered.length).toBe(20)
     expect(dataFrames(world)).toBeLessThan(25)
     expect(world.a.machine.roundTripMs('relay')).toBeGreaterThan(1_300)
@@ -110,6 +116,7 @@ describe('retransmission', () => {
     world.after(100)
     world.sends(world.a, 'two')
     world.after(100)
+
     // an acknowledgement with `next` 1 and a window of 0
     const frame = Uint8Array.from([0x31, 0, 0, 0, 100, 0, 0, 0, 0, 1, 0, 0, 0, 0])
     world.give(world.a, { kind: 'frame', path: 'relay', bytes: frame })
@@ -136,7 +143,10 @@ describe('timeouts', () => {
 
   it('a message times out exactly at its deadline, even at the end of a long queue', () => {
     const world = new World()
-    for (let i = 0; i < 500; i++) world.sends(world.a, `${i}`)
+    for (let i = 0; i < 500; i++) {
+      world.sends(world.a, `${i}`)
+    }
+
     const brief = world.sends(world.a, 'brief', { ttlMs: 250 })
     world.after(249)
     expect(world.a.outcomes.size).toBe(0)
@@ -245,14 +255,20 @@ describe('a slow reader', () => {
     const world = new World()
     world.b.holding = []
     world.opens('relay')
-    for (let i = 0; i < 100; i++) world.sends(world.a, `${i}`, { bytes: 100_000 })
+
+    for (let i = 0; i < 100; i++) {
+      world.sends(world.a, `${i}`, { bytes: 100_000 })
+    }
+
     world.after(60_000)
     const held = world.b.holding.length
     expect(held * 100_000).toBeLessThanOrEqual(LINK_WINDOW_BYTES + 100_000)
+
     for (let i = 0; i < 200 && world.b.delivered.length < 100; i++) {
       world.consumesAll(world.b)
       world.after(100)
     }
+
     expect(world.b.texts('control')).toEqual(Array.from({ length: 100 }, (_, i) => `${i}`))
   })
 
@@ -260,7 +276,11 @@ describe('a slow reader', () => {
     const world = new World()
     world.b.holding = []
     world.opens('relay')
-    for (let i = 0; i < 60_000; i++) world.sends(world.a, '')
+
+    for (let i = 0; i < 60_000; i++) {
+      world.sends(world.a, '')
+    }
+
     world.after(60_000)
     expect(world.b.delivered.length).toBeLessThanOrEqual(
       LINK_WINDOW_BYTES / LINK_OVERHEAD_BYTES + 1,
@@ -272,7 +292,11 @@ describe('a slow reader', () => {
     const world = new World()
     world.b.holding = []
     world.opens('relay')
-    for (let i = 0; i < 30; i++) world.sends(world.a, `${i}`, { bytes: 100_000 })
+
+    for (let i = 0; i < 30; i++) {
+      world.sends(world.a, `${i}`, { bytes: 100_000 })
+    }
+
     world.after(20_000)
     world.passes = (from) => from !== world.b
     world.consumesAll(world.b)
@@ -287,7 +311,11 @@ describe('a slow reader', () => {
     const world = new World()
     world.b.holding = []
     world.opens('relay')
-    for (let i = 0; i < 30; i++) world.sends(world.a, `${i}`, { bytes: 100_000, lane: 'streams' })
+
+    for (let i = 0; i < 30; i++) {
+      world.sends(world.a, `${i}`, { bytes: 100_000, lane: 'streams' })
+    }
+
     world.after(5_000)
     world.sends(world.a, 'urgent')
     world.after(100)
@@ -300,11 +328,16 @@ describe('with many queued messages', () => {
   function costOfEach(count: number): number {
     const world = new World()
     const before = process.cpuUsage()
-    for (let i = 0; i < count; i++) world.sends(world.a, `${i}`, { ttlMs: 1_000 + i })
+
+    for (let i = 0; i < count; i++) {
+      world.sends(world.a, `${i}`, { ttlMs: 1_000 + i })
+    }
+
     world.opens('relay')
     world.after(30_000)
     const { user, system } = process.cpuUsage(before)
     expect(world.b.delivered.length).toBe(count)
+
     return (user + system) / count
   }
 
@@ -318,13 +351,21 @@ describe('a relay with little capacity', () => {
   it('is not reported as unanswered while it drops some fragments and delivers others', () => {
     const world = new World()
     let freeAtMs = 0
+
     // This relay passes 5 Mbit/s with bursts of a second, and drops the rest.
     world.passes = (_, frame) => {
-      if (frame.kind !== 'linkData') return true
-      if (freeAtMs > world.nowMs + 1_000) return false
+      if (frame.kind !== 'linkData') {
+        return true
+      }
+
+      if (freeAtMs > world.nowMs + 1_000) {
+        return false
+      }
+
       freeAtMs = Math.max(freeAtMs, world.nowMs) + frame.fragment.length / 625
       return true
     }
+
     world.opens('relay')
     world.sends(world.a, 'large', { bytes: 10 * MIB })
     world.after(290_000)
@@ -336,10 +377,12 @@ describe('a relay with little capacity', () => {
       const world = new World()
       world.weather.relay = { ...FAIR, delayMs }
       world.opens('relay')
+
       for (const text of ['one', 'two', 'three', 'four']) {
         world.sends(world.a, text)
         world.after(3_000)
       }
+
       world.passes = () => false
       world.sends(world.a, 'lost')
       world.after(7_400)
@@ -357,10 +400,12 @@ describe('a relay with little capacity', () => {
     const before = dataFrames(world)
     world.a.machine.windowBytesMax = 2 * (FRAGMENT_BYTES_MAX + LINK_OVERHEAD_BYTES)
     world.opens('relay')
+
     for (let roundTrips = 1; roundTrips <= 25; roundTrips++) {
       expect(dataFrames(world) - before).toBeLessThanOrEqual(2 * roundTrips)
       world.after(2 * FAIR.delayMs)
     }
+
     world.after(5_000)
     expect([world.b.texts('control'), world.b.drops]).toEqual([['large'], []])
   })

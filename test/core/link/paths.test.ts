@@ -14,6 +14,7 @@ function bothPaths(): World {
   world.opens('relay')
   world.opens('webrtc')
   world.after(1_000)
+
   return world
 }
 
@@ -21,11 +22,16 @@ describe('streams', () => {
   it('send each fragment only once on a congested direct path, while ordinary messages switch to the relay', () => {
     const world = bothPaths()
     world.weather.webrtc = { ...FAIR, delayMs: 2_000 }
+
     for (let i = 0; i < 20; i++) {
       world.sends(world.a, `${i}`, { lane: 'streams', bytes: 60_000 })
       world.after(1_000)
-      if (i === 0) expect(world.a.machine.path).toBe('relay')
+
+      if (i === 0) {
+        expect(world.a.machine.path).toBe('relay')
+      }
     }
+
     world.after(5_000)
     expect(world.b.delivered.map(({ via }) => via)).toEqual(Array(20).fill('webrtc'))
     expect(world.a.sent.filter(({ kind }) => kind === 'linkData')).toHaveLength(20)
@@ -38,10 +44,12 @@ describe('streams', () => {
     const world = bothPaths()
     world.passes = (from, _frame, path) => path !== 'webrtc' || (isOneWay && from === world.b)
     world.sends(world.a, 'file', { lane: 'streams' })
+
     for (let ms = 0; ms < withinMs; ms += 100) {
       world.sends(world.b, 'talk')
       world.after(100)
     }
+
     expect(world.b.delivered).toEqual([{ lane: 'streams', text: 'file', via: 'relay' }])
   })
 
@@ -92,13 +100,20 @@ describe('a direct path', () => {
   it('is abandoned within a second, without losing messages, when it breaks under load', () => {
     const world = bothPaths()
     for (let i = 0; i < 40; i++) {
-      if (i === 10) world.passes = (_from, _frame, path) => path !== 'webrtc'
+      if (i === 10) {
+        world.passes = (_from, _frame, path) => path !== 'webrtc'
+      }
+
       world.sends(world.a, `${i}`)
       world.after(50)
+
       // Ten messages were sent before the path broke. One second later, the following messages have
       // arrived through the relay.
-      if (i === 30) expect(world.b.delivered.length).toBeGreaterThan(20)
+      if (i === 30) {
+        expect(world.b.delivered.length).toBeGreaterThan(20)
+      }
     }
+
     world.after(1_000)
     expect(world.b.texts('control')).toEqual(Array.from({ length: 40 }, (_, i) => `${i}`))
   })
@@ -121,11 +136,13 @@ describe('a direct path', () => {
   it('is also abandoned if it works in only one direction', () => {
     const world = bothPaths()
     world.passes = (from, _frame, path) => path !== 'webrtc' || from === world.b
+
     for (let i = 0; i < 100; i++) {
       world.sends(world.a, `${i}`)
       world.sends(world.b, `${i}`)
       world.after(100)
     }
+
     expect(world.a.machine.path).toBe('relay')
     expect(world.b.texts('control')).toHaveLength(100)
   })
@@ -133,17 +150,25 @@ describe('a direct path', () => {
   it('must prove stable for longer after each failure before it is used again', () => {
     const world = bothPaths()
     const backAfterMs: number[] = []
+
     for (let flap = 0; flap < 4; flap++) {
       world.passes = (_from, _frame, path) => path !== 'webrtc'
       world.after(PATH_PING_MS + PATH_SILENCE_MS + 200)
       expect(world.a.machine.path).toBe('relay')
       world.passes = () => true
       const fromMs = world.nowMs
-      while (world.a.machine.path !== 'webrtc') world.after(50)
+
+      while (world.a.machine.path !== 'webrtc') {
+        world.after(50)
+      }
+
       backAfterMs.push(world.nowMs - fromMs)
     }
-    for (let i = 1; i < 4; i++)
+
+    for (let i = 1; i < 4; i++) {
       expect(backAfterMs[i] as number).toBeGreaterThan(backAfterMs[i - 1] as number)
+    }
+
     expect(backAfterMs[3] as number).toBeGreaterThan(8 * PATH_PROVING_MS)
   })
 

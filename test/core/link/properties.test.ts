@@ -104,21 +104,29 @@ class Story {
         this.sent.push({ from, token, text, over: false })
         return
       }
+
       case 'open':
         return world.opens(step.path)
+
       case 'break':
         return world.breaks(step.path)
+
       case 'wait':
         return world.after(step.ms)
+
       case 'hold':
         world[step.who].holding ??= []
         return
+
       case 'consume':
         return world.consumesAll(world[step.who])
+
       case 'abandon':
         return world.give(world[step.who], { kind: 'abandon' })
+
       case 'cancel':
         return this.#cancel(step.who)
+
       case 'reload':
         return this.#reload()
     }
@@ -128,10 +136,12 @@ class Story {
   heals(): void {
     const { world } = this
     world.weather = { relay: FAIR, webrtc: FAIR }
+
     for (const side of [world.a, world.b]) {
       world.consumesAll(side)
       side.holding = undefined
     }
+
     world.opens('relay')
     world.after(400_000)
   }
@@ -145,6 +155,7 @@ class Story {
       world.sends(world.a, 'last', { lane })
       world.sends(world.b, 'last', { lane })
     }
+
     world.breaks('webrtc')
     world.after(10_000)
 
@@ -156,7 +167,10 @@ class Story {
   #cancel(from: Who): void {
     const mine = this.sent.filter((each) => each.from === from && !each.over)
     const last = mine.at(-1)
-    if (last === undefined || this.world[from].outcomes.has(last.token)) return
+    if (last === undefined || this.world[from].outcomes.has(last.token)) {
+      return
+    }
+
     last.over = true
     this.world.give(this.world[from], { kind: 'cancel', token: last.token })
   }
@@ -166,13 +180,19 @@ class Story {
     this.reloads++
     world.breaks('relay')
     world.breaks('webrtc')
+
     // A link belongs to one page, so both sides start over, and messages to the previous page need
     // no outcome.
     for (const side of [world.a, world.b]) {
       side.begins(++this.#epochs)
-      if (side.holding !== undefined) side.holding = []
+      if (side.holding !== undefined) {
+        side.holding = []
+      }
     }
-    for (const each of this.sent) each.over = true
+
+    for (const each of this.sent) {
+      each.over = true
+    }
   }
 }
 
@@ -195,20 +215,35 @@ describe('two links', () => {
         weather,
         (steps, seed, relay, webrtc) => {
           const story = new Story(seed, relay, webrtc)
-          for (const each of steps) story.take(each)
+          for (const each of steps) {
+            story.take(each)
+          }
+
           story.heals()
           const { a, b } = story.world
           expectOrdered(a)
           expectOrdered(b)
+
           for (const { from, token, text, over } of story.sent) {
             const outcome = story.world[from].outcomes.get(token)
-            if (!over) expect(outcome).toBeDefined()
-            if (outcome !== 'acknowledged') continue
+            if (!over) {
+              expect(outcome).toBeDefined()
+            }
+
+            if (outcome !== 'acknowledged') {
+              continue
+            }
+
             const receiver = story.world.other(story.world[from])
             const times = receiver.delivered.filter((each) => each.text === text).length
-            if (story.reloads === 0) expect(times).toBe(1)
-            else expect(times).toBeGreaterThan(0)
+
+            if (story.reloads === 0) {
+              expect(times).toBe(1)
+            } else {
+              expect(times).toBeGreaterThan(0)
+            }
           }
+
           expect([a.machine.idle, b.machine.idle]).toEqual([true, true])
           story.expectReleased()
         },
@@ -225,10 +260,17 @@ describe('two links', () => {
         weather,
         (steps, seed, relay) => {
           const story = new Story(seed, relay, relay)
-          for (const side of [story.world.a, story.world.b]) side.holding = []
+          for (const side of [story.world.a, story.world.b]) {
+            side.holding = []
+          }
+
           story.world.opens('relay')
+
           for (const each of steps) {
-            if (each.do !== 'consume') story.take(each)
+            if (each.do !== 'consume') {
+              story.take(each)
+            }
+
             for (const { holding } of [story.world.a, story.world.b]) {
               const held = (holding ?? []).reduce((sum, { bytes }) => sum + bytes, 0)
               expect(held).toBeLessThanOrEqual(2 * (LINK_WINDOW_BYTES + LINK_MESSAGE_BYTES_MAX))

@@ -9,6 +9,7 @@ function bothPaths(seed = 1): World {
   world.opens('relay')
   world.opens('webrtc')
   world.after(1_000)
+
   return world
 }
 
@@ -46,6 +47,7 @@ describe('a critical message', () => {
       world.sends(world.a, 'second', { priority: 'critical' })
       world.after(1_000)
     }
+
     expect(world.b.texts('control')).toHaveLength(20)
     expect(world.a.direct).toEqual(['directResponsive'])
   })
@@ -65,10 +67,18 @@ describe('a critical message', () => {
       const texts = Array.from({ length: 60 }, (_, i) => `${i}`)
       for (const [i, text] of texts.entries()) {
         world.sends(world.a, text, { priority: i % 3 === 0 ? 'normal' : 'critical' })
-        if (i === 30) world.breaks(seed % 2 === 0 ? 'relay' : 'webrtc')
-        if (i === 40) world.opens(seed % 2 === 0 ? 'relay' : 'webrtc')
+
+        if (i === 30) {
+          world.breaks(seed % 2 === 0 ? 'relay' : 'webrtc')
+        }
+
+        if (i === 40) {
+          world.opens(seed % 2 === 0 ? 'relay' : 'webrtc')
+        }
+
         world.after(15)
       }
+
       world.after(120_000)
       expect(world.b.texts('control')).toEqual(texts)
       expect([...world.a.outcomes.values()]).toEqual(texts.map(() => 'acknowledged'))

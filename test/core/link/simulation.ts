@@ -80,8 +80,10 @@ export class Side {
   woken(nowMs: number): void {
     this.#wakes = nowMs === this.#wokenAtMs ? this.#wakes + 1 : 1
     this.#wokenAtMs = nowMs
-    if (this.#wakes > WAKES_AT_ONCE_MAX)
+
+    if (this.#wakes > WAKES_AT_ONCE_MAX) {
       throw new Error(`the link was woken ${this.#wakes} times at ${nowMs}`)
+    }
   }
 }
 
@@ -113,11 +115,16 @@ export class World {
   }
 
   opens(path: PathName): void {
-    if (this.up[path]) return
+    if (this.up[path]) {
+      return
+    }
+
     this.up[path] = true
+
     for (const side of [this.a, this.b]) {
-      if (path === 'relay') this.give(side, { kind: 'pathUp', path })
-      else {
+      if (path === 'relay') {
+        this.give(side, { kind: 'pathUp', path })
+      } else {
         side.health = new PathHealth(() => this.cents, this.settings)
         this.give(side, { kind: 'pathUp', path, health: side.health })
       }
@@ -126,10 +133,16 @@ export class World {
 
   /** Closes the path and discards the frames that are in flight on it. */
   breaks(path: PathName): void {
-    if (!this.up[path]) return
+    if (!this.up[path]) {
+      return
+    }
+
     this.up[path] = false
     this.#breaks[path]++
-    for (const side of [this.a, this.b]) this.give(side, { kind: 'pathDown', path })
+
+    for (const side of [this.a, this.b]) {
+      this.give(side, { kind: 'pathDown', path })
+    }
   }
 
   sends(
@@ -141,6 +154,7 @@ export class World {
     const { lane = 'control', ttlMs = 300_000, bytes = 0, priority = 'normal' } = options
     const data = new TextEncoder().encode(text.padEnd(bytes, '.'))
     this.give(from, { kind: 'send', token, lane, data, priority, deadlineMs: this.nowMs + ttlMs })
+
     return token
   }
 
@@ -150,9 +164,16 @@ export class World {
    */
   give(side: Side, input: LinkInput): void {
     side.inputs.push(input)
-    if (side.inputs.length > 1) return
+
+    if (side.inputs.length > 1) {
+      return
+    }
+
     for (let next = side.inputs[0]; next !== undefined; next = side.inputs[0]) {
-      for (const effect of side.machine.receive(next, this.nowMs)) this.#perform(side, effect)
+      for (const effect of side.machine.receive(next, this.nowMs)) {
+        this.#perform(side, effect)
+      }
+
       side.inputs.shift()
     }
   }
@@ -163,22 +184,36 @@ export class World {
       const wakeAtMs = Math.min(
         ...[this.a, this.b].map(({ machine }) => machine.wakeAtMs ?? Number.POSITIVE_INFINITY),
       )
-      if (Number.isNaN(wakeAtMs)) throw new Error('wakeAtMs is NaN')
-      if (this.#clock.step(Math.min(untilMs, Math.max(this.nowMs, wakeAtMs)))) continue
-      if (wakeAtMs > untilMs) return
+      if (Number.isNaN(wakeAtMs)) {
+        throw new Error('wakeAtMs is NaN')
+      }
+
+      if (this.#clock.step(Math.min(untilMs, Math.max(this.nowMs, wakeAtMs)))) {
+        continue
+      }
+
+      if (wakeAtMs > untilMs) {
+        return
+      }
+
       this.#wake()
     }
   }
 
   consumesAll(side: Side): void {
     const held = side.holding?.splice(0) ?? []
-    for (const { lane, bytes } of held) this.give(side, { kind: 'consumed', lane, bytes })
+    for (const { lane, bytes } of held) {
+      this.give(side, { kind: 'consumed', lane, bytes })
+    }
   }
 
   #wake(): void {
     for (const side of [this.a, this.b]) {
       const { wakeAtMs } = side.machine
-      if (wakeAtMs === undefined || wakeAtMs > this.nowMs) continue
+      if (wakeAtMs === undefined || wakeAtMs > this.nowMs) {
+        continue
+      }
+
       side.woken(this.nowMs)
       this.give(side, { kind: 'wake' })
     }
@@ -188,36 +223,55 @@ export class World {
     switch (effect.kind) {
       case 'transmit':
         return this.#transmit(side, effect.path, concat(effect.frame))
+
       case 'deliver': {
         const { lane, data, via } = effect
         if (side.upper?.lane === lane) {
           side.upper.deliver(data)
           return this.give(side, { kind: 'consumed', lane, bytes: data.length })
         }
+
         const text = new TextDecoder().decode(data).replace(/\.+$/, '')
         side.delivered.push({ lane, text, via })
-        if (side.holding !== undefined) side.holding.push({ lane, bytes: data.length })
-        else this.give(side, { kind: 'consumed', lane, bytes: data.length })
+
+        if (side.holding !== undefined) {
+          side.holding.push({ lane, bytes: data.length })
+        } else {
+          this.give(side, { kind: 'consumed', lane, bytes: data.length })
+        }
+
         return
       }
+
       case 'deliverDatagram':
         side.datagrams.push(new TextDecoder().decode(effect.data))
         return
+
       case 'settled':
-        if (effect.token < 0) return side.upper?.settled(effect.token, effect.outcome)
-        if (side.outcomes.has(effect.token)) throw new Error(`${effect.token} was settled twice`)
+        if (effect.token < 0) {
+          return side.upper?.settled(effect.token, effect.outcome)
+        }
+
+        if (side.outcomes.has(effect.token)) {
+          throw new Error(`${effect.token} was settled twice`)
+        }
+
         side.outcomes.set(effect.token, effect.outcome)
         return
+
       case 'pathChanged':
         side.pathsTaken.push(effect.path)
         return
+
       case 'directSilent':
       case 'directResponsive':
         side.direct.push(effect.kind)
         return
+
       case 'unanswered':
         side.unanswered++
         return
+
       case 'drop':
         side.drops.push(effect.reason)
         return
@@ -227,16 +281,26 @@ export class World {
   #transmit(from: Side, path: PathName, bytes: Uint8Array): void {
     const frame = decode(bytes) as LinkFrame
     from.sent.push(frame)
-    if (from.machine.bytesInFlight > 4 * LINK_WINDOW_BYTES)
+
+    if (from.machine.bytesInFlight > 4 * LINK_WINDOW_BYTES) {
       throw new Error('more bytes are in flight than the windows of four lanes allow')
-    if (!this.up[path] || !this.passes(from, frame, path)) return
+    }
+
+    if (!this.up[path] || !this.passes(from, frame, path)) {
+      return
+    }
+
     const { delayMs, jitterMs, loss, repeat } = this.weather[path]
     for (const chance of [1, repeat]) {
-      if (this.#random() >= chance || this.#random() < loss) continue
+      if (this.#random() >= chance || this.#random() < loss) {
+        continue
+      }
+
       const [breaks, copy] = [this.#breaks[path], encode(frame)]
       this.#clock.after(delayMs + this.#random() * jitterMs, () => {
-        if (breaks === this.#breaks[path])
+        if (breaks === this.#breaks[path]) {
           this.give(this.other(from), { kind: 'frame', path, bytes: copy })
+        }
       })
     }
   }
@@ -249,6 +313,7 @@ export function seeded(seed: number): () => number {
     state = (state + 0x6d2b79f5) >>> 0
     let mixed = Math.imul(state ^ (state >>> 15), state | 1)
     mixed ^= mixed + Math.imul(mixed ^ (mixed >>> 7), mixed | 61)
+
     return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32
   }
 }

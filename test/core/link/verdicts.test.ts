@@ -16,17 +16,29 @@ class Pair {
   #nowMs = 1_000
 
   constructor() {
-    for (const machine of [this.sender, this.receiver])
+    for (const machine of [this.sender, this.receiver]) {
       this.give(machine, { kind: 'pathUp', path: 'relay' })
+    }
   }
 
   give(machine: LinkMachine, input: LinkInput): void {
     for (const effect of machine.receive(input, this.#nowMs)) {
-      if (effect.kind === 'deliver') this.tickets.push(effect.ticket)
-      if (effect.kind === 'settled') this.outcomes.push(`${effect.token} ${effect.outcome}`)
-      if (effect.kind === 'rejected') this.outcomes.push(`${effect.token} ${effect.reason}`)
-      if (effect.kind !== 'transmit' || (machine === this.receiver && this.losesAcknowledgements))
+      if (effect.kind === 'deliver') {
+        this.tickets.push(effect.ticket)
+      }
+
+      if (effect.kind === 'settled') {
+        this.outcomes.push(`${effect.token} ${effect.outcome}`)
+      }
+
+      if (effect.kind === 'rejected') {
+        this.outcomes.push(`${effect.token} ${effect.reason}`)
+      }
+
+      if (effect.kind !== 'transmit' || (machine === this.receiver && this.losesAcknowledgements)) {
         continue
+      }
+
       this.give(machine === this.sender ? this.receiver : this.sender, {
         kind: 'frame',
         path: 'relay',
@@ -59,15 +71,21 @@ class Pair {
   }
 
   after(ms: number): void {
-    for (const untilMs = this.#nowMs + ms; this.#nowMs < untilMs; this.#nowMs += 100)
-      for (const machine of [this.sender, this.receiver]) this.give(machine, { kind: 'wake' })
+    for (const untilMs = this.#nowMs + ms; this.#nowMs < untilMs; this.#nowMs += 100) {
+      for (const machine of [this.sender, this.receiver]) {
+        this.give(machine, { kind: 'wake' })
+      }
+    }
   }
 }
 
 describe('a link that waits for verdicts', () => {
   it('reports each message’s outcome according to the receiver’s verdict, and never before that verdict', () => {
     const pair = new Pair()
-    for (const token of [1, 2, 3]) pair.send(token)
+    for (const token of [1, 2, 3]) {
+      pair.send(token)
+    }
+
     pair.decide(1, 'invalid')
     pair.decide(2)
     pair.after(5_000)
@@ -82,8 +100,14 @@ describe('a link that waits for verdicts', () => {
 
   it('reports more rejections than fit into one acknowledgement', () => {
     const pair = new Pair()
-    for (let token = 0; token < 1_500; token++) pair.send(token)
-    for (let index = 1_499; index >= 0; index--) pair.decide(index, 'invalid')
+    for (let token = 0; token < 1_500; token++) {
+      pair.send(token)
+    }
+
+    for (let index = 1_499; index >= 0; index--) {
+      pair.decide(index, 'invalid')
+    }
+
     pair.after(5_000)
     expect(pair.outcomes.filter((outcome) => outcome.endsWith('invalid'))).toHaveLength(1_500)
   })
@@ -91,7 +115,11 @@ describe('a link that waits for verdicts', () => {
   it('still reports the verdicts after acknowledgements were lost, even if the receiver replaces its link', () => {
     const pair = new Pair()
     pair.losesAcknowledgements = true
-    for (const token of [1, 2]) pair.send(token)
+
+    for (const token of [1, 2]) {
+      pair.send(token)
+    }
+
     pair.decide(0, 'invalid')
     pair.decide(1)
     pair.replaceReceiver()

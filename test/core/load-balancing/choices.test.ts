@@ -26,7 +26,10 @@ describe('rendezvous hashing', () => {
       const [first = ''] = rendezvousOrder(ten, `${i}`)
       counts.set(first, (counts.get(first) ?? 0) + 1)
     }
-    for (const count of counts.values()) expect(Math.abs(count - 1_000)).toBeLessThan(150)
+
+    for (const count of counts.values()) {
+      expect(Math.abs(count - 1_000)).toBeLessThan(150)
+    }
   })
 
   it('produces the same hashes in every version, so that all clients pick the same server', () => {
@@ -43,6 +46,7 @@ describe('the relay score', () => {
       load: 0,
       reliability: 1,
     } as const
+
     expect(relayScore(best, 'weur')).toBeCloseTo(100, 3)
     expect(relayScore({}, undefined)).toBe(50)
     expect(relayScore({}, 'weur')).toBe(50)
@@ -58,6 +62,7 @@ describe('the relay score', () => {
       load: 1,
       reliability: 0,
     } as const
+
     const gain = (better: RelayFacts) =>
       relayScore({ ...base, ...better }, 'weur') - relayScore(base, 'weur')
     const gains = [
@@ -67,6 +72,7 @@ describe('the relay score', () => {
       gain({ load: 0 }),
       gain({ reliability: 1 }),
     ]
+
     expect(gains.map(Math.round)).toEqual([20, 16, 12, 10, 5])
   })
 })

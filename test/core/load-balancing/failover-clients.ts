@@ -71,27 +71,36 @@ export function simulateFailover({
       random: () => own.unit(),
       phaseMs,
     })
+
     return new MachineHost<FailoverInput, FailoverEffect>(world, `client ${i}`, machine, (effect) =>
       perform(i, effect),
     )
   })
+
   const perform = (client: number, effect: FailoverEffect) => {
     const { nowMs } = world
-    if (effect.kind === 'use') (effect.edge === 0 ? returned : moved)[client] = nowMs
-    else {
-      if (effect.edge === 0) count(healthChecks, nowMs)
+    if (effect.kind === 'use') {
+      ;(effect.edge === 0 ? returned : moved)[client] = nowMs
+    } else {
+      if (effect.edge === 0) {
+        count(healthChecks, nowMs)
+      }
+
       const atMs = nowMs + ANSWER_MS * (0.5 + random.unit())
       const answered = effect.edge === 1 || atMs < FAILURE_MS || atMs >= backMs
       world.at(atMs, () => hosts[client]?.dispatch({ kind: 'tested', edge: effect.edge, answered }))
     }
   }
+
   world.runs(FAILURE_MS - 1_000 - world.nowMs)
+
   for (const host of hosts) {
     host.dispatch({ kind: 'accepted', edge: 0 })
     world.at(FAILURE_MS + random.exponential(NOTICE_MS), () =>
       host.dispatch({ kind: 'lost', edge: 0 }),
     )
   }
+
   world.runs(backMs + 600_000 - world.nowMs)
   return {
     movedMs: spreadOf(moved, FAILURE_MS),
@@ -112,7 +121,10 @@ function count(seconds: Map<number, number>, atMs: number): void {
 
 function busiest(times: Float64Array): number {
   const seconds = new Map<number, number>()
-  for (const atMs of times) count(seconds, atMs)
+  for (const atMs of times) {
+    count(seconds, atMs)
+  }
+
   return Math.max(...seconds.values())
 }
 
@@ -122,6 +134,7 @@ function spreadOf(times: Float64Array, fromMs: number) {
     Math.round(
       (sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0) - fromMs,
     )
+
   return { p50: at(0.5), p99: at(0.99), last: at(1) }
 }
 
@@ -132,6 +145,7 @@ function apart(times: Float64Array, networks: number) {
     first.set(network, Math.min(first.get(network) ?? Number.POSITIVE_INFINITY, atMs))
     last.set(network, Math.max(last.get(network) ?? 0, atMs))
   }
+
   const gaps = [...last].map(([network, atMs]) => Math.round(atMs - (first.get(network) ?? 0)))
   gaps.sort((one, other) => one - other)
   return { p50: gaps[gaps.length >> 1] ?? 0, max: gaps.at(-1) ?? 0 }

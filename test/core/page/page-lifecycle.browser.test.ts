@@ -69,12 +69,14 @@ describe('a page', () => {
       globalThis.setTimeout = (() => 0) as unknown as typeof setTimeout
       document.dispatchEvent(new Event('visibilitychange'))
     })
+
     // Only the timers of a Web Worker keep the page in the room.
     const untilMs = Date.now() + 3 * PRESENCE_TIMEOUT_MS
     while (Date.now() < untilMs) {
       expect(await bob.page.evaluate(() => tab.room.state)).toBe('connected')
       await alice.page.waitForTimeout(500)
     }
+
     expect(await alice.events()).toEqual([`join ${bob.id}`])
     expect(await bob.sends('still here', { to: alice })).toBe('relay')
   })
@@ -89,6 +91,7 @@ describe('a page', () => {
       hello: new Uint8Array(),
       metadata: new Uint8Array(),
     } as const
+
     const end = await page.evaluate(
       async ([url, protocols]) => {
         const socket = new WebSocket(url, protocols)
@@ -99,10 +102,12 @@ describe('a page', () => {
         const beganAtMs = performance.now()
         socket.close()
         const { code, wasClean } = await ended
+
         return { code, wasClean, tookMs: performance.now() - beganAtMs }
       },
       [`${edge.url.replace('http', 'ws')}/v1/rooms/plain`, await offerOf(join)] as const,
     )
+
     expect(end).toMatchObject({ wasClean: true })
     expect([1000, 1005]).toContain(end.code)
     expect(end.tookMs).toBeLessThan(1_000)

@@ -61,7 +61,10 @@ function hidePostQuantum(): void {
 
   const { importKey } = SubtleCrypto.prototype
   SubtleCrypto.prototype.importKey = function (this: SubtleCrypto, ...args: [string]) {
-    if (args[0].startsWith('raw-')) return Promise.reject(new TypeError('unknown format'))
+    if (args[0].startsWith('raw-')) {
+      return Promise.reject(new TypeError('unknown format'))
+    }
+
     return Reflect.apply(importKey, this, args)
   }
 }
@@ -79,6 +82,7 @@ async function expectEarlyJoin(app: ChatPage, page: Page, options: object): Prom
     page.waitForRequest(/\/assets\/direct-/),
     app.open(page, edge.url, options),
   ])
+
   expect(socket.url()).toContain('/v1/rooms/lobby')
 }
 
@@ -101,6 +105,7 @@ it('the first script is small, and starts its downloads at once', async () => {
   ]) {
     await expect.poll(() => requested).toContainEqual(expect.stringMatching(url))
   }
+
   expect(chat.scriptsOf(page).gzippedBytes).toBeLessThanOrEqual(ENTRY_BYTES_MAX)
 })
 
@@ -149,6 +154,7 @@ it('without post-quantum WebCrypto, it also needs the fallback, and `connect()` 
     await page.route(/\/assets\/(direct|requests|reports|link-measurements|read-stream)-/, () => {})
     await page.route(/\/assets\/cryptography-/, (route) => route.abort(), { times: 3 })
   })
+
   const { files, gzippedBytes } = chat.scriptsOf(page)
   expect(files).toContain('cryptography')
   expect(gzippedBytes, files.join(', ')).toBeLessThanOrEqual(FIRST_BYTES_MAX + FALLBACK_BYTES_MAX)
@@ -160,6 +166,7 @@ it('a page that only chats never loads the code for streams or for other feature
     // A jump of the clock can make a round trip look slow, which the page would want to report.
     await page.route(/\/assets\/telemetry-/, () => {})
   })
+
   await expect
     .poll(() => page.clock.runFor(1_000).then(() => filesOf(page)))
     .toEqual(expect.arrayContaining(['direct', 'reports', 'requests']))
@@ -191,6 +198,7 @@ it('a page rejoins after an outage of the edge, although its site has gone down 
   for (const page of pages) {
     await expect.poll(() => page.evaluate('states.at(-1)')).toBe('connected')
   }
+
   await pages[0].evaluate(`room.channel('chat').send('Back again')`)
 })
 
@@ -206,6 +214,7 @@ it('pages that listen for files can exchange them after the site has gone down',
       .toEqual(expect.arrayContaining(['direct', 'requests', 'streaming']))
     await page.route(LAZY_SCRIPTS, (route) => route.abort())
   }
+
   expect(await pages[0].evaluate(SEND_FILE)).toBe(true)
 })
 

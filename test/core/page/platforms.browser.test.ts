@@ -44,6 +44,7 @@ const transfersFile = (page: Page, identity?: string) =>
         ada.channel('files').on('file', (offer) => resolve(offer.accept())),
       )
       await bob.channel('files').sendFile(new File(['a photo'], 'photo.jpg'))
+
       return (await received).text()
     },
     [edge.url, newRoom(), identity] as const,
@@ -66,6 +67,7 @@ it('a page on plain HTTP can send a file, and is told why it cannot use a room p
 it('a page requests its JavaScript cryptography without waiting for the code that the options of `connect()` need', async () => {
   const page = await browser.page()
   const requested: string[] = []
+
   // These scripts never arrive.
   await page.route(/waypost-.*\.js/, (route) => void requested.push(route.request().url()))
   await page.evaluate((url) => {
@@ -133,9 +135,11 @@ it('a page works under the documented content security policy, and violates none
         content,
       }),
     )
+
     // A hidden page runs its timers in a Worker.
     Object.defineProperty(document, 'hidden', { value: true })
   }, policy)
+
   expect(await transfersFile(page, 'ada')).toBe('a photo')
   expect(page.workers()).not.toEqual([])
   expect(await page.evaluate(() => violations)).toEqual([])
@@ -143,15 +147,18 @@ it('a page works under the documented content security policy, and violates none
 
 it('a page that enters the back/forward cache leaves its room at once, and rejoins when it is restored', async () => {
   const [ada, bob, name] = [await browser.page(), await browser.page(), newRoom()]
-  for (const page of [ada, bob])
+  for (const page of [ada, bob]) {
     await page.evaluate(
       async ([url, name]) => {
         globalThis.joinedRoom = await (await sdk.connect(url, { relayOnly: true })).join(name)
       },
       [edge.url, name] as const,
     )
+  }
+
   const peersOfAda = () => ada.evaluate(() => joinedRoom.peers.length)
   await expect.poll(peersOfAda).toBe(1)
+
   // Playwright disables the cache, so the test dispatches its event and pauses the page. An
   // unannounced pause would take 30 s to notice.
   const session = await bob.context().newCDPSession(bob)

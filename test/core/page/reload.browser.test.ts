@@ -27,8 +27,11 @@ it('a reloaded page has the same id and pass, and reaches its peers again', asyn
   const { id } = alice
   let passes = 0
   alice.page.on('request', (request) => {
-    if (request.url().includes('/v1/passes')) passes++
+    if (request.url().includes('/v1/passes')) {
+      passes++
+    }
   })
+
   await alice.page.reload()
   await alice.page.waitForFunction('globalThis.ready === true')
   await alice.joins(edge.url, 'return', { identity: 'alice' })

@@ -21,6 +21,7 @@ function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
     notDirect,
     links: { all: new Map(), blocked: new Set(), isHeld: () => false, hasStreams: () => false },
   })
+
   const answers: unknown[] = []
   const signal = (payload: Uint8Array) =>
     void answers.push(tryDecode(payload) ?? decodeProfile(payload))
@@ -28,6 +29,7 @@ function answersOf(notDirect: 'relay-only' | undefined): unknown[] {
   negotiation.signalled(encodeProfile({ nat: 'udp-blocked', site: 'theirs' }))
   negotiation.signalled(encode({ kind: 'offer', connection: 1, round: 1, sdp: 'm=application' }))
   negotiation.close()
+
   return answers
 }
 

@@ -27,13 +27,18 @@ it('an isolate becomes overloaded when the requests in one second exceed the lim
 
 it('an isolate stays overloaded for as long as a flood continues', () => {
   const shedder = new LoadShedder()
-  for (let ms = 0; ms < 60_000; ms += 100) shedder.countArrival(5, AT + ms)
+  for (let ms = 0; ms < 60_000; ms += 100) {
+    shedder.countArrival(5, AT + ms)
+  }
+
   expect(shedder.countArrival(5, AT + 60_000 + OVERLOAD_HOLD_MS - 1_000)).toBe(true)
 })
 
 it('an isolate never counts as overloaded if the limit is disabled', () => {
   const shedder = new LoadShedder()
-  for (let n = 0; n < 1_000; n++) expect(shedder.countArrival(0, AT)).toBe(false)
+  for (let n = 0; n < 1_000; n++) {
+    expect(shedder.countArrival(0, AT)).toBe(false)
+  }
 })
 
 it('an overloaded isolate allows each address enough requests for one page load, and refills the allowance over time', () => {
@@ -50,7 +55,10 @@ it('an overloaded isolate allows each address enough requests for one page load,
 
 it('an overloaded isolate limits each peer separately', () => {
   const shedder = new LoadShedder()
-  for (let n = 0; n < OVERLOAD_PEER_BURST; n++) expect(shedder.peerWaitMs('peer', AT)).toBe(0)
+  for (let n = 0; n < OVERLOAD_PEER_BURST; n++) {
+    expect(shedder.peerWaitMs('peer', AT)).toBe(0)
+  }
+
   expect(shedder.peerWaitMs('peer', AT)).toBeGreaterThan(0)
   expect(shedder.peerWaitMs('peer 2', AT)).toBe(0)
 })
@@ -63,16 +71,25 @@ it('the proof of work gets up to four bits harder as a client uses up the rate l
 describe('load shedding', () => {
   it('refuses no request at low load', () => {
     const shedder = new LoadShedder()
-    for (let i = 0; i < 100; i++)
-      for (const priority of PRIORITIES) expect(shedder.enter(priority, false, 0, 1_000)).toBe(0)
+    for (let i = 0; i < 100; i++) {
+      for (const priority of PRIORITIES) {
+        expect(shedder.enter(priority, false, 0, 1_000)).toBe(0)
+      }
+    }
   })
 
   it('refuses more requests at lower priorities, and never refuses critical ones', () => {
     const shedder = new LoadShedder()
     const shed = { critical: 0, high: 0, normal: 0, low: 0 }
-    for (let i = 0; i < 750; i++)
-      for (const priority of PRIORITIES)
-        if (shedder.enter(priority, false, 0, 750) > 0) shed[priority]++
+
+    for (let i = 0; i < 750; i++) {
+      for (const priority of PRIORITIES) {
+        if (shedder.enter(priority, false, 0, 750) > 0) {
+          shed[priority]++
+        }
+      }
+    }
+
     const { critical, high, normal, low } = shed
     expect(critical).toBe(0)
     expect(low).toBeGreaterThan(normal)
@@ -85,7 +102,11 @@ describe('load shedding', () => {
     const shedder = new LoadShedder()
     const enters = (priority: (typeof PRIORITIES)[number]) =>
       shedder.enter(priority, false, 0, 100) === 0
-    for (let i = 0; i < 42; i++) enters('critical')
+
+    for (let i = 0; i < 42; i++) {
+      enters('critical')
+    }
+
     expect(Array.from({ length: 9 }, () => enters('low'))).toEqual([...Array(8).fill(true), false])
     shedder.leave('critical')
     expect([enters('low'), enters('low')]).toEqual([true, false])
@@ -99,6 +120,7 @@ describe('load shedding', () => {
       false,
       true,
     ])
+
     shedder.leave('low')
     expect(shedder.inFlight('low')).toBe(0)
   })
@@ -112,16 +134,24 @@ describe('load shedding', () => {
     const shedder = new LoadShedder()
     const enters = (priority: (typeof PRIORITIES)[number]) =>
       shedder.enter(priority, true, 0, 75) === 0
+
     for (const [priority, share] of [
       ['normal', 10],
       ['low', 5],
     ] as const) {
-      for (let i = 0; i < share; i++) expect(enters(priority)).toBe(true)
+      for (let i = 0; i < share; i++) {
+        expect(enters(priority)).toBe(true)
+      }
+
       expect(enters(priority)).toBe(false)
       shedder.leave(priority)
       expect(enters(priority)).toBe(true)
     }
-    for (let i = 0; i < 40; i++) expect(enters('high')).toBe(true)
+
+    for (let i = 0; i < 40; i++) {
+      expect(enters('high')).toBe(true)
+    }
+
     expect(shedder.enter('low', true, 0, 75)).toEqual(5_000)
     expect(shedder.enter('low', false, 0, 150)).toEqual(0)
   })

@@ -23,7 +23,11 @@ describe('an overloaded isolate', () => {
     deployedWith(PRESSED, async () => {
       // Moves to a new second, so that earlier requests do not count.
       vi.mocked(Date.now).mockReturnValue(Date.now() + 1_000)
-      for (let n = 0; n < 4; n++) expect((await ask('/v1/bootstrap')).status).toBe(200)
+
+      for (let n = 0; n < 4; n++) {
+        expect((await ask('/v1/bootstrap')).status).toBe(200)
+      }
+
       const from = newAddress()
       const before = earlyCount()
       const asked = await codes(() => ask('/v1/bootstrap', { from }), OVERLOAD_ADDRESS_BURST + 3)
@@ -39,11 +43,13 @@ describe('an overloaded isolate', () => {
       expect(refused.status).toBe(429)
       expect(refused.headers.get('Retry-After')).toBe('1')
       expect(refused.error.retryAfterMs).toBeGreaterThan(0)
+
       // The CORS header lets pages read the reason for the refusal.
       expect(refused.headers.get('Access-Control-Allow-Origin')).toBe('*')
       expect(refused.headers.get('Access-Control-Expose-Headers')).toContain('Retry-After')
       expect(refused.headers.get('X-Request-Id')).toMatch(/^[0-9a-f-]{36}$/)
       expect((await ask('/v1/bootstrap', { from: newAddress() })).status).toBe(200)
+
       // Requests without a client IP address, such as those in local development, are not limited.
       expect((await ask('/v1/bootstrap')).status).toBe(200)
     }))
@@ -61,6 +67,7 @@ describe('an overloaded isolate', () => {
             'Access-Control-Request-Headers': 'authorization',
           },
         })
+
       const seen = ({ status, headers }: Awaited<ReturnType<typeof preflight>>) => [
         status,
         ...['Origin', 'Methods', 'Headers'].map((one) =>
@@ -68,10 +75,18 @@ describe('an overloaded isolate', () => {
         ),
         headers.get('Access-Control-Max-Age'),
       ]
-      for (let n = 0; n < 8; n++) await ask('/v1/bootstrap')
+
+      for (let n = 0; n < 8; n++) {
+        await ask('/v1/bootstrap')
+      }
+
       const within = seen(await preflight('https://app.example'))
       expect(within.slice(0, 2)).toEqual([204, 'https://app.example'])
-      for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) await ask('/v1/bootstrap', { from })
+
+      for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) {
+        await ask('/v1/bootstrap', { from })
+      }
+
       const before = earlyCount()
       expect(seen(await preflight('https://app.example'))).toEqual(within)
       expect(seen(await preflight('https://evil.example'))[1]).toBeNull()
@@ -82,7 +97,10 @@ describe('an overloaded isolate', () => {
   it('limits peers with a valid pass individually instead of by IP address', () =>
     deployedWith(PRESSED, async () => {
       const from = newAddress()
-      for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) await ask('/v1/bootstrap', { from })
+      for (let n = 0; n < OVERLOAD_ADDRESS_BURST + 4; n++) {
+        await ask('/v1/bootstrap', { from })
+      }
+
       const upgrade = async (pass: { secret?: string; network?: string }) => {
         const offered = await offerOf(newJoin(), pass)
         const headers = {
@@ -90,8 +108,10 @@ describe('an overloaded isolate', () => {
           'Sec-WebSocket-Protocol': offered.join(', '),
           'CF-Connecting-IP': from,
         }
+
         return exports.default.fetch('https://edge.example/v1/rooms/pressed', { headers })
       }
+
       const forged = await upgrade({ secret: 'B'.repeat(44) })
       expect([forged.status, forged.webSocket]).toEqual([429, null])
       expect((await upgrade({ network: 'elsewhere' })).status).toBe(429)

@@ -87,10 +87,12 @@ describe('a client IP address', () => {
       async () => {
         const from = newAddress()
         const difficulties: number[] = []
+
         for (let n = 0; n < 10; n++) {
           const { text } = await ask('/v1/bootstrap?network=harder', { from })
           difficulties.push((JSON.parse(text) as { difficulty: number }).difficulty)
         }
+
         expect(difficulties).toEqual([10, 10, 10, 10, 10, 11, 11, 12, 12, 12])
         const other = JSON.parse(
           (await ask('/v1/bootstrap?network=harder', { from: newAddress() })).text,
@@ -102,9 +104,16 @@ describe('a client IP address', () => {
   it('is refused with edge-busy and a retry delay when its sockets exceed SOCKETS_PER_ADDRESS_MAX', () =>
     deployedWith({ SOCKETS_PER_ADDRESS_MAX: 2 }, async () => {
       const from = { 'CF-Connecting-IP': newAddress() }
+
       // Plain requests do not count as sockets.
-      for (let n = 0; n < 3; n++) await ask('/v1/bootstrap', { headers: from })
-      for (let n = 0; n < 2; n++) await (await enters(`many-${n}`, from)).welcomed()
+      for (let n = 0; n < 3; n++) {
+        await ask('/v1/bootstrap', { headers: from })
+      }
+
+      for (let n = 0; n < 2; n++) {
+        await (await enters(`many-${n}`, from)).welcomed()
+      }
+
       const third = await enters('many-2', from)
       expect(await third.next('refusal')).toMatchObject({ code: 'edge-busy', retryAfterMs: 30_000 })
       expect((await third.closing()).reason).toMatch(/^edge-busy too many/)
@@ -127,8 +136,10 @@ describe('a client IP address', () => {
         const url = new URL('https://edge.example/')
         setSocketCaller(url, { address })
         const response = await roomObject('crowd').fetch(url, { headers } as never)
+
         return RoomSocket.of(response as never, join)
       }
+
       const [first] = [await comes('a'), await comes('a')]
       await first?.welcomed()
       expect((await refusedFor(await comes('a'))).code).toBe('edge-busy')
@@ -180,7 +191,11 @@ describe('per-network and per-peer limits', () => {
         }
         const [mallory, alice] = [newPeer(), newPeer()]
         const statuses: number[] = []
-        for (let n = 0; n < 9; n++) statuses.push(await asks(mallory))
+
+        for (let n = 0; n < 9; n++) {
+          statuses.push(await asks(mallory))
+        }
+
         expect(statuses).toEqual([...Array(7).fill(200), 429, 429])
         expect(await asks(alice)).toBe(200)
       },
@@ -219,10 +234,12 @@ describe('the request filter', () => {
         200,
         'https://app.example',
       ])
+
       // Caches must not serve this answer to other origins.
       expect(ours.headers.get('Vary')).toContain('Origin')
       const theirs = await page('https://evil.example')
       expect([theirs.status, theirs.code]).toEqual([403, 'origin-denied'])
+
       // The page can read its refusal, but nothing else.
       expect(theirs.headers.get('Access-Control-Allow-Origin')).toBe('*')
       const health = await ask('/health', { headers: { Origin: 'https://evil.example' } })
@@ -243,6 +260,7 @@ describe('the request filter', () => {
       expect((await ask('/v1/bootstrap')).code).toBe('country-denied')
       expect((await ask('/health')).status).toBe(200)
     })
+
     await deployedWith({ COUNTRIES: '!DE' }, async () => {
       expect((await from('DE')).code).toBe('country-denied')
       expect((await from('US')).status).toBe(200)

@@ -17,6 +17,7 @@ function fill(bodies: SlowBodies, address: string, nowMs = 0): number {
   while (bodies.add({ address, untilMs: nowMs + 10_000 }, nowMs)) {
     count++
   }
+
   return count
 }
 

@@ -24,15 +24,21 @@ describe('the token bucket', () => {
         let nowMs = 1_000
         let paidUntilMs = FULL
         let level = rate.burst
+
         for (const { afterMs, cost } of taken) {
           nowMs += afterMs
           level = Math.min(rate.burst, level + (afterMs / 1_000) * rate.perSecond)
+
           // A cost above the burst size is granted only if the bucket is full, and it makes the
           // token count negative.
           const enough = level >= Math.min(cost, rate.burst) - 1e-6
           const result = take(paidUntilMs, rate, cost, nowMs)
           expect(result.ok, `${level} of ${rate.burst} for ${cost}`).toBe(enough)
-          if (!result.ok) continue
+
+          if (!result.ok) {
+            continue
+          }
+
           paidUntilMs = result.paidUntilMs
           level -= cost
         }
@@ -46,6 +52,7 @@ describe('the token bucket', () => {
       fc.property(rates, steps, (rate, taken) => {
         let nowMs = 1_000
         let paidUntilMs = FULL
+
         for (const { afterMs, cost } of taken) {
           nowMs += afterMs
           const result = take(paidUntilMs, rate, cost, nowMs)
@@ -53,6 +60,7 @@ describe('the token bucket', () => {
             paidUntilMs = result.paidUntilMs
             continue
           }
+
           const { retryAfterMs } = result
           expect(Number.isInteger(retryAfterMs) && retryAfterMs > 0).toBe(true)
           expect(take(paidUntilMs, rate, cost, nowMs + retryAfterMs).ok).toBe(true)

@@ -71,22 +71,40 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
   after(ms: number, line: 'alive' | 'dead' = 'alive'): this {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {
-      for (const bytes of this.echoes.splice(0)) if (line === 'alive') this.sends(bytes)
+      for (const bytes of this.echoes.splice(0)) {
+        if (line === 'alive') {
+          this.sends(bytes)
+        }
+      }
+
       const { wakeAtMs } = this.machine
-      if (wakeAtMs !== undefined && !Number.isFinite(wakeAtMs))
+      if (wakeAtMs !== undefined && !Number.isFinite(wakeAtMs)) {
         throw new Error(`the machine requested an invalid wake-up time: ${wakeAtMs}`)
-      if (wakeAtMs === undefined || wakeAtMs > untilMs) break
-      if (wakeAtMs > this.nowMs) wakes = 0
-      if (wakes > 4)
+      }
+
+      if (wakeAtMs === undefined || wakeAtMs > untilMs) {
+        break
+      }
+
+      if (wakeAtMs > this.nowMs) {
+        wakes = 0
+      }
+
+      if (wakes > 4) {
         throw new Error(
           `the machine keeps waking at ${this.nowMs - START_MS} ms, in state ${this.machine.state}`,
         )
+      }
+
       this.nowMs = Math.max(this.nowMs, wakeAtMs)
       const pings = this.texts.length
       this.give({ kind: 'wake' })
-      if (line === 'alive' && this.texts.length > pings)
+
+      if (line === 'alive' && this.texts.length > pings) {
         this.give({ kind: 'socketText', socket: this.socket, text: 'pong' })
+      }
     }
+
     this.nowMs = untilMs
     return this
   }
@@ -96,6 +114,7 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
       this.hear(effect)
       this.#keep(effect as CommonEffect)
     }
+
     return this
   }
 
@@ -103,24 +122,32 @@ export abstract class KeptSocketScene<Kept extends KeepsSocket<Input, Effect>, I
     switch (effect.kind) {
       case 'obtainPass':
         this.passesWanted++
-        if (this.passes === 'given')
+
+        if (this.passes === 'given') {
           this.give({ kind: 'pass', pass: `pass ${this.passesWanted}`, renewAtMs: this.renewAtMs })
+        }
+
         return
+
       case 'passRefused':
       case 'passRenewed':
         this.told.push(`${effect.kind} ${effect.pass}`)
         return
+
       case 'openSocket':
         this.shown.push(effect.pass)
         this.opened.push(effect.socket)
         this.openedAtMs.push(this.nowMs)
         return
+
       case 'closeSocket':
         this.closed.push(effect.socket)
         return
+
       case 'sendText':
         this.texts.push(effect.text)
         return
+
       case 'interrupted':
         this.told.push('interrupted')
     }

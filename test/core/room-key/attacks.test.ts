@@ -39,6 +39,7 @@ function supply(room: KeyRoom, supplier: Member, founders: string[], added: stri
   const seed = chain.seedFor(founders[0] as string, chain.newest.id)
   supplier.knowledge.push(chain)
   supplier.tamper = ({ wanted }) => seed && { kind: 'grant', wanted, ...seed, olderPresence: [] }
+
   return chain
 }
 
@@ -69,6 +70,7 @@ describe('a peer that the edge shows to only one member', () => {
   it('reads only that member after it has started an epoch', () => {
     const { room, victim, sendersReadBy } = roomWithSpy()
     room.leave(room.at(-1), { isRevoked: true })
+
     for (let round = 0; round < 20; round++) {
       room.talk(2_000)
     }
@@ -83,6 +85,7 @@ describe('a peer that the edge shows to only one member', () => {
     const spy = room.join({ shownTo: [room.at(0)] })
     room.run(1_000)
     const newcomer = room.join()
+
     // The first member keeps its key, as it would if the edge dropped all records.
     room.run(1_000)
     room.at(0).behaviour = 'frozen'
@@ -180,9 +183,11 @@ describe('a former member', () => {
 
     former.behaviour = 'honest'
     former.received.length = 0
+
     for (const wanted of [CURRENT, frame.keyId, presence.keyId]) {
       room.transmit(former, room.at(0), request(former, wanted))
     }
+
     room.run(5_000)
     expect(former.received).toEqual([])
   })
@@ -241,6 +246,7 @@ describe('a member', () => {
     room.at(1).behaviour = 'lying'
     room.join()
     room.run(1_000)
+
     for (let round = 0; round < 10; round++) {
       room.talk(5_000)
     }
@@ -262,6 +268,7 @@ describe('a member', () => {
       room.announce(eve)
       room.run(100)
     }
+
     expect(sent).toHaveLength(1)
   })
 
@@ -271,6 +278,7 @@ describe('a member', () => {
     for (const eve of connections) {
       eve.behaviour = 'frozen'
     }
+
     room.leave(room.at(-1), { isRevoked: true })
     room.run(70)
 
@@ -281,6 +289,7 @@ describe('a member', () => {
         room.run(320)
       }
     }
+
     expect(sent).toHaveLength(1)
   })
 
@@ -304,6 +313,7 @@ describe('a member', () => {
         for (const member of room.members.slice(1)) {
           room.transmit(eve, member, eve.tamper?.(request(member, chain.newest.id)) as KeyMessage)
         }
+
         room.run(eve.latencyMs + 1)
       }
 
@@ -315,6 +325,7 @@ describe('a member', () => {
   it('causes few requests with a flood of records', () => {
     const room = KeyRoom.of(20)
     const { requests } = room
+
     for (let round = 0; round < 600; round++) {
       room.announce(room.at(7))
       room.run(100)
@@ -327,10 +338,12 @@ describe('a member', () => {
   it('causes few requests with a flood of unknown key ids, and holds up no other fetch', () => {
     const room = KeyRoom.of(20)
     const { requests } = room
+
     for (let round = 0; round < 300; round++) {
       room.send(room.at(7), 'unreliable', room.randomId())
       room.run(400)
     }
+
     expect((room.requests - requests) / 20).toBeLessThan(12)
 
     room.send(room.at(7), 'reliable', room.randomId())
@@ -346,9 +359,11 @@ describe('a member', () => {
     const eve = room.at(2)
     room.run(1_000)
     eve.received.length = 0
+
     for (let round = 0; round < 100; round++) {
       room.transmit(eve, room.at(0), request(eve, CURRENT))
     }
+
     room.run(1_000)
 
     expect(eve.received).toHaveLength(ANSWER_RATE.burst)

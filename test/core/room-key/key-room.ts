@@ -82,6 +82,7 @@ export class KeyRoom {
       room.join()
       room.run(1_000)
     }
+
     return room
   }
 
@@ -90,6 +91,7 @@ export class KeyRoom {
     if (member === undefined) {
       throw new Error(`the room has no member ${index}`)
     }
+
     return member
   }
 
@@ -131,16 +133,20 @@ export class KeyRoom {
       this.#notify(other, { kind: 'member', member: member.entry })
       this.#notify(member, { kind: 'member', member: other.entry })
     }
+
     this.#enter(member, 'first')
 
     this.#everyone.set(hash, member)
+
     if (shownTo === undefined) {
       this.members.push(member)
+
       // A hostile edge tells former and hidden members about every join.
       for (const chain of [...this.#everyone.values()].flatMap(({ knowledge }) => knowledge)) {
         chain.admit(hash)
       }
     }
+
     return member
   }
 
@@ -151,6 +157,7 @@ export class KeyRoom {
     member.behaviour = 'frozen'
 
     this.#append()
+
     for (const other of this.members) {
       const atMs = this.nowMs + other.latencyMs
       this.#notify(other, { kind: 'left', member: member.entry.hash, isRevoked, atMs })
@@ -174,15 +181,18 @@ export class KeyRoom {
   /** Begins a new log, to which all members return at once. */
   restart(): void {
     this.#position = { log: this.#position.log + 1, index: 0 }
+
     for (const member of this.members) {
       member.entry = { ...member.entry, joinedAt: this.#append() }
     }
 
     for (const member of this.members) {
       this.#notify(member, { kind: 'interrupted', atMs: this.nowMs })
+
       for (const other of this.members.filter((each) => each !== member)) {
         this.#notify(member, { kind: 'member', member: other.entry })
       }
+
       this.#enter(member, 'restarted')
     }
   }
@@ -242,6 +252,7 @@ export class KeyRoom {
         this.deliver(frame, member)
       }
     })
+
     return frame
   }
 
@@ -270,6 +281,7 @@ export class KeyRoom {
   transmit(from: Member, to: Member, message: KeyMessage): void {
     const oneWayMs = from.latencyMs + to.latencyMs
     const link = [from.entry.hash, to.entry.hash].sort().join()
+
     if (!from.links.has(to)) {
       from.links.add(to)
       to.links.add(from)
@@ -310,6 +322,7 @@ export class KeyRoom {
     if (message.kind === 'grant') {
       this.#learn(from, to, message)
     }
+
     this.transmit(from, to, message)
   }
 
@@ -322,6 +335,7 @@ export class KeyRoom {
       for (const hash of hashes) {
         chain?.admit(hash)
       }
+
       member.knowledge.push(...(chain ? [chain] : []))
     }
   }
@@ -355,26 +369,32 @@ export class KeyRoom {
       case 'ask':
         this.requests += 1
         return this.transmit(member, this.#everyone.get(effect.to) as Member, effect.message)
+
       case 'answer':
         return this.#answer(member, this.#everyone.get(effect.to) as Member, effect.message)
+
       case 'appendRecord':
         return this.#after(member.latencyMs + operationMs, () => {
           if (this.members.includes(member)) {
             this.announce(member, effect.record)
           }
         })
+
       case 'openWith':
       case 'sealWith':
         this.#callbacks.get(effect.token)?.(effect)
         this.#callbacks.delete(effect.token)
         return
+
       case 'measure':
         return this.#after(operationMs, () => {
           this.dispatch(member, { kind: 'measured', operationMs })
         })
+
       case 'resealPresence':
         member.reseals += 1
         return
+
       case 'drop':
         member.drops.push(effect.reason)
         return
@@ -394,6 +414,7 @@ export class KeyRoom {
       this.nowMs = next.atMs
       next.run()
     }
+
     this.nowMs = endMs
   }
 
@@ -402,6 +423,7 @@ export class KeyRoom {
     const honest = this.members.filter(({ behaviour }) => behaviour === 'honest')
     const sent = honest.map((member) => this.say(member))
     this.run(durationMs)
+
     return sent.flat()
   }
 }

@@ -22,6 +22,7 @@ describe('a newcomer', () => {
       room.join()
       room.run(10)
     }
+
     room.run(2_000)
 
     expectAgreement(room)
@@ -97,10 +98,12 @@ describe('a new epoch', () => {
   it('follows all leaves of twenty seconds, and costs one request per member', () => {
     const room = KeyRoom.of(30)
     const { requests } = room
+
     for (let count = 0; count < 5; count++) {
       room.leave(room.at(-1))
       room.run(3_000)
     }
+
     expect(room.records).toEqual([])
 
     room.run(20_000)
@@ -248,6 +251,7 @@ describe('an old key', () => {
 it('a room whose cryptography is slow fills without more handshakes or epochs', () => {
   const room = new KeyRoom()
   room.operationMs = 300
+
   for (let count = 0; count < 30; count++) {
     room.join()
     room.run(300)

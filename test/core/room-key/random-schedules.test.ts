@@ -62,6 +62,7 @@ function secrecyProblems({ room, everyone, spy }: Play): string[] {
       if (sealedAtMs > leftAtMs + allowedMs && !(wasNeverSeen && isSenderNew)) {
         problems.push(`a former member read the frame sealed at ${sealedAtMs}`)
       }
+
       if (sealedAtMs < reader.joinedAtMs) {
         problems.push(`a later member read the frame sealed at ${sealedAtMs}`)
       }
@@ -101,9 +102,11 @@ function deliveryProblems({ room, attempts }: Play): string[] {
 function problemsOf(seed: number): string[] {
   const room = KeyRoom.of(2 + (seed % 20), seed)
   const play: Play = { room, everyone: [...room.members], attempts: [] }
+
   for (let count = 0; count < STEPS; count++) {
     step(play)
   }
+
   room.run(90_000)
   const problems = [...secrecyProblems(play), ...deliveryProblems(play)]
 
@@ -113,9 +116,11 @@ function problemsOf(seed: number): string[] {
       room.leave(member)
     }
   }
+
   for (let round = 0; round < 6; round++) {
     room.talk(15_000)
   }
+
   if (keyIdsOf(room.talk()).length > 1) {
     problems.push('the members never agreed on one key')
   }

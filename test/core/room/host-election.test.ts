@@ -7,9 +7,11 @@ function electionAmong(members: Record<string, number>) {
   const election = new HostElection()
   const report = (member: string, connectedAtMs: number) =>
     election.receive({ kind: 'member', member, connectedAtMs })
+
   for (const [member, connectedAtMs] of Object.entries(members)) {
     report(member, connectedAtMs)
   }
+
   return { election, report, first: election.receive({ kind: 'entered' }) }
 }
 

@@ -90,6 +90,7 @@ it('permits a link once the member has sent a link proof, until that member leav
     request,
     [],
   ])
+
   expect(machine.permitsLink('same')).toBe(false)
 
   expect(machine.receive({ kind: 'signal', from: 'same', signal: 'linkRequest' }, 501)).toEqual([

@@ -44,6 +44,7 @@ function meterSockets() {
         total.handshakes += [...framesOf(data)].filter(isHandshakeAnswer).length
         this.#count(data.length)
       }
+
       super.send(data)
     }
 
@@ -69,6 +70,7 @@ async function waitUntil(what: string, isDone: () => boolean): Promise<void> {
     if (performance.now() > deadlineMs) {
       throw new Error(`gave up waiting until ${what}`)
     }
+
     await sleep(10)
   }
 }
@@ -131,6 +133,7 @@ export async function measureRealRoom(
     while (room.members.length < size - 1) {
       await room.join(edge.url)
     }
+
     await sleep(SETTLE_MS)
     check('filling, per member', perMemberSince(empty), GOALS.filling)
 
@@ -138,6 +141,7 @@ export async function measureRealRoom(
     const earlierSockets = meter.sockets.length
     await room.join(edge.url)
     await sleep(3_000)
+
     const handshakes = meter.total.handshakes - filled.handshakes
     const bytes = meter.sockets.slice(earlierSockets).reduce((sum, each) => sum + each.bytes, 0)
     check('a newcomer', { handshakes, bytes }, GOALS.newcomer(size))

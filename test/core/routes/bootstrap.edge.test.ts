@@ -25,6 +25,7 @@ describe('GET /v1/bootstrap', () => {
         { url: 'https://tokyo.example', region: 'apac' },
         { url: 'https://paris.example', region: 'weur' },
       ])
+
       const german = await bootstrap('', { continent: 'EU', longitude: '8' })
       expect((german.relays as { url: string }[]).map(({ url }) => url)).toEqual([
         'https://edge.example',

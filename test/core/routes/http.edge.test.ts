@@ -55,6 +55,7 @@ describe('GET /health', () => {
         CLASSES.map((name) => [name, { ok: true, latencyMs: expect.any(Number) }]),
       ),
     })
+
     expect(headers.get('Cache-Control')).toBe('no-store')
   })
 })
@@ -63,6 +64,7 @@ describe('GET /v1/bootstrap', () => {
   it('returns everything that a client needs before it opens its first socket', async () => {
     const { status, headers, body } = await ask('/v1/bootstrap')
     expect(status).toBe(200)
+
     // Features add fields of their own.
     expect(body).toMatchObject({
       version: { software: VERSION, wire: WIRE_VERSION },
@@ -82,6 +84,7 @@ describe('GET /v1/bootstrap', () => {
         bytesBurst: 8_388_608,
       },
     })
+
     expect(headers.get('Cache-Control')).toBe('no-store')
   })
 
@@ -155,8 +158,14 @@ describe('a refused request', () => {
       expect(status).toBe(wanted)
       expect(body).toEqual({ error: { code, message: expect.any(String) } })
       expect(headers.get('Content-Type')).toMatch('application/json')
-      if (wanted === 405) expect(headers.get('Allow')).toBe('GET, HEAD, OPTIONS')
-      if (wanted === 426) expect(headers.get('Upgrade')).toBe('websocket')
+
+      if (wanted === 405) {
+        expect(headers.get('Allow')).toBe('GET, HEAD, OPTIONS')
+      }
+
+      if (wanted === 426) {
+        expect(headers.get('Upgrade')).toBe('websocket')
+      }
     },
   )
 })
@@ -174,6 +183,7 @@ describe('response headers', () => {
       expect(headers.get('X-Frame-Options')).toBe('DENY')
       expect(headers.get('Referrer-Policy')).toBe('no-referrer')
       expect(headers.get('Cross-Origin-Resource-Policy')).toBe('cross-origin')
+
       // The edge often shares its host with a website, and this header would override that site's
       // policy.
       expect(headers.get('Strict-Transport-Security')).toBeNull()
@@ -197,6 +207,7 @@ describe('response headers', () => {
       'Access-Control-Request-Method': 'GET',
       'Access-Control-Request-Headers': 'authorization',
     }
+
     const { status, headers } = await ask('/v1/bootstrap', { method: 'OPTIONS', headers: asked })
     expect(status).toBe(204)
     expect(headers.get('Access-Control-Allow-Origin')).toBe('*')

@@ -14,6 +14,7 @@ const fetchMetrics = async (headers: Record<string, string> = {}) => {
   const answer = await exports.default.fetch('https://edge.example/metrics', { headers })
   const text = await answer.text()
   const code = answer.ok ? undefined : (JSON.parse(text) as { error: { code: string } }).error.code
+
   return { status: answer.status, code, headers: answer.headers, text }
 }
 
@@ -26,8 +27,11 @@ describe('GET /metrics', () => {
     await deployedWith({ ADMIN_TOKEN: TOKEN }, async () => {
       expect(await fetchMetrics()).toMatchObject({ status: 401, code: 'admin-missing' })
       expect((await fetchMetrics()).headers.get('WWW-Authenticate')).toBe('Bearer')
-      for (const wrong of ['B'.repeat(43), TOKEN.slice(1), `${TOKEN}A`, ''])
+
+      for (const wrong of ['B'.repeat(43), TOKEN.slice(1), `${TOKEN}A`, '']) {
         expect((await fetchMetrics({ Authorization: `Bearer ${wrong}` })).code).toMatch(/^admin-/)
+      }
+
       expect(await fetchMetrics({ Authorization: `Basic ${TOKEN}` })).toMatchObject({
         code: 'admin-missing',
       })
@@ -37,6 +41,7 @@ describe('GET /metrics', () => {
       expect(shown.headers.get('Cache-Control')).toBe('no-store')
       expect(shown.text).not.toContain(TOKEN)
     })
+
     await deployedWith({ NETWORK_VIEW: 'open' }, async () =>
       expect((await fetchMetrics()).status).toBe(200),
     )
@@ -49,7 +54,11 @@ describe('GET /metrics', () => {
     const series = metrics.text.split('\n').filter((line) => line !== '' && !line.startsWith('#'))
     const names = series.map((line) => line.slice(0, line.lastIndexOf(' ')))
     expect(new Set(names).size).toBe(names.length)
-    for (const name of names) expect(name).toMatch(/^waypost_[a-z_]+\{isolate="[0-9a-f]{8}"/)
+
+    for (const name of names) {
+      expect(name).toMatch(/^waypost_[a-z_]+\{isolate="[0-9a-f]{8}"/)
+    }
+
     for (const { name, help, type } of metrics.families) {
       expect([name, help.length > 5]).toEqual([name, true])
       expect(name.endsWith('_total')).toBe(type === 'COUNTER')
@@ -64,8 +73,15 @@ describe('GET /metrics', () => {
     await fetchEdge('/v1/bootstrap?network=b')
     await fetchEdge('/v1/bootstrap?network=%20')
     await fetchEdge('/v1/bootstrap', { method: 'DELETE' })
-    for (let i = 0; i < 20; i++) await fetchEdge(`/nothing/${i}`)
-    for (let i = 0; i < 20; i++) await fetchEdge(`/v1/rooms/room-${i}`)
+
+    for (let i = 0; i < 20; i++) {
+      await fetchEdge(`/nothing/${i}`)
+    }
+
+    for (let i = 0; i < 20; i++) {
+      await fetchEdge(`/v1/rooms/room-${i}`)
+    }
+
     const after = await Metrics.read()
     const grown = (labels: Record<string, string>) => count(after, labels) - count(before, labels)
     const route = '/v1/bootstrap'
@@ -136,6 +152,7 @@ describe('GET /metrics', () => {
         expect(body.error.message).toContain(name)
         expect(body.error.message).not.toContain('secret')
       })
+
       expect(env).not.toHaveProperty(name, 'secret')
     },
   )

@@ -29,6 +29,7 @@ describe('checking responses against the OpenAPI document', () => {
         text,
       )
     }
+
   const probe = { ok: true, latencyMs: 1 }
   const classes = withCore(features).flatMap(({ objects = {} }) => Object.values(objects))
   const objects = Object.fromEntries(classes.map((name) => [name, probe]))

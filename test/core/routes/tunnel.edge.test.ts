@@ -35,14 +35,21 @@ function readerOf(stream: ReadableStream | null) {
   const reader = (stream as ReadableStream).pipeThrough(new TextDecoderStream()).getReader()
   const splitter = new LineSplitter()
   const lines: string[] = []
+
   return async (wanted: (event: TunnelEvent) => boolean) => {
     for (;;) {
       while (lines.length > 0) {
         const event = decodeEvent((lines.shift() as string).slice('data: '.length))
-        if (event !== undefined && wanted(event)) return event
+        if (event !== undefined && wanted(event)) {
+          return event
+        }
       }
+
       const { value, done } = await reader.read()
-      if (done) return undefined
+      if (done) {
+        return undefined
+      }
+
       lines.push(...splitter.push(value))
     }
   }
@@ -53,6 +60,7 @@ async function open(room: string, subprotocols?: readonly string[], headers = {}
     path: `v1/rooms/${room}`,
     subprotocols: subprotocols ?? (await offerOf(joinOf())),
   })
+
   return readerOf(
     (await fetchDescribed(`${ORIGIN}/v1/tunnels`, { method: 'POST', body, headers })).body,
   )
@@ -152,13 +160,17 @@ it.each([
   ['a lost inbox', CLOSE_RECONNECTING],
 ] as const)('only an explicit leave reaches the room: %s becomes %i', async (end, expected) => {
   const [room, inbox] = [new WebSocketPair(), new WebSocketPair()]
-  for (const pair of [room, inbox]) pair[1].accept()
+  for (const pair of [room, inbox]) {
+    pair[1].accept()
+  }
+
   const tunnel = new Tunnel(room[0], {
     socket: inbox[0],
     key: '',
     connect: async () => null,
     waitUntil: () => {},
   })
+
   const closed = new Promise<CloseEvent>((resolve) => room[1].addEventListener('close', resolve))
 
   if (end === 'an abandoned stream') {
@@ -171,6 +183,7 @@ it.each([
   } else {
     inbox[1].send(JSON.stringify({ socket: 0, text: encodeEvent({ code: end, reason: '' }) }))
   }
+
   expect((await closed).code).toBe(expected)
 })
 
@@ -222,7 +235,9 @@ it.each([
 it('a tunnel refuses a forged key', async () => {
   const { key } = await join('forged')
   const forged = ['', key.slice(0, 36), `${key.slice(0, 37)}${'A'.repeat(43)}`]
-  for (const each of forged) expect(await post(each, '\n')).toBe(410)
+  for (const each of forged) {
+    expect(await post(each, '\n')).toBe(410)
+  }
 })
 
 /** Posts a body that never ends, so the edge can respond only if it does not wait for the body. */
@@ -252,22 +267,30 @@ it('a tunnel is closed after a malformed or oversized event', async () => {
   await post(malformed.key, '{"bytes":"!"}\n')
   expect(await malformed.next(isClose)).toMatchObject({ code: 1006 })
   await expect.poll(() => post(malformed.key, '\n')).toBe(410)
-  for (let sent = 0; sent <= TUNNEL_EVENT_LENGTH_MAX; sent += TUNNEL_POST_LENGTH_MAX)
+
+  for (let sent = 0; sent <= TUNNEL_EVENT_LENGTH_MAX; sent += TUNNEL_POST_LENGTH_MAX) {
     await post(endless.key, 'x'.repeat(TUNNEL_POST_LENGTH_MAX))
+  }
+
   expect(await endless.next(isClose)).toMatchObject({ code: 1006 })
 })
 
 it('a tunnel is closed if its client stops reading, and stays open if the client keeps reading', async () => {
   const [slow, fast] = [new WebSocketPair(), new WebSocketPair()]
-  for (const pair of [slow, fast]) pair[1].accept()
+  for (const pair of [slow, fast]) {
+    pair[1].accept()
+  }
+
   new Tunnel(slow[0])
   const next = readerOf(new Tunnel(fast[0]).events)
   const closed = new Promise((resolve) => slow[1].addEventListener('close', resolve))
   const message = 'x'.repeat(TUNNELS_HELD_MAX / 32)
+
   for (let sent = 0; sent <= 32; sent++) {
     slow[1].send(message)
     fast[1].send('small')
     expect(await next(() => true)).toEqual({ socket: 0, message: 'small' })
   }
+
   await closed
 })

@@ -63,6 +63,7 @@ describe('GET /v1/turn', () => {
       { urls: 'turns:turn.example', ...login },
       { urls: ['stun:both.example', 'turn:both.example'], ...login },
     ]
+
     await deployedWith({ ICE_SERVERS: JSON.stringify(servers) }, async () => {
       const { iceServers, turn } = (await bootstrap()).body
       expect([iceServers, turn]).toEqual([[STUN, { urls: ['stun:both.example'] }], true])
@@ -95,6 +96,7 @@ describe('GET /v1/turn', () => {
       expect(said).not.toContain('north')
       expect(said).not.toContain(toBase64url(subject))
       expect((await bootstrap()).body.turn).toBe(true)
+
       // A peer always gets the same label, and other peers get other labels.
       expect((await ask(subject)).body.iceServers[1].username).toContain(`:${label}`)
       expect((await ask()).body.iceServers[1].username).not.toContain(label)
@@ -122,8 +124,10 @@ describe('GET /v1/turn', () => {
     freezeClock()
     await deployedWith(COTURN, async () => {
       const subject = someone()
-      for (let asked = 0; asked < TURN_REQUESTS_BURST; asked++)
+      for (let asked = 0; asked < TURN_REQUESTS_BURST; asked++) {
         expect((await ask(subject)).status).toBe(200)
+      }
+
       const { status, headers, body } = await ask(subject)
       expect([status, body.error.code]).toEqual([429, 'rate-limited'])
       expect(body.error.retryAfterMs).toBeGreaterThan(0)
@@ -179,6 +183,7 @@ describe('credentials from a shared secret', () => {
       [...bytes].map((byte) => byte.toString(16).padStart(2, '0')).join('')
     const text = new TextEncoder().encode('what do ya want for nothing?')
     expect(hex(await hmac('SHA-1', 'Jefe', text))).toBe('effcdf6ae5eb2fa2d27416d5f184df9c259a7c79')
+
     // Computed with Python's hmac, 2026-11-22.
     expect(
       await coturnServer(['turn:t'], 'north', new Uint8Array(32).fill(5), 1_763_769_600_999),
@@ -195,13 +200,18 @@ describe('the TURN rate limit', () => {
     const buckets = new BucketTable(2)
     const rate = { perSecond: TURN_REQUESTS_PER_SECOND, burst: TURN_REQUESTS_BURST }
     const take = (peer: string, nowMs: number) => buckets.takeOrWaitMs(peer, rate, nowMs)
-    for (let asked = 0; asked < TURN_REQUESTS_BURST; asked++) expect(take('a', 1_000)).toBe(0)
+
+    for (let asked = 0; asked < TURN_REQUESTS_BURST; asked++) {
+      expect(take('a', 1_000)).toBe(0)
+    }
+
     const waitMs = take('a', 1_000)
     expect(waitMs).toBeGreaterThan(0)
     expect(take('b', 1_000)).toBe(0)
     expect(take('a', 1_000 + waitMs - 1)).toBeGreaterThan(0)
     expect(take('a', 1_000 + waitMs)).toBe(0)
     expect(take('a', 1_000 + waitMs)).toBeGreaterThan(0)
+
     // The last request from `b` is older than the last one from `a`, so `b` is evicted first.
     expect(take('c', 1_000 + waitMs)).toBe(0)
     expect(take('a', 1_000 + waitMs)).toBeGreaterThan(0)
@@ -239,14 +249,18 @@ describe('with several TURN servers', () => {
     const firsts = Array.from({ length: 2_000 }, (_, i) => hostsFor(`peer ${i}`)[0])
     const shares = [...Map.groupBy(firsts, (host) => host).values()]
     expect(shares).toHaveLength(4)
-    for (const { length } of shares) expect(Math.abs(length - 500)).toBeLessThan(80)
+
+    for (const { length } of shares) {
+      expect(Math.abs(length - 500)).toBeLessThan(80)
+    }
   })
 
   it('removing a server does not change the order of the others', () => {
-    for (let i = 0; i < 50; i++)
+    for (let i = 0; i < 50; i++) {
       expect(hostsFor(`${i}`, urls.slice(2))).toEqual(
         hostsFor(`${i}`).filter((host) => host !== 'a.example'),
       )
+    }
   })
 
   it('URLs with the same host count as one server', () => {

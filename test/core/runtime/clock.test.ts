@@ -71,8 +71,11 @@ describe('clocks', () => {
       vi.advanceTimersByTime(HOUR_MS)
       expect(changed).not.toHaveBeenCalled()
       const awakeMs = performance.now.bind(performance)
-      if (kind === 'keeps running')
+
+      if (kind === 'keeps running') {
         vi.spyOn(performance, 'now').mockImplementation(() => awakeMs() + 60_000)
+      }
+
       shiftDate(60_000)
       vi.advanceTimersByTime(2_000)
       expect(changed).toHaveBeenCalledOnce()

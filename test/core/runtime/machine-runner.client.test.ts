@@ -15,7 +15,10 @@ class Patient {
   }
 
   receive(input: { readonly kind: 'heard' | 'wake' }, nowMs: number): readonly never[] {
-    if (input.kind === 'wake') this.wakes++
+    if (input.kind === 'wake') {
+      this.wakes++
+    }
+
     this.wakeAtMs = input.kind === 'wake' ? undefined : nowMs + this.#afterMs
     return []
   }
@@ -32,10 +35,14 @@ function hosted(afterMs: number) {
       return { atMs, cancel: () => clock.alarms.delete(id) }
     },
   })
+
   const passes = (ms: number) => {
     clock.nowMs += ms
-    for (const ring of [...clock.alarms.values()]) ring()
+    for (const ring of [...clock.alarms.values()]) {
+      ring()
+    }
   }
+
   return { clock, machine, host, passes }
 }
 
@@ -46,6 +53,7 @@ describe('the machine runner', () => {
       host.dispatch({ kind: 'heard' })
       passes(1)
     }
+
     expect(clock.set).toBeLessThanOrEqual(3)
     expect(machine.wakes).toBe(0)
     passes(498)

@@ -20,6 +20,7 @@ async function endOf(limits: Partial<CallLimits>) {
     code,
     afterMs: nowMs() - beganAtMs,
   }))
+
   await vi.runAllTimersAsync()
   expect(work.mock.calls[0]?.[0].aborted).toBe(true)
   return ending

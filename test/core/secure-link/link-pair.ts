@@ -52,7 +52,9 @@ export class Party {
   }
 
   says(path: PathName, channel: ChannelName, ...texts: readonly string[]): void {
-    for (const text of texts) this.link.transmit(path, channel, [utf8(text)])
+    for (const text of texts) {
+      this.link.transmit(path, channel, [utf8(text)])
+    }
   }
 }
 
@@ -103,6 +105,7 @@ export class Two {
     party.link?.close()
     party.paths.clear()
     party.up.clear()
+
     const peer = this.other(party)
     const { suite } = this
     party.link = new SecureLink(
@@ -154,13 +157,18 @@ export class Two {
       binding,
       sentHello: party === this.a ? this.hello : undefined,
       send: (channel, bytes) => {
-        if (party.paths.get(via) === path) this.#carry(party, via, channel, bytes)
+        if (party.paths.get(via) === path) {
+          this.#carry(party, via, channel, bytes)
+        }
       },
       giveUp: () => {
         party.givenUp++
-        for (const each of [this.a, this.b]) this.#down(each, via)
+        for (const each of [this.a, this.b]) {
+          this.#down(each, via)
+        }
       },
     }
+
     party.paths.set(via, path)
     party.link.addPath(path)
   }
@@ -172,6 +180,7 @@ export class Two {
       Uint8Array,
       Uint8Array,
     ]
+
     const up = (party: Party, ours: Uint8Array, theirs: Uint8Array) =>
       this.#up(party, 'webrtc', (role) => ({ kind: 'dtls', ...bothEnds(role, ours, theirs) }))
     up(this.a, ofA, swapped ? foreign : ofB)
@@ -181,7 +190,10 @@ export class Two {
   #down(party: Party, via: PathName): void {
     const path = party.paths.get(via)
     party.paths.delete(via)
-    if (path !== undefined) party.link.removePath(path)
+
+    if (path !== undefined) {
+      party.link.removePath(path)
+    }
   }
 
   #carry(from: Party, path: PathName, channel: ChannelName, bytes: Uint8Array): void {
@@ -191,7 +203,9 @@ export class Two {
 
   arrives({ to, path: via, channel, bytes }: Carried): void {
     const path = to.paths.get(via)
-    if (path !== undefined) to.link.receive(path, channel, bytes.slice())
+    if (path !== undefined) {
+      to.link.receive(path, channel, bytes.slice())
+    }
   }
 
   /** Waits until no message is in transit and no computation runs. */
@@ -200,10 +214,14 @@ export class Two {
       await new Promise((resolve) => setImmediate(resolve))
       const queue = this.#queue
       this.#queue = []
+
       for (const carried of queue) {
         idle = -1
         this.carried.push(carried)
-        for (const instead of this.carrier(carried)) this.arrives(instead)
+
+        for (const instead of this.carrier(carried)) {
+          this.arrives(instead)
+        }
       }
     }
   }
@@ -229,6 +247,7 @@ export class Two {
     this.a.says(path, 'control', `${word}a`)
     this.b.says(path, 'control', `${word}b`)
     await this.settles()
+
     const times = (party: Party, text: string) =>
       party.heard.filter((heard) => heard === `${path} ${text}`).length
     return times(this.b, `${word}a`) === 1 && times(this.a, `${word}b`) === 1
@@ -258,6 +277,7 @@ export function pureSuite(): Promise<Suite> {
 }
 
 export function expectUndisturbed(...parties: readonly Party[]): void {
-  for (const { name, downs, givenUp } of parties)
+  for (const { name, downs, givenUp } of parties) {
     expect({ name, downs, givenUp }).toEqual({ name, downs: 0, givenUp: 0 })
+  }
 }

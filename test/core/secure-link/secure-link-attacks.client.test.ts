@@ -16,6 +16,7 @@ async function met(): Promise<Two> {
   two = await Two.of(suite)
   await two.meet()
   expect(await two.talk()).toBe(true)
+
   return two
 }
 
@@ -24,6 +25,7 @@ async function connected(): Promise<Two> {
   two.connects()
   await two.settles()
   expect(await two.talk('webrtc')).toBe(true)
+
   return two
 }
 
@@ -37,6 +39,7 @@ async function reloaded(): Promise<Two> {
   await two.settles()
   expect(two.of('m3').length).toBe(2)
   expect(await two.talk()).toBe(true)
+
   return two
 }
 
@@ -91,7 +94,11 @@ describe('an attacker on a direct connection', () => {
     two.a.says('webrtc', 'bulk', '~2')
     await two.settles()
     two.carrier = (carried) => [carried]
-    for (const carried of kept.reverse()) two.arrives(carried)
+
+    for (const carried of kept.reverse()) {
+      two.arrives(carried)
+    }
+
     await two.settles()
     expect([two.a.givenUp, two.b.givenUp]).toEqual([0, 1])
     expect(two.b.heard).not.toContain('webrtc ~2')
@@ -102,22 +109,34 @@ describe('an attacker on a direct connection', () => {
     await connected()
     const kept: Carried[] = []
     two.carrier = (carried) => {
-      if (carried.channel !== 'bulk') return [carried]
+      if (carried.channel !== 'bulk') {
+        return [carried]
+      }
+
       kept.push(carried)
       return []
     }
-    for (const party of [two.a, two.b]) party.says('webrtc', 'bulk', '~left over')
+
+    for (const party of [two.a, two.b]) {
+      party.says('webrtc', 'bulk', '~left over')
+    }
+
     await two.settles()
     two.a.link.unanswered()
     await two.after(2_000)
     expect(await two.talk('webrtc')).toBe(true)
     two.carrier = (carried) => [carried]
-    for (const carried of kept) two.arrives(carried)
+
+    for (const carried of kept) {
+      two.arrives(carried)
+    }
+
     await two.settles()
     expect([two.a.givenUp, two.b.givenUp]).toEqual([0, 0])
     two.a.says('webrtc', 'bulk', '~new')
     await two.settles()
     expect(two.b.heard.at(-1)).toBe('webrtc ~new')
+
     // Once a record from the new session has arrived, another old record does end the connection.
     two.arrives(kept[0] as Carried)
     await two.settles()
@@ -127,14 +146,19 @@ describe('an attacker on a direct connection', () => {
   it('does no harm by dropping, swapping and repeating unordered records', async () => {
     await connected()
     two.carrier = (carried) => (carried.path === 'webrtc' ? [] : [carried])
+
     for (const text of ['~1', '~2', '~3', '~4']) {
       two.a.says('webrtc', 'gossip', text)
       await two.settles()
     }
+
     const [one, , three, four] = two.carried.filter(
       ({ channel }) => channel === 'gossip',
     ) as Carried[]
-    for (const carried of [four, one, three, one, four]) two.arrives(carried as Carried)
+    for (const carried of [four, one, three, one, four]) {
+      two.arrives(carried as Carried)
+    }
+
     await two.settles()
     expect(two.b.heard.slice(-3)).toEqual(['webrtc ~4', 'webrtc ~1', 'webrtc ~3'])
     expect(two.b.givenUp).toBe(0)
@@ -150,6 +174,7 @@ describe('a room that replays or reorders messages', () => {
     const { length } = two.carried
     const heard = two.b.heard.length + two.a.heard.length
     const before = [two.a, two.b].map(({ downs }) => downs)
+
     for (const pauseMs of [0, 5_000, 30_000]) {
       await two.after(pauseMs)
       const old = two.carried.slice(0, length)
@@ -157,10 +182,13 @@ describe('a room that replays or reorders messages', () => {
         two.arrives(carried)
         await two.settles()
       }
+
       expect(await two.talk()).toBe(true)
     }
+
     expect([two.a, two.b].map(({ downs }) => downs)).toEqual(before)
     expect(two.a.heard.length + two.b.heard.length).toBe(heard + 6)
+
     // Replayed M1 messages are answered, but those handshakes never complete.
     expect(two.of('m3').length).toBeLessThanOrEqual(1 + 12)
   })
@@ -190,6 +218,7 @@ describe('a room that replays or reorders messages', () => {
       carried,
       { ...carried, to: carried.from },
     ]
+
     await two.meet()
     expect(await two.talk()).toBe(true)
     expect(two.a.heard.length + two.b.heard.length).toBe(2)
@@ -208,7 +237,11 @@ describe('a room that replays or reorders messages', () => {
       two.a.says('relay', 'control', text)
       await two.settles()
     }
-    for (const carried of kept.reverse()) two.arrives(carried)
+
+    for (const carried of kept.reverse()) {
+      two.arrives(carried)
+    }
+
     await two.settles()
     expect(two.b.heard.slice(-30)).toEqual(texts.map((text) => `relay ${text}`).reverse())
     expectUndisturbed(two.a, two.b)
@@ -223,7 +256,11 @@ async function greeted(heard: readonly Uint8Array[] = [hello.m1]): Promise<void>
   two.hello = hello
   two.room()
   two.a.link.want()
-  for (const bytes of heard) gives(bytes)
+
+  for (const bytes of heard) {
+    gives(bytes)
+  }
+
   await two.settles()
 }
 
@@ -265,11 +302,13 @@ describe('a hello that is sent with the join', () => {
   it('has no effect when the room repeats it later', async () => {
     two = await Two.of(suite)
     await greeted()
+
     for (const pauseMs of [0, 5_000, 60_000]) {
       await two.after(pauseMs)
       gives(hello.m1)
       expect(await two.talk()).toBe(true)
     }
+
     expect(two.of('m3').length).toBe(1)
     expectUndisturbed(two.a, two.b)
   })
@@ -324,11 +363,18 @@ describe('a relay that drops the last handshake message, and is then replaced', 
     two.carrier = (carried) => (carried.kind === 'm3' ? [] : [carried])
     two.b.link.unanswered()
     await two.after(100)
-    if (renews) two.b.link.unanswered()
+
+    if (renews) {
+      two.b.link.unanswered()
+    }
+
     two.carrier = (carried) => [carried]
     two.room()
     let waited = 0
-    for (await two.after(100); waited < 10 && !(await two.talk()); waited++) await two.after(1_000)
+    for (await two.after(100); waited < 10 && !(await two.talk()); waited++) {
+      await two.after(1_000)
+    }
+
     expect(waited).toBe(seconds)
   })
 })

@@ -26,6 +26,7 @@ async function met(): Promise<Two> {
   two = await Two.of(suite)
   await two.meet()
   expect(await two.talk()).toBe(true)
+
   return two
 }
 
@@ -39,6 +40,7 @@ describe('a flood', () => {
       session: new Uint8Array(16).fill(HONEST.lives[who]),
     })
     const answered = two.of('m2').length
+
     for (let i = 0; i < 20; i++) {
       const { m1 } = await Initiator.start(suite, {
         identity: await identityOf(suite, 9),
@@ -51,10 +53,12 @@ describe('a flood', () => {
           responder: place(1),
         },
       })
+
       const [like] = two.of('m1')
       two.arrives({ ...(like as Carried), bytes: m1 })
       await two.settles()
     }
+
     expect(two.of('m2').length).toBe(answered + 5)
     expect(two.b.drops.filter((reason) => reason === 'rate-limited').length).toBe(15)
     expect(await two.talk()).toBe(true)
@@ -74,6 +78,7 @@ describe('a flood', () => {
           ? [...Array.from({ length: 500 }, () => ({ ...carried, bytes: junk })), carried]
           : [carried]
       await two.meet()
+
       // The buffered junk records were dropped as soon as the keys were ready.
       expect(two.a.drops.filter((reason) => reason === 'stale').length).toBe(500 - most)
       expect(two.a.drops.length).toBe(500)
@@ -91,7 +96,11 @@ describe('a flood', () => {
       channel: 'control',
       kind: 'record',
     } as const
-    for (let i = 0; i < 100; i++) two.arrives({ ...like, bytes: new Uint8Array(100) })
+
+    for (let i = 0; i < 100; i++) {
+      two.arrives({ ...like, bytes: new Uint8Array(100) })
+    }
+
     expect(two.b.drops.length).toBe(100)
   })
 })
@@ -104,7 +113,11 @@ describe('a flipped bit', () => {
   function flipped(bytes: Uint8Array): Uint8Array[] {
     const step = Math.max(1, Math.floor(bytes.length / 24))
     const places = new Set([0, 1, 2, 3, 4, 5, 6, 7, 8, bytes.length - 17, bytes.length - 1])
-    for (let at = 0; at < bytes.length; at += step) places.add(at)
+
+    for (let at = 0; at < bytes.length; at += step) {
+      places.add(at)
+    }
+
     return [...places]
       .filter((at) => at >= 0 && at < bytes.length)
       .map((at) => {
@@ -118,20 +131,26 @@ describe('a flipped bit', () => {
   async function spoils(kind: Kind): Promise<void> {
     const kept: Carried[] = []
     two.carrier = (carried) => {
-      if (carried.kind !== kind || kept.length > 0) return [carried]
+      if (carried.kind !== kind || kept.length > 0) {
+        return [carried]
+      }
+
       kept.push(carried)
       return []
     }
+
     await two.settles()
     const [right] = kept as [Carried]
     for (const bytes of flipped(right.bytes)) {
       two.arrives({ ...right, bytes })
       await two.settles()
     }
+
     const drops = two.a.drops.length + two.b.drops.length
     expect(drops).toBeGreaterThan(20)
     two.arrives(right)
     await two.settles()
+
     // The damaged copies must not make the real message look like a duplicate. A copy that looked
     // like a record was waiting for keys, and may be dropped now.
     expect(two.a.drops.length + two.b.drops.length - drops).toBeLessThanOrEqual(1)
@@ -145,8 +164,12 @@ describe('a flipped bit', () => {
       two.a.link.want()
       await spoils(kind)
       expect(await two.talk()).toBe(true)
+
       // Each corrupted M1 is answered, but the initiator cannot decrypt the answer.
-      if (kind !== 'm1') expect(two.of('m2').length).toBe(1)
+      if (kind !== 'm1') {
+        expect(two.of('m2').length).toBe(1)
+      }
+
       expect([two.of('m1').length, two.of('m3').length]).toEqual([1, 1])
       expect(two.a.heard.length + two.b.heard.length).toBe(2)
       expectUndisturbed(two.a, two.b)

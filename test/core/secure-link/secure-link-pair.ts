@@ -46,6 +46,7 @@ export async function securePair(): Promise<[End, End]> {
       },
     )
   }
+
   return [first, second]
 }
 
@@ -71,6 +72,7 @@ export function meet(ends: readonly [End, End]): void {
       },
       giveUp: () => {},
     }
+
     end.path = path
     end.link.addPath(path)
   }

@@ -17,7 +17,10 @@ const open: End[] = []
 afterEach(() => {
   vi.useRealTimers()
   vi.restoreAllMocks()
-  for (const { link } of open.splice(0)) link.close()
+
+  for (const { link } of open.splice(0)) {
+    link.close()
+  }
 })
 
 async function connected(): Promise<{ alice: End; bob: End }> {
@@ -27,6 +30,7 @@ async function connected(): Promise<{ alice: End; bob: End }> {
   meet(ends)
   alice.link.want()
   await expect.poll(() => [alice.up, bob.up]).toEqual([1, 1])
+
   return { alice, bob }
 }
 
@@ -42,7 +46,10 @@ describe('link encryption', () => {
     const { alice, bob } = await connected()
     const rubbish = new Uint8Array(24)
     const fit = Math.floor(OPENING_BYTES_MAX / (rubbish.length + OPENING_OVERHEAD_BYTES))
-    for (let i = 0; i < fit + 100; i++) bob.link.receive(bob.path as Path, 'control', rubbish)
+    for (let i = 0; i < fit + 100; i++) {
+      bob.link.receive(bob.path as Path, 'control', rubbish)
+    }
+
     // A message of the handshake may still be in the queue.
     expect(bob.drops.length - 100).toBeOneOf([0, 1, 2])
     expect(new Set(bob.drops)).toEqual(new Set(['over-window']))
@@ -62,6 +69,7 @@ describe('link encryption', () => {
     await vi.advanceTimersByTimeAsync(STEP_MS)
     alice.link.transmit('relay', 'control', [frame('two')])
     await expect.poll(() => bob.frames.length).toBe(2)
+
     // Alice, the sender, erases her old keys as soon as she moves to new ones. Bob retains his for
     // a while, to decrypt late records.
     const erased = vi.spyOn(EpochKeys.prototype, 'erase')

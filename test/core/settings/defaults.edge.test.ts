@@ -20,24 +20,30 @@ async function errorOf(settings: object, path: string, method = 'GET') {
   const body = (await response.json().catch(() => ({}))) as {
     error?: { code: string; message: string }
   }
+
   return body.error
 }
 
 it('every route refuses a network that is not listed, and names the configuration line to add', async () => {
-  for (const { at, method, path } of routes)
+  for (const { at, method, path } of routes) {
     expect(await errorOf({ NETWORKS: '' }, `${path}?network=invented`, method), at).toEqual({
       code: 'network-denied',
       message: expect.stringContaining('NETWORKS = "invented"'),
     })
+  }
 })
 
 it('the edge serves the `default` network, the networks listed in NETWORKS, and those that match a listed prefix', async () => {
   const codeOf = async (network: string) =>
     (await errorOf({ NETWORKS: 'staging, team-*' }, `/v1/bootstrap?network=${network}`))?.code
-  for (const network of ['default', 'staging', 'team-1'])
+
+  for (const network of ['default', 'staging', 'team-1']) {
     expect(await codeOf(network)).toBeUndefined()
-  for (const network of ['staging2', 'team', 'my-team-1'])
+  }
+
+  for (const network of ['staging2', 'team', 'my-team-1']) {
     expect(await codeOf(network)).toBe('network-denied')
+  }
 })
 
 it('a request that names several networks is refused if any of them is missing from NETWORKS', async () => {
@@ -53,10 +59,13 @@ it('FEATURES disables exactly the routes of the optional features that it does n
       errorOf({ FEATURES, NETWORKS: '' }, `${path}?network=x`, method)
     const others = Object.keys(OPTIONAL_FEATURES).filter((name) => name !== feature)
     const error = await ask(others.join())
+
     if (feature in OPTIONAL_FEATURES) {
       expect(error?.message, at).toContain(`FEATURES = "${feature}"`)
       expect((await ask(feature))?.code, at).toBe('network-denied')
-    } else expect((await ask(''))?.code, at).toBe('network-denied')
+    } else {
+      expect((await ask(''))?.code, at).toBe('network-denied')
+    }
   }
 })
 
@@ -82,8 +91,10 @@ it('a local edge with NETWORK_VIEW=open shows its metrics to local pages, but no
       ADMIN_TOKEN: 'A'.repeat(43),
       EDGE_ORIGINS: 'https://edge.org',
     }
+
     return (await askWith(settings, `${edge}/metrics`, { headers: { Origin } })).status
   }
+
   expect(await statusOf('http://localhost:8787', 'http://localhost:5173')).toBe(200)
   expect(await statusOf('http://localhost:8787', 'http://192.168.1.7:5173')).toBe(200)
   expect(await statusOf('http://localhost:8787', 'https://stranger.org')).toBe(401)

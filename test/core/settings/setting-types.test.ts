@@ -24,12 +24,16 @@ describe('setting types', () => {
     expect([undefined, '', 0, '0', '9', 7].map((given) => setting.read('MANY', given))).toEqual([
       5, 5, 0, 0, 9, 7,
     ])
-    for (const wrong of ['10', -1, '1.5', 'many', ' ', 'NaN'])
-      if (wrong === ' ') expect(setting.read('MANY', wrong)).toBe(0)
-      else
+
+    for (const wrong of ['10', -1, '1.5', 'many', ' ', 'NaN']) {
+      if (wrong === ' ') {
+        expect(setting.read('MANY', wrong)).toBe(0)
+      } else {
         expect(() => setting.read('MANY', wrong)).toThrow(
           new RangeError(`MANY must be a whole number from 0 to 9, not ${wrong}`),
         )
+      }
+    }
   })
 
   it('a choice setting accepts only its listed words', () => {
@@ -39,10 +43,12 @@ describe('setting types', () => {
       'admin',
       'open',
     ])
-    for (const wrong of ['Open', 'toString', 'both'])
+
+    for (const wrong of ['Open', 'toString', 'both']) {
       expect(() => setting.read('VIEW', wrong)).toThrow(
         new RangeError(`VIEW must be one of admin, open, not ${wrong}`),
       )
+    }
   })
 
   it('a text setting applies its parser to both the configured value and the default', () => {
@@ -66,9 +72,13 @@ describe('setting types', () => {
 
   it('a secret setting has its own parser, which does not show the value', () => {
     const setting = secret('of passes', (name, given) => {
-      if (given === '') throw new RangeError(`${name} is not set`)
+      if (given === '') {
+        throw new RangeError(`${name} is not set`)
+      }
+
       return given
     })
+
     expect(setting.isSecret).toBe(true)
     expect(setting.read('SECRET', 'abc')).toBe('abc')
     expect(() => setting.read('SECRET', undefined)).toThrow('SECRET is not set')
@@ -80,17 +90,24 @@ describe('lists', () => {
     const only = parseAllowed('DE, FR', isCountry)
     const except = parseAllowed('!DE,!FR', isCountry)
     const any = parseAllowed(' ', isCountry)
-    if (only === undefined || except === undefined || any === undefined)
+    if (only === undefined || except === undefined || any === undefined) {
       throw new Error('all three lists should have been parsed')
+    }
+
     const names = ['DE', 'US', undefined]
     expect(names.map((name) => isAllowed(only, name))).toEqual([true, false, false])
     expect(names.map((name) => isAllowed(except, name))).toEqual([false, true, true])
     expect(names.map((name) => isAllowed(any, name))).toEqual([true, true, true])
-    for (const wrong of ['DE,!FR', 'de', 'Germany', '!!DE', '!'])
+
+    for (const wrong of ['DE,!FR', 'de', 'Germany', '!!DE', '!']) {
       expect(parseAllowed(wrong, isCountry)).toBeUndefined()
+    }
+
     expect(parseAllowed('!64496,!13335', isAsn)?.names).toEqual(new Set(['64496', '13335']))
-    for (const wrong of ['AS64496', '0', '-1', '1e3'])
+
+    for (const wrong of ['AS64496', '0', '-1', '1e3']) {
       expect(parseAllowed(wrong, isAsn)).toBeUndefined()
+    }
   })
 
   it('a list of origins accepts origins only in the form that browsers send', () => {
@@ -100,8 +117,10 @@ describe('lists', () => {
       'http://[::1]:8080',
       'https://a_b.c',
       'https://a.b:80',
-    ])
+    ]) {
       expect(isOrigin(good), good).toBe(true)
+    }
+
     for (const bad of [
       'https://app.example/',
       'app.example',
@@ -114,8 +133,10 @@ describe('lists', () => {
       'https://app.example:443',
       'http://app.example:80',
       'https://app.example:65536',
-    ])
+    ]) {
       expect(isOrigin(bad), bad).toBe(false)
+    }
+
     expect(parseOrigins('https://a.example, https://b.example')).toEqual(
       new Set(['https://a.example', 'https://b.example']),
     )
@@ -134,7 +155,8 @@ describe('lists', () => {
       [null],
       ['https://a.example'],
       { url: 'https://a.example' },
-    ])
+    ]) {
       expect(parseEdges(wrong)).toBeUndefined()
+    }
   })
 })

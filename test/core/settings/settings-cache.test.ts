@@ -24,10 +24,18 @@ it('the settings cache parses settings once, and again when one of them changes'
 
 it('the settings cache throws on every read of invalid settings, instead of returning the last valid value', () => {
   const rules = memoized<Given, number>(['many'], ({ many = '5' }) => {
-    if (Number.isNaN(Number(many))) throw new RangeError('many must be a number')
+    if (Number.isNaN(Number(many))) {
+      throw new RangeError('many must be a number')
+    }
+
     return Number(many)
   })
+
   expect(rules({})).toBe(5)
-  for (let n = 0; n < 2; n++) expect(() => rules({ many: 'x' })).toThrow('many must be')
+
+  for (let n = 0; n < 2; n++) {
+    expect(() => rules({ many: 'x' })).toThrow('many must be')
+  }
+
   expect(rules({})).toBe(5)
 })

@@ -50,13 +50,17 @@ export class Conversation {
    * member is not in the room.
    */
   async take(step: Step): Promise<boolean> {
-    if (step.does === 'join' || step.does === 'resume')
+    if (step.does === 'join' || step.does === 'resume') {
       await this.#join(step.who, step.does === 'join', step.says)
-    else {
+    } else {
       const socket = this.#present[step.who]
-      if (socket === undefined) return false
+      if (socket === undefined) {
+        return false
+      }
+
       await this.#says(socket, step)
     }
+
     // Waits for the acting member first, because by then the room has sent the step's effects to
     // the other members.
     await this.#present[step.who]?.settled()
@@ -73,7 +77,10 @@ export class Conversation {
   }
 
   async #join(who: number, afresh: boolean, says: number): Promise<void> {
-    if (afresh || this.#sessions[who] === 0) this.#sessions[who] = this.#sessions[who]! + 1
+    if (afresh || this.#sessions[who] === 0) {
+      this.#sessions[who] = this.#sessions[who]! + 1
+    }
+
     const secret = secretOf(who, this.#sessions[who]!)
     const before = this.#present[who]
     const socket = await RoomSocket.join(this.room, peerOf(who), {
@@ -83,9 +90,13 @@ export class Conversation {
     this.sockets.push(socket)
     this.#present[who] = socket
     this.#addresses[who] = (await socket.welcomed()).address
+
     // A reloaded page closes its old socket. If a session reconnects, the room closes the old
     // socket.
-    if (afresh) before?.close()
+    if (afresh) {
+      before?.close()
+    }
+
     await before?.closing()
   }
 
@@ -93,16 +104,22 @@ export class Conversation {
     switch (step.does) {
       case 'bytes':
         return socket.sendBytes(Uint8Array.from(step.bytes))
+
       case 'text':
         return socket.sendBytes('not a ping')
+
       case 'close':
         socket.close(step.code)
         await socket.closing()
         this.#present[step.who] = undefined
         return
+
       case 'send': {
         const [first, ...more] = step.frames.map((frame) => this.#frameOf(frame))
-        if (first === undefined) return
+        if (first === undefined) {
+          return
+        }
+
         socket.send(
           more.length === 0 ? first : { kind: 'batch', frames: [first, ...more].map(encode) },
         )
@@ -119,16 +136,20 @@ export class Conversation {
           address: this.#addresses[step.to]!,
           payload: new Uint8Array(step.bytes).fill(step.to),
         }
+
       case 'broadcast':
         return { kind: 'broadcast', address: 0, payload: new Uint8Array(step.bytes).fill(7) }
+
       case 'metadata':
         return {
           kind: 'metadata',
           address: 0,
           metadata: new Uint8Array(step.bytes).fill(step.bytes),
         }
+
       case 'sweep':
         return { kind: 'sweep' }
+
       case 'drained':
         return { kind: 'drained', bytes: 1_000 }
     }

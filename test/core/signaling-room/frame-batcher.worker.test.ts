@@ -9,6 +9,7 @@ function newMember() {
   const received: Uint8Array[] = []
   const socket = { readyState: 1, send: (message: Uint8Array) => received.push(message) }
   const connection = { socket, queue: [], unreadBytes: 0 } as unknown as Connection
+
   return { connection, received }
 }
 
@@ -40,6 +41,7 @@ it('sends a large room’s frames in rounds, but holds back no frame for a singl
     batcher.sendAll(undefined, frame, false)
     batcher.end()
   }
+
   batcher.begin(1_060)
   batcher.send(ada.connection, forAda!)
   batcher.end()

@@ -43,11 +43,18 @@ class Honest {
   /** Records the messages received from one honest member, and discards all other frames. */
   reads(from: number): void {
     const { frames, bytesRead } = this.socket
-    for (const frame of frames)
-      if ((frame.kind === 'relay' || frame.kind === 'broadcast') && frame.address === from)
+    for (const frame of frames) {
+      if ((frame.kind === 'relay' || frame.kind === 'broadcast') && frame.address === from) {
         this.said.push(frame.payload)
+      }
+    }
+
     frames.length = 0
-    if (bytesRead - this.#reported < READ_REPORT_BYTES) return
+
+    if (bytesRead - this.#reported < READ_REPORT_BYTES) {
+      return
+    }
+
     this.socket.send({ kind: 'drained', bytes: bytesRead - this.#reported })
     this.#reported = bytesRead
   }
@@ -67,20 +74,27 @@ async function attack(
   const random = new Random(`${SEED} ${room}`)
   const watch = await watched(room)
   const sockets: RoomSocket[] = []
+
   for (let i = 0; i < 3; i++) {
     const socket = await RoomSocket.join(room, newPeer())
     await socket.welcomed()
     sockets.push(socket)
   }
+
   const [alice, bob, carol] = sockets.map((socket) => new Honest(socket)) as [
     Honest,
     Honest,
     Honest,
   ]
+
   const from = alice.socket.view.address!
   const attackers = Array.from({ length: ATTACKERS }, (_, i) => new Hostile(room, random.fork(i)))
-  for (const attacker of attackers)
-    for (const { view } of sockets) attacker.targets.push(view.address!)
+  for (const attacker of attackers) {
+    for (const { view } of sockets) {
+      attacker.targets.push(view.address!)
+    }
+  }
+
   for (let round = 0; round < rounds; round++) {
     const attacks = attackers.map((attacker) => attacker.attacks(ROUND, comesBack / 100))
     alice.socket.send({
@@ -88,19 +102,30 @@ async function attack(
       address: bob.socket.view.address!,
       payload: utf8(`to bob ${round}`),
     })
+
     alice.socket.send({ kind: 'broadcast', address: 0, payload: utf8(`to all ${round}`) })
     await Promise.all(attacks)
+
     for (const { socket } of [alice, bob, carol]) {
       socket.sendBytes('ping')
       await socket.settled()
     }
-    for (const honest of [alice, bob, carol]) honest.reads(from)
+
+    for (const honest of [alice, bob, carol]) {
+      honest.reads(from)
+    }
+
     afterRound()
   }
+
   const numbers = Array.from({ length: rounds }, (_, round) => round)
   expect(bob.said).toEqual(numbers.flatMap((n) => [utf8(`to bob ${n}`), utf8(`to all ${n}`)]))
   expect(carol.said).toEqual(numbers.map((n) => utf8(`to all ${n}`)))
-  for (const socket of sockets) expect(socket.closed).toBeUndefined()
+
+  for (const socket of sockets) {
+    expect(socket.closed).toBeUndefined()
+  }
+
   expect(watch.thrown).toEqual([])
   return { attackers, handled: watch.handled, drops: await dropsOf(room) }
 }
@@ -137,6 +162,7 @@ async function watched(room: string): Promise<Watch> {
       }
     }
   })
+
   return watch
 }
 
@@ -155,8 +181,10 @@ it(
       const { attackers, handled, drops } = await attack('unlimited', 6_000 * TIMES, 10)
       expect(handled).toBeGreaterThan(4_500 * TIMES)
       expect(attackers.reduce((sum, { frames }) => sum + frames, 0)).toBeGreaterThan(15_000 * TIMES)
-      for (const reason of ['malformed', 'unexpected', 'too-large', 'no-such-member'] as const)
+
+      for (const reason of ['malformed', 'unexpected', 'too-large', 'no-such-member'] as const) {
         expect(drops[reason]).toBeGreaterThan(30)
+      }
     })
   },
   TIMEOUT_MS * TIMES,
@@ -177,7 +205,10 @@ it(
         vi.setSystemTime(Date.now() + ROUND_MS),
       )
       expect(drops['rate-limited']).toBeGreaterThan(400)
-      for (const { closed } of attackers) expect(closed).toBeGreaterThan(0)
+
+      for (const { closed } of attackers) {
+        expect(closed).toBeGreaterThan(0)
+      }
     } finally {
       vi.useRealTimers()
     }

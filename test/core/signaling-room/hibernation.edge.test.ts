@@ -16,8 +16,11 @@ async function run(room: string, steps: readonly Step[], evict: boolean): Promis
   const conversation = new Conversation(room)
   for (const step of steps) {
     const happened = await conversation.take(step)
-    if (evict && happened) await evictDurableObject(roomObject(room))
+    if (evict && happened) {
+      await evictDurableObject(roomObject(room))
+    }
   }
+
   return conversation
 }
 
@@ -109,6 +112,7 @@ describe('hibernation', () => {
       const heard = awake
         .observed()
         .flatMap((socket) => socket.heard.map((line) => line.split(' ')[0]))
+
       // Checks that the script produces every kind of frame listed here.
       for (const kind of [
         'welcome',
@@ -121,8 +125,9 @@ describe('hibernation', () => {
         'broadcast',
         'undeliverable',
         'refusal',
-      ])
+      ]) {
         expect(heard).toContain(kind)
+      }
     })
   })
 
@@ -171,6 +176,7 @@ describe('hibernation', () => {
       await RoomSocket.join(room),
       await RoomSocket.join(room),
     ]
+
     await carol.welcomed()
     await allSettled([alice, bob])
     const { logId, position, address = 0 } = bob.view
@@ -198,6 +204,7 @@ describe('hibernation', () => {
 
   it('does not reset the rate limit', async () => {
     freezeClock()
+
     // The burst allowance is eight messages, which is exactly what one round sends. A refusal
     // therefore proves that the room remembers the earlier rounds.
     await deployedWith({ ROOM_TOKENS_PER_SECOND: 4 }, async () => {
@@ -205,11 +212,16 @@ describe('hibernation', () => {
       await alice.welcomed()
       const bob = await RoomSocket.join('spender')
       const { address } = await bob.welcomed()
+
       for (let round = 0; round < 5; round++) {
-        for (let i = 0; i < 8; i++) alice.send({ kind: 'relay', address, payload: utf8('x') })
+        for (let i = 0; i < 8; i++) {
+          alice.send({ kind: 'relay', address, payload: utf8('x') })
+        }
+
         await bob.settled()
         await evictDurableObject(roomObject('spender'))
       }
+
       expect(await alice.next('refusal')).toMatchObject({ code: 'rate-limited' })
     })
   })
@@ -225,16 +237,19 @@ describe('hibernation', () => {
   it('does not bring back former members or replaced sockets', async () => {
     const alice = await RoomSocket.join('ghosts')
     await alice.welcomed()
+
     for (let round = 0; round < 10; round++) {
       const bob = await RoomSocket.join('ghosts', newPeer())
       await bob.welcomed()
       const again = await RoomSocket.join('ghosts', bob.peer, { secret: bob.secret })
       await again.welcomed()
       again.close()
+
       // Evicts the room at once, perhaps before the closing handshakes end.
       await evictDurableObject(roomObject('ghosts'))
       await again.closing()
     }
+
     await allSettled([alice])
     expect(alice.view.members.size).toBe(0)
     const carol = await RoomSocket.join('ghosts')
@@ -251,6 +266,7 @@ describe('a busy room', () => {
         tables: state.storage.sql.exec('SELECT name FROM sqlite_master').toArray(),
         alarm: await state.storage.getAlarm(),
       }))
+
     const untouched = await stored('nobody was ever here')
     await deployedWith(UNLIMITED, () => run('busy', SCRIPT, true))
     expect(await stored('busy')).toEqual(untouched)

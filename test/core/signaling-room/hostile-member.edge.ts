@@ -41,7 +41,10 @@ export class Hostile {
 
   /** Sends the given number of messages, and waits until the room has processed them. */
   async attacks(messages: number, comesBack: number): Promise<void> {
-    if (this.#socket === undefined) await this.#connect()
+    if (this.#socket === undefined) {
+      await this.#connect()
+    }
+
     for (let i = 0; i < messages; i++) {
       const message = this.#message()
       try {
@@ -50,10 +53,15 @@ export class Hostile {
         break // The room closed the socket. The next attack opens another.
       }
     }
+
     await this.#echo()
+
     // Sometimes connects again while the old socket is open, with the same session or a new one.
     if (this.#random.chance(comesBack)) {
-      if (this.#random.chance(0.5)) this.#session = this.#random.bytes(16)
+      if (this.#random.chance(0.5)) {
+        this.#session = this.#random.bytes(16)
+      }
+
       await this.#connect()
     }
   }
@@ -61,14 +69,25 @@ export class Hostile {
   #message(): Uint8Array | string {
     const random = this.#random
     this.frames++
+
     const roll = random.below(100)
-    if (roll < 1)
+    if (roll < 1) {
       return random.pick(['', 'ping ', 'PING', '\u0000', 'x'.repeat(random.below(5_000))])
-    if (roll < 2) return random.bytes(random.below(300))
+    }
+
+    if (roll < 2) {
+      return random.bytes(random.below(300))
+    }
+
     // Oversized frames are generated rarely, because they mostly just exercise byte copying.
-    if (roll < 3 && random.chance(0.1))
+    if (roll < 3 && random.chance(0.1)) {
       return mutated(random, new Uint8Array(65_000 + random.below(2_000)).fill(random.pick(TYPES)))
-    if (roll < 35) return this.#batch()
+    }
+
+    if (roll < 35) {
+      return this.#batch()
+    }
+
     const frame = encode(this.#frame())
     return random.chance(0.2) ? frame : mutated(random, frame)
   }
@@ -79,6 +98,7 @@ export class Hostile {
       random.chance(0.5) ? encode(this.#frame()) : mutated(random, encode(this.#frame())),
     )
     this.frames += Math.max(0, frames.length - 1)
+
     const batch = encode({ kind: 'batch', frames })
     return random.chance(0.5) ? batch : mutated(random, batch)
   }
@@ -98,6 +118,7 @@ export class Hostile {
       credentials: small,
       metadata: small,
     }
+
     return random.pick<() => Frame>([
       () => ({ kind: 'relay', address, payload: small }),
       () => ({ kind: 'signal', address, payload: small }),
@@ -140,18 +161,28 @@ export class Hostile {
       hello,
       metadata,
     } as const
+
     const { webSocket } = await upgrade(`/v1/rooms/${this.#room}`, await offerOf(join))
-    if (webSocket === null) throw new Error('the edge did not open a socket')
+    if (webSocket === null) {
+      throw new Error('the edge did not open a socket')
+    }
+
     this.#socket = webSocket
     this.#welcomed = false
     webSocket.addEventListener('message', ({ data }) => this.#hear(data))
     webSocket.addEventListener('close', () => {
       this.closed++
+
       // The blacklist may soon ban this peer, so it returns as a new one.
       this.#peer = this.#random.bytes(32)
-      if (this.#socket === webSocket) this.#socket = undefined
+
+      if (this.#socket === webSocket) {
+        this.#socket = undefined
+      }
+
       this.#changed()
     })
+
     Object.assign(webSocket, { binaryType: 'arraybuffer' })
     webSocket.accept()
   }
@@ -162,9 +193,16 @@ export class Hostile {
       this.#changed()
       return
     }
-    if (this.#welcomed) return
+
+    if (this.#welcomed) {
+      return
+    }
+
     for (const frame of framesOf(new Uint8Array(data))) {
-      if (frame[0] !== FRAME.welcome) continue
+      if (frame[0] !== FRAME.welcome) {
+        continue
+      }
+
       this.#welcomed = true
       this.#address = new DataView(frame.buffer, frame.byteOffset).getUint32(3)
     }
@@ -177,6 +215,7 @@ export class Hostile {
     } catch {
       return
     }
+
     while (this.#socket !== undefined && this.#echoes < wanted) {
       await new Promise<void>((resolve) => {
         this.#changed = resolve

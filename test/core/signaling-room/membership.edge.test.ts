@@ -18,6 +18,7 @@ describe('a reconnecting peer', () => {
         'CF-Connecting-IP': '203.0.113.77',
         'Sec-WebSocket-Protocol': (await offerOf(join)).join(', '),
       }
+
       return RoomSocket.of(
         await askWith({}, 'https://edge.example/v1/rooms/held', { headers }),
         join,
@@ -50,6 +51,7 @@ describe('a reconnecting peer', () => {
       resumed: true,
       roster: [{ peer: alice.peer }],
     })
+
     expect((await refusedFor(before)).closed).toMatchObject({ code: 4006, reason: 'superseded' })
     await allSettled([alice, bob])
     expect(alice.frames.map(({ kind }) => kind)).toEqual([
@@ -58,6 +60,7 @@ describe('a reconnecting peer', () => {
       'joined',
       'returned',
     ])
+
     alice.send({ kind: 'relay', address, payload: utf8('hello again') })
     expect((await bob.next('relay')).payload).toEqual(utf8('hello again'))
   })
@@ -91,8 +94,11 @@ describe('a reconnecting peer', () => {
     })
     await allSettled([alice, first, second])
     expect(alice.view.members.size).toBe(2)
-    for (const to of [address, after.address])
+
+    for (const to of [address, after.address]) {
       alice.send({ kind: 'relay', address: to, payload: utf8(`${to}`) })
+    }
+
     expect((await first.next('relay')).payload).toEqual(utf8(`${address}`))
     expect((await second.next('relay')).payload).toEqual(utf8(`${after.address}`))
   })
@@ -113,6 +119,7 @@ describe('a reconnecting peer', () => {
       address,
       reason: 'gone',
     })
+
     alice.send({ kind: 'relay', address: after.address, payload: utf8('for carol') })
     expect((await carol.next('relay')).payload).toEqual(utf8('for carol'))
   })
@@ -132,6 +139,7 @@ describe('a reconnecting peer', () => {
         ),
       ),
     )
+
     expect(refused.filter(Boolean).length).toBe(4)
     expect(tabs[refused.indexOf(true)]?.closed).toMatchObject({ reason: 'room-full' })
     await alice.settled()
@@ -145,7 +153,11 @@ describe('a reconnecting peer', () => {
     await before.welcomed()
     const address = alice.view.address!
     const joining = RoomSocket.join('late words', before.peer, { secret: before.secret })
-    for (let i = 0; i < 20; i++) before.send({ kind: 'relay', address, payload: utf8('late') })
+
+    for (let i = 0; i < 20; i++) {
+      before.send({ kind: 'relay', address, payload: utf8('late') })
+    }
+
     const bob = await joining
     await bob.welcomed()
     expect(await before.closing()).toMatchObject({ reason: 'superseded' })
@@ -160,11 +172,13 @@ describe('a peer’s connection', () => {
     await alice.welcomed()
     const { address } = await bob.welcomed()
     const mallory = newPeer()
+
     for (const secret of [await bob.session, bob.secret]) {
       const thief = await RoomSocket.join('taken', mallory, { secret })
       expect(await thief.welcomed()).toMatchObject({ resumed: false })
       expect(await thief.session).not.toEqual(await bob.session)
     }
+
     alice.send({ kind: 'relay', address, payload: utf8('for bob') })
     expect((await bob.next('relay')).payload).toEqual(utf8('for bob'))
     expect(bob.closed).toBeUndefined()
@@ -226,8 +240,10 @@ describe('a member that stops pinging', () => {
         await alice.nextText()
         alice.send({ kind: 'sweep' })
         await alice.settled()
+
         return alice.frames.some(({ kind }) => kind === 'reconnecting')
       }
+
       expect(await isLostAfter(PRESENCE_TIMEOUT_MS - 1)).toBe(false)
       expect(await isLostAfter(2)).toBe(true)
 

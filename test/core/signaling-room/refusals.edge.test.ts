@@ -41,6 +41,7 @@ async function pair(room: string): Promise<[RoomSocket, RoomSocket]> {
   await alice.welcomed()
   const bob = await RoomSocket.join(room)
   await bob.welcomed()
+
   return [alice, bob]
 }
 
@@ -75,6 +76,7 @@ describe('refused upgrades', () => {
     'an upgrade %s is refused with a reason that a browser can read',
     async (_, path, offered, code) => {
       const response = await upgrade(path, offered)
+
       // A browser fails the connection if the response names no subprotocol, or names one that the
       // browser did not offer.
       const answered = response.headers.get('Sec-WebSocket-Protocol')
@@ -179,6 +181,7 @@ describe('refused frames', () => {
       address: bob.view.address!,
       payload: new Uint8Array(MESSAGE_BYTES_MAX - 5),
     })
+
     expect((await bob.next('relay')).payload.length).toBe(MESSAGE_BYTES_MAX - 5)
   })
 
@@ -186,7 +189,11 @@ describe('refused frames', () => {
     await deployedWith(FEW_TOKENS, async () => {
       const [alice, bob] = await pair('rate')
       const relay = { kind: 'relay', address: bob.view.address!, payload: utf8('much') } as const
-      for (let i = 0; i < 100; i++) alice.send(relay)
+
+      for (let i = 0; i < 100; i++) {
+        alice.send(relay)
+      }
+
       const { code, retryAfterMs } = await alice.next('refusal')
       expect(code).toBe('rate-limited')
       expect(retryAfterMs).toBeGreaterThan(0)
@@ -202,7 +209,11 @@ describe('a member that ignores refusals', () => {
     await deployedWith(FEW_TOKENS, async () => {
       const [alice, bob] = await pair('flood')
       const { address } = bob.view
-      for (let i = 0; i < 3 * REFUSALS_BURST; i++) bob.sendBytes(Uint8Array.of(0xee))
+
+      for (let i = 0; i < 3 * REFUSALS_BURST; i++) {
+        bob.sendBytes(Uint8Array.of(0xee))
+      }
+
       expect(await bob.closing()).toEqual(fatal('flooding').closed)
       expect(bob.frames.at(-1)).toMatchObject({ kind: 'refusal', code: 'flooding' })
       expect(await alice.next('reconnecting')).toMatchObject({ address })

@@ -20,6 +20,7 @@ async function together(room: string, count: number): Promise<RoomSocket[]> {
     await member.welcomed()
     members.push(member)
   }
+
   return members
 }
 
@@ -58,6 +59,7 @@ describe('a room', () => {
         payload: utf8('hello'),
       })
     }
+
     await allSettled([alice, bob, carol])
     expect(carol.frames.some(({ kind }) => kind === 'relay' || kind === 'signal')).toBe(false)
   })
@@ -71,6 +73,7 @@ describe('a room', () => {
       address,
       metadata: utf8('away'),
     })
+
     const carol = await RoomSocket.join('metadata')
     const { roster } = await carol.welcomed()
     expect(roster.find((member) => member.address === address)?.metadata).toEqual(utf8('away'))
@@ -80,11 +83,15 @@ describe('a room', () => {
     const [alice, bob] = (await together('order', 2)) as [RoomSocket, RoomSocket]
     const address = bob.view.address!
     const relay = (n: number) => ({ kind: 'relay', address, payload: utf8(`${n}`) }) as const
+
     for (let n = 0; n < 90; n += 3) {
       alice.send(relay(n))
       alice.send({ kind: 'batch', frames: [encode(relay(n + 1)), encode(relay(n + 2))] })
     }
-    for (let n = 0; n < 90; n++) expect((await bob.next('relay')).payload).toEqual(utf8(`${n}`))
+
+    for (let n = 0; n < 90; n++) {
+      expect((await bob.next('relay')).payload).toEqual(utf8(`${n}`))
+    }
   })
 
   it('is separate from a room of the same name in another network', async () => {
@@ -114,18 +121,25 @@ describe('a room with fifty members', () => {
   it('shows each join, broadcast and leave to all of them', async () => {
     const members = await together('fifty', 50)
     await allSettled(members)
-    for (const member of members) expect(member.view.members.size).toBe(49)
+
+    for (const member of members) {
+      expect(member.view.members.size).toBe(49)
+    }
+
     const [first] = members
     first!.send({ kind: 'broadcast', address: 0, payload: utf8('hello all') })
+
     for (const member of members.slice(1)) {
       const said = { kind: 'broadcast', address: first!.view.address, payload: utf8('hello all') }
       expect(await member.next('broadcast')).toEqual(said)
     }
+
     while (members.length > 1) {
       const leaving = members.pop()!
       leaving.close()
       expect(await leaving.closing()).toMatchObject({ wasClean: true })
     }
+
     await first!.settled()
     expect(first!.view.members.size).toBe(0)
     expect(first!.frames.filter(({ kind }) => kind === 'left').length).toBe(49)
@@ -147,6 +161,7 @@ describe('a room with hundreds of members', () => {
           ...(await Promise.all(Array.from({ length: together }, () => Listener.join('crowd')))),
         )
       }
+
       const last = await RoomSocket.join('crowd')
       const { roster } = await last.welcomed()
       expect(roster.length).toBe(CROWD - 1)
@@ -163,6 +178,7 @@ describe('a room with hundreds of members', () => {
       ])
       await alice.settled()
       expect(alice.view.members.size).toBe(CROWD - 2)
+
       // Each member learned about every other member exactly once, either from the roster or from a
       // `joined` frame.
       expect(new Set(crowd.map((member) => member.shown + member.count(FRAME.joined)))).toEqual(
@@ -191,6 +207,7 @@ class Listener {
     )
     Object.assign(response.webSocket!, { binaryType: 'arraybuffer' })
     response.webSocket!.accept()
+
     return listener
   }
 
@@ -210,10 +227,15 @@ class Listener {
     for (const frame of framesOf(message)) {
       const type = frame[0]!
       this.#counts.set(type, this.count(type) + 1)
-      if (type !== FRAME.roster) continue
+
+      if (type !== FRAME.roster) {
+        continue
+      }
+
       const roster = decode(frame)
       this.shown += roster.kind === 'roster' ? roster.members.length : 0
     }
+
     this.#heard()
   }
 }

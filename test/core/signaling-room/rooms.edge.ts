@@ -31,6 +31,7 @@ export async function deployedWith<T>(
 ): Promise<T> {
   const before = Object.fromEntries(Object.keys(settings).map((name) => [name, bindings[name]]))
   rebind(settings)
+
   try {
     return await run()
   } finally {

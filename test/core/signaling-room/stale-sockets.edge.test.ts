@@ -63,13 +63,18 @@ it('sockets are closed if their stored attachments have a different format versi
       new Sockets(ctx, env as object, { binding: 'ROOMS', version: RECORD_VERSION + 1 }).all.size,
     ).toBe(0)
   })
+
   expect((await member.closing()).reason).toBe('edge-changed')
 })
 
 it('a room that is still awake closes its sockets when the Worker admits a new member under different settings', async () => {
   const old = [await enter('awake'), await enter('awake')]
   const newcomer = await deployedWith({ ADDRESSES: '!192.0.2.0/24' }, () => enter('awake'))
-  for (const member of old) expect((await member.closing()).reason).toBe('edge-changed')
+
+  for (const member of old) {
+    expect((await member.closing()).reason).toBe('edge-changed')
+  }
+
   expect(
     await runInDurableObject(roomObject('awake'), (room) => Reflect.get(room, 'probe').call(room)),
   ).toMatchObject({ members: 1 })

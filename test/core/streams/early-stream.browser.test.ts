@@ -37,11 +37,13 @@ it('a stream that opens while the receiver is still loading the code for streams
       })
     })
   }, where)
+
   await sender.evaluate(async ([url, name]) => {
     const room = await (await sdk.connect(url, { relayOnly: true })).join(name)
     const to = room.peers[0] ?? (await new Promise<Peer>((resolve) => room.on('join', resolve)))
     const stream = await room.channel('bytes').open({ to })
     await new Blob([new Uint8Array(1_000_000)]).stream().pipeTo(stream.writable)
   }, where)
+
   expect(await receiver.evaluate(() => received)).toBe(1_000_000)
 })

@@ -30,7 +30,11 @@ class Victim {
   hears(frames: readonly StreamFrame[], { from = 9, to = 5 } = {}): readonly StreamsEffect[] {
     const writer = new Writer()
     writeStreamsHeader(from, to, writer)
-    for (const frame of frames) writeStreamFrame(frame, writer)
+
+    for (const frame of frames) {
+      writeStreamFrame(frame, writer)
+    }
+
     return this.machine.receive({ kind: 'message', message: writer.done() }, 0)
   }
 }
@@ -82,27 +86,44 @@ describe('a peer that fills all windows', () => {
     const learn = (effects: readonly StreamsEffect[]) => {
       for (const { token, message } of of(effects, 'send')) {
         for (const frame of decodeStreams(message).frames) {
-          if (frame.kind !== 'window') continue
+          if (frame.kind !== 'window') {
+            continue
+          }
+
           credits.set(frame.stream, (credits.get(frame.stream) ?? 0) + frame.moreBytes)
         }
+
         tokens = token
       }
     }
+
     const fill = (reads: boolean) => {
       for (const id of credits.keys()) {
         for (let left = credits.get(id) ?? 0; left > 0; left = credits.get(id) ?? 0) {
           const length = Math.min(left, 30_000)
           credits.set(id, left - length)
           expect(drops(victim.hears([data(id, length)]))).toEqual([])
-          if (reads) learn(victim.machine.receive({ kind: 'read', stream: id, bytes: length }, 0))
-          if (reads && (victim.machine.heldBytes(id).unread > 0 || ++turns > 60)) break
+
+          if (reads) {
+            learn(victim.machine.receive({ kind: 'read', stream: id, bytes: length }, 0))
+          }
+
+          if (reads && (victim.machine.heldBytes(id).unread > 0 || ++turns > 60)) {
+            break
+          }
+
           learn(victim.machine.receive({ kind: 'settled', token: tokens }, 0))
         }
+
         turns = 0
       }
     }
+
     let turns = 0
-    for (const id of credits.keys()) victim.hears([open(id)])
+    for (const id of credits.keys()) {
+      victim.hears([open(id)])
+    }
+
     fill(true)
     fill(false)
     const held = [...credits.keys()].reduce(
@@ -122,7 +143,10 @@ describe('a peer that fills all windows', () => {
 describe('a peer that opens streams endlessly', () => {
   it('is refused with a reason once it has opened STREAMS_MAX streams', () => {
     const victim = new Victim()
-    for (let i = 0; i < STREAMS_MAX; i++) victim.hears([open(i * 2)])
+    for (let i = 0; i < STREAMS_MAX; i++) {
+      victim.hears([open(i * 2)])
+    }
+
     const effects = victim.hears([open(STREAMS_MAX * 2)])
     expect(drops(effects)).toEqual(['over-window'])
     expect(of(effects, 'opened')).toEqual([])
@@ -135,12 +159,14 @@ describe('a peer that opens streams endlessly', () => {
     const victim = new Victim()
     let sent = 0
     let bytes = 0
+
     for (let i = 0; i < STREAMS_MAX + 20_000; i++) {
       for (const { message } of of(victim.hears([open(i * 2)]), 'send')) {
         sent++
         bytes += message.length
       }
     }
+
     expect(sent).toBeLessThanOrEqual(STREAMS_UNSETTLED_MESSAGES_MAX)
     const next = of(victim.machine.receive({ kind: 'settled', token: 1 }, 0), 'send')
     const refusals = next.flatMap(({ message }) => decodeStreams(message).frames)
@@ -159,6 +185,7 @@ describe('a peer that opens streams endlessly', () => {
         { kind: 'stop', stream: id, code: 0 },
       ])
     }
+
     expect(victim.machine.openStreams).toBe(0)
   })
 })
@@ -250,6 +277,7 @@ describe('invalid messages', () => {
         reason: fc.constant('unwanted' as const),
       }),
     )
+
     const messages = fc.array(
       fc.record({
         from: fc.constantFrom(9, 9, 9, 10),
@@ -258,6 +286,7 @@ describe('invalid messages', () => {
       }),
       { maxLength: 30 },
     )
+
     fc.assert(
       fc.property(
         messages,
@@ -269,9 +298,17 @@ describe('invalid messages', () => {
             victim.machine.receive({ kind: 'open', stream, label: 'x' }, 0)
             victim.machine.receive({ kind: 'write', stream, bytes: new Uint8Array(20_000) }, 0)
           }
-          for (const { frames, ...header } of list) victim.hears(frames, header)
-          for (const message of noise) victim.machine.receive({ kind: 'message', message }, 0)
+
+          for (const { frames, ...header } of list) {
+            victim.hears(frames, header)
+          }
+
+          for (const message of noise) {
+            victim.machine.receive({ kind: 'message', message }, 0)
+          }
+
           expect(victim.machine.openStreams).toBeLessThanOrEqual(10)
+
           for (let stream = 0; stream <= 12; stream++) {
             expect(victim.machine.heldBytes(stream).unread).toBeLessThanOrEqual(
               STREAM_WINDOW_BYTES_MIN,

@@ -38,11 +38,14 @@ function listen(peer: PageClient): Promise<void> {
     tab.room.channel('long').on('stream', async (stream) => {
       for await (const chunk of stream.readable as unknown as AsyncIterable<Uint8Array>) {
         for (let i = 0; i < chunk.length; i++) {
-          if (chunk[i] !== Math.imul(progress.bytes + i, 0x9e3779b1) >>> 24)
+          if (chunk[i] !== Math.imul(progress.bytes + i, 0x9e3779b1) >>> 24) {
             progress.wrongAt ??= progress.bytes + i
+          }
         }
+
         progress.bytes += chunk.length
       }
+
       progress.ended = true
     })
   })
@@ -58,13 +61,17 @@ function speak(peer: PageClient, to: PageClient): Promise<void> {
       const write = async () => {
         while (speech.written < bytes || !speech.mayEnd) {
           const chunk = new Uint8Array(65_536)
-          for (let i = 0; i < chunk.length; i++)
+          for (let i = 0; i < chunk.length; i++) {
             chunk[i] = Math.imul(speech.written + i, 0x9e3779b1) >>> 24
+          }
+
           await writer.write(chunk)
           speech.written += chunk.length
         }
+
         await writer.close()
       }
+
       speech.ended = write()
       Object.assign(globalThis, { speech })
     },
@@ -103,6 +110,7 @@ it('a stream of 21 MB arrives intact while the direct path breaks five times and
       throw new Error(`the stream has stopped: ${JSON.stringify(reports)}`, { cause })
     }
   }
+
   for (let done = 1; done <= CUTS; done++) {
     await arrived((BYTES * done) / (CUTS + 2))
     await Promise.all([cut(alice, true), cut(bob, true)])
@@ -111,11 +119,16 @@ it('a stream of 21 MB arrives intact while the direct path breaks five times and
     await arrived(bytes + 1_000_000) // these bytes arrive over the relay
     await Promise.all([cut(alice, false), cut(bob, false)])
     await alice.reaches(bob, 'direct', 40_000)
-    if (done !== RESTART_AFTER_CUT) continue
+
+    if (done !== RESTART_AFTER_CUT) {
+      continue
+    }
+
     await edge.kill()
     await edge.up()
     await Promise.all([alice, bob].map((peer) => peer.isIn('connected')))
   }
+
   const written = await endsSpeaking(alice)
   expect(written).toBeGreaterThanOrEqual(BYTES)
   await bob.page.waitForFunction(() => progress.ended)

@@ -20,12 +20,18 @@ beforeEach(() => {
 
 const knows = (side: Streamer, id: number): Known => {
   const known = side.known.get(id)
-  if (known === undefined) throw new Error(`${side.name} has no stream with id ${id}`)
+  if (known === undefined) {
+    throw new Error(`${side.name} has no stream with id ${id}`)
+  }
+
   return known
 }
 const opened = (side: Streamer): number => {
   const id = side.opens()
-  if (id === undefined) throw new Error('the machine refused to open a stream')
+  if (id === undefined) {
+    throw new Error('the machine refused to open a stream')
+  }
+
   return id
 }
 
@@ -71,7 +77,11 @@ describe('a stream', () => {
     a.writes(id, 1_000_000)
     streams.world.after(3_000)
     a.sizes.length = 0
-    for (let i = 0; i < 4; i++) a.writes(id, 65_536)
+
+    for (let i = 0; i < 4; i++) {
+      a.writes(id, 65_536)
+    }
+
     expect(a.sizes).toHaveLength(4)
     expect(a.machine.wakeAtMs).toBe(streams.world.nowMs + 1)
     a.give({ kind: 'wake' })
@@ -85,10 +95,12 @@ describe('a stream', () => {
     const free = opened(a)
     a.writes(stuck, 1_000_000)
     a.writes(free, 1_000_000)
+
     for (let i = 0; i < 100; i++) {
       streams.world.after(100)
       b.reads(free)
     }
+
     expect(knows(b, stuck).in.received).toBe(STREAM_WINDOW_BYTES_MIN)
     expect(knows(b, free).in.received).toBe(1_000_000)
     expect(a.machine.isFull(stuck)).toBe(true)
@@ -162,17 +174,27 @@ describe('a stream', () => {
 describe('with many streams', () => {
   it('5,000 streams work at once and echo their data', () => {
     const ids = Array.from({ length: 5_000 }, () => opened(a))
-    for (const id of ids) a.writes(id, 100)
+    for (const id of ids) {
+      a.writes(id, 100)
+    }
+
     streams.world.after(1_000)
     expect(b.machine.openStreams).toBe(5_000)
+
     for (const id of ids) {
       b.writes(id, knows(b, id).in.received)
       b.ends(id)
       a.ends(id)
     }
+
     streams.world.after(2_000)
-    for (const id of ids) expect(knows(a, id).in).toMatchObject({ received: 100, sawEnd: true })
+
+    for (const id of ids) {
+      expect(knows(a, id).in).toMatchObject({ received: 100, sawEnd: true })
+    }
+
     expect([a.machine.openStreams, b.machine.openStreams]).toEqual([0, 0])
+
     // Each stream sends five frames and a hundred bytes in each direction, but batching results in
     // far fewer messages than streams.
     expect(a.sizes.length + b.sizes.length).toBeLessThan(500)
@@ -181,8 +203,12 @@ describe('with many streams', () => {
   it('each unread stream buffers only its initial window, and its writer waits', () => {
     b.reading = false
     const ids = Array.from({ length: 50 }, () => opened(a))
-    for (const id of ids) a.writes(id, 40_000)
+    for (const id of ids) {
+      a.writes(id, 40_000)
+    }
+
     streams.world.after(20_000)
+
     for (const id of ids) {
       expect(b.machine.heldBytes(id).unread).toBe(STREAM_WINDOW_BYTES_MIN)
       expect(a.machine.heldBytes(id).pending).toBe(40_000 - STREAM_WINDOW_BYTES_MIN)
@@ -205,12 +231,22 @@ describe('with many streams', () => {
     const large = opened(a)
     const small = opened(a)
     a.writes(large, 12_000_000)
-    for (let i = 0; i < 12_000; i++) a.writes(small, 1_000)
+
+    for (let i = 0; i < 12_000; i++) {
+      a.writes(small, 1_000)
+    }
+
     streams.world.after(100)
     const received = () => [knows(b, large).in.received, knows(b, small).in.received] as const
-    while (Math.min(...received()) < 2_000_000) streams.world.after(10)
+    while (Math.min(...received()) < 2_000_000) {
+      streams.world.after(10)
+    }
+
     const before = received()
-    while (Math.max(...received()) < 11_000_000) streams.world.after(10)
+    while (Math.max(...received()) < 11_000_000) {
+      streams.world.after(10)
+    }
+
     const [one, two] = [received()[0] - before[0], received()[1] - before[1]]
     expect(one / two).toBeGreaterThan(0.9)
     expect(one / two).toBeLessThan(1.1)
@@ -229,15 +265,23 @@ describe('after a lost link', () => {
     const early = opened(b)
     streams.abandons(a)
     expect(a.machine.openStreams).toBe(0)
-    for (const id of [mine, theirs]) expect(knows(a, id).out.failed[0]).toEqual({ why: 'lost' })
+
+    for (const id of [mine, theirs]) {
+      expect(knows(a, id).out.failed[0]).toEqual({ why: 'lost' })
+    }
+
     expect(knows(a, ended).out.failed[0]).toEqual({ why: 'lost' })
     const fresh = opened(a)
     a.writes(fresh, 77)
     streams.world.opens('relay')
     streams.world.after(1_000)
-    for (const id of [mine, ended, theirs])
+
+    for (const id of [mine, ended, theirs]) {
       expect(knows(b, id).out.failed[0]).toEqual({ why: 'lost' })
+    }
+
     expect(knows(b, fresh).in.received).toBe(77)
+
     // This stream was still in transit when the link failed, so it is not lost.
     expect(knows(a, early).in.failed).toEqual([undefined, undefined])
   })
@@ -270,12 +314,14 @@ describe('unreliable paths', () => {
     const id = opened(a)
     a.writes(id, 1_000_000)
     a.ends(id)
+
     for (let i = 0; i < 40; i++) {
       streams.world.opens(i % 2 === 0 ? 'relay' : 'webrtc')
       streams.world.after(400)
       streams.world.breaks(i % 2 === 0 ? 'webrtc' : 'relay')
       streams.world.after(200)
     }
+
     streams.world.opens('relay')
     streams.world.after(120_000)
     expect(knows(b, id).in).toMatchObject({ received: 1_000_000, sawEnd: true })

@@ -26,23 +26,39 @@ export function runSchedule(seed: number): void {
   const weather = { delayMs: below(300), jitterMs: below(200), loss, repeat: pick([0, 0.2]) ?? 0 }
   world.weather = { relay: weather, webrtc: weather }
   world.opens('relay')
-  for (let step = 0; step < STEPS; step++) act(streams, pick([a, b]) ?? a, below, pick)
-  for (const path of ['relay', 'webrtc'] as const) world.breaks(path)
+
+  for (let step = 0; step < STEPS; step++) {
+    act(streams, pick([a, b]) ?? a, below, pick)
+  }
+
+  for (const path of ['relay', 'webrtc'] as const) {
+    world.breaks(path)
+  }
+
   world.weather = { relay: { ...weather, loss: 0 }, webrtc: { ...weather, loss: 0 } }
   world.opens('relay')
+
   for (const each of [a, b]) {
     each.reading = true
-    for (const id of each.known.keys()) each.reads(id)
+    for (const id of each.known.keys()) {
+      each.reads(id)
+    }
   }
+
   world.after(SETTLING_MS)
+
   for (const [key, { halves }] of streams.ledger) {
-    for (const [at, half] of halves.entries()) check(`seed ${seed}: ${key} ${at}`, half, at === 0)
+    for (const [at, half] of halves.entries()) {
+      check(`seed ${seed}: ${key} ${at}`, half, at === 0)
+    }
   }
+
   const open = [a, b].map((each) =>
     [...each.known.keys()].filter((id) => each.machine.isOpen(id)).sort(),
   )
-  if (`${open[0]}` !== `${open[1]}`)
+  if (`${open[0]}` !== `${open[1]}`) {
     throw new Error(`seed ${seed}: the open streams differ: ${open.join(' and ')}`)
+  }
 
   finishAndCheckRelease(streams, seed)
 }
@@ -54,6 +70,7 @@ function finishAndCheckRelease({ world, a, b }: StreamsWorld, seed: number): voi
       streamer.ends(id)
     }
   }
+
   world.after(SETTLING_MS)
 
   for (const { machine, name } of [a, b]) {
@@ -72,20 +89,35 @@ function act(
   const path = below(2) === 0 ? 'relay' : 'webrtc'
   const dice = below(100)
   if (dice < 12) {
-    if (who.machine.openStreams < STREAMS_AT_ONCE) who.opens(`stream ${below(1_000)}`)
-  } else if (dice < 40) who.writes(id, below(10) === 0 ? below(100_000) : below(3_000))
-  else if (dice < 46) who.ends(id)
-  else if (dice < 48) who.resets(id, below(100))
-  else if (dice < 50) who.stops(id, below(100))
-  else if (dice < 54) {
+    if (who.machine.openStreams < STREAMS_AT_ONCE) {
+      who.opens(`stream ${below(1_000)}`)
+    }
+  } else if (dice < 40) {
+    who.writes(id, below(10) === 0 ? below(100_000) : below(3_000))
+  } else if (dice < 46) {
+    who.ends(id)
+  } else if (dice < 48) {
+    who.resets(id, below(100))
+  } else if (dice < 50) {
+    who.stops(id, below(100))
+  } else if (dice < 54) {
     who.reading = !who.reading
-    for (const each of who.known.keys()) who.reads(each, below(20_000))
-  } else if (dice < 62) world.opens(path)
-  else if (dice < 68) world.breaks(path)
-  else if (dice < 97) world.after(pick([1, 20, 100, 700, 4_000]) ?? 0)
-  else if (dice < 98) streams.reloads()
-  else if (dice < 99) streams.forgets(who)
-  else streams.abandons(who)
+    for (const each of who.known.keys()) {
+      who.reads(each, below(20_000))
+    }
+  } else if (dice < 62) {
+    world.opens(path)
+  } else if (dice < 68) {
+    world.breaks(path)
+  } else if (dice < 97) {
+    world.after(pick([1, 20, 100, 700, 4_000]) ?? 0)
+  } else if (dice < 98) {
+    streams.reloads()
+  } else if (dice < 99) {
+    streams.forgets(who)
+  } else {
+    streams.abandons(who)
+  }
 }
 
 /**
@@ -97,13 +129,31 @@ function check(key: string, half: Half, opener: boolean): void {
   const fail = (what: string) => {
     throw new Error(`${key}: ${what}: ${JSON.stringify(half)}`)
   }
+
   if (writer === undefined && reader === undefined) {
-    if (half.received !== half.written) fail('bytes are missing')
-    if (half.ended && !half.sawEnd) fail('the reader did not see the end')
-    if (half.ended && !half.acknowledged) fail('an end was not acknowledged')
+    if (half.received !== half.written) {
+      fail('bytes are missing')
+    }
+
+    if (half.ended && !half.sawEnd) {
+      fail('the reader did not see the end')
+    }
+
+    if (half.ended && !half.acknowledged) {
+      fail('an end was not acknowledged')
+    }
   }
-  if (writer !== undefined && reader === undefined && !half.sawEnd && (half.known || !opener))
+
+  if (writer !== undefined && reader === undefined && !half.sawEnd && (half.known || !opener)) {
     fail('the reader was not notified that the writer failed')
-  if (reader !== undefined && writer === undefined && !half.acknowledged && (half.known || opener))
+  }
+
+  if (
+    reader !== undefined &&
+    writer === undefined &&
+    !half.acknowledged &&
+    (half.known || opener)
+  ) {
     fail('the writer was not notified that the reader failed')
+  }
 }

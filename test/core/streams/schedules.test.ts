@@ -21,11 +21,16 @@ const FAILED_ONCE: readonly number[] = [
 describe('streams over two links', () => {
   const chunks = Array.from({ length: Math.ceil(COUNT / AT_ONCE) }, (_, i) => FIRST + i * AT_ONCE)
   it.each(chunks)('no byte is lost, repeated or out of order (seeds from %i)', (from) => {
-    for (let seed = from; seed < Math.min(from + AT_ONCE, FIRST + COUNT); seed++) runSchedule(seed)
+    for (let seed = from; seed < Math.min(from + AT_ONCE, FIRST + COUNT); seed++) {
+      runSchedule(seed)
+    }
+
     expect(from).toBeGreaterThan(0)
   })
 
   it('seeds that once failed now pass', () => {
-    for (const seed of FAILED_ONCE) runSchedule(seed)
+    for (const seed of FAILED_ONCE) {
+      runSchedule(seed)
+    }
   })
 })

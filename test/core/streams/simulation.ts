@@ -73,7 +73,9 @@ export class Streamer {
       deliver: (message) => this.give({ kind: 'message', message: message.slice() }),
       settled: (token, outcome) => {
         this.#unsettled.delete(-token)
-        if (outcome === 'acknowledged') this.give({ kind: 'settled', token: -token })
+        if (outcome === 'acknowledged') {
+          this.give({ kind: 'settled', token: -token })
+        }
       },
     }
   }
@@ -87,6 +89,7 @@ export class Streamer {
       out.failed[0] ??= { why: 'lost' }
       half.failed[1] ??= { why: 'lost' }
     }
+
     this.known.clear()
     this.#unsettled.clear()
     this.machine = this.#begin()
@@ -99,7 +102,10 @@ export class Streamer {
 
   opens(label = 'a label'): number | undefined {
     const id = this.machine.reserve()
-    if (id === undefined) return undefined
+    if (id === undefined) {
+      return undefined
+    }
+
     this.known.set(id, this.#world.entry(this, id, label))
     this.give({ kind: 'open', stream: id, label })
     return id
@@ -107,7 +113,10 @@ export class Streamer {
 
   writes(id: number, bytes: number): void {
     const known = this.known.get(id)
-    if (known === undefined || known.out.ended || known.out.failed[0] !== undefined) return
+    if (known === undefined || known.out.ended || known.out.failed[0] !== undefined) {
+      return
+    }
+
     const { out } = known
     const data = Uint8Array.from({ length: bytes }, (_, i) => byteAt(out.salt, out.written + i))
     out.written += bytes
@@ -116,21 +125,30 @@ export class Streamer {
 
   ends(id: number): void {
     const out = this.known.get(id)?.out
-    if (out === undefined || out.failed[0] !== undefined) return
+    if (out === undefined || out.failed[0] !== undefined) {
+      return
+    }
+
     out.ended = true
     this.give({ kind: 'end', stream: id })
   }
 
   resets(id: number, code = 7): void {
     const out = this.known.get(id)?.out
-    if (out === undefined || out.failed[0] !== undefined) return
+    if (out === undefined || out.failed[0] !== undefined) {
+      return
+    }
+
     out.failed[0] = { why: 'reset', code }
     this.give({ kind: 'reset', stream: id, code })
   }
 
   stops(id: number, code = 8): void {
     const half = this.known.get(id)?.in
-    if (half === undefined || half.failed[1] !== undefined) return
+    if (half === undefined || half.failed[1] !== undefined) {
+      return
+    }
+
     half.failed[1] = { why: 'stop', code }
     this.give({ kind: 'stop', stream: id, code })
   }
@@ -138,17 +156,26 @@ export class Streamer {
   reads(id: number, most = Number.POSITIVE_INFINITY): void {
     const half = this.known.get(id)?.in
     const bytes = half === undefined ? 0 : Math.min(most, half.received - half.read)
-    if (half === undefined || bytes === 0 || half.failed[1] !== undefined) return
+    if (half === undefined || bytes === 0 || half.failed[1] !== undefined) {
+      return
+    }
+
     half.read += bytes
     this.give({ kind: 'read', stream: id, bytes })
   }
 
   give(input: StreamsInput): void {
     this.#inputs.push(input)
-    if (this.#inputs.length > 1) return
+
+    if (this.#inputs.length > 1) {
+      return
+    }
+
     for (let next = this.#inputs[0]; next !== undefined; next = this.#inputs[0]) {
-      for (const effect of this.machine.receive(next, this.#world.world.nowMs))
+      for (const effect of this.machine.receive(next, this.#world.world.nowMs)) {
         this.#perform(effect)
+      }
+
       this.#inputs.shift()
     }
   }
@@ -159,9 +186,12 @@ export class Streamer {
         const { token, message: data } = effect
         this.sizes.push(data.length)
         this.#unsettled.set(token, data.length)
+
         const unsettled = [...this.#unsettled.values()].reduce((sum, bytes) => sum + bytes, 0)
-        if (unsettled > STREAMS_UNSETTLED_BYTES_MAX + STREAMS_MESSAGE_BYTES_MAX)
+        if (unsettled > STREAMS_UNSETTLED_BYTES_MAX + STREAMS_MESSAGE_BYTES_MAX) {
           throw new Error(`${unsettled} bytes unsettled`)
+        }
+
         const deadlineMs = Number.POSITIVE_INFINITY
         return this.#world.world.give(this.side, {
           kind: 'send',
@@ -171,18 +201,26 @@ export class Streamer {
           deadlineMs,
         })
       }
+
       case 'opened':
-        if (this.#lives(effect.stream)) throw new Error(`${effect.stream} was opened twice`)
+        if (this.#lives(effect.stream)) {
+          throw new Error(`${effect.stream} was opened twice`)
+        }
+
         if (this.refusing) {
           return this.give({ kind: 'refuse', stream: effect.stream, reason: 'unwanted' })
         }
+
         this.known.set(effect.stream, this.#world.entryOfOther(this, effect.stream, effect.label))
         return this.give({ kind: 'accept', stream: effect.stream })
+
       case 'accepted':
         return
+
       case 'drop':
         this.drops.push(effect.reason)
         return
+
       default:
         return this.#heard(effect)
     }
@@ -199,42 +237,83 @@ export class Streamer {
 
   #heard(effect: Extract<StreamsEffect, { readonly stream: number }>): void {
     const known = this.known.get(effect.stream)
-    if (known === undefined) throw new Error(`${effect.kind} for unknown stream ${effect.stream}`)
+    if (known === undefined) {
+      throw new Error(`${effect.kind} for unknown stream ${effect.stream}`)
+    }
+
     const { out, in: half } = known
     switch (effect.kind) {
       case 'data': {
-        if (half.sawEnd || half.failed[1] !== undefined) throw new Error('data after the end')
+        if (half.sawEnd || half.failed[1] !== undefined) {
+          throw new Error('data after the end')
+        }
+
         for (const byte of effect.bytes) {
-          if (byte !== byteAt(half.salt, half.received))
+          if (byte !== byteAt(half.salt, half.received)) {
             throw new Error(`byte ${half.received} has the wrong value`)
+          }
+
           half.received++
         }
-        if (half.received > half.written) throw new Error('received more bytes than were written')
-        if (half.received - half.read > STREAM_WINDOW_BYTES_MAX)
+
+        if (half.received > half.written) {
+          throw new Error('received more bytes than were written')
+        }
+
+        if (half.received - half.read > STREAM_WINDOW_BYTES_MAX) {
           throw new Error('the unread bytes exceed the window')
-        if (this.reading) this.reads(effect.stream)
+        }
+
+        if (this.reading) {
+          this.reads(effect.stream)
+        }
+
         return
       }
+
       case 'ended':
-        if (half.sawEnd || half.failed[1]) throw new Error('the stream ended twice')
-        if (!half.ended || half.received !== half.written)
+        if (half.sawEnd || half.failed[1]) {
+          throw new Error('the stream ended twice')
+        }
+
+        if (!half.ended || half.received !== half.written) {
           throw new Error('the stream ended prematurely')
+        }
+
         half.sawEnd = true
         return
+
       case 'acknowledged':
-        if (!half || out.acknowledged || !out.ended)
+        if (!half || out.acknowledged || !out.ended) {
           throw new Error('the end was acknowledged twice, or before it was sent')
-        if (out.failed[0] !== undefined) throw new Error('a failed stream was acknowledged')
-        if (!out.sawEnd) throw new Error('acknowledged, but the reader does not have everything')
+        }
+
+        if (out.failed[0] !== undefined) {
+          throw new Error('a failed stream was acknowledged')
+        }
+
+        if (!out.sawEnd) {
+          throw new Error('acknowledged, but the reader does not have everything')
+        }
+
         out.acknowledged = true
         return
+
       case 'drained':
         known.drained.count++
         return
+
       case 'failed':
-        if (effect.half !== 'receiving' && !out.acknowledged) out.failed[0] ??= effect.failure
-        if (effect.half !== 'sending' && !half.sawEnd) half.failed[1] ??= effect.failure
+        if (effect.half !== 'receiving' && !out.acknowledged) {
+          out.failed[0] ??= effect.failure
+        }
+
+        if (effect.half !== 'sending' && !half.sawEnd) {
+          half.failed[1] ??= effect.failure
+        }
+
         return
+
       default:
         throw new Error(`unexpected effect ${effect.kind}`)
     }
@@ -266,12 +345,18 @@ export class StreamsWorld {
   /** Reloads one page, so both sides get a new link. */
   reloads(): void {
     const up = (['relay', 'webrtc'] as const).filter((path) => this.world.up[path])
-    for (const path of up) this.world.breaks(path)
+    for (const path of up) {
+      this.world.breaks(path)
+    }
+
     for (const streamer of [this.a, this.b]) {
       streamer.side.begins(++this.#epochs)
       streamer.begins()
     }
-    for (const path of up) this.world.opens(path)
+
+    for (const path of up) {
+      this.world.opens(path)
+    }
   }
 
   /**
@@ -281,11 +366,18 @@ export class StreamsWorld {
   forgets(streamer: Streamer): void {
     this.abandons(streamer)
     this.abandons(this.other(streamer))
+
     const up = (['relay', 'webrtc'] as const).filter((path) => this.world.up[path])
-    for (const path of up) this.world.breaks(path)
+    for (const path of up) {
+      this.world.breaks(path)
+    }
+
     streamer.side.begins(++this.#epochs)
     streamer.begins()
-    for (const path of up) this.world.opens(path)
+
+    for (const path of up) {
+      this.world.opens(path)
+    }
   }
 
   abandons(streamer: Streamer): void {
@@ -306,6 +398,7 @@ export class StreamsWorld {
       known: false,
       failed: [undefined, undefined],
     })
+
     const halves: [Half, Half] = [half(this.#opened * 3), half(this.#opened * 3 + 1)]
     this.ledger.set(key, { label, halves })
     return {
@@ -321,8 +414,10 @@ export class StreamsWorld {
   /** Returns the same stream, as the other side sees it. */
   entryOfOther(at: Streamer, id: number, label: string): Known {
     const theirs = this.other(at).known.get(id)
-    if (theirs === undefined || theirs.label !== label)
+    if (theirs === undefined || theirs.label !== label) {
       throw new Error(`unexpected stream ${id} '${label}'`)
+    }
+
     const { life } = this.other(at)
     theirs.in.known = theirs.out.known = true
     return { key: theirs.key, label, life, out: theirs.in, in: theirs.out, drained: { count: 0 } }

@@ -38,6 +38,7 @@ async function openStream(from: PageClient, to: PageClient): Promise<void> {
       stop()
     })
   })
+
   await from.page.evaluate(async (to) => {
     globalThis.stream = await tab.room.channel('test').open({ to })
   }, to.id)
@@ -68,6 +69,7 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
         .on('stream', ({ readable, writable }) => void readable.pipeTo(writable))
     })
   })
+
   afterAll(() => Promise.all([alice?.page.close(), bob?.page.close()]))
 
   /** Sends each text to Bob on its own stream, and returns the answers. */
@@ -89,13 +91,19 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
     const writing = alice.page.evaluate(async () => {
       globalThis.written = 0
       const writer = stream!.writable.getWriter()
+
       for (let i = 0; i < 400; i++) {
         await writer.write(new Uint8Array(10_000))
         globalThis.written += 10_000
       }
+
       await writer.close()
     })
-    for (let i = 0; i < 5; i++) expect(await echoes([`meanwhile ${i}`])).toEqual([`meanwhile ${i}`])
+
+    for (let i = 0; i < 5; i++) {
+      expect(await echoes([`meanwhile ${i}`])).toEqual([`meanwhile ${i}`])
+    }
+
     // The writer can have written at most the first window plus the send buffer.
     const most = STREAM_WINDOW_BYTES_MIN + STREAM_PENDING_BYTES_MAX + 10_000
     expect(await alice.page.evaluate(() => globalThis.written)).toBeLessThan(most)
@@ -122,6 +130,7 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
           ),
         ),
       )
+
       await first.page.evaluate(() => stream!.reset(17))
       expect(await errors).toEqual([
         ['reset', 17],
@@ -142,6 +151,7 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
         await new Blob(['the answer']).stream().pipeTo(stream!.writable)
         return text
       })
+
       expect(received).toBe('')
       expect(await first.page.evaluate(() => new Response(stream!.readable).text())).toBe(
         'the answer',
@@ -154,6 +164,7 @@ describe.each(WAYS)('a stream over the $via path', ({ via }) => {
     const before = (await alice.report()).links[0]?.streams
     const texts = Array.from({ length: 1_000 }, (_, i) => `hello ${i}`)
     expect(await echoes(texts)).toEqual(texts)
+
     for (const peer of [alice, bob]) {
       await expect.poll(async () => (await peer.report()).links[0]?.streams).toBe(before)
       expect((await peer.report()).drops['over-window']).toBeUndefined()
@@ -184,8 +195,10 @@ it('a stream ends with an error when the peer’s page crashes', async () => {
       await openStream(alice, bob)
       const error = readError(alice)
       await bob.dies()
+
       return [await error, (await alice.report()).links]
     }),
   )
+
   expect(ends).toEqual(WAYS.map(() => ['peer-unreachable', []]))
 })

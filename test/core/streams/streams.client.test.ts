@@ -37,6 +37,7 @@ async function opened(from: Member, to: Member): Promise<[ByteStream, ByteStream
       resolve(stream)
     })
   })
+
   return [await open(from, to), await theirs]
 }
 
@@ -44,7 +45,10 @@ const openStreams = ({ waypost }: Member) => reportOf(waypost).links[0]?.streams
 
 async function allOf(readable: ReadableStream<Uint8Array>): Promise<Uint8Array> {
   const chunks: Uint8Array[] = []
-  for await (const chunk of readable) chunks.push(chunk)
+  for await (const chunk of readable) {
+    chunks.push(chunk)
+  }
+
   return new Uint8Array(Buffer.concat(chunks))
 }
 
@@ -58,6 +62,7 @@ async function failureOf(failing: Promise<unknown>): Promise<{ code: unknown; ca
     const { code, cause } = error as { code: unknown; cause: unknown }
     return { code, cause }
   }
+
   return { code: 'none', cause: undefined }
 }
 
@@ -83,7 +88,10 @@ describe('a stream', () => {
     const answer = allOf(stream.readable)
     const writer = stream.writable.getWriter()
     const sent = numbered(300_000)
-    for (let i = 0; i < sent.length; i += 70_000) await writer.write(sent.subarray(i, i + 70_000))
+    for (let i = 0; i < sent.length; i += 70_000) {
+      await writer.write(sent.subarray(i, i + 70_000))
+    }
+
     await writer.close()
     expect(Buffer.compare(await answer, sent)).toBe(0)
     await expect.poll(() => openStreams(alice)).toBe(0)
@@ -97,13 +105,16 @@ describe('a stream', () => {
     const received = allOf(theirs.readable)
     const writer = mine.writable.getWriter()
     const array = new Uint8Array(100_000)
+
     for (let i = 0; i < 8; i++) {
       array.fill(i + 1)
       await writer.write(array)
       array.fill(0)
     }
+
     await writer.close()
     const bytes = await received
+
     for (let i = 0; i < 8; i++) {
       expect(bytes.subarray(i * 100_000, (i + 1) * 100_000).every((byte) => byte === i + 1)).toBe(
         true,
@@ -134,8 +145,10 @@ describe('a stream', () => {
         await writer.write(new Uint8Array(10_000))
         written += 10_000
       }
+
       await writer.close()
     })()
+
     const [fast, read] = await opened(alice, bob)
     const all = allOf(read.readable)
     await new Blob([new Uint8Array(2_000_000)]).stream().pipeTo(fast.writable)
@@ -218,6 +231,7 @@ describe('a stream', () => {
     const failing = failureOf(allOf(unfinished.readable))
     await bob.waypost.close()
     expect(await failing).toMatchObject({ code: 'peer-unreachable' })
+
     // A peer that merely disappears may return, so in that case the failure takes longer.
     expect(performance.now() - beganMs).toBeLessThan(DEPARTED_GRACE_MS / 2)
     expect(await failureOf(mine.writable.getWriter().write(numbered(3)))).toMatchObject({
@@ -248,11 +262,16 @@ describe('many streams', () => {
         const writer = stream.writable.getWriter()
         void writer.write(new TextEncoder().encode(`hello ${i}`))
         void writer.close()
+
         return new TextDecoder().decode(await allOf(stream.readable))
       }),
     )
+
     expect(echoes).toEqual(echoes.map((_, i) => `hello ${i}`))
-    for (const each of [alice, bob]) await expect.poll(() => openStreams(each)).toBe(0)
+
+    for (const each of [alice, bob]) {
+      await expect.poll(() => openStreams(each)).toBe(0)
+    }
   })
 })
 

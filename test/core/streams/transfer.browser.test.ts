@@ -37,6 +37,7 @@ async function memoryOf(page: Page): Promise<() => Promise<number>> {
       usedSize: number
       backingStorageSize?: number
     }
+
     return usage.usedSize + (usage.backingStorageSize ?? 0)
   }
 }
@@ -49,21 +50,31 @@ describe('two pages', () => {
     let moving = true
     const watching = (async () => {
       while (moving) {
-        for (const [i, memory] of memories.entries())
+        for (const [i, memory] of memories.entries()) {
           most = Math.max(most, (await memory()) - (before[i] ?? 0))
+        }
+
         // Each measurement triggers garbage collection, which takes as long as the transfer itself.
         await alice.page.waitForTimeout(250)
       }
     })()
+
     await bob.page.evaluate(() => {
       const sums = { bytes: 0, sum: 0, direct: 0 }
       Object.assign(globalThis, { sums })
       tab.room.channel<Uint8Array>('transfer').on('message', (bytes, { via }) => {
         sums.bytes += bytes.length
-        for (const byte of bytes) sums.sum = (Math.imul(sums.sum, 31) + byte) | 0
-        if (via === 'direct') sums.direct += bytes.length
+
+        for (const byte of bytes) {
+          sums.sum = (Math.imul(sums.sum, 31) + byte) | 0
+        }
+
+        if (via === 'direct') {
+          sums.direct += bytes.length
+        }
       })
     })
+
     const sum = await alice.page.evaluate(async (to) => {
       const chunk = 256 * 1024
       const chunks = (50 * 2 ** 20) / chunk
@@ -73,14 +84,23 @@ describe('two pages', () => {
         while (next < chunks) {
           const n = next++
           const bytes = new Uint8Array(chunk)
-          for (let i = 0; i < chunk; i++) bytes[i] = (n * 31 + i * 7 + (i >> 8)) & 255
-          for (const byte of bytes) sum = (Math.imul(sum, 31) + byte) | 0
+
+          for (let i = 0; i < chunk; i++) {
+            bytes[i] = (n * 31 + i * 7 + (i >> 8)) & 255
+          }
+
+          for (const byte of bytes) {
+            sum = (Math.imul(sum, 31) + byte) | 0
+          }
+
           await tab.room.channel('transfer').send(bytes, { to })
         }
       }
+
       await Promise.all(Array.from({ length: 8 }, worker))
       return sum
     }, bob.id)
+
     moving = false
     await watching
     const got = await bob.page.evaluate(() => {
@@ -89,9 +109,12 @@ describe('two pages', () => {
       }
       return sums
     })
+
     expect(got).toMatchObject({ bytes: 50 * MIB, sum })
+
     // On a busy machine, the direct path sometimes goes silent briefly and the relay takes over.
     expect(got.direct).toBeGreaterThan(25 * MIB)
+
     // The limit allows for eight messages of 256 KiB, the window, and the browser's buffers.
     expect(most).toBeLessThan(32 * MIB)
   })
@@ -109,6 +132,7 @@ describe('two pages', () => {
         return released
       })
     })
+
     const total = 200
     const sent = alice.page.evaluate(
       async ([to, total]) => {
@@ -119,8 +143,10 @@ describe('two pages', () => {
       },
       [bob.id, total] as const,
     )
+
     const reading = () =>
       page.evaluate(() => (globalThis as unknown as { slow: { reading: number } }).slow.reading)
+
     // Number of messages that fit into the window.
     const most = LINK_WINDOW_BYTES / (64 * 1024)
     await expect.poll(reading).toBeGreaterThanOrEqual(most - 1)

@@ -34,7 +34,11 @@ interface Message {
 function encoded({ from, to, frames }: Message): Uint8Array {
   const writer = new Writer()
   writeStreamsHeader(from, to, writer)
-  for (const frame of frames) writeStreamFrame(frame, writer)
+
+  for (const frame of frames) {
+    writeStreamFrame(frame, writer)
+  }
+
   return writer.done()
 }
 
@@ -71,9 +75,13 @@ function problemOf(message: Uint8Array): string {
   try {
     decodeStreams(message)
   } catch (error) {
-    if (error instanceof WireError) return error.problem
+    if (error instanceof WireError) {
+      return error.problem
+    }
+
     throw error
   }
+
   return 'nothing was refused'
 }
 
@@ -99,6 +107,7 @@ describe('the streams README', () => {
   it('states the correct error for each example of an invalid message', () => {
     const lines = blocks('refused').flatMap(({ lines }) => lines)
     expect(lines.length).toBeGreaterThan(5)
+
     for (const line of lines) {
       const { bytes, said } = columns(line)
       expect(problemOf(bytes), line).toBe(said.split(':')[0])
@@ -120,6 +129,7 @@ describe('stream frame numbers', () => {
       accept: 0x58,
       confirm: 0x59,
     })
+
     expect(STREAM_REFUSAL).toEqual({
       unwanted: 1,
       'too-many': 2,
@@ -128,8 +138,11 @@ describe('stream frame numbers', () => {
       'too-many-waiting': 5,
       malformed: 6,
     })
+
     const taken = new Set<number>(Object.values(FRAME))
-    for (const number of Object.values(STREAM_FRAME)) expect(taken.has(number)).toBe(false)
+    for (const number of Object.values(STREAM_FRAME)) {
+      expect(taken.has(number)).toBe(false)
+    }
   })
 })
 
@@ -153,7 +166,10 @@ describe('a streams message', () => {
           const whole = encoded(message)
           whole[at % whole.length] = (whole[at % whole.length] ?? 0) ^ by
           const bytes = whole.subarray(0, whole.length - (cut % 4))
-          if (problemOf(bytes) !== 'nothing was refused') return
+          if (problemOf(bytes) !== 'nothing was refused') {
+            return
+          }
+
           expect(toHex(encoded(decodeStreams(bytes)))).toBe(toHex(bytes))
         },
       ),

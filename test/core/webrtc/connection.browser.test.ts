@@ -31,8 +31,10 @@ async function countOffers({ page }: PageClient): Promise<() => Promise<number>>
       offers.count++
       return Reflect.apply(createOffer, this, args)
     }
+
     return offers
   })
+
   return () => offers.evaluate(({ count }) => count)
 }
 
@@ -90,6 +92,7 @@ describe('two pages', () => {
         },
       })
     })
+
     await alice.joins(edge.url, room, { relayOnly: true })
     await bob.joins(edge.url, room)
     await bob.sees(alice)
@@ -120,9 +123,12 @@ describe('two pages', () => {
   it('open only one direct connection when both make an offer at once', async () => {
     const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
     const room = newRoom()
+
     // In a room with a password, neither peer waits for the other's offer.
-    for (const peer of [alice, bob])
+    for (const peer of [alice, bob]) {
       await peer.joins(edge.url, room, {}, {}, { password: 'secret' })
+    }
+
     await Promise.all([alice.sees(bob), bob.sees(alice)])
     await Promise.all([alice.sends('glare', { to: bob }), bob.sends('glare', { to: alice })])
     await areLinked(alice, bob, 'direct')

@@ -32,6 +32,7 @@ it('ranks the UDP host candidates of Firefox between its server-reflexive and it
       `a=candidate:2 1 TCP ${priority(125, 8_372_479)} 192.0.2.1 9 typ host tcptype active`,
       `a=candidate:3 1 UDP ${priority(100, 8_331_263)} 198.51.100.1 5000 typ srflx raddr 192.0.2.1 rport 5000`,
     ].join('\r\n')
+
   expect(withLowHostPriority(candidates(126))).toBe(candidates(126))
   vi.stubGlobal('navigator', {
     userAgent: 'Mozilla/5.0 (X11; Linux x86_64; rv:153.0) Gecko/20100101 Firefox/153.0',

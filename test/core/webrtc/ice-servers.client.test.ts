@@ -50,7 +50,10 @@ beforeEach(() => {
   answer = gives(3_600_000)
 })
 afterEach(() => {
-  for (const unfollow of followed) unfollow()
+  for (const unfollow of followed) {
+    unfollow()
+  }
+
   followed = []
   vi.useRealTimers()
 })
@@ -99,6 +102,7 @@ function servers({
       pass: () => Promise.resolve('a-pass'),
     },
   )
+
   return new IceServers({ edges: { current, client: current.client } as Edges, custom: own })
 }
 
@@ -140,6 +144,7 @@ describe('TURN credentials', () => {
         : response.end(
             JSON.stringify({ version: { wire: WIRE_VERSION }, iceServers: STUN, turn: true }),
           )
+
     const ice = servers({ isKnown: false })
     expect(ice.now).toEqual([])
     await ice.ready()
@@ -162,6 +167,7 @@ describe('TURN credentials', () => {
       connection(ice)
       expect([ice.ready(), ice.status]).toEqual([undefined, undefined])
     }
+
     expect(servers({ own }).now).toEqual(own)
     expect(asked).toEqual([])
   })
@@ -175,13 +181,17 @@ describe('TURN credentials', () => {
     await expect.poll(() => told.renewals).toBe(3)
     const [first, second, third] = asked.map(({ atMs }) => atMs) as [number, number, number]
     const soonestMs = lifetimeMs * (TURN_RENEW_AT - TURN_RENEW_SPREAD) - 20
-    for (const wait of [second - first, third - second])
+
+    for (const wait of [second - first, third - second]) {
       expect(wait).toBeGreaterThanOrEqual(soonestMs)
+    }
+
     expect(ice.now).toEqual(turnServers(3))
     followed.pop()?.()
     vi.useFakeTimers({ now: Date.now() + 2 * lifetimeMs })
     await vi.advanceTimersByTimeAsync(10 * lifetimeMs)
     expect(asked).toHaveLength(3)
+
     // The old credentials have expired by the time that the next connection opens.
     expect([ice.now, ice.status?.state]).toEqual([STUN, 'idle'])
     vi.useRealTimers()
@@ -226,7 +236,9 @@ describe('TURN credentials', () => {
       failures: 1,
       expiresInMs: undefined,
     })
+
     expect([ice.now, told.renewals]).toEqual([STUN, 0])
+
     // Right after a failure, a connection does not wait for credentials again.
     expect(ice.ready()).toBeUndefined()
     answer = gives(3_600_000)

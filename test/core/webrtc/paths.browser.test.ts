@@ -43,10 +43,14 @@ function startCounting(alice: PageClient, bob: PageClient): Promise<() => Promis
       const counting = { on: true, sends: [] as Promise<unknown>[], n: 0 }
       Object.assign(globalThis, { counting })
       const next = () => {
-        if (!counting.on) return
+        if (!counting.on) {
+          return
+        }
+
         counting.sends.push(tab.room.channel('chat').send(counting.n++, { to }))
         setTimeout(next, 20)
       }
+
       next()
     }, bob.id)
     .then(
@@ -57,6 +61,7 @@ function startCounting(alice: PageClient, bob: PageClient): Promise<() => Promis
           }
           counting.on = false
           await Promise.all(counting.sends)
+
           return counting.n
         }),
     )
@@ -85,6 +90,7 @@ describe('a direct path', () => {
   it('is replaced by the faster relay while it is slow, and used again when it is fast', async () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
+
     // This test uses no datagrams or streams, so a single delay queue is enough to preserve the
     // order.
     await bob.page.evaluate(() => {
@@ -96,6 +102,7 @@ describe('a direct path', () => {
         line.last = line.last.then(() => due).then(() => send.call(this, data as never))
       }
     })
+
     await expect
       .poll(() => alice.page.evaluate(() => tab.waypost.status().links), { timeout: 30_000 })
       .toMatchObject([{ via: 'relay', notDirect: 'relay-better' }])
@@ -108,6 +115,7 @@ describe('a direct path', () => {
     const [alice, bob] = await openDirectPair()
     const stop = await startCounting(alice, bob)
     await bob.receives(10)
+
     // Bob's data channels close on their next send, as they do when the browser gives up on a
     // connection.
     await bob.page.evaluate(() => {
@@ -119,6 +127,7 @@ describe('a direct path', () => {
         })
       }
     })
+
     await alice.reaches(bob, 'relay', 10_000)
     await alice.reaches(bob, 'direct', 20_000)
     await expectCounted(bob, stop)

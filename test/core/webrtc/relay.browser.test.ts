@@ -25,7 +25,11 @@ it('pages without WebRTC send everything through the relay', async () => {
   expect(await alice.sends('to one', { to: bob })).toBe('relay')
   expect(await alice.sends('unreliable', { to: bob, reliable: false })).toBe('relay')
   expect(await alice.sends('to all')).toBe('relay')
-  for (const message of ['to one', 'unreliable', 'to all']) await bob.receives(message)
+
+  for (const message of ['to one', 'unreliable', 'to all']) {
+    await bob.receives(message)
+  }
+
   // A megabyte takes many relayed frames. The sender stays within the edge's limits, so no frame is
   // refused.
   const areIntact = bob.page.evaluate(
@@ -35,6 +39,7 @@ it('pages without WebRTC send everything through the relay', async () => {
         tab.room.channel<Uint8Array>('bytes').on('message', (bytes) => resolve(isIntact(bytes)))
       }),
   )
+
   await alice.page.evaluate(() =>
     tab.room.channel('bytes').send(new Uint8Array(1_000_000).map((_, i) => i * 7)),
   )

@@ -53,10 +53,15 @@ beforeAll(async () => {
   service = createServer(async (request, response) => {
     const { method, url, headers } = request
     let body = ''
-    for await (const chunk of request) body += chunk
+
+    for await (const chunk of request) {
+      body += chunk
+    }
+
     asked.push({ method, url, headers, body })
     answer(response)
   })
+
   await new Promise<void>((resolve) => service.listen(0, '127.0.0.1', resolve))
   edge = await LocalEdge.start({ vars: vars(portOf(service)) })
 })
@@ -91,6 +96,7 @@ async function ask() {
   const response = await fetch(`${edge.url}/v1/turn`, { headers })
   const text = await response.text()
   expect(text).not.toContain(TOKEN)
+
   return { status: response.status, headers: response.headers, body: JSON.parse(text) }
 }
 
@@ -125,6 +131,7 @@ describe('credentials from Cloudflare’s TURN service', () => {
       expiresAtMs: expect.any(Number),
       lifetimeMs: 600_000,
     })
+
     expect(body.expiresAtMs - beforeMs).toBeGreaterThanOrEqual(600_000)
     expect(body.expiresAtMs - Date.now()).toBeLessThanOrEqual(600_000)
     expect(asked).toHaveLength(1)
@@ -187,6 +194,7 @@ describe('credentials from Cloudflare’s TURN service', () => {
       'turn-unavailable',
       TURN_RETRY_MS,
     ])
+
     expect(Number(headers.get('retry-after'))).toBe(TURN_RETRY_MS / 1_000)
   })
 

@@ -50,8 +50,9 @@ function blockUdp(): void {
   RTCPeerConnection.prototype.addIceCandidate = async function (
     candidate?: RTCIceCandidateInit | null,
   ) {
-    if (candidate?.candidate?.includes(' typ relay'))
+    if (candidate?.candidate?.includes(' typ relay')) {
       await Reflect.apply(addIceCandidate, this, [candidate])
+    }
   }
 }
 
@@ -64,16 +65,22 @@ async function meet(
   await edge.restart({ ICE_SERVERS: '[]', ...vars })
   const room = newRoom()
   const [alice, bob] = await Promise.all([PageClient.open(browser), PageClient.open(browser)])
+
   for (const [at, address] of addresses.entries()) {
     const peer = at === 0 ? alice : bob
     await peer.isAt(address)
     await peer.page.evaluate(blockUdp)
   }
+
   let asked = 0
-  for (const { page } of [alice, bob])
+  for (const { page } of [alice, bob]) {
     page.on('request', (request) => {
-      if (request.method() === 'GET' && new URL(request.url()).pathname === '/v1/turn') asked++
+      if (request.method() === 'GET' && new URL(request.url()).pathname === '/v1/turn') {
+        asked++
+      }
     })
+  }
+
   await alice.joins(edge.url, room, options)
   await bob.joins(edge.url, room, options)
   return { alice, bob, asked: () => asked }
@@ -93,11 +100,15 @@ async function countOnStream(alice: PageClient, bob: PageClient): Promise<void> 
         got.silenceMs = Math.max(got.silenceMs, performance.now() - atMs)
         atMs = performance.now()
         const view = new DataView(chunk.buffer, chunk.byteOffset, chunk.byteLength)
-        for (let at = 0; at < view.byteLength; at += 4) got.numbers.push(view.getUint32(at))
+        for (let at = 0; at < view.byteLength; at += 4) {
+          got.numbers.push(view.getUint32(at))
+        }
       }
+
       got.ended = true
     })
   })
+
   await alice.page.evaluate(async (to) => {
     const stream = await tab.room.channel('counting').open({ to })
     const writer = stream.writable.getWriter()
@@ -110,6 +121,7 @@ async function countOnStream(alice: PageClient, bob: PageClient): Promise<void> 
         await writer.write(chunk)
         await new Promise((resolve) => setTimeout(resolve, 20))
       }
+
       await writer.close()
     })()
   }, bob.id)
@@ -122,14 +134,17 @@ async function endCounting(alice: PageClient, bob: PageClient) {
     }
     counting.on = false
     await counting.over
+
     return counting.count
   })
+
   await bob.page.waitForFunction(
     () => (globalThis as unknown as { got: { ended: boolean } }).got.ended,
   )
   const got = await bob.page.evaluate(
     () => (globalThis as unknown as { got: { numbers: number[]; silenceMs: number } }).got,
   )
+
   return { count, ...got }
 }
 
@@ -142,7 +157,9 @@ describe('with a real TURN server', needs('coturn'), () => {
   })
   afterAll(() => turn?.stop())
   afterEach((context) => {
-    if (context.task.result?.state === 'fail') process.stderr.write(turn.log.slice(-4_000))
+    if (context.task.result?.state === 'fail') {
+      process.stderr.write(turn.log.slice(-4_000))
+    }
   })
 
   it('a stream loses nothing while the credentials expire and are renewed', async () => {
@@ -153,7 +170,10 @@ describe('with a real TURN server', needs('coturn'), () => {
     await expect
       .poll(
         async () => {
-          for (const user of await turn.endExpired()) ended.add(user)
+          for (const user of await turn.endExpired()) {
+            ended.add(user)
+          }
+
           return Math.min(
             ...(await Promise.all([alice.report(), bob.report()])).map(
               (s) => s.turn?.successes ?? 0,
@@ -163,11 +183,14 @@ describe('with a real TURN server', needs('coturn'), () => {
         { timeout: 60_000, interval: 100 },
       )
       .toBeGreaterThanOrEqual(4)
+
     const { count, numbers, silenceMs } = await endCounting(alice, bob)
     console.log(`${count} numbers, ${ended.size} expired, silence ${Math.round(silenceMs)} ms`)
     expect(numbers).toEqual(Array.from({ length: count }, (_, n) => n))
+
     // The first two sets of credentials have expired at both ends.
     expect(ended.size).toBeGreaterThanOrEqual(4)
+
     // On a busy machine the new credentials may be late. The relay is used until then.
     await bob.reaches(alice, 'direct')
     expect(silenceMs).toBeLessThan(SILENCE_MS_MAX)
@@ -195,6 +218,7 @@ describe('with a real TURN server', needs('coturn'), () => {
       new Uint8Array(32),
       Date.now() + 600_000,
     )
+
     const { alice, bob, asked } = await meet({ ICE_SERVERS: JSON.stringify([server]) })
     await areLinked(alice, bob, 'direct')
     expect(asked()).toBe(2)
@@ -210,10 +234,12 @@ describe('with a real TURN server', needs('coturn'), () => {
       '203.0.113.1',
       '203.0.113.2',
     ])
-    for (const peer of [alice, bob])
+    for (const peer of [alice, bob]) {
       await expect
         .poll(async () => (await peer.report()).links[0], { timeout: 30_000 })
         .toMatchObject({ via: 'direct', direct: { state: 'open', turnServer: '127.0.0.1' } })
+    }
+
     expect(one.packets + other.packets).toBeGreaterThan(20)
     await expect
       .poll(async () => (await bob.report()).links[0]?.roundTripMs.direct, { timeout: 30_000 })
@@ -240,6 +266,7 @@ describe('without TURN', () => {
   it('a client does not request credentials', async () => {
     const { alice, bob, asked } = await meet({})
     await alice.reaches(bob, 'relay')
+
     // The client is opening a connection. If it needed credentials, it would have requested them.
     await expect
       .poll(async () => (await alice.report()).links[0]?.direct.state, { timeout: 30_000 })
@@ -255,18 +282,22 @@ describe('without TURN', () => {
     const vars = { ICE_SERVERS: JSON.stringify([{ urls: stun.url }]) }
     const statusOf = ({ page }: PageClient) => page.evaluate(() => tab.waypost.status())
     const apart = await meet(vars, {}, ['203.0.113.1', '203.0.113.2'])
-    for (const peer of [apart.alice, apart.bob])
+    for (const peer of [apart.alice, apart.bob]) {
       await expect
         .poll(() => statusOf(peer), { timeout: 12_000 })
         .toMatchObject({ nat: 'udp-blocked', links: [{ via: 'relay', notDirect: 'udp-blocked' }] })
+    }
+
     expect(await apart.alice.sends('all the same', { to: apart.bob })).toBe('relay')
     await browser.closePages()
 
     const { alice, bob } = await meet(vars, {}, ['203.0.113.1', '203.0.113.1'])
-    for (const peer of [alice, bob])
+    for (const peer of [alice, bob]) {
       await expect
         .poll(async () => (await statusOf(peer)).nat, { timeout: 12_000 })
         .toBe('udp-blocked')
+    }
+
     await alice.sends('after the profiles', { to: bob })
     expect((await bob.report()).links[0]?.direct.state).toBe('attempting')
   })
@@ -280,6 +311,7 @@ describe('without TURN', () => {
       // By default, links do not use a TURN service that costs money.
       PATH_CENTS_MAX: '5',
     })
+
     expect(await alice.sends('meanwhile', { to: bob })).toBe('relay')
     await expect
       .poll(async () => (await alice.report()).turn?.failures, { timeout: 30_000 })

@@ -42,7 +42,10 @@ describe('packing frames into messages', () => {
       fc.property(frameLists, (frames) => {
         const out = messagesOf(frames).flatMap((message) => framesOf(message))
         expect(out.length).toBe(frames.length)
-        for (const [i, frame] of out.entries()) expect(Buffer.compare(frame, frames[i]!)).toBe(0)
+
+        for (const [i, frame] of out.entries()) {
+          expect(Buffer.compare(frame, frames[i]!)).toBe(0)
+        }
       }),
     )
   })
@@ -53,13 +56,17 @@ describe('packing frames into messages', () => {
         const messages = messagesOf(frames)
         const bytesOf = (list: readonly Uint8Array[]) =>
           list.reduce((sum, frame) => sum + 2 + frame.length, 1)
+
         for (const [i, message] of messages.entries()) {
           const inside = framesOf(message)
           expect(message.length <= MESSAGE_BYTES_MAX && inside.length <= BATCH_FRAMES_MAX).toBe(
             true,
           )
           const next = messages[i + 1]
-          if (next === undefined || inside.length === BATCH_FRAMES_MAX) continue
+          if (next === undefined || inside.length === BATCH_FRAMES_MAX) {
+            continue
+          }
+
           expect(bytesOf([...inside, framesOf(next)[0]!])).toBeGreaterThan(MESSAGE_BYTES_MAX)
         }
       }),
@@ -70,7 +77,10 @@ describe('packing frames into messages', () => {
     const room = new Uint8Array(MESSAGE_BYTES_MAX + 1)
     fc.assert(
       fc.property(frameLists, fc.nat(), (frames, at) => {
-        if (frames.length === 0) return
+        if (frames.length === 0) {
+          return
+        }
+
         room.fill(0xee)
         const pieces = frames.map((frame) => {
           const cut = at % (frame.length + 1)
@@ -97,6 +107,7 @@ describe('packing frames into messages', () => {
         FRAME.batch,
         ...Array.from({ length: count }, () => [0, 1, FRAME.sweep]).flat(),
       ])
+
     expect(framesOf(packed(BATCH_FRAMES_MAX)).length).toBe(BATCH_FRAMES_MAX)
     expect(() => framesOf(packed(BATCH_FRAMES_MAX + 1))).toThrow(WireError)
   })

@@ -25,7 +25,10 @@ function read(bytes: Uint8Array): Frame | string {
   try {
     return decode(bytes)
   } catch (error) {
-    if (error instanceof WireError) return error.problem
+    if (error instanceof WireError) {
+      return error.problem
+    }
+
     throw error
   }
 }
@@ -33,8 +36,12 @@ function read(bytes: Uint8Array): Frame | string {
 /** Asserts that the bytes are either refused or are the canonical encoding of a frame. */
 function expectRefusedOrCanonical(bytes: Uint8Array): void {
   const frame = read(bytes)
+
   // A welcome frame ignores trailing bytes, so it has more than one valid encoding.
-  if (typeof frame === 'string' || frame.kind === 'welcome') return
+  if (typeof frame === 'string' || frame.kind === 'welcome') {
+    return
+  }
+
   expect(toHex(encode(frame))).toBe(toHex(bytes))
 }
 
@@ -92,26 +99,37 @@ describe.each(KINDS)('%s', (kind) => {
 
   it('a truncated frame is refused, or is another valid frame', () => {
     const least = SIZES[kind] ?? LEAST_SIZES[kind]
-    if (least === undefined)
+    if (least === undefined) {
       throw new Error(`add the size of a ${kind} frame to SIZES or LEAST_SIZES`)
+    }
+
     const cutAnywhere = (frame: Frame) => {
       const whole = encode(frame)
       for (let length = 0; length < whole.length; length++) {
         const cut = whole.subarray(0, length)
-        if (length < least) expect(read(cut)).toBe(length === 0 ? 'empty' : 'truncated')
-        else expectRefusedOrCanonical(cut)
+        if (length < least) {
+          expect(read(cut)).toBe(length === 0 ? 'empty' : 'truncated')
+        } else {
+          expectRefusedOrCanonical(cut)
+        }
       }
     }
+
     fc.assert(fc.property(frames, cutAnywhere), { numRuns: cases(50) })
   })
 
   it('an extended frame is refused, or is another valid frame', () => {
     const goOn = (frame: Frame, more: Uint8Array) => {
       const longer = Uint8Array.from([...encode(frame), ...more])
-      if (SIZES[kind] !== undefined) expect(read(longer)).toBe('trailing')
-      else if (kind === 'welcome') expect(read(longer)).toEqual(frame)
-      else expectRefusedOrCanonical(longer)
+      if (SIZES[kind] !== undefined) {
+        expect(read(longer)).toBe('trailing')
+      } else if (kind === 'welcome') {
+        expect(read(longer)).toEqual(frame)
+      } else {
+        expectRefusedOrCanonical(longer)
+      }
     }
+
     fc.assert(fc.property(frames, fc.uint8Array({ minLength: 1, maxLength: 60 }), goOn))
   })
 
@@ -121,6 +139,7 @@ describe.each(KINDS)('%s', (kind) => {
       bytes[at % bytes.length] = (bytes[at % bytes.length] ?? 0) ^ by
       expectRefusedOrCanonical(bytes)
     }
+
     fc.assert(fc.property(frames, fc.nat(), fc.integer({ min: 1, max: 255 }), perturb), {
       numRuns: cases(300),
     })
@@ -139,6 +158,7 @@ describe('length fields', () => {
     credentials: new Uint8Array(),
     metadata: new Uint8Array([1, 2, 3]),
   }
+
   it.each([
     ['a frame in a batch', { kind: 'batch', frames: [new Uint8Array([FRAME.sweep, 0, 0])] }, 1],
     [
@@ -161,10 +181,12 @@ describe('length fields', () => {
       const bytes = encode(frame)
       const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
       expect(view.getUint16(at)).toBe(3)
+
       for (const claimed of [4, 5, 0x7fff, 0x8000, 0xffff]) {
         view.setUint16(at, claimed)
         expect(read(bytes)).toBe('truncated')
       }
+
       for (const claimed of [0, 1, 2]) {
         view.setUint16(at, claimed)
         expectRefusedOrCanonical(bytes)
@@ -182,7 +204,9 @@ describe('decode', () => {
   it('refuses each type that is not in the registry', () => {
     const known = new Set<number>(Object.values(FRAME))
     for (let type = 0; type <= 0xff; type++) {
-      if (!known.has(type)) expect(read(Uint8Array.of(type, 0, 0, 0))).toBe('unknown-type')
+      if (!known.has(type)) {
+        expect(read(Uint8Array.of(type, 0, 0, 0))).toBe('unknown-type')
+      }
     }
   })
 
@@ -208,7 +232,10 @@ describe('zero-copy encoding', () => {
       fc.property(anyFrame, (frame) => {
         const pieces = encodeInPieces(frame)
         expect(toHex(concat(pieces))).toBe(toHex(encode(frame)))
-        if (frame.kind === 'linkData') expect(pieces[1]).toBe(frame.fragment)
+
+        if (frame.kind === 'linkData') {
+          expect(pieces[1]).toBe(frame.fragment)
+        }
       }),
     )
   })

@@ -52,7 +52,9 @@ describe('headers from a client', () => {
     fc.assert(
       fc.property(fc.oneof(letters, fc.string({ unit: 'binary' })), (text) => {
         const read = fromBase64url(text)
-        if (read !== undefined) expect(toBase64url(read)).toBe(text)
+        if (read !== undefined) {
+          expect(toBase64url(read)).toBe(text)
+        }
       }),
       { numRuns: cases(2_000) },
     )
@@ -77,7 +79,10 @@ describe('headers from a client', () => {
       fc.property(parts, (offered) => {
         const header = offered.join(', ')
         const join = offeredJoin(header)
-        if (join === undefined) return
+        if (join === undefined) {
+          return
+        }
+
         expect(join.kind).toBe('join')
         expect(header).toContain(toBase64url(encode(join)))
         expect(offersWaypost(header)).toBe(
@@ -85,6 +90,7 @@ describe('headers from a client', () => {
         )
       }),
     )
+
     for (const none of [
       null,
       undefined,
@@ -93,8 +99,9 @@ describe('headers from a client', () => {
       'waypost.join.',
       'waypost.join.=',
       `waypost.join.${'A'.repeat(70_000)}`,
-    ])
+    ]) {
       expect(offeredJoin(none)).toBeUndefined()
+    }
   })
 
   it('only the first join in a subprotocol header counts', () => {
@@ -107,6 +114,7 @@ describe('headers from a client', () => {
       hello: new Uint8Array(),
       metadata: new Uint8Array(),
     })
+
     expect(offeredJoin(`${other}, ${JOIN_SUBPROTOCOL_PREFIX}${toBase64url(join)}`)).toBeUndefined()
   })
 })

@@ -13,16 +13,22 @@ export interface Block {
 export function blocksOf(page: string): Block[] {
   const blocks: Block[] = []
   let open: { line: number; words: string[]; lines: string[] } | undefined
+
   for (const [at, line] of page.split('\n').entries()) {
-    if (!line.startsWith('```')) open?.lines.push(line)
-    else if (open === undefined)
+    if (!line.startsWith('```')) {
+      open?.lines.push(line)
+    } else if (open === undefined) {
       open = { line: at + 1, words: line.slice(3).trim().split(/\s+/), lines: [] }
-    else {
+    } else {
       blocks.push(open)
       open = undefined
     }
   }
-  if (open !== undefined) throw new Error(`the block at line ${open.line} is not closed`)
+
+  if (open !== undefined) {
+    throw new Error(`the block at line ${open.line} is not closed`)
+  }
+
   return blocks
 }
 
@@ -30,14 +36,22 @@ export function blocksOf(page: string): Block[] {
 export function tablesUnder(page: string): Map<string, string[][]> {
   const tables = new Map<string, string[][]>()
   let heading = ''
+
   for (const line of page.split('\n')) {
-    if (line.startsWith('#')) heading = /`(\w+)`/.exec(line)?.[1] ?? ''
-    if (!/^\| \d/.test(line)) continue
+    if (line.startsWith('#')) {
+      heading = /`(\w+)`/.exec(line)?.[1] ?? ''
+    }
+
+    if (!/^\| \d/.test(line)) {
+      continue
+    }
+
     const cells = line.split('|').slice(1, -1)
     const rows = tables.get(heading) ?? []
     rows.push(cells.map((cell) => cell.trim().replaceAll('`', '')))
     tables.set(heading, rows)
   }
+
   return tables
 }
 
@@ -45,13 +59,23 @@ export function tablesUnder(page: string): Map<string, string[][]> {
 export function hex(text: string): Uint8Array {
   const bytes: number[] = []
   for (const word of text.trim().split(/\s+/)) {
-    if (word === '' || word === '-') continue
+    if (word === '' || word === '-') {
+      continue
+    }
+
     const [, digits, times] = /^((?:[0-9a-f]{2})+)(?:\*(\d+))?$/.exec(word) ?? []
-    if (digits === undefined) throw new Error(`not hex: ${word}`)
+    if (digits === undefined) {
+      throw new Error(`not hex: ${word}`)
+    }
+
     const pairs = digits.match(/../g) ?? []
-    for (let i = 0; i < Number(times ?? 1); i++)
-      for (const pair of pairs) bytes.push(Number.parseInt(pair, 16))
+    for (let i = 0; i < Number(times ?? 1); i++) {
+      for (const pair of pairs) {
+        bytes.push(Number.parseInt(pair, 16))
+      }
+    }
   }
+
   return Uint8Array.from(bytes)
 }
 
@@ -75,35 +99,57 @@ export function annotated(block: Block): {
 } {
   const bytes: number[] = []
   const value: Record<string, unknown> = {}
+
   for (const line of block.lines) {
     const { bytes: part, said } = columns(line)
     bytes.push(...part)
-    if (said === '' || /^\(.*\)$/.test(said)) continue
+
+    if (said === '' || /^\(.*\)$/.test(said)) {
+      continue
+    }
+
     for (const assignment of said.split('; ')) {
       const [, path, written] = /^([\w.[\]]+) = (.+)$/.exec(assignment) ?? []
-      if (path === undefined || written === undefined) throw new Error(`not a field: ${assignment}`)
+      if (path === undefined || written === undefined) {
+        throw new Error(`not a field: ${assignment}`)
+      }
+
       assign(value, path.split(/[.[\]]+/).filter(Boolean), literal(written))
     }
   }
+
   return { bytes: Uint8Array.from(bytes), value }
 }
 
 export function literal(text: string): unknown {
   const quoted = /^([hu])'(.*)'$/.exec(text)
-  if (quoted !== null) return quoted[1] === 'h' ? hex(quoted[2] ?? '') : utf8(quoted[2] ?? '')
-  if (/^0x[0-9a-f]+$/.test(text)) return Number(text)
+  if (quoted !== null) {
+    return quoted[1] === 'h' ? hex(quoted[2] ?? '') : utf8(quoted[2] ?? '')
+  }
+
+  if (/^0x[0-9a-f]+$/.test(text)) {
+    return Number(text)
+  }
+
   // A bare word is the name of a lane, a reason or a code.
-  if (/^[a-z][a-z-]*$/.test(text) && !['true', 'false', 'null'].includes(text)) return text
+  if (/^[a-z][a-z-]*$/.test(text) && !['true', 'false', 'null'].includes(text)) {
+    return text
+  }
+
   return JSON.parse(text)
 }
 
 function assign(into: Record<string, unknown>, path: readonly string[], value: unknown): void {
   const [key, ...rest] = path
-  if (key === undefined) throw new Error('a field without a name')
+  if (key === undefined) {
+    throw new Error('a field without a name')
+  }
+
   if (rest.length === 0) {
     into[key] = value
     return
   }
+
   into[key] ??= /^\d+$/.test(rest[0] ?? '') ? [] : {}
   assign(into[key] as Record<string, unknown>, rest, value)
 }

@@ -21,20 +21,23 @@ export function describeNumbers(
 
     it('are unique, non-zero, and fit into a byte', () => {
       expect(new Set(numbers).size).toBe(numbers.length)
-      for (const number of numbers)
+      for (const number of numbers) {
         expect(number > 0 && number <= 0xff && Number.isInteger(number)).toBe(true)
+      }
     })
 
     it('never change their meaning', () => {
-      for (const [name, number] of Object.entries(table))
+      for (const [name, number] of Object.entries(table)) {
         expect(ever[number], `${name} = ${number} is not in the list yet`).toBe(name)
+      }
     })
 
     it('can be looked up in their table, unlike unknown numbers', () => {
-      for (let number = 0; number <= 0x1ff; number++)
+      for (let number = 0; number <= 0x1ff; number++) {
         expect(nameOf(table, number)).toBe(
           Object.entries(table).find(([, value]) => value === number)?.[0],
         )
+      }
     })
   })
 }

@@ -43,9 +43,13 @@ function problemOf(read: () => unknown): string {
   try {
     read()
   } catch (error) {
-    if (error instanceof WireError) return error.problem
+    if (error instanceof WireError) {
+      return error.problem
+    }
+
     throw error
   }
+
   return 'nothing was refused'
 }
 
@@ -57,8 +61,12 @@ describe('WIRE.md', () => {
       const { bytes, value } = annotated(block)
       const frame = { kind, ...value } as Frame
       expect(decode(bytes)).toEqual(frame)
-      if (note === undefined) expect(toHex(encode(frame))).toBe(toHex(bytes))
-      else expect(note).toBe('decode-only')
+
+      if (note === undefined) {
+        expect(toHex(encode(frame))).toBe(toHex(bytes))
+      } else {
+        expect(note).toBe('decode-only')
+      }
     },
   )
 

@@ -41,12 +41,14 @@ describe('block frames', () => {
       new Uint8Array(),
       new Uint8Array(200).fill(9),
     ]
+
     const wanted = join(...wants.map(encodeWant))
     const answered = join(
       ...blocks.map((block) =>
         block ? join(encodeBlockHead(block.length), block) : encodeMissing(),
       ),
     )
+
     fc.assert(
       fc.property(fc.array(fc.nat(1_000), { maxLength: 12 }), (cuts) => {
         const [reader, answers] = [wantReader(), answerReader()]
@@ -68,9 +70,12 @@ describe('block frames', () => {
   })
 
   it('are malformed if their kind or hash function is unknown', () => {
-    for (const bytes of [[0], [2, 0], [1, 0x13], [255]])
+    for (const bytes of [[0], [2, 0], [1, 0x13], [255]]) {
       expect(wantReader()(Uint8Array.from(bytes))).toBe('malformed')
-    for (const bytes of [[0], [1], [4]])
+    }
+
+    for (const bytes of [[0], [1], [4]]) {
       expect(answerReader()(Uint8Array.from(bytes))).toBe('malformed')
+    }
   })
 })

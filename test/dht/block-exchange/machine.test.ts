@@ -26,12 +26,18 @@ class Scene {
   readonly drops: string[] = []
 
   constructor(...peers: string[]) {
-    for (const peer of peers) this.give({ kind: 'provider', peer })
+    for (const peer of peers) {
+      this.give({ kind: 'provider', peer })
+    }
+
     this.give({ kind: 'searched' })
   }
 
   wants(...blocks: string[]): this {
-    for (const block of blocks) this.give({ kind: 'want', block })
+    for (const block of blocks) {
+      this.give({ kind: 'want', block })
+    }
+
     return this
   }
 
@@ -57,12 +63,22 @@ class Scene {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {
       const { wakeAtMs } = this.machine
-      if (wakeAtMs === undefined || wakeAtMs > untilMs) break
-      if (wakeAtMs > this.nowMs) wakes = 0
-      if (wakes > 4) throw new Error('the machine keeps waking up without time advancing')
+      if (wakeAtMs === undefined || wakeAtMs > untilMs) {
+        break
+      }
+
+      if (wakeAtMs > this.nowMs) {
+        wakes = 0
+      }
+
+      if (wakes > 4) {
+        throw new Error('the machine keeps waking up without time advancing')
+      }
+
       this.nowMs = Math.max(this.nowMs, wakeAtMs)
       this.give({ kind: 'wake' })
     }
+
     this.nowMs = untilMs
     return this
   }
@@ -74,27 +90,39 @@ class Scene {
           this.opened.push(effect.peer)
           this.asked.set(effect.peer, [])
           break
+
         case 'request':
           this.asked.get(effect.peer)?.push(effect.block)
-          if (this.of(effect.peer).length > EXCHANGE_WINDOW)
+
+          if (this.of(effect.peer).length > EXCHANGE_WINDOW) {
             throw new Error('a peer has more outstanding requests than the window allows')
-          if ([...this.asked.values()].filter((blocks) => blocks.includes(effect.block)).length > 2)
+          }
+
+          if (
+            [...this.asked.values()].filter((blocks) => blocks.includes(effect.block)).length > 2
+          ) {
             throw new Error('the same block was requested from more than two peers')
+          }
           break
+
         case 'close':
           this.closed.push(effect.peer)
           this.asked.delete(effect.peer)
           break
+
         case 'completed':
           this.got.push(effect.block)
           break
+
         case 'failed':
           this.failed.push(`${effect.block} ${effect.why}`)
           break
+
         case 'drop':
           this.drops.push(effect.reason)
       }
     }
+
     return this
   }
 
@@ -135,6 +163,7 @@ describe('block scheduling', () => {
   it('fails a block if the search finds no providers', () => {
     expect(new Scene().wants('x').failed).toEqual(['x unreachable'])
     const machine = new ExchangeMachine()
+
     // The machine starts only one search, however many blocks are needed. `searched` reports that
     // the search has ended.
     expect(machine.receive({ kind: 'want', block: 'x' }, 0)).toEqual([{ kind: 'search' }])
@@ -144,6 +173,7 @@ describe('block scheduling', () => {
       'request',
       'request',
     ])
+
     expect(
       machine.receive({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' }, 0).at(-1)?.kind,
     ).toBe('close')
@@ -188,7 +218,11 @@ describe('block scheduling with misbehaving and slow providers', () => {
     const scene = new Scene('a', 'b').wants(...upTo(30))
     scene.give({ kind: 'misbehaved', peer: 'a', reason: 'wrong-key' })
     expect([scene.drops, scene.closed]).toEqual([['wrong-key'], ['a']])
-    for (let i = 0; i < 30; i++) scene.brings('b')
+
+    for (let i = 0; i < 30; i++) {
+      scene.brings('b')
+    }
+
     expect([scene.got.length, scene.opened]).toEqual([30, ['a', 'b']])
   })
 
@@ -206,8 +240,10 @@ describe('block scheduling with misbehaving and slow providers', () => {
 
   it('stays connected to a slow peer as long as data keeps arriving', () => {
     const scene = new Scene('a').wants('x')
-    for (let i = 0; i < 10; i++)
+    for (let i = 0; i < 10; i++) {
       scene.after(EXCHANGE_STALL_MS - 1).give({ kind: 'progress', peer: 'a' })
+    }
+
     expect(scene.closed).toEqual([])
     expect(scene.brings('a').got).toEqual(['x'])
   })
@@ -250,21 +286,42 @@ describe('block exchange with random peers', () => {
         (deeds, count) => {
           const scene = new Scene('a', 'honest', 'b').wants(...upTo(count))
           for (const { peer, what, ms } of deeds) {
-            while (scene.of('honest').length > 0) scene.brings('honest')
+            while (scene.of('honest').length > 0) {
+              scene.brings('honest')
+            }
+
             scene.after(Math.min(ms, EXCHANGE_STALL_MS - 1))
-            if (peer === 'honest' || scene.of(peer).length === 0) continue
-            if (what === 'brings') scene.brings(peer)
-            if (what === 'lacks') scene.lacks(peer)
-            if (what === 'lies') scene.give({ kind: 'misbehaved', peer, reason: 'wrong-key' })
+
+            if (peer === 'honest' || scene.of(peer).length === 0) {
+              continue
+            }
+
+            if (what === 'brings') {
+              scene.brings(peer)
+            }
+
+            if (what === 'lacks') {
+              scene.lacks(peer)
+            }
+
+            if (what === 'lies') {
+              scene.give({ kind: 'misbehaved', peer, reason: 'wrong-key' })
+            }
+
             if (what === 'leaves') {
               scene.asked.delete(peer)
               scene.give({ kind: 'lost', peer })
             }
           }
+
           for (let i = 0; i < 200 && scene.got.length < count; i++) {
-            while (scene.of('honest').length > 0) scene.brings('honest')
+            while (scene.of('honest').length > 0) {
+              scene.brings('honest')
+            }
+
             scene.after(1_000)
           }
+
           expect([...scene.got].sort()).toEqual(upTo(count).sort())
           expect(scene.failed).toEqual([])
 
@@ -275,6 +332,7 @@ describe('block exchange with random peers', () => {
               scene.brings(peer)
             }
           }
+
           expectReleased(scene.machine, ['#wanted', 'wakeAtMs', { '#providers.*': ['requested'] }])
         },
       ),

@@ -12,7 +12,10 @@ import { cases } from '../../support/cases.ts'
 
 const sha256 = (...parts: readonly Uint8Array[]): Uint8Array => {
   const hash = createHash('sha256')
-  for (const part of parts) hash.update(part)
+  for (const part of parts) {
+    hash.update(part)
+  }
+
   return new Uint8Array(hash.digest())
 }
 const LEAF = Uint8Array.of(0)
@@ -24,14 +27,20 @@ const NODE = Uint8Array.of(1)
  */
 function rootBefore(keys: readonly Uint8Array[]): Uint8Array {
   const [only] = keys
-  if (keys.length === 1 && only !== undefined) return sha256(LEAF, only)
+  if (keys.length === 1 && only !== undefined) {
+    return sha256(LEAF, only)
+  }
+
   const split = splitOf(keys.length)
   return sha256(NODE, rootBefore(keys.slice(0, split)), rootBefore(keys.slice(split)))
 }
 
 /** Computes the path as in RFC 6962, section 2.1.1. */
 function pathBefore(keys: readonly Uint8Array[], index: number): readonly Uint8Array[] {
-  if (keys.length === 1) return []
+  if (keys.length === 1) {
+    return []
+  }
+
   const split = splitOf(keys.length)
   const [left, right] = [keys.slice(0, split), keys.slice(split)]
   return index < split
@@ -41,7 +50,10 @@ function pathBefore(keys: readonly Uint8Array[], index: number): readonly Uint8A
 
 function splitOf(count: number): number {
   let split = 1
-  while (split * 2 < count) split *= 2
+  while (split * 2 < count) {
+    split *= 2
+  }
+
   return split
 }
 
@@ -58,18 +70,23 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
 
   it('has the root and paths that RFC 6962 specifies', () => {
     expect(hex(tree.root)).toBe(hex(rootBefore(keys)))
-    for (const index of some)
+    for (const index of some) {
       expect(hex(tree.path(index))).toBe(
         hex(Buffer.concat(pathBefore(keys, index).map((one) => one))),
       )
+    }
   })
 
   it("accepts the proof of each key only at that key's index", () => {
-    for (const [index, key] of keys.entries())
+    for (const [index, key] of keys.entries()) {
       expect(isInTree(head, key, index, tree.path(index))).toBe(true)
-    for (const index of some)
-      for (const other of [...some, index + 1, -1, count, 0.5].filter((other) => other !== index))
+    }
+
+    for (const index of some) {
+      for (const other of [...some, index + 1, -1, count, 0.5].filter((other) => other !== index)) {
         expect(isInTree(head, keys[index] as Uint8Array, other, tree.path(index))).toBe(false)
+      }
+    }
   })
 
   it('rejects a proof whose key, root or path was altered', () => {
@@ -81,7 +98,11 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
         isInTree(head, key, index, Uint8Array.from([...path, ...path.subarray(0, 32), 0])),
       ).toBe(false)
       expect(isInTree(head, key, index, Uint8Array.from([...path, ...tree.root]))).toBe(false)
-      if (path.length === 0) continue
+
+      if (path.length === 0) {
+        continue
+      }
+
       expect(isInTree(head, key, index, flipped(path, 9))).toBe(false)
       expect(isInTree(head, key, index, path.subarray(0, -32))).toBe(false)
       expect(isInTree(head, key, index, path.subarray(0, -1))).toBe(false)
@@ -94,7 +115,11 @@ describe.each([1, 2, 3, 4, 5, 7, 8, 9, 1_023, 1_024])('Merkle tree of %i keys', 
       treeOf(keys.with(count - 1, sha256(LEAF))).root,
       treeOf([...keys, sha256(LEAF)]).root,
     ]
-    if (count > 1) roots.push(treeOf(keys.toReversed()).root)
+
+    if (count > 1) {
+      roots.push(treeOf(keys.toReversed()).root)
+    }
+
     expect(hex(roots[0] as Uint8Array)).toBe(hex(tree.root))
     expect(new Set(roots.map(hex)).size).toBe(roots.length)
   })
@@ -108,12 +133,14 @@ describe('an attacker who forges Merkle proofs', () => {
     Uint8Array,
     Uint8Array,
   ]
+
   const { root, path } = treeOf(keys)
   const upper = path(0).subarray(64)
 
   it('cannot pass off an inner node as a leaf', () => {
     const node = sha256(NODE, one, two)
     const beside = sha256(NODE, three, four)
+
     // If leaves were hashed in the same way as inner nodes, or not hashed at all, the level above
     // the leaves would be accepted as a tree of four keys.
     expect(isInTree({ root, count: 4 }, node, 0, Uint8Array.from([...beside, ...upper]))).toBe(
@@ -139,8 +166,11 @@ describe('an attacker who forges Merkle proofs', () => {
     const five = treeOf(keysOf(5))
     const last = keysOf(5)[4] as Uint8Array
     expect(five.path(4).length).toBe(32)
-    for (const count of [1, 2, 3, 4, 6, 8, 1_024])
+
+    for (const count of [1, 2, 3, 4, 6, 8, 1_024]) {
       expect(isInTree({ root: five.root, count }, last, 4, five.path(4))).toBe(false)
+    }
+
     expect(isInTree({ root: five.root, count: 5 }, last, 4, five.path(4))).toBe(true)
   })
 })

@@ -51,7 +51,10 @@ const signed = (count: number, how: Partial<ProviderListOptions> = {}) =>
 
 async function verified(bytes: Uint8Array, nowMs = NOW): Promise<VerifiedList> {
   const list = await verifyProvided(suite, bytes, nowMs)
-  if (typeof list === 'string') throw new Error(list)
+  if (typeof list === 'string') {
+    throw new Error(list)
+  }
+
   return list
 }
 
@@ -68,6 +71,7 @@ async function forged(terms: object, list = keys.slice(0, 2), by = ann, context 
     { ...HOW, count: sorted.length, root, ...terms },
     by.key.publicKey,
   )
+
   return encodeList(encodeHead(covered, await by.key.sign(context, covered)), sorted)
 }
 
@@ -81,6 +85,7 @@ describe.each([1, 2, 3, 5, 1_023, 1_024])('provider list of %i keys', (count) =>
       region: 'weur',
       count,
     })
+
     expect(hex(head.id)).toBe(hex(await suite.hash.sha256(head.bytes)))
     expect(provided.map(({ key }) => hex(key))).toEqual(keys.slice(0, count).map(hex).sort())
     expect(provided.every((one, i) => one.index === i && isProvided(head, one))).toBe(true)
@@ -112,8 +117,11 @@ describe('provider list', () => {
     const [one, two] = keys.slice(0, 2) as [Uint8Array, Uint8Array]
     await expect(signProvided(ann, [one, two, one], HOW)).rejects.toThrow(RangeError)
     await expect(signProvided(ann, [one, two.subarray(1)], HOW)).rejects.toThrow(RangeError)
-    for (const ttlSeconds of [59, 86_401])
+
+    for (const ttlSeconds of [59, 86_401]) {
       await expect(signed(2, { ttlSeconds })).rejects.toThrow(RangeError)
+    }
+
     await expect(signed(2, { region: 'w3' })).rejects.toThrow(RangeError)
   })
 
@@ -130,6 +138,7 @@ describe('provider list', () => {
   it('is refused if a field was altered', async () => {
     const bytes = await signed(2, { ttlSeconds: 3_600 })
     const headBytes = bytes.length - 64
+
     // The offset of one byte in each field after the magic, the flags and the suite.
     const at = {
       created: 13,
@@ -139,10 +148,12 @@ describe('provider list', () => {
       publicKey: 57,
       signature: headBytes - 1,
     }
+
     for (const [what, where] of Object.entries(at)) {
       const altered = patched(bytes, where, Uint8Array.of((bytes[where] ?? 0) ^ 1))
       expect([what, await judged(altered)]).toEqual([what, 'wrong-signature'])
     }
+
     expect(await judged(flipped(bytes, 8 * bytes.length - 1))).toBe('wrong-key')
     expect(await judged(bytes.subarray(0, -1))).toBe('malformed')
     expect(await judged(Uint8Array.from([...bytes, 0]))).toBe('malformed')
@@ -164,13 +175,17 @@ describe('provider list', () => {
       const reason = await judged(await forged({}, keys.slice(0, 2), ann, context))
       expect([what, reason]).toEqual([what, what === 'SIGN_LIST' ? 'provided' : 'wrong-signature'])
     }
+
     const { head } = await verified(await forged({}, keys.slice(0, 2), bob))
     expect(hex(head.peer)).toBe(hex(bob.id))
   })
 
   it('cannot be used to verify a key from another list', async () => {
     const [mine, other] = [await verified(await signed(8)), await verified(await signed(9))]
-    for (const one of mine.keys) expect(isProvided(other.head, one)).toBe(false)
+    for (const one of mine.keys) {
+      expect(isProvided(other.head, one)).toBe(false)
+    }
+
     expect(
       isProvided(mine.head, mine.keys[0] ?? { key: mine.head.id, index: 0, path: mine.head.id }),
     ).toBe(true)
@@ -185,7 +200,10 @@ describe('provider list', () => {
     expect(await of(Uint8Array.from([...head.bytes, 0]))).toBe('malformed')
     expect(await of(new Uint8Array(6_000))).toBe('too-large')
     const [one] = (await verified(await signed(2))).keys
-    if (one === undefined) throw new Error('the verified list has no keys')
+    if (one === undefined) {
+      throw new Error('the verified list has no keys')
+    }
+
     expect(await verifyProvidedKey(suite, flipped(head.bytes, 8 * 25), one, NOW)).toBe(
       'wrong-signature',
     )
@@ -194,14 +212,17 @@ describe('provider list', () => {
   it('gives each key its own buffer, so that retaining a key does not retain the list', async () => {
     const { head, keys: provided } = await verified(await signed(1_024))
     expect(head.bytes.buffer.byteLength).toBe(head.bytes.length)
-    for (const { key, path } of provided)
+
+    for (const { key, path } of provided) {
       expect([key.buffer.byteLength, path.buffer.byteLength]).toEqual([32, path.length])
+    }
   })
 
   it('can be verified by every crypto implementation, whichever implementation signed it', async () => {
     for (const one of BACKENDS) {
       const signing = await suiteOf(one)
       const bytes = await signProvided(await identityNo(signing, 1), keys.slice(0, 3), HOW)
+
       for (const other of BACKENDS) {
         const checking = await suiteOf(other)
         expect(typeof (await verifyProvided(checking, bytes, NOW))).toBe('object')

@@ -93,6 +93,7 @@ describe('signed record', () => {
       createdMs: NOW,
       ttlSeconds: 3_600,
     })
+
     expect(hex(name.key)).toBe(hex(await suite.hash.sha256(utf8('waypost mutable'), ann.id, SALT)))
     expect(hex(name.digest)).toBe(hex(await suite.hash.sha256(name.bytes)))
     expect(hex(presence.key)).toBe(hex(ann.id))
@@ -127,6 +128,7 @@ describe('signed record', () => {
           ? { ttlSeconds }
           : { ttlSeconds, kind, salt: new Uint8Array(), value: HERE },
       )
+
     const key = kind === 'name' ? name.key : ann.id
     expect(await judged(await of(60), key)).toBe(kind)
     expect(await judged(await of(59), key)).toBe('expired')
@@ -148,11 +150,14 @@ describe('signed record', () => {
   it('is refused if a field was altered', async () => {
     const at = { kind: 5, flags: 6, sequence: 15, created: 23, ttl: 27, salt: 29, value: 40 }
     const reasons: Record<string, string> = {}
-    for (const [what, where] of Object.entries(at))
+
+    for (const [what, where] of Object.entries(at)) {
       reasons[what] = await judged(
         patched(name.bytes, where, Uint8Array.of((name.bytes[where] ?? 0) ^ 1)),
         name.key,
       )
+    }
+
     expect(reasons).toEqual({
       kind: 'malformed',
       flags: 'malformed',
@@ -162,6 +167,7 @@ describe('signed record', () => {
       salt: 'wrong-key',
       value: 'wrong-signature',
     })
+
     const key = flipped(name.bytes, 8 * (name.bytes.length - SIGNATURE_BYTES - PUBLIC_KEY_BYTES))
     expect(await judged(key, name.key)).toBe('wrong-key')
     expect(await judged(flipped(name.bytes, 8 * name.bytes.length - 1), name.key)).toBe(
@@ -192,6 +198,7 @@ describe('signed record', () => {
         signedBytesOfRecord({ ...NAME, salt: SALT, ...terms }, ann.key.publicKey),
         signature,
       )
+
     const salted = await nameKey(suite.hash, ann.id, utf8('olds'))
     expect(await judged(moved({}), name.key)).toBe('name')
     expect(await judged(moved({ sequence: 8n }), name.key)).toBe('wrong-signature')
@@ -209,8 +216,10 @@ describe('signed record', () => {
   })
 
   it('cannot be created with an invalid TTL', async () => {
-    for (const ttlSeconds of [59, 48 * 3_600 + 1, Number.NaN])
+    for (const ttlSeconds of [59, 48 * 3_600 + 1, Number.NaN]) {
       await expect(signRecord(suite, ann, { ...NAME, ttlSeconds })).rejects.toThrow(RangeError)
+    }
+
     await expect(signRecord(suite, ann, { ...PRESENCE, salt: SALT })).rejects.toThrow(RangeError)
   })
 
@@ -236,6 +245,7 @@ describe('signed record', () => {
         return true
       },
     }
+
     const check = (bytes: Uint8Array, key: Uint8Array, nowMs = NOW) =>
       verifyRecord({ hash: suite.hash, signatures }, bytes, key, nowMs)
     await check(name.bytes, ann.id)
@@ -262,6 +272,7 @@ describe.each([
       ttlSeconds: 60,
       value: utf8('waypost'),
     })
+
     expect(await judged(other, value.key)).toBe('wrong-key')
   })
 
@@ -272,8 +283,10 @@ describe.each([
         ttlSeconds: 60,
         code,
       })
+
       expect(await judged(value.bytes, value.key)).toBe('value')
     }
+
     const over = new Uint8Array(RECORD_BYTES_MAX + 1).fill(1, 0, 1).fill(code, 1, 2)
     expect(await judged(over, name.key)).toBe('too-large')
   })

@@ -45,7 +45,10 @@ const cidOf = (digest: Uint8Array, codec = RAW) => CID.createV1(codec, create(SH
 
 async function all<T>(items: AsyncIterable<T>): Promise<T[]> {
   const list: T[] = []
-  for await (const item of items) list.push(item)
+  for await (const item of items) {
+    list.push(item)
+  }
+
   return list
 }
 
@@ -62,6 +65,7 @@ async function send(
     headers,
     body: body as Uint8Array<ArrayBuffer>,
   })
+
   expect(sent.status).toBe(201)
 }
 
@@ -77,6 +81,7 @@ async function newPeer(
     mailbox: false,
     region: '',
   })
+
   const terms = {
     kind: 'announcement',
     sequence: 1n,
@@ -84,6 +89,7 @@ async function newPeer(
     ttlSeconds: 600,
     value,
   } as const
+
   const { bytes } = await signRecord(suite, peer, terms)
   await send(
     peer,
@@ -92,6 +98,7 @@ async function newPeer(
     'application/vnd.waypost.record',
     bytes,
   )
+
   return peer
 }
 
@@ -101,6 +108,7 @@ async function provides(peer: Identity, key: Uint8Array): Promise<void> {
     region: '',
     createdMs: Date.now(),
   })
+
   await send(peer, '/v1/dht/providers', 'POST', 'application/octet-stream', list)
 }
 

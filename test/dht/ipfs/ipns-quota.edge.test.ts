@@ -17,7 +17,10 @@ import { cidText, randomBytes, suite } from '../http.edge.ts'
 async function newName(): Promise<(from: string, sequence?: bigint) => Promise<number>> {
   const key = await generateKeyPair('Ed25519')
   const name = key.publicKey.toCID()
-  if (rootOf(await ipnsKey(suite.hash, name.multihash.bytes)) !== '0000') return newName()
+  if (rootOf(await ipnsKey(suite.hash, name.multihash.bytes)) !== '0000') {
+    return newName()
+  }
+
   return async (from, sequence = 1n) => {
     const record = await createIPNSRecord(
       key,
@@ -25,6 +28,7 @@ async function newName(): Promise<(from: string, sequence?: bigint) => Promise<n
       sequence,
       600_000,
     )
+
     const headers = { 'Content-Type': 'application/vnd.ipfs.ipns-record' }
     const init = { method: 'PUT', headers, body: marshalIPNSRecord(record) as never, from }
     return (await ask(`/routing/v1/ipns/${name}?network=ipns-quota`, init)).status
@@ -37,10 +41,16 @@ it(
     deployedWith({ DHT_PEER_RECORDS: 1, DHT_ADDRESS_RECORDS: 2 }, async () => {
       const [attacker, victim] = [newAddress(), newAddress()]
       const statuses: number[] = []
-      for (let n = 0; n < SHARD_ANONYMOUS_SHARES; n++)
+
+      for (let n = 0; n < SHARD_ANONYMOUS_SHARES; n++) {
         statuses.push(await (await newName())(attacker))
+      }
+
       const publish = await newName()
-      for (const sequence of [1n, 2n, 3n]) expect(await publish(victim, sequence)).toBe(200)
+      for (const sequence of [1n, 2n, 3n]) {
+        expect(await publish(victim, sequence)).toBe(200)
+      }
+
       expect(statuses).toEqual([200, 200, ...Array(SHARD_ANONYMOUS_SHARES - 2).fill(507)])
     }),
   60_000,

@@ -28,6 +28,7 @@ async function importWithIpfs(bytes: Uint8Array): Promise<{ root: string; blocks
     chunker: fixedSize({ chunkSize: BLOCK_CHUNK_BYTES }),
     layout: balanced({ maxChildrenPerNode: NODE_LINKS }),
   })
+
   return { root: cid.toString(), blocks }
 }
 

@@ -32,6 +32,7 @@ function watchDiscovery() {
     const isWithheld = input.kind === 'gone' || count('failed') >= FAILURES_MAX
     return isWithheld ? [] : receive.call(this, input, nowMs)
   })
+
   onTestFinished(() => spy.mockRestore())
 
   return count

@@ -32,6 +32,7 @@ describe('a mesh with dishonest neighbours', () => {
     net.links(fresh, liar)
     net.links(fresh, holder!)
     net.unlinks(a!, b!)
+
     return { net, a: a!, fresh, liar }
   }
 
@@ -62,7 +63,10 @@ describe('a mesh with dishonest neighbours', () => {
     const liars = Array.from({ length: 7 }, (_, i) =>
       net.joins(`liar ${i}`, at(`1111111${'1'.repeat(i)}`), true),
     )
-    for (const liar of liars) net.links(looker, liar)
+    for (const liar of liars) {
+      net.links(looker, liar)
+    }
+
     const holder = net.joins('holder', at('01'))
     net.puts(holder, KEY)
     net.links(looker, holder)
@@ -73,13 +77,17 @@ describe('a mesh with dishonest neighbours', () => {
     expect(asked()).toHaveLength(4)
     answers(net, first!, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
     net.passes(2 * LINK_MS)
+
     // One new path replaces the finished path, and two more are added.
     expect(asked()).toHaveLength(7)
     expect(net.result(looker)).toBeUndefined()
+
     for (const liar of asked().slice(0, -1)) {
-      if (liar !== first)
+      if (liar !== first) {
         answers(net, liar, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
+      }
     }
+
     net.passes(4 * LINK_MS + VERIFY_MS)
     expect(net.result(looker)?.items).toHaveLength(1)
   })
@@ -115,20 +123,26 @@ describe('a mesh with dishonest neighbours', () => {
     const liars = Array.from({ length: 7 }, (_, i) =>
       net.joins(`liar ${i}`, at(`1${'1'.repeat(i)}`), true),
     )
-    for (const other of [asked, last, ...liars]) net.links(node, other)
+    for (const other of [asked, last, ...liars]) {
+      net.links(node, other)
+    }
+
     const item = recordOf(KEY, 1, true, FOREVER_MS)
     net.gives(node, { kind: 'put', lookup: 1, itemKind, key: KEY, item })
     net.passes(2 * LINK_MS)
+
     // The request first goes to four nodes, and to one more node after each of the first three
     // answers. After the fourth answer, there are enough copies.
     for (const liar of liars.toReversed()) {
       answers(net, liar, (token) => ({ kind: 'stored', token, hops: 3, copies: 10 }))
       net.passes(2 * LINK_MS)
     }
+
     expect(net.asked(asked).map(({ ask }) => ask.kind)).toEqual([
       itemKind === 'record' ? 'findValue' : 'getProviders',
     ])
     expect([last.machine?.held, net.result(node)]).toEqual([0, undefined])
+
     return { net, node, asked, last, item }
   }
 
@@ -138,6 +152,7 @@ describe('a mesh with dishonest neighbours', () => {
       answers(net, asked, (token) => ({ kind: 'nodes', token, hops: 0, nodes: [] }))
       net.passes(10 * LINK_MS)
       expect(last.machine?.held).toBe(1)
+
       // Ten of the twenty claimed copies are disregarded, and one new copy is added.
       expect(net.result(node)?.copies).toBe(11)
     }
@@ -152,9 +167,11 @@ describe('a mesh with dishonest neighbours', () => {
           ? { kind: 'record', token, hops: 0, bytes }
           : { kind: 'providers', token, hops: 0, provided: [bytes] },
       )
+
       net.passes(10 * LINK_MS)
       expect(last.machine?.held).toBe(1)
     }
+
     const { net, node, last } = storedBy('record')
     net.passes(MESH_PATH_MS + 10 * LINK_MS)
     expect([last.machine?.held, net.result(node)?.copies]).toEqual([1, 11])
@@ -169,7 +186,9 @@ describe('a mesh with dishonest neighbours', () => {
           ? { kind: 'record', token, hops: 0, bytes }
           : { kind: 'providers', token, hops: 0, provided: [forgedRecord(KEY), bytes] },
       )
+
       net.passes(10 * LINK_MS)
+
       // Each of the seven neighbours is credited with five copies.
       expect([last.machine?.held, net.result(node)?.copies]).toEqual([0, 35])
     }
@@ -194,6 +213,7 @@ describe('a mesh with dishonest neighbours', () => {
       key: KEY,
       bytes,
     } as const
+
     net.says(asker, node, { kind: 'store', ...ask })
     net.passes(2 * LINK_MS + VERIFY_MS)
     answers(net, liar, (token) => ({ kind: 'stored', token, hops: 0, copies: 255 }))
@@ -214,6 +234,7 @@ describe('a mesh with dishonest neighbours', () => {
       hops: 0,
       bytes: recordOf(KEY, 9, false, 0).bytes,
     })
+
     net.passes(100)
     expect([net.drops.of('unexpected'), net.result(a)]).toEqual([1, undefined])
   })
@@ -234,6 +255,7 @@ describe('a mesh with dishonest neighbours', () => {
       key: KEY,
       bytes,
     })
+
     net.passes(1_000)
     expect(liar.heard.map(({ message }) => message)).toEqual([
       { kind: 'refused', token: 4, reason: 'invalid' },
@@ -271,9 +293,11 @@ describe('a flooded mesh node', () => {
           withinMs: 1_000,
           key: KEY,
         } as const
+
         net.says(flooder, node, { kind: 'findValue', ...ask, bytes: new Uint8Array() })
       }
     }
+
     asks(MESH_REQUEST_RATE.burst + 30, 0n)
     net.passes(2 * LINK_MS)
     const refused = () => flooder.heard.filter(({ message }) => message.kind === 'refused').length
@@ -289,7 +313,11 @@ describe('a flooded mesh node', () => {
     const node = net.joins('node', at('1'))
     const flooder = net.joins('flooder', at('0'), true)
     net.links(node, flooder)
-    for (let i = 0; i < 1_200; i++) net.says(flooder, node, Uint8Array.of(0xff))
+
+    for (let i = 0; i < 1_200; i++) {
+      net.says(flooder, node, Uint8Array.of(0xff))
+    }
+
     net.passes(2 * LINK_MS)
     expect([net.drops.of('malformed'), net.drops.of('rate-limited')]).toEqual([1_000, 200])
   })

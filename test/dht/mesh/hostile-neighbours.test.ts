@@ -38,14 +38,21 @@ class Mob {
       if (effect.kind === 'send') {
         expect(this.linked.has(effect.neighbour)).toBe(true)
         const message = tryDecodeMesh(effect.bytes)
-        if (message === undefined) throw new Error('the node sent a message that cannot be decoded')
+        if (message === undefined) {
+          throw new Error('the node sent a message that cannot be decoded')
+        }
+
         this.tokens.push({ neighbour: effect.neighbour, token: message.token })
-      } else if (effect.kind === 'verify') this.tasks.push(effect)
-      else if (effect.kind === 'done') {
+      } else if (effect.kind === 'verify') {
+        this.tasks.push(effect)
+      } else if (effect.kind === 'done') {
         expect(this.begun.has(effect.lookup) && !this.done.has(effect.lookup)).toBe(true)
         this.done.add(effect.lookup)
-      } else if (effect.kind === 'found') expect(this.done.has(effect.lookup)).toBe(false)
+      } else if (effect.kind === 'found') {
+        expect(this.done.has(effect.lookup)).toBe(false)
+      }
     }
+
     expect(this.node.neighbours).toBeLessThanOrEqual(MESH_NEIGHBOURS_MAX)
   }
 
@@ -53,13 +60,22 @@ class Mob {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {
       const atMs = this.node.wakeAtMs
-      if (atMs === undefined || atMs > untilMs) break
-      if (wakes > 10_000) throw new Error(`the node keeps waking at ${atMs}`)
+      if (atMs === undefined || atMs > untilMs) {
+        break
+      }
+
+      if (wakes > 10_000) {
+        throw new Error(`the node keeps waking at ${atMs}`)
+      }
+
       this.nowMs = Math.max(this.nowMs, atMs)
       this.gives({ kind: 'wake' })
-      if (this.node.wakeAtMs === atMs && wakes > 100)
+
+      if (this.node.wakeAtMs === atMs && wakes > 100) {
         throw new Error(`the node did not advance its timer after waking at ${atMs}`)
+      }
     }
+
     this.nowMs = untilMs
   }
 
@@ -100,7 +116,10 @@ class Mob {
 
   startVerification(): void {
     const task = this.tasks.shift()
-    if (task === undefined) return
+    if (task === undefined) {
+      return
+    }
+
     const item = this.random.chance(0.7) ? this.#item(task.key) : undefined
     this.gives({ kind: 'verified', task: task.task, item })
   }
@@ -110,13 +129,19 @@ class Mob {
   }
 
   #links(neighbour: number): void {
-    if (this.linked.has(neighbour)) return
+    if (this.linked.has(neighbour)) {
+      return
+    }
+
     this.linked.add(neighbour)
     this.gives({ kind: 'linked', neighbour, node: this.random.bytes(32), roundTripMs: undefined })
   }
 
   #unlinks(neighbour: number): void {
-    if (!this.linked.delete(neighbour)) return
+    if (!this.linked.delete(neighbour)) {
+      return
+    }
+
     this.gives({ kind: 'unlinked', neighbour })
   }
 
@@ -125,7 +150,10 @@ class Mob {
   }
 
   #begins(input: (lookup: number) => MeshInput): void {
-    if (this.begun.size - this.done.size >= 60) return
+    if (this.begun.size - this.done.size >= 60) {
+      return
+    }
+
     const lookup = this.next++
     this.begun.add(lookup)
     this.gives(input(lookup))
@@ -146,6 +174,7 @@ class Mob {
       'store',
       'addProvider',
     ] as const)
+
     const empty = new Uint8Array()
     const ask = {
       kind,
@@ -157,6 +186,7 @@ class Mob {
       key,
       bytes: kind === 'store' || kind === 'addProvider' ? bytes : empty,
     }
+
     const hops = random.below(11)
     return random.pick<MeshMessage>([
       ask,
@@ -179,18 +209,31 @@ describe('mesh node among hostile neighbours', () => {
     for (let seed = 1; seed <= 40; seed++) {
       const mob = new Mob(seed)
       try {
-        for (let step = 0; step < 400; step++) mob.does()
+        for (let step = 0; step < 400; step++) {
+          mob.does()
+        }
         // The neighbours stop sending. Let all verifications finish, and then all lookups.
 
-        while (mob.tasks.length > 0) mob.startVerification()
+        while (mob.tasks.length > 0) {
+          mob.startVerification()
+        }
+
         mob.passes(MESH_LOOKUP_MS + 1)
-        while (mob.tasks.length > 0) mob.startVerification()
+
+        while (mob.tasks.length > 0) {
+          mob.startVerification()
+        }
+
         mob.passes(MESH_LOOKUP_MS + 1)
         expect(mob.done).toEqual(mob.begun)
         forwarded += mob.tokens.length
+
         // The only remaining timers should be those that republish records and request missing
         // links.
-        for (const neighbour of mob.linked) mob.gives({ kind: 'unlinked', neighbour })
+        for (const neighbour of mob.linked) {
+          mob.gives({ kind: 'unlinked', neighbour })
+        }
+
         const atMs = mob.node.wakeAtMs
         mob.passes(120_000)
         expect(mob.node.wakeAtMs === undefined || mob.node.wakeAtMs > mob.nowMs, `${atMs}`).toBe(
@@ -202,6 +245,7 @@ describe('mesh node among hostile neighbours', () => {
         })
       }
     }
+
     expect(forwarded).toBeGreaterThan(40 * 100)
   })
 
@@ -215,6 +259,7 @@ describe('mesh node among hostile neighbours', () => {
       node: new Uint8Array(32).fill(1),
       roundTripMs: 5,
     } as const
+
     node.receive(linked, 0)
     expect(() => node.receive(linked, 0)).toThrow(RangeError)
     expect(() => node.receive({ kind: 'verified', task: 5, item: undefined }, 0)).toThrow(

@@ -29,16 +29,20 @@ function pingIn(effects: readonly MeshEffect[]): {
 } {
   for (const effect of effects) {
     const message = effect.kind === 'send' ? tryDecodeMesh(effect.bytes) : undefined
-    if (effect.kind === 'send' && message?.kind === 'ping')
+    if (effect.kind === 'send' && message?.kind === 'ping') {
       return { neighbour: effect.neighbour, token: message.token }
+    }
   }
+
   throw new Error('the node did not ping any neighbour')
 }
 
 describe('a full bucket', () => {
   const NEWCOMER = 100
   beforeEach(() => {
-    for (let i = 0; i < MESH_BUCKET_MAX; i++) links(i, 0, i === 4 ? 0 : 10)
+    for (let i = 0; i < MESH_BUCKET_MAX; i++) {
+      links(i, 0, i === 4 ? 0 : 10)
+    }
   })
 
   it('keeps its least recently seen neighbour if that neighbour answers a ping, and releases the new node', () => {
@@ -91,7 +95,11 @@ describe('missing links', () => {
     links(1, 6, 1_000_000)
     expect(node.wakeAtMs).toBe(1_000_000)
     expect(wanted(gives({ kind: 'wake' }, 1_000_000))).toEqual([{ kind: 'wanted', buckets: [] }])
-    for (const [i, bucket] of [7, 7, 8, 0, 2].entries()) links(10 + i, bucket, 1_000_500)
+
+    for (const [i, bucket] of [7, 7, 8, 0, 2].entries()) {
+      links(10 + i, bucket, 1_000_500)
+    }
+
     expect(node.wakeAtMs).toBe(1_000_000 + MESH_REFRESH_MS)
     expect(wanted(gives({ kind: 'wake' }, 1_000_000 + MESH_REFRESH_MS))).toEqual([
       { kind: 'wanted', buckets: [1, 3, 4, 5] },
@@ -99,7 +107,10 @@ describe('missing links', () => {
   })
 
   it('are not reported while every bucket has a node', () => {
-    for (const [i, bucket] of [0, 1, 2, 3, 3, 3, 3].entries()) links(i, bucket, 0)
+    for (const [i, bucket] of [0, 1, 2, 3, 3, 3, 3].entries()) {
+      links(i, bucket, 0)
+    }
+
     expect(gives({ kind: 'wake' }, 100_000)).toEqual([])
     expect(node.wakeAtMs).toBeUndefined()
     gives({ kind: 'unlinked', neighbour: 1 }, 200_000)

@@ -46,8 +46,15 @@ it('lets browsers publish and resolve names without an edge', async () => {
   const peers = await Promise.all([1, 2, 3].map(() => PageClient.open(browser)))
   const [alice, bob, carol] = peers as [PageClient, PageClient, PageClient]
   await Promise.all(peers.map((peer) => peer.joins(edge.url, 'mesh')))
-  for (const one of peers)
-    for (const other of peers) if (one !== other) await one.reaches(other, 'direct')
+
+  for (const one of peers) {
+    for (const other of peers) {
+      if (one !== other) {
+        await one.reaches(other, 'direct')
+      }
+    }
+  }
+
   await Promise.all(peers.map(enters))
   await Promise.all(peers.map((peer) => hasNeighbours(peer, 2)))
   await publishes(alice, 'the first')
@@ -72,12 +79,14 @@ it("lets browsers in different rooms become mesh neighbours without exposing the
   )
   await Promise.all(peers.map(enters))
   await Promise.all(peers.map((peer) => hasNeighbours(peer, 2)))
+
   for (const [i, peer] of peers.entries()) {
     const { rooms, links } = await peer.report()
     expect(rooms).toMatchObject([{ name: `alone ${i}`, peers: 0 }])
     expect(links).toMatchObject([{ via: 'direct' }, { via: 'direct' }])
     expect(await peer.page.evaluate(() => tab.room.peers.length)).toBe(0)
   }
+
   await publishes(alice, 'to whoever asks')
   const held = async () =>
     (await Promise.all([bob, carol].map((peer) => peer.report()))).map(({ mesh }) => mesh?.held)
@@ -90,11 +99,14 @@ it("lets browsers in different rooms become mesh neighbours without exposing the
         .catch((error) => (error as { code: string }).code),
     alice.id,
   )
+
   expect(sent).toBe('peer-unreachable')
   await edge.kill()
   expect(await resolves(bob, alice)).toMatchObject({ value: 'to whoever asks', sequence: 1n })
   await publishes(carol, 'I too')
   expect(await resolves(alice, carol)).toMatchObject({ value: 'I too' })
-  for (const peer of peers)
+
+  for (const peer of peers) {
     expect(await peer.page.evaluate(() => [tab.received, tab.events])).toEqual([[], []])
+  }
 })

@@ -39,9 +39,16 @@ const meshOf = ({ waypost }: DhtPeer) => reportOf(waypost).mesh
 /** Opens peers in one room, and resolves when each has all the others as mesh neighbours. */
 async function neighbours(count: number): Promise<DhtPeer[]> {
   const peers = await openPeers(edge.url, count)
+
   // A client joins the mesh when it first uses the DHT.
-  for (const { id, dht } of peers) expect(await codeOf(dht.findPeer(id))).toBe('not-found')
-  for (const peer of peers) await hasNeighbours(peer, count - 1)
+  for (const { id, dht } of peers) {
+    expect(await codeOf(dht.findPeer(id))).toBe('not-found')
+  }
+
+  for (const peer of peers) {
+    await hasNeighbours(peer, count - 1)
+  }
+
   return peers
 }
 
@@ -53,6 +60,7 @@ describe("mesh while the edge's DHT is unreachable", () => {
   it('resolves a previously published name, even for peers that never looked it up', async () => {
     const [alice, bob, carol] = (await neighbours(3)) as [DhtPeer, DhtPeer, DhtPeer]
     await alice.dht.publish('news', 'the first')
+
     // Waits until a neighbour has stored the name.
     await expect
       .poll(() => (meshOf(bob)?.held ?? 0) + (meshOf(carol)?.held ?? 0))
@@ -118,6 +126,7 @@ describe('mesh neighbours', () => {
 
 describe('DHT search without a result', () => {
   const nothing: DhtAnswer = { kind: 'nothing' }
+
   /** Returns, for each query sent to the mesh, whether it was thorough. */
   const askMesh = async (
     edge: DhtAnswer | undefined,
@@ -134,11 +143,13 @@ describe('DHT search without a result', () => {
         },
       } satisfies DhtSource,
     }
+
     const host = { suite: await openSuite(), clock: deviceClock(), dropped: () => {} }
     const queries = new DhtQueries(host, sources.edge, sources.mesh)
     await queries
       .record(new Uint8Array(32), 'signed', new AbortController().signal, isThorough)
       .catch(() => {})
+
     return asked
   }
 

@@ -48,6 +48,7 @@ describe('mesh of a thousand peers', { timeout: 120_000 }, () => {
       play('a', 'drops', tiny),
       play('b', 'drops', tiny),
     ]
+
     expect(again).toEqual(first)
     expect(other.hash).not.toBe(first.hash)
   })
@@ -61,11 +62,15 @@ describe('simulated sessions', () => {
     sybilsOfEach: 0,
     churn: true,
   }
+
   const lives = new Lives(new Random('lives'), { ...options, peers: 3_000 })
 
   it('maintain a constant population in which a third of the peers stay for over an hour and a fifth are malicious', () => {
     const there = (ms: number) => lives.all.filter((_, peer) => lives.wasThere(peer, ms)).length
-    for (const ms of [0, 600_000, 3_000_000]) expect(Math.abs(there(ms) - 3_000)).toBeLessThan(200)
+    for (const ms of [0, 600_000, 3_000_000]) {
+      expect(Math.abs(there(ms) - 3_000)).toBeLessThan(200)
+    }
+
     const stayed = lives.all.filter(
       ({ fromMs, untilMs }) => fromMs === 0 && untilMs > 3_600_000,
     ).length

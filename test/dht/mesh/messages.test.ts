@@ -105,7 +105,10 @@ describe('README of the mesh', () => {
   it('has malformed examples that the decoder rejects', () => {
     const lines = blocks('malformed').flatMap(({ lines }) => lines)
     expect(lines.length).toBeGreaterThan(10)
-    for (const line of lines) expect(tryDecodeMesh(columns(line).bytes), line).toBeUndefined()
+
+    for (const line of lines) {
+      expect(tryDecodeMesh(columns(line).bytes), line).toBeUndefined()
+    }
   })
 })
 
@@ -130,7 +133,9 @@ describe('mesh message', () => {
           whole[at % whole.length] = (whole[at % whole.length] ?? 0) ^ by
           const bytes = whole.subarray(0, whole.length - (cut % 4))
           const read = tryDecodeMesh(bytes)
-          if (read !== undefined) expect(toHex(encodeMesh(read))).toBe(toHex(bytes))
+          if (read !== undefined) {
+            expect(toHex(encodeMesh(read))).toBe(toHex(bytes))
+          }
         },
       ),
       { numRuns: cases(1_000) },
@@ -144,6 +149,7 @@ describe('mesh message', () => {
       bytes.set(head)
       return tryDecodeMesh(bytes)
     }
+
     expect(message(72 * 1_024)?.kind).toBe('record')
     expect(message(72 * 1_024 + 1)).toBeUndefined()
   })

@@ -34,6 +34,7 @@ async function neighbour() {
     showStatus: () => {},
     links: { canConnect: false } as FeatureHost['links'],
   }
+
   const mesh = new Mesh(host as FeatureHost, () =>
     Promise.reject(new Error('this host makes no links')),
   )
@@ -43,6 +44,7 @@ async function neighbour() {
     Date.now(),
     noEnd(),
   )
+
   return {
     mesh,
     identity,
@@ -95,6 +97,7 @@ it('the mesh still answers queries after a burst of writes has exceeded its limi
   const keys = Array.from({ length: 16 }, () => crypto.getRandomValues(new Uint8Array(32)))
   const terms = { ttlSeconds: 3_600, region: '', createdMs: Date.now() }
   const announcement = await signProvided({ id: identity.bytes, key: identity.key }, keys, terms)
+
   // Each key needs a lookup, so this burst needs twice as many concurrent lookups as the mesh
   // allows.
   const burst = new AbortController()
@@ -102,12 +105,17 @@ it('the mesh still answers queries after a burst of writes has exceeded its limi
     mesh.query({ kind: 'provide', announcement }, burst.signal),
   )
   const failed = writes.map((write) => write.catch(() => {}))
+
   // The writes that exceed the limit fail at once, while the others wait for the silent neighbour.
   let failures = 0
-  for (const write of failed) void write.then(() => failures++)
+  for (const write of failed) {
+    void write.then(() => failures++)
+  }
+
   await expect.poll(() => failures).toBeGreaterThanOrEqual(4)
   burst.abort()
   await Promise.all(failed)
+
   // An overloaded mesh would resolve to undefined without looking at the request.
   const answer = await mesh.query({ kind: 'put', key: keys[0]!, record: announcement }, noEnd())
   expect(answer).toMatchObject({ kind: 'refused', reason: 'malformed' })

@@ -46,8 +46,9 @@ async function found(peer: Uint8Array, era = ERA, bits = BITS): Promise<NodeClai
     bits: wanted,
     puzzles,
   } = await nodePuzzle(suite.hash, peer, era, bits)
+
   const searcher = nonceSearcher(sha256Block(), challenge, binding, wanted, puzzles)
-  while (!searcher.step(1_024));
+  while (!searcher.step(1_024)) {}
   return { era, proofOfWork: searcher.proofOfWork() }
 }
 const placed = (peer: Uint8Array, claim: NodeClaim, nowMs = NOW, bits = BITS) =>
@@ -104,12 +105,15 @@ describe('node id', () => {
     expect(await isPlaced(ANN, { ...claim, era: ERA - 1 })).toBe(false)
     expect(await isPlaced(ANN, claim, NOW + DHT_NODE_ERA_MS)).toBe(true)
     expect(await isPlaced(ANN, claim, NOW + 2 * DHT_NODE_ERA_MS)).toBe(false)
+
     for (const proofOfWork of [
       claim.proofOfWork.subarray(1),
       new Uint8Array(),
       Uint8Array.from([...claim.proofOfWork, 0]),
-    ])
+    ]) {
       expect(await isPlaced(ANN, { ...claim, proofOfWork })).toBe(false)
+    }
+
     const next = await found(ANN, ERA - 1)
     expect(hex((await placed(ANN, next)) ?? ANN)).not.toBe(hex((await placed(ANN, claim)) ?? ANN))
   })

@@ -42,6 +42,7 @@ function sharing(bits: number): Uint8Array {
     const mask = 0x80 >>> (bit & 7)
     node[bit >>> 3] = bit === bits ? (node[bit >>> 3] ?? 0) | mask : (node[bit >>> 3] ?? 0) & ~mask
   }
+
   return node
 }
 
@@ -71,8 +72,10 @@ describe('distance', () => {
   })
 
   it('puts an id in the bucket given by the number of shared leading bits', () => {
-    for (const bits of [0, 1, 7, 8, 15, 16, 100, 255])
+    for (const bits of [0, 1, 7, 8, 15, 16, 100, 255]) {
       expect(sharedBits(ORIGIN, sharing(bits))).toBe(bits)
+    }
+
     expect(sharedBits(ORIGIN, ORIGIN.slice())).toBe(256)
     fc.assert(
       fc.property(place, place, (a, b) => {
@@ -86,8 +89,10 @@ describe('distance', () => {
 describe('routing table', () => {
   it('holds twenty entries per bucket, and returns the least recently seen entry when a bucket is full', () => {
     const table = new RoutingTable(ORIGIN)
-    for (let i = 0; i < MESH_BUCKET_MAX; i++)
+    for (let i = 0; i < MESH_BUCKET_MAX; i++) {
       expect(table.add(i, sharing(0), undefined, i === 7 ? 0 : 10).kind).toBe('added')
+    }
+
     expect(table.add(100, sharing(0), undefined, 20)).toMatchObject({
       kind: 'full',
       oldest: { neighbour: 7 },
@@ -99,7 +104,10 @@ describe('routing table', () => {
 
   it('has a limited number of entries in total', () => {
     const table = new RoutingTable(ORIGIN)
-    for (let i = 0; i < MESH_NEIGHBOURS_MAX; i++) table.add(i, sharing(i % 8), undefined, 0)
+    for (let i = 0; i < MESH_NEIGHBOURS_MAX; i++) {
+      table.add(i, sharing(i % 8), undefined, 0)
+    }
+
     expect(table.add(1_000, sharing(9), undefined, 0)).toEqual({ kind: 'full', oldest: undefined })
     expect(table.size).toBe(MESH_NEIGHBOURS_MAX)
   })
@@ -117,7 +125,11 @@ describe('routing table', () => {
     const [first, second] = order.map(({ i }) => table.get(i)!)
     expect(table.next(key, () => false)).toBe(first)
     expect(table.next(key, (entry) => entry === first)).toBe(second)
-    for (let i = 0; i < 3; i++) table.faulted(first!)
+
+    for (let i = 0; i < 3; i++) {
+      table.faulted(first!)
+    }
+
     expect(table.next(key, () => false)).toBe(second)
     expect(table.next(key, (entry) => entry !== first)).toBe(first)
     table.answered(first!)
@@ -127,7 +139,11 @@ describe('routing table', () => {
   it('lists the empty buckets that are farther away than the four closest nodes', () => {
     const table = new RoutingTable(ORIGIN)
     expect(table.empty).toEqual([])
-    for (const [i, bits] of [0, 2, 5, 6, 7, 7].entries()) table.add(i, sharing(bits), undefined, 0)
+
+    for (const [i, bits] of [0, 2, 5, 6, 7, 7].entries()) {
+      table.add(i, sharing(bits), undefined, 0)
+    }
+
     expect(table.empty).toEqual([1, 3, 4])
     table.remove(1)
     expect(table.empty).toEqual([1, 2, 3, 4])
@@ -140,10 +156,15 @@ describe('routing table', () => {
     table.add(1, sharing(0), undefined, 0)
     const entry = table.get(1)!
     let read = 0
-    while (table.admitMessage(entry, 100, 1_000)) read++
+
+    while (table.admitMessage(entry, 100, 1_000)) {
+      read++
+    }
+
     expect(read).toBe(1_000)
     expect(table.admitMessage(entry, 100, 1_009)).toBe(false)
     expect(table.admitMessage(entry, 100, 1_011)).toBe(true)
+
     // A message larger than the burst size is accepted, but overdraws the budget.
     expect(table.admitMessage(entry, 3 << 20, 600_000)).toBe(true)
     expect(table.admitMessage(entry, 1, 600_010)).toBe(false)
@@ -162,9 +183,13 @@ describe('record store', () => {
         expect(
           Math.sign(compareVersions(first, second)) + Math.sign(compareVersions(second, first)),
         ).toBe(0)
+
         for (const order of [records, [second, first]]) {
           const held = new RecordStore(ORIGIN, () => 0)
-          for (const record of order) held.put('record', ORIGIN, record, 0)
+          for (const record of order) {
+            held.put('record', ORIGIN, record, 0)
+          }
+
           const kept = held.record(ORIGIN, 0)
           expect(records.some((record) => compareVersions(record, kept!) > 0)).toBe(false)
         }
@@ -178,6 +203,7 @@ describe('record store', () => {
     expect(held.put('record', ORIGIN, item({ expiresAtMs: 100, sequence: 9n }), 0)).toBe(true)
     expect(held.record(ORIGIN, 99)?.sequence).toBe(9n)
     expect(held.record(ORIGIN, 100)).toBeUndefined()
+
     // This succeeds although the expired record had a higher sequence number.
     expect(held.put('record', ORIGIN, item(), 100)).toBe(true)
     expect(held.record(ORIGIN, 100)?.sequence).toBe(1n)
@@ -187,14 +213,20 @@ describe('record store', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const near = sharing(60)
     held.put('record', near, item(), 0)
-    for (let i = 0; i < MESH_HELD_RECORDS_MAX; i++)
+
+    for (let i = 0; i < MESH_HELD_RECORDS_MAX; i++) {
       expect(held.put('record', sharing(10 + (i % 20)), item(), 0)).toBe(true)
+    }
+
     expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
     const far = sharing(0)
     expect(held.put('record', far, item(), 0)).toBe(false)
     expect(held.record(far, 0)).toBeUndefined()
-    for (let i = 0; i < 20; i++)
+
+    for (let i = 0; i < 20; i++) {
       held.put('record', sharing(40), item({ bytes: new Uint8Array(MESH_HELD_BYTES_MAX / 8) }), 0)
+    }
+
     expect(held.bytes).toBeLessThanOrEqual(MESH_HELD_BYTES_MAX)
     expect(held.record(near, 0)).toBeDefined()
   })
@@ -203,13 +235,16 @@ describe('record store', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const far = sharing(0)
     held.put('record', far, item(), 0)
-    for (let i = 0; i < MESH_HELD_RECORDS_MAX; i++)
+
+    for (let i = 0; i < MESH_HELD_RECORDS_MAX; i++) {
       held.put(
         'record',
         sharing(20),
         item({ expiresAtMs: i === 5 ? 10 : 1_000 }),
         i === MESH_HELD_RECORDS_MAX - 1 ? 20 : 0,
       )
+    }
+
     expect(held.record(far, 20)).toBeDefined()
     expect(held.records).toBe(MESH_HELD_RECORDS_MAX)
   })
@@ -218,9 +253,11 @@ describe('record store', () => {
     const held = new RecordStore(ORIGIN, () => 0)
     const peers = Array.from({ length: MESH_PROVIDERS_MAX + 1 }, () => random.bytes(32))
     peers.forEach((peer, i) => {
-      for (const later of [0, 1_000])
+      for (const later of [0, 1_000]) {
         held.put('provided', ORIGIN, item({ peer, expiresAtMs: 100 - i + later }), 0)
+      }
     })
+
     const there = held.providers(ORIGIN, 0)
     expect(there.map(({ peer }) => peer)).toContainEqual(peers.at(-1))
     expect(held.records).toBe(MESH_PROVIDERS_MAX)
@@ -235,11 +272,23 @@ describe('timeout of a path', () => {
   it('starts at a multiple of the round-trip time, and then follows measurements within bounds', () => {
     const timeout = new PathTimeout()
     expect(timeout.ms(100)).toBe(600)
-    for (let i = 0; i < 50; i++) timeout.measured(700)
+
+    for (let i = 0; i < 50; i++) {
+      timeout.measured(700)
+    }
+
     expect(Math.abs(timeout.ms(100) - 700)).toBeLessThan(30)
-    for (let i = 0; i < 50; i++) timeout.measured(10)
+
+    for (let i = 0; i < 50; i++) {
+      timeout.measured(10)
+    }
+
     expect(timeout.ms(100)).toBe(MESH_HEDGE_MS_MIN)
-    for (let i = 0; i < 50; i++) timeout.measured(60_000)
+
+    for (let i = 0; i < 50; i++) {
+      timeout.measured(60_000)
+    }
+
     expect(timeout.ms(100)).toBe(MESH_HEDGE_MS_MAX)
   })
 })
@@ -252,6 +301,7 @@ describe('republisher of the mesh', () => {
       key: ORIGIN,
       item: item({ expiresAtMs: 2 * MESH_REPUBLISH_MS }),
     }
+
     published.add(publication, 5)
     expect(published.wakeAtMs).toBe(5)
     expect(published.takeDue(5, 5, 0.5)).toMatchObject({ itemKind: 'record' })
@@ -265,8 +315,10 @@ describe('republisher of the mesh', () => {
 
   it('keeps republishing a value after its key is also provided', () => {
     const published = new MeshRepublisher()
-    for (const itemKind of ['record', 'provided'] as const)
+    for (const itemKind of ['record', 'provided'] as const) {
       published.add({ itemKind, key: ORIGIN, item: item({ expiresAtMs: MESH_REPUBLISH_MS }) }, 0)
+    }
+
     const due = [published.takeDue(0, 0, 0.5), published.takeDue(0, 0, 0.5)]
     expect(due.map((publication) => publication?.itemKind)).toEqual(['record', 'provided'])
   })

@@ -70,10 +70,12 @@ describe('mesh value', () => {
       hops: 0,
       bytes: recordOf(KEY, 1, true, 0).bytes,
     }))
+
     net.passes(3 * LINK_MS + 3 * VERIFY_MS - 1)
     expect(net.result(a!)).toBeUndefined()
     net.passes(1)
     expect(net.result(a!)).toMatchObject({ hops: 3, paths: 1 })
+
     // Node b has only two neighbours, so it counts as near the key and stores the value.
     expect(b!.machine!.held).toBe(1)
   })
@@ -86,7 +88,10 @@ describe('mesh name', () => {
     const holders = ['100', '110', '111', '101', '011'].map((bits) =>
       net.joins(bits, at(bits), true),
     )
-    for (const holder of holders) net.links(looker, holder)
+    for (const holder of holders) {
+      net.links(looker, holder)
+    }
+
     net.finds(looker, KEY)
     net.passes(LINK_MS)
     const asked = holders.filter((holder) => net.asked(holder).length > 0)
@@ -116,6 +121,7 @@ describe('mesh name', () => {
       hops: 0,
       bytes: recordOf(KEY, 1, false, 0).bytes,
     }))
+
     net.passes(5_000)
     expect(net.result(a!)?.items).toHaveLength(1)
     expect([b!.machine!.held, c!.machine!.held]).toEqual([0, 0])
@@ -136,6 +142,7 @@ describe('mesh path', () => {
     net.puts(holder, KEY, 1, false)
     net.chain(looker, node, holder)
     net.links(node, silent)
+
     return { net, looker, node, silent }
   }
 
@@ -155,8 +162,10 @@ describe('mesh path', () => {
       net.finds(looker, KEY)
       net.passes(MESH_PATH_MS / 2)
       expect(net.result(looker)?.items).toHaveLength(1)
+
       return net.asked(silent).length
     }
+
     expect(found()).toBe(1)
     expect(silent.heard.at(-1)?.message.kind).toBe('ping')
     net.passes(MESH_PONG_MS)
@@ -181,6 +190,7 @@ describe('mesh path', () => {
       withinMs: 3_000,
       key: KEY,
     } as const
+
     net.says(one!, node, { ...ask, bytes: new Uint8Array() })
     net.passes(1)
     net.says(two!, node, { ...ask, token: 9, bytes: new Uint8Array() })
@@ -203,6 +213,7 @@ describe('mesh path', () => {
     net.finds(nodes[0]!, KEY, 'nodes')
     net.passes(5_000)
     expect(net.result(nodes[0]!)).toMatchObject({ hops: 10 })
+
     // The last node on the path also returns its neighbour.
     expect(net.result(nodes[0]!)?.nodes[0]).toEqual(at('1'.repeat(11)))
   })
@@ -220,6 +231,7 @@ describe('mesh republishing', () => {
       key: KEY,
       item: recordOf(KEY, 1, true, net.world.nowMs + 3_600_000),
     })
+
     net.passes(3_600_000)
     const stores = () => net.asked(holder).filter(({ ask }) => ask.kind === 'store').length
     expect(stores()).toBeGreaterThanOrEqual(5)

@@ -30,8 +30,11 @@ export const FOREVER_MS = Number.POSITIVE_INFINITY
 export function at(bits: string): Uint8Array {
   const node = new Uint8Array(32)
   for (const [bit, digit] of [...bits].entries()) {
-    if (digit === '1') node[bit >>> 3] = (node[bit >>> 3] ?? 0) | (0x80 >>> (bit & 7))
+    if (digit === '1') {
+      node[bit >>> 3] = (node[bit >>> 3] ?? 0) | (0x80 >>> (bit & 7))
+    }
   }
+
   return node
 }
 
@@ -80,6 +83,7 @@ export class MeshNet {
     const member: Member = { name, machine, number, links: new Map(), heard: [], effects: [] }
     this.#places.set(member, place)
     this.#members.set(name, member)
+
     return member
   }
 
@@ -156,41 +160,66 @@ export class MeshNet {
   }
 
   #hears(to: Member, from: Member, bytes: Uint8Array): void {
-    if (!to.links.has(from.number)) return
-    if (to.machine !== undefined)
+    if (!to.links.has(from.number)) {
+      return
+    }
+
+    if (to.machine !== undefined) {
       return this.#gives(to, { kind: 'message', neighbour: from.number, bytes })
+    }
+
     const message = tryDecodeMesh(bytes)
-    if (message === undefined) throw new Error(`${from.name} sent a message that cannot be decoded`)
+    if (message === undefined) {
+      throw new Error(`${from.name} sent a message that cannot be decoded`)
+    }
+
     to.heard.push({ from, message })
   }
 
   #gives(member: Member, input: MeshInput): void {
     const { machine } = member
-    if (machine === undefined) return
+    if (machine === undefined) {
+      return
+    }
+
     for (const effect of machine.receive(input, this.world.nowMs)) {
       member.effects.push(effect)
+
       if (effect.kind === 'send') {
         const to = member.links.get(effect.neighbour)
-        if (to === undefined) throw new Error(`${member.name} sends to an unknown neighbour`)
+        if (to === undefined) {
+          throw new Error(`${member.name} sends to an unknown neighbour`)
+        }
+
         this.world.after(LINK_MS, () => this.#hears(to, member, effect.bytes))
       }
+
       if (effect.kind === 'verify') {
         const item = checks(effect.key, effect.bytes, FOREVER_MS)
         this.world.after(VERIFY_MS, () =>
           this.#gives(member, { kind: 'verified', task: effect.task, item }),
         )
       }
-      if (effect.kind === 'drop') this.drops.count(effect.reason)
+
+      if (effect.kind === 'drop') {
+        this.drops.count(effect.reason)
+      }
     }
+
     this.#rearms(member)
   }
 
   #rearms(member: Member): void {
     const atMs = member.machine?.wakeAtMs
-    if (atMs === undefined) return
+    if (atMs === undefined) {
+      return
+    }
+
     this.world.at(atMs, () => {
       const dueMs = member.machine?.wakeAtMs
-      if (dueMs !== undefined && dueMs <= this.world.nowMs) this.#gives(member, { kind: 'wake' })
+      if (dueMs !== undefined && dueMs <= this.world.nowMs) {
+        this.#gives(member, { kind: 'wake' })
+      }
     })
   }
 }

@@ -22,26 +22,36 @@ export default {
     const answers = await env.SHARDS.getByName(shardObjectName(network, leaf)).execute(
       orders.map(requestOf),
     )
+
     return Response.json(answers.map(outcomeOf))
   },
 }
 
 function requestOf({ do: what, seed, prefix, sequence }: Order): ShardRequest {
   const key = keyOf(seed, prefix)
-  if (what === 'get') return { kind: 'get', key, of: 'signed' }
-  if (what === 'fetch') return { kind: 'get', key, of: 'value' }
-  if (what === 'keep')
+  if (what === 'get') {
+    return { kind: 'get', key, of: 'signed' }
+  }
+
+  if (what === 'fetch') {
+    return { kind: 'get', key, of: 'value' }
+  }
+
+  if (what === 'keep') {
     return {
       kind: 'put',
       record: valueRecord(key, { ttlSeconds: TTL_SECONDS }),
       owner: ownerOf(seed),
     }
+  }
+
   const terms = {
     sequence: sequence ?? 1,
     says: `${sequence}`,
     createdMs: Date.now(),
     ttlSeconds: TTL_SECONDS,
   }
+
   return { kind: 'put', record: signedOf(key, terms), owner: peerOf(seed) }
 }
 

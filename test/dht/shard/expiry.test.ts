@@ -14,15 +14,21 @@ it('pauses the expiry sweep when the store fails, and retries later', () => {
     const store = disks(prefix)
     const sweep = store.sweep.bind(store)
     store.sweep = (...page) => {
-      if (broken) throw new Error('simulated storage failure')
+      if (broken) {
+        throw new Error('simulated storage failure')
+      }
+
       return sweep(...page)
     }
+
     return store
   })
+
   const record = valueRecord(keyOf('the key', ROOT), { ttlSeconds: 60 })
   world.ask(ROOT, { kind: 'put', record, owner: peerOf(1) })
   world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
   world.wake()
+
   // The sweep fails once and then waits, because an alarm that fired again immediately would keep
   // the object awake.
   expect(world.storeFailures.length).toBe(1)

@@ -37,6 +37,7 @@ function shard(config: ConstructorParameters<typeof World>[0] = {}) {
   const world = new World(config)
   const ask = (...requests: Parameters<World['ask']>[1][]) => world.ask(ROOT, ...requests)
   const one = (request: Parameters<World['ask']>[1]) => reasonOf(ask(request)[0])
+
   return { world, ask, one }
 }
 
@@ -52,6 +53,7 @@ describe('a shard with signed records', () => {
         .split(',')
         .map((part) => part.padStart(3, '0'))
         .join()
+
     const [less, greater] = padded(a) < padded(b) ? [a, b] : [b, a]
     expect(one(put(less as never))).toBe('stored')
     expect(one(put(greater as never))).toBe('stored')
@@ -117,6 +119,7 @@ describe("a shard's quota", () => {
       'stored',
       'over-quota',
     ])
+
     expect(one(put(name('c'), peerOf(2)))).toBe('stored')
     const large = valueRecord(keyOf('large', ROOT), { bytes: new Uint8Array(20_001) })
     expect(one(put(large, peerOf(3)))).toBe('over-quota')
@@ -158,6 +161,7 @@ describe("a shard's quota", () => {
     expect(provide(keys.slice(0, 2))).toBe('stored')
     expect(provide(keys.slice(2, 3))).toBe('stored')
     expect(provide(keys.slice(3))).toBe('over-quota')
+
     // The stored entry for this key expires later, so the new head is not stored. Storing it would
     // exceed the byte limit.
     expect(
@@ -178,6 +182,7 @@ describe('a shard with providers', () => {
       head: headOf(peerOf(peer), { createdMs: world.nowMs, ...terms }),
       keys: providedOf([key]),
     })[0]
+
   const peersIn = (answer: ShardAnswer | undefined) =>
     answer?.kind === 'providers' ? answer.providers.map(({ peer }) => peer.join()) : []
 
@@ -187,6 +192,7 @@ describe('a shard with providers', () => {
       world.nowMs += 1_000
       provide(world, peer, { region })
     }
+
     expect(
       peersIn(ask(providers(3, 'apac'))[0])
         .slice(0, 2)
@@ -200,6 +206,7 @@ describe('a shard with providers', () => {
       expect(provide(world, 1, { ttlSeconds: 3_600 })).toMatchObject({ isNew: true })
       world.nowMs += 3_000_000
     }
+
     expect(ask(providers())[0]).toMatchObject({
       kind: 'providers',
       heads: [expect.any(Uint8Array)],
@@ -213,7 +220,10 @@ describe('a shard with providers', () => {
 describe('an overloaded shard', () => {
   it('answers `busy` with a retry delay when it reaches its rate limit', () => {
     const { world, ask } = shard({ DHT_REQUESTS_PER_SECOND: 10 })
-    for (let call = 0; call < 20; call++) ask(get())
+    for (let call = 0; call < 20; call++) {
+      ask(get())
+    }
+
     expect(ask(get())).toEqual([{ kind: 'refused', reason: 'busy', retryAfterMs: 100 }])
     world.nowMs += 100
     expect(ask(get())).toEqual([{ kind: 'nothing' }])
@@ -221,16 +231,24 @@ describe('an overloaded shard', () => {
 
   it('splits after sustained load, but not after a burst', () => {
     const { world } = shard({ DHT_SPLIT_PER_SECOND: 10 })
-    for (let call = 0; call < 500; call++) world.ask(ROOT, get())
+    for (let call = 0; call < 500; call++) {
+      world.ask(ROOT, get())
+    }
+
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(true)
+
     // Setting the clock back does not cause a split either.
     world.nowMs -= 3_600_000
     world.ask(ROOT, get())
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(true)
+
     for (let second = 0; second < 180; second++) {
       world.nowMs += 1_000
-      for (let call = 0; call < 12; call++) world.ask(ROOT, get())
+      for (let call = 0; call < 12; call++) {
+        world.ask(ROOT, get())
+      }
     }
+
     expect(world.machine(ROOT).stats(world.nowMs).isLeaf).toBe(false)
   })
 
@@ -239,8 +257,11 @@ describe('an overloaded shard', () => {
     const caller = new Caller(world)
     const deep = '0'.repeat(16)
     const asked: (string | undefined)[] = []
-    for (let each = 0; each < 40; each++)
+
+    for (let each = 0; each < 40; each++) {
       asked.push(reasonOf(caller.ask(put(valueRecord(keyOf(each, deep)), peerOf(1)))))
+    }
+
     expect(caller.leaves.leafOf(keyOf(0, deep))).toBe(deep)
     expect(asked[0]).toBe('stored')
     expect(caller.ask(put(valueRecord(keyOf('one more', deep))))).toEqual({
@@ -248,19 +269,22 @@ describe('an overloaded shard', () => {
       reason: 'busy',
       retryAfterMs: SHARD_FULL_RETRY_MS,
     })
-    for (const [each, reason] of asked.entries())
+
+    for (const [each, reason] of asked.entries()) {
       expect(reasonOf(caller.ask(get('value', keyOf(each, deep))))).toBe(
         reason === 'stored' ? 'record' : 'nothing',
       )
+    }
   })
 })
 
 function fill(world: World, prefix: string): void {
-  for (let each = 0; world.machine(prefix).stats(world.nowMs).isLeaf; each++)
+  for (let each = 0; world.machine(prefix).stats(world.nowMs).isLeaf; each++) {
     world.ask(
       prefix,
       put(valueRecord(keyOf(`${prefix} ${each}`, prefix), { ttlSeconds: 86_400 }), peerOf(7)),
     )
+  }
 }
 
 describe('a shard split', () => {
@@ -288,7 +312,11 @@ describe('a shard split', () => {
     const stale = new Caller(world)
     fill(world, ROOT)
     stale.ask(get())
-    for (const prefix of ['00000', '000000', '0000000']) fill(world, prefix)
+
+    for (const prefix of ['00000', '000000', '0000000']) {
+      fill(world, prefix)
+    }
+
     const fresh = new Caller(world)
     fresh.ask(get())
     expect(fresh.leaves.below(ROOT)).toEqual(['00000000', '00000001', '0000001', '000001', '00001'])
@@ -307,11 +335,13 @@ describe('a shard split', () => {
     const older = signedOf(key, { createdMs: world.nowMs, sequence: 4 })
     expect(reasonOf(world.ask('00000', put(older))[0])).toBe('stale')
     world.ask('00000', put(signedOf(key, { createdMs: world.nowMs, sequence: 6, ttlSeconds: 60 })))
+
     for (const ms of [61_000, SHARD_SWEEP_REST_MS, 2 * HOUR_MS]) {
       world.nowMs += ms
       world.wake()
       expect(reasonOf(world.ask('00000', get())[0])).toBe('nothing')
     }
+
     expect(reasonOf(world.ask('00000', put(older))[0])).toBe('expired')
   })
 
@@ -319,13 +349,21 @@ describe('a shard split', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     fill(world, ROOT)
     const held = world.call('00000', [put(signedOf(key, { createdMs: world.nowMs, sequence: 9 }))])
+
     // The write waits for the parent, shard 0000. Meanwhile, the child, shard 00000, receives
     // enough records to split.
     const child = '00000'
-    for (let each = 0; world.underWay < 20 && each < 12; each++)
+    for (let each = 0; world.underWay < 20 && each < 12; each++) {
       world.call(child, [put(valueRecord(keyOf(`more ${each}`, child)), peerOf(8))])
+    }
+
     const order = [...Array(200).keys()].map(() => 1)
-    for (const which of order) if (world.underWay > 1) world.step(which)
+    for (const which of order) {
+      if (world.underWay > 1) {
+        world.step(which)
+      }
+    }
+
     expect(held.answers).toBeUndefined()
     expect(world.machine(child).stats(world.nowMs).isLeaf).toBe(false)
     const low = signedOf(key, { createdMs: world.nowMs, sequence: 3 })
@@ -354,25 +392,33 @@ describe('a shard split', () => {
     const world = new World({ DHT_SPLIT_RECORDS: 3 })
     world.ask(ROOT, put(valueRecord(key, { ttlSeconds: 60 })))
     world.nowMs += 60_000 + SHARD_SWEEP_REST_MS
+
     // The sweep reads its first page, which is empty. The records then arrive before the sweep
     // reads its last page.
     world.machine(ROOT).receive({ kind: 'wake' }, world.nowMs)
     fill(world, ROOT)
     world.wake()
     const first = get('value', keyOf(`${ROOT} 0`, ROOT))
+
     // Read twice, because the parent's first answer also says whether it has any records left, and
     // the child acts on that only from the second read.
-    for (const _ of [1, 2]) expect(reasonOf(new Caller(world).ask(first))).toBe('record')
+    for (const _ of [1, 2]) {
+      expect(reasonOf(new Caller(world).ask(first))).toBe('record')
+    }
   })
 
   it('is reported to the parent after a restart if the shard crashed before reporting it', () => {
     const disks = memoryDisks()
     const world = new World({ DHT_SPLIT_RECORDS: 3 }, disks)
     fill(world, ROOT)
+
     for (let each = 0; world.machine('00000').stats(world.nowMs).isLeaf; each++) {
       const call = world.call('00000', [put(valueRecord(keyOf(`b ${each}`, '00000')), peerOf(3))])
-      while (call.answers === undefined) world.step()
+      while (call.answers === undefined) {
+        world.step()
+      }
     }
+
     const next = new World({ DHT_SPLIT_RECORDS: 3 }, disks)
     expect(next.ask(ROOT, get())).toEqual([moved])
     next.ask('00000', get())
@@ -389,10 +435,13 @@ describe('child shard whose parent does not answer', () => {
     world.step()
     world.die(ROOT)
     world.settle()
-    if (call.answers !== 'lost' && call.answers?.[0]?.kind === 'refused')
+
+    if (call.answers !== 'lost' && call.answers?.[0]?.kind === 'refused') {
       expect(call.answers).toEqual([
         { kind: 'refused', reason: 'busy', retryAfterMs: SHARD_RETRY_MS },
       ])
+    }
+
     expect(reasonOf(world.ask('00000', get())[0])).toBe('record')
   })
 

@@ -48,11 +48,17 @@ export class MemoryShardStore implements ShardStore {
   }
 
   atomically<T>(work: () => T): T {
-    for (const table of this.#tables.all) table.begin()
+    for (const table of this.#tables.all) {
+      table.begin()
+    }
+
     try {
       return work()
     } catch (error) {
-      for (const table of this.#tables.all) table.undo()
+      for (const table of this.#tables.all) {
+        table.undo()
+      }
+
       throw error
     }
   }
@@ -74,11 +80,18 @@ export class MemoryShardStore implements ShardStore {
   announced(from: Key, to: Key, way: 'up' | 'down', limit: number, nowMs: number): Key[] {
     const [low, high] = way === 'up' ? [from, to] : [to, from]
     const keys: Key[] = []
+
     for (const { slot, key, expiresAtMs } of this.#tables.records.rows()) {
-      if (slot !== 'announcement' || expiresAtMs <= nowMs || compareBytes(key, low) < 0) continue
+      if (slot !== 'announcement' || expiresAtMs <= nowMs || compareBytes(key, low) < 0) {
+        continue
+      }
+
       const order = compareBytes(key, high)
-      if (order < 0 || (order === 0 && way === 'up')) keys.push(key)
+      if (order < 0 || (order === 0 && way === 'up')) {
+        keys.push(key)
+      }
     }
+
     return way === 'up' ? keys.slice(0, limit) : keys.reverse().slice(0, limit)
   }
 
@@ -108,9 +121,15 @@ export class MemoryShardStore implements ShardStore {
 
   setUses(id: Uint8Array, uses: number): void {
     const head = this.head(id)
-    if (head === undefined) return
-    if (uses === 0) this.#tables.heads.delete(keyText(id))
-    else this.#tables.heads.set(keyText(id), { ...head, uses })
+    if (head === undefined) {
+      return
+    }
+
+    if (uses === 0) {
+      this.#tables.heads.delete(keyText(id))
+    } else {
+      this.#tables.heads.set(keyText(id), { ...head, uses })
+    }
   }
 
   usage(owner: Uint8Array): ShardUsage {
@@ -122,8 +141,11 @@ export class MemoryShardStore implements ShardStore {
   }
 
   setUsage(owner: Uint8Array, usage: ShardUsage): void {
-    if (usage.records === 0 && usage.bytes === 0) this.#tables.usages.delete(keyText(owner))
-    else this.#tables.usages.set(keyText(owner), { ...usage })
+    if (usage.records === 0 && usage.bytes === 0) {
+      this.#tables.usages.delete(keyText(owner))
+    } else {
+      this.#tables.usages.set(keyText(owner), { ...usage })
+    }
   }
 
   sweep({ table, after }: SweepCursor, rows: number, nowMs: number): Swept {
@@ -135,24 +157,35 @@ export class MemoryShardStore implements ShardStore {
     const page = (isRecords ? records : providers).page(from, rows)
     const gone: Swept['gone'][number][] = []
     let earliestEndMs = Number.POSITIVE_INFINITY
+
     for (const [text, row] of page) {
       if (row.endsAtMs > nowMs) {
         earliestEndMs = Math.min(earliestEndMs, row.endsAtMs)
         continue
       }
-      if ('slot' in row) gone.push({ owner: row.owner, bytes: bytesOfRecord(row) })
-      else gone.push({ owner: row.peer, bytes: bytesOfProvider(row), head: row.head })
+
+      if ('slot' in row) {
+        gone.push({ owner: row.owner, bytes: bytesOfRecord(row) })
+      } else {
+        gone.push({ owner: row.peer, bytes: bytesOfProvider(row), head: row.head })
+      }
+
       ;(isRecords ? records : providers).delete(text)
     }
+
     const last = page.at(-1)?.[1]
     const end: SweepCursor | undefined = isRecords
       ? { table: 'providers', after: undefined }
       : undefined
-    if (last === undefined || page.length < rows)
+
+    if (last === undefined || page.length < rows) {
       return { gone, left: page.length - gone.length, earliestEndMs, next: end }
+    }
+
     const slot = 'slot' in last ? last.slot : 'value'
     const peer = 'slot' in last ? new Uint8Array() : last.peer
     const next = { table, after: { slot, key: last.key, peer } }
+
     return { gone, left: page.length - gone.length, earliestEndMs, next }
   }
 
@@ -176,6 +209,7 @@ export class MemoryShardStore implements ShardStore {
     const { records, providers, heads } = this.#tables
     const sum = (total: number, { bytes }: { readonly bytes: Uint8Array }) => total + bytes.length
     const paths = providers.rows().reduce((total, row) => total + bytesOfProvider(row), 0)
+
     return records.rows().reduce(sum, 0) + heads.rows().reduce(sum, 0) + paths
   }
 
@@ -210,9 +244,13 @@ class Table<Row> {
 
   undo(): void {
     for (const [text, row] of this.#before) {
-      if (row === undefined) this.#rows.delete(text)
-      else this.#rows.set(text, row)
+      if (row === undefined) {
+        this.#rows.delete(text)
+      } else {
+        this.#rows.set(text, row)
+      }
     }
+
     this.#sorted = undefined
   }
 
@@ -241,7 +279,10 @@ class Table<Row> {
   }
 
   #note(text: string): void {
-    if (!this.#before.has(text)) this.#before.set(text, this.#rows.get(text))
+    if (!this.#before.has(text)) {
+      this.#before.set(text, this.#rows.get(text))
+    }
+
     this.#sorted = undefined
   }
 

@@ -40,44 +40,66 @@ export class Model {
   get(key: Uint8Array, of: 'signed' | 'value', nowMs: number): ShardAnswer {
     for (const kind of of === 'value' ? ['value'] : ['announcement', 'name', 'ipns']) {
       const accepted = this.#live(kind + text(key), nowMs)
-      if (accepted !== undefined)
+      if (accepted !== undefined) {
         return { kind: 'record', bytes: accepted.record.bytes, expiresAtMs: accepted.expiresAtMs }
+      }
     }
+
     return { kind: 'nothing' }
   }
 
   put(record: StoredRecord, nowMs: number): ShardAnswer {
     const end = this.#endOf(record, nowMs)
-    if (end <= nowMs) return { kind: 'refused', reason: 'expired', retryAfterMs: 0 }
+    if (end <= nowMs) {
+      return { kind: 'refused', reason: 'expired', retryAfterMs: 0 }
+    }
+
     const place = record.kind + text(record.key)
     const existing = this.#live(place, nowMs)
     const verdict = existing === undefined ? 'write' : this.#compare(record, end, existing, nowMs)
-    if (verdict === 'stale') return { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
-    if (verdict === 'leave' && existing !== undefined)
+    if (verdict === 'stale') {
+      return { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
+    }
+
+    if (verdict === 'leave' && existing !== undefined) {
       return { kind: 'stored', expiresAtMs: existing.expiresAtMs, isNew: false }
+    }
+
     this.#accepted.set(place, { record, expiresAtMs: end })
     return { kind: 'stored', expiresAtMs: end, isNew: true }
   }
 
   provide(head: ProvidedHead, keys: readonly ProvidedKey[], nowMs: number): ShardAnswer {
     const end = Math.min(head.createdMs + head.ttlSeconds * 1_000, nowMs + 24 * HOUR_MS)
-    if (end <= nowMs) return { kind: 'refused', reason: 'expired', retryAfterMs: 0 }
+    if (end <= nowMs) {
+      return { kind: 'refused', reason: 'expired', retryAfterMs: 0 }
+    }
+
     let [isNew, accepted, first] = [false, 0, Number.POSITIVE_INFINITY]
     for (const { key } of keys) {
       const providers = this.#providersOf(key)
       const existing = providers.get(text(head.peer))
       const isThere = existing !== undefined && existing.expiresAtMs > nowMs
-      if (isThere && existing.head.createdMs > head.createdMs) continue
+      if (isThere && existing.head.createdMs > head.createdMs) {
+        continue
+      }
+
       accepted++
+
       if (isThere && !lastsLonger(end, existing.expiresAtMs, nowMs)) {
         first = Math.min(first, existing.expiresAtMs)
         continue
       }
+
       providers.set(text(head.peer), { head, expiresAtMs: end })
       isNew = true
       first = Math.min(first, end)
     }
-    if (accepted === 0) return { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
+
+    if (accepted === 0) {
+      return { kind: 'refused', reason: 'stale', retryAfterMs: 0 }
+    }
+
     return { kind: 'stored', expiresAtMs: first, isNew, accepted }
   }
 
@@ -101,6 +123,7 @@ export class Model {
     const distance = (key: Uint8Array) =>
       [...key].map((byte, at) => String(byte ^ (target[at] ?? 0)).padStart(3, '0')).join()
     const keyed = live.map(({ record: { key, bytes } }) => ({ far: distance(key), key, bytes }))
+
     return keyed.sort((a, b) => (a.far < b.far ? -1 : 1)).map(({ key, bytes }) => ({ key, bytes }))
   }
 
@@ -117,24 +140,43 @@ export class Model {
 
   #endOf(record: StoredRecord, nowMs: number): number {
     const most = nowMs + TTL_HOURS_MAX[record.kind] * HOUR_MS
-    if (record.kind === 'ipns') return Math.min(record.expiresAtMs, most)
+    if (record.kind === 'ipns') {
+      return Math.min(record.expiresAtMs, most)
+    }
+
     const from = record.kind === 'value' ? nowMs : record.createdMs
     return Math.min(from + record.ttlSeconds * 1_000, most)
   }
 
   #compare(next: StoredRecord, end: number, { record, expiresAtMs }: Kept, nowMs: number) {
     const refresh = lastsLonger(end, expiresAtMs, nowMs) ? 'write' : 'leave'
-    if (next.kind === 'value' || record.kind === 'value') return refresh
-    if (next.sequence !== record.sequence)
+    if (next.kind === 'value' || record.kind === 'value') {
+      return refresh
+    }
+
+    if (next.sequence !== record.sequence) {
       return next.sequence > record.sequence ? 'write' : 'stale'
+    }
+
     const isSame = text(next.digest) === text(record.digest)
     const isGreater = text(next.digest) > text(record.digest)
+
     if (next.kind !== 'ipns') {
-      if (saidIn(next) === saidIn(record)) return refresh
+      if (saidIn(next) === saidIn(record)) {
+        return refresh
+      }
+
       return isGreater ? 'write' : 'stale'
     }
-    if (isSame) return 'leave'
-    if (end !== expiresAtMs) return end > expiresAtMs ? refresh : 'stale'
+
+    if (isSame) {
+      return 'leave'
+    }
+
+    if (end !== expiresAtMs) {
+      return end > expiresAtMs ? refresh : 'stale'
+    }
+
     return isGreater ? 'write' : 'stale'
   }
 }

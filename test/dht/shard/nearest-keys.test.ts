@@ -29,9 +29,11 @@ function scanOf(keys: readonly Key[]) {
             .filter((key) => compareBytes(key, from) < 0 && compareBytes(key, to) >= 0)
             .reverse()
             .slice(0, limit)
+
     seen.keys += found.length
     return found
   }
+
   return { scan, seen }
 }
 
@@ -69,8 +71,10 @@ describe('nearest-key search', () => {
 
   it('reads only a few more keys than it returns', () => {
     const { scan, seen } = scanOf(Array.from({ length: 2_000 }, (_, at) => keyOf(at, '0101')))
-    for (let at = 0; at < 10; at++)
+    for (let at = 0; at < 10; at++) {
       expect(nearest('0101', keyOf(`target ${at}`), 20, scan).length).toBe(20)
+    }
+
     expect(seen.keys / 10).toBeLessThan(180)
   })
 })

@@ -83,24 +83,30 @@ function requestOf(wish: Wish, nowMs: number): ShardRequest {
   switch (wish.do) {
     case 'value':
       return { kind: 'put', record: valueRecord(key, wish), owner: PEERS[0] }
+
     case 'signed':
       return {
         kind: 'put',
         record: signedOf(key, { ...wish, createdMs: nowMs - wish.ageMs }),
         owner: PEERS[1],
       }
+
     case 'ipns': {
       const record = ipnsOf(key, wish.sequence, nowMs + wish.ttlSeconds * 1_000, wish.says)
       return { kind: 'put', record, owner: undefined }
     }
+
     case 'provide': {
       const head = headOf(wish.peer, { createdMs: nowMs - wish.ageMs, ttlSeconds: wish.ttlSeconds })
       return { kind: 'provide', head, keys: providedOf([key]) }
     }
+
     case 'get':
       return { kind: 'get', key, of: wish.of }
+
     case 'providers':
       return { kind: 'providers', key, limit: 64, near: '' }
+
     case 'closest':
       return { kind: 'closest', target: key, limit: 20 }
   }
@@ -130,15 +136,19 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
     (steps, splitRecords) => {
       const world = new World({ DHT_SPLIT_RECORDS: splitRecords }, disks())
       const model = new Model()
+
       // Two callers cache the shard tree. The third is created afresh for each request.
       const callers = [new Caller(world), new Caller(world)]
       for (const step of steps) {
         world.nowMs += 7
-        if (step.kind === 'waits') world.nowMs += step.ms
-        else if (step.kind === 'wakes') world.wake()
-        else if (step.kind === 'dies')
+
+        if (step.kind === 'waits') {
+          world.nowMs += step.ms
+        } else if (step.kind === 'wakes') {
+          world.wake()
+        } else if (step.kind === 'dies') {
           world.die(world.prefixes[step.which % world.prefixes.length] ?? '')
-        else {
+        } else {
           const caller = callers[step.caller] ?? new Caller(world)
           const request = requestOf(step.wish, world.nowMs)
           const answer = caller.ask(request)
@@ -148,13 +158,16 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
             nowMs: world.nowMs,
           })
         }
+
         world.settle()
       }
+
       // Stop writing and advance the clock. Replaced and expired records must not reappear.
       for (const ms of [0, 61_000, 600_000, HOUR_MS, 2 * HOUR_MS, 24 * HOUR_MS]) {
         world.nowMs += ms
         world.wake()
-        for (const each of KEYS)
+
+        for (const each of KEYS) {
           for (const request of questionsOf(each)) {
             const answer = callers[0]?.ask(request) as ShardAnswer
             agrees(answer, request, {
@@ -163,11 +176,14 @@ export function agreesWithModel(disks: () => Disks, { runs, ...rest }: Terms): v
               nowMs: world.nowMs,
             })
           }
+        }
       }
+
       expect(world.storeFailures).toEqual([])
       expectNothingHeld(world)
     },
   )
+
   fc.assert(property, { numRuns: runs, ...rest })
 }
 
@@ -209,7 +225,9 @@ function agrees(answer: ShardAnswer, request: ShardRequest, { model, leaf, nowMs
 
 /** Compares large arrays quickly, because Vitest's matchers are slow on them. */
 function same(actual: unknown, expected: unknown): void {
-  if (flat(actual) !== flat(expected)) expect(actual).toEqual(expected)
+  if (flat(actual) !== flat(expected)) {
+    expect(actual).toEqual(expected)
+  }
 }
 
 function flat(value: unknown): string {
@@ -219,7 +237,10 @@ function flat(value: unknown): string {
 }
 
 function providersIn(answer: ShardAnswer): string[] | string {
-  if (answer.kind !== 'providers') return answer.kind
+  if (answer.kind !== 'providers') {
+    return answer.kind
+  }
+
   const { heads, providers } = answer
   return providers
     .map(
@@ -256,29 +277,44 @@ export function losesNothing(disks: () => Disks, { runs, ...rest }: Terms): void
     (steps, splitRecords) => {
       const world = new World({ DHT_SPLIT_RECORDS: splitRecords }, disks())
       const asked = new Asked(world)
+
       for (const step of steps) {
-        if (step.kind === 'step') world.step(step.which)
-        else if (step.kind === 'dies')
+        if (step.kind === 'step') {
+          world.step(step.which)
+        } else if (step.kind === 'dies') {
           world.die(world.prefixes[step.which % world.prefixes.length] ?? '')
-        else asked.begin(step.key, step.kind === 'put' ? step.sequence : undefined)
+        } else {
+          asked.begin(step.key, step.kind === 'put' ? step.sequence : undefined)
+        }
+
         asked.look()
       }
+
       world.settle()
       asked.look()
+
       for (const each of KEYS) {
         const answer = new Caller(world).ask({ kind: 'get', key: each, of: 'signed' })
         expect(sequenceIn(answer)).toBeGreaterThanOrEqual(asked.acknowledged(each))
       }
+
       expect(world.storeFailures).toEqual([])
       expectNothingHeld(world)
     },
   )
+
   fc.assert(property, { numRuns: runs, ...rest })
 }
 
 function sequenceIn(answer: ShardAnswer | undefined): number {
-  if (answer?.kind === 'nothing') return 0
-  if (answer?.kind !== 'record') throw new Error(`a read failed: ${answer?.kind}`)
+  if (answer?.kind === 'nothing') {
+    return 0
+  }
+
+  if (answer?.kind !== 'record') {
+    throw new Error(`a read failed: ${answer?.kind}`)
+  }
+
   return Number(new DataView(answer.bytes.buffer, answer.bytes.byteOffset).getBigUint64(8))
 }
 
@@ -322,7 +358,10 @@ class Asked {
   look(): void {
     const answered = this.#open.filter(({ call }) => call.answers !== undefined)
     this.#open = this.#open.filter(({ call }) => call.answers === undefined)
-    for (const request of answered) this.#answered(request)
+
+    for (const request of answered) {
+      this.#answered(request)
+    }
   }
 
   #call(key: Uint8Array, sequence: number | undefined) {
@@ -339,12 +378,16 @@ class Asked {
               ttlSeconds: 86_400,
             }),
           }
+
     return this.#world.call(this.#leaves.leafOf(key), [request])
   }
 
   #answered(request: Request): void {
     const { key, sequence, least, call } = request
-    if (call.answers === 'lost') return
+    if (call.answers === 'lost') {
+      return
+    }
+
     const answer = call.answers?.[0]
     if (answer?.kind === 'moved') {
       this.#leaves.note(answer)
@@ -352,7 +395,10 @@ class Asked {
       this.#open.push(request)
     } else if (sequence === undefined) {
       // The parent shard crashed before it answered. The caller may retry.
-      if (answer?.kind === 'refused' && answer.reason === 'busy') return
+      if (answer?.kind === 'refused' && answer.reason === 'busy') {
+        return
+      }
+
       expect(sequenceIn(answer)).toBeGreaterThanOrEqual(least)
     } else if (answer?.kind === 'stored') {
       expect(sequence).toBeGreaterThanOrEqual(least)

@@ -17,6 +17,7 @@ function provide(world: World, peers: readonly Uint8Array[]) {
     peers === HONEST
       ? { createdMs: world.nowMs, ttlSeconds: 600, region: 'apac' }
       : { createdMs: world.nowMs + 500_000, ttlSeconds: 86_400, region: 'weur' }
+
   return peers.map(
     (peer) =>
       world.ask(ROOT, { kind: 'provide', head: headOf(peer, terms), keys: providedOf([key]) })[0]
@@ -35,7 +36,10 @@ it('does not let twenty long-lived providers hide the honest ones', () => {
   provide(world, HONEST)
   provide(world, peersOf('attacker', 20))
   const answers = Array.from({ length: 20 }, () => find(world, 20).honest)
-  for (const honest of answers) expect(honest.length).toBeGreaterThan(0)
+  for (const honest of answers) {
+    expect(honest.length).toBeGreaterThan(0)
+  }
+
   expect(new Set(answers.flat()).size).toBe(HONEST.length)
 })
 
@@ -44,7 +48,11 @@ it('admits new providers to a full list, and keeps most of them despite repeated
   const attackers = peersOf('attacker', SHARD_PROVIDERS_MAX)
   provide(world, attackers)
   expect(provide(world, HONEST)).toEqual(HONEST.map(() => 'stored'))
-  for (let round = 0; round < 30; round++) provide(world, attackers)
+
+  for (let round = 0; round < 30; round++) {
+    provide(world, attackers)
+  }
+
   const { all, honest } = find(world, 99)
   expect(all.length).toBe(SHARD_PROVIDERS_MAX)
   expect(honest.length).toBeGreaterThan(HONEST.length / 2)

@@ -87,8 +87,10 @@ export class World {
 
   settle(): void {
     for (let steps = 0; this.#underWay.length > 0; steps++) {
-      if (steps > 10_000)
+      if (steps > 10_000) {
         throw new Error('the shards are still calling each other after 10,000 steps')
+      }
+
       this.step(steps)
     }
   }
@@ -98,44 +100,64 @@ export class World {
     const life = this.#life(prefix)
     life.calls.add(call)
     this.#receive(prefix, { kind: 'requests', origin: call, requests })
+
     return call
   }
 
   ask(prefix: string, ...requests: readonly ShardRequest[]): readonly ShardAnswer[] {
     const call = this.call(prefix, requests)
     this.settle()
-    if (call.answers === undefined || call.answers === 'lost')
+
+    if (call.answers === undefined || call.answers === 'lost') {
       throw new Error('the shard did not answer the call')
+    }
+
     return call.answers
   }
 
   die(prefix: string): void {
     const life = this.#lives.get(prefix)
-    if (life === undefined) return
+    if (life === undefined) {
+      return
+    }
+
     life.isOver = true
     this.#lives.delete(prefix)
-    for (const call of life.calls) call.answers ??= 'lost'
-    for (const child of life.children) this.#underWay.push(() => child(undefined))
+
+    for (const call of life.calls) {
+      call.answers ??= 'lost'
+    }
+
+    for (const child of life.children) {
+      this.#underWay.push(() => child(undefined))
+    }
   }
 
   wake(): void {
-    for (const prefix of this.prefixes)
+    for (const prefix of this.prefixes) {
       for (let pages = 0; pages < 1_000; pages++) {
         this.#receive(prefix, { kind: 'wake' })
         const atMs = this.machine(prefix).wakeAtMs
-        if (atMs === undefined || atMs > this.nowMs) break
+        if (atMs === undefined || atMs > this.nowMs) {
+          break
+        }
       }
+    }
   }
 
   #life(prefix: string): Life {
     const known = this.#lives.get(prefix)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     const machine: Life['machine'] = new ShardMachine(
       prefix,
       this.#disks(prefix),
       this.config,
       seeded(1),
     )
+
     const made = { machine, calls: new Set<Call>(), children: new Set<never>(), isOver: false }
     this.#lives.set(prefix, made)
     return made
@@ -143,8 +165,9 @@ export class World {
 
   #receive(prefix: string, input: Input): void {
     const life = this.#life(prefix)
-    for (const effect of life.machine.receive(input, this.nowMs))
+    for (const effect of life.machine.receive(input, this.nowMs)) {
       this.#perform(life, prefix, effect)
+    }
   }
 
   #perform(life: Life, prefix: string, effect: Effect): void {
@@ -153,15 +176,19 @@ export class World {
         effect.to.answers = effect.answers
         life.calls.delete(effect.to)
         return
+
       case 'answerChild':
         life.children.delete(effect.to)
         this.#underWay.push(() => effect.to(effect.answer))
         return
+
       case 'queryParent': {
         const back = (answer: ParentAnswer | undefined) => {
-          if (!life.isOver)
+          if (!life.isOver) {
             this.#receive(prefix, { kind: 'parentAnswered', token: effect.token, answer })
+          }
         }
+
         this.#underWay.push(() => {
           const parent = this.#life(effect.parent)
           parent.children.add(back)
@@ -173,13 +200,16 @@ export class World {
         })
         return
       }
+
       case 'reportSplit':
         this.#underWay.push(() => {
           this.#receive(effect.parent, { kind: 'childSplit', prefixes: effect.prefixes })
-          if (!life.isOver)
+          if (!life.isOver) {
             this.#receive(prefix, { kind: 'splitReported', prefixes: effect.prefixes, ok: true })
+          }
         })
         return
+
       case 'storeFailed':
         this.storeFailures.push(effect.error)
         return
@@ -188,8 +218,14 @@ export class World {
 }
 
 export function keyIn(request: ShardRequest): Uint8Array {
-  if (request.kind === 'put') return request.record.key
-  if (request.kind === 'closest') return request.target
+  if (request.kind === 'put') {
+    return request.record.key
+  }
+
+  if (request.kind === 'closest') {
+    return request.target
+  }
+
   return request.kind === 'provide' ? (request.keys[0]?.key ?? new Uint8Array(32)) : request.key
 }
 
@@ -209,10 +245,17 @@ export class Caller {
       this.mostMoves = Math.max(this.mostMoves, moves)
       const leaf = this.leaves.leafOf(keyIn(request))
       const [answer] = this.#world.ask(leaf, request)
-      if (answer === undefined) throw new Error('the shard returned no answer')
-      if (answer.kind !== 'moved') return answer
+      if (answer === undefined) {
+        throw new Error('the shard returned no answer')
+      }
+
+      if (answer.kind !== 'moved') {
+        return answer
+      }
+
       this.leaves.note(answer)
     }
+
     throw new Error('the request was redirected too many times')
   }
 }

@@ -65,18 +65,24 @@ function round(store: ShardStore, rows: number, nowMs: number) {
     earliestEndMs: Number.POSITIVE_INFINITY,
     pages: 0,
   }
+
   while (cursor !== undefined) {
     const page: ReturnType<ShardStore['sweep']> = store.sweep(cursor, rows, nowMs)
     all.pages++
     all.gone += page.gone.length
+
     for (const { bytes, head } of page.gone) {
       all.bytes += bytes
-      if (head !== undefined) all.heads++
+      if (head !== undefined) {
+        all.heads++
+      }
     }
+
     all.left += page.left
     all.earliestEndMs = Math.min(all.earliestEndMs, page.earliestEndMs)
     cursor = page.next
   }
+
   return all
 }
 
@@ -105,9 +111,17 @@ const TESTS: Tests = {
       record({ slot: 'ipns', sequence: 2n ** 64n - 1n, endsAtMs: NOW_MS + 2 ** 40 }),
       record({ slot: 'announcement', key: keyOf(2), bytes: noise('large', 65_536) }),
     ]
-    for (const row of rows) store.putRecord(row)
-    for (const each of [store, again()])
-      for (const row of rows) expect(each.record(row.slot, row.key)).toEqual(row)
+
+    for (const row of rows) {
+      store.putRecord(row)
+    }
+
+    for (const each of [store, again()]) {
+      for (const row of rows) {
+        expect(each.record(row.slot, row.key)).toEqual(row)
+      }
+    }
+
     expect(store.record('name', keyOf(2))).toBeUndefined()
   },
 
@@ -119,17 +133,24 @@ const TESTS: Tests = {
       expiresAtMs: NOW_MS + 5,
       bytes: noise('b', 9),
     })
+
     store.putRecord(next)
-    for (const each of [store, again()]) expect(each.record('name', keyOf(1))).toEqual(next)
+
+    for (const each of [store, again()]) {
+      expect(each.record('name', keyOf(1))).toEqual(next)
+    }
+
     expect(round(store, 10, NOW_MS).left).toBe(1)
   },
 
   'lists unexpired announcements in ascending and descending order': ({ store }) => {
     const keys = Array.from({ length: 30 }, (_, at) => keyOf(at)).sort(compareBytes)
-    for (const [at, key] of keys.entries())
+    for (const [at, key] of keys.entries()) {
       store.putRecord(
         record({ slot: 'announcement', key, expiresAtMs: NOW_MS + (at === 15 ? 0 : 1) }),
       )
+    }
+
     store.putRecord(record({ slot: 'name', key: keyOf('a name') }))
     const [tenth, twentieth] = [keys[10] as Uint8Array, keys[20] as Uint8Array]
     const living = keys.filter((_, at) => at !== 15)
@@ -149,19 +170,26 @@ const TESTS: Tests = {
       provider({ peer: peerOf(2), region: '' }),
       provider({ key: keyOf(2) }),
     ]
-    for (const row of rows) store.putProvider(row)
+
+    for (const row of rows) {
+      store.putProvider(row)
+    }
+
     const moved = provider({
       head: noise('next', 32),
       index: 9,
       path: noise('p', 32),
       endsAtMs: NOW_MS + 9,
     })
+
     store.putProvider(moved)
+
     for (const each of [store, again()]) {
       expect(each.provider(keyOf(1), peerOf(1))).toEqual(moved)
       expect(each.providers(keyOf(1)).length).toBe(2)
       expect(each.providers(keyOf(2))).toEqual([rows[2]])
     }
+
     store.removeProvider(keyOf(1), peerOf(1))
     expect(again().providers(keyOf(1))).toEqual([rows[1]])
   },
@@ -194,6 +222,7 @@ const TESTS: Tests = {
     store.putSplit({ prefix: '01010', atMs: NOW_MS, reported: false })
     store.putSplit({ prefix: '0101', atMs: NOW_MS, reported: true })
     store.putSplit({ prefix: '01010', atMs: NOW_MS, reported: true })
+
     for (const each of [store, again()]) {
       expect(each.state()).toEqual(state)
       expect(each.splits()).toEqual(
@@ -212,15 +241,24 @@ const TESTS: Tests = {
         expiresAtMs: NOW_MS - 10 + at,
         bytes: noise(at, at),
       })
+
       store.putRecord(at === 3 ? { ...row, endsAtMs: NOW_MS + 500 } : row)
-      if (at <= 10 && at !== 3) bytes += at + 160
+
+      if (at <= 10 && at !== 3) {
+        bytes += at + 160
+      }
     }
+
     for (let at = 0; at < 20; at++) {
       store.putProvider(
         provider({ key: keyOf(at), expiresAtMs: NOW_MS - 5 + at, path: noise(1, 64) }),
       )
-      if (at <= 5) bytes += 64 + 160
+
+      if (at <= 5) {
+        bytes += 64 + 160
+      }
     }
+
     const swept = round(store, 7, NOW_MS)
     expect(swept).toMatchObject({ gone: 16, bytes, heads: 6, left: 44, earliestEndMs: NOW_MS + 1 })
     expect(swept.pages).toBeGreaterThan(8)
@@ -234,18 +272,28 @@ const TESTS: Tests = {
       store.putRecord(record())
       store.setUsage(peerOf(1), { records: 1, bytes: 1 })
       store.putProvider(provider())
-      if (fails) throw new Error('no')
+
+      if (fails) {
+        throw new Error('no')
+      }
+
       return 'done'
     }
+
     expect(() => store.atomically(work(true))).toThrow('no')
+
     for (const each of [store, again()]) {
       expect(each.record('name', keyOf(1))).toBeUndefined()
       expect(each.usage(peerOf(1)).records).toBe(0)
       expect(each.providers(keyOf(1))).toEqual([])
     }
+
     expect(store.atomically(work(false))).toBe('done')
     expect(() => store.atomically(work(true))).toThrow('no')
-    for (const each of [store, again()]) expect(each.record('name', keyOf(1))).toEqual(record())
+
+    for (const each of [store, again()]) {
+      expect(each.record('name', keyOf(1))).toEqual(record())
+    }
   },
 
   'copies byte arrays, so that reusing their buffers does not change the store': ({ store }) => {
@@ -260,6 +308,8 @@ const TESTS: Tests = {
 
 export function shardStoreCompliance(name: string, onShelf: OnShelf): void {
   describe(`shard store: ${name}`, () => {
-    for (const [what, test] of Object.entries(TESTS)) it(what, () => onShelf(test))
+    for (const [what, test] of Object.entries(TESTS)) {
+      it(what, () => onShelf(test))
+    }
   })
 }

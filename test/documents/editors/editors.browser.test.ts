@@ -28,6 +28,7 @@ class Tab {
     await this.page.evaluate(
       `${script};app.open('${this.line.url}', '${this.name}').then((f) => { look = f })`,
     )
+
     return this
   }
 
@@ -61,6 +62,7 @@ async function converge(tabs: readonly Tab[], words: string, saved: string): Pro
       cursors: screens.map(({ cursors }) => cursors),
     }
   }
+
   const others = (tab: Tab) => tabs.flatMap(({ name }) => (name === tab.name ? [] : [name])).sort()
   await expect.poll(look, SOON).toEqual({
     versions: 1,
@@ -72,6 +74,7 @@ async function converge(tabs: readonly Tab[], words: string, saved: string): Pro
 
 it('three editors converge after offline edits and a reload, and show only the cursors of connected tabs', async () => {
   const edge = await LocalEdge.start()
+
   // With WebRTC blocked, a device that loses its connection to the edge cannot reach other devices
   // either.
   const browser = await TestBrowser.launch({ webrtcBlocked: true })
@@ -81,12 +84,16 @@ it('three editors converge after offline edits and a reload, and show only the c
     onTestFinished(() => line.close())
     return new Tab(name, await browser.page(), line).load()
   }
+
   const [ada, bob, carol] = [await device('Ada'), await device('Bob'), await device('Carol')]
   const ada2 = await new Tab('Ada 2', await browser.tabBeside(ada.page), ada.line).load()
   const all = [ada, ada2, bob, carol]
   await ada.type('one')
-  for (const tab of all)
+
+  for (const tab of all) {
     await expect.poll(async () => (await tab.screen()).html, SOON).toContain('one')
+  }
+
   await Promise.all([ada2.type('two'), bob.type('three'), carol.type('four')])
   const online = 'one two three four'
   await converge(all, online, 'edge')
@@ -95,6 +102,7 @@ it('three editors converge after offline edits and a reload, and show only the c
     line.goSilent()
     line.cut()
   }
+
   await converge([ada, ada2], online, 'edge')
   await Promise.all([ada2.type('five'), bob.type('**six**'), carol.type('seven')])
   await converge([ada, ada2], `${online} five`, 'edge')
@@ -104,7 +112,10 @@ it('three editors converge after offline edits and a reload, and show only the c
   await converge([await carol.load()], `${online} seven`, 'device')
   await carol.type('eight')
 
-  for (const { line } of [bob, carol]) line.speak()
+  for (const { line } of [bob, carol]) {
+    line.speak()
+  }
+
   const merged = `${online} five six seven eight`
   await converge(all, merged, 'edge')
   expect((await ada.screen()).html).toContain('<strong>six</strong>')

@@ -15,15 +15,18 @@ export async function open(edge: string, name: string) {
   const waypost = await connect(edge, { identity: 'me' })
   const code = await openDocument(waypost, 'code', { password: 'correct horse' })
   const notes = await openDocument(waypost, 'notes', { password: 'correct horse' })
+
   // y-codemirror.next tells cursors apart by their colours.
   const user = { name, color: `#${code.doc.clientID.toString(16).padStart(6, '0').slice(-6)}` }
   const text = code.doc.getText()
   code.awareness.setLocalStateField('user', user)
+
   const codeMirror = new EditorView({
     parent: document.body,
     doc: text.toString(),
     extensions: [yCollab(text, code.awareness)],
   })
+
   const tipTap = new Editor({
     element: document.body.appendChild(document.createElement('div')),
     extensions: [
@@ -32,6 +35,7 @@ export async function open(edge: string, name: string) {
       Caret.configure({ provider: notes, user }),
     ],
   })
+
   const namesOf = (selector: string) =>
     [...document.querySelectorAll(selector)].map(({ textContent }) => textContent).sort()
   return () => ({

@@ -28,9 +28,14 @@ export function fieldsOf(bytes: Buffer) {
   let at = 0
   const take = (length = bytes.length - at) => {
     at += length
-    if (at > bytes.length) throw new Error('a field is truncated')
+
+    if (at > bytes.length) {
+      throw new Error('a field is truncated')
+    }
+
     return bytes.subarray(at - length, at)
   }
+
   const number = (length: number) => take(length).readUIntBE(0, length)
   const list = <Item>(item: () => Item) => Array.from({ length: number(2) }, item)
   return { take, number, list }
@@ -77,6 +82,7 @@ function hpkeCipher(sharedSecret: Uint8Array, info: Buffer) {
     hmac('', prefix, 'psk_id_hash'),
     hmac('', prefix, 'info_hash', info),
   )
+
   const secret = hmac(sharedSecret, prefix, 'secret')
   const expand = (label: string, length: number) =>
     hmac(secret, uint(2, length), prefix, label, context, uint(1, 1)).subarray(0, length)
@@ -89,6 +95,7 @@ export function memberOf(seed: Uint8Array) {
   const [id, accessKey] = [memberId(signing.publicKey), derive(seed, 'access')]
   const info = (previous: Buffer, role: number) =>
     join('waypost/1 document keys', previous, id, uint(1, role))
+
   return {
     id,
     accessKey,

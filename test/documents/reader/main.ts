@@ -15,6 +15,7 @@ export async function downloadByPassword(edge: string, name: string, password: s
   const seed = passwordSeed(NETWORK, name, password)
   const member = memberOf(seed)
   using socket = await openSocket(edge, documentId(member.id, derive(seed, 'salt')), member)
+
   return { stored: await socket.readAll(), readKey: derive(seed, 'read') }
 }
 
@@ -25,11 +26,13 @@ export async function downloadByUrl(edge: string, link: string) {
     memberOf(secret.subarray(32, 64)),
     memberOf(randomBytes(32)),
   ]
+
   using invited = await openSocket(edge, id, invitation)
   const before = await invited.readRoster()
   const { slots, length, removals } = new Roster(before)
   const slot = slots.findIndex((each) => each.id.equals(invitation.id))
   const { envelope, role = 0, from = 0 } = slots[slot] ?? {}
+
   // Each removal after the invitation has given it a new envelope.
   const issuedIn = before.roster[Math.max(from, removals.at(-1)?.index ?? 0)]
   const keys = invitation.openEnvelope(envelope as Buffer, issuedIn?.previous as Buffer, role)
@@ -44,9 +47,11 @@ export async function downloadByUrl(edge: string, link: string) {
     uint(2, slot),
     previous,
   )
+
   const content = join(header, claim, proof)
   const signature = invitation.sign('waypost/1 document entry', sha256(id, content))
   await invited.append(join(uint(2, signature.length), signature, uint(2, 1), ownEnvelope, content))
+
   using socket = await openSocket(edge, id, member)
   return { stored: await socket.readAll(), readKey: keys.subarray(0, 32) }
 }
@@ -57,7 +62,11 @@ if (import.meta.main) {
     ? downloadByUrl(edge, nameOrUrl)
     : downloadByPassword(edge, nameOrUrl, password))
   const doc = new Y.Doc()
-  for (const update of verifiedUpdates(stored, readKey)) Y.applyUpdate(doc, update)
+
+  for (const update of verifiedUpdates(stored, readKey)) {
+    Y.applyUpdate(doc, update)
+  }
+
   const { roster, checkpoint, log } = stored
   const body = doc.getText('body').toString()
   console.log(

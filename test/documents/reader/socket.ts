@@ -27,10 +27,14 @@ async function passOf(edge: string, member: Member): Promise<string> {
     Uint8Array.of(3, 0, 16, 0),
     randomBytes(24),
   )
+
   const signature = member.sign('waypost/1 pass', join(challenge, audience))
   const body = join(challenge, zeros(64), member.signingKey, signature)
   const answer = await fetch(`${edge}/v1/passes?network=${NETWORK}`, { method: 'POST', body })
-  if (!answer.ok) throw new Error(`the edge refused to issue a pass: ${await answer.text()}`)
+  if (!answer.ok) {
+    throw new Error(`the edge refused to issue a pass: ${await answer.text()}`)
+  }
+
   return ((await answer.json()) as { pass: string }).pass
 }
 
@@ -42,16 +46,27 @@ function receiverOf(socket: WebSocket) {
   socket.onclose = ({ reason }) => {
     closeReason = reason
   }
+
   return async (wanted: number) => {
     for (;;) {
       const { done, value } = await messages.next()
-      if (done) throw new Error(`the edge closed the socket: ${closeReason}`)
+      if (done) {
+        throw new Error(`the edge closed the socket: ${closeReason}`)
+      }
+
       const fields = fieldsOf(Buffer.from(value[0].data))
       const [type, number] = [fields.number(1), fields.number(4)]
-      if (type === FRAME.denied) throw new Error('the edge does not know this key')
-      if (type === FRAME.result && number !== 0)
+      if (type === FRAME.denied) {
+        throw new Error('the edge does not know this key')
+      }
+
+      if (type === FRAME.result && number !== 0) {
         throw new Error(`the edge responded with result code ${number}`)
-      if (type === wanted) return fields
+      }
+
+      if (type === wanted) {
+        return fields
+      }
     }
   }
 }
@@ -80,6 +95,7 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
       uint(4, seq),
       digest,
     )
+
   const socket = new WebSocket(urlOf(edge, id), subprotocolsOf(await passOf(edge, member), read()))
   const next = receiverOf(socket)
 
@@ -88,22 +104,32 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
     const flags = page.number(1)
     const version = page.number(2)
     page.take(32 + 2)
+
     const after = page.number(4)
     const entries = () => page.list(() => parseEntry(id, page.take(page.number(4))))
     stored.roster.push(...entries())
+
     const encodedCheckpoint = page.take(page.number(4))
     const log = entries()
+
     if (encodedCheckpoint.length > 0) {
       const checkpoint = parseEntry(id, encodedCheckpoint)
       Object.assign(stored, { checkpoint, log: [] })
       base = checkpoint.body.readUInt32BE(36)
       digest = checkpoint.body.subarray(40)
       seq = base
-    } else if (flags & FLAG.restart)
+    } else if (flags & FLAG.restart) {
       throw new Error('the order of entries at the edge changed during the download')
-    if (log.length > 0 && after !== seq)
+    }
+
+    if (log.length > 0 && after !== seq) {
       throw new Error(`a page begins after entry ${after}, not ${seq}`)
-    for (const entry of log) [seq, digest] = [seq + 1, sha256(digest, entry.hash)]
+    }
+
+    for (const entry of log) {
+      ;[seq, digest] = [seq + 1, sha256(digest, entry.hash)]
+    }
+
     stored.log.push(...log)
     return { isLast: (flags & FLAG.last) !== 0, hasRoster: stored.roster.length >= version }
   }
@@ -115,22 +141,38 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
       socket.send(frame(type, number, uint(4, parts.length)))
       parts.push((await next(FRAME.result)).take())
     }
+
     stored.blobs.set(body.toString('hex', 0, 32), Buffer.concat(parts))
   }
 
   return {
     async readRoster(): Promise<StoredDocument> {
-      while (!(await readPage()).hasRoster) socket.send(read())
+      while (!(await readPage()).hasRoster) {
+        socket.send(read())
+      }
+
       return stored
     },
     async readAll(): Promise<StoredDocument> {
-      while (!(await readPage()).isLast) socket.send(read())
+      while (!(await readPage()).isLast) {
+        socket.send(read())
+      }
+
       // One more read makes the edge compare our digest of the log with its own.
-      do socket.send(read())
-      while (!(await readPage()).isLast)
-      if (stored.checkpoint !== undefined) await download(base, stored.checkpoint)
-      for (const [index, entry] of stored.log.entries())
-        if (entry.kind === KIND.largeEdit) await download(base + index + 1, entry)
+      do {
+        socket.send(read())
+      } while (!(await readPage()).isLast)
+
+      if (stored.checkpoint !== undefined) {
+        await download(base, stored.checkpoint)
+      }
+
+      for (const [index, entry] of stored.log.entries()) {
+        if (entry.kind === KIND.largeEdit) {
+          await download(base + index + 1, entry)
+        }
+      }
+
       return stored
     },
     async append(entry: Buffer): Promise<void> {

@@ -36,6 +36,7 @@ export function parseEntry(id: Buffer, bytes: Buffer) {
   const { number, take } = fieldsOf(content)
   const [format, kind, , version, signer] = [number(1), number(1), number(2), number(2), number(2)]
   check(format === 1 && kind <= KIND.replace, 'an entry has an unknown format or kind')
+
   return {
     signature,
     envelopes,
@@ -78,7 +79,9 @@ interface Slot {
 }
 
 function check(condition: unknown, problem: string): asserts condition {
-  if (!condition) throw new Error(problem)
+  if (!condition) {
+    throw new Error(problem)
+  }
 }
 
 const hasSigned = ({ key }: Slot, { hash, signature }: Entry) =>
@@ -108,7 +111,11 @@ export class Roster {
         (entry.kind === KIND.create) === (index === 0),
         'the roster must begin with its only `create`',
       )
-      if (index === 0) this.#create(id, entry)
+
+      if (index === 0) {
+        this.#create(id, entry)
+      }
+
       const signer = this.signerOf({ ...entry, version: index || 1 })
 
       // The next round of this loop checks the entry that covers this one.
@@ -118,7 +125,10 @@ export class Roster {
         next?.signer === entry.signer &&
         [entry, next].every(needsAdmin)
       check(isCovered || hasSigned(signer, entry), `roster entry ${index} has a wrong signature`)
-      if (index > 0) this.#change(entry, signer)
+
+      if (index > 0) {
+        this.#change(entry, signer)
+      }
     }
   }
 
@@ -127,6 +137,7 @@ export class Roster {
     const isThere =
       slot !== undefined && version <= this.length && slot.from < version && version <= slot.until
     check(isThere, `slot ${signer} is not in version ${version} of the roster`)
+
     return slot
   }
 
@@ -136,7 +147,10 @@ export class Roster {
 
   isVoid(entry: Entry): boolean {
     const removal = this.removals.at(-1)
-    if (removal === undefined || this.signerOf(entry).until > removal.index) return false
+    if (removal === undefined || this.signerOf(entry).until > removal.index) {
+      return false
+    }
+
     return !removal.kept.some((hash) => hash.equals(entry.hash))
   }
 
@@ -151,6 +165,7 @@ export class Roster {
     check(memberId(key).equals(id), 'the id in a member record does not match its key')
     const slot = { id, key, role, isInvitation, from, until: Number.POSITIVE_INFINITY }
     this.slots.push(slot)
+
     return slot
   }
 
@@ -163,6 +178,7 @@ export class Roster {
       check(envelopes.length === 0 || isSignedHash, 'the envelopes have a wrong hash')
       return envelopes
     }
+
     const isAllowed =
       signer.isInvitation === (kind === KIND.join) &&
       (!needsAdmin({ kind }) || signer.role === ROLE.admin)
@@ -170,14 +186,19 @@ export class Roster {
       kind > KIND.create && isAllowed,
       `slot ${this.slots.indexOf(signer)} may not sign kind ${kind}`,
     )
+
     if (kind === KIND.invite) {
       const invitation = this.#add(index, number(1), take(RECORD_BYTES), true)
       take(4)
       invitation.envelope = signedEnvelopes()[0]
     } else if (kind === KIND.join) {
       const record = take(RECORD_BYTES)
-      for (const slot of present())
-        if (slot === signer || slot.id.equals(record.subarray(0, 32))) slot.until = index
+      for (const slot of present()) {
+        if (slot === signer || slot.id.equals(record.subarray(0, 32))) {
+          slot.until = index
+        }
+      }
+
       const member = Object.assign(this.#add(index, signer.role, record), {
         envelope: signedEnvelopes()[0],
       })
@@ -192,6 +213,7 @@ export class Roster {
         'a new key is already a member',
       )
       signer.until = index
+
       const member = Object.assign(this.#add(index, signer.role, record), {
         envelope: signedEnvelopes()[0],
       })
@@ -201,17 +223,30 @@ export class Roster {
       )
     } else if (kind === KIND.add) {
       const [role, record] = [number(1), take(RECORD_BYTES)]
-      for (const slot of present()) if (slot.id.equals(record.subarray(0, 32))) slot.until = index
+      for (const slot of present()) {
+        if (slot.id.equals(record.subarray(0, 32))) {
+          slot.until = index
+        }
+      }
+
       this.#add(index, role, record).envelope = signedEnvelopes()[0]
     } else if (kind === KIND.remove) {
       const ended = list(() => this.slots[number(2)])
-      for (const slot of present()) if (ended.includes(slot)) slot.until = index
+      for (const slot of present()) {
+        if (ended.includes(slot)) {
+          slot.until = index
+        }
+      }
+
       this.removals.push({ index, kept: list(() => take(32)), previousKey: take(60) })
+
       const issued = signedEnvelopes()
       for (const [at, slot] of present().entries()) {
         slot.envelope = issued[at]
       }
-    } else signer.until = index
+    } else {
+      signer.until = index
+    }
   }
 }
 
@@ -228,6 +263,7 @@ function checkCheckpoint(roster: Roster, entry: Entry): void {
 function checkLog(roster: Roster, log: Entry[]): void {
   const covered = new Set<string>()
   const later = new Set<string>()
+
   for (const entry of log.toReversed()) {
     const signer = roster.signerOf(entry)
     const [hash, previous] = [entry.hash.toString('hex'), entry.previous.toString('hex')]
@@ -255,17 +291,25 @@ export function verifiedUpdates(stored: StoredDocument, readKey: Uint8Array): Ui
   if (checkpoint !== undefined) {
     checkCheckpoint(roster, checkpoint)
   }
+
   checkLog(roster, stored.log)
+
   const keys = [readKey]
-  for (const { previousKey } of roster.removals.toReversed())
+  for (const { previousKey } of roster.removals.toReversed()) {
     keys.unshift(unseal(keys[0] as Uint8Array, 'previous key', previousKey))
+  }
+
   return [...(checkpoint ? [checkpoint] : []), ...stored.log].flatMap((entry) => {
     const sealed =
       entry.kind === KIND.edit ? entry.body : stored.blobs.get(entry.body.toString('hex', 0, 32))
     const isIntact =
       entry.kind === KIND.edit || (sealed && sha256(sealed).equals(entry.body.subarray(0, 32)))
     check(sealed && isIntact, 'a blob has a wrong hash')
-    if (roster.isVoid(entry)) return []
+
+    if (roster.isVoid(entry)) {
+      return []
+    }
+
     try {
       return [
         unseal(

@@ -72,6 +72,7 @@ export class SimulatedDevice {
           tab.sockets.delete(socket)
           socket.close()
         }
+
         return { ...socket, close }
       },
       failed: (error: unknown) =>
@@ -79,11 +80,16 @@ export class SimulatedDevice {
       dropped: () => {},
       dateMs: () => world.nowMs,
     }
+
     const doc = Object.assign(new Y.Doc({ guid: this.name }), { clientID: random.u32() })
     tab.replica = await Replica.open(ports, this.access, { doc, schema: this.schema })
     tab.replica.onChange = () => this.#noteSaved(tab)
     tab.replica.log.connect()
-    for (const other of this.tabs) link(this.#setting, [tab, other], true)
+
+    for (const other of this.tabs) {
+      link(this.#setting, [tab, other], true)
+    }
+
     this.tabs.add(tab)
     return tab
   }
@@ -93,7 +99,10 @@ export class SimulatedDevice {
     for (const tab of tabs) {
       tab.isAlive = false
       this.tabs.delete(tab)
-      for (const end of tab.onKill) end()
+
+      for (const end of tab.onKill) {
+        end()
+      }
     }
   }
 
@@ -108,20 +117,37 @@ export class SimulatedDevice {
         ring()
       }
     })
+
     tab.alarms.add(event)
 
     const cancel = () => {
       tab.alarms.delete(event)
       event.cancel()
     }
+
     return { atMs: event.atMs, cancel }
   }
 
   #noteSaved({ replica: { device, doc }, marks, isAlive }: SimulatedTab): void {
-    if (!isAlive || doc._transactionCleanups.length > 0) return
-    if (device.isStored) for (const mark of marks) this.saved.device.add(mark)
-    if (device.pending.size === 0) for (const mark of marks) this.saved.edge.add(mark)
-    if (device.isStored && device.pending.size === 0) marks.length = 0
+    if (!isAlive || doc._transactionCleanups.length > 0) {
+      return
+    }
+
+    if (device.isStored) {
+      for (const mark of marks) {
+        this.saved.device.add(mark)
+      }
+    }
+
+    if (device.pending.size === 0) {
+      for (const mark of marks) {
+        this.saved.edge.add(mark)
+      }
+    }
+
+    if (device.isStored && device.pending.size === 0) {
+      marks.length = 0
+    }
   }
 
   #storage(tab: SimulatedTab): Storage {
@@ -136,10 +162,18 @@ export class SimulatedDevice {
       commit: (changes) =>
         new Promise((resolve, reject) => {
           world.after(random.exponential(30), () => {
-            if (!tab.isAlive) return
-            if (this.isFull) return reject(new Error('full'))
-            for (const [key, value] of changes)
+            if (!tab.isAlive) {
+              return
+            }
+
+            if (this.isFull) {
+              return reject(new Error('full'))
+            }
+
+            for (const [key, value] of changes) {
               value ? this.values.set(key, value) : this.values.delete(key)
+            }
+
             resolve()
           })
         }),
@@ -166,13 +200,18 @@ export function link(
         line(() => isOpen && tab.replica.receiveFromPeer(peers[1 - side] as SyncPeer, message)),
     }
   })
+
   const close = () => {
     isOpen = false
-    for (const [side, tab] of tabs.entries()) tab.replica.peers.remove(peers[1 - side] as SyncPeer)
+    for (const [side, tab] of tabs.entries()) {
+      tab.replica.peers.remove(peers[1 - side] as SyncPeer)
+    }
   }
+
   for (const [side, tab] of tabs.entries()) {
     tab.replica.peers.add(peers[1 - side] as SyncPeer)
     tab.onKill.push(close)
   }
+
   return close
 }

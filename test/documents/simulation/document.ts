@@ -38,6 +38,7 @@ export class SimulatedDocument implements Setting {
     const id = await documentId(suite.hash, self.id, salt)
     const document = new SimulatedDocument(seed, { id, self, creation: { salt, role: 'admin' } })
     await document.owner.openTab()
+
     return document
   }
 
@@ -63,6 +64,7 @@ export class SimulatedDocument implements Setting {
       device.position.seq === this.edge.server.log.head.seq &&
       membership.roster.version === this.edge.server.log.roster.version &&
       (device.pending.size === 0 || !membership.isWriter)
+
     return this.#until(() =>
       devices.flatMap(({ name, replica }) =>
         replica && isSettled(replica) ? [] : `${name} (${replica?.log.problem})`,
@@ -74,6 +76,7 @@ export class SimulatedDocument implements Setting {
     const task = { build, resolve: () => {}, reject: () => {} }
     log.rosterTasks.add(task)
     void log.sendDue()
+
     return task
   }
 
@@ -84,6 +87,7 @@ export class SimulatedDocument implements Setting {
       admin.membership.invite(guest, role, this.world.nowMs),
     )
     await this.#until(() => (admin.log.rosterTasks.has(task) ? ['the invitation'] : []))
+
     return guest
   }
 
@@ -96,6 +100,7 @@ export class SimulatedDocument implements Setting {
     const self = await memberKeys(this.suite, this.random.bytes(32))
     const device = new Device(this, name, { id: this.owner.access.id, self, invitation })
     await device.openTab()
+
     return device
   }
 
@@ -109,13 +114,17 @@ export class SimulatedDocument implements Setting {
       typeof as === 'string' ? await this.invite(as) : as,
       Device,
     )
+
     await this.settle([device])
     return device
   }
 
   async #until(waiting: () => string[]): Promise<void> {
     await flushPromises()
-    for (const endMs = this.world.nowMs + SETTLE_MS; waiting().length > 0; await this.pass(500))
-      if (this.world.nowMs > endMs) throw new Error(`not settled: ${waiting()}`)
+    for (const endMs = this.world.nowMs + SETTLE_MS; waiting().length > 0; await this.pass(500)) {
+      if (this.world.nowMs > endMs) {
+        throw new Error(`not settled: ${waiting()}`)
+      }
+    }
   }
 }

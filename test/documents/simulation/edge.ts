@@ -29,6 +29,7 @@ export class MemoryRows implements Rows {
       .filter((key) => key.startsWith(prefix))
       .sort()
       .at(-1)
+
     return last === undefined ? [] : [[last, this.values.get(last) as T]]
   }
 }
@@ -74,12 +75,19 @@ export class SimulatedEdge {
   hibernate(): void {
     const { clients } = this.server
     this.server = this.#load()
-    for (const client of clients) this.server.clients.add(client)
+
+    for (const client of clients) {
+      this.server.clients.add(client)
+    }
   }
 
   /** Closes the sockets of one device, or of all devices. */
   cut(device?: string): void {
-    for (const [cut, name] of [...this.#cuts]) if (device === undefined || device === name) cut()
+    for (const [cut, name] of [...this.#cuts]) {
+      if (device === undefined || device === name) {
+        cut()
+      }
+    }
   }
 
   restart(rows = this.rows.values): void {
@@ -92,17 +100,28 @@ export class SimulatedEdge {
     let socket: { send(frame: Uint8Array): void; cut(): void } | undefined
     let isClosed = false
     const lost = () => {
-      if (isClosed) return
+      if (isClosed) {
+        return
+      }
+
       socket = undefined
       listener.lost()
       this.#world.after(500 + this.#random.exponential(2_000), attempt)
     }
+
     const attempt = () => {
-      if (isClosed) return
-      if (this.isDown || this.unreachable.has(device)) return lost()
+      if (isClosed) {
+        return
+      }
+
+      if (this.isDown || this.unreachable.has(device)) {
+        return lost()
+      }
+
       socket = this.#open(device, (frame) => !isClosed && listener.received(frame), lost)
       socket.send(listener.connecting())
     }
+
     this.#world.after(10, attempt)
     return {
       send: (frame) => socket?.send(frame),
@@ -120,14 +139,21 @@ export class SimulatedEdge {
       orderedLine(this.#world, this.#random),
     ]
     const cut = () => {
-      if (!this.#cuts.delete(cut)) return
+      if (!this.#cuts.delete(cut)) {
+        return
+      }
+
       this.server.remove(client)
       down(lost)
     }
+
     const deliver = (bytes: Uint8Array | undefined, to: SocketListener['received']) => {
       const frame = bytes && this.#cuts.has(cut) ? parseDocumentFrame(bytes) : undefined
-      if (frame !== undefined) to(frame)
+      if (frame !== undefined) {
+        to(frame)
+      }
     }
+
     const client: LogClient = {
       record: { id: this.#id, address: ++this.#addresses },
       denied: () => this.deniedTo(device),
@@ -135,22 +161,39 @@ export class SimulatedEdge {
       save: () => {},
       close: cut,
     }
+
     this.#cuts.set(cut, device)
     this.server.clients.add(client)
+
     const serve: SocketListener['received'] = (frame) => {
-      if (frame.kind !== 'sweep')
+      if (frame.kind !== 'sweep') {
         this.server.receive(client, frame)?.catch((error) => this.errors.push(error))
+      }
     }
+
     return { cut, send: (frame: Uint8Array) => up(() => deliver(frame, serve)) }
   }
 
   #tell(frame: Uint8Array): Uint8Array | undefined {
-    if (this.lies === 0) return frame
+    if (this.lies === 0) {
+      return frame
+    }
+
     const random = this.#random
     this.#sent.push(frame)
-    if (!random.chance(this.lies)) return frame
-    if (random.chance(0.2)) return undefined
-    if (random.chance(0.4)) return random.pick(this.#sent)
+
+    if (!random.chance(this.lies)) {
+      return frame
+    }
+
+    if (random.chance(0.2)) {
+      return undefined
+    }
+
+    if (random.chance(0.4)) {
+      return random.pick(this.#sent)
+    }
+
     // Headers are short, so half of the corruptions are aimed at them.
     const at = random.below(random.chance(0.5) ? Math.min(frame.length, 50) : frame.length)
     return frame.with(at, (frame[at] ?? 0) ^ (1 << random.below(8)))

@@ -23,6 +23,7 @@ export function harmfulUpdate(): Uint8Array {
   const [client, depth] = [2, 12_000]
   const number = (value: number): number[] =>
     value < 128 ? [value] : [128 | value, ...number(value >> 7)]
+
   // Each Yjs struct is encoded as the tag for a shared type (7), a reference to its parent, and the
   // tag for an array (0). The first parent is the root type "n".
   const inner = Array.from({ length: depth - 1 }, (_, clock) => [7, 0, client, ...number(clock), 0])
@@ -43,7 +44,9 @@ export class HostileDevice extends SimulatedDevice {
 
   async prepareBackdated({ membership }: Replica): Promise<void> {
     const sealed = await membership.keys?.seal('edit', forbiddenUpdate())
-    if (sealed !== undefined) this.backdated = await membership.sign('edit', sealed)
+    if (sealed !== undefined) {
+      this.backdated = await membership.sign('edit', sealed)
+    }
   }
 
   /**
@@ -54,8 +57,10 @@ export class HostileDevice extends SimulatedDevice {
     const { random } = this.#setting
     const doc = Object.assign(new Y.Doc({ guid: this.name }), { clientID: random.u32() })
     doc.getText('body').insert(0, 'a')
+
     const before = Y.encodeStateVector(doc)
     doc.getText('body').insert(1, 'b')
+
     const content = random.chance(0.5)
       ? Y.encodeStateAsUpdate(doc, before)
       : Uint8Array.of(200, random.u32())
@@ -77,10 +82,15 @@ export class HostileDevice extends SimulatedDevice {
         listener.lost(refusal)
       },
       received: (frame) => {
-        if (frame.kind === 'checkpointWanted') return
-        if (frame.kind === 'result' && this.#connection?.isOpen)
+        if (frame.kind === 'checkpointWanted') {
+          return
+        }
+
+        if (frame.kind === 'result' && this.#connection?.isOpen) {
           this.#connection.receiveResult(frame)
-        else listener.received(frame)
+        } else {
+          listener.received(frame)
+        }
       },
     })
   }
@@ -98,13 +108,17 @@ export class HostileDevice extends SimulatedDevice {
       const blob = sealed ?? content
       const name = { hash: await this.#setting.suite.hash.sha256(blob), length: blob.length }
       const body = blobBody(name, device.rows.at(row) ?? device.position)
+
       return [await membership.sign('checkpoint', body), blob]
     })
   }
 
   #append({ log }: Replica, make: () => Promise<[LogEntry, Uint8Array?]>): void {
     void log.enqueue(async () => {
-      if (!log.isSynced) return
+      if (!log.isSynced) {
+        return
+      }
+
       const connection = new LogConnection((frame) => log.send(frame))
       this.#connection = connection
       await connection.append(...(await make())).finally(() => connection.close())

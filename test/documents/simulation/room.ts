@@ -38,6 +38,7 @@ export class SimulatedRoom {
     device.schema = schema
     await device.openTab()
     await this.document.settle([device])
+
     return device
   }
 

@@ -16,19 +16,24 @@ export const schedules: LongRun = {
     const faults: string[] = []
     const before = process.cpuUsage()
     const counts: Record<string, number> = { schedules: size }
+
     for (let seed = first; seed < first + size; seed++) {
       try {
-        for (const [name, count] of Object.entries(await playDocumentSchedule(seed)))
+        for (const [name, count] of Object.entries(await playDocumentSchedule(seed))) {
           counts[name] = (counts[name] ?? 0) + count
+        }
       } catch (error) {
         faults.push(`seed ${seed}: ${error}`)
         print(`seed ${seed}: ${error}`)
         writeFileSync(FILE, `${JSON.stringify([...new Set([...failingSeeds(), seed])])}\n`)
       }
+
       const played = seed - first + 1
-      if (played % PRINT_EVERY === 0)
+      if (played % PRINT_EVERY === 0) {
         print(`${played} of ${size} schedules, ${faults.length} failed`)
+      }
     }
+
     const { user, system } = process.cpuUsage(before)
     return { faults, counts: { ...counts, 'CPU seconds': Math.round((user + system) / 1e6) } }
   },

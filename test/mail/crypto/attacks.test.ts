@@ -39,9 +39,14 @@ function likeness(
   const now = { equal: 0, longest: 0, run: 0 }
   for (let at = 0; at < one.length; at++) {
     now.run = one[at] === other[at] ? now.run + 1 : 0
-    if (now.run > 0) now.equal++
+
+    if (now.run > 0) {
+      now.equal++
+    }
+
     now.longest = Math.max(now.longest, now.run)
   }
+
   return now
 }
 
@@ -86,6 +91,7 @@ describe('when the edge is malicious', () => {
       16: 'not-for-us',
       17: 'not-for-us',
     }
+
     for (const at of [
       header - 1,
       header,
@@ -94,11 +100,16 @@ describe('when the edge is malicious', () => {
       body,
       body + 4,
       body + 2_000 * (kib >> 4),
-    ])
+    ]) {
       places[at] = at === 32 ? 'not-for-us' : 'unopened'
+    }
+
     places[envelope.length - 1] = 'unopened'
-    for (const [at, reason] of Object.entries(places))
+
+    for (const [at, reason] of Object.entries(places)) {
       expect([at, await bob.reads(flipped(envelope, 8 * Number(at)))]).toEqual([at, `(${reason})`])
+    }
+
     expect(bob.kept()).toEqual(before)
     expect(await bob.reads(envelope)).toBe(text)
   })
@@ -106,8 +117,11 @@ describe('when the edge is malicious', () => {
   it('a truncated or extended envelope is refused', async () => {
     const { alice, bob } = await acquainted(suite)
     const envelope = await alice.writes(bob, 'x'.repeat(3_000))
-    for (const length of [0, 1, 33, 4_095, 16_383])
+
+    for (const length of [0, 1, 33, 4_095, 16_383]) {
       expect(await bob.reads(envelope.slice(0, length))).toBe('(malformed)')
+    }
+
     expect(await bob.reads(new Uint8Array([...envelope, 0]))).toBe('(malformed)')
     expect(await bob.reads(envelope.slice(0, 4 * KIB))).toBe('(unopened)')
     expect(await bob.reads(patched(new Uint8Array(64 * KIB), 0, envelope))).toBe('(unopened)')
@@ -119,11 +133,13 @@ describe('when the edge is malicious', () => {
     const carol = await Correspondent.no(suite, 3)
     await carol.reads(await alice.writes(carol, 'hello, carol'))
     await alice.reads(await carol.writes(alice, 'hello'))
+
     for (const size of [1, 3_000]) {
       const envelope = await alice.writes(bob, 'x'.repeat(size))
       expect(await carol.reads(envelope)).toBe('(not-for-us)')
       expect(await alice.reads(envelope)).toBe('(not-for-us)')
     }
+
     const dave = await Correspondent.no(suite, 4)
     expect(await carol.reads(await dave.writes(bob, 'hello'))).toBe('(not-for-us)')
   })
@@ -137,6 +153,7 @@ describe('when the edge is malicious', () => {
       await alice.reads(await bob.writes(alice, 'hello'))
       await bob.reads(await alice.writes(bob, 'go on'))
       expect(await bob.reads(envelope)).toBe('(replayed)')
+
       // This holds even if the recipient has deleted the session record.
       bob.book = []
       expect(await bob.reads(envelope)).toBe(oneTime ? '(prekey-used)' : '(replayed)')
@@ -150,25 +167,41 @@ describe('when the edge is malicious', () => {
   it('a repeated later message is refused', async () => {
     const { alice, bob } = await acquainted(suite)
     const envelopes = [await alice.writes(bob, '1'), await alice.writes(bob, '2')]
-    for (const number of [1, 0]) expect(await bob.reads(envelopes[number]!)).toBe(`${number + 1}`)
-    for (const envelope of envelopes) expect(await bob.reads(envelope)).toBe('(replayed)')
+
+    for (const number of [1, 0]) {
+      expect(await bob.reads(envelopes[number]!)).toBe(`${number + 1}`)
+    }
+
+    for (const envelope of envelopes) {
+      expect(await bob.reads(envelope)).toBe('(replayed)')
+    }
+
     await alice.reads(await bob.writes(alice, 'over'))
     await bob.reads(await alice.writes(bob, 'next turn'))
-    for (const envelope of envelopes) expect(await bob.reads(envelope)).toBe('(not-for-us)')
+
+    for (const envelope of envelopes) {
+      expect(await bob.reads(envelope)).toBe('(not-for-us)')
+    }
   })
 
   it('envelopes do not reveal whether they are first messages, or which session they belong to', async () => {
     const { alice, bob } = await acquainted(suite)
     const carol = await Correspondent.no(suite, 3, 20)
     const envelopes: Uint8Array[] = []
+
     for (let time = 0; time < 16; time++) {
       envelopes.push(await alice.writes(bob, 'x'.repeat(3_000)))
       envelopes.push(await alice.writes(carol, 'x'.repeat(3_000)))
     }
+
     expect(new Set(envelopes.map(({ length }) => length))).toEqual(new Set([16 * KIB]))
+
     // The highest bit of a curve point is always 0. If these bytes were random, the bit would be 1
     // in half of the envelopes.
-    for (const envelope of envelopes) expect((envelope[FIRST.address - 1] ?? 0) >> 7).toBe(0)
+    for (const envelope of envelopes) {
+      expect((envelope[FIRST.address - 1] ?? 0) >> 7).toBe(0)
+    }
+
     // Two envelopes have the same byte at the same position only as often as chance predicts (64 of
     // 16,384), and never six times in a row.
     for (const [i, one] of envelopes.entries()) {
@@ -183,7 +216,10 @@ describe('when the edge is malicious', () => {
 describe('a forged envelope', () => {
   it('costs the recipient at most one HMAC per expected ratchet turn and one decapsulation per signed prekey', async () => {
     const { alice, bob } = await acquainted(suite)
-    for (let week = 1; week < 7; week++) await bob.publishes(0, NOW + week * 7 * DAY)
+    for (let week = 1; week < 7; week++) {
+      await bob.publishes(0, NOW + week * 7 * DAY)
+    }
+
     const [sessionRecord] = bob.book
     bob.book = Array.from({ length: 100 }, () => sessionRecord!)
     const done = { hmac: 0, decapsulate: 0, opened: 0, verify: 0 }
@@ -216,14 +252,17 @@ describe('a forged envelope', () => {
         verify: (...all) => count('verify', 1, signatures.verify(...all)),
       },
     }
+
     const me = { id: bob.id, prekeys: bob.prekeys, sessionRecords: bob.book }
     const forged = (size: number) => new Uint8Array(size).fill(9).fill(1, 0, 1)
     await openEnvelope(counting, me, forged(4 * KIB), NOW)
     expect(done).toEqual({ hmac: 100, decapsulate: 0, opened: 0, verify: 0 })
     await openEnvelope(counting, me, forged(256 * KIB), NOW)
+
     // The key schedule of HPKE uses HMAC too, but through other functions of the suite. The body is
     // not decrypted.
     expect(done).toEqual({ hmac: 200, decapsulate: 7, opened: 7 * 1_164, verify: 0 })
+
     // The most recent sessions are tried first, so a real envelope matches after 64 HMACs instead
     // of all 100.
     done.hmac = 0
@@ -244,6 +283,7 @@ describe('envelope decryption', () => {
         bytes[0] = 1
         return bytes
       })
+
     const spoilt = fc
       .tuple(
         fc.constantFrom(...real),
@@ -253,12 +293,14 @@ describe('envelope decryption', () => {
       .map(([envelope, at, bytes]) =>
         patched(envelope, Math.min(at, envelope.length - bytes.length), bytes),
       )
+
     const any = fc.oneof(
       fc.uint8Array({ maxLength: 5_000 }),
       noise(4 * KIB),
       noise(16 * KIB),
       spoilt,
     )
+
     await fc.assert(
       fc.asyncProperty(any, async (bytes) => {
         expect((await bob.opens(bytes)).kind).toBe('drop')
@@ -266,6 +308,9 @@ describe('envelope decryption', () => {
       }),
       { numRuns: cases(200) },
     )
-    for (const envelope of real) expect((await bob.opens(envelope)).kind).toBe('opened')
+
+    for (const envelope of real) {
+      expect((await bob.opens(envelope)).kind).toBe('opened')
+    }
   }, 30_000)
 })

@@ -68,6 +68,7 @@ export class Correspondent {
       await identityFromSeed(suite, new Uint8Array(32).fill(number)),
     )
     await one.publishes(oneTime)
+
     return one
   }
 
@@ -81,7 +82,10 @@ export class Correspondent {
 
   gives({ publication, prekeys }: Published): void {
     const split = splitPublication(publication)
-    if (split === undefined) throw new Error('the prekey publication is malformed')
+    if (split === undefined) {
+      throw new Error('the prekey publication is malformed')
+    }
+
     this.prekeys = prekeys
     this.publication = publication.slice()
     this.head = split.head.slice()
@@ -99,7 +103,10 @@ export class Correspondent {
   /** Fetches another peer's prekey bundle, and verifies it. */
   async draws(from: Correspondent, oneTime = true, nowMs = NOW): Promise<Bundle> {
     const bundle = await readBundle(this.suite, from.drawn(oneTime), from.id, nowMs)
-    if (bundle.kind === 'drop') throw new Error(`the prekey bundle was rejected: ${bundle.reason}`)
+    if (bundle.kind === 'drop') {
+      throw new Error(`the prekey bundle was rejected: ${bundle.reason}`)
+    }
+
     return bundle
   }
 
@@ -116,6 +123,7 @@ export class Correspondent {
     const content = typeof text === 'string' ? utf8(text) : text
     const sealed = await seal(this.suite, this, sessionRecord, content, { nowMs, bundle })
     this.keeps(sealed.sessionRecord)
+
     return sealed.envelope
   }
 
@@ -133,7 +141,10 @@ export class Correspondent {
   /** Returns the text of a message, or the reason in parentheses if the message is dropped. */
   async reads(envelope: Uint8Array, nowMs = NOW): Promise<string> {
     const opened = await this.opens(envelope, nowMs)
-    if (opened.kind === 'drop') return `(${opened.reason})`
+    if (opened.kind === 'drop') {
+      return `(${opened.reason})`
+    }
+
     this.commits(opened)
     return new TextDecoder().decode(opened.content)
   }
@@ -149,8 +160,10 @@ export class Correspondent {
 
   restores({ prekeys, book }: Kept): this {
     const [keys, all] = [unpackPrekeys(prekeys), book.map(unpackSessionRecord)]
-    if (keys === undefined || !all.every((one) => one !== undefined))
+    if (keys === undefined || !all.every((one) => one !== undefined)) {
       throw new Error('the stored state could not be restored')
+    }
+
     this.prekeys = keys
     this.book = all
     return this
@@ -180,5 +193,6 @@ export async function acquainted(suite: Suite, other = suite): Promise<Pair> {
   const { alice, bob } = await pairOf(suite, other)
   await bob.reads(await alice.writes(bob, 'hello'))
   await alice.reads(await bob.writes(alice, 'hello to you'))
+
   return { alice, bob }
 }

@@ -22,6 +22,7 @@ it('a first message joins an existing record only if both the peer and the devic
     { ...newSessionRecord(alice.id, 2), mailbox: bob.mailbox },
     { ...newSessionRecord(alice.id, 3), mailbox: alice.mailbox },
   ]
+
   expect(await bob.opens(envelope)).toMatchObject({
     introduced: true,
     sessionRecord: { createdAtMs: 3 },
@@ -46,11 +47,13 @@ it("a record keeps the peer's finished turns only while their messages are missi
   const { alice, bob } = await pairOf(suite)
   const turns = () => bob.with(alice)!.sessions[0]!.receiving.map(({ turn }) => turn)
   const late = await alice.writes(bob, 'late')
+
   for (const kept of [[0], [2, 0], [4, 0]]) {
     await bob.reads(await alice.writes(bob, 'question'))
     expect(turns()).toEqual(kept)
     await alice.reads(await bob.writes(alice, 'answer'))
   }
+
   expect([await bob.reads(late), turns()]).toEqual(['late', [4]])
 })
 
@@ -69,10 +72,12 @@ it('a sender whose share of the remembered sessions is full needs a one-time pre
   const remembered = Array(MAIL_REMEMBERED_OF_PEER_MAX).fill(bob.prekeys.remembered[0])
   bob.prekeys = { ...bob.prekeys, remembered }
   const results: string[] = []
+
   for (const oneTime of [false, true]) {
     alice.loses()
     results.push(await bob.reads(await alice.writes(bob, 'again', { oneTime })))
   }
+
   expect(results).toEqual(['(too-much-held)', 'again'])
 })
 

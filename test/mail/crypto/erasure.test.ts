@@ -19,7 +19,10 @@ async function watched() {
   const kem: Suite['kem'] = {
     encapsulate: async (publicKey) => {
       const made = await base.kem.encapsulate(publicKey)
-      if (made !== undefined) sent.set(made.ciphertext.join(), made.sharedSecret)
+      if (made !== undefined) {
+        sent.set(made.ciphertext.join(), made.sharedSecret)
+      }
+
       return made
     },
     keyPair: async (seed) => {
@@ -29,9 +32,11 @@ async function watched() {
         used.push(secret, sent.get(ciphertext.join()) as Uint8Array)
         return secret
       }
+
       return { ...pair, decapsulate }
     },
   }
+
   return { ...(await pairOf({ ...base, kem })), used, remaining }
 }
 
@@ -42,6 +47,7 @@ describe.each([true, false])('with a one-time prekey: %s', (oneTime) => {
     expect(await bob.reads(await alice.writes(bob, 'unanswered'))).toBe('unanswered')
     expect(await alice.reads(await bob.writes(alice, 'turn 1'))).toBe('turn 1')
     expect(await bob.reads(await alice.writes(bob, 'turn 2'))).toBe('turn 2')
+
     // Both ends hold the secrets of two addresses, of the session and of two turns.
     expect(used.map(isErased)).toEqual(new Array(10).fill(true))
     expect(remaining('extracted', 'cipherKey')).toEqual([])

@@ -78,6 +78,7 @@ describe('an unknown sender', () => {
     const { alice, bob } = await pairOf(suite)
     const mallory = await Correspondent.no(suite, 3)
     await alice.writes(mallory, 'hello, mallory')
+
     // Mallory takes everything that she decrypted and encrypts it again for Bob's prekey.
     const bundle = await mallory.draws(bob, false)
     const { sessions } = alice.with(mallory)!
@@ -91,10 +92,12 @@ describe('an unknown sender', () => {
       ciphertext,
       psk: await introductionPsk(suite, sharedSecret),
     }
+
     const moved = { ...session!, phase: { ...phase, introduction } }
     const stolen = { ...newSessionRecord(bob.id, NOW), sessions: [moved] }
     const { envelope } = await seal(suite, mallory, stolen, utf8('I am alice'), { nowMs: NOW })
     expect(await bob.reads(envelope)).toBe('(misaddressed)')
+
     // Mallory does not have Alice's signature over the correct transcript.
     const initialMessage = phase.introduction!.initialMessage
     const signature = initialMessage.slice(1_985, 1_985 + 3_309)
@@ -134,6 +137,7 @@ describe('an unknown sender', () => {
       await bob.publishes(1, NOW - 3 * DAY)
       expect(await bob.reads(await alice.writes(bob, 'hello', { nowMs: atMs }), NOW)).toBe(reason)
     }
+
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'hello')
     expect((await bob.opens(envelope, NOW + 38 * DAY)).kind).toBe('opened')
@@ -175,6 +179,7 @@ describe('an unknown sender', () => {
     const { ciphertext, sharedSecret } = await encapsulated(suite, signedPrekey)
     cheats(alice, ({ introduction }) => ({ introduction: { ...introduction, ciphertext } }))
     expect(await bob.reads(await alice.writes(bob, 'x'))).toBe('(unopened)')
+
     // With the matching pre-shared key the introduction can be decrypted, but its transcript covers
     // the first ciphertext.
     const psk = await introductionPsk(suite, sharedSecret)
@@ -211,6 +216,7 @@ describe('an unknown sender', () => {
         },
       },
     }
+
     const { alice, bob } = await pairOf(suite)
     const bundle = await alice.draws(bob)
     const begun = await seal(none, alice, newSessionRecord(bob.id, NOW), utf8('x'), {
@@ -221,6 +227,7 @@ describe('an unknown sender', () => {
     const later = await acquainted(suite)
     cheats(later.bob, ({ ratchetKey }) => ({ ratchetKey: ratchetKey.slice().fill(0, 1_184) }))
     const before = later.alice.kept()
+
     // Alice has already received a message in Bob's current ratchet turn, so she ignores the
     // invalid key. She refuses a message that starts a new turn with an invalid key.
     expect(await later.alice.reads(await later.bob.writes(later.alice, 'same turn'))).toBe(
@@ -286,6 +293,7 @@ describe('a peer with an established session', () => {
           right.seal(nonce, aad, text.length === HEADER_BYTES ? text : spoil(text.slice()))
         return { ...right, seal }
       }
+
       const cheat = { ...suite, aead: { key } }
       const sealed = await seal(cheat, alice, alice.with(bob)!, utf8('x'), { nowMs: NOW })
       expect(await bob.reads(sealed.envelope)).toBe('(malformed)')
@@ -299,6 +307,7 @@ describe('a peer with an established session', () => {
     alice.restores(before)
     const other = await alice.writes(bob, 'other')
     expect([await bob.reads(one), await bob.reads(other)]).toEqual(['one', '(replayed)'])
+
     // A rollback in the middle of a ratchet turn loses only one message.
     const { alice: carol, bob: dave } = await acquainted(suite)
     await dave.reads(await carol.writes(dave, 'the turn begins'))
@@ -320,6 +329,7 @@ describe('a peer with an established session', () => {
       const one = await alice.writes(bob, text)
       alice.restores(kept)
       const two = await alice.writes(bob, other)
+
       // If the key and nonce were reused, the ciphertexts would differ in the same way as the
       // plaintexts.
       const at = bodyAt(kind, one.length)
@@ -338,10 +348,12 @@ it('one identity cannot fill the list of known sessions, so ten new senders are 
   const room = MAIL_REMEMBERED_OF_PEER_MAX + 10
   const other = { session: new Uint8Array(16), eraseHour: 600_000 }
   bob.prekeys = { ...bob.prekeys, remembered: Array(MAIL_REMEMBERED_MAX - room).fill(other) }
+
   for (let n = 0; n < room; n++) {
     mallory.loses()
     await bob.reads(await mallory.writes(bob, 'again', { oneTime: false }))
   }
+
   for (let n = 10; n < 20; n++) {
     const newcomer = await Correspondent.no(suite, n, 0)
     expect(await bob.reads(await newcomer.writes(bob, 'hello', { oneTime: false }))).toBe('hello')

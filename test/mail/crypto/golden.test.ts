@@ -58,11 +58,13 @@ describe('mail encryption', () => {
       'turn 0 again',
       'turn 0',
     ])
+
     for (const turn of [1, 2, 3]) {
       const [from, to] = turn === 2 ? [one, other] : [other, one]
       sent.push(await from.writes(to, `turn ${turn}`))
       expect(await to.reads(sent.at(-1)!)).toBe(`turn ${turn}`)
     }
+
     expect([...sent, ...one.kept().book, ...other.kept().book].map(digest)).toMatchInlineSnapshot(`
       [
         "16384 1513af51f2f9af4526e67e71473e02c1f11ac9131c3a94513d2f0c2529c32476 01875249a4ebb4fb0778d96942e92047..ae90bc28cce78ab9",
@@ -120,9 +122,14 @@ describe('an envelope', () => {
       const most = contentMax('later', size)!
       expect((await bob.writes(alice, new Uint8Array(most))).length).toBe(size)
       const next = bob.writes(alice, new Uint8Array(most + 1))
-      if (i === 3) await expect(next).rejects.toThrow(RangeError)
-      else expect((await next).length).toBe(MAIL_ENVELOPE_CLASSES[i + 1])
+
+      if (i === 3) {
+        await expect(next).rejects.toThrow(RangeError)
+      } else {
+        expect((await next).length).toBe(MAIL_ENVELOPE_CLASSES[i + 1])
+      }
     }
+
     const carol = await Correspondent.no(suite, 4, 0)
     await expect(bob.writes(carol, new Uint8Array(253_240))).rejects.toThrow(RangeError)
     const largest = await bob.writes(carol, new Uint8Array(253_239).fill(7))
@@ -159,6 +166,7 @@ function unseal(
     authTagLength: 16,
   })
   cipher.setAAD(aad, { plaintextLength: box.length - 16 }).setAuthTag(box.subarray(-16))
+
   return Buffer.concat([cipher.update(box.subarray(0, -16)), cipher.final()])
 }
 
@@ -221,6 +229,7 @@ describe('a message in an established session', () => {
       envelope.subarray(0, 33),
       envelope.subarray(33, 2_399),
     )
+
     const [ciphertext, ratchetKey] = [header.subarray(0, 1_120), header.subarray(1_120, 2_336)]
     expect(header.readUIntBE(2_336, 6)).toBe(other.with(one)!.createdAtMs)
     expect([header.readUInt32BE(2_342), header.readUInt32BE(2_346)]).toEqual([0, 0])
@@ -237,6 +246,7 @@ describe('a message in an established session', () => {
       envelope.subarray(0, 2_399),
       envelope.subarray(2_399),
     )
+
     expect(body.subarray(0, 13).toString('latin1')).toBe('\0\0\0\x09an answer')
     expect(body.subarray(13).every((byte) => byte === 0)).toBe(true)
   })

@@ -41,6 +41,7 @@ describe('a first message', () => {
       content: utf8('hello'),
       introduced: true,
     })
+
     expect(opened.kind === 'opened' && opened.sessionRecord.mailbox).toEqual(alice.mailbox)
   })
 
@@ -60,9 +61,17 @@ describe('a first message', () => {
     const { alice, bob } = await pairOf(suite)
     const said = [0, 1, 2, 3].map((number) => `${number}`)
     const envelopes: Uint8Array[] = []
-    for (const text of said) envelopes.push(await alice.writes(bob, text))
+
+    for (const text of said) {
+      envelopes.push(await alice.writes(bob, text))
+    }
+
     expect(needsBundle(alice.with(bob)!, NOW)).toBe(false)
-    for (const number of [2, 0, 3]) expect(await bob.reads(envelopes[number]!)).toBe(`${number}`)
+
+    for (const number of [2, 0, 3]) {
+      expect(await bob.reads(envelopes[number]!)).toBe(`${number}`)
+    }
+
     expect(bob.with(alice)?.sessions.length).toBe(1)
     expect(bob.prekeys.oneTime.length).toBe(1)
     expect(nextKind(alice.with(bob)!, NOW)).toBe('first')
@@ -101,7 +110,11 @@ describe('a first message', () => {
   it('can be read thirty days late, after its prekey was replaced four times', async () => {
     const { alice, bob } = await pairOf(suite)
     const envelope = await alice.writes(bob, 'hello', { nowMs: NOW + 7 * DAY - HOUR })
-    for (let week = 1; week <= 5; week++) await bob.publishes(1, NOW + week * 7 * DAY)
+
+    for (let week = 1; week <= 5; week++) {
+      await bob.publishes(1, NOW + week * 7 * DAY)
+    }
+
     expect(await bob.reads(envelope, NOW + 37 * DAY - HOUR)).toBe('hello')
   })
 })
@@ -119,42 +132,67 @@ describe('an established session', () => {
         )
       }
     }
+
     expect([...alice.book, ...bob.book].map(({ sessions }) => sessions[0]?.turn)).toEqual([13, 13])
   })
 
   it('accepts each late message from an earlier ratchet turn exactly once', async () => {
     const { alice, bob } = await acquainted(suite)
     const late: Uint8Array[] = []
+
     for (const turn of [1, 2, 3]) {
       late.push(await alice.writes(bob, `late ${turn}`))
       await bob.reads(await alice.writes(bob, 'on time'))
       await alice.reads(await bob.writes(alice, 'answer'))
     }
-    for (const [i, envelope] of late.entries())
+
+    for (const [i, envelope] of late.entries()) {
       expect(await bob.reads(envelope)).toBe(`late ${i + 1}`)
-    for (const envelope of late) expect(await bob.reads(envelope)).toMatch(/replayed|not-for-us/)
+    }
+
+    for (const envelope of late) {
+      expect(await bob.reads(envelope)).toMatch(/replayed|not-for-us/)
+    }
+
     expect(await bob.reads(await alice.writes(bob, 'still here'))).toBe('still here')
   })
 
   it('accepts the last messages of a ratchet turn after the next turn has begun', async () => {
     const { alice, bob } = await pairOf(suite)
     const ends: Uint8Array[] = []
+
     for (const turn of [0, 1, 2]) {
       await bob.reads(await alice.writes(bob, 'begins'))
-      for (const number of [1, 2]) ends.push(await alice.writes(bob, `${turn} ${number}`))
+
+      for (const number of [1, 2]) {
+        ends.push(await alice.writes(bob, `${turn} ${number}`))
+      }
+
       await alice.reads(await bob.writes(alice, 'answer'))
     }
+
     await bob.reads(await alice.writes(bob, 'begins'))
     const read: string[] = []
-    for (const envelope of ends.reverse()) read.push(await bob.reads(envelope))
+
+    for (const envelope of ends.reverse()) {
+      read.push(await bob.reads(envelope))
+    }
+
     expect(read).toEqual(['2 2', '2 1', '1 2', '1 1', '0 2', '0 1'])
   })
 
   it('keeps working after several consecutive messages were lost in each direction', async () => {
     const { alice, bob } = await acquainted(suite)
-    for (let lost = 0; lost < 3; lost++) await alice.writes(bob, 'lost')
+    for (let lost = 0; lost < 3; lost++) {
+      await alice.writes(bob, 'lost')
+    }
+
     expect(await bob.reads(await alice.writes(bob, 'here'))).toBe('here')
-    for (let lost = 0; lost < 3; lost++) await bob.writes(alice, 'lost')
+
+    for (let lost = 0; lost < 3; lost++) {
+      await bob.writes(alice, 'lost')
+    }
+
     expect(await alice.reads(await bob.writes(alice, 'there'))).toBe('there')
   })
 
@@ -164,6 +202,7 @@ describe('an established session', () => {
       what: fc.constantFrom('write', 'write', 'deliver', 'deliver', 'lose', 'repeat'),
       which: fc.nat(10),
     })
+
     await fc.assert(
       fc.asyncProperty(fc.array(step, { minLength: 5, maxLength: 25 }), async (steps) => {
         const { alice, bob } = await pairOf(suite)
@@ -181,14 +220,17 @@ describe('an established session', () => {
             had: [] as Uint8Array[],
           },
         ]
+
         for (const [i, { who, what, which }] of steps.entries()) {
           const way = ways[who ? 1 : 0]!
           const { from, to, under, had } = way
           const at = under.length === 0 ? 0 : which % under.length
-          if (what === 'write')
+
+          if (what === 'write') {
             under.push({ envelope: await from.writes(to, `${i}`), text: `${i}` })
-          else if (what === 'lose') under.splice(at, 1)
-          else if (what === 'deliver' && under.length > 0) {
+          } else if (what === 'lose') {
+            under.splice(at, 1)
+          } else if (what === 'deliver' && under.length > 0) {
             const [{ envelope, text }] = under.splice(at, 1) as [
               { envelope: Uint8Array; text: string },
             ]
@@ -199,7 +241,10 @@ describe('an established session', () => {
             expect(answer).toMatch(/^\((replayed|not-for-us|prekey-used)\)$/)
             expect(to.kept()).toEqual(before)
           }
-          for (const one of [alice, bob]) one.restores(one.kept())
+
+          for (const one of [alice, bob]) {
+            one.restores(one.kept())
+          }
         }
       }),
       { numRuns: cases(25) },
@@ -258,6 +303,7 @@ describe('a peer that lost its state', () => {
         `welcome ${time}`,
       )
     }
+
     expect(alice.with(bob)?.sessions.length).toBe(MAIL_SESSIONS_MAX)
   })
 })

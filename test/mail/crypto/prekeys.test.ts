@@ -54,6 +54,7 @@ async function judged(publication: Uint8Array, owner = bob.id, nowMs = NOW) {
     owner,
     nowMs,
   )
+
   return [atEdge, bundle.kind === 'drop' ? bundle.reason : 'bundle']
 }
 
@@ -87,6 +88,7 @@ describe('a prekey publication', () => {
   it('yields a bundle when its head is combined with any of its one-time prekeys', async () => {
     const split = splitPublication(bob.publication)
     expect(split?.oneTime.length).toBe(3)
+
     for (const [index, bytes] of split!.oneTime.entries()) {
       const id = bob.prekeys.oneTime[index]?.id
       const bundle = await readBundle(
@@ -95,6 +97,7 @@ describe('a prekey publication', () => {
         bob.id,
         NOW,
       )
+
       expect(bundle).toMatchObject({ kind: 'bundle', owner: bob.id, oneTime: { id } })
     }
   })
@@ -129,6 +132,7 @@ describe('a prekey publication', () => {
       twice,
       publication.slice(0, HEAD_BYTES),
     ]
+
     for (const bytes of [...wrong, new Uint8Array()]) {
       expect(splitPublication(bytes)).toBeUndefined()
       expect(await verifyPublication(suite, bytes, bob.id, NOW)).toBe('malformed')
@@ -142,6 +146,7 @@ describe('a prekey publication', () => {
       drawn.push(bytes)
       return bytes
     }
+
     const { publication } = await makePrekeys(
       { ...suite, random },
       bob.identity,
@@ -149,6 +154,7 @@ describe('a prekey publication', () => {
       NO_PREKEYS,
       2,
     )
+
     expect(drawn.length).toBeGreaterThan(4)
     expect(await verifyPublication(suite, publication, bob.id, NOW)).toBe('malformed')
   })
@@ -183,12 +189,15 @@ describe('a prekey publication', () => {
       sign: (context: Uint8Array, message: Uint8Array) =>
         bob.identity.key.sign(context, longer(message, 32)),
     }
+
     const longer = (bytes: Uint8Array, before: number) => {
       const copy = bytes.slice()
       const end = new DataView(copy.buffer).getUint32(before + AT.made) + forMs / HOUR
       new DataView(copy.buffer).setUint32(before + AT.end, end)
+
       return copy
     }
+
     const { publication } = await makePrekeys(suite, { id: bob.id, key }, NOW, NO_PREKEYS, 1)
     return longer(publication, 0)
   }
@@ -202,6 +211,7 @@ describe('a prekey publication', () => {
         return { ...pair, publicKey: none(pair.publicKey) }
       },
     }
+
     const { publication } = await makePrekeys({ ...suite, kem }, bob.identity, NOW, NO_PREKEYS, 1)
     expect(await judged(publication)).toEqual([undefined, 'not-a-key'])
   })
@@ -214,6 +224,7 @@ describe('a malicious edge', () => {
     expect(await readBundle(suite, patched(ours, ONE.id, others), bob.id, NOW)).toMatchObject({
       reason: 'path',
     })
+
     // The forged prekey has a valid Merkle path, but the path leads to the root of a tree that the
     // edge built.
     const key = mallory.publication.subarray(ONE.key, ONE.path)
@@ -223,6 +234,7 @@ describe('a malicious edge', () => {
       ONE.path,
       tree.path(0),
     )
+
     expect(await readBundle(suite, forged, bob.id, NOW)).toMatchObject({ reason: 'path' })
   })
 
@@ -231,6 +243,7 @@ describe('a malicious edge', () => {
       HEAD_BYTES + ONE_TIME_BYTES,
       HEAD_BYTES + 2 * ONE_TIME_BYTES,
     )
+
     for (const index of [0, 2, 65, 129, 255]) {
       const bundle = new Uint8Array([...bob.head, index, ...second.subarray(1)])
       expect(await readBundle(suite, bundle, bob.id, NOW)).toMatchObject({
@@ -243,13 +256,19 @@ describe('a malicious edge', () => {
   it('prekey verification imports no cipher or key encapsulation code, because it also runs on the edge', () => {
     const seen = new Set<string>()
     const visit = (path: string) => {
-      if (seen.has(path)) return
+      if (seen.has(path)) {
+        return
+      }
+
       seen.add(path)
+
       for (const [, from] of readFileSync(path, 'utf8').matchAll(
         /^(?:import|export) (?!type).*? from '(.+?)'/gms,
-      ))
+      )) {
         visit(join(dirname(path), from as string))
+      }
     }
+
     visit(join(import.meta.dirname, '../../../protocol/mail/crypto/prekey-publication.ts'))
     const names = new Set([...seen].map(repositoryPath))
     expect(names).toEqual(
@@ -278,8 +297,10 @@ describe('a malicious edge', () => {
 describe('an owner of prekeys', () => {
   it('retains each prekey until no more messages encrypted to it can arrive', async () => {
     let prekeys = NO_PREKEYS
-    for (let week = 0; week < 12; week++)
-      ({ prekeys } = await makePrekeys(suite, bob.identity, NOW + week * 7 * DAY, prekeys, 1))
+    for (let week = 0; week < 12; week++) {
+      ;({ prekeys } = await makePrekeys(suite, bob.identity, NOW + week * 7 * DAY, prekeys, 1))
+    }
+
     // A prekey is replaced after a week. Senders may use it for another week, and their messages
     // may be thirty days late.
     expect(prekeys.signed.length).toBe(7)
@@ -308,8 +329,10 @@ describe('an owner of prekeys', () => {
 
   it('retains only a limited number of prekeys if it publishes too often', async () => {
     let prekeys = NO_PREKEYS
-    for (let time = 0; time < MAIL_SIGNED_RETAINED_MAX + 2; time++)
-      ({ prekeys } = await makePrekeys(suite, bob.identity, NOW + time * HOUR, prekeys))
+    for (let time = 0; time < MAIL_SIGNED_RETAINED_MAX + 2; time++) {
+      ;({ prekeys } = await makePrekeys(suite, bob.identity, NOW + time * HOUR, prekeys))
+    }
+
     expect([prekeys.signed.length, prekeys.oneTime.length]).toEqual([
       MAIL_SIGNED_RETAINED_MAX,
       MAIL_ONE_TIME_RETAINED_MAX,
@@ -337,12 +360,14 @@ describe('an owner of prekeys', () => {
     const packed = packPrekeys({ ...bob.prekeys, remembered })
     expect(unpackPrekeys(packed)).toEqual({ ...bob.prekeys, remembered })
     expect(unpackPrekeys(packed.slice(1))).toBeUndefined()
+
     for (const bytes of [
       packed.slice(0, -1),
       new Uint8Array([...packed, 0]),
       patched(packed, 0, Uint8Array.of(2)),
-    ])
+    ]) {
       expect(unpackPrekeys(bytes)).toBeUndefined()
+    }
   })
 })
 
@@ -353,11 +378,15 @@ describe('prekey verification', () => {
       .map(([at, bytes]) =>
         patched(bob.publication, Math.min(at, bob.publication.length - bytes.length), bytes),
       )
+
     await fc.assert(
       fc.asyncProperty(fc.oneof(fc.uint8Array({ maxLength: 8_000 }), near), async (bytes) => {
         const [atEdge, drawn] = await judged(bytes)
         const same = Buffer.compare(bytes, bob.publication) === 0
-        if (!same) expect([typeof atEdge, atEdge === undefined]).toEqual(['string', false])
+        if (!same) {
+          expect([typeof atEdge, atEdge === undefined]).toEqual(['string', false])
+        }
+
         expect(typeof drawn).toBe('string')
         expect(unpackPrekeys(bytes) === undefined).toBe(true)
       }),

@@ -72,9 +72,11 @@ async function proven({
     NOW_MS,
     random,
   )
+
   const place = await proofOfWorkBinding(hash, resource, on)
   const search = nonceSearcher(sha256Block(), challenge, place, BITS, PROOF_OF_WORK_PUZZLES)
-  while (!search.step(10_000));
+  while (!search.step(10_000)) {}
+
   return { kind: 'proofOfWork', challenge, proofOfWork: search.proofOfWork() }
 }
 
@@ -84,16 +86,23 @@ const verify = (proof: Proof, rules = BOTH, nowMs = NOW_MS, at = desk, sealed = 
 describe('a contact', () => {
   it("can use any of the access keys, and gets an envelope id that is a prefix of the envelope's hash", async () => {
     const contact = { sender: 'contact', id: ofEnvelope.slice(0, 16) }
-    for (const key of keys) expect(await verify(await access(key))).toEqual(contact)
+    for (const key of keys) {
+      expect(await verify(await access(key))).toEqual(contact)
+    }
+
     expect(envelopeIdOf(ofEnvelope)).toEqual(contact.id)
     expect(await verify(await access(), { keys, strangers: false })).toEqual(contact)
   })
 
   it('may have a clock that is off by one day', async () => {
-    for (const off of [-1, 0, 1])
+    for (const off of [-1, 0, 1]) {
       expect(await verify(await access(keys[0], day + off))).toBeTypeOf('object')
-    for (const off of [-2, 2])
+    }
+
+    for (const off of [-2, 2]) {
       expect(await verify(await access(keys[0], day + off))).toBe('bad-access')
+    }
+
     expect(await verify(await access(), BOTH, NOW_MS + 3 * DAY_MS)).toBe('bad-access')
   })
 
@@ -106,7 +115,10 @@ describe('a contact', () => {
     const moved = { ...(await access(keys[0], day)), day: day + 1 } as Proof
     expect(await verify(moved)).toBe('bad-access')
     const proof = await access()
-    if (proof.kind !== 'access') throw new Error('expected an access proof')
+    if (proof.kind !== 'access') {
+      throw new Error('expected an access proof')
+    }
+
     for (let bit = 0; bit < 128; bit += 17) {
       const mac = proof.mac.slice()
       mac[bit >> 3] = (mac[bit >> 3] ?? 0) ^ (1 << (bit & 7))
@@ -121,6 +133,7 @@ describe('a contact', () => {
       return hash.hmac(...parts)
     }
     const counting: Hash = { ...hash, hmac }
+
     for (const key of [...keys, random(32)]) {
       const shown = { day, mac: await accessMac(hash, key, mailbox, day, ofEnvelope) }
       macs = 0
@@ -144,6 +157,7 @@ describe('an unknown sender', () => {
         throw new Error('nothing should have been hashed')
       },
     })
+
     const rules = { keys, strangers: false }
     expect(await verify(await proven(), rules, NOW_MS, { ...desk, hash: none })).toBe('blocked')
   })
@@ -155,7 +169,10 @@ describe('an unknown sender', () => {
     const foreign = { ...desk, ring: { current: await edgeKeys(hash, random(32)) } }
     expect(await verify(await proven(), BOTH, NOW_MS, foreign)).toBe('bad-proof-of-work')
     const proof = await proven()
-    if (proof.kind !== 'proofOfWork') throw new Error('expected a proof of work')
+    if (proof.kind !== 'proofOfWork') {
+      throw new Error('expected a proof of work')
+    }
+
     expect(await verify({ ...proof, proofOfWork: new Uint8Array(64) })).toBe('bad-proof-of-work')
   })
 
@@ -185,6 +202,7 @@ it('the bytes of an access proof and of a challenge match the documentation', as
     dayBytes,
     ofEnvelope,
   )
+
   expect(await accessMac(hash, key, mailbox, day, ofEnvelope)).toEqual(macOf.slice(0, 16))
   const resource = await hash.sha256(text('waypost/1 mailbox proof of work'), audience, mailbox)
   expect(await mailResource(hash, audience, mailbox)).toEqual(resource)

@@ -29,6 +29,7 @@ it('a chain skips at most MAIL_GAP_MAX messages, whether it advances or closes',
 it('a closed chain has no key for later messages, and cannot be extended', async () => {
   const closed = await closedAt(7)
   expect(closed).toMatchObject({ key: undefined, next: 7, skipped: [{ number: 5 }, { number: 6 }] })
+
   for (const number of [7, 99_999]) {
     expect(await receivingKey(hash, closed, number, 0)).toBe('unopened')
     expect(await closedAt(number, closed)).toBe(closed)

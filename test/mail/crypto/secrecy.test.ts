@@ -27,8 +27,11 @@ async function canRead(thief: Correspondent, envelopes: readonly Uint8Array[]): 
   const all: string[] = []
   for (const envelope of envelopes) {
     const opened = await thief.opens(envelope)
-    if (opened.kind === 'opened') all.push(new TextDecoder().decode(opened.content))
+    if (opened.kind === 'opened') {
+      all.push(new TextDecoder().decode(opened.content))
+    }
   }
+
   return all
 }
 
@@ -42,13 +45,17 @@ describe.each([
     const thief = new Thief(suite)
     const { alice, bob } = await pairOf(thief.suite)
     const envelopes: Uint8Array[] = []
-    for (const text of ['lost', 'late', 'on time'])
+
+    for (const text of ['lost', 'late', 'on time']) {
       envelopes.push(await alice.writes(bob, text, { oneTime }))
+    }
+
     const stolen = storedBy(alice)
     expect([await bob.reads(envelopes[2]!), await bob.reads(envelopes[1]!)]).toEqual([
       'on time',
       'late',
     ])
+
     // The thief does get the rest of the turn, which shows that its attack works.
     envelopes.push(await alice.writes(bob, 'after the theft'))
     expect(thief.reads(stolen, envelopes)).toEqual([false, false, false, true])
@@ -58,10 +65,12 @@ describe.each([
     const thief = new Thief(suite)
     const { alice, bob } = await pairOf(thief.suite)
     const envelopes: Uint8Array[] = []
+
     for (const from of [alice, alice, bob, bob, alice, bob, alice]) {
       const to = from === alice ? bob : alice
       envelopes.push(await from.writes(to, 'text', { oneTime }))
       expect(await to.reads(envelopes.at(-1)!)).toBe('text')
+
       // The exception is turn 0 without a one-time prekey, for as long as the recipient has the
       // signed prekey.
       const isExposed = envelopes.map((_, i) => !oneTime && i < 2)
@@ -76,8 +85,15 @@ describe('earlier messages', () => {
   it("stay secret if all of the recipient's stored state is stolen", async () => {
     const { alice, bob } = await pairOf(suite)
     const envelopes: Uint8Array[] = []
-    for (const text of ['first', 'again first']) envelopes.push(await alice.writes(bob, text))
-    for (const envelope of envelopes) await bob.reads(envelope)
+
+    for (const text of ['first', 'again first']) {
+      envelopes.push(await alice.writes(bob, text))
+    }
+
+    for (const envelope of envelopes) {
+      await bob.reads(envelope)
+    }
+
     for (let turn = 0; turn < 2; turn++) {
       await alice.reads(await bob.writes(alice, 'go on'))
       for (const number of [1, 2]) {
@@ -86,6 +102,7 @@ describe('earlier messages', () => {
         await bob.reads(envelope)
       }
     }
+
     const thief = bob.stolen()
     expect(await canRead(thief, envelopes)).toEqual([])
     thief.book = []
@@ -136,6 +153,7 @@ describe('earlier messages', () => {
   it('that were skipped have at most a thousand keys stored, and the oldest keys are deleted first', async () => {
     const { alice, bob } = await acquainted(suite)
     const late: Uint8Array[] = []
+
     for (const [turn, nowMs] of [
       [0, NOW],
       [1, NOW + 1_000],
@@ -144,9 +162,11 @@ describe('earlier messages', () => {
         await loses(alice, lost)
         late.push(await alice.writes(bob, `${turn} after ${lost}`))
       }
+
       await bob.reads(await alice.writes(bob, 'heard'), nowMs)
       await alice.reads(await bob.writes(alice, 'next turn'))
     }
+
     // Each turn skipped 601 messages. The oldest 202 keys were deleted, and two of them were for
     // messages in `late`.
     expect(skippedOf(bob.with(alice)!).length).toBe(MAIL_SKIPPED_MAX)
@@ -164,8 +184,11 @@ describe('earlier messages', () => {
   async function loses(speaker: Correspondent, count: number): Promise<void> {
     const [sessionRecord] = speaker.book
     let session = sessionRecord!.sessions[0]!
-    for (let lost = 0; lost < count; lost++)
+
+    for (let lost = 0; lost < count; lost++) {
       session = (await nextSendingKey(suite, session)).session
+    }
+
     speaker.keeps({ ...sessionRecord!, sessions: [session] })
   }
 
@@ -176,8 +199,10 @@ describe('earlier messages', () => {
       await bob.reads(await alice.writes(bob, 'heard'))
       await alice.reads(await bob.writes(alice, 'next turn'))
     }
+
     const receiving = bob.with(alice)!.sessions[0]!.receiving
     expect(receiving.length).toBe(MAIL_CHAINS_MAX)
+
     // Only the current turn has a chain key, since no new messages can arrive in the others.
     expect(receiving.map(({ key }) => key !== undefined)).toEqual(receiving.map((_, i) => i === 0))
   })
@@ -202,6 +227,7 @@ async function mirrored(thief: Correspondent): Promise<Correspondent> {
     seed: suite.random(32),
     answer: await headerKeysOf(suite.hash, session.root, session.turn + 1),
   }
+
   const mirror = thief.stolen()
   mirror.book = [{ ...sessionRecord!, sessions: [{ ...session, phase, receiving: [] }] }]
   return mirror
@@ -212,9 +238,11 @@ describe('later messages', () => {
     const { alice, bob } = await acquainted(suite)
     const thief = bob.stolen()
     const follows = async (envelope: Uint8Array) => thief.reads(envelope)
+
     // Alice encrypts this message to a key that the thief has.
     const hers = await alice.writes(bob, 'still open')
     expect([await bob.reads(hers), await follows(hers)]).toEqual(['still open', 'still open'])
+
     // Bob answers with new randomness. The thief knows the previous root key, so it can decrypt the
     // header, but not the message.
     const asAlice = await mirrored(thief)
@@ -223,10 +251,12 @@ describe('later messages', () => {
       'healing',
       '(unopened)',
     ])
+
     // Alice encrypts to a key that was generated after the theft, under a root key that the thief
     // does not know.
     const healed = await alice.writes(bob, 'closed')
     expect([await bob.reads(healed), await follows(healed)]).toEqual(['closed', '(not-for-us)'])
+
     // The thief has only Bob's secrets, so it cannot read what Bob writes.
     const his = await bob.writes(alice, 'his')
     expect([await alice.reads(his), await follows(his)]).toEqual(['his', '(not-for-us)'])

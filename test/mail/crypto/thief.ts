@@ -21,18 +21,23 @@ export class Thief {
       inputs: Uint8Array[],
       output: Output,
     ) => {
-      if (output !== undefined)
+      if (output !== undefined) {
         this.#derivations.push({ inputs: inputs.map(hex), output: hex(output) })
+      }
+
       return output
     }
+
     this.suite = {
       ...suite,
       hash: {
         ...hash,
         extract: async (salt, secret) => derived([salt, secret], await hash.extract(salt, secret)),
         expand: async (key, info, length) => {
-          if (equalBytes(info.subarray(0, SEAL_BODY.length), SEAL_BODY))
+          if (equalBytes(info.subarray(0, SEAL_BODY.length), SEAL_BODY)) {
             this.#messageKeys.set(hex(info.subarray(SEAL_BODY.length)), hex(key))
+          }
+
           return derived([key], await hash.expand(key, info, length))
         },
       },
@@ -54,15 +59,22 @@ export class Thief {
     const stored = stolen.map(hex).join(' ')
     const learned = new Set<string>()
     const knows = (secret: string) => learned.has(secret) || stored.includes(secret)
+
     for (let before = -1; before < learned.size; ) {
       before = learned.size
-      for (const { inputs, output } of this.#derivations)
-        if (inputs.every(knows)) learned.add(output)
+      for (const { inputs, output } of this.#derivations) {
+        if (inputs.every(knows)) {
+          learned.add(output)
+        }
+      }
     }
+
     return envelopes.map((envelope) => {
       const key = this.#messageKeys.get(hex(envelope.subarray(1, 17)))
-      if (key === undefined)
+      if (key === undefined) {
         throw new Error("the envelope was not encrypted with the thief's suite")
+      }
+
       return knows(key)
     })
   }

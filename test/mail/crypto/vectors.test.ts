@@ -21,6 +21,7 @@ it.each(BACKENDS)(
       ({ kem_id, kdf_id, aead_id }) => kem_id === 0x647a && kdf_id === 1 && aead_id === 3,
     )
     expect(ours.length).toBeGreaterThan(0)
+
     for (const vector of ours as Record<string, string>[]) {
       const suite = await suiteOf(backend)
       const pair = await suite.kem.keyPair(hex(vector.skRm))

@@ -13,7 +13,11 @@ import { envelopeFrame, idOf, READY, Scene } from './fake-mailbox.ts'
 const ownerSocket = () => new Scene().starts().isReady()
 const reopened = (scene: Scene) => {
   scene.closes()
-  while (scene.machine.state === 'waiting') scene.after(100)
+
+  while (scene.machine.state === 'waiting') {
+    scene.after(100)
+  }
+
   return scene.isReady()
 }
 const upTo = (count: number, from = 1) => Array.from({ length: count }, (_, i) => from + i)
@@ -33,6 +37,7 @@ describe('a mailbox client that receives envelopes', () => {
       storedAtMs: 472_222,
       envelope,
     })
+
     expect([scene.machine.held, scene.machine.heldBytes]).toEqual([3, 4_296])
   })
 
@@ -42,6 +47,7 @@ describe('a mailbox client that receives envelopes', () => {
       envelopeFrame(2),
       envelopeFrame(3),
     )
+
     expect([scene.handed, dropped(scene, 'duplicate')]).toEqual([[[1], [2], [3]], 2])
     expect(scene.acked).toEqual([])
     expect(scene.says(envelopeFrame(3), envelopeFrame(3)).machine.held).toBe(3)
@@ -74,6 +80,7 @@ describe('a mailbox client that acknowledges envelopes', () => {
       MAILBOX_ACK_IDS_MAX,
       5,
     ])
+
     expect(scene.acked.flat()).toEqual(numbers)
   })
 
@@ -83,6 +90,7 @@ describe('a mailbox client that acknowledges envelopes', () => {
       .closes()
       .takes(1)
       .after(250)
+
     expect([scene.opened, scene.acked]).toEqual([[1, 2], []])
     scene.isReady()
     expect(scene.acked).toEqual([[1]])
@@ -146,7 +154,10 @@ describe('a mailbox client that is flooded with envelopes', () => {
 
   it('applies the limits across reconnects', () => {
     const scene = narrow()
-    for (let i = 0; i < 20; i++) reopened(scene.says(...upTo(4, 1 + 4 * i).map(small)))
+    for (let i = 0; i < 20; i++) {
+      reopened(scene.says(...upTo(4, 1 + 4 * i).map(small)))
+    }
+
     expect([scene.machine.held, dropped(scene, 'over-window')]).toEqual([most, 80 - most])
   })
 
@@ -160,6 +171,7 @@ describe('a mailbox client that is flooded with envelopes', () => {
       [1],
       'interrupted',
     ])
+
     scene.after(250).isReady()
     scene.says(...upTo(most + 2 - 4, 5).map(small))
     expect(scene.handed.flat()).toEqual(upTo(most + 2))
@@ -180,7 +192,10 @@ describe('a mailbox client that is flooded with envelopes', () => {
 
   it('counts undecodable frames, and stays connected', () => {
     const scene = ownerSocket()
-    for (let i = 0; i < 1_000; i++) scene.sends(Uint8Array.of(0x65, i & 255))
+    for (let i = 0; i < 1_000; i++) {
+      scene.sends(Uint8Array.of(0x65, i & 255))
+    }
+
     expect([dropped(scene, 'malformed'), scene.machine.held, scene.machine.state]).toEqual([
       1_000,
       0,

@@ -76,31 +76,45 @@ export class Scene extends KeptSocketScene<
 
   /** Sends each frame in its own message. */
   says(...frames: MailFrame[]): this {
-    for (const frame of frames) this.sends(encodeMail(frame))
+    for (const frame of frames) {
+      this.sends(encodeMail(frame))
+    }
+
     return this
   }
 
   saysTogether(...frames: MailFrame[]): this {
     const messages = messagesOf(frames.map(encodeMail))
-    if (messages.length !== 1) throw new Error('the frames do not fit in one message')
+    if (messages.length !== 1) {
+      throw new Error('the frames do not fit in one message')
+    }
+
     return this.sends(messages[0] as Uint8Array)
   }
 
   /** Acknowledges the envelopes in a single turn of the event loop. */
   takes(...numbers: number[]): this {
-    for (const number of numbers) this.give({ kind: 'ack', ids: [idOf(number)] })
+    for (const number of numbers) {
+      this.give({ kind: 'ack', ids: [idOf(number)] })
+    }
+
     return this.give({ kind: 'endOfTurn' })
   }
 
   protected override hear(effect: MailboxClientEffect): void {
-    if (this.#ended) throw new Error(`the machine emitted ${effect.kind} after it had ended`)
+    if (this.#ended) {
+      throw new Error(`the machine emitted ${effect.kind} after it had ended`)
+    }
+
     switch (effect.kind) {
       case 'openSocket':
         this.#ready = false
         this.hello = effect.hello
         return
       case 'closeSocket':
-        if (effect.socket !== this.socket) throw new Error('the machine closed a socket twice')
+        if (effect.socket !== this.socket) {
+          throw new Error('the machine closed a socket twice')
+        }
         return
       case 'sendMessage':
         return this.#said(effect.socket, effect.message)
@@ -124,27 +138,42 @@ export class Scene extends KeptSocketScene<
   }
 
   #said(socket: number, message: Uint8Array): void {
-    if (socket !== this.socket || this.closed.includes(socket))
+    if (socket !== this.socket || this.closed.includes(socket)) {
       throw new Error('the machine sent a message on a closed socket')
-    if (!this.#ready) throw new Error('the machine sent a message before the mailbox was ready')
+    }
+
+    if (!this.#ready) {
+      throw new Error('the machine sent a message before the mailbox was ready')
+    }
+
     if (message[0] === FRAME.passWanted) {
       decode(message)
       this.passWanted++
       return
     }
+
     const frame = decodeMail(message)
-    if (frame.kind !== 'ack' || frame.ids.length === 0)
+    if (frame.kind !== 'ack' || frame.ids.length === 0) {
       throw new Error(`expected an ack frame with ids, but got ${frame.kind}`)
+    }
+
     this.acked.push(frame.ids.map(numberOf))
   }
 
   #given(envelopes: readonly ReceivedEnvelope[]): void {
-    if (envelopes.length === 0) throw new Error('the machine delivered an empty list of envelopes')
+    if (envelopes.length === 0) {
+      throw new Error('the machine delivered an empty list of envelopes')
+    }
+
     for (const { id } of envelopes) {
       const key = toBase64url(id)
-      if (this.#known.has(key)) throw new Error(`envelope ${numberOf(id)} was delivered twice`)
+      if (this.#known.has(key)) {
+        throw new Error(`envelope ${numberOf(id)} was delivered twice`)
+      }
+
       this.#known.add(key)
     }
+
     this.envelopes.push(...envelopes)
     this.handed.push(envelopes.map(({ id }) => numberOf(id)))
   }

@@ -59,6 +59,7 @@ export class MailboxClientMachine {
       interrupted: () => {},
       ended: (reason) => emit({ kind: 'ended', reason }),
     })
+
     this.#socket = socket
     this.#client = new MailboxClient(
       {
@@ -100,16 +101,28 @@ export class MailboxClientMachine {
 
   receive(input: MailboxClientInput, nowMs: number): readonly MailboxClientEffect[] {
     this.#nowMs = nowMs
-    if (this.state === 'ended') return []
+
+    if (this.state === 'ended') {
+      return []
+    }
+
     if (input.kind === 'socketMessage') {
-      if (this.#socket.received(input.socket)) this.#client.receive(input.bytes)
-    } else if (input.kind === 'ack') this.#client.ack(input.ids)
-    else if (input.kind === 'endOfTurn') this.#client.flush()
-    else if (input.kind === 'wake') this.#socket.wake(nowMs)
-    else if (input.kind === 'close') {
+      if (this.#socket.received(input.socket)) {
+        this.#client.receive(input.bytes)
+      }
+    } else if (input.kind === 'ack') {
+      this.#client.ack(input.ids)
+    } else if (input.kind === 'endOfTurn') {
+      this.#client.flush()
+    } else if (input.kind === 'wake') {
+      this.#socket.wake(nowMs)
+    } else if (input.kind === 'close') {
       this.#socket.close()
       this.#effects.push({ kind: 'ended', reason: 'closed' })
-    } else this.#socket.receive(input, nowMs)
+    } else {
+      this.#socket.receive(input, nowMs)
+    }
+
     return this.#effects.splice(0)
   }
 }

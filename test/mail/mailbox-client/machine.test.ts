@@ -34,6 +34,7 @@ describe('a mailbox socket that is opening', () => {
       ...DEFAULT_WINDOW,
       cursor: new Uint8Array(),
     })
+
     expect([scene.machine.state, scene.told]).toEqual(['connecting', []])
     scene.isReady()
     expect([scene.machine.state, scene.told]).toEqual(['joined', ['ready 3 50']])
@@ -79,6 +80,7 @@ describe('a mailbox socket that the edge refuses', () => {
         .starts()
         .takes(1)
         .after(HOUR_MS)
+
       expect([scene.opened, scene.acked]).toEqual([[1], []])
     }
   })
@@ -98,15 +100,22 @@ describe('a mailbox socket that the edge refuses', () => {
     const scene = new Scene({ random: () => 0.999_999 }).starts()
     for (let i = 0; i < 5; i++) {
       scene.isReady().closes(codeOf('internal'))
-      while (scene.machine.state === 'waiting') scene.after(10)
+      while (scene.machine.state === 'waiting') {
+        scene.after(10)
+      }
     }
+
     const gapsMs = scene.openedAtMs
       .slice(1)
       .map((atMs, i) => Math.round(atMs - (scene.openedAtMs[i] as number)))
     expect(gapsMs).toEqual([250, 500, 1_000, 2_000, 4_000])
     scene.isReady().after(6_000).closes()
     const sinceMs = scene.nowMs
-    while (scene.machine.state === 'waiting') scene.after(10)
+
+    while (scene.machine.state === 'waiting') {
+      scene.after(10)
+    }
+
     expect(Math.round(scene.nowMs - sinceMs)).toBe(250)
   })
 
@@ -157,6 +166,7 @@ describe('an open mailbox socket', () => {
     const waiting = ownerSocket().closes()
     const admitting = new Scene()
     admitting.passes = 'awaited'
+
     for (const scene of [
       new Scene(),
       new Scene().starts(),
@@ -172,6 +182,7 @@ describe('an open mailbox socket', () => {
         'ended closed',
         undefined,
       ])
+
       scene
         .give({ kind: 'close' })
         .give({ kind: 'pass', pass: 'late', renewAtMs: 0 })
@@ -191,6 +202,7 @@ describe('a mailbox client that receives messages', () => {
     { kind: 'hello', version: 1, envelopes: 1, bytes: 1, cursor: new Uint8Array() },
     { kind: 'ack', ids: [] },
   ]
+
   it.each(never)('drops and counts an unexpected frame: $kind', (frame) => {
     const scene = ownerSocket().says(frame)
     expect([scene.told, scene.machine.state]).toEqual([['ready 3 50', 'drop unexpected'], 'joined'])

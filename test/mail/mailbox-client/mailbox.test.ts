@@ -56,7 +56,9 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   weighted(
     3,
     always((world) => {
-      for (let i = 0; i < 4; i++) world.put('critical', 4_096)
+      for (let i = 0; i < 4; i++) {
+        world.put('critical', 4_096)
+      }
     }),
   ),
   weighted(
@@ -97,7 +99,11 @@ function heal(world: World): void {
     world.arrive(50)
     world.takes(50, 0)
     world.arrive(50)
-    if (world.stillThere.length === 0) return
+
+    if (world.stillThere.length === 0) {
+      return
+    }
+
     world.after(2_000)
   }
 }
@@ -110,21 +116,27 @@ describe('mailbox client with a real mailbox', () => {
         for (const each of steps) {
           each(world)
           const most = WINDOW.envelopes * MAILBOX_HELD_WINDOWS
-          if (world.ownerSocket.held > most)
+          if (world.ownerSocket.held > most) {
             throw new Error(`${world.ownerSocket.held} unacknowledged envelopes exceed the limit`)
-          if (world.ownerSocket.held !== world.held.length)
+          }
+
+          if (world.ownerSocket.held !== world.held.length) {
             throw new Error(
               'the client and the test disagree on the number of unacknowledged envelopes',
             )
+          }
         }
+
         heal(world)
         expect([...world.handed].sort((a, b) => a - b)).toEqual(
           [...world.stored].sort((a, b) => a - b),
         )
         expect([world.stillThere, world.ownerSocket.held]).toEqual([[], 0])
         expectReleased(world.ownerSocket, [{ '#client': ['#heldBytes', '#unsentAcks'] }])
-        for (const reason of world.drops.keys())
+
+        for (const reason of world.drops.keys()) {
           expect(['duplicate', 'over-window']).toContain(reason)
+        }
       }),
       { numRuns: cases(300) },
     )
@@ -134,10 +146,15 @@ describe('mailbox client with a real mailbox', () => {
     const world = new World(() => 0.5)
     for (const priority of [...PRIORITIES].reverse()) {
       world.cut()
-      for (let i = 0; i < 12; i++) world.put(priority, 4_096)
+
+      for (let i = 0; i < 12; i++) {
+        world.put(priority, 4_096)
+      }
+
       world.after(2_000)
       world.arrive(30)
     }
+
     expect(world.ownerSocket.held).toBe(WINDOW.envelopes * MAILBOX_HELD_WINDOWS)
     expect(world.drops.get('over-window')).toBeGreaterThan(0)
     heal(world)
@@ -152,14 +169,23 @@ describe('mailbox client with a real mailbox', () => {
     const world = new World(() => 0.5)
     for (let i = 0; i < 200; i++) {
       world.put(PRIORITIES[i % 4] as (typeof PRIORITIES)[number], 4_096)
-      if (i % 3 === 0) world.arrive(4)
-      if (i % 5 === 0) world.takes(2, i)
+
+      if (i % 3 === 0) {
+        world.arrive(4)
+      }
+
+      if (i % 5 === 0) {
+        world.takes(2, i)
+      }
+
       world.after(50)
     }
+
     for (let i = 0; i < 200; i++) {
       world.arrive(5)
       world.takes(1, i)
     }
+
     expect([world.handed.length, world.stillThere, world.sockets]).toEqual([200, [], 1])
     expect([...world.drops]).toEqual([])
   })

@@ -58,13 +58,22 @@ describe('the pass of a mailbox client', () => {
     const scene = new Scene().starts()
     const refused = () => {
       scene.closes(codeOf('pass-forged'))
-      while (scene.machine.state === 'waiting') scene.after(100)
+      while (scene.machine.state === 'waiting') {
+        scene.after(100)
+      }
     }
+
     if (wasReady) {
       scene.isReady().closes()
-      while (scene.machine.state === 'waiting') scene.after(100)
+      while (scene.machine.state === 'waiting') {
+        scene.after(100)
+      }
     }
-    for (let i = 0; i < PASS_REFUSALS_MAX; i++) refused()
+
+    for (let i = 0; i < PASS_REFUSALS_MAX; i++) {
+      refused()
+    }
+
     expect(scene.machine.state).toBe('connecting')
     refused()
     expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([

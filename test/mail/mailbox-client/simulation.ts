@@ -68,7 +68,9 @@ class FlakyStore implements EnvelopeStore {
     return this.#inner.envelope(head)
   }
   #check(): void {
-    if (this.failing) throw new Error('simulated storage failure')
+    if (this.failing) {
+      throw new Error('simulated storage failure')
+    }
   }
 }
 
@@ -116,17 +118,26 @@ export class World {
       const [number] = this.held.splice(from % this.held.length, 1) as [number]
       this.give({ kind: 'ack', ids: [idOf(number)] })
     }
+
     this.give({ kind: 'endOfTurn' })
   }
 
   arrive(count: number): void {
     for (let i = 0; i < count; i++) {
       for (const line of [...this.#lines]) {
-        if (line.silent) continue
+        if (line.silent) {
+          continue
+        }
+
         const said = line.toMailbox.shift()
-        if (said !== undefined) this.#heard(line, said)
+        if (said !== undefined) {
+          this.#heard(line, said)
+        }
+
         const told = line.toHome.shift()
-        if (told !== undefined) this.#reached(line, told)
+        if (told !== undefined) {
+          this.#reached(line, told)
+        }
       }
     }
   }
@@ -134,20 +145,32 @@ export class World {
   /** Breaks the connection. Both ends notice, and messages in flight are lost. */
   cut(): void {
     const line = this.#line
-    if (line === undefined) return
+    if (line === undefined) {
+      return
+    }
+
     this.#end(line)
     this.give({ kind: 'socketClosed', socket: line.socket, code: 1006 })
   }
 
   silence(): void {
-    if (this.#line !== undefined) this.#line.silent = true
+    if (this.#line !== undefined) {
+      this.#line.silent = true
+    }
   }
 
   /** Restarts the mailbox. It keeps its store, and the state of sockets that survive. */
   restart(socketsSurvive: boolean): void {
     this.mailbox = new MailboxMachine(this.store, DEFAULT_MAILBOX_CONFIG, ++this.#lives)
-    if (this.#owner === undefined) return
-    if (socketsSurvive) return this.#tell({ kind: 'resumed', state: this.#owner.state })
+
+    if (this.#owner === undefined) {
+      return
+    }
+
+    if (socketsSurvive) {
+      return this.#tell({ kind: 'resumed', state: this.#owner.state })
+    }
+
     const { socket } = this.#owner
     this.#lines = this.#lines.filter((line) => line !== this.#owner)
     this.#owner = undefined
@@ -157,34 +180,46 @@ export class World {
   after(ms: number): void {
     const untilMs = this.nowMs + ms
     for (let wakes = 0; ; wakes++) {
-      if (wakes > 10_000)
+      if (wakes > 10_000) {
         throw new Error(
           `timers fire endlessly at ${this.nowMs - START_MS} ms, in state ${this.ownerSocket.state}`,
         )
+      }
+
       const atMs = Math.min(this.ownerSocket.wakeAtMs ?? untilMs, this.mailbox.wakeAtMs ?? untilMs)
-      if (atMs >= untilMs) break
+      if (atMs >= untilMs) {
+        break
+      }
+
       this.nowMs = Math.max(this.nowMs, atMs)
       this.#wake()
     }
+
     this.nowMs = untilMs
     this.#wake()
   }
 
   give(input: MailboxClientInput): void {
-    for (const effect of this.ownerSocket.receive(input, this.nowMs)) this.#perform(effect)
+    for (const effect of this.ownerSocket.receive(input, this.nowMs)) {
+      this.#perform(effect)
+    }
   }
 
   #wake(): void {
-    if ((this.ownerSocket.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
+    if ((this.ownerSocket.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
       this.give({ kind: 'wake' })
-    if ((this.mailbox.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
+    }
+
+    if ((this.mailbox.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
       this.#tell({ kind: 'wake' })
+    }
   }
 
   #perform(effect: MailboxClientEffect): void {
     switch (effect.kind) {
       case 'obtainPass':
         return this.give({ kind: 'pass', pass: 'a pass', renewAtMs: Number.POSITIVE_INFINITY })
+
       case 'openSocket': {
         const { socket, hello } = effect
         this.sockets = socket
@@ -197,38 +232,55 @@ export class World {
         })
         return
       }
+
       case 'closeSocket':
-        return void this.#line?.toMailbox.push({ gone: true })
+        this.#line?.toMailbox.push({ gone: true })
+        return
+
       case 'sendText':
-        return void this.#line?.toHome.push({ text: 'pong' })
+        this.#line?.toHome.push({ text: 'pong' })
+        return
+
       case 'sendMessage':
-        return void this.#line?.toMailbox.push({ bytes: effect.message })
+        this.#line?.toMailbox.push({ bytes: effect.message })
+        return
+
       case 'envelopes':
         for (const { id, envelope } of effect.envelopes) {
           const number = numberOf(id)
-          if (envelope.some((byte) => byte !== (number & 255)))
+          if (envelope.some((byte) => byte !== (number & 255))) {
             throw new Error(`envelope ${number} has the wrong content`)
+          }
+
           this.handed.push(number)
           this.held.push(number)
         }
+
         return
+
       case 'drop':
         this.drops.set(effect.reason, (this.drops.get(effect.reason) ?? 0) + 1)
         return
+
       case 'ended':
         throw new Error(`the client ended unexpectedly: ${effect.reason}`)
     }
   }
 
   #tell(input: MailboxInput): void {
-    for (const effect of this.mailbox.receive(input, this.nowMs)) this.#mailboxDoes(effect)
+    for (const effect of this.mailbox.receive(input, this.nowMs)) {
+      this.#mailboxDoes(effect)
+    }
   }
 
   #mailboxDoes(effect: MailboxEffect): void {
     switch (effect.kind) {
       case 'outcome':
-        if (effect.outcome.ok) this.stored.add(this.#puts)
+        if (effect.outcome.ok) {
+          this.stored.add(this.#puts)
+        }
         return
+
       case 'push': {
         const { id, priority, storedAtMs, envelope } = effect.stored
         const bytes = encodeMail({
@@ -239,20 +291,29 @@ export class World {
           cursor: effect.cursor,
           envelope,
         })
-        return void this.#owner?.toHome.push({ bytes })
+
+        this.#owner?.toHome.push({ bytes })
+        return
       }
+
       case 'save':
-        if (this.#owner !== undefined) this.#owner.state = effect.state
+        if (this.#owner !== undefined) {
+          this.#owner.state = effect.state
+        }
         return
     }
   }
 
   #heard(line: Line, said: ToMailbox): void {
-    if ('gone' in said) return this.#end(line)
+    if ('gone' in said) {
+      return this.#end(line)
+    }
+
     if ('hello' in said) {
       const { envelopes, bytes, cursor } = said.hello
       this.#owner?.toHome.push({ code: CLOSE_CODE_BASE + REFUSAL.superseded })
       this.#owner = line
+
       const ready = encodeMail({
         kind: 'ready',
         version: 1,
@@ -260,6 +321,7 @@ export class World {
         stored: 0,
         oneTimeLeft: 0,
       })
+
       line.toHome.push({ bytes: ready })
       return this.#tell({
         kind: 'hello',
@@ -267,21 +329,34 @@ export class World {
         cursor: cursor.length > 0 ? cursor : undefined,
       })
     }
+
     const frame = decodeMail(said.bytes)
-    if (frame.kind !== 'ack')
+    if (frame.kind !== 'ack') {
       throw new Error(`expected an ack frame, but the owner sent ${frame.kind}`)
-    if (line === this.#owner) this.#tell({ kind: 'ack', ids: frame.ids })
+    }
+
+    if (line === this.#owner) {
+      this.#tell({ kind: 'ack', ids: frame.ids })
+    }
   }
 
   #reached({ socket }: Line, told: ToHome): void {
-    if ('bytes' in told) this.give({ kind: 'socketMessage', socket, bytes: told.bytes })
-    else if ('text' in told) this.give({ kind: 'socketText', socket, text: told.text })
-    else this.give({ kind: 'socketClosed', socket, code: told.code })
+    if ('bytes' in told) {
+      this.give({ kind: 'socketMessage', socket, bytes: told.bytes })
+    } else if ('text' in told) {
+      this.give({ kind: 'socketText', socket, text: told.text })
+    } else {
+      this.give({ kind: 'socketClosed', socket, code: told.code })
+    }
   }
 
   #end(line: Line): void {
     this.#lines = this.#lines.filter((each) => each !== line)
-    if (line !== this.#owner) return
+
+    if (line !== this.#owner) {
+      return
+    }
+
     this.#owner = undefined
     this.#tell({ kind: 'ownerLeft' })
   }

@@ -17,6 +17,7 @@ function eventful(): TestMailbox {
   box.machine.page(undefined, 10, box.nowMs)
   box.ack(2, 2, 99)
   box.waits(HOUR_MS)
+
   return box
 }
 
@@ -64,10 +65,12 @@ describe('mailbox metrics', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     box.put(1, { ttlMs: HOUR_MS })
     box.nowMs += 2 * HOUR_MS
+
     for (const _ of [1, 2, 3]) {
       box.hibernate()
       expect(box.gauges).toEqual({ bytes: 0, 'accepted normal': 1 })
     }
+
     box.waits(0)
     box.hibernate()
     expect(box.gauges).toEqual({ bytes: 0, 'accepted normal': 1, 'expired normal': 1 })

@@ -18,6 +18,7 @@ describe('mailbox with a failing store', () => {
       'internal',
       'internal',
     ])
+
     expect(box.machine.stats(box.nowMs)).toEqual(before)
     expect(box.failures.length).toBe(3)
     box.store.failing.clear()
@@ -44,7 +45,11 @@ describe('mailbox with a failing store', () => {
   it('redelivers acknowledged envelopes that it could not delete', () => {
     const box = new TestMailbox()
     box.owner()
-    for (const n of [1, 2]) box.put(n)
+
+    for (const n of [1, 2]) {
+      box.put(n)
+    }
+
     expect(box.numbers()).toEqual([1, 2])
     box.store.failing.add('remove')
     box.ack(1)
@@ -75,7 +80,10 @@ describe('mailbox with a failing store', () => {
 
   it('pauses delivery, and later resumes at the same envelope', () => {
     const box = new TestMailbox()
-    for (const n of [1, 2]) box.put(n)
+    for (const n of [1, 2]) {
+      box.put(n)
+    }
+
     box.store.failing.add('envelope')
     box.owner()
     expect(box.numbers()).toEqual([])
@@ -89,7 +97,10 @@ describe('mailbox with a failing store', () => {
 
   it('skips an envelope that the store has lost, and lets the sender store it again', () => {
     const box = new TestMailbox()
-    for (const n of [1, 2, 3]) box.put(n)
+    for (const n of [1, 2, 3]) {
+      box.put(n)
+    }
+
     box.store.lose(idOf(1))
     box.store.lose(idOf(2))
     expect(box.machine.page(undefined, 1, box.nowMs)?.envelopes.map(({ id }) => id[3])).toEqual([3])

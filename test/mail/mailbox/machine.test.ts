@@ -66,6 +66,7 @@ describe('a mailbox that stores envelopes', () => {
       box.put(n)
       box.ack(n)
     }
+
     expect(box.put(1)).toMatchObject({ ok: true, known: false })
     expect(box.put(count)).toMatchObject({ ok: true, known: true })
   })
@@ -84,8 +85,10 @@ describe('a mailbox that stores envelopes', () => {
   it('refuses an envelope above the maximum size, and stores one of each size class', () => {
     const box = new TestMailbox()
     expect(box.put(1, { bytes: 256 * KIB + 1 })).toMatchObject({ reason: 'too-large' })
-    for (const [at, bytes] of MAIL_ENVELOPE_CLASSES.entries())
+
+    for (const [at, bytes] of MAIL_ENVELOPE_CLASSES.entries()) {
       expect(box.put(2 + at, { bytes })).toMatchObject({ ok: true })
+    }
   })
 
   it.each([0, 15, 17, 200_000])('refuses an id of %i bytes as malformed', (length) => {
@@ -140,7 +143,10 @@ describe('a mailbox with expiring envelopes', () => {
 
   it('does not push, return or count an expired envelope, even if the alarm is late', () => {
     const box = new TestMailbox({ envelopesMax: 4 })
-    for (const n of [1, 2]) box.put(n, { ttlMs: HOUR_MS, priority: 'low' })
+    for (const n of [1, 2]) {
+      box.put(n, { ttlMs: HOUR_MS, priority: 'low' })
+    }
+
     box.put(3, { priority: 'low', ttlMs: HOUR_MS + 1 })
     expect(box.put(4, { priority: 'low' })).toMatchObject({ reason: 'over-quota' })
     box.nowMs += HOUR_MS
@@ -182,15 +188,23 @@ describe('a mailbox with expiring envelopes', () => {
 describe('a mailbox that is read in pages', () => {
   it('ends a page at the limit, and returns a cursor for the next page', () => {
     const box = new TestMailbox()
-    for (const n of [1, 2, 3, 4, 5]) box.put(n)
+    for (const n of [1, 2, 3, 4, 5]) {
+      box.put(n)
+    }
+
     const pages: unknown[] = []
     let cursor: Uint8Array | undefined
+
     for (let more = true; more; ) {
       const page = box.machine.page(cursor, 2, box.nowMs)
-      if (page === undefined) throw new Error('the mailbox rejected its own cursor')
+      if (page === undefined) {
+        throw new Error('the mailbox rejected its own cursor')
+      }
+
       pages.push(page.envelopes.map(({ id }) => id[3]))
       ;({ cursor, more } = page)
     }
+
     expect(pages).toEqual([[1, 2], [3, 4], [5]])
     expect(box.stored()).toEqual([1, 2, 3, 4, 5])
     box.put(6)
@@ -199,30 +213,39 @@ describe('a mailbox that is read in pages', () => {
 
   it('limits a page to one mebibyte', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
-    for (const n of [1, 2, 3, 4, 5]) box.put(n, { bytes: 256 * KIB })
+    for (const n of [1, 2, 3, 4, 5]) {
+      box.put(n, { bytes: 256 * KIB })
+    }
+
     expect(box.machine.page(undefined, 10, box.nowMs)).toMatchObject({ more: true })
     expect(box.machine.page(undefined, 10, box.nowMs)?.envelopes.length).toBe(4)
   })
 
   it('clamps the requested page size to between 1 and 100', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
-    for (let n = 1; n <= 120; n++) box.put(n)
+    for (let n = 1; n <= 120; n++) {
+      box.put(n)
+    }
+
     const lengths = [-1, 0, 1.5, 1e9].map((limit) => box.machine.page(undefined, limit, box.nowMs))
     expect(lengths.map((page) => page?.envelopes.length)).toEqual([1, 1, 1, 100])
   })
 
   it('rejects a malformed cursor', () => {
     const box = new TestMailbox()
-    for (const length of [0, 1, 33, 35])
+    for (const length of [0, 1, 33, 35]) {
       expect(box.machine.page(new Uint8Array(length), 1, 0)).toBeUndefined()
+    }
+
     expect(box.machine.page(new Uint8Array(34).fill(9), 1, 0)).toBeUndefined()
     expect(box.machine.page(new Uint8Array(34), 1, 0)).toMatchObject({ envelopes: [], more: false })
   })
 })
 
 it('MailboxMachine requires its incarnation number to be an integer below 2^48', () => {
-  for (const incarnation of [-1, 0.5, 2 ** 48, Number.NaN])
+  for (const incarnation of [-1, 0.5, 2 ** 48, Number.NaN]) {
     expect(
       () => new MailboxMachine(new MemoryEnvelopeStore(), DEFAULT_MAILBOX_CONFIG, incarnation),
     ).toThrow(RangeError)
+  }
 })

@@ -69,7 +69,9 @@ export class FailingStore implements EnvelopeStore {
 
   #called(what: keyof FailingStore['calls']): void {
     this.calls[what]++
-    if (this.failing.has(what)) throw new Error(`simulated storage failure in ${what}`)
+    if (this.failing.has(what)) {
+      throw new Error(`simulated storage failure in ${what}`)
+    }
   }
 }
 
@@ -123,14 +125,21 @@ export class TestMailbox {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
       if (effect.kind === 'push') {
-        if (effect.stored.expiresAtMs <= this.nowMs)
+        if (effect.stored.expiresAtMs <= this.nowMs) {
           throw new Error('the mailbox pushed an expired envelope')
+        }
+
         // Copies the cursor as a socket would, because its buffer may be reused.
         this.#pushed.push({ stored: effect.stored, cursor: effect.cursor.slice() })
-      } else if (effect.kind === 'save') this.state = effect.state.slice()
-      else if (effect.kind === 'storeFailed') this.failures.push(effect.error)
-      else if (effect.kind === 'deleted') this.taken += effect.envelopes
+      } else if (effect.kind === 'save') {
+        this.state = effect.state.slice()
+      } else if (effect.kind === 'storeFailed') {
+        this.failures.push(effect.error)
+      } else if (effect.kind === 'deleted') {
+        this.taken += effect.envelopes
+      }
     }
+
     return effects
   }
 
@@ -138,7 +147,10 @@ export class TestMailbox {
     const results = this.dispatch({ kind: 'put', put }).filter(
       (effect) => effect.kind === 'outcome',
     )
-    if (results.length !== 1) throw new Error(`a put had ${results.length} outcomes`)
+    if (results.length !== 1) {
+      throw new Error(`a put had ${results.length} outcomes`)
+    }
+
     return results[0]?.outcome as PutOutcome
   }
 
@@ -176,7 +188,9 @@ export class TestMailbox {
   /** Simulates hibernation: the machine is recreated, but the owner's socket stays open. */
   hibernate(): void {
     this.machine = this.#live()
-    if (this.state !== undefined) this.dispatch({ kind: 'resumed', state: this.state })
+    if (this.state !== undefined) {
+      this.dispatch({ kind: 'resumed', state: this.state })
+    }
   }
 
   /** Restarts the object. The owner's socket is lost. */
@@ -189,10 +203,14 @@ export class TestMailbox {
   waits(ms: number): void {
     const untilMs = this.nowMs + ms
     for (let rings = 0; (this.machine.wakeAtMs ?? Number.POSITIVE_INFINITY) <= untilMs; rings++) {
-      if (rings > 20_000) throw new Error('the alarm keeps firing')
+      if (rings > 20_000) {
+        throw new Error('the alarm keeps firing')
+      }
+
       this.nowMs = Math.max(this.nowMs, this.machine.wakeAtMs ?? 0)
       this.dispatch({ kind: 'wake' })
     }
+
     this.nowMs = untilMs
   }
 

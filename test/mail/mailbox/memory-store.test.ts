@@ -9,5 +9,6 @@ storeCompliance('in memory', (test) => {
     owner: new MemoryOwnerStore(),
     again: () => stores,
   }
+
   test(stores)
 })

@@ -23,18 +23,26 @@ export class MemoryEnvelopeStore implements EnvelopeStore {
   }
 
   insert(stored: StoredEnvelope): void {
-    if (this.#seqs.has(stored.seq) || this.#envelopes.has(toMapKey(stored.id)))
+    if (this.#seqs.has(stored.seq) || this.#envelopes.has(toMapKey(stored.id))) {
       throw new Error('an envelope with this seq or id is already stored')
+    }
+
     const [id, envelope] = [stored.id.slice(), stored.envelope.slice()]
     this.#envelopes.set(toMapKey(id), { ...stored, id, envelope })
     this.#seqs.add(stored.seq)
   }
 
   remove(heads: readonly EnvelopeHead[], counts: Metrics): void {
-    if (heads.length > 0) this.#counts = counts
+    if (heads.length > 0) {
+      this.#counts = counts
+    }
+
     for (const { id } of heads) {
       const stored = this.#envelopes.get(toMapKey(id))
-      if (stored !== undefined) this.#seqs.delete(stored.seq)
+      if (stored !== undefined) {
+        this.#seqs.delete(stored.seq)
+      }
+
       this.#envelopes.delete(toMapKey(id))
     }
   }
@@ -95,10 +103,14 @@ export class MemoryOwnerStore implements OwnerStore {
   ): { readonly head: Uint8Array; readonly oneTime: Uint8Array } | undefined {
     for (const publication of [this.#before, this.#newest]) {
       const oneTime = publication?.oneTime.shift()
-      if (publication === undefined || oneTime === undefined) continue
+      if (publication === undefined || oneTime === undefined) {
+        continue
+      }
+
       this.#draws = [...this.#draws, draw]
       return { head: publication.head, oneTime }
     }
+
     return undefined
   }
 

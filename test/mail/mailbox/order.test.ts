@@ -13,7 +13,9 @@ import { NO_RATE_LIMITS, numberOf, TestMailbox } from './mailbox.ts'
 
 /** Stores the same number of envelopes (`each`) for every priority, interleaving the priorities. */
 function fill(box: TestMailbox, each: number): void {
-  for (let n = 0; n < each * 4; n++) box.put(n + 1, { priority: PRIORITIES[n % 4] as Priority })
+  for (let n = 0; n < each * 4; n++) {
+    box.put(n + 1, { priority: PRIORITIES[n % 4] as Priority })
+  }
 }
 
 const shares = (served: readonly Priority[]) =>
@@ -26,25 +28,34 @@ const shares = (served: readonly Priority[]) =>
 function pushedWith(box: TestMailbox, window: number, count: number): Priority[] {
   const served: Priority[] = []
   box.owner({ envelopes: window, bytes: 1 << 22 })
+
   while (served.length < count) {
     const pushed = box.takePushed()
-    if (pushed.length === 0) throw new Error('the mailbox stopped delivering')
+    if (pushed.length === 0) {
+      throw new Error('the mailbox stopped delivering')
+    }
+
     served.push(...pushed.map(({ stored }) => stored.priority))
     box.dispatch({ kind: 'ack', ids: pushed.map(({ stored }) => stored.id) })
   }
+
   return served.slice(0, count)
 }
 
 function pagedBy(box: TestMailbox, limit: number, count: number): Priority[] {
   const served: Priority[] = []
   let cursor: Uint8Array | undefined
+
   while (served.length < count) {
     const page = box.machine.page(cursor, limit, box.nowMs)
-    if (page === undefined || page.envelopes.length === 0)
+    if (page === undefined || page.envelopes.length === 0) {
       throw new Error('the mailbox stopped delivering')
+    }
+
     served.push(...page.envelopes.map(({ priority }) => priority))
     cursor = page.cursor
   }
+
   return served.slice(0, count)
 }
 
@@ -74,11 +85,15 @@ describe('a mailbox with priority weights of 4 : 2 : 1 : 0.5', () => {
     const served: Priority[] = []
     while (served.length < 150) {
       const [next] = box.takePushed()
-      if (next === undefined) throw new Error('the mailbox stopped delivering')
+      if (next === undefined) {
+        throw new Error('the mailbox stopped delivering')
+      }
+
       served.push(next.stored.priority)
       box.hibernate()
       box.dispatch({ kind: 'ack', ids: [next.stored.id] })
     }
+
     expect(shares(served)).toEqual([80, 40, 20, 10])
   })
 })
@@ -87,11 +102,18 @@ describe('a mailbox under a constant stream of critical envelopes', () => {
   it.each([1, 3])('still pushes a low-priority envelope when the window size is %i', (window) => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     box.put(1, { priority: 'low' })
-    for (let n = 2; n < 20; n++) box.put(n, { priority: 'critical' })
+
+    for (let n = 2; n < 20; n++) {
+      box.put(n, { priority: 'critical' })
+    }
+
     box.owner({ envelopes: window, bytes: 1 << 22 })
     const served: number[] = []
     for (let n = 20; !served.includes(1); n++) {
-      if (served.length > 20) throw new Error('the low-priority envelope was starved')
+      if (served.length > 20) {
+        throw new Error('the low-priority envelope was starved')
+      }
+
       const pushed = box.numbers()
       served.push(...pushed)
       box.put(n, { priority: 'critical' })
@@ -103,11 +125,18 @@ describe('a mailbox under a constant stream of critical envelopes', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
     box.put(1, { priority: 'low' })
     let cursor: Uint8Array | undefined
+
     for (let n = 2; ; n++) {
-      if (n > 20) throw new Error('the low-priority envelope was starved')
+      if (n > 20) {
+        throw new Error('the low-priority envelope was starved')
+      }
+
       box.put(n, { priority: 'critical' })
       const page = box.machine.page(cursor, 1, box.nowMs)
-      if (page?.envelopes[0]?.priority === 'low') break
+      if (page?.envelopes[0]?.priority === 'low') {
+        break
+      }
+
       cursor = page?.cursor
     }
   })
@@ -127,13 +156,17 @@ describe('a mailbox under random events', () => {
         const queue = new PriorityQueue<{ priority: Priority; n: number }>()
         box.owner({ envelopes: window, bytes: 1 << 22 })
         const inFlight: number[] = []
+
         for (const [n, step] of steps.entries()) {
-          if (step === 'sleep') box.hibernate()
-          else if (step === 'take') box.ack(...inFlight.splice(0, 1))
-          else {
+          if (step === 'sleep') {
+            box.hibernate()
+          } else if (step === 'take') {
+            box.ack(...inFlight.splice(0, 1))
+          } else {
             box.put(n, { priority: step })
             queue.push({ priority: step, n })
           }
+
           const pushed = box.numbers()
           expect(pushed).toEqual(pushed.map(() => queue.shift()?.n))
           inFlight.push(...pushed)
@@ -150,16 +183,21 @@ describe('a mailbox under random events', () => {
         const box = new TestMailbox(NO_RATE_LIMITS)
         const last: Partial<Record<Priority, number>> = {}
         box.owner({ envelopes: 2, bytes: 1 << 22 })
+
         for (const [n, step] of steps.entries()) {
           const pushed = box.takePushed()
           for (const { stored } of pushed) {
             expect(numberOf(stored.id)).toBeGreaterThan(last[stored.priority] ?? -1)
             last[stored.priority] = numberOf(stored.id)
           }
-          if (step === 'take')
+
+          if (step === 'take') {
             box.dispatch({ kind: 'ack', ids: pushed.map(({ stored }) => stored.id) })
-          else if (step === 'sleep') box.hibernate()
-          else box.put(n, { priority: step })
+          } else if (step === 'sleep') {
+            box.hibernate()
+          } else {
+            box.put(n, { priority: step })
+          }
         }
       }),
     )

@@ -28,7 +28,11 @@ describe("the owner's socket", () => {
   it('receives only as many envelopes as its window allows, and more after it acknowledges some', () => {
     const box = new TestMailbox()
     box.owner({ envelopes: 2, bytes: 1 << 20 })
-    for (const n of [1, 2, 3, 4, 5]) box.put(n)
+
+    for (const n of [1, 2, 3, 4, 5]) {
+      box.put(n)
+    }
+
     expect(box.numbers()).toEqual([1, 2])
     box.ack(2)
     expect(box.numbers()).toEqual([3])
@@ -63,7 +67,10 @@ describe("the owner's socket", () => {
 
   it('cannot request more than the maximum window', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
-    for (let n = 1; n <= 1_100; n++) box.put(n)
+    for (let n = 1; n <= 1_100; n++) {
+      box.put(n)
+    }
+
     box.owner({ envelopes: 2 ** 32 - 1, bytes: 2 ** 32 - 1 })
     expect(box.numbers().length).toBe(1_024)
   })
@@ -92,7 +99,10 @@ describe("the owner's socket", () => {
 describe('an owner that reconnects', () => {
   it('resumes after its cursor', () => {
     const box = new TestMailbox()
-    for (const n of [1, 2, 3]) box.put(n)
+    for (const n of [1, 2, 3]) {
+      box.put(n)
+    }
+
     box.owner({ envelopes: 2, bytes: 1 << 20 })
     const cursor = box.takePushed().at(-1)?.cursor
     box.ownerLost()
@@ -104,7 +114,10 @@ describe('an owner that reconnects', () => {
 
   it('resumes after the cursor of an HTTP page', () => {
     const box = new TestMailbox()
-    for (const n of [1, 2, 3]) box.put(n)
+    for (const n of [1, 2, 3]) {
+      box.put(n)
+    }
+
     const page = box.machine.page(undefined, 2, box.nowMs)
     box.owner(WIDE, page?.cursor)
     expect(box.numbers()).toEqual([3])
@@ -116,7 +129,10 @@ describe('an owner that reconnects', () => {
     ['a cursor of the wrong length', () => new Uint8Array(33)],
   ])('receives all mail again if it presents %s', (_, cursor) => {
     const box = new TestMailbox()
-    for (const n of [1, 2]) box.put(n)
+    for (const n of [1, 2]) {
+      box.put(n)
+    }
+
     box.owner()
     box.takePushed()
     box.owner(WIDE, cursor())
@@ -125,12 +141,19 @@ describe('an owner that reconnects', () => {
 
   it('receives everything if its cursor predates a restart that reused sequence numbers', () => {
     const box = new TestMailbox()
-    for (const n of [1, 2, 3]) box.put(n)
+    for (const n of [1, 2, 3]) {
+      box.put(n)
+    }
+
     box.owner()
     const cursor = box.takePushed().at(-1)?.cursor
     box.ack(1, 2, 3)
     box.restart()
-    for (const n of [4, 5, 6, 7]) box.put(n)
+
+    for (const n of [4, 5, 6, 7]) {
+      box.put(n)
+    }
+
     box.owner(WIDE, cursor)
     expect(box.numbers()).toEqual([4, 5, 6, 7])
   })
@@ -139,7 +162,11 @@ describe('an owner that reconnects', () => {
     const store = new MemoryEnvelopeStore()
     const lives = () => new MailboxMachine(store, DEFAULT_MAILBOX_CONFIG, 7)
     const first = lives()
-    for (const n of [1, 2]) first.receive({ kind: 'put', put: putOf(n) }, START_MS)
+
+    for (const n of [1, 2]) {
+      first.receive({ kind: 'put', put: putOf(n) }, START_MS)
+    }
+
     const cursor = first.page(undefined, 2, START_MS)?.cursor
     first.receive({ kind: 'ack', ids: [idOf(1), idOf(2)] }, START_MS)
     const second = lives()
@@ -152,9 +179,17 @@ describe('a hibernating mailbox', () => {
   it('remembers how full the receive window is, and continues to push new envelopes', () => {
     const box = new TestMailbox()
     box.owner({ envelopes: 3, bytes: 1 << 20 })
-    for (const n of [1, 2]) box.put(n)
+
+    for (const n of [1, 2]) {
+      box.put(n)
+    }
+
     box.hibernate()
-    for (const n of [3, 4]) box.put(n)
+
+    for (const n of [3, 4]) {
+      box.put(n)
+    }
+
     expect(box.numbers()).toEqual([1, 2, 3])
     box.hibernate()
     box.ack(1)
@@ -164,10 +199,18 @@ describe('a hibernating mailbox', () => {
   it('skips no envelopes when sequence numbers are reused', () => {
     const box = new TestMailbox()
     box.owner()
-    for (const n of [1, 2, 3]) box.put(n)
+
+    for (const n of [1, 2, 3]) {
+      box.put(n)
+    }
+
     box.ack(1, 2, 3)
     box.hibernate()
-    for (const n of [4, 5]) box.put(n)
+
+    for (const n of [4, 5]) {
+      box.put(n)
+    }
+
     box.hibernate()
     box.put(6)
     expect(box.numbers()).toEqual([1, 2, 3, 4, 5, 6])
@@ -176,7 +219,11 @@ describe('a hibernating mailbox', () => {
   it('skips no envelopes if one arrives before the socket is restored', () => {
     const box = new TestMailbox()
     box.owner()
-    for (const n of [1, 2, 3]) box.put(n)
+
+    for (const n of [1, 2, 3]) {
+      box.put(n)
+    }
+
     box.ack(1, 2, 3)
     const { state } = box
     box.state = undefined
@@ -192,6 +239,7 @@ describe('a hibernating mailbox', () => {
     box.put(1)
     expect(box.numbers()).toEqual([1])
     expect(box.state?.length).toBeLessThan(100)
+
     for (const state of [new Uint8Array(0), new Uint8Array(36).fill(0xff)]) {
       box.state = state
       box.hibernate()

@@ -21,6 +21,7 @@ function publicationOf(count: number, signedPrekey = 1): Split {
   const publicKey = new Uint8Array(1_216).fill(signedPrekey)
   const head = new Uint8Array(HEAD_BYTES)
   head.set(coveredHead({ count, madeHour: 0, endHour: 1, publicKey, root: new Uint8Array(32) }))
+
   return { head, oneTime: Array.from({ length: count }, (_, index) => Uint8Array.of(index)) }
 }
 
@@ -29,6 +30,7 @@ function published(count: number) {
   const dispenser = new PrekeyDispenser(store)
   dispenser.publish(publicationOf(count))
   let challenges = 0
+
   /**
    * Requests a prekey with a new proof of work and no IP address, so that only the rate limit
    * applies.
@@ -62,9 +64,16 @@ describe('prekey dispenser', () => {
 
   it('limits the prekeys per IP address, and requires a new proof of work once the free prekeys are used up', () => {
     const { dispenser, store } = published(64)
-    for (let n = 0; n < 20; n++) dispenser.draw({ source: 1, challenge: undefined }, 0)
+    for (let n = 0; n < 20; n++) {
+      dispenser.draw({ source: 1, challenge: undefined }, 0)
+    }
+
     expect(store.oneTimeLeft).toBe(64 - MAILBOX_SOURCE_DRAWS_MAX)
-    for (let source = 2; source < 30; source++) dispenser.draw({ source, challenge: undefined }, 0)
+
+    for (let source = 2; source < 30; source++) {
+      dispenser.draw({ source, challenge: undefined }, 0)
+    }
+
     expect(store.oneTimeLeft).toBe(64 - MAILBOX_FREE_DRAWS)
     expect(dispenser.draw({ source: 30, challenge: 'a' }, 0).oneTime).toBeDefined()
     expect(dispenser.draw({ source: 31, challenge: 'a' }, 0).proofOfWorkNeeded).toBe(true)
@@ -72,7 +81,10 @@ describe('prekey dispenser', () => {
 
   it('returns only the signed prekey above its rate limit, which is a burst of 32 and then one request every ten seconds', () => {
     const { draw } = published(64)
-    for (let n = 0; n < 32; n++) expect(draw(1_000).oneTime).toBeDefined()
+    for (let n = 0; n < 32; n++) {
+      expect(draw(1_000).oneTime).toBeDefined()
+    }
+
     expect(draw(1_000)).toEqual({ head: publicationOf(64).head })
     expect(draw(10_999).oneTime).toBeUndefined()
     expect(draw(11_000).oneTime).toBeDefined()
@@ -81,7 +93,10 @@ describe('prekey dispenser', () => {
 
   it('does not charge the rate limit when no prekey is left', () => {
     const { dispenser, draw } = published(0)
-    for (let n = 0; n < 40; n++) draw(0)
+    for (let n = 0; n < 40; n++) {
+      draw(0)
+    }
+
     dispenser.publish(publicationOf(1))
     expect(draw(0).oneTime).toBeDefined()
   })

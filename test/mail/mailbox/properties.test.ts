@@ -127,20 +127,31 @@ class Scenario {
   #put({ count, ...fields }: Arbitrary<typeof put>): void {
     const numbers = Array.from({ length: count }, () => this.#next++)
     const outcomes = numbers.map((n) => this.box.put(n, fields))
-    for (const [at, outcome] of outcomes.entries())
-      if (outcome.ok) this.promised.set(numbers[at] as number, outcome.expiresAtMs)
+    for (const [at, outcome] of outcomes.entries()) {
+      if (outcome.ok) {
+        this.promised.set(numbers[at] as number, outcome.expiresAtMs)
+      }
+    }
   }
 
   #again(which: number): void {
     const [n, endMs] = [...this.promised][which % Math.max(1, this.promised.size)] ?? []
-    if (n === undefined || !this.box.stored().includes(n)) return
+    if (n === undefined || !this.box.stored().includes(n)) {
+      return
+    }
+
     expect(this.box.put(n)).toEqual({ ok: true, known: true, expiresAtMs: endMs })
   }
 
   takes(numbers: readonly number[]): void {
     this.box.ack(...numbers)
     const left = new Set(this.box.stored())
-    for (const n of numbers) if (!left.has(n)) this.deleted.add(n)
+
+    for (const n of numbers) {
+      if (!left.has(n)) {
+        this.deleted.add(n)
+      }
+    }
   }
 
   connect(window: { envelopes: number; bytes: number }, cursor: Uint8Array | undefined): void {
@@ -158,14 +169,24 @@ class Scenario {
   }
 
   #reads(limit: number, afresh: boolean): void {
-    if (this.box.store.failing.has('envelope')) return
-    if (afresh) this.pageCursor = undefined
+    if (this.box.store.failing.has('envelope')) {
+      return
+    }
+
+    if (afresh) {
+      this.pageCursor = undefined
+    }
+
     const page = this.box.machine.page(this.pageCursor, limit, this.box.nowMs)
-    if (page === undefined) throw new Error('the mailbox rejected its own cursor')
+    if (page === undefined) {
+      throw new Error('the mailbox rejected its own cursor')
+    }
+
     for (const { id, expiresAtMs } of page.envelopes) {
       expect(expiresAtMs).toBeGreaterThan(this.box.nowMs)
       this.held.add(numberOf(id))
     }
+
     this.pageCursor = page.cursor
     this.cursors.push(page.cursor)
   }
@@ -179,12 +200,19 @@ class Scenario {
   listen(): void {
     for (const { stored, cursor } of this.box.takePushed()) {
       const n = numberOf(stored.id)
-      if (!this.faulty) expect(this.pushedHere.has(n)).toBe(false)
+      if (!this.faulty) {
+        expect(this.pushedHere.has(n)).toBe(false)
+      }
+
       this.pushedHere.add(n)
       this.held.add(n)
       this.cursors.push(cursor)
     }
-    if (this.faulty) return
+
+    if (this.faulty) {
+      return
+    }
+
     const stored = new Map([...this.box.store.heads()].map((head) => [numberOf(head.id), head]))
     const inFlight = [...this.pushedHere].flatMap((n) => {
       const head = stored.get(n)
@@ -202,13 +230,19 @@ class Scenario {
   expectKept(): void {
     const stored = new Set(this.box.stored())
     for (const [n, endMs] of this.promised) {
-      if (this.deleted.has(n)) expect(stored.has(n)).toBe(false)
-      else if (endMs > this.box.nowMs)
+      if (this.deleted.has(n)) {
+        expect(stored.has(n)).toBe(false)
+      } else if (endMs > this.box.nowMs) {
         expect(stored.has(n), `envelope ${n} must still be stored`).toBe(true)
+      }
     }
+
     const alive = [...this.promised].filter(([n, endMs]) => stored.has(n) && endMs > this.box.nowMs)
     expect(this.box.machine.stats(this.box.nowMs).envelopes).toBe(alive.length)
-    for (const [n] of alive) expect(this.box.has(idOf(n))).toBe(true)
+
+    for (const [n] of alive) {
+      expect(this.box.has(idOf(n))).toBe(true)
+    }
   }
 
   /** Invariant 6: the counters match the store. */
@@ -218,10 +252,12 @@ class Scenario {
       Object.fromEntries(PRIORITIES.map((each) => [each, gauges[`${event} ${each}`] ?? 0])),
     ) as [Counts, Counts, Counts]
     const heads = [...this.box.store.heads()]
+
     for (const each of PRIORITIES) {
       const there = heads.filter(({ priority }) => priority === each).length
       expect(accepted[each] - acknowledged[each] - expired[each], each).toBe(there)
     }
+
     const sum = (counts: Counts) => Object.values(counts).reduce((a, b) => a + b, 0)
     expect(sum(accepted)).toBeGreaterThanOrEqual(this.promised.size)
     expect(sum(acknowledged)).toBe(this.box.taken)
@@ -233,15 +269,27 @@ class Scenario {
    */
   settle(): void {
     this.box.store.failing.clear()
-    if (this.window.envelopes === 0) this.connect({ envelopes: 2, bytes: KIB }, this.cursors.at(-1))
+
+    if (this.window.envelopes === 0) {
+      this.connect({ envelopes: 2, bytes: KIB }, this.cursors.at(-1))
+    }
+
     this.box.waits(5_000) // the pause after a failure is over
+
     for (let rounds = 0; ; rounds++) {
       this.listen()
       const mine = this.box.stored().filter((n) => this.held.has(n))
-      if (mine.length === 0) break
-      if (rounds > 1_000) throw new Error('the mailbox was still not empty after 1,000 rounds')
+      if (mine.length === 0) {
+        break
+      }
+
+      if (rounds > 1_000) {
+        throw new Error('the mailbox was still not empty after 1,000 rounds')
+      }
+
       this.takes(mine)
     }
+
     this.box.waits(0)
     expect(this.box.stored(), 'envelopes that were never delivered').toEqual([])
     expectReleased(this.box.machine, [
@@ -259,6 +307,7 @@ function dispatch(steps: readonly Step[]): Scenario {
     scenario.expectKept()
     scenario.expectCounted()
   }
+
   return scenario
 }
 
@@ -284,17 +333,24 @@ describe('a mailbox under random events', () => {
       waits: STEPS.waits,
       disconnect: STEPS.disconnect,
     })
+
     fc.assert(
       fc.property(steps, fc.array(fc.boolean(), { maxLength: 60 }), (steps, hibernate) => {
         const [awake, sleepy] = [new Scenario(), new Scenario()]
-        for (const each of [awake, sleepy])
+        for (const each of [awake, sleepy]) {
           each.connect({ envelopes: 3, bytes: 64 * KIB }, undefined)
+        }
+
         for (const [at, step] of steps.entries()) {
-          if (hibernate[at] !== false) sleepy.box.hibernate()
+          if (hibernate[at] !== false) {
+            sleepy.box.hibernate()
+          }
+
           for (const each of [awake, sleepy]) {
             each.take(step)
             each.listen()
           }
+
           expect(sleepy.held).toEqual(awake.held)
           expect(sleepy.box.stored()).toEqual(awake.box.stored())
           expect(sleepy.box.machine.wakeAtMs).toBe(awake.box.machine.wakeAtMs)
@@ -314,25 +370,47 @@ describe('a mailbox under random events', () => {
         fc.integer({ min: 1, max: 5 }),
         (envelopes, between, limit) => {
           const box = new TestMailbox(NO_RATE_LIMITS)
-          for (const [n, priority] of envelopes.entries()) box.put(n, { priority })
+          for (const [n, priority] of envelopes.entries()) {
+            box.put(n, { priority })
+          }
+
           const read: number[] = []
           const taken = new Set<number>()
           let cursor: Uint8Array | undefined
+
           for (let at = 0; ; at++) {
             const page = box.machine.page(cursor, limit, box.nowMs)
-            if (page === undefined) throw new Error('the mailbox rejected its own cursor')
+            if (page === undefined) {
+              throw new Error('the mailbox rejected its own cursor')
+            }
+
             read.push(...page.envelopes.map(({ id }) => numberOf(id)))
             cursor = page.cursor
-            if (!page.more && at >= between.length) break
+
+            if (!page.more && at >= between.length) {
+              break
+            }
+
             const next = between[at]
             if (next === 'take') {
               box.ack(at)
               taken.add(at)
-            } else if (next !== undefined) box.put(1_000 + at, { priority: next })
+            } else if (next !== undefined) {
+              box.put(1_000 + at, { priority: next })
+            }
           }
+
           expect(new Set(read).size).toBe(read.length)
-          for (const n of box.stored()) expect(read).toContain(n)
-          for (const n of envelopes.keys()) if (!taken.has(n)) expect(read).toContain(n)
+
+          for (const n of box.stored()) {
+            expect(read).toContain(n)
+          }
+
+          for (const n of envelopes.keys()) {
+            if (!taken.has(n)) {
+              expect(read).toContain(n)
+            }
+          }
         },
       ),
       { numRuns: cases(300) },

@@ -22,8 +22,11 @@ const reasonOf = (outcome: PutOutcome) => (outcome.ok ? 'ok' : outcome.reason)
 function flood(box: TestMailbox, from: number, fields: PutFields): { kept: number; why: string } {
   for (let kept = 0; kept < 20_000; kept++) {
     const outcome = box.put(from + kept, fields)
-    if (!outcome.ok) return { kept, why: outcome.reason }
+    if (!outcome.ok) {
+      return { kept, why: outcome.reason }
+    }
   }
+
   throw new Error('the flood was never refused')
 }
 
@@ -37,8 +40,9 @@ describe('mailbox quota', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 1_000 })
     expect(flood(box, 1, { priority })).toEqual({ kept: most, why: 'over-quota' })
     const moreUrgent = PRIORITIES[PRIORITIES.indexOf(priority) - 1]
-    if (moreUrgent !== undefined)
+    if (moreUrgent !== undefined) {
       expect(box.put(5_000, { priority: moreUrgent })).toMatchObject({ ok: true })
+    }
   })
 
   it('limits the bytes of each priority to the same shares as its envelopes', () => {
@@ -74,7 +78,10 @@ describe('mailbox quota', () => {
 
   it('returns a retry delay when full, evicts nothing, and accepts envelopes again after acknowledgements', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 10 })
-    for (let n = 1; n <= 10; n++) box.put(n, { priority: 'critical' })
+    for (let n = 1; n <= 10; n++) {
+      box.put(n, { priority: 'critical' })
+    }
+
     const refusal = box.put(11, { priority: 'critical' })
     expect(refusal).toMatchObject({ ok: false, reason: 'over-quota' })
     expect(!refusal.ok && refusal.retryAfterMs).toBeGreaterThan(0)
@@ -86,7 +93,10 @@ describe('mailbox quota', () => {
 
   it('does not count urgent envelopes against the share of lower priorities while there is room', () => {
     const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 10 })
-    for (let n = 1; n <= 6; n++) box.put(n, { priority: 'critical' })
+    for (let n = 1; n <= 6; n++) {
+      box.put(n, { priority: 'critical' })
+    }
+
     expect(flood(box, 10, { priority: 'low' })).toEqual({ kept: 4, why: 'over-quota' })
   })
 
@@ -96,18 +106,24 @@ describe('mailbox quota', () => {
       sender: fc.constantFrom('contact', 'stranger'),
       bytes: fc.constantFrom(4, 16, 64, 256),
     })
+
     const config = { ...DEFAULT_MAILBOX_CONFIG, envelopesMax: 20, bytesMax: 1_600 }
     fc.assert(
       fc.property(fc.array(stored, { maxLength: 80, size: 'max' }), (envelopes) => {
         const usage = new Usage()
         const kept: typeof envelopes = []
         for (const each of envelopes) {
-          if (!usage.hasRoomFor(each, config)) continue
+          if (!usage.hasRoomFor(each, config)) {
+            continue
+          }
+
           usage.change(each, 1)
           kept.push(each)
         }
+
         const sum = (of: typeof kept, what: 'envelopes' | 'bytes') =>
           of.reduce((sum, { bytes }) => sum + (what === 'bytes' ? bytes : 1), 0)
+
         for (const [at, priority] of PRIORITIES.entries()) {
           const isBelow = ({ sender, priority }: (typeof kept)[number]) =>
             sender === 'stranger' || PRIORITIES.indexOf(priority) >= at
@@ -115,6 +131,7 @@ describe('mailbox quota', () => {
           expect(sum(below, 'envelopes')).toBeLessThanOrEqual(20 * MAILBOX_SHARES[priority])
           expect(sum(below, 'bytes')).toBeLessThanOrEqual(1_600 * MAILBOX_SHARES[priority])
         }
+
         const strangers = kept.filter(({ sender }) => sender === 'stranger')
         expect(strangers.length).toBeLessThanOrEqual(5)
         expect(sum(strangers, 'bytes')).toBeLessThanOrEqual(400)
@@ -155,11 +172,13 @@ describe('mailbox rate limit', () => {
       envelopesMax: 4,
       rates: { ...NO_RATE_LIMITS.rates, contact: { envelopes: two, bytes: FREE } },
     })
+
     for (let n = 0; n < 5; n++) {
       expect(reasonOf(box.put(1, { priority: 'low' }))).toBe('ok')
       expect(reasonOf(box.put(9, { bytes: 1 }))).toBe('malformed')
       expect(reasonOf(box.put(9, { sender: 'stranger', bytes: 3 }))).toBe('malformed')
     }
+
     expect(reasonOf(box.put(2, { priority: 'low' }))).toBe('ok')
     expect(reasonOf(box.put(3, { priority: 'low' }))).toBe('over-quota')
     expect(reasonOf(box.put(3))).toBe('rate-limited')
@@ -179,8 +198,14 @@ describe('a mailbox with an attacker among its unknown senders', () => {
 
   it('leaves room for ten new senders when large envelopes arrive from many IP addresses, and expires those first', () => {
     const box = new TestMailbox(NO_RATE_LIMITS)
-    for (let n = 100; n < 164; n++) box.put(n, { ...first, source: n, bytes: 256 * KIB })
-    for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
+    for (let n = 100; n < 164; n++) {
+      box.put(n, { ...first, source: n, bytes: 256 * KIB })
+    }
+
+    for (let n = 1; n <= 10; n++) {
+      expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
+    }
+
     box.put(11, { ...first, sender: 'contact', bytes: 256 * KIB })
     box.waits(8 * DAY_MS)
     expect(box.stored()).toEqual([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11])
@@ -190,6 +215,9 @@ describe('a mailbox with an attacker among its unknown senders', () => {
   it('still accepts ten new senders after a flood from one IP address has been rate-limited', () => {
     const box = new TestMailbox()
     expect(flood(box, 100, { ...first, source: 100 }).why).toBe('rate-limited')
-    for (let n = 1; n <= 10; n++) expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
+
+    for (let n = 1; n <= 10; n++) {
+      expect(reasonOf(box.put(n, { ...first, source: n }))).toBe('ok')
+    }
   })
 })

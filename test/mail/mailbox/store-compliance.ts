@@ -26,10 +26,12 @@ export const DRAW = { source: 7, challenge: undefined }
 export function noise(seed: number, length: number): Uint8Array {
   const bytes = new Uint8Array(length)
   let state = (seed + 1) * 0x9e37_79b1
+
   for (let i = 0; i < length; i++) {
     state = Math.imul(state ^ (state >>> 15), 0x85eb_ca6b) + i
     bytes[i] = state >>> 24
   }
+
   return bytes
 }
 
@@ -52,7 +54,9 @@ export function storedEnvelopeOf(
 }
 
 export function insertAll(store: EnvelopeStore, envelopes: readonly StoredEnvelope[]): void {
-  for (const envelope of envelopes) store.insert(envelope)
+  for (const envelope of envelopes) {
+    store.insert(envelope)
+  }
 }
 
 const headOf = ({ envelope: _, ...head }: StoredEnvelope) => head
@@ -75,16 +79,21 @@ const ENVELOPE_TESTS: Tests = {
       storedEnvelopeOf(3, { priority: 'normal', expiresAtMs: 2 ** 52 }),
       storedEnvelopeOf(2 ** 48 - 1, { priority: 'low', id: new Uint8Array(16) }),
     ]
+
     insertAll(stores.envelopes, envelopes)
-    for (const each of [stores, stores.again()])
+
+    for (const each of [stores, stores.again()]) {
       expect(headsIn(each)).toEqual(envelopes.map(headOf))
+    }
   },
 
   'lists heads by seq, regardless of insertion order': (stores) => {
     insertAll(stores.envelopes, [storedEnvelopeOf(7), storedEnvelopeOf(3)])
     insertAll(stores.envelopes, [storedEnvelopeOf(100), storedEnvelopeOf(5), storedEnvelopeOf(20)])
-    for (const each of [stores, stores.again()])
+
+    for (const each of [stores, stores.again()]) {
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([3, 5, 7, 20, 100])
+    }
   },
 
   'returns envelopes of up to 256 KiB unchanged': (stores) => {
@@ -93,12 +102,14 @@ const ENVELOPE_TESTS: Tests = {
       storedEnvelopeOf(at + 1, { envelope: noise(at, size) }),
     )
     insertAll(stores.envelopes, envelopes)
-    for (const each of [stores, stores.again()])
+
+    for (const each of [stores, stores.again()]) {
       for (const item of envelopes) {
         const kept = each.envelopes.envelope(headOf(item)) ?? new Uint8Array()
         // toEqual would take a second here
         expect(equalBytes(kept, item.envelope), `${item.bytes} bytes`).toBe(true)
       }
+    }
   },
 
   'stores more data in total than fits in one database value': (stores) => {
@@ -107,6 +118,7 @@ const ENVELOPE_TESTS: Tests = {
     )
     insertAll(stores.envelopes, envelopes)
     expect(headsIn(stores)).toEqual(envelopes.map(headOf))
+
     for (const item of envelopes) {
       const kept = stores.envelopes.envelope(headOf(item)) ?? new Uint8Array()
       expect(equalBytes(kept, item.envelope), `envelope ${item.seq}`).toBe(true)
@@ -129,8 +141,10 @@ const ENVELOPE_TESTS: Tests = {
   'permanently removes exactly the given envelopes': (stores) => {
     const envelopes = [1, 2, 3, 4, 5].map((seq) => storedEnvelopeOf(seq))
     insertAll(stores.envelopes, envelopes)
+
     const gone = [envelopes[3], envelopes[0]].filter((item) => item !== undefined).map(headOf)
     stores.envelopes.remove(gone, {})
+
     for (const each of [stores, stores.again()]) {
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([2, 3, 5])
       expect(each.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toBeUndefined()
@@ -161,30 +175,40 @@ const ENVELOPE_TESTS: Tests = {
       storedEnvelopeOf(3),
       storedEnvelopeOf(4),
     ])
+
     stores.envelopes.remove([], counted(9))
-    for (const each of [stores, stores.again()]) expect(each.envelopes.counts()).toBeUndefined()
+
+    for (const each of [stores, stores.again()]) {
+      expect(each.envelopes.counts()).toBeUndefined()
+    }
+
     stores.envelopes.remove([headOf(storedEnvelopeOf(2))], counted(1))
     stores.envelopes.remove([headOf(storedEnvelopeOf(1)), headOf(storedEnvelopeOf(4))], counted(2))
+
     for (const each of [stores, stores.again()]) {
       expect(each.envelopes.counts()).toEqual(counted(2))
       expect(headsIn(each).map(({ seq }) => seq)).toEqual([3])
     }
+
     // Rows that were freed by deleted envelopes are reused, even after a restart. The counters are
     // preserved.
     const next = stores.again()
     insertAll(next.envelopes, [storedEnvelopeOf(5), storedEnvelopeOf(6), storedEnvelopeOf(7)])
     next.envelopes.remove([headOf(storedEnvelopeOf(3))], counted(3))
     insertAll(next.envelopes, [storedEnvelopeOf(8)])
+
     for (const each of [next, stores.again()]) {
       expect(each.envelopes.counts()).toEqual(counted(3))
       expect(headsIn(each)).toEqual([5, 6, 7, 8].map((seq) => headOf(storedEnvelopeOf(seq))))
-      for (const seq of [5, 6, 7, 8])
+
+      for (const seq of [5, 6, 7, 8]) {
         expect(
           equalBytes(
             each.envelopes.envelope(headOf(storedEnvelopeOf(seq))) ?? new Uint8Array(),
             storedEnvelopeOf(seq).envelope,
           ),
         ).toBe(true)
+      }
     }
   },
 
@@ -211,6 +235,7 @@ const OWNER_TESTS: Tests = {
     stores.owner.open()
     stores.owner.setAccess({ keys: [noise(1, 32)], strangers: false })
     stores.owner.open()
+
     for (const { owner } of [stores, stores.again()]) {
       expect(owner.opened).toBe(true)
       expect(owner.access()).toEqual({ keys: [noise(1, 32)], strangers: false })
@@ -219,6 +244,7 @@ const OWNER_TESTS: Tests = {
 
   'stores the latest access rules, with the keys in order': (stores) => {
     stores.owner.open()
+
     const four = [9, 3, 7, 1].map((seed) => noise(seed, 32))
     for (const rules of [
       { keys: four, strangers: true },
@@ -226,7 +252,9 @@ const OWNER_TESTS: Tests = {
       { keys: [], strangers: true },
     ]) {
       stores.owner.setAccess(rules)
-      for (const { owner } of [stores, stores.again()]) expect(owner.access()).toEqual(rules)
+      for (const { owner } of [stores, stores.again()]) {
+        expect(owner.access()).toEqual(rules)
+      }
     }
   },
 
@@ -235,6 +263,7 @@ const OWNER_TESTS: Tests = {
     owner.open()
     owner.publish(noise(1, 6_000), prekeysOf(0, 3), true)
     expect(owner.prekeyHead()).toEqual(noise(1, 6_000))
+
     for (let left = 3; left > 0; left--) {
       const { owner } = stores.again() // a prekey must not be handed out again after a restart
       expect(owner.oneTimeLeft).toBe(left)
@@ -243,6 +272,7 @@ const OWNER_TESTS: Tests = {
         oneTime: noise(3 - left, 1_300),
       })
     }
+
     expect(stores.again().owner.drawOneTime(DRAW)).toBeUndefined()
     expect(stores.again().owner.oneTimeLeft).toBe(0)
     expect(stores.again().owner.prekeyHead()).toEqual(noise(1, 6_000))
@@ -273,6 +303,7 @@ const OWNER_TESTS: Tests = {
     owner.publish(noise(2, 600), prekeysOf(4, 1), true)
     owner.publish(noise(3, 600), prekeysOf(5, 2), true)
     expect(stores.again().owner.oneTimeLeft).toBe(3)
+
     const heads = [1, 2, 3].map(() => owner.drawOneTime(DRAW)?.head)
     expect(heads).toEqual([noise(2, 600), noise(3, 600), noise(3, 600)])
     expect(owner.drawOneTime(DRAW)).toBeUndefined()
@@ -308,8 +339,11 @@ const REFUSED: Readonly<Record<string, StoredEnvelope>> = {
 function keepsNothingOf(refused: StoredEnvelope, stores: Stores): void {
   insertAll(stores.envelopes, [storedEnvelopeOf(1)])
   expect(() => stores.envelopes.insert(refused)).toThrow()
-  for (const each of [stores, stores.again()])
+
+  for (const each of [stores, stores.again()]) {
     expect(headsIn(each)).toEqual([headOf(storedEnvelopeOf(1))])
+  }
+
   expect(stores.envelopes.envelope(headOf(storedEnvelopeOf(1)))).toEqual(
     storedEnvelopeOf(1).envelope,
   )
@@ -323,15 +357,23 @@ function keepsNothingOf(refused: StoredEnvelope, stores: Stores): void {
  */
 export function storeCompliance(name: string, inStores: InStores, { guardsIds = true } = {}): void {
   describe(`mailbox store, ${name}: envelopes`, () => {
-    for (const [what, test] of Object.entries(ENVELOPE_TESTS)) it(what, () => inStores(test))
+    for (const [what, test] of Object.entries(ENVELOPE_TESTS)) {
+      it(what, () => inStores(test))
+    }
+
     for (const [what, envelopes] of Object.entries(REFUSED)) {
-      if (what.startsWith('an id') && !guardsIds) continue
+      if (what.startsWith('an id') && !guardsIds) {
+        continue
+      }
+
       it(`refuses ${what}, and stores nothing from that insert`, () =>
         inStores((stores) => keepsNothingOf(envelopes, stores)))
     }
   })
 
   describe(`mailbox store, ${name}: access rules and prekeys`, () => {
-    for (const [what, test] of Object.entries(OWNER_TESTS)) it(what, () => inStores(test))
+    for (const [what, test] of Object.entries(OWNER_TESTS)) {
+      it(what, () => inStores(test))
+    }
   })
 }

@@ -104,6 +104,7 @@ export class Ledger {
       ackedInRun: undefined,
       taken: false,
     }
+
     this.envelopes.set(tracked.id, tracked)
     return tracked
   }
@@ -118,14 +119,27 @@ export class Ledger {
   putEnded(tracked: Tracked, answer?: { readonly known: boolean }): void {
     tracked.putting = false
     tracked.lastPutRun = this.run
-    if (answer === undefined) return
+
+    if (answer === undefined) {
+      return
+    }
+
     tracked.answered = true
     this.counts.answered++
-    if (!tracked.delivered) this.#dueTo(tracked.owner).add(tracked)
-    if (!answer.known) return
+
+    if (!tracked.delivered) {
+      this.#dueTo(tracked.owner).add(tracked)
+    }
+
+    if (!answer.known) {
+      return
+    }
+
     this.counts.answeredKnown++
-    if (tracked.attempts === 1)
+
+    if (tracked.attempts === 1) {
       this.fault(`${named(tracked)} was reported as known on its first put`)
+    }
   }
 
   /** Returns true if the envelope is new to the application. */
@@ -139,23 +153,38 @@ export class Ledger {
       this.fault(`owner ${owner} received an envelope that was never sent`)
       return false
     }
-    if (tracked.owner !== owner)
+
+    if (tracked.owner !== owner) {
       this.fault(`${named(tracked)} was wrongly delivered to owner ${owner}`)
-    if (tracked.priority !== frame.priority)
-      this.fault(`${named(tracked)} arrived with the wrong priority ${frame.priority}`)
-    if (tracked.envelope !== undefined && !equalBytes(tracked.envelope, frame.envelope))
-      this.fault(`${named(tracked)} differs from what was sent`)
-    if (reading.seen.has(tracked.id) && !this.#mayBeNew(tracked))
-      this.fault(`${named(tracked)} arrived twice on one socket or cursor`)
-    reading.seen.add(tracked.id)
-    if (tracked.taken) {
-      if (this.#mayBeNew(tracked)) this.counts.deliveredAgainAfterTaken++
-      else this.fault(`${named(tracked)} arrived after its deletion was confirmed`)
     }
+
+    if (tracked.priority !== frame.priority) {
+      this.fault(`${named(tracked)} arrived with the wrong priority ${frame.priority}`)
+    }
+
+    if (tracked.envelope !== undefined && !equalBytes(tracked.envelope, frame.envelope)) {
+      this.fault(`${named(tracked)} differs from what was sent`)
+    }
+
+    if (reading.seen.has(tracked.id) && !this.#mayBeNew(tracked)) {
+      this.fault(`${named(tracked)} arrived twice on one socket or cursor`)
+    }
+
+    reading.seen.add(tracked.id)
+
+    if (tracked.taken) {
+      if (this.#mayBeNew(tracked)) {
+        this.counts.deliveredAgainAfterTaken++
+      } else {
+        this.fault(`${named(tracked)} arrived after its deletion was confirmed`)
+      }
+    }
+
     if (tracked.delivered) {
       this.counts.deliveredAgain++
       return false
     }
+
     this.#first(tracked)
     return true
   }
@@ -164,11 +193,17 @@ export class Ledger {
     tracked.delivered = true
     this.#dueTo(tracked.owner).delete(tracked)
     this.counts.delivered++
+
     const expected = this.#delivered.get(tracked.line) ?? 0
-    if (tracked.sequence !== expected)
+    if (tracked.sequence !== expected) {
       this.fault(`${named(tracked)} arrived out of order; expected ${expected}`)
+    }
+
     this.#delivered.set(tracked.line, tracked.sequence + 1)
-    if (tracked.answered) tracked.envelope = undefined
+
+    if (tracked.answered) {
+      tracked.envelope = undefined
+    }
   }
 
   /** Returns the envelopes that are certainly stored for this owner and have not arrived. */
@@ -181,8 +216,11 @@ export class Ledger {
    * more, but were not delivered.
    */
   reportSkipped(due: readonly Tracked[]): void {
-    for (const tracked of due)
-      if (!tracked.delivered) this.fault(`${named(tracked)} was skipped by the mailbox`)
+    for (const tracked of due) {
+      if (!tracked.delivered) {
+        this.fault(`${named(tracked)} was skipped by the mailbox`)
+      }
+    }
   }
 
   #dueTo(owner: number): Set<Tracked> {
@@ -203,7 +241,9 @@ export class Ledger {
   ack(ids: readonly string[], run: number): void {
     for (const id of ids) {
       const tracked = this.envelopes.get(id)
-      if (tracked !== undefined) tracked.ackedInRun ??= run
+      if (tracked !== undefined) {
+        tracked.ackedInRun ??= run
+      }
     }
   }
 
@@ -211,7 +251,10 @@ export class Ledger {
   taken(ids: readonly string[]): void {
     for (const id of ids) {
       const tracked = this.envelopes.get(id)
-      if (tracked === undefined || tracked.taken) continue
+      if (tracked === undefined || tracked.taken) {
+        continue
+      }
+
       tracked.taken = true
       this.counts.taken++
     }
@@ -224,17 +267,27 @@ export class Ledger {
     for (const tracked of this.envelopes.values()) {
       const row = onDisk.get(tracked.id)
       if (row === undefined) {
-        if (tracked.answered && tracked.ackedInRun === undefined)
+        if (tracked.answered && tracked.ackedInRun === undefined) {
           this.fault(`${named(tracked)} was confirmed but is not on disk`)
+        }
+
         continue
       }
-      if (row.priority !== tracked.priority || row.bytes !== tracked.bytes)
+
+      if (row.priority !== tracked.priority || row.bytes !== tracked.bytes) {
         this.fault(`${named(tracked)} is on disk as ${row.priority} of ${row.bytes} bytes`)
-      if (tracked.taken && !this.#mayBeNew(tracked))
+      }
+
+      if (tracked.taken && !this.#mayBeNew(tracked)) {
         this.fault(`${named(tracked)} is still on disk after its deletion was confirmed`)
+      }
     }
-    for (const id of onDisk.keys())
-      if (!this.envelopes.has(id)) this.fault(`${id} is on disk but was never sent`)
+
+    for (const id of onDisk.keys()) {
+      if (!this.envelopes.has(id)) {
+        this.fault(`${id} is on disk but was never sent`)
+      }
+    }
   }
 
   /**
@@ -250,9 +303,13 @@ export class Ledger {
   /** Reports the remaining faults after all traffic has ended. */
   close(): void {
     for (const tracked of this.envelopes.values()) {
-      if (tracked.answered && !tracked.delivered)
+      if (tracked.answered && !tracked.delivered) {
         this.fault(`${named(tracked)} was confirmed but never arrived`)
-      if (!tracked.answered) this.fault(`${named(tracked)} never got a response`)
+      }
+
+      if (!tracked.answered) {
+        this.fault(`${named(tracked)} never got a response`)
+      }
     }
   }
 }

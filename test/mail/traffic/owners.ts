@@ -55,7 +55,10 @@ class Unconfirmed {
   /** Removes and returns up to `most` ids, starting with either the oldest or the newest. */
   batch(most: number, newest: boolean): string[] {
     const batch = newest ? [...this.#ids].slice(-most) : [...this.#ids].slice(0, most)
-    for (const id of batch) this.#ids.delete(id)
+    for (const id of batch) {
+      this.#ids.delete(id)
+    }
+
     return batch
   }
 }
@@ -149,8 +152,9 @@ export class HomeOwner extends Base {
   protected async live(): Promise<void> {
     while (this.going) {
       const ownerSocket = await this.#comeHome()
-      if (ownerSocket === undefined) await sleep(AGAIN_MS)
-      else {
+      if (ownerSocket === undefined) {
+        await sleep(AGAIN_MS)
+      } else {
         await this.#stay(ownerSocket)
         await this.#stayAway()
       }
@@ -166,16 +170,20 @@ export class HomeOwner extends Base {
     const hello = { kind: 'hello', version: 1, envelopes, bytes: WINDOW_BYTES, cursor } as const
     const receiving = {
       message: (bytes: Uint8Array) => {
-        if (ownerSocket.open) this.#hear(ownerSocket, bytes)
+        if (ownerSocket.open) {
+          this.#hear(ownerSocket, bytes)
+        }
       },
       closed: () => this.#left(ownerSocket),
     }
+
     try {
       ownerSocket.wire = await way.open(
         this.path(),
         mailSubprotocols(hello, await this.pass()),
         receiving,
       )
+
       return ownerSocket
     } catch {
       return undefined
@@ -185,12 +193,21 @@ export class HomeOwner extends Base {
   async #stay(ownerSocket: OwnerSocket): Promise<void> {
     const { random } = this.terms
     const leaveAtMs = performance.now() + random() * STAY_MS_MAX
+
     while (ownerSocket.open && this.going) {
       await sleep(random() * TAKE_MS_MAX)
-      if (!ownerSocket.open) return
+
+      if (!ownerSocket.open) {
+        return
+      }
+
       this.#take(ownerSocket)
-      if (performance.now() > leaveAtMs && !this.hurries) break
+
+      if (performance.now() > leaveAtMs && !this.hurries) {
+        break
+      }
     }
+
     ownerSocket.wire?.close()
     this.#left(ownerSocket)
   }
@@ -201,25 +218,37 @@ export class HomeOwner extends Base {
    */
   async #stayAway(): Promise<void> {
     const { random } = this.terms
-    if (!this.hurries && random() < 0.5) await sleep(random() * AWAY_MS_MAX)
+    if (!this.hurries && random() < 0.5) {
+      await sleep(random() * AWAY_MS_MAX)
+    }
   }
 
   #hear(ownerSocket: OwnerSocket, message: Uint8Array): void {
     for (const frame of heardIn(message)) {
-      if (frame.kind === 'envelope') this.#receiveEnvelope(ownerSocket, frame)
-      if (frame.kind === 'pass') this.#confirmed(ownerSocket)
-      if (frame.kind === 'refusal')
+      if (frame.kind === 'envelope') {
+        this.#receiveEnvelope(ownerSocket, frame)
+      }
+
+      if (frame.kind === 'pass') {
+        this.#confirmed(ownerSocket)
+      }
+
+      if (frame.kind === 'refusal') {
         this.terms.ledger.fault(`owner ${this.terms.number} was refused: ${frame.code}`)
+      }
     }
   }
 
   #receiveEnvelope(ownerSocket: OwnerSocket, frame: EnvelopeFrame): void {
     const { ledger, number } = this.terms
     const incarnation = incarnationOf(frame.cursor)
+
     // If the cursor came from another run of the object, all envelopes are resent. A later restart
     // does not cause this, because the object stores the read position with the socket.
-    if (ownerSocket.cursor === undefined && ownerSocket.incarnation !== incarnation)
+    if (ownerSocket.cursor === undefined && ownerSocket.incarnation !== incarnation) {
       ownerSocket.seen.clear()
+    }
+
     ownerSocket.incarnation = incarnation
     ownerSocket.cursor = frame.cursor
     ledger.deliver(number, frame, ownerSocket)
@@ -235,11 +264,17 @@ export class HomeOwner extends Base {
     const ids = this.batch()
     ledger.ack(ids, ownerSocket.run)
     ownerSocket.unprobed.push(...ids)
-    if (ids.length > 0)
+
+    if (ids.length > 0) {
       ownerSocket.wire?.send(
         encodeMail({ kind: 'ack', ids: ids.map((id) => fromBase64url(id) as Uint8Array) }),
       )
-    if (performance.now() - ownerSocket.probedAtMs < PROBE_EVERY_MS) return
+    }
+
+    if (performance.now() - ownerSocket.probedAtMs < PROBE_EVERY_MS) {
+      return
+    }
+
     ownerSocket.probedAtMs = performance.now()
     ownerSocket.batches.push({ ids: ownerSocket.unprobed.splice(0), due: ledger.due(number) })
     ownerSocket.wire?.send(Uint8Array.of(FRAME.passWanted))
@@ -247,14 +282,20 @@ export class HomeOwner extends Base {
 
   #confirmed(ownerSocket: OwnerSocket): void {
     const batch = ownerSocket.batches.shift()
-    if (batch === undefined) return
+    if (batch === undefined) {
+      return
+    }
+
     const { ledger } = this.terms
     ledger.taken(batch.ids)
+
     const underWay = ownerSocket.batches.reduce(
       (sum, { ids }) => sum + ids.length,
       this.untaken.size + ownerSocket.unprobed.length,
     )
-    if (underWay < WINDOW_ENVELOPES_MIN) ledger.reportSkipped(batch.due)
+    if (underWay < WINDOW_ENVELOPES_MIN) {
+      ledger.reportSkipped(batch.due)
+    }
   }
 
   /**
@@ -263,10 +304,20 @@ export class HomeOwner extends Base {
    */
   #left(ownerSocket: OwnerSocket): void {
     ownerSocket.open = false
-    if (ownerSocket.cursor !== undefined)
+
+    if (ownerSocket.cursor !== undefined) {
       this.#cursor = { bytes: ownerSocket.cursor.slice(), reading: ownerSocket }
-    for (const id of ownerSocket.unprobed.splice(0)) this.untaken.add(id)
-    for (const { ids } of ownerSocket.batches.splice(0)) for (const id of ids) this.untaken.add(id)
+    }
+
+    for (const id of ownerSocket.unprobed.splice(0)) {
+      this.untaken.add(id)
+    }
+
+    for (const { ids } of ownerSocket.batches.splice(0)) {
+      for (const id of ids) {
+        this.untaken.add(id)
+      }
+    }
   }
 }
 
@@ -285,8 +336,12 @@ export class PageOwner extends Base {
     const { random } = this.terms
     while (this.going) {
       await sleep(random() * TAKE_MS_MAX)
+
       // Without a cursor, a reader receives all of its unacknowledged envelopes again.
-      if (random() < 0.1 || this.hurries) this.#cursor = undefined
+      if (random() < 0.1 || this.hurries) {
+        this.#cursor = undefined
+      }
+
       await this.#page()
       await this.#take()
     }
@@ -301,33 +356,54 @@ export class PageOwner extends Base {
     const response = await way
       .ask(this.path('/messages') + query, { method: 'GET', headers })
       .catch(() => undefined)
-    if (response === undefined || response.status >= 429) return sleep(AGAIN_MS)
-    if (response.status !== 200)
+    if (response === undefined || response.status >= 429) {
+      return sleep(AGAIN_MS)
+    }
+
+    if (response.status !== 200) {
       return ledger.fault(`a page was refused: ${JSON.stringify(response.body)}`)
+    }
+
     const { messages, cursor, more } = response.body as PageBody
     const incarnation = incarnationOf(fromBase64url(cursor) as Uint8Array)
-    if (this.#cursor === undefined || this.#reading.incarnation !== incarnation)
+    if (this.#cursor === undefined || this.#reading.incarnation !== incarnation) {
       this.#reading = { incarnation, seen: new Set() }
+    }
+
     this.#cursor = cursor
+
     for (const { id, priority, envelope } of messages) {
       const bytes = [fromBase64url(id), fromBase64url(envelope)] as [Uint8Array, Uint8Array]
       ledger.deliver(number, { id: bytes[0], priority, envelope: bytes[1] }, this.#reading)
       this.untaken.add(id)
     }
-    if (!more) ledger.reportSkipped(due)
+
+    if (!more) {
+      ledger.reportSkipped(due)
+    }
   }
 
   async #take(): Promise<void> {
     const { ledger, way } = this.terms
     const batch = this.batch()
-    if (batch.length === 0) return
+    if (batch.length === 0) {
+      return
+    }
+
     ledger.ack(batch, ledger.run)
     const headers = { Authorization: `Bearer ${await this.pass()}` }
     const path = this.path(`/messages/${batch.join(',')}`)
     const response = await way.ask(path, { method: 'DELETE', headers }).catch(() => undefined)
-    if (response?.status === 200) return ledger.taken(batch)
-    if (response !== undefined && response.status < 429)
+    if (response?.status === 200) {
+      return ledger.taken(batch)
+    }
+
+    if (response !== undefined && response.status < 429) {
       ledger.fault(`the envelopes were not deleted: ${JSON.stringify(response.body)}`)
-    for (const id of batch) this.untaken.add(id)
+    }
+
+    for (const id of batch) {
+      this.untaken.add(id)
+    }
   }
 }

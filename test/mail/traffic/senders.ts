@@ -54,7 +54,10 @@ export class Sender {
   constructor(terms: SenderTerms) {
     this.#terms = terms
     this.#putting = overHttp(terms.way)
-    for (let line = 0; line < terms.lines; line++) this.#lines.push(this.#write(line))
+
+    for (let line = 0; line < terms.lines; line++) {
+      this.#lines.push(this.#write(line))
+    }
   }
 
   /** Resolves when the current puts have all received a response. */
@@ -67,6 +70,7 @@ export class Sender {
     const { number, owners, random, pauseMs } = this.#terms
     const owner = (number + line) % owners.length
     const priority = PRIORITIES[(number + 3 * line) % PRIORITIES.length] as Priority
+
     for (let sequence = 0; this.#going; sequence++) {
       await this.#receiveEnvelope(
         `${number}.${line} to ${owner} ${priority}`,
@@ -74,8 +78,10 @@ export class Sender {
         priority,
         sequence,
       )
-      do await sleep(random() * pauseMs)
-      while (this.paused && this.#going)
+
+      do {
+        await sleep(random() * pauseMs)
+      } while (this.paused && this.#going)
     }
   }
 
@@ -92,6 +98,7 @@ export class Sender {
     const id = toBase64url(await idOf(envelope))
     const tracked = ledger.write({ id, owner, line, sequence, priority }, envelope)
     const proof = await accessProof(mailbox.id, mailbox.accessKey, envelope)
+
     for (;;) {
       const answer = await this.#attempt(tracked, mailbox, {
         priority,
@@ -99,7 +106,11 @@ export class Sender {
         proof,
         envelope,
       })
-      if (answer === 'answered') return
+
+      if (answer === 'answered') {
+        return
+      }
+
       await sleep(answer)
     }
   }
@@ -111,16 +122,26 @@ export class Sender {
   ): Promise<'answered' | number> {
     const { ledger, random } = this.#terms
     ledger.putting(tracked)
+
     const answer = await this.#putting.put(mailbox, request)
     if ('known' in answer) {
       ledger.putEnded(tracked, answer)
-      if (tracked.delivered) tracked.envelope = undefined
+
+      if (tracked.delivered) {
+        tracked.envelope = undefined
+      }
+
       return 'answered'
     }
+
     ledger.putEnded(tracked)
-    if ('refused' in answer)
+
+    if ('refused' in answer) {
       ledger.fault(`a put of line ${tracked.line} was refused: ${answer.refused}`)
+    }
+
     const againInMs = 'refused' in answer ? AGAIN_MS_MAX : Math.min(answer.againInMs, AGAIN_MS_MAX)
+
     // Some retries come so late that the envelope has been acknowledged and its object killed in
     // the meantime.
     return AGAIN_MS * (random() < 0.2 ? 30 : 0.5 + random()) + againInMs
@@ -140,13 +161,23 @@ function overHttp(way: Transport): Putting {
       const response = await way
         .ask(`/v1/mailboxes/${text}/messages?network=${network}`, what)
         .catch(() => undefined)
-      if (response === undefined) return NOBODY_KNOWS
+      if (response === undefined) {
+        return NOBODY_KNOWS
+      }
+
       const body = (response.body ?? {}) as {
         readonly stored?: readonly { readonly known: boolean }[]
         readonly error?: { readonly code: string; readonly retryAfterMs?: number }
       }
-      if (response.status < 300) return { known: body.stored?.[0]?.known === true }
-      if (response.status >= 500) return NOBODY_KNOWS
+
+      if (response.status < 300) {
+        return { known: body.stored?.[0]?.known === true }
+      }
+
+      if (response.status >= 500) {
+        return NOBODY_KNOWS
+      }
+
       return verdictOn(body.error?.code ?? `${response.status}`, body.error?.retryAfterMs ?? 0)
     },
   }

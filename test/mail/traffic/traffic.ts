@@ -30,6 +30,7 @@ export class Traffic {
     const { way, seed, pauseMs } = terms
     this.ledger = ledger
     this.mailboxes = mailboxes
+
     // The last owner reads pages over HTTP instead of using a socket.
     this.#owners = mailboxes.map((owner, number) => {
       const own = { number, owner, way, ledger, random: seeded(seed + 1_000 + number) }
@@ -56,13 +57,19 @@ export class Traffic {
           body: new TextEncoder().encode(body),
         },
       )
-      if (response.status !== 204) throw new Error(`the mailbox did not open: ${response.status}`)
+
+      if (response.status !== 204) {
+        throw new Error(`the mailbox did not open: ${response.status}`)
+      }
     }
+
     return new Traffic(new Ledger(), mailboxes, terms)
   }
 
   pause(paused: boolean): void {
-    for (const sender of this.#senders) sender.paused = paused
+    for (const sender of this.#senders) {
+      sender.paused = paused
+    }
   }
 
   /**
@@ -73,8 +80,15 @@ export class Traffic {
     const deadlineMs = performance.now() + REST_MS_MAX
     const stopping = Promise.all(this.#senders.map((sender) => sender.stop()))
     await Promise.race([stopping, sleep(REST_MS_MAX)])
-    for (const owner of this.#owners) owner.hurry()
-    while (this.ledger.open.length > 0 && performance.now() < deadlineMs) await sleep(50)
+
+    for (const owner of this.#owners) {
+      owner.hurry()
+    }
+
+    while (this.ledger.open.length > 0 && performance.now() < deadlineMs) {
+      await sleep(50)
+    }
+
     await Promise.all(this.#owners.map((owner) => owner.stop()))
     this.ledger.close()
   }

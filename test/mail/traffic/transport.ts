@@ -72,6 +72,7 @@ export function overNetwork(url: string): Transport {
         ...(body === undefined ? {} : { body: body as Uint8Array<ArrayBuffer> }),
         signal: AbortSignal.timeout(SILENT_MS),
       })
+
       const text = await response.text()
       return { status: response.status, body: text === '' ? undefined : JSON.parse(text) }
     },
@@ -79,6 +80,7 @@ export function overNetwork(url: string): Transport {
       new Promise((resolve, reject) => {
         const socket = new WebSocket(url.replace(/^http/, 'ws') + path, [...protocols])
         socket.binaryType = 'arraybuffer'
+
         let open = false
         socket.addEventListener('open', () => {
           open = true
@@ -87,12 +89,19 @@ export function overNetwork(url: string): Transport {
             close: () => socket.close(),
           })
         })
+
         socket.addEventListener('message', ({ data }) => {
-          if (data instanceof ArrayBuffer) receiving.message(new Uint8Array(data))
+          if (data instanceof ArrayBuffer) {
+            receiving.message(new Uint8Array(data))
+          }
         })
+
         socket.addEventListener('close', () => {
-          if (open) receiving.closed()
-          else reject(new Error('the socket did not open'))
+          if (open) {
+            receiving.closed()
+          } else {
+            reject(new Error('the socket did not open'))
+          }
         })
       }),
   }

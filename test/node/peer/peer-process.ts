@@ -14,8 +14,11 @@ export async function until<Value>(
 ): Promise<Value> {
   for (const endMs = performance.now() + timeoutMs; performance.now() < endMs; await sleep(50)) {
     const value = read()
-    if (value) return value
+    if (value) {
+      return value
+    }
   }
+
   throw new Error(`timed out waiting for ${what}`)
 }
 
@@ -42,10 +45,13 @@ export class PeerProcess {
       env: { ...process.env, ...env },
       silent: true,
     })
-    for (const stream of [this.#child.stdout, this.#child.stderr])
+
+    for (const stream of [this.#child.stdout, this.#child.stderr]) {
       stream?.on('data', (text) => {
         this.output += text
       })
+    }
+
     this.ended = once(this.#child, 'close').then(([code]) => code)
   }
 
@@ -54,8 +60,12 @@ export class PeerProcess {
     await until(`${pattern}`, () => pattern.test(this.output) || this.#child.stdout?.closed).catch(
       () => {},
     )
+
     const match = pattern.exec(this.output)
-    if (match === null) throw new Error(`the peer did not print ${pattern}:\n${this.output}`)
+    if (match === null) {
+      throw new Error(`the peer did not print ${pattern}:\n${this.output}`)
+    }
+
     return match[1] ?? ''
   }
 

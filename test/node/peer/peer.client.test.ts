@@ -72,10 +72,12 @@ it('serves content after its owner has left, respects its disk limit, and accept
       await expect.poll(() => joined.peers.map(({ id }) => id)).toContain(peer.waypost.id)
       return joined
     })
+
     return from
       .channel('keep')
       .request(request, { to: peers.find(({ id }) => id === peer.waypost.id) ?? '' })
   }
+
   const bytes = randomBytes(300_000)
   const [small, large] = [
     await (await openDht(owner)).put(bytes),
@@ -84,7 +86,11 @@ it('serves content after its owner has left, respects its disk limit, and accept
   expect(await ask(stranger, { content: small })).toMatch(/not an admin/)
   expect(await ask(owner, { content: 'nonsense' })).toMatch(/^refused: expected/)
   expect(stateOf(small)).toBeUndefined()
-  for (const content of [small, large]) expect(await ask(owner, { content })).toBe('accepted')
+
+  for (const content of [small, large]) {
+    expect(await ask(owner, { content })).toBe('accepted')
+  }
+
   await expect
     .poll(() => stateOf(small), { timeout: 60_000 })
     .toMatchObject({ state: 'active', bytes: 300_000 })
@@ -106,6 +112,7 @@ it('stops hosting a document that outgrows the disk limit', async () => {
     documents,
     diskMb: 0.1,
   })
+
   await expect.poll(() => peer.tasks[0]?.state).toBe('active')
   document.doc.getText().insert(0, 'x'.repeat(200_000))
   await expect.poll(() => peer.tasks[0]?.problem).toContain('exceed the limit of 0.1 MB')
@@ -124,8 +131,10 @@ it.each([
       rooms: [room],
       relay,
     })
+
     const [alice, bob] = [await openNode(edge.url), await openNode(edge.url)]
     const outcomes: string[] = []
+
     for (const each of [alice, bob]) {
       await each.join(room)
       await expect
@@ -135,9 +144,12 @@ it.each([
       await expect.poll(() => link.state).toBe('up')
       hostOf(each, 'connections').onMessage((_, bytes) => {
         const frame = tryDecodeFrame(bytes)
-        if (frame?.kind === 'forwarded') outcomes.push(frame.as)
+        if (frame?.kind === 'forwarded') {
+          outcomes.push(frame.as)
+        }
       })
     }
+
     const to = keyOf(hostOf(bob, 'connections').self)
     const frame = encodeFrame({ kind: 'forward', as: 'record', peer: to, bytes: Uint8Array.of(1) })
     await hostOf(alice, 'connections').send(hostOf(peer.waypost, 'connections').self, frame)

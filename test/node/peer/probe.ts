@@ -15,13 +15,23 @@ export interface Sample {
   readonly cpuSeconds: number
 }
 
-if (process.env.CLOCK_JUMPS) installClock()
+if (process.env.CLOCK_JUMPS) {
+  installClock()
+}
 
 process.on('message', async (message: 'sample' | number) => {
-  if (message !== 'sample') jump(message)
-  else globalThis.gc?.()
+  if (message !== 'sample') {
+    jump(message)
+  } else {
+    globalThis.gc?.()
+  }
+
   await sleep(2)
-  if (message !== 'sample') return process.send?.({})
+
+  if (message !== 'sample') {
+    return process.send?.({})
+  }
+
   globalThis.gc?.()
   const [{ heapUsed, rss }, { user, system }] = [process.memoryUsage(), process.cpuUsage()]
   const code = getHeapCodeStatistics()

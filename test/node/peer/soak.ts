@@ -41,7 +41,11 @@ export async function soak({
   using stack = new DisposableStack()
   const directory = mkdtempSync(join(tmpdir(), 'waypost-soak-'))
   stack.defer(() => rmSync(directory, { recursive: true }))
-  if (isSimulated) installClock()
+
+  if (isSimulated) {
+    installClock()
+  }
+
   await using edge = await startCloudEdge({ cloud: false, vars: { FEATURES: '*', NETWORKS: '*' } })
   using router = await TestRouter.start('pcp', 4_000)
   const owner = await connect(edge.url, { identity: 'owner', directory })
@@ -49,40 +53,56 @@ export async function soak({
   const cid = await (await openDht(owner)).put(randomBytes(2_000_000))
   await owner.join('owner')
   await (await openDht(owner)).announce({ rooms: ['owner'] })
+
   const tasks = ['--topic', 'news', '--document', invitation, '--content', cid, '--relay']
   const args = [edge.url, ...tasks, '--directory', directory, '--gateway', router.gateway]
   await using peer = new PeerProcess(args, isSimulated ? { CLOCK_JUMPS: 'yes' } : {})
   const id = await peer.prints(/ id (\w+)/)
-  for (const kind of ['topic', 'document', 'content'])
+
+  for (const kind of ['topic', 'document', 'content']) {
     await peer.prints(new RegExp(`${kind} .*: active`))
+  }
+
   await (await openDht(owner)).forget(cid)
   await owner.close()
 
   const faults: string[] = []
   const samples: Sample[] = []
   const startMs = Date.now()
+
   for (let number = 1; number <= visits; number++) {
     await visit(edge.url, directory, id).catch(({ message }) =>
       faults.push(`visit ${number}: ${message}`),
     )
+
     const nextMs = startMs + (number * minutes * 60_000) / visits
-    if (!isSimulated) await sleep(Math.max(0, nextMs - Date.now()))
+    if (!isSimulated) {
+      await sleep(Math.max(0, nextMs - Date.now()))
+    }
+
     while (isSimulated && Date.now() < nextMs) {
       jump(STEP_MS)
       await edge.advance(STEP_MS)
       await peer.ask(STEP_MS)
     }
+
     const sample = await peer.ask('sample')
     samples.push(sample)
+
     const columns = Object.entries(sample).map(([name, value]) => `${name} ${value.toFixed(2)}`)
     print(`minute ${Math.round((Date.now() - startMs) / 60_000)}: ${columns.join(', ')}`)
   }
+
   await using reader = await connect(edge.url)
   await (await openDht(reader)).get(cid).catch(({ message }) => faults.push(`content: ${message}`))
+
   const code = await peer.stop()
   print(peer.output.replace(/^.* (?:port mapping: public|\d+ links).*\n/gm, ''))
-  if (code !== 0 || !peer.output.endsWith('ended by itself\n'))
+
+  if (code !== 0 || !peer.output.endsWith('ended by itself\n')) {
     faults.push('the process did not end by itself')
+  }
+
   return judge(samples, router, faults)
 }
 
@@ -96,11 +116,17 @@ async function visit(edge: string, directory: string, peer: string): Promise<voi
   const [ours, theirs] = [await openTopic(owner, 'news'), await openTopic(guest, 'news')]
   let onAddresses = 0
   theirs.on('message', () => void onAddresses++)
-  for (const each of [owner, guest])
+
+  for (const each of [owner, guest]) {
     await until('a direct link to the peer', () =>
       nodeStatus(each).connections.some((link) => link.peer === peer),
     )
-  for (let i = 0; i < MESSAGES; i++) await ours.send(randomBytes(1_000))
+  }
+
+  for (let i = 0; i < MESSAGES; i++) {
+    await ours.send(randomBytes(1_000))
+  }
+
   const notes = await openDocument(owner, 'notes')
   notes.doc.getText().insert(0, 'another visit. ')
   await until('the end of the visit', () => onAddresses === MESSAGES && notes.saved === 'edge')
@@ -113,14 +139,31 @@ function judge(
 ): LongRunResult {
   const [middle, last] = [samples[samples.length >> 1], samples.at(-1)] as [Sample, Sample]
   const gapsMs = requests.slice(1).map(({ atMs }, i) => atMs - (requests[i]?.atMs ?? 0))
-  if (last.dataMb - middle.dataMb > HEAP_GROWTH_MB_MAX) faults.push('the heap grew')
-  if (last.rssMb - middle.rssMb > RSS_GROWTH_MB_MAX) faults.push('the resident memory grew')
-  if (last.files > middle.files + 2) faults.push('the number of open files grew')
-  if (Math.max(...gapsMs) >= LEASE_SECONDS * 1_000) faults.push('a lease ran out')
-  if (requests.at(-1)?.seconds !== 0) faults.push('the mapping was not removed')
+
+  if (last.dataMb - middle.dataMb > HEAP_GROWTH_MB_MAX) {
+    faults.push('the heap grew')
+  }
+
+  if (last.rssMb - middle.rssMb > RSS_GROWTH_MB_MAX) {
+    faults.push('the resident memory grew')
+  }
+
+  if (last.files > middle.files + 2) {
+    faults.push('the number of open files grew')
+  }
+
+  if (Math.max(...gapsMs) >= LEASE_SECONDS * 1_000) {
+    faults.push('a lease ran out')
+  }
+
+  if (requests.at(-1)?.seconds !== 0) {
+    faults.push('the mapping was not removed')
+  }
+
   const counts = {
     renewals: requests.length - 2,
     'longest lease used, s': Math.round(Math.max(...gapsMs) / 1_000),
   }
+
   return { faults, counts }
 }

@@ -33,25 +33,33 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
     random: () => random.unit(),
     nextHops: () => [NEXT],
   }
+
   const machine = new HopMachine({
     ...ports,
     layerOf: () => 'entry',
     listDigest: () => new Uint8Array(32),
   })
+
   let tick = 100
   const dispatch = async (input: HopInput): Promise<Uint8Array[]> => {
     const sent: Uint8Array[] = []
     for (const effect of machine.receive(input, tick * TICK_MS)) {
-      if (effect.kind === 'send' && effect.frame.kind === 'cell') sent.push(effect.frame.box)
-      if (effect.kind === 'open')
+      if (effect.kind === 'send' && effect.frame.kind === 'cell') {
+        sent.push(effect.frame.box)
+      }
+
+      if (effect.kind === 'open') {
         await dispatch({
           kind: 'opened',
           tick: effect.cell.tick,
           content: await openBox(suite, key, layer, effect.cell),
         })
+      }
     }
+
     return sent
   }
+
   const dueTick = () => tick - LAYERS.indexOf(layer)
   return {
     async newBox(): Promise<Uint8Array> {
@@ -61,16 +69,24 @@ async function hopUnderAttack(layer: 'entry' | 'middle') {
         delivery: NEXT,
         deliveryKey: key.publicKey,
       }
+
       return (await sealBoxes(suite, route, { kind: 'cover' })) as Uint8Array
     },
     /** Sends these cells to the hop within one tick, and returns the boxes that it forwards. */
     async mix(cells: readonly (readonly [from: PeerId, box: Uint8Array])[]): Promise<Uint8Array[]> {
       for (const [from, box] of cells) {
         const cell: Cell = { kind: 'cell', tick: dueTick(), next: NEXT, box }
-        if (layer === 'entry') await dispatch({ kind: 'hello', from, mailbox: from })
+        if (layer === 'entry') {
+          await dispatch({ kind: 'hello', from, mailbox: from })
+        }
+
         await dispatch({ kind: 'cell', from, cell })
-        if (layer === 'middle') await dispatch({ kind: 'end', from, tick: cell.tick })
+
+        if (layer === 'middle') {
+          await dispatch({ kind: 'end', from, tick: cell.tick })
+        }
       }
+
       tick++
       return dispatch({ kind: 'wake' })
     },
@@ -91,11 +107,13 @@ function shareRepeated(layer: Layer): number {
   const network = new SimNetwork({ seed: 1, users: 30, hopsOfLayer: 4 }).warmUp()
   dropCells(network.living(layer)[0] as SimHop)
   network.run(250)
+
   const users = usersOf(network)
   const messages = users.map((from, at) =>
     network.send(from, users[(at + 1) % users.length] as SimUser),
   )
   network.run(50)
+
   return messages.filter(({ attempts }) => attempts !== 1).length / messages.length
 }
 
@@ -112,6 +130,7 @@ export const ATTACKS = {
       [HOSTILE, box],
       [HONEST, await hop.newBox()],
     ])
+
     return out.some((one, at) => out.slice(0, at).some((other) => equalBytes(one, other)))
   },
 
@@ -127,6 +146,7 @@ export const ATTACKS = {
       [HOSTILE, box],
       [HONEST, await hop.newBox()],
     ])
+
     return second.some((one) => first.some((other) => equalBytes(one, other)))
   },
 
@@ -154,6 +174,7 @@ export const ATTACKS = {
       (_, user) => [idOf(user), Uint8Array.of(user)] as const,
     )
     const out = await (await hopUnderAttack('entry')).mix(cells)
+
     return out.filter(([user], at) => user === at).length > 10
   },
 
@@ -169,10 +190,12 @@ export const ATTACKS = {
     const hop = await hopUnderAttack('entry')
     const known = [101, 102, 103].map((user) => [idOf(user), Uint8Array.of(1)] as const)
     await hop.mix(known)
+
     const out = await hop.mix([
       ...Array.from({ length: 100 }, (_, user) => [idOf(user), Uint8Array.of(0)] as const),
       ...known,
     ])
+
     return out.length > 50 || out.filter(([isKnown]) => isKnown).length < 3
   },
 
@@ -200,6 +223,7 @@ export const ATTACKS = {
     const before = usersOf(network).map(endsOf)
     dropCells(network.living('middle')[0] as SimHop)
     network.run(200)
+
     return usersOf(network).some((user, at) => endsOf(user) !== before[at])
   },
 
@@ -212,8 +236,13 @@ export const ATTACKS = {
     const [victim, ...others] = usersOf(network)
     const before = endsOf(victim)
     network.run(100, () => {
-      if (network.tick % 4 === 0) for (const from of others) network.sendJunk(from, victim)
+      if (network.tick % 4 === 0) {
+        for (const from of others) {
+          network.sendJunk(from, victim)
+        }
+      }
     })
+
     return endsOf(victim) !== before
   },
 
@@ -227,11 +256,18 @@ export const ATTACKS = {
     liar.tamper = (frame) =>
       frame.kind === 'status' ? { ...frame, middles: [accomplice.id] } : frame
     network.run(1)
+
     let steered = 0
     network.onCell = (from, to, _, cell) => {
-      if (from === liar.id && to === accomplice.id && typeof cell?.load === 'object') steered++
+      if (from === liar.id && to === accomplice.id && typeof cell?.load === 'object') {
+        steered++
+      }
     }
-    for (const from of usersAt(network, liar)) network.send(from, usersOf(network)[0])
+
+    for (const from of usersAt(network, liar)) {
+      network.send(from, usersOf(network)[0])
+    }
+
     network.run(10)
     return steered > 0
   },
@@ -245,9 +281,11 @@ export const ATTACKS = {
     const [from, to] = usersOf(network)
     let surplus = 0
     network.onCell = (sender, _, __, cell) => {
-      if (sender === from.id)
+      if (sender === from.id) {
         surplus += Number(cell?.delivery === to.machine.hopAt('delivery')) - 1 / 3
+      }
     }
+
     network.run(300, () => void (network.tick % 3 === 0 && network.send(from, to)))
     return surplus > 8
   },
@@ -257,9 +295,11 @@ export const ATTACKS = {
     const hops: Hop[] = []
     for (const asn of [1, 2, 3, 4, 5, 6, ...Array<number>(50).fill(666)]) {
       const layer = layerFor(hops, asn)
-      if (layer !== undefined)
+      if (layer !== undefined) {
         hops.push({ id: idOf(hops.length), layer, asn, country: '', users: 0 })
+      }
     }
+
     return LAYERS.some(
       (layer) =>
         3 * hopsIn(hops, layer).filter(({ asn }) => asn === 666).length >
@@ -273,6 +313,7 @@ export const ATTACKS = {
     const careful = network.addUser([HONEST])
     const message = network.send(careful, usersOf(network)[0])
     network.run(40)
+
     return message.attempts > 0
   },
 
@@ -284,6 +325,7 @@ export const ATTACKS = {
     const network = new SimNetwork({ seed: 1, users: 24 }).warmUp()
     const message = network.send(network.addUser([], Uint8Array.of(2)), usersOf(network)[0])
     network.run(30)
+
     return message.attempts > 0
   },
 
@@ -299,6 +341,7 @@ export const ATTACKS = {
       nextHops: () => [],
       listDigest: () => new Uint8Array(),
     }
+
     const hop = new HopMachine({ ...ports, layer: 'delivery', layerOf: () => 'middle' })
     const envelope = new Uint8Array(16_384)
     hop.receive({ kind: 'hello', from: HONEST, mailbox: HONEST }, 10)
@@ -307,6 +350,7 @@ export const ATTACKS = {
       { kind: 'opened', tick: 8, content: { kind: 'user', mailbox: HONEST, envelope } },
       10,
     )
+
     return hop
       .receive({ kind: 'wake' }, 11)
       .some((effect) => effect.kind === 'send' && (effect.frame as Cell).box === envelope)
@@ -325,12 +369,15 @@ export const ATTACKS = {
       if (
         frame.kind !== 'cell' ||
         (frame.box as { cell?: SentCell }).cell?.user.machine !== machine
-      )
+      ) {
         return frame
+      }
+
       const count = (passed.get(machine.hopAt('entry')) ?? 0) + 1
       passed.set(machine.hopAt('entry'), count)
       return count <= 2 ? frame : { ...frame, box: new Uint8Array() }
     }
+
     network.run(160)
     return passed.size > 2
   },
@@ -341,6 +388,7 @@ export const ATTACKS = {
     network.run(30)
     const messages = usersOf(network).map((from) => network.send(from, usersOf(network)[0]))
     network.run(40)
+
     return messages.some(({ attempts }) => attempts > 0)
   },
 } satisfies Record<string, () => boolean | Promise<boolean>>

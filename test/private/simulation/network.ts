@@ -107,8 +107,16 @@ export class SimNetwork {
   constructor({ seed, users, hopsOfLayer = 3, misses = 0 }: NetworkSetup) {
     this.random = new Random(seed)
     this.#misses = misses
-    for (const layer of LAYERS) for (let i = 0; i < hopsOfLayer; i++) this.addHop(layer, 0)
-    for (let i = 0; i < users; i++) this.addUser()
+
+    for (const layer of LAYERS) {
+      for (let i = 0; i < hopsOfLayer; i++) {
+        this.addHop(layer, 0)
+      }
+    }
+
+    for (let i = 0; i < users; i++) {
+      this.addUser()
+    }
   }
 
   addHop(layer: Layer, startTick = this.tick): SimHop {
@@ -122,6 +130,7 @@ export class SimNetwork {
       layerOf: (peer) => this.hops.get(peer)?.layer,
       nextHops: () => (next === undefined ? [] : this.living(next).map(({ id }) => id)),
     })
+
     const hop = { id: this.#newId(), layer, asn: 0, country: '', users: 0, machine, startTick }
     this.hops.set(hop.id, hop)
     return hop
@@ -140,6 +149,7 @@ export class SimNetwork {
       isOnline: () => true,
       listDigest: () => list,
     }
+
     const user = { id, machine: new SenderMachine<Item>(ports), known: new Map(), isOffline: false }
     this.users.set(id, user)
     return user
@@ -155,8 +165,11 @@ export class SimNetwork {
    */
   closeHop(hop: SimHop, crashes = false): void {
     hop.endTick = this.tick
-    if (!crashes)
-      for (const user of this.users.values()) this.#dispatch(user, { kind: 'gone', hop: hop.id })
+    if (!crashes) {
+      for (const user of this.users.values()) {
+        this.#dispatch(user, { kind: 'gone', hop: hop.id })
+      }
+    }
   }
 
   /**
@@ -164,13 +177,17 @@ export class SimNetwork {
    * peer's current address.
    */
   send(from: SimUser, to: SimUser): Message {
-    if (!from.known.has(to)) from.known.set(to, to.machine.hopAt('delivery') ?? to.id)
+    if (!from.known.has(to)) {
+      from.known.set(to, to.machine.hopAt('delivery') ?? to.id)
+    }
+
     const message = { from, to, sentAtMs: (this.tick + this.random.unit()) * TICK_MS, attempts: 0 }
     this.messages.push(message)
     this.#items.set(
       message,
       this.#add(from, to, 'message', message, message.sentAtMs + SEND_TICKS * TICK_MS),
     )
+
     return message
   }
 
@@ -190,7 +207,10 @@ export class SimNetwork {
   /** Runs until all online users have been ready for a while. */
   warmUp(): this {
     for (let calm = 0, left = 600; calm < 2 * POLL_TICKS; left--) {
-      if (left === 0) throw new Error('the users did not become ready in time')
+      if (left === 0) {
+        throw new Error('the users did not become ready in time')
+      }
+
       this.#step()
       calm = [...this.users.values()].every(
         ({ machine, isOffline }) => machine.isReady || isOffline,
@@ -198,30 +218,52 @@ export class SimNetwork {
         ? calm + 1
         : 0
     }
+
     return this
   }
 
   #step(): void {
     this.tick++
-    if (this.tick % POLL_TICKS === 0) this.#poll()
-    for (const hop of this.hops.values()) this.#dispatchToHop(hop, { kind: 'wake' })
+
+    if (this.tick % POLL_TICKS === 0) {
+      this.#poll()
+    }
+
+    for (const hop of this.hops.values()) {
+      this.#dispatchToHop(hop, { kind: 'wake' })
+    }
+
     for (const user of this.users.values()) {
-      if (this.random.chance(this.#misses)) continue
+      if (this.random.chance(this.#misses)) {
+        continue
+      }
+
       const before = user.machine.hopAt('delivery')
       this.#dispatch(user, { kind: 'wake' })
-      if (before !== user.machine.hopAt('delivery'))
-        for (const to of user.known.keys()) this.#add(user, to, 'receipt')
+
+      if (before !== user.machine.hopAt('delivery')) {
+        for (const to of user.known.keys()) {
+          this.#add(user, to, 'receipt')
+        }
+      }
     }
   }
 
   #poll(): void {
-    for (const [id, { endTick = this.tick }] of this.hops)
-      if (this.tick - endTick > LISTED_TICKS) this.hops.delete(id)
+    for (const [id, { endTick = this.tick }] of this.hops) {
+      if (this.tick - endTick > LISTED_TICKS) {
+        this.hops.delete(id)
+      }
+    }
+
     const warm = [...this.hops.values()].filter(
       ({ startTick }) => this.tick - startTick >= WARM_UP_TICKS,
     )
     this.#listed = warm.map((hop) => ({ ...hop, users: hop.machine.users }))
-    for (const message of this.#stored.splice(0)) this.#settle(message, 'mailbox')
+
+    for (const message of this.#stored.splice(0)) {
+      this.#settle(message, 'mailbox')
+    }
   }
 
   #add(
@@ -238,24 +280,32 @@ export class SimNetwork {
 
   #settle(message: Message, outcome: NonNullable<Message['outcome']>): void {
     const item = this.#items.get(message)
-    if (item === undefined) return
+    if (item === undefined) {
+      return
+    }
+
     this.#items.delete(message)
     Object.assign(message, { outcome, settledAtMs: this.tick * TICK_MS })
     this.#dispatch(message.from, { kind: 'remove', item })
   }
 
   #dispatch(user: SimUser, input: SenderInput<Item>): void {
-    if (user.isOffline) return
+    if (user.isOffline) {
+      return
+    }
+
     for (const effect of user.machine.receive(input, this.tick * TICK_MS)) {
-      if (effect.kind === 'hello')
+      if (effect.kind === 'hello') {
         this.#dispatchToHop(this.hops.get(effect.to), {
           kind: 'hello',
           from: user.id,
           mailbox: user.id,
         })
-      else if (effect.kind === 'cell') this.#sendCell({ ...effect, user })
-      else if (effect.item.kind === 'message')
+      } else if (effect.kind === 'cell') {
+        this.#sendCell({ ...effect, user })
+      } else if (effect.item.kind === 'message') {
         this.#settle(effect.item.message as Message, 'failed')
+      }
     }
   }
 
@@ -264,14 +314,19 @@ export class SimNetwork {
     const envelope = this.#label({ cell, delivery: user.machine.hopAt('delivery') })
     let content: Payload =
       load === 'loop' ? { kind: 'user', mailbox: user.id, envelope } : { kind: 'cover' }
+
     if (typeof load !== 'string') {
       const mailbox = load.item.to.id
       content =
         load.way === 'user'
           ? { kind: 'user', mailbox, envelope }
           : { kind: 'mailbox', mailbox, put: envelope }
-      if (load.item.kind === 'message') (load.item.message as Message).attempts++
+
+      if (load.item.kind === 'message') {
+        ;(load.item.message as Message).attempts++
+      }
     }
+
     const box = this.#label({
       cell,
       content: { kind: 'forward', to: cell.delivery, box: this.#label({ cell, content }) },
@@ -280,18 +335,22 @@ export class SimNetwork {
   }
 
   #dispatchToHop(hop: SimHop | undefined, input: HopInput): void {
-    if (hop === undefined || hop.endTick !== undefined) return
+    if (hop === undefined || hop.endTick !== undefined) {
+      return
+    }
+
     for (const effect of hop.machine.receive(input, this.tick * TICK_MS)) {
-      if (effect.kind === 'open')
+      if (effect.kind === 'open') {
         this.#dispatchToHop(hop, {
           kind: 'opened',
           tick: effect.cell.tick,
           content: (effect.cell.box as Label).content,
         })
-      else if (effect.kind === 'send')
+      } else if (effect.kind === 'send') {
         this.#carry(hop.id, effect.to, hop.tamper ? hop.tamper(effect.frame) : effect.frame)
-      else if (effect.kind === 'put' && hop.tamper === undefined)
+      } else if (effect.kind === 'put' && hop.tamper === undefined) {
         this.#put((effect.put as Label).cell as SentCell)
+      }
     }
   }
 
@@ -299,40 +358,74 @@ export class SimNetwork {
     this.onPut(cell)
     const message = (cell.load as { item: Item }).item.message as Message
     this.#stored.push(message)
-    if (!message.to.isOffline) this.#receive(message.to, cell, cell.user.machine.hopAt('delivery'))
+
+    if (!message.to.isOffline) {
+      this.#receive(message.to, cell, cell.user.machine.hopAt('delivery'))
+    }
   }
 
   #carry(from: PeerId, to: PeerId, frame: RouteFrame | undefined): void {
     const [hop, user] = [this.hops.get(to), this.users.get(to)]
-    if (frame?.kind === 'end') this.#dispatchToHop(hop, { ...frame, from })
-    if (frame?.kind === 'status' && user !== undefined) this.#dispatch(user, { ...frame, from })
-    if (frame?.kind !== 'cell') return
+    if (frame?.kind === 'end') {
+      this.#dispatchToHop(hop, { ...frame, from })
+    }
+
+    if (frame?.kind === 'status' && user !== undefined) {
+      this.#dispatch(user, { ...frame, from })
+    }
+
+    if (frame?.kind !== 'cell') {
+      return
+    }
+
     const { cell, delivery } = frame.box as Label
     this.onCell(from, to, frame.tick, cell)
-    if (user === undefined || user.isOffline)
+
+    if (user === undefined || user.isOffline) {
       return this.#dispatchToHop(hop, { kind: 'cell', from, cell: frame })
+    }
+
     this.#dispatch(user, {
       kind: 'cell',
       from,
       content: cell === undefined ? 'cover' : cell.load === 'loop' ? cell.tick : 'envelope',
     })
-    if (cell !== undefined) this.#receive(user, cell, delivery)
+
+    if (cell !== undefined) {
+      this.#receive(user, cell, delivery)
+    }
   }
 
   #receive(user: SimUser, { load, user: from }: SentCell, delivery: PeerId | undefined): void {
-    if (typeof load === 'string') return
-    if (delivery !== undefined) user.known.set(from, delivery)
+    if (typeof load === 'string') {
+      return
+    }
+
+    if (delivery !== undefined) {
+      user.known.set(from, delivery)
+    }
+
     const { kind, message } = load.item
-    if (message === undefined) return
-    if (kind === 'receipt') return this.#settle(message, 'relay')
+    if (message === undefined) {
+      return
+    }
+
+    if (kind === 'receipt') {
+      return this.#settle(message, 'relay')
+    }
+
     message.arrivedAtMs ??= this.tick * TICK_MS
-    if (user.known.has(from)) this.#add(user, from, 'receipt', message)
+
+    if (user.known.has(from)) {
+      this.#add(user, from, 'receipt', message)
+    }
   }
 
   #label(parts: Pick<Label, 'cell' | 'content' | 'delivery'>): Label {
     const number = ++this.#labels
     const label = Object.assign(new Label(4), parts)
     label.set([number, number >> 8, number >> 16, number >> 24])
+
     return label
   }
 

@@ -31,7 +31,10 @@ export class Observer {
     this.#network = network
     const next = network.onCell
     network.onCell = (from, to, tick, cell) => {
-      if (!seesCover || typeof cell?.load === 'object') this.#note(from, to, tick, cell)
+      if (!seesCover || typeof cell?.load === 'object') {
+        this.#note(from, to, tick, cell)
+      }
+
       next(from, to, tick, cell)
     }
   }
@@ -51,14 +54,17 @@ export class Observer {
       this.count(tick, from + to) / (this.count(tick, from) || 1)
     const middles = this.#network.living('middle').map(({ id }) => id)
     const chanceOf = ({ entry, middle }: SentCell) => {
-      if (accomplices === 'none')
+      if (accomplices === 'none') {
         return middles.reduce(
           (sum, each) => sum + share(entry, each) * share(each, cell.delivery),
           0,
         )
+      }
+
       const isKnown = accomplices === 'entry and delivery' && entry === cell.entry
       return isKnown ? Number(middle === cell.middle) : share(entry, cell.middle)
     }
+
     return new Map(
       [...(this.#ticks.get(tick)?.sent ?? [])].map(([user, sent]) => [user, chanceOf(sent)]),
     )
@@ -68,15 +74,20 @@ export class Observer {
     const record = this.#ticks.get(tick) ?? { counts: new Map(), sent: new Map() }
     this.#ticks.set(tick, record)
     this.#ticks.delete(tick - MEMORY_TICKS)
+
     const isFirstLink = cell?.user.id === from
     const isBetweenHops = !isFirstLink && this.#network.hops.has(to)
     for (const key of isFirstLink
       ? [from]
       : isBetweenHops
         ? [from, from + to, `>${to}`]
-        : [`>${to}`])
+        : [`>${to}`]) {
       record.counts.set(key, (record.counts.get(key) ?? 0) + 1)
-    if (isFirstLink) record.sent.set(from, cell)
+    }
+
+    if (isFirstLink) {
+      record.sent.set(from, cell)
+    }
   }
 }
 
@@ -101,9 +112,13 @@ export class Suspects {
 
   update(likelihoods: ReadonlyMap<PeerId, number>): void {
     let total = 0
-    for (const [user, chance] of this.#chances) total += chance * (likelihoods.get(user) ?? 0)
-    for (const [user, chance] of this.#chances)
+    for (const [user, chance] of this.#chances) {
+      total += chance * (likelihoods.get(user) ?? 0)
+    }
+
+    for (const [user, chance] of this.#chances) {
       this.#chances.set(user, (chance * (likelihoods.get(user) ?? 0)) / total)
+    }
   }
 }
 
@@ -125,6 +140,7 @@ export class Correlation {
   add(sent: readonly number[], signal: number): void {
     this.#ticks++
     this.#signal += signal
+
     for (let user = 0; user < sent.length; user++) {
       this.#sent[user] = (this.#sent[user] as number) + (sent[user] as number)
       this.#both[user] = (this.#both[user] as number) + (sent[user] as number) * signal
@@ -141,6 +157,7 @@ export class Correlation {
         (this.#both[user] as number) - ((this.#sent[user] as number) * this.#signal) / this.#ticks
       return covariance + draw() * 1e-6 // The noise breaks ties at random.
     })
+
     const own = scores[users.indexOf(sender)] as number
     return scores.filter((score) => score > own).length / (users.length - 1)
   }

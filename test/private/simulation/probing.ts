@@ -30,20 +30,33 @@ function countOf(signal: Signal, messages: number, seed: number): number {
   const [user, contact, ...others] = [...network.users.values()] as [SimUser, SimUser, ...SimUser[]]
   const attackers = others.slice(0, ATTACKERS[signal])
   const probe = () => {
-    for (const [at, from] of attackers.entries())
-      if ((network.tick + at) % 3 === 0)
+    for (const [at, from] of attackers.entries()) {
+      if ((network.tick + at) % 3 === 0) {
         network[signal === 'receipts' ? 'send' : 'sendJunk'](from, user)
+      }
+    }
   }
+
   network.run(20, probe)
+
   let count = 0
-  if (signal === 'mail') network.onPut = () => count++
-  else
+  if (signal === 'mail') {
+    network.onPut = () => count++
+  } else {
     network.onCell = (_, to, __, cell) => {
       const [from, recipient] = [cell?.user as SimUser, network.users.get(to) as SimUser]
-      if (signal === 'receipts') count += Number(from === user && attackers.includes(recipient))
-      else count += Number(recipient === user && attackers.includes(from))
+      if (signal === 'receipts') {
+        count += Number(from === user && attackers.includes(recipient))
+      } else {
+        count += Number(recipient === user && attackers.includes(from))
+      }
     }
-  for (let sent = 0; sent < messages; sent++) network.send(user, contact)
+  }
+
+  for (let sent = 0; sent < messages; sent++) {
+    network.send(user, contact)
+  }
+
   network.run(SEND_TICKS, probe)
   return count
 }
@@ -59,5 +72,6 @@ export function probing(signal: Signal, messages: number, pairs: number, seed: n
     const change = countOf(signal, messages, first) - countOf(signal, 0, first + 1)
     right += (1 + Math.sign(signal === 'mail' ? change : -change)) / 2
   }
+
   return Math.round((100 * right) / pairs)
 }

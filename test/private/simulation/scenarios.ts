@@ -32,7 +32,10 @@ function pairsOf(network: SimNetwork, count: number): [from: SimUser, to: SimUse
  */
 export function dropCells(hop: SimHop): void {
   hop.tamper = (frame) => {
-    if (frame.kind !== 'cell') return frame
+    if (frame.kind !== 'cell') {
+      return frame
+    }
+
     return hop.layer === 'delivery' ? { ...frame, box: new Uint8Array() } : undefined
   }
 }
@@ -50,27 +53,43 @@ export function possibleSenders(
   const network = new SimNetwork(setup).warmUp()
   const everyone = [...network.users.keys()]
   const pairs = pairsOf(network, Math.min(20, setup.users / 2))
-  if (accomplices === 'none')
-    for (const pair of pairs) pair[1] = Object.assign(network.addUser(), { isOffline: true })
+
+  if (accomplices === 'none') {
+    for (const pair of pairs) {
+      pair[1] = Object.assign(network.addUser(), { isOffline: true })
+    }
+  }
+
   const cases = new Map(
     pairs.map(([, to]) => [to, { suspects: new Suspects(everyone), left: [] as number[] }]),
   )
   const events: SentCell[] = []
-  if (accomplices === 'none') network.onPut = (cell) => events.push(cell)
-  else
+
+  if (accomplices === 'none') {
+    network.onPut = (cell) => events.push(cell)
+  } else {
     network.onCell = (_, to, __, cell) =>
       void (cell && messageOf(cell)?.to.id === to && events.push(cell))
+  }
+
   const observer = new Observer(network)
   const most = Math.max(...after)
-  while ([...cases.values()].some(({ left }) => left.length < most))
+  while ([...cases.values()].some(({ left }) => left.length < most)) {
     network.run(1, () => {
       for (const cell of events.splice(0)) {
         const { suspects, left } = cases.get(messageOf(cell)?.to as SimUser) ?? {}
         suspects?.update(observer.likelihoods(cell, accomplices))
         left?.push(suspects?.possibleSenders ?? 0)
       }
-      for (const [from, to] of pairs) if (network.random.chance(1 / 6)) network.send(from, to)
+
+      for (const [from, to] of pairs) {
+        if (network.random.chance(1 / 6)) {
+          network.send(from, to)
+        }
+      }
     })
+  }
+
   return after.map((count) =>
     rounded(mean([...cases.values()].map(({ left }) => left[count - 1] as number))),
   )
@@ -92,22 +111,30 @@ export function correlationAttack(setup: NetworkSetup, messages: number, seesCov
     atRecipient: new Correlation(users.length),
     atHop: new Correlation(users.length),
   }))
-  while (network.messages.length < messages * pairs.length)
+
+  while (network.messages.length < messages * pairs.length) {
     network.run(1, () => {
       const tick = network.tick - 3
       const sent = users.map(({ id }) => observer.count(tick, id))
+
       for (const { from, to, atRecipient, atHop } of pairs) {
         atRecipient.add(sent, observer.count(tick, `>${to.id}`))
         atHop.add(sent, observer.count(tick, `>${to.machine.hopAt('delivery')}`))
-        if (network.random.chance(1 / 4)) network.send(from, to)
+
+        if (network.random.chance(1 / 4)) {
+          network.send(from, to)
+        }
       }
     })
+  }
+
   const result = (which: 'atRecipient' | 'atHop') => {
     const ranks = pairs.map((pair) =>
       pair[which].rankOf(pair.from, users, () => network.random.unit()),
     )
     return { hits: ranks.filter((rank) => rank === 0).length, meanRank: rounded(mean(ranks), 2) }
   }
+
   return { pairs: pairs.length, atRecipient: result('atRecipient'), atHop: result('atHop') }
 }
 
@@ -133,18 +160,33 @@ export function deliveries(
   const network = new SimNetwork(setup).warmUp()
   const { random } = network
   const corrupt = (hop: SimHop) => {
-    if (random.chance(droppers)) dropCells(hop)
+    if (random.chance(droppers)) {
+      dropCells(hop)
+    }
   }
-  for (const hop of network.hops.values()) corrupt(hop)
+
+  for (const hop of network.hops.values()) {
+    corrupt(hop)
+  }
+
   const pairs = pairsOf(network, setup.users)
   network.run(ticks, () => {
-    for (const [from, to] of pairs) if (random.chance(1 / 60)) network.send(from, to)
+    for (const [from, to] of pairs) {
+      if (random.chance(1 / 60)) {
+        network.send(from, to)
+      }
+    }
+
     for (const hop of LAYERS.flatMap((layer) => network.living(layer))) {
-      if (!random.chance(churn)) continue
+      if (!random.chance(churn)) {
+        continue
+      }
+
       network.closeHop(hop, random.chance(0.3))
       corrupt(network.addHop(hop.layer))
     }
   })
+
   network.run(SEND_TICKS + 4)
   const { messages } = network
   const percentiles = (ofMessage: (message: (typeof messages)[0]) => number | undefined) => {
@@ -155,6 +197,7 @@ export function deliveries(
       rounded(times[Math.floor(share * times.length)] ?? Number.NaN),
     )
   }
+
   return {
     sent: messages.length,
     byMailbox: messages.filter(({ outcome }) => outcome === 'mailbox').length,

@@ -27,7 +27,10 @@ interface Decoded {
 }
 
 function accepted<Value>(value: Value | undefined): Value {
-  if (value === undefined) throw new Error('The decoder rejected this frame')
+  if (value === undefined) {
+    throw new Error('The decoder rejected this frame')
+  }
+
   return value
 }
 
@@ -43,8 +46,14 @@ const SOCKETS = {
   },
   documents(bytes: Uint8Array): Decoded {
     const { kind, number, payload } = accepted(parseDocumentFrame(bytes))
-    if (kind === 'read') parseRead(payload)
-    if (kind === 'page') parsePage(payload)
+    if (kind === 'read') {
+      parseRead(payload)
+    }
+
+    if (kind === 'page') {
+      parsePage(payload)
+    }
+
     return { kind, bytes: documentFrame(kind, number, payload) }
   },
   topics(bytes: Uint8Array): Decoded {
@@ -81,10 +90,12 @@ export function recordMessages(): () => RecordedMessage[] {
 
     #record(data: string | ArrayBuffer | Uint8Array): void {
       const socket = /\/v1\/(\w+)/.exec(this.url)?.[1] as RecordedMessage['socket']
-      if (typeof data !== 'string' && socket in SOCKETS)
+      if (typeof data !== 'string' && socket in SOCKETS) {
         seen.push({ socket, base64: Buffer.from(new Uint8Array(data)).toString('base64') })
+      }
     }
   }
+
   vi.stubGlobal('WebSocket', RecordingSocket)
   return () => {
     const longestFirst = seen

@@ -21,7 +21,7 @@ function temporaryFolder(): string {
   return folder
 }
 
-if (process.env.RECORD_RELEASE)
+if (process.env.RECORD_RELEASE) {
   it(`records the archive of ${VERSION}`, async () => {
     const folder = temporaryFolder()
     const recorded = recordMessages()
@@ -33,6 +33,7 @@ if (process.env.RECORD_RELEASE)
       messages: recorded(),
     })
   })
+}
 
 it('has an archive of the current version', () => {
   expect(archivedVersions()).toContain(VERSION)
@@ -49,10 +50,14 @@ describe.each(archivedVersions())('after an upgrade from %s', (version) => {
   it('decodes and encodes the same frames, unless the wire version has changed', () => {
     const { wireVersion, messages } = readArchive(version)
     expect(new Set(messages.map(({ socket }) => socket))).toEqual(new Set(SOCKET_ROUTES))
+
     for (const message of wireVersion === WIRE_VERSION ? messages : []) {
       const frames = decodeMessage(message)
       expect(frames.map(({ kind }) => kind)).toEqual(message.kinds)
-      for (const { kind, bytes, original } of frames) expect(bytes, kind).toEqual(original)
+
+      for (const { kind, bytes, original } of frames) {
+        expect(bytes, kind).toEqual(original)
+      }
     }
   })
 })

@@ -36,8 +36,10 @@ async function startDay(date: Date, folder: string) {
     stateFolder: join(folder, 'edge'),
     vars: { TOKEN_SECRET, FEATURES: '*', AGREEMENT_ROOMS: 'board' },
   })
+
   await edge.advance(date.getTime() - Date.now())
   vi.useFakeTimers({ now: date, toFake: ['Date'], shouldAdvanceTime: true })
+
   const clients: Waypost[] = []
   return {
     async open(userId: string, device: string, options = withAccess({ userId })) {
@@ -47,6 +49,7 @@ async function startDay(date: Date, folder: string) {
         identity,
         directory: join(folder, device),
       })
+
       clients.push(waypost)
       return waypost
     },
@@ -75,6 +78,7 @@ export async function work(folder: string) {
   bobsRoom.channel('chat').on('message', (text) => text)
   await expect.poll(() => room.peers).toHaveLength(1)
   await room.channel('chat').request('Are you there?', { to: room.peers[0]! })
+
   const agreement = await openAgreement(room)
   const { proof } = await agreement.propose('chair', 'ada')
 
@@ -95,6 +99,7 @@ export async function work(folder: string) {
   // The first message starts a ratchet on both sides, and the second one is left in Bob's mailbox.
   await bob.close()
   await ada.channel('mail').send('first', { to: { userId: 'bob' } })
+
   const returned = await day.open('bob', 'bob-laptop')
   const inbox = inboxOf(returned)
   await expect.poll(() => inbox).toEqual(['first'])
@@ -120,6 +125,7 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
   await expect.poll(() => inbox).toEqual(['second'])
   await bob.close()
   await ada.channel('mail').send('third', { to: { userId: 'bob' } })
+
   const laterInbox = inboxOf(await day.open('bob', 'bob-laptop'))
   await expect.poll(() => laterInbox).toEqual(['third'])
   await ada.close()
@@ -128,9 +134,11 @@ export async function expectWorkSurvived(folder: string, facts: Facts): Promise<
   const phone = await day.open('bob', 'bob-phone')
   const notes = await openDocument(phone, facts.notesUrl)
   await expect.poll(() => String(notes.doc.getText('body'))).toBe('Agenda')
+
   const dht = await openDht(phone)
   expect(String((await dht.resolve(facts.adaId, 'minutes')).value)).toBe(facts.cid)
   expect(new TextDecoder().decode(await dht.get(facts.cid))).toBe('Minutes')
+
   const agreement = await openAgreement(await phone.join('board'), { id: facts.agreementId })
   await expect.poll(() => agreement.get('chair')?.value).toBe('ada')
 

@@ -129,6 +129,7 @@ export class Client {
       error: undefined,
       wasCutOff: false,
     }
+
     const settle = (error?: WaypostError) => {
       call.settledAtMs = this.nowMs
       call.error = error
@@ -139,6 +140,7 @@ export class Client {
       )
       this.observer.settled(call)
     }
+
     this.log(what)
     this.observer.started(call)
     start().then(
@@ -151,6 +153,7 @@ export class Client {
         otherwise?.()
       },
     )
+
     return call
   }
 
@@ -166,7 +169,9 @@ export class Client {
 
   #end(): void {
     this.endedAtMs = Math.min(this.endedAtMs, this.nowMs)
-    for (const membership of this.memberships) membership.end()
+    for (const membership of this.memberships) {
+      membership.end()
+    }
   }
 }
 
@@ -196,6 +201,7 @@ export class Membership {
     this.plan = plan
     this.startedAtMs = client.nowMs
     client.memberships.push(this)
+
     const presence = { version: ++client.presenceVersion }
     this.join = client.call(
       `join(${name})`,
@@ -213,7 +219,10 @@ export class Membership {
   updatePresence(): void {
     const version = ++this.client.presenceVersion
     this.client.log(`updatePresence(${version}) in ${this.name}`)
-    if (this.room?.state !== 'closed') this.room?.updatePresence({ version })
+
+    if (this.room?.state !== 'closed') {
+      this.room?.updatePresence({ version })
+    }
   }
 
   leave(): void {
@@ -224,7 +233,10 @@ export class Membership {
   }
 
   end(): void {
-    if (this.endedAtMs !== NEVER) return
+    if (this.endedAtMs !== NEVER) {
+      return
+    }
+
     this.endedAtMs = this.client.nowMs
     this.client.observer.ended(this)
   }
@@ -242,6 +254,7 @@ export class Membership {
     const wasEmpty = isEmpty()
     const target = to ? audience[0]?.client.page.name : 'everyone'
     const what = `${kind} #${number} to ${target} (${this.name}, ${channel}, ${priority})`
+
     // A stream is opened, written and closed, and each step has its own timeout.
     const limitMs = kind === 'stream' ? 3 * DEFAULT_TIMEOUT_MS : (timeoutMs ?? DEFAULT_TIMEOUT_MS)
     const call = client.call(
@@ -252,6 +265,7 @@ export class Membership {
         message.wasRoomEmpty = wasEmpty || isEmpty()
       },
     )
+
     const message: Message = {
       ...plan,
       number,
@@ -261,6 +275,7 @@ export class Membership {
       receivers: new Set(),
       call,
     }
+
     messages.push(message)
   }
 
@@ -269,12 +284,16 @@ export class Membership {
     const channel = (this.room as Room<Presence>).channel<Payload, number>(name)
     const payload = { number, padding: new Uint8Array(bytes) }
     const options = { priority, ...(timeoutMs && { timeoutMs }) }
-    if (to === undefined) await channel.send(payload, options)
-    else if (kind === 'send') await channel.send(payload, { ...options, to })
-    else if (kind === 'request') {
+
+    if (to === undefined) {
+      await channel.send(payload, options)
+    } else if (kind === 'send') {
+      await channel.send(payload, { ...options, to })
+    } else if (kind === 'request') {
       const reply = await channel.request(payload, { ...options, to })
-      if (reply !== number)
+      if (reply !== number) {
         this.client.page.stage.violation('wrong reply', `request #${number} got ${reply}`)
+      }
     } else {
       const writer = (await channel.open({ to })).writable.getWriter()
       await Promise.all([
@@ -287,23 +306,41 @@ export class Membership {
 
   #joined(room: Room<Presence>): void {
     const { observer, page } = this.client
-    if (this.endedAtMs !== NEVER) return
+    if (this.endedAtMs !== NEVER) {
+      return
+    }
+
     this.room = room
     this.joinedAtMs = this.client.nowMs
-    for (const peer of room.peers) observer.peerEvent(this, 'join', peer)
+
+    for (const peer of room.peers) {
+      observer.peerEvent(this, 'join', peer)
+    }
+
     observer.joined(this)
-    for (const event of ['join', 'update', 'leave'] as const)
+
+    for (const event of ['join', 'update', 'leave'] as const) {
       room.on(event, (peer) => observer.peerEvent(this, event, peer))
+    }
+
     room.on('missed', (peer) =>
       peer ? observer.peerEvent(this, 'missed', peer) : observer.missedUnknownSender(this),
     )
     room.on('state', (state, error) => {
       this.client.log(`${this.name} is ${state} ${error?.message ?? ''}`)
-      if (state !== 'closed' || this.endedAtMs !== NEVER) return
+
+      if (state !== 'closed' || this.endedAtMs !== NEVER) {
+        return
+      }
+
       page.stage.violation('gave up', `${this.name} closed at ${page.name}: ${error?.message}`)
     })
-    if (this.plan.listensAfterMs === 0) this.#listen(room)
-    else page.after(this.plan.listensAfterMs, () => this.isOpen && this.#listen(room))
+
+    if (this.plan.listensAfterMs === 0) {
+      this.#listen(room)
+    } else {
+      page.after(this.plan.listensAfterMs, () => this.isOpen && this.#listen(room))
+    }
   }
 
   #listen(room: Room<Presence>): void {
@@ -312,13 +349,16 @@ export class Membership {
       const channel = room.channel<Payload, number>(name)
       channel.on('message', ({ number, padding }, { from }) => {
         const { bytes, workMs } = observer.messages[number] as Message
-        if (padding.length !== bytes)
+        if (padding.length !== bytes) {
           page.stage.violation('corrupted', `#${number} has ${padding.length} bytes`)
+        }
+
         observer.received(this, number, from)
         return workMs === 0
           ? number
           : new Promise<number>((resolve) => page.after(workMs, () => resolve(number)))
       })
+
       channel.on('stream', (stream, { from }) => void this.#read(stream, from))
     }
   }
@@ -328,6 +368,7 @@ export class Membership {
     const reader = stream.readable.getReader()
     const head: number[] = []
     let length = 0
+
     try {
       for (let next = await reader.read(); !next.done; next = await reader.read()) {
         head.push(...next.value.subarray(0, 2))
@@ -337,9 +378,14 @@ export class Membership {
       // If the sender's call for this stream succeeded, the checker will report the stream as lost.
       return this.client.log(`reading a stream fails: ${error}`)
     }
+
     const number = ((head[0] ?? 0) << 8) | (head[1] ?? 0)
-    if (observer.messages[number]?.bytes === length - 2) observer.received(this, number, from)
-    else page.stage.violation('corrupted', `a stream ended at ${page.name} after ${length} bytes`)
+    if (observer.messages[number]?.bytes === length - 2) {
+      observer.received(this, number, from)
+    } else {
+      page.stage.violation('corrupted', `a stream ended at ${page.name} after ${length} bytes`)
+    }
+
     await stream.writable
       .close()
       .catch((error) => this.client.log(`closing a stream fails: ${error}`))

@@ -13,7 +13,10 @@ export const bareWorker = (code: WorkerCode) => ({
     const url = new URL(request.url)
     const [, version, kind, room] = url.pathname.split('/')
     const route = code.routes[`GET /${version}/${kind}${room === undefined ? '' : '/:room'}`]
-    if (route === undefined) throw new Error(`the simulation has no route for ${url.pathname}`)
+    if (route === undefined) {
+      throw new Error(`the simulation has no route for ${url.pathname}`)
+    }
+
     const query = (name: string) => url.searchParams.get(name) ?? undefined
     const variables: Record<string, unknown> = {
       features: [],
@@ -33,6 +36,7 @@ export const bareWorker = (code: WorkerCode) => ({
       set: (name: string, value: unknown) => Object.assign(variables, { [name]: value }),
       json: (body: unknown, status: number) => new Response(JSON.stringify(body), { status }),
     }
+
     return (await code.checkRoute(context, route)) ?? route.handler(context)
   },
 })

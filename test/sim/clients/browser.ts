@@ -38,6 +38,7 @@ class Locks {
           hold().finally(release).then(resolve, reject)
         }
       }
+
       const request = { name, page: currentPage(), isGranted: false, grant, reject }
       signal?.addEventListener('abort', abort)
 
@@ -137,9 +138,11 @@ export class BrowserPage extends Page {
 
     const { locks, channels, disk } = this.profile
     locks.release(({ page }) => page === this)
+
     for (const channel of [...channels].filter(({ page }) => page === this)) {
       channel.close()
     }
+
     for (const connection of [...disk.connections].filter(({ realm }) => realm === this)) {
       connection.close()
     }
@@ -168,6 +171,7 @@ function anySignal(sources: AbortSignal[]): AbortSignal {
     page.signals = page.signals.filter((each) => each.deref()?.aborted === false)
     page.signals.push(new WeakRef(signal))
   }
+
   return signal
 }
 

@@ -62,14 +62,20 @@ export const KEY_SIZES: KeySizes = {
 
 function sourceOf(path: string, sizes: KeySizes): string {
   const source = readFileSync(path, 'utf8')
-  if (!withForwardSlashes(path).endsWith('/crypto/suite.ts')) return source
+  if (!withForwardSlashes(path).endsWith('/crypto/suite.ts')) {
+    return source
+  }
+
   return `${source}\nObject.assign(SIZES, ${JSON.stringify(sizes)})`
 }
 
 function withSwappableState(path: string, sizes: KeySizes): string {
   const source = sourceOf(path, sizes).replace(COLLECTION, 'let $1')
   const variables = [...source.matchAll(VARIABLE)]
-  if (variables.length === 0) return source
+  if (variables.length === 0) {
+    return source
+  }
+
   const each = (statement: (name: string, initial: string) => string) =>
     variables.map(([, name = '', initial = 'undefined']) => statement(name, initial)).join('\n')
   return `${source}
@@ -84,8 +90,10 @@ function withSwappableState(path: string, sizes: KeySizes): string {
 const simulated = (sizes: KeySizes): Plugin => ({
   name: 'simulated',
   setup({ onResolve, onLoad }) {
-    for (const [at, [filter]] of REPLACED.entries())
+    for (const [at, [filter]] of REPLACED.entries()) {
       onResolve({ filter }, () => ({ path: `${at}`, namespace: 'replaced' }))
+    }
+
     onLoad({ filter: /./, namespace: 'replaced' }, ({ path }) => ({
       contents: REPLACED[Number(path)]?.[1] ?? '',
     }))
@@ -125,6 +133,7 @@ export async function compileProduct(entry: string, sizes = KEY_SIZES) {
     logLevel: 'error',
     plugins: [simulated(sizes)],
   })
+
   const code = (outputFiles[0]?.text ?? '')
     .replace(LAZY_IMPORT, 'downloadModule("$2").then(() => $1$2')
     .replace(PRIVATE_FIELD, 'get "$1"() { return this.$1 } $1')

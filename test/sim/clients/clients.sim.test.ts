@@ -9,8 +9,11 @@ async function violationsOf(seeds: readonly number[]): Promise<string[]> {
   const violations: string[] = []
   for (const seed of seeds) {
     const { violation } = await playClients(seed)
-    if (violation !== undefined) violations.push(`seed ${seed}: ${violation.join(': ')}`)
+    if (violation !== undefined) {
+      violations.push(`seed ${seed}: ${violation.join(': ')}`)
+    }
   }
+
   return violations
 }
 
@@ -31,9 +34,15 @@ it('produces the same schedule for the same seed, regardless of earlier runs', a
     const { counts } = await playClients(seed, (line) => lines.push(line))
     return { lines, counts }
   }
+
   const first: object[] = []
-  for (const seed of seedsFrom(1, cases(8, 2))) first.push(await traceOf(seed))
-  for (const seed of seedsFrom(1, cases(8, 2)).reverse())
+  for (const seed of seedsFrom(1, cases(8, 2))) {
+    first.push(await traceOf(seed))
+  }
+
+  for (const seed of seedsFrom(1, cases(8, 2)).reverse()) {
     expect(await traceOf(seed)).toEqual(first[seed - 1])
+  }
+
   expect(first[0]).not.toEqual(first[1])
 })

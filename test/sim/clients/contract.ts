@@ -104,24 +104,32 @@ export class Contract implements Observer {
     const waitedMs = client.page.awakeMs - call.startedAtAwakeMs
     this.#pending.delete(call)
     this.#stage.count(error === undefined ? 'calls resolved' : `calls rejected: ${error.code}`)
+
     // docs/guarantees.md (4): each of a stream's three steps may take one grace period longer while
     // the peer is reconnecting.
     const isExtended =
       what.startsWith('stream') && this.#faults.affected(this.#pages, call.startedAtMs)
-    if (waitedMs > timeoutMs + (isExtended ? 3 * RECONNECT_GRACE_MS : 0) + SLACK_MS)
+    if (waitedMs > timeoutMs + (isExtended ? 3 * RECONNECT_GRACE_MS : 0) + SLACK_MS) {
       broken('late result', `took ${waitedMs} ms, with a timeout of ${timeoutMs} ms`)
-    if (error?.code === 'not-allowed')
+    }
+
+    if (error?.code === 'not-allowed') {
       broken('wrong cause', `rejected on an open edge with ${error.message}`)
-    if (error !== undefined && error.name !== 'WaypostError')
+    }
+
+    if (error !== undefined && error.name !== 'WaypostError') {
       broken('foreign error', `rejected with ${error.stack}`)
+    }
+
     if (
       error?.code === 'timeout' &&
       !what.startsWith('stream') &&
       // docs/guarantees.md (8) allows an early timeout if the error blames a wrong clock.
       !error.message.includes('its clock disagrees') &&
       this.#nowMs - call.startedAtMs < timeoutMs - 2
-    )
+    ) {
       broken('early timeout', `timed out after ${waitedMs} ms instead of ${timeoutMs} ms`)
+    }
   }
 
   // ---- messages ---------------------------------------------------------------------------------
@@ -134,17 +142,30 @@ export class Contract implements Observer {
       this.#stage.violation(rule, `#${number} at ${nameOf(membership)} ${how}`)
     this.#stage.log?.(nameOf(membership), `receives #${number} from ${sender.page.name}`)
     this.#stage.count('deliveries')
-    if (message.receivers.has(client)) broken('duplicate', 'arrived twice')
+
+    if (message.receivers.has(client)) {
+      broken('duplicate', 'arrived twice')
+    }
+
     message.receivers.add(client)
+
     const isForUs =
       message.to === undefined ? client !== sender : message.to.id === client.waypost?.id
-    if (!isForUs || message.from.name !== membership.name || from.id !== sender.waypost?.id)
+    if (!isForUs || message.from.name !== membership.name || from.id !== sender.waypost?.id) {
       broken('misdelivered', 'has the wrong sender, receiver or room')
-    if (message.kind === 'stream') return
+    }
+
+    if (message.kind === 'stream') {
+      return
+    }
+
     const { lastNumbers } = this.#historyOf(membership, sender)
     const lane = `${message.channel} ${message.priority} ${message.from.startedAtMs}`
     const last = lastNumbers.get(lane) ?? -1
-    if (number < last) broken('order', `arrived after #${last}`)
+    if (number < last) {
+      broken('order', `arrived after #${last}`)
+    }
+
     lastNumbers.set(lane, number)
   }
 
@@ -159,10 +180,12 @@ export class Contract implements Observer {
       if (to !== undefined && !this.#closedBeforeDelivery(membership, call)) {
         return ['acknowledged but lost', what]
       }
+
       if (to === undefined && this.#isLostSilently(message, membership)) {
         return ['room-wide message lost silently', what]
       }
     }
+
     return undefined
   }
 
@@ -190,6 +213,7 @@ export class Contract implements Observer {
       this.#historyOf(receiver, from.client).missedAtMs,
       this.#missedUnknownSenderAtMs.get(receiver) ?? 0,
     )
+
     return missedAtMs < startedAtMs && !isUnknownStay && !this.#leftUnlogged(from, call)
   }
 
@@ -221,7 +245,10 @@ export class Contract implements Observer {
    */
   #closedBeforeDelivery({ client, name }: Membership, call: Call): boolean {
     return client.memberships.some(({ name: other, endedAtMs, joinedAtMs, plan }) => {
-      if (other !== name || endedAtMs === NEVER || endedAtMs < call.startedAtMs) return false
+      if (other !== name || endedAtMs === NEVER || endedAtMs < call.startedAtMs) {
+        return false
+      }
+
       const deliverableAtMs = Math.max(call.settledAtMs, joinedAtMs + plan.listensAfterMs)
       return (
         endedAtMs <= deliverableAtMs + PROMPTLY_MS ||
@@ -236,34 +263,48 @@ export class Contract implements Observer {
       const { call, from, to, receivers } = message
       const broken = (rule: string, how: string) =>
         this.#stage.violation(rule, `${call.what} of ${nameOf(from)} ${how}`)
-      if (call.settledAtMs === NEVER) continue
+
+      if (call.settledAtMs === NEVER) {
+        continue
+      }
+
       if (call.error === undefined) {
-        if (this.#wasNeedlesslySlow(message))
+        if (this.#wasNeedlesslySlow(message)) {
           broken('slow without a fault', `took ${call.settledAtMs - call.startedAtMs} ms`)
-        if (to === undefined && call.wasCutOff && !message.wasRoomEmpty)
+        }
+
+        if (to === undefined && call.wasCutOff && !message.wasRoomEmpty) {
           broken(
             'success in a vacuum',
             'resolved although neither the relay nor a member had answered',
           )
-      } else if (call.error.code === 'declined' && receivers.size > 0 && to !== undefined)
+        }
+      } else if (call.error.code === 'declined' && receivers.size > 0 && to !== undefined) {
         broken('declined but delivered', '')
-      else if (!this.#mayFail(message))
+      } else if (!this.#mayFail(message)) {
         broken('needless failure', `rejected with ${call.error.message}`)
+      }
     }
-    for (const { memberships, page } of this.clients.values())
+
+    for (const { memberships, page } of this.clients.values()) {
       for (const { join, plan, client } of memberships) {
-        if (join.error === undefined || client.endedAtMs <= join.settledAtMs) continue
+        if (join.error === undefined || client.endedAtMs <= join.settledAtMs) {
+          continue
+        }
+
         const pages =
           plan.password === undefined ? [page] : [...this.clients.values()].map((each) => each.page)
         if (
           join.error.code === 'wrong-password' ||
           !this.#faults.affected(pages, join.settledAtMs - PROGRESS_MS, join.settledAtMs)
-        )
+        ) {
           this.#stage.violation(
             'needless failure',
             `${join.what} of ${page.name} rejected with ${join.error.message}`,
           )
+        }
       }
+    }
   }
 
   /**
@@ -271,9 +312,12 @@ export class Contract implements Observer {
    * were stuck until a timer fired.
    */
   #wasNeedlesslySlow({ call, from, to, audience: [receiver], workMs }: Message): boolean {
-    if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs)
+    if (to === undefined || receiver === undefined || receiver.endedAtMs <= call.settledAtMs) {
       return false
+    }
+
     const pages = [from.client.page, receiver.client.page] as const
+
     // After a reconnect, or a join that replaces the socket of the previous join, the next message
     // may wait seconds for new keys.
     const hasRejoined = [...from.client.memberships, ...receiver.client.memberships].some(
@@ -283,17 +327,24 @@ export class Contract implements Observer {
       hasRejoined ||
       this.#faults.affected(pages, 0, call.settledAtMs) ||
       pages[0].directCutUntilMs.has(pages[1])
-    )
+    ) {
       return false
+    }
+
     return call.settledAtMs - call.startedAtMs > PROMPTLY_MS + workMs + receiver.plan.listensAfterMs
   }
 
   /** A broadcast may fail only if no member at all could be expected to confirm it. */
   #mayFail(message: Message): boolean {
     const { from, audience, call } = message
-    if (from.endedAtMs <= call.settledAtMs) return true
-    if (audience.length > 0)
+    if (from.endedAtMs <= call.settledAtMs) {
+      return true
+    }
+
+    if (audience.length > 0) {
       return audience.every((membership) => this.#mayFailFor(membership, message))
+    }
+
     // The client may have known of members for which it had not emitted a join event yet.
     const others = [...this.clients.values()].flatMap(({ memberships }) => memberships)
     return others.some(
@@ -309,24 +360,36 @@ export class Contract implements Observer {
         (atMs) =>
           atMs >= startedAtMs - 2 * RECONNECT_GRACE_MS && atMs <= settledAtMs + RECONNECT_GRACE_MS,
       )
+
     // Either side may not yet know that the other has left and rejoined.
     const isNews = ({ name, endedAtMs }: Membership) =>
       name === from.name &&
       endedAtMs <= settledAtMs &&
       (endedAtMs >= startedAtMs - PROMPTLY_MS ||
         this.#faults.affected(pages, endedAtMs, settledAtMs))
-    if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver))
+
+    if (receiver.endedAtMs <= settledAtMs || sawLeave(receiver, from) || sawLeave(from, receiver)) {
       return true
-    if (receiver.client.memberships.some(isNews) || from.client.memberships.some(isNews))
+    }
+
+    if (receiver.client.memberships.some(isNews) || from.client.memberships.some(isNews)) {
       return true
+    }
+
     // A receiver that stays disconnected from this room cannot learn that the sender has joined it.
     // If the two share another room, the receiver eventually replies through that room that it does
     // not know the sender.
     const isUnknownThere =
       (error?.cause === 'not-in-room' || error?.cause === 'not-a-member') &&
       settledAtMs - startedAtMs >= CUT_OFF_STRANGER_WAITS_MS
-    if (isUnknownThere && this.#faults.affected(pages, startedAtMs, settledAtMs)) return true
-    if (error?.code !== 'timeout') return false
+    if (isUnknownThere && this.#faults.affected(pages, startedAtMs, settledAtMs)) {
+      return true
+    }
+
+    if (error?.code !== 'timeout') {
+      return false
+    }
+
     const allowedMs = PROGRESS_MS + workMs
     return (
       timeoutMs < allowedMs || this.#faults.affected(pages, settledAtMs - allowedMs, settledAtMs)
@@ -350,26 +413,43 @@ export class Contract implements Observer {
       `event ${what}: ${peer.state}, presence ${peer.presence.version}`,
     )
     this.#stage.count(`events: ${event}`)
-    if (membership.room?.state === 'closed')
+
+    if (membership.room?.state === 'closed') {
       broken('event grammar', 'came after the room was closed')
-    if (membership.endedAtMs !== NEVER) return
-    if (event === 'missed') {
-      known.missedAtMs = this.#nowMs
-      if (!this.#mayMiss(membership, other))
-        broken('needless missed', 'came although the log covered every fault of both peers')
+    }
+
+    if (membership.endedAtMs !== NEVER) {
       return
     }
-    if ((event === 'join') !== (known.peer === undefined))
+
+    if (event === 'missed') {
+      known.missedAtMs = this.#nowMs
+
+      if (!this.#mayMiss(membership, other)) {
+        broken('needless missed', 'came although the log covered every fault of both peers')
+      }
+
+      return
+    }
+
+    if ((event === 'join') !== (known.peer === undefined)) {
       broken(
         'event grammar',
         known.peer ? 'came for a peer that had joined' : 'came for a peer that was not there',
       )
-    if (event === 'update' && (peer.presence.version ?? 0) < (known.peer?.presence.version ?? 0))
+    }
+
+    if (event === 'update' && (peer.presence.version ?? 0) < (known.peer?.presence.version ?? 0)) {
       broken(
         'presence went back',
         `from ${known.peer?.presence.version} to ${peer.presence.version}`,
       )
-    if (event === 'join') known.joinedAtMs = this.#nowMs
+    }
+
+    if (event === 'join') {
+      known.joinedAtMs = this.#nowMs
+    }
+
     if (
       event === 'join' &&
       peer.presence.version === undefined &&
@@ -377,16 +457,22 @@ export class Contract implements Observer {
     ) {
       broken('listed without presence', 'came before its presence')
     }
-    if (event === 'leave') this.#checkLeave(membership, other, known, broken)
+
+    if (event === 'leave') {
+      this.#checkLeave(membership, other, known, broken)
+    }
+
     const { page } = membership.client
     if (
       this.#nowMs - known.reconnectingSinceMs > RECONNECT_GRACE_MS + SWEEP_MS &&
       !this.#faults.affected([page], known.reconnectingSinceMs)
-    )
+    ) {
       broken(
         'late leave',
         'came when the peer had been reconnecting for longer than the grace period',
       )
+    }
+
     const isReconnecting = event !== 'leave' && peer.state === 'reconnecting'
     known.reconnectingSinceMs = isReconnecting
       ? Math.min(known.reconnectingSinceMs, this.#nowMs)
@@ -408,6 +494,7 @@ export class Contract implements Observer {
         (theirs.endedAtMs >= waitBeganAtMs - CRASH_NOTICED_MS - RECONNECT_GRACE_MS ||
           this.#faults.affected([client.page, other.page], theirs.endedAtMs)),
     )
+
     const hasTimedOut = this.#faults.longOutagesOf(other.page).length > 0
     const hasWaited = startedAtMs <= waitBeganAtMs && this.#isDisturbed(waitBeganAtMs)
 
@@ -422,6 +509,7 @@ export class Contract implements Observer {
       ({ page, endedAtMs }) =>
         page.isDead && endedAtMs + CRASH_NOTICED_MS + RECONNECT_GRACE_MS >= sinceMs,
     )
+
     return hasCrashed || this.#faults.affected(this.#pages, sinceMs)
   }
 
@@ -475,6 +563,7 @@ export class Contract implements Observer {
     const hasLongMessage = this.messages.some(
       ({ from, to, bytes }) => from.client === sender && !to && bytes > LOGGED_BYTES_MAX,
     )
+
     return (
       (hasLeft(sender) || hasLeft(membership.client)) && (hasLongMessage || this.#isDisturbed(0))
     )
@@ -500,6 +589,7 @@ export class Contract implements Observer {
       known.ownLeaves++
       return
     }
+
     if (!other.lastMembership(membership.name)?.isOpen) {
       return
     }
@@ -530,10 +620,17 @@ export class Contract implements Observer {
   ended(membership: Membership): void {
     const { client, name, endedAtMs } = membership
     const withinMs = client.page.isDead ? CRASH_NOTICED_MS + RECONNECT_GRACE_MS : PROMPTLY_MS
-    if (membership.room === undefined) return
+
+    if (membership.room === undefined) {
+      return
+    }
+
     this.#stage.world.after(withinMs, () => {
       // The client crashed while it was closing.
-      if (client.page.isDead !== withinMs > PROMPTLY_MS) return
+      if (client.page.isDead !== withinMs > PROMPTLY_MS) {
+        return
+      }
+
       for (const [observer, view] of this.#views) {
         const known = view.get(client)
         if (
@@ -541,13 +638,17 @@ export class Contract implements Observer {
           observer.name !== name ||
           known?.peer === undefined ||
           known.joinedAtMs >= endedAtMs
-        )
+        ) {
           continue
+        }
+
         if (
           this.#faults.affected([observer.client.page, client.page], endedAtMs) ||
           client.lastMembership(name) !== membership
-        )
+        ) {
           continue
+        }
+
         this.#stage.violation(
           'late leave',
           `${nameOf(observer)} still has ${nameOf(membership)} in ${name}, ${withinMs} ms after it left`,
@@ -561,26 +662,39 @@ export class Contract implements Observer {
    * events.
    */
   checkViews(): void {
-    if (this.#changed.size === 0) return
-    for (const membership of this.#changed) this.#checkView(membership)
+    if (this.#changed.size === 0) {
+      return
+    }
+
+    for (const membership of this.#changed) {
+      this.#checkView(membership)
+    }
+
     this.#changed.clear()
   }
 
   #checkView(membership: Membership): void {
-    if (!membership.isOpen) return
+    if (!membership.isOpen) {
+      return
+    }
+
     const describe = (peer: Peer<Presence>) =>
       `${this.clients.get(peer.id)?.page.name} ${peer.state} ${peer.presence.version}`
     const told = [...(this.#views.get(membership)?.values() ?? [])].flatMap(
       ({ peer }) => peer ?? [],
     )
     const listed = membership.room?.peers ?? []
-    if (told.length === listed.length && told.every((peer) => listed.includes(peer))) return
+    if (told.length === listed.length && told.every((peer) => listed.includes(peer))) {
+      return
+    }
+
     const [byEvents, byList] = [told, listed].map((peers) => peers.map(describe).sort().join(', '))
-    if (byEvents !== byList)
+    if (byEvents !== byList) {
       this.#stage.violation(
         'events disagree with room.peers',
         `at ${nameOf(membership)}, events say [${byEvents}], and the list says [${byList}]`,
       )
+    }
   }
 
   #unmetView(membership: Membership, everyone: readonly Membership[]): Unmet | undefined {
@@ -589,19 +703,29 @@ export class Contract implements Observer {
     const others = everyone.filter(
       (other) => other !== membership && other.name === membership.name,
     )
-    if (membership.room?.state !== 'connected')
+
+    if (membership.room?.state !== 'connected') {
       return ['no recovery', `${where} is ${membership.room?.state}`]
+    }
+
     for (const other of others) {
       const peer = peers.find(({ id }) => id === other.client.waypost?.id)
-      if (peer === undefined) return ['missing peer', `${where} lacks ${nameOf(other)}`]
-      if (peer.state !== 'connected')
+      if (peer === undefined) {
+        return ['missing peer', `${where} lacks ${nameOf(other)}`]
+      }
+
+      if (peer.state !== 'connected') {
         return ['no recovery', `${where} has ${nameOf(other)} as reconnecting`]
-      if (peer.presence.version !== other.room?.presence.version)
+      }
+
+      if (peer.presence.version !== other.room?.presence.version) {
         return [
           'presence diverged',
           `${where} has ${peer.presence.version} for ${nameOf(other)}, not ${other.room?.presence.version}`,
         ]
+      }
     }
+
     return peers.length > others.length
       ? ['ghost', `${where} has ${peers.length} peers instead of ${others.length}`]
       : undefined
@@ -611,21 +735,30 @@ export class Contract implements Observer {
 
   /** Returns the first eventual guarantee that does not hold yet. */
   unmet(): Unmet | undefined {
-    for (const { client, what } of this.#pending)
-      if (!client.page.isDead)
+    for (const { client, what } of this.#pending) {
+      if (!client.page.isDead) {
         return ['unsettled promise', `${what} of ${client.page.name} is still pending`]
+      }
+    }
+
     const open = [...this.clients.values()].flatMap(({ memberships }) =>
       memberships.filter(({ isOpen }) => isOpen),
     )
     for (const membership of open) {
       this.#checkView(membership)
       const unmet = this.#unmetView(membership, open)
-      if (unmet !== undefined) return unmet
+      if (unmet !== undefined) {
+        return unmet
+      }
     }
+
     for (const message of this.messages) {
       const unmet = this.#unmetOf(message)
-      if (unmet !== undefined) return unmet
+      if (unmet !== undefined) {
+        return unmet
+      }
     }
+
     return undefined
   }
 
@@ -640,6 +773,7 @@ export class Contract implements Observer {
       ownLeaves: 0,
       lastNumbers: new Map(),
     }
+
     this.#views.set(membership, view.set(other, known))
     return known
   }

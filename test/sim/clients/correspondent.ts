@@ -16,8 +16,10 @@ export async function openCorrespondent(device: Device, options?: TabOptions) {
       messages.push(message)
     })
     opened.on('receipt', (receipt) => receipts.push(receipt))
+
     return opened
   })
+
   await device.team.advance(5 * SECOND)
 
   return {

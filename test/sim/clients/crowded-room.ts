@@ -74,6 +74,7 @@ export class CrowdedRoom {
       count: (what, amount = 1) => this.#counts.set(what, (this.#counts.get(what) ?? 0) + amount),
       violation: (_rule, what) => this.problems.push(what),
     }
+
     this.#edge = new Edge(this.#stage, product)
   }
 
@@ -97,6 +98,7 @@ export class CrowdedRoom {
     await this.#waitUntil(() => this.#members.every((member) => this.#seesEveryone(member)))
     await this.#waitUntil(() => this.#members.every((member) => this.#hasGreeted(member)))
     await this.#wait(SETTLE_MS)
+
     return this.#perMemberSince(before)
   }
 
@@ -158,6 +160,7 @@ export class CrowdedRoom {
   async cursorHz(): Promise<number> {
     const { page, room } = this.#members.at(-1) as Member
     this.#cursorMoves = 0
+
     for (let atMs = 0; atMs < CURSOR_MS; atMs += CURSOR_INTERVAL_MS) {
       page.after(atMs, () => room?.updatePresence({ x: atMs + 1 }))
     }
@@ -172,6 +175,7 @@ export class CrowdedRoom {
       for (let atMs = 0; atMs < 4_000; atMs += 16) {
         page.after(atMs, () => void room?.channel('moves').send(atMs, { reliable: false }))
       }
+
       page.after(0, () => room?.channel('moves').on('message', () => this.unreliableMessages++))
     }
 
@@ -218,12 +222,14 @@ export class CrowdedRoom {
     this.#pages.push(page)
     this.#members.push(member)
     page.after(0, () => this.#enter(member).catch((error) => this.problems.push(`${error}`)))
+
     return member
   }
 
   async #enter(member: Member): Promise<void> {
     const { name } = member.page
     member.waypost = await this.#product.connect('https://edge.test', { relayOnly: true })
+
     const room = await member.waypost.join<Cursor>('hall', { presence: { name, x: 0 } })
     const { rooms } = this.#product.clientOf(member.waypost) as WaypostClient
     const active = rooms.get(room.name)
@@ -256,6 +262,7 @@ export class CrowdedRoom {
         .send(text)
         .catch((error) => this.problems.push(`${error}`)),
     )
+
     return text
   }
 
@@ -286,8 +293,10 @@ export class CrowdedRoom {
         this.problems.push(`gave up waiting for ${isDone}`)
         break
       }
+
       await this.#wait(waitedMs < 5_000 ? 20 : 500)
     }
+
     return this.#world.nowMs - startMs
   }
 
@@ -324,6 +333,7 @@ export async function measureRoom(size: number, print: (line: string) => void = 
 
   const hz = await room.cursorHz()
   print(`one cursor: ${hz.toFixed(1)} Hz`)
+
   if (size <= 100 && hz < 15) {
     faults.push(`one cursor moves at ${hz} Hz, but the goal is 15`)
   }
@@ -349,9 +359,11 @@ export async function measureOverload(size: number): Promise<LongRunResult> {
   if (room.missedEvents > 0) {
     faults.push(`the members got ${room.missedEvents} missed events`)
   }
+
   if (bytes > 3 * usual.bytes) {
     faults.push(`a member used ${bytes} bytes instead of the usual ${usual.bytes}`)
   }
+
   return { faults, counts: { handshakes, bytes, 'usual bytes': usual.bytes } }
 }
 

@@ -132,6 +132,7 @@ export class Faults {
       (atMs) => atMs >= sinceMs && this.affected([page], atMs, atMs),
     )
     const hasTimedOut = this.longOutagesOf(page).some(({ untilMs }) => untilMs >= sinceMs)
+
     return this.#restartedAtMs >= sinceMs || hasHibernated || hasTimedOut
   }
 
@@ -140,28 +141,37 @@ export class Faults {
     const untilMs = world.nowMs + ms
     log?.(/^(edge|hiber)/.test(fault) ? 'edge' : page.name, `FAULT: ${fault} for ${ms} ms`)
     this.#stage.count(`faults: ${fault}`)
+
     switch (fault) {
       case 'cut':
       case 'half-open cut':
         page.refusedUntilMs = Math.max(page.refusedUntilMs, untilMs)
         page.breakConnections({ page: true, edge: fault === 'cut' })
         return this.#trouble(page, ms, 0)
+
       case 'stall':
       case 'one-way stall':
         this.#stall(page, untilMs, fault === 'stall' ? 'both' : this.#random.pick(['up', 'down']))
         return this.#trouble(page, ms, 0)
+
       case 'offline':
       case 'black hole':
-        if (fault === 'offline') this.#cutDirect(page, this.#pages, untilMs)
+        if (fault === 'offline') {
+          this.#cutDirect(page, this.#pages, untilMs)
+        }
+
         this.#stall(page, untilMs, 'both')
         page.breakConnections({ page: false, edge: false })
         return this.#trouble(page, ms, NOTICE_MS)
+
       case 'delay':
         page.extraLatencyMs = 200 + this.#random.below(1_500)
         world.at(untilMs, () => {
           page.extraLatencyMs = 0
         })
+
         return this.#trouble(page, ms + 2 * page.extraLatencyMs, 0)
+
       case 'direct cut':
         this.healedAtMs = Math.max(this.healedAtMs, untilMs)
         return this.#cutDirect(
@@ -169,28 +179,41 @@ export class Faults {
           this.#pages.filter(() => this.#random.chance(0.7)),
           untilMs,
         )
+
       case 'sleep':
         return this.#sleep(page, ms)
+
       case 'clock jump':
         page.dateErrorMs += this.#random.pick(CLOCK_JUMPS_MS) * this.#random.pick([1, -1])
         return log?.(page.name, `  the date is now wrong by ${page.dateErrorMs} ms`)
+
       case 'hibernation':
         this.#hibernationsAtMs.push(world.nowMs)
         return this.#edge.hibernate()
+
       case 'edge restart':
         this.#restartedAtMs = world.nowMs
         this.#edge.restart(ms)
         return this.#trouble(undefined, ms, 0)
+
       case 'edge freeze':
-        if (this.#edge.realm.isAsleep) return
+        if (this.#edge.realm.isAsleep) {
+          return
+        }
+
         this.#edge.realm.sleep(ms, false)
         return this.#trouble(undefined, ms, 0)
     }
   }
 
   #stall(page: Page, untilMs: number, direction: string): void {
-    if (direction !== 'down') page.upStalledUntilMs = Math.max(page.upStalledUntilMs, untilMs)
-    if (direction !== 'up') page.downStalledUntilMs = Math.max(page.downStalledUntilMs, untilMs)
+    if (direction !== 'down') {
+      page.upStalledUntilMs = Math.max(page.upStalledUntilMs, untilMs)
+    }
+
+    if (direction !== 'up') {
+      page.downStalledUntilMs = Math.max(page.downStalledUntilMs, untilMs)
+    }
   }
 
   #cutDirect(page: Page, others: readonly Page[], untilMs: number): void {
@@ -199,18 +222,26 @@ export class Faults {
       page.directCutUntilMs.set(other, cutUntilMs)
       other.directCutUntilMs.set(page, cutUntilMs)
     }
+
     directPathDisturbed(page)
   }
 
   #sleep(page: Page, ms: number): void {
-    if (page.isAsleep) return
+    if (page.isAsleep) {
+      return
+    }
+
     const [stopsClock, losesSockets] = [this.#random.chance(0.5), this.#random.chance(0.4)]
     this.#stage.log?.(
       page.name,
       `  its monotonic clock ${stopsClock ? 'stops' : 'runs'}, its sockets ${losesSockets ? 'die' : 'survive'}`,
     )
     page.sleep(ms, stopsClock)
-    if (losesSockets) page.breakConnections({ page: false, edge: this.#random.chance(0.5) })
+
+    if (losesSockets) {
+      page.breakConnections({ page: false, edge: this.#random.chance(0.5) })
+    }
+
     directPathDisturbed(page)
     this.#trouble(page, ms, losesSockets ? NOTICE_MS : 0)
   }

@@ -82,6 +82,7 @@ class Table {
         high = middle
       }
     }
+
     return low
   }
 }
@@ -105,11 +106,13 @@ class Transaction {
       disk.bytesRead += rows.reduce((sum, row) => sum + rowBytes(row), 0)
       return rows
     }
+
     const write = (row: Row, mayOverwrite: boolean) =>
       this.#request(() => {
         if (disk.isFull) {
           throw new DOMException('The disk is full.', 'QuotaExceededError')
         }
+
         table.write(row, mayOverwrite)
       })
 
@@ -137,6 +140,7 @@ class Transaction {
   #run(isWrite: boolean): void {
     const { table, isLost } = this.#connection
     const rowsBefore = isWrite ? [...table.rows] : table.rows
+
     if (isLost) {
       this.error = new DOMException('The connection to the database was lost.', 'UnknownError')
     }
@@ -189,6 +193,7 @@ class DatabaseConnection {
     if (!this.disk.connections.has(this)) {
       throw new DOMException('The database connection is closing.', 'InvalidStateError')
     }
+
     return new Transaction(this, mode)
   }
 
@@ -230,6 +235,7 @@ export class Disk {
           this.#tables.delete(name)
           request.error = new DOMException('The upgrade was aborted.', 'AbortError')
         }
+
         request.transaction = { abort }
         request.onupgradeneeded?.({ oldVersion: 0 })
       }
@@ -242,6 +248,7 @@ export class Disk {
         connection.realm.after(0, () => connection.onversionchange?.())
       }
     }
+
     return this.#request(() => this.#tables.delete(name))
   }
 
@@ -266,6 +273,7 @@ export class Disk {
       run(request)
       request[request.error ? 'onerror' : 'onsuccess']?.()
     })
+
     return request
   }
 }

@@ -36,6 +36,7 @@ describe('a link', () => {
     } else {
       scene.crash(bob)
     }
+
     await scene.wait(400_000)
 
     expect(createdPeerConnections(ada.page) - created).toBe(0)
@@ -54,6 +55,7 @@ describe('a link', () => {
       await scene.run(guest, () => guest.room.close())
       await scene.run(host, () => host.room.close())
     }
+
     expect.soft([...vias]).toEqual(['direct'])
     expect.soft(openPeerConnections(ada.page).length).toBe(CONNECTIONS_MAX)
 
@@ -112,6 +114,7 @@ describe('a link', () => {
         room.channel('chat').on('message', (text) => void received.push(text))
       })
     })
+
     await scene.wait(DEPARTED_GRACE_MS - 2_000)
     await scene.run(bob, () => bob.room.channel('chat').send('once', { to: ada.waypost.id }))
 
@@ -122,6 +125,7 @@ describe('a link', () => {
   it('is replaced by one on which an accepted file resumes', async () => {
     const [ada, bob] = await scene.pair()
     const size = 500_000
+
     // A real Blob would be read outside virtual time.
     const file = Object.assign(new Blob([new Uint8Array(size)]), {
       slice: (start = 0, end = size) => ({
@@ -140,6 +144,7 @@ describe('a link', () => {
         receiving = offer.accept({ onProgress })
       }),
     )
+
     await scene.run(ada, () => {
       sending = ada.room.channel('data').sendFile(file, { to: bob.waypost.id })
     })
@@ -162,6 +167,7 @@ describe('idle links', () => {
       await scene.wait(60_000)
       Object.assign(ada.page, { directMessages: 0, firedTimers: 0 })
       await scene.wait(5 * 60_000)
+
       return { messages: ada.page.directMessages / 5, timers: ada.page.firedTimers / 5 }
     }
 
@@ -169,6 +175,7 @@ describe('idle links', () => {
     for (let joined = 0; joined < 5; joined++) {
       await scene.join(await scene.connect())
     }
+
     const withPeers = await perMinute()
 
     expect(ada.room.peers.map(({ via }) => via)).toEqual(Array(5).fill('direct'))

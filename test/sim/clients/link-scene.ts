@@ -73,6 +73,7 @@ export class LinkScene<Exports = unknown> implements Stage {
     const ada = await this.join(await this.connect())
     const bob = await this.join(await this.connect())
     await this.wait(5_000)
+
     return [ada, bob]
   }
 
@@ -96,6 +97,7 @@ export class LinkScene<Exports = unknown> implements Stage {
     if (outcome?.status !== 'fulfilled') {
       throw outcome?.reason ?? new Error(`${code} did not settle`)
     }
+
     return outcome.value
   }
 

@@ -24,9 +24,14 @@ export class Pipe {
   }
 
   send(latencyMs: number, arrive: () => void): void {
-    if (this.#isBroken) return
+    if (this.#isBroken) {
+      return
+    }
+
     const atMs = this.#world.nowMs + latencyMs
-    if (this.#queue.push({ atMs, arrive }) === 1) this.#world.at(atMs, this.#pump)
+    if (this.#queue.push({ atMs, arrive }) === 1) {
+      this.#world.at(atMs, this.#pump)
+    }
   }
 
   /** Discards the data in flight, and everything sent later. */
@@ -36,11 +41,21 @@ export class Pipe {
   }
 
   readonly #pump = (): void => {
-    if (this.#isBroken) return
+    if (this.#isBroken) {
+      return
+    }
+
     const untilMs = this.#blockedUntilMs()
-    if (untilMs > this.#world.nowMs) return void this.#world.at(untilMs, this.#pump)
+    if (untilMs > this.#world.nowMs) {
+      this.#world.at(untilMs, this.#pump)
+      return
+    }
+
     const first = this.#queue.shift()
-    if (this.#queue[0] !== undefined) this.#world.at(this.#queue[0].atMs, this.#pump)
+    if (this.#queue[0] !== undefined) {
+      this.#world.at(this.#queue[0].atMs, this.#pump)
+    }
+
     first?.arrive()
   }
 }
@@ -115,7 +130,9 @@ export class Page extends Realm {
 
   /** Breaks all connections to the edge. `noticedBy` selects which sides are notified. */
   breakConnections(noticedBy: { readonly page: boolean; readonly edge: boolean }): void {
-    for (const connection of [...this.connections]) connection.break(noticedBy)
+    for (const connection of [...this.connections]) {
+      connection.break(noticedBy)
+    }
   }
 }
 
@@ -133,6 +150,7 @@ export class Connection {
     const page = currentRealm() as Page
     const { world } = page.stage
     const edge = page.edge.realm
+
     // When a page wakes up, either its timers or its socket events may run first.
     const wakeDelayMs = page.random.below(5)
     this.page = page
@@ -144,8 +162,10 @@ export class Connection {
     )
     page.connections.add(this)
     page.edge.connections.add(this)
-    if (world.nowMs < Math.max(page.refusedUntilMs, page.edge.downUntilMs))
+
+    if (world.nowMs < Math.max(page.refusedUntilMs, page.edge.downUntilMs)) {
       this.break({ page: true, edge: false })
+    }
   }
 
   toEdge(arrive: () => void, bytes = 0): void {
@@ -166,8 +186,14 @@ export class Connection {
     this.end()
     this.#up.break()
     this.#down.break()
-    if (noticedBy.page) this.page.after(this.page.latencyMs(), this.#brokeAtPage)
-    if (noticedBy.edge) this.#edge.after(this.page.latencyMs(), () => this.brokeAtEdge())
+
+    if (noticedBy.page) {
+      this.page.after(this.page.latencyMs(), this.#brokeAtPage)
+    }
+
+    if (noticedBy.edge) {
+      this.#edge.after(this.page.latencyMs(), () => this.brokeAtEdge())
+    }
   }
 
   end(): void {
@@ -226,6 +252,7 @@ export class FakeWebSocket {
     const { page } = connection
     this.#connection = connection
     this.#path = url.pathname.slice(0, 40)
+
     if (subprotocols === undefined) {
       // A socket without subprotocols is the client's probe for blocked WebSockets. It always
       // succeeds, since tunnels are not simulated.
@@ -233,6 +260,7 @@ export class FakeWebSocket {
       page.after(0, () => this.onmessage?.({ data: '' }))
       return
     }
+
     this.#log('opens')
     const headers = { Upgrade: 'websocket', 'Sec-WebSocket-Protocol': subprotocols.join(', ') }
     let isBroken = false
@@ -244,16 +272,27 @@ export class FakeWebSocket {
       const { webSocket } = await page.askEdge(
         new FakeRequest(url.href.replace('ws', 'http'), { headers }),
       )
-      if (webSocket === undefined) return connection.break({ page: true, edge: false })
+      if (webSocket === undefined) {
+        return connection.break({ page: true, edge: false })
+      }
+
       this.#accepted(webSocket as ServerSocket)
-      if (isBroken) this.#server?.broke()
+
+      if (isBroken) {
+        this.#server?.broke()
+      }
     })
   }
 
   send(data: string | Uint8Array): void {
-    if (this.readyState === CONNECTING)
+    if (this.readyState === CONNECTING) {
       throw new DOMException('Still in CONNECTING state', 'InvalidStateError')
-    if (this.readyState !== OPEN) return
+    }
+
+    if (this.readyState !== OPEN) {
+      return
+    }
+
     const message = typeof data === 'string' ? data : data.slice().buffer
     if (message === KEEP_ALIVE_PING) {
       return this.#connection.toEdge(() => this.#server?.pinged())
@@ -264,13 +303,20 @@ export class FakeWebSocket {
   }
 
   close(code = 1005, reason = ''): void {
-    if (this.readyState >= CLOSING) return
+    if (this.readyState >= CLOSING) {
+      return
+    }
+
     const connection = this.#connection
     const wasOpen = this.readyState === OPEN
     this.#log(`is closed by the page with ${code}`)
     this.readyState = CLOSING
     connection.page.connections.delete(connection)
-    if (wasOpen) return connection.toEdge(() => this.#server?.closedByClient(code, reason))
+
+    if (wasOpen) {
+      return connection.toEdge(() => this.#server?.closedByClient(code, reason))
+    }
+
     // The upgrade request may already be in flight. In that case the edge accepts it, and then
     // finds that the connection was reset.
     connection.toEdge(() => connection.break({ page: false, edge: true }))
@@ -281,11 +327,15 @@ export class FakeWebSocket {
     const connection = this.#connection
     this.#server = server
     connection.toPage(() => {
-      if (this.readyState !== CONNECTING) return
+      if (this.readyState !== CONNECTING) {
+        return
+      }
+
       this.readyState = OPEN
       this.#log('is open')
       this.onopen?.()
     })
+
     server.attach({
       message: (data) =>
         connection.toPage(
@@ -294,7 +344,10 @@ export class FakeWebSocket {
         ),
       close: (code, reason) =>
         connection.toPage(() => {
-          if (this.readyState === OPEN) connection.toEdge(() => server.closedByClient(code, reason))
+          if (this.readyState === OPEN) {
+            connection.toEdge(() => server.closedByClient(code, reason))
+          }
+
           connection.end()
           this.#closed(code, reason)
         }),
@@ -302,8 +355,14 @@ export class FakeWebSocket {
   }
 
   #closed(code: number, reason: string): void {
-    if (this.readyState === CLOSED) return
-    if (this.readyState !== CLOSING) this.#log(`closed with ${code} ${reason.slice(0, 30)}`)
+    if (this.readyState === CLOSED) {
+      return
+    }
+
+    if (this.readyState !== CLOSING) {
+      this.#log(`closed with ${code} ${reason.slice(0, 30)}`)
+    }
+
     this.readyState = CLOSED
     this.onclose?.({ code, reason })
   }

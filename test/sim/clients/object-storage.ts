@@ -9,12 +9,15 @@ export function copyValue(value: unknown): unknown {
   if (typeof value !== 'object' || value === null) {
     return value
   }
+
   if (value instanceof Uint8Array) {
     return value.slice()
   }
+
   if (Array.isArray(value)) {
     return value.map(copyValue)
   }
+
   if (value.constructor !== Object) {
     return structuredClone(value)
   }
@@ -23,6 +26,7 @@ export function copyValue(value: unknown): unknown {
   for (const key in copy) {
     copy[key] = copyValue(copy[key])
   }
+
   return copy
 }
 
@@ -59,6 +63,7 @@ export class ObjectStorage {
         .filter((key) => key.startsWith(prefix) && key >= start && key > startAfter && key < end)
         .sort()
       const ordered = page.reverse ? keys.reverse() : keys
+
       return ordered.slice(0, page.limit).map((key) => [key, this.kv.get(key)])
     },
   }
@@ -74,6 +79,7 @@ export class ObjectStorage {
         .columns()
         .map(({ name }) => name)
       const named = rows.map((row) => Object.fromEntries(names.map((name, at) => [name, row[at]])))
+
       return Object.assign(cursor(named), { raw: () => cursor(rows), rowsWritten })
     },
   }
@@ -90,6 +96,7 @@ export class ObjectStorage {
         bytes += value instanceof ArrayBuffer ? value.byteLength : `${value ?? ''}`.length
       }
     }
+
     return bytes
   }
 
@@ -125,6 +132,7 @@ export class ObjectStorage {
       value instanceof ArrayBuffer ? new Uint8Array(value) : (value ?? null),
     )
     const rows = this.#prepare(query).all(...(bound as SQLInputValue[])) as unknown as unknown[][]
+
     return rows.map((row) =>
       row.map((value) => (value instanceof Uint8Array ? value.buffer : value)),
     )
@@ -139,6 +147,7 @@ export class ObjectStorage {
       statement.setReturnArrays(true)
       this.#statements.set(query, statement)
     }
+
     return statement
   }
 }

@@ -20,7 +20,10 @@ const realm = () => currentRealm() as Realm
  */
 function delayed<Result>(result: Promise<Result>): Promise<Result> {
   const here = realm()
-  if (here.cryptoMs === 0) return result
+  if (here.cryptoMs === 0) {
+    return result
+  }
+
   return new Promise((resolve) =>
     here.after(here.random.below(here.cryptoMs + 1), () => resolve(result)),
   )
@@ -136,6 +139,7 @@ const subtle = {
     if (opened === undefined) {
       throw new DOMException('The data could not be decrypted.', 'OperationError')
     }
+
     return opened.buffer
   },
 }
@@ -150,11 +154,15 @@ function randomUUID(): string {
 
 function downloadModule(name: string): Promise<void> {
   const here = realm()
-  if (here.downloadMs === 0) return Promise.resolve()
+  if (here.downloadMs === 0) {
+    return Promise.resolve()
+  }
+
   const download =
     here.downloads.get(name) ??
     new Promise<void>((resolve) => here.after(here.random.below(here.downloadMs), resolve))
   here.downloads.set(name, download)
+
   return download
 }
 
@@ -166,6 +174,7 @@ function timeoutSignal(ms: number): AbortSignal {
       ms,
     )
     .unref()
+
   return controller.signal
 }
 

@@ -62,6 +62,7 @@ export class ModuleVariables {
 
     this.#pageModules.forEach((state, at) => {
       this.#loaded[at] = state.save()
+
       const saved = values[at]
       if (saved === undefined) {
         state.reset()
@@ -69,6 +70,7 @@ export class ModuleVariables {
         state.restore(saved)
       }
     })
+
     this.#loaded = values
   }
 }
@@ -168,13 +170,22 @@ export class Realm {
    * and never from another realm.
    */
   run(code: () => void): void {
-    if (this.isDead) return
+    if (this.isDead) {
+      return
+    }
+
     if (this.#suspended !== undefined) {
       this.#suspended.push(code)
       return
     }
-    if (this.isAsleep) return void this.stage.world.at(this.wakesAtMs + 2, () => this.run(code))
+
+    if (this.isAsleep) {
+      this.stage.world.at(this.wakesAtMs + 2, () => this.run(code))
+      return
+    }
+
     this.#enter()
+
     try {
       code()
     } catch (error) {
@@ -193,6 +204,7 @@ export class Realm {
     this.listeners = []
     this.#saved = []
     this.#suspended = undefined
+
     for (const timer of this.timers) {
       timer.clear()
     }
@@ -213,7 +225,11 @@ export class Realm {
       delayMs >= 1 && delayMs < 2 ** 31 ? Math.trunc(delayMs) : 1,
       repeats,
     )
-    if (this.stage.log) timer.origin = new Error().stack?.split('\n').slice(3, 7).join('')
+
+    if (this.stage.log) {
+      timer.origin = new Error().stack?.split('\n').slice(3, 7).join('')
+    }
+
     this.timers.add(timer)
     this.#arm(timer, this.stage.world.nowMs + timer.delayMs + this.timerLagMs)
     return timer
@@ -226,8 +242,13 @@ export class Realm {
   sleep(ms: number, stopsClock: boolean): void {
     this.wakesAtMs = this.stage.world.nowMs + ms
     this.#sleptMs += ms
-    if (!stopsClock) return
+
+    if (!stopsClock) {
+      return
+    }
+
     this.#monotonicOriginMs += ms
+
     for (const timer of this.timers) {
       timer.scheduled?.cancel()
       this.#arm(timer, (timer.scheduled?.atMs ?? 0) + ms)
@@ -249,9 +270,11 @@ export class Realm {
     }
 
     this.#suspended = undefined
+
     for (const timer of this.timers) {
       this.#arm(timer, timer.scheduled?.atMs ?? 0)
     }
+
     for (const event of events) {
       this.after(0, event)
     }
@@ -259,9 +282,16 @@ export class Realm {
 
   #arm(timer: Timer, atMs: number): void {
     timer.scheduled = this.stage.world.at(atMs, () => {
-      if (this.isAsleep) return this.#arm(timer, this.wakesAtMs + 2)
-      if (timer.repeats && !this.isDead) this.#arm(timer, this.stage.world.nowMs + timer.delayMs)
-      else this.timers.delete(timer)
+      if (this.isAsleep) {
+        return this.#arm(timer, this.wakesAtMs + 2)
+      }
+
+      if (timer.repeats && !this.isDead) {
+        this.#arm(timer, this.stage.world.nowMs + timer.delayMs)
+      } else {
+        this.timers.delete(timer)
+      }
+
       this.firedTimers++
       this.run(timer.ring)
     })
@@ -274,7 +304,8 @@ export class Realm {
   }
 
   #checkProgress(): void {
-    if (++clockReadings > CLOCK_READINGS_MAX)
+    if (++clockReadings > CLOCK_READINGS_MAX) {
       throw new Error('the page is frozen in an endless loop')
+    }
   }
 }

@@ -32,6 +32,7 @@ function scene() {
     count: () => {},
     violation: (_rule, what) => expect.fail(what),
   }
+
   const edge = new Edge(stage, product)
 
   function join(name: string, options = {}): Client {
@@ -70,8 +71,10 @@ it('a client that loses its first welcome is told that it has missed messages', 
       bob.page.intercept = undefined
       bob.page.downStalledUntilMs = world.nowMs + 4_000
     }
+
     return forward()
   }
+
   await wait(1_000)
   sayAndLeave(ada, 'hello')
   await wait(2_900)

@@ -122,6 +122,7 @@ function drawFaultMs(random: Random): number {
     [20_000, 36_000],
     [36_000, 70_000],
   ] as const)
+
   return minMs + random.below(maxMs - minMs)
 }
 
@@ -157,6 +158,7 @@ export class Schedule implements Stage {
         print(`${(world.passedMs / 1_000).toFixed(3).padStart(8)}  ${who.padEnd(5)} ${what}`))
     this.#product = product
     this.#random = world.random('schedule')
+
     const isLight = seed > FULL_SEEDS && seed % FULL_EVERY !== 0
     this.#setting = isLight ? drawLightSetting(this.#random) : drawSetting(this.#random)
     resetPeerConnections()
@@ -186,28 +188,50 @@ export class Schedule implements Stage {
     const { size, isLarge, faultCount, lingers } = this.#setting
     this.log?.('', `seed ${world.seed}: ${JSON.stringify(this.#setting)}`)
     this.count(isLarge ? 'schedules with large rooms' : 'schedules with small rooms')
-    for (let made = 0; made < size; made++)
+
+    for (let made = 0; made < size; made++) {
       this.#plan(this.#random.below(600), () => this.#addClient())
+    }
+
     let atMs = this.#random.pick([0, 1_500, 1_500, 4_000])
     this.#planActions(atMs, 2_000, 6)
-    for (let planned = 0; planned < faultCount; planned++)
+
+    for (let planned = 0; planned < faultCount; planned++) {
       atMs = this.#planFault(atMs + this.#random.below(2_500))
+    }
+
     this.#planVisitors(atMs)
-    do await this.#run(this.#busyUntilMs - world.nowMs)
-    while (this.#busyUntilMs > world.nowMs && this.#violation === undefined)
+
+    do {
+      await this.#run(this.#busyUntilMs - world.nowMs)
+    } while (this.#busyUntilMs > world.nowMs && this.#violation === undefined)
+
     await this.#converge()
-    if (lingers) await this.#run(RECONNECT_GRACE_MS + 10_000)
-    for (const client of this.#clients) client.page.after(0, () => this.#probe(client))
+
+    if (lingers) {
+      await this.#run(RECONNECT_GRACE_MS + 10_000)
+    }
+
+    for (const client of this.#clients) {
+      client.page.after(0, () => this.#probe(client))
+    }
+
     await this.#converge()
-    if (this.#violation === undefined) this.#contract.checkOutcomes()
+
+    if (this.#violation === undefined) {
+      this.#contract.checkOutcomes()
+    }
+
     await this.#awaitRelease()
     await this.#closeAll()
     await flushPromises() // Node reports unhandled rejections only now.
+
     const counts = {
       ...this.#counts,
       'simulated events': world.ran,
       'simulated seconds': Math.round(world.passedMs / 1_000),
     }
+
     return { violation: this.#violation, counts }
   }
 
@@ -224,11 +248,14 @@ export class Schedule implements Stage {
     count: number,
     favourite?: () => Client | undefined,
   ): void {
-    for (let planned = 0; planned < count; planned++)
+    for (let planned = 0; planned < count; planned++) {
       this.#plan(Math.max(0, fromMs + this.#random.below(overMs)), () => {
         const client = (this.#random.chance(0.4) && favourite?.()) || this.#someClient()
-        if (client !== undefined && !client.page.isAsleep) client.page.run(() => this.#act(client))
+        if (client !== undefined && !client.page.isAsleep) {
+          client.page.run(() => this.#act(client))
+        }
       })
+    }
   }
 
   /**
@@ -242,11 +269,15 @@ export class Schedule implements Stage {
     let victim: Client | undefined
     this.#plan(atMs, () => {
       victim = this.#someClient()
-      if (victim !== undefined) this.#faults.inject(fault, victim.page, ms)
+      if (victim !== undefined) {
+        this.#faults.inject(fault, victim.page, ms)
+      }
     })
+
     this.#planActions(atMs - 100, 200, 2, () => victim)
     this.#planActions(atMs, ms, ms > 10_000 ? 8 : 3, () => victim)
     this.#planActions(atMs + ms, Math.min(ms, 5_000) + 500, 3, () => victim)
+
     return atMs + (random.chance(0.33) ? random.below(ms) : ms)
   }
 
@@ -261,6 +292,7 @@ export class Schedule implements Stage {
     this.count('schedules that cross the size of ten')
     const joinAtMs = random.below(withinMs + 1)
     const leaveAtMs = joinAtMs + 2_000 + random.below(withinMs - joinAtMs + 2_000)
+
     for (let planned = 0; planned < visitors; planned++) {
       this.#plan(joinAtMs + random.below(1_000), () => this.#addClient())
       this.#plan(leaveAtMs + random.below(1_000), () => {
@@ -287,8 +319,11 @@ export class Schedule implements Stage {
     const client = new Client(page, this.#contract)
     const relayOnly = !random.chance(directShare)
     Object.assign(page, { cryptoMs, downloadMs })
-    if (hasWrongDates)
+
+    if (hasWrongDates) {
       page.dateErrorMs = random.pick([0, 20_000, 600_000, 86_400_000]) * random.pick([1, -1])
+    }
+
     this.#pages.push(page)
     this.#clients.push(client)
     page.run(async () => {
@@ -297,14 +332,23 @@ export class Schedule implements Stage {
       )
       client.waypost = await this.#product.connect('https://edge.test', { relayOnly })
       this.#contract.clients.set(client.waypost.id, client)
-      for (const name of rooms) this.#join(client, name)
-      for (const workload of this.#workloads) workload.connected(client)
+
+      for (const name of rooms) {
+        this.#join(client, name)
+      }
+
+      for (const workload of this.#workloads) {
+        workload.connected(client)
+      }
     })
   }
 
   #join(client: Client, name: string): void {
     const { password, hasLateListeners } = this.#setting
-    if (!client.isRunning || client.lastMembership(name)?.endedAtMs === NEVER) return
+    if (!client.isRunning || client.lastMembership(name)?.endedAtMs === NEVER) {
+      return
+    }
+
     const listensAfterMs = hasLateListeners ? this.#random.below(4_000) : 0
     new Membership(client, {
       name,
@@ -317,11 +361,23 @@ export class Schedule implements Stage {
     const random = this.#random
     const name = random.pick(this.#setting.rooms)
     const membership = client.lastMembership(name)
-    if (random.chance(this.#setting.churnShare)) return this.#churn(client, membership)
-    if (this.#workloads.length > 0 && random.chance(0.6))
+
+    if (random.chance(this.#setting.churnShare)) {
+      return this.#churn(client, membership)
+    }
+
+    if (this.#workloads.length > 0 && random.chance(0.6)) {
       return random.pick(this.#workloads).act(client)
-    if (!membership?.isOpen) return this.#join(client, name)
-    if (random.chance(0.2)) return membership.updatePresence()
+    }
+
+    if (!membership?.isOpen) {
+      return this.#join(client, name)
+    }
+
+    if (random.chance(0.2)) {
+      return membership.updatePresence()
+    }
+
     // Consecutive messages test ordering. A flood sends more messages than a receiver buffers while
     // it has no listener.
     const isFlood = this.#setting.hasLateListeners && !this.#setting.isLarge && random.chance(0.02)
@@ -329,8 +385,9 @@ export class Schedule implements Stage {
       channel: random.pick(CHANNELS),
       priority: random.chance(0.9) ? 'normal' : 'high',
     } as const
-    if (isFlood)
-      for (let sent = 0; sent < 130; sent++)
+
+    if (isFlood) {
+      for (let sent = 0; sent < 130; sent++) {
         membership.send({
           ...this.#drawMessage(membership),
           ...lane,
@@ -339,9 +396,12 @@ export class Schedule implements Stage {
           bytes: 0,
           workMs: 0,
         })
-    else
-      for (let left = random.pick([1, 1, 2, 3]); left > 0; left--)
+      }
+    } else {
+      for (let left = random.pick([1, 1, 2, 3]); left > 0; left--) {
         membership.send({ ...this.#drawMessage(membership), ...lane })
+      }
+    }
   }
 
   #drawMessage(membership: Membership): MessagePlan {
@@ -350,6 +410,7 @@ export class Schedule implements Stage {
     const to = peers.length > 0 && random.chance(0.6) ? random.pick(peers) : undefined
     const kind =
       to === undefined || random.chance(0.6) ? 'send' : random.chance(0.85) ? 'request' : 'stream'
+
     return {
       kind,
       to,
@@ -366,16 +427,31 @@ export class Schedule implements Stage {
     const { page } = client
     const event = random.pick(['rejoin', 'rejoin', 'leave', 'close', 'crash', 'arrive'] as const)
     this.count(`churn: ${event}`)
+
     if (event === 'rejoin' || event === 'leave') {
-      if (!membership?.isOpen) return
+      if (!membership?.isOpen) {
+        return
+      }
+
       membership.leave()
-      if (event === 'leave') return
-      if (random.chance(0.3)) return this.#join(client, membership.name)
+
+      if (event === 'leave') {
+        return
+      }
+
+      if (random.chance(0.3)) {
+        return this.#join(client, membership.name)
+      }
+
       return this.#plan(random.below(3_000), () =>
         page.run(() => this.#join(client, membership.name)),
       )
     }
-    if (event === 'close') client.close()
+
+    if (event === 'close') {
+      client.close()
+    }
+
     if (event === 'crash') {
       const isNoticed = random.chance(0.7)
       client.log(`CRASHES, and its sockets ${isNoticed ? 'are reset' : 'go silent'}`)
@@ -383,14 +459,22 @@ export class Schedule implements Stage {
       page.breakConnections({ page: false, edge: isNoticed })
       directPathDisturbed(page)
     }
-    if (event === 'arrive' || random.chance(0.7))
+
+    if (event === 'arrive' || random.chance(0.7)) {
       this.#plan(random.below(2_000), () => this.#addClient())
+    }
   }
 
   #probe(client: Client): void {
-    if (this.#setting.isLarge && this.#random.chance(0.6)) return
+    if (this.#setting.isLarge && this.#random.chance(0.6)) {
+      return
+    }
+
     for (const membership of client.memberships) {
-      if (!membership.isOpen) continue
+      if (!membership.isOpen) {
+        continue
+      }
+
       const plan = {
         kind: 'send',
         channel: 'chat',
@@ -399,10 +483,13 @@ export class Schedule implements Stage {
         bytes: 0,
         workMs: 0,
       } as const
+
       const peers = membership.room?.peers ?? []
       membership.send({ ...plan, to: undefined })
-      if (peers.length > 0)
+
+      if (peers.length > 0) {
         membership.send({ ...plan, kind: 'request', to: this.#random.pick(peers) })
+      }
     }
   }
 
@@ -413,6 +500,7 @@ export class Schedule implements Stage {
     const { world } = this
     const untilMs = world.nowMs + Math.max(0, ms)
     let eventsAtOnce = 0
+
     return new Promise((resolve) => {
       // A tick queued from a microtask runs once all microtasks are done, which is far cheaper than
       // a full turn of Node's event loop.
@@ -420,11 +508,20 @@ export class Schedule implements Stage {
       const step = () => {
         const beforeMs = world.nowMs
         this.#contract.checkViews()
-        if (this.#violation !== undefined || !world.step(untilMs)) return resolve()
+
+        if (this.#violation !== undefined || !world.step(untilMs)) {
+          return resolve()
+        }
+
         eventsAtOnce = world.nowMs === beforeMs ? eventsAtOnce + 1 : 0
-        if (eventsAtOnce > EVENTS_AT_ONCE_MAX) this.violation('endless loop', 'time stands still')
+
+        if (eventsAtOnce > EVENTS_AT_ONCE_MAX) {
+          this.violation('endless loop', 'time stands still')
+        }
+
         void RESOLVED.then(afterMicrotasks)
       }
+
       void RESOLVED.then(afterMicrotasks)
     })
   }
@@ -433,14 +530,21 @@ export class Schedule implements Stage {
     const { world } = this
     const deadlineMs = Math.max(world.nowMs, this.#faults.recoveredAtMs) + CONVERGE_MS
     await this.#run(this.#faults.healedAtMs - world.nowMs)
+
     for (let waitMs = 300; this.#violation === undefined; waitMs = Math.min(2 * waitMs, 3_000)) {
       await this.#run(waitMs)
+
       const unmet = this.#workloads.reduce(
         (first, workload) => first ?? workload.unmet(),
         this.#contract.unmet(),
       )
-      if (unmet === undefined) return
-      if (world.nowMs > deadlineMs) this.violation(...unmet)
+      if (unmet === undefined) {
+        return
+      }
+
+      if (world.nowMs > deadlineMs) {
+        this.violation(...unmet)
+      }
     }
   }
 
@@ -480,12 +584,15 @@ export class Schedule implements Stage {
     if (members.length > peerCount) {
       held.push(`${page.name} has ${members.length} links for ${peerCount} peers`)
     }
+
     if (unused.length > 0) {
       held.push(`${page.name} has ${unused.length} links that no room or feature uses`)
     }
+
     if (connections.length > links.all.size) {
       held.push(`${page.name} has ${connections.length} connections for ${links.all.size} links`)
     }
+
     return held
   }
 
@@ -493,27 +600,43 @@ export class Schedule implements Stage {
     if (waypost === undefined || page.isDead) {
       return []
     }
+
     return stillHeld(this.#product.clientOf(waypost), resources, page.name)
   }
 
   async #closeAll(): Promise<void> {
-    for (const client of this.#clients)
+    for (const client of this.#clients) {
       client.page.after(0, () => client.isRunning && client.close())
+    }
+
     await this.#run(CLOSE_MS)
+
     const unsettled = this.#contract.unmet()
-    if (this.#violation !== undefined) return
-    if (unsettled !== undefined) this.violation(...unsettled)
+    if (this.#violation !== undefined) {
+      return
+    }
+
+    if (unsettled !== undefined) {
+      this.violation(...unsettled)
+    }
+
     for (const page of this.#pages) {
       const { name, isDead, timers, connections } = page
-      if (isDead) continue
+      if (isDead) {
+        continue
+      }
+
       const timer = [...timers].find(({ keepsAlive, repeats }) => keepsAlive || repeats)
-      if (timer !== undefined)
+      if (timer !== undefined) {
         this.violation(
           'timer after close',
           `${name} has a timer of ${timer.delayMs} ms ${timer.origin ?? ''}`,
         )
-      if (openPeerConnections(page).length + connections.size > 0)
+      }
+
+      if (openPeerConnections(page).length + connections.size > 0) {
         this.violation('connection after close', `${name} still has an open connection`)
+      }
 
       const listener = page.listeners.find(({ signal }) => !signal?.aborted)
       if (listener !== undefined) {

@@ -43,6 +43,7 @@ async function load(): Promise<readonly [Product, readonly SimulatedFeature[]]> 
         (await import(pathToFileURL(join(root, path)).href)).feature,
     ),
   )
+
   const entry = [CORE_ENTRY, ...features.map((feature) => feature.entry)].join('\n')
   const instantiate = await compileProduct(entry)
   return [instantiate(PLATFORM) as Product, features]
@@ -60,9 +61,14 @@ export async function playClients(seed: number, print?: (line: string) => void):
   const unhandled = (error: unknown) =>
     schedule.violation('unhandled rejection', `${(error as Error)?.stack ?? error}`)
   const { stackTraceLimit } = Error
+
   // The product creates many errors that nobody reads, and their stacks are costly.
-  if (print === undefined) Error.stackTraceLimit = 0
+  if (print === undefined) {
+    Error.stackTraceLimit = 0
+  }
+
   process.on('unhandledRejection', unhandled)
+
   try {
     return await schedule.play()
   } finally {
@@ -82,9 +88,13 @@ export const clientSchedules: LongRun = {
     }
     const before = process.cpuUsage()
     let printedAtMs = performance.now()
+
     for (let seed = first; seed < first + size; seed++) {
       const { violation, counts } = await playClients(seed)
-      for (const [name, count] of Object.entries(counts)) add(name, count)
+      for (const [name, count] of Object.entries(counts)) {
+        add(name, count)
+      }
+
       if (
         violation !== undefined &&
         add('failed', 1) &&
@@ -94,10 +104,15 @@ export const clientSchedules: LongRun = {
         print(faults.at(-1) as string)
         writeFileSync(FAILING_SEEDS, `[${[...new Set([...failingSeeds(), seed])].join(', ')}]\n`)
       }
-      if (performance.now() - printedAtMs < PROGRESS_MS) continue
+
+      if (performance.now() - printedAtMs < PROGRESS_MS) {
+        continue
+      }
+
       printedAtMs = performance.now()
       print(`${seed - first + 1} of ${size} schedules, ${totals.failed ?? 0} failed`)
     }
+
     const { user, system } = process.cpuUsage(before)
     const sorted = Object.fromEntries(Object.entries(totals).sort())
     return {

@@ -16,6 +16,7 @@ async function shareNotesWithAbsentUser() {
     await notes.members.add({ userId: 'bob' }, 'write')
     await waypost.channel('urls').send(notes.url, { to: { userId: 'bob' } })
   })
+
   await team.until(() => notes.saved === 'edge')
   await ada.close()
   await team.advance(DAY / 2)
@@ -27,6 +28,7 @@ async function shareNotesWithAbsentUser() {
     )
     return team.sdk.openDocument(waypost, url)
   })
+
   await team.until(() => copy.synced)
 
   return { text: `${copy.doc.getText()}`, events: team.world.ran, bytes: team.edge.total('bytes') }

@@ -103,6 +103,7 @@ export async function startTeam(options: TeamOptions = {}): Promise<Team> {
   compiling ??= compileProduct(ENTRY, SIZES)
   const instantiate = await compiling
   const product = instantiate({ ...browserGlobals(), toyCrypto: toyCrypto(SIZES) })
+
   return new Team(product as Sdk & EdgeCode, options)
 }
 
@@ -134,6 +135,7 @@ export class Team implements Stage {
     const address = `2001:db8:${this.#devices.size + 1}::1`
     const device = this.#devices.get(fullName) ?? new Device(this, userId, fullName, address)
     this.#devices.set(fullName, device)
+
     return device
   }
 
@@ -222,6 +224,7 @@ export class Device extends Profile {
     const secret = () => this.#askServer(() => team.secret(userId, version))
     const defaults = { token, identity: { name: userId, secret }, relayOnly: true }
     const connectOptions = { ...defaults, ...overrides } as ConnectOptions
+
     return runInPage(team, page, async () => {
       const waypost = await sdk.connect('https://edge.test', connectOptions)
       return new Tab(this, page, waypost, options)
@@ -272,6 +275,7 @@ export class Device extends Profile {
     for (const page of this.pages) {
       page.kill()
     }
+
     this.pages.clear()
   }
 
@@ -334,6 +338,7 @@ export class Tab {
     this.page.dispatch('pagehide')
     await this.device.team.advance(0)
     this.crash()
+
     return this.device.open(this.#options)
   }
 }
@@ -347,6 +352,7 @@ export async function errorCode(call: Promise<unknown>): Promise<string> {
     if ((error as Error).name !== 'WaypostError') {
       throw error
     }
+
     return (error as WaypostError).code
   }
 }

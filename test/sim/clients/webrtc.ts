@@ -80,10 +80,14 @@ export class FakePeerConnection {
 
       const data = bytes.slice().buffer
       const arrive = () => peer.page.run(() => peer.#received(label, data))
-      if (ordered) pipe.send(this.#latencyMs(), arrive)
-      else if (this.#blockedUntilMs <= this.#world.nowMs)
+
+      if (ordered) {
+        pipe.send(this.#latencyMs(), arrive)
+      } else if (this.#blockedUntilMs <= this.#world.nowMs) {
         this.#world.after(this.#latencyMs(), arrive)
+      }
     })
+
     this.#channels.set(label, channel)
     return channel
   }
@@ -99,15 +103,18 @@ export class FakePeerConnection {
   async setLocalDescription(description = this.#describe('offer')): Promise<void> {
     this.localDescription = description
     const candidate = { candidate: 'candidate:1 1 udp 1 192.0.2.1 9 typ host' }
-    for (const found of [candidate, null])
+    for (const found of [candidate, null]) {
       this.page.after(2, () => this.#isClosed || this.onicecandidate?.({ candidate: found }))
+    }
   }
 
   async setRemoteDescription(description: Description): Promise<void> {
     this.remoteDescription = description
     this.peer = all[Number(/^o=(\d+)/m.exec(description.sdp)?.[1])]
-    if (description.type === 'answer')
+
+    if (description.type === 'answer') {
       this.#world.after(3 * this.#latencyMs(), () => this.#connect())
+    }
   }
 
   async addIceCandidate(): Promise<void> {}
@@ -127,14 +134,28 @@ export class FakePeerConnection {
    * path works.
    */
   close(): void {
-    if (this.#isClosed) return
+    if (this.#isClosed) {
+      return
+    }
+
     const { peer } = this
     this.connectionState = 'closed'
-    for (const channel of this.#channels.values()) channel.readyState = 'closed'
-    if (peer === undefined || this.#openedAtMs > this.#world.nowMs) return
+
+    for (const channel of this.#channels.values()) {
+      channel.readyState = 'closed'
+    }
+
+    if (peer === undefined || this.#openedAtMs > this.#world.nowMs) {
+      return
+    }
+
     this.page.stage.log?.(this.page.name, `  closes its direct connection to ${peer.page.name}`)
-    if (this.#cutUntilMs > this.#world.nowMs) peer.watch()
-    else peer.page.after(this.#latencyMs(), () => peer.#setChannels('closed'))
+
+    if (this.#cutUntilMs > this.#world.nowMs) {
+      peer.watch()
+    } else {
+      peer.page.after(this.#latencyMs(), () => peer.#setChannels('closed'))
+    }
   }
 
   /**
@@ -143,20 +164,31 @@ export class FakePeerConnection {
    */
   /** Updates the connection state once a second until the peer responds again. */
   watch(): void {
-    if (this.#silentSinceMs !== undefined || this.#openedAtMs > this.#world.nowMs) return
+    if (this.#silentSinceMs !== undefined || this.#openedAtMs > this.#world.nowMs) {
+      return
+    }
+
     const sinceMs = this.#world.nowMs
     this.#silentSinceMs = sinceMs
+
     const check = () => {
-      if (this.#isClosed) return
+      if (this.#isClosed) {
+        return
+      }
+
       if (this.#blockedUntilMs <= this.#world.nowMs && !this.#isPeerGone) {
         this.#silentSinceMs = undefined
         return this.#setState('connected')
       }
+
       const silentMs = this.#world.nowMs - sinceMs
-      if (silentMs >= DISCONNECTED_AFTER_MS)
+      if (silentMs >= DISCONNECTED_AFTER_MS) {
         this.#setState(silentMs < FAILED_AFTER_MS ? 'disconnected' : 'failed')
+      }
+
       this.page.after(1_000, check)
     }
+
     this.page.after(1_000, check)
   }
 
@@ -185,6 +217,7 @@ export class FakePeerConnection {
       .toString(16)
       .padStart(64, '0')
       .replace(/(..)(?=.)/g, '$1:')
+
     return {
       type,
       sdp: `o=${this.#index}\r\nm=application\r\na=fingerprint:sha-256 ${fingerprint}\r\n`,
@@ -193,14 +226,24 @@ export class FakePeerConnection {
 
   #connect(): void {
     const { peer } = this
-    if (this.#isClosed || this.page.isDead || this.#isPeerGone || peer?.peer !== this) return
+    if (this.#isClosed || this.page.isDead || this.#isPeerGone || peer?.peer !== this) {
+      return
+    }
+
     const untilMs = Math.max(this.#blockedUntilMs, this.page.wakesAtMs)
-    if (untilMs > this.#world.nowMs)
-      return void this.#world.at(untilMs + 100, () => this.#connect())
+    if (untilMs > this.#world.nowMs) {
+      this.#world.at(untilMs + 100, () => this.#connect())
+      return
+    }
+
     // The connection is already open, so this was an ICE restart.
-    if (this.#openedAtMs <= this.#world.nowMs) return
+    if (this.#openedAtMs <= this.#world.nowMs) {
+      return
+    }
+
     this.page.stage.count('direct connections')
     this.page.stage.log?.(this.page.name, `  is connected directly to ${peer.page.name}`)
+
     for (const end of [this, peer]) {
       end.#openedAtMs = this.#world.nowMs
       end.page.after(0, () => {
@@ -211,23 +254,36 @@ export class FakePeerConnection {
   }
 
   #setState(state: string): void {
-    if (this.#isClosed || this.connectionState === state) return
+    if (this.#isClosed || this.connectionState === state) {
+      return
+    }
+
     this.connectionState = state
     this.onconnectionstatechange?.()
   }
 
   #setChannels(state: 'open' | 'closed'): void {
     for (const channel of this.#channels.values()) {
-      if (this.#isClosed) return
+      if (this.#isClosed) {
+        return
+      }
+
       channel.readyState = state
-      if (state === 'open') channel.onopen?.()
-      else channel.onclose?.()
+
+      if (state === 'open') {
+        channel.onopen?.()
+      } else {
+        channel.onclose?.()
+      }
     }
   }
 
   #received(label: string, data: ArrayBufferLike): void {
     const channel = this.#channels.get(label)
-    if (channel?.readyState !== 'open') return
+    if (channel?.readyState !== 'open') {
+      return
+    }
+
     this.page.receivedAtMs = this.#world.nowMs
     channel.onmessage?.({ data })
   }

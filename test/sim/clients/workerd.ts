@@ -44,17 +44,30 @@ export class ServerSocket {
   accept(): void {}
 
   send(data: string | Uint8Array): void {
-    if (this.#isClosed) throw new TypeError("Can't call WebSocket send() after close()")
+    if (this.#isClosed) {
+      throw new TypeError("Can't call WebSocket send() after close()")
+    }
+
     const message = typeof data === 'string' ? data : data.slice().buffer
-    if (this.#client === undefined) this.#early.push((client) => client.message(message))
-    else this.#client.message(message)
+    if (this.#client === undefined) {
+      this.#early.push((client) => client.message(message))
+    } else {
+      this.#client.message(message)
+    }
   }
 
   close(code = 1005, reason = ''): void {
-    if (this.#isClosed) return
+    if (this.#isClosed) {
+      return
+    }
+
     this.#isClosed = true
-    if (this.#client === undefined) this.#early.push((client) => client.close(code, reason))
-    else this.#client.close(code, reason)
+
+    if (this.#client === undefined) {
+      this.#early.push((client) => client.close(code, reason))
+    } else {
+      this.#client.close(code, reason)
+    }
   }
 
   serializeAttachment(value: unknown): void {
@@ -67,18 +80,25 @@ export class ServerSocket {
 
   attach(client: ClientEnd): void {
     this.#client = client
-    for (const send of this.#early.splice(0)) send(client)
+    for (const send of this.#early.splice(0)) {
+      send(client)
+    }
   }
 
   /** The platform answers pings without waking the object. */
   pinged(): void {
-    if (this.#isClosed) return
+    if (this.#isClosed) {
+      return
+    }
+
     this.pingedAtMs = this.object?.nowMs
     this.send(KEEP_ALIVE_PONG)
   }
 
   received(message: string | ArrayBufferLike): void {
-    if (this.object?.sockets.has(this)) this.object.call('webSocketMessage', this, message)
+    if (this.object?.sockets.has(this)) {
+      this.object.call('webSocketMessage', this, message)
+    }
   }
 
   closedByClient(code: number, reason: string): void {
@@ -91,8 +111,9 @@ export class ServerSocket {
   }
 
   #ended(code: number, reason: string, wasClean: boolean): void {
-    if (this.object?.sockets.delete(this))
+    if (this.object?.sockets.delete(this)) {
       this.object.call('webSocketClose', this, code, reason, wasClean)
+    }
   }
 }
 
@@ -131,9 +152,13 @@ class DurableObjectHost {
   }
 
   call(method: string, ...values: unknown[]): unknown {
-    if (this.nowMs - this.#activeAtMs >= HIBERNATE_AFTER_MS) this.hibernate()
+    if (this.nowMs - this.#activeAtMs >= HIBERNATE_AFTER_MS) {
+      this.hibernate()
+    }
+
     this.#activeAtMs = this.nowMs
     this.#instance ??= new this.#class(this.#context(), this.#edge.env)
+
     if (this.#blocked !== undefined) {
       return this.#blocked.then(() => this.call(method, ...values))
     }
@@ -143,6 +168,7 @@ class DurableObjectHost {
     } else if (method !== 'webSocketClose') {
       this.requests++
     }
+
     return this.#instance[method]?.(...values)
   }
 
@@ -151,8 +177,12 @@ class DurableObjectHost {
    * they share one realm.
    */
   hibernate(): void {
-    if (this.#instance === undefined || this.#edge.realm.timers.size > 0) return
+    if (this.#instance === undefined || this.#edge.realm.timers.size > 0) {
+      return
+    }
+
     this.#instance = undefined
+
     if (this.sockets.size === 0) {
       this.#edge.emptyHibernationsAtMs.push(this.#activeAtMs + HIBERNATE_AFTER_MS)
     }
@@ -208,7 +238,10 @@ class DurableObjectHost {
     this.#alarmAtMs = atMs
     this.#edge.stage.world.at(atMs, () =>
       this.#edge.realm.run(() => {
-        if (this.#alarmAtMs !== atMs) return
+        if (this.#alarmAtMs !== atMs) {
+          return
+        }
+
         this.#alarmAtMs = null
         this.call('alarm')
       }),
@@ -241,13 +274,15 @@ export class Edge {
     this.stage = stage
     this.#code = code
     this.realm = this.#start()
-    for (const [binding, objectClass] of Object.entries(code.objects))
+
+    for (const [binding, objectClass] of Object.entries(code.objects)) {
       this.env[binding] = {
         getByName: (name: string) => this.#stub(binding, name, objectClass),
         idFromName: () => ({
           equals: (id: { objectClass: ObjectClass }) => id.objectClass === objectClass,
         }),
       }
+    }
   }
 
   answer(request: FakeRequest): Promise<FakeResponse> {
@@ -264,19 +299,29 @@ export class Edge {
           meter === 'bytes' || meter === 'rowsWritten' ? object.storage[meter] : object[meter]
       }
     }
+
     return total
   }
 
   hibernate(): void {
-    for (const object of this.objects.values()) object.hibernate()
+    for (const object of this.objects.values()) {
+      object.hibernate()
+    }
   }
 
   /** Kills the process. Its connections are reset, and only the storage of objects survives. */
   restart(downMs: number): void {
     this.downUntilMs = Math.max(this.downUntilMs, this.stage.world.nowMs + downMs)
     this.realm.isDead = true
-    for (const connection of [...this.connections]) connection.break({ page: true, edge: false })
-    for (const object of this.objects.values()) object.crash()
+
+    for (const connection of [...this.connections]) {
+      connection.break({ page: true, edge: false })
+    }
+
+    for (const object of this.objects.values()) {
+      object.crash()
+    }
+
     this.realm = this.#start()
   }
 
@@ -289,12 +334,14 @@ export class Edge {
     const key = `${binding} ${name}`
     const object = this.objects.get(key) ?? new DurableObjectHost(this, name, objectClass)
     this.objects.set(key, object)
+
     const methodOf =
       (method: string) =>
       async (...values: unknown[]) =>
         method === 'fetch'
           ? object.call(method, ...values)
           : copyValue(await object.call(method, ...values.map(copyValue)))
+
     return new Proxy(
       {},
       { get: (_, method: string) => (method === 'then' ? undefined : methodOf(method)) },

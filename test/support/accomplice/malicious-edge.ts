@@ -24,7 +24,9 @@ export function startMaliciousEdge(): Promise<LocalEdge> {
 export async function order(edge: LocalEdge, room: string, order: Order): Promise<void> {
   const query = new URLSearchParams({ room, order: JSON.stringify(order) })
   const { status } = await fetch(`${edge.url}${ORDERS_PATH}?${query}`, { method: 'POST' })
-  if (status !== 204) throw new Error(`the malicious edge rejected the order with status ${status}`)
+  if (status !== 204) {
+    throw new Error(`the malicious edge rejected the order with status ${status}`)
+  }
 }
 
 export async function openAccomplice(
@@ -40,8 +42,10 @@ export async function openAccomplice(
     globalName: 'mallory',
     target: 'es2022',
   })
+
   const [content = ''] = files.values()
   await page.addScriptTag({ content })
+
   const url = `${edge.url.replace(/^http/, 'ws')}${ACCOMPLICE_PATH}?${new URLSearchParams({ room })}`
   await page.evaluate((url) => mallory.conspire(url), url)
   return page

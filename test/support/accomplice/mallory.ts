@@ -48,10 +48,17 @@ class Leg {
         onData(i, data)
       }
       channel.onopen = () => {
-        if (this.channels.some(({ readyState }) => readyState !== 'open')) return
-        if (this.pc.sctp?.transport.state !== 'connected') return
+        if (this.channels.some(({ readyState }) => readyState !== 'open')) {
+          return
+        }
+
+        if (this.pc.sctp?.transport.state !== 'connected') {
+          return
+        }
+
         overheard.opened[member] = (overheard.opened[member] ?? 0) + 1
       }
+
       return channel
     })
   }
@@ -63,22 +70,34 @@ class Leg {
 
   async candidates(candidates: readonly string[]): Promise<void> {
     this.#candidates.push(...candidates)
-    if (this.pc.remoteDescription === null) return
-    for (const candidate of this.#candidates.splice(0))
+
+    if (this.pc.remoteDescription === null) {
+      return
+    }
+
+    for (const candidate of this.#candidates.splice(0)) {
       await this.pc.addIceCandidate({ candidate, sdpMLineIndex: 0 }).catch(() => {})
+    }
   }
 
   /** Returns a description with all ICE candidates. */
   async describe(type: 'offer' | 'answer'): Promise<string> {
     const gathered = new Promise<void>((resolve) => {
       this.pc.onicegatheringstatechange = () => {
-        if (this.pc.iceGatheringState === 'complete') resolve()
+        if (this.pc.iceGatheringState === 'complete') {
+          resolve()
+        }
       }
     })
+
     await this.pc.setLocalDescription(
       await (type === 'offer' ? this.pc.createOffer() : this.pc.createAnswer()),
     )
-    if (this.pc.iceGatheringState !== 'complete') await gathered
+
+    if (this.pc.iceGatheringState !== 'complete') {
+      await gathered
+    }
+
     return this.pc.localDescription?.sdp ?? ''
   }
 }
@@ -98,11 +117,14 @@ class Mallory {
     const leg = this.#legs.get(from)
     switch (frame.kind) {
       case 'offer':
-        if (leg?.connection === frame.connection && leg.offered === frame.round) return
+        if (leg?.connection === frame.connection && leg.offered === frame.round) {
+          return
+        }
         return this.#offered(from, to, frame)
       case 'answer':
-        if (leg?.connection !== frame.connection || leg.pc.signalingState !== 'have-local-offer')
+        if (leg?.connection !== frame.connection || leg.pc.signalingState !== 'have-local-offer') {
           return
+        }
         return leg.described('answer', frame.sdp)
       case 'candidates':
         return leg?.connection === frame.connection ? leg.candidates(frame.candidates) : undefined
@@ -114,14 +136,18 @@ class Mallory {
   async #offered(from: string, to: string, offer: Description): Promise<void> {
     const leg = this.#newLeg(from, to, offer.connection)
     leg.offered = offer.round
+
     const { connection, round } = offer
     await leg.described('offer', offer.sdp)
+
     const sdp = await leg.describe('answer')
     this.#send({ from: to, to: from, frame: { kind: 'answer', connection, round, sdp } })
     await new Promise((resolve) => setTimeout(resolve, WAIT_MS))
+
     const other = this.#legs.get(to)?.pc.connectionState
-    if (other === undefined || other === 'failed' || other === 'closed')
+    if (other === undefined || other === 'failed' || other === 'closed') {
       await this.#offer(to, from, connection)
+    }
   }
 
   async #offer(to: string, as: string, connection: number): Promise<void> {
@@ -133,16 +159,23 @@ class Mallory {
     this.#legs.get(member)?.pc.close()
     const leg = new Leg(connection, member, (channel, data) => {
       const onward = this.#legs.get(other)?.channels[channel]
-      if (onward?.readyState === 'open') onward.send(data)
+      if (onward?.readyState === 'open') {
+        onward.send(data)
+      }
     })
+
     // When one member closes its connection, close the other one too.
     leg.channels[0]?.addEventListener('close', () => {
-      if (this.#legs.get(member) !== leg) return
+      if (this.#legs.get(member) !== leg) {
+        return
+      }
+
       this.#legs.delete(member)
       leg.pc.close()
       this.#legs.get(other)?.pc.close()
       this.#legs.delete(other)
     })
+
     this.#legs.set(member, leg)
     return leg
   }

@@ -36,11 +36,13 @@ class Conversation {
       await openClient(wire, port, ['alice', 'honest']),
       await openClient(wire, port, ['bob', 'honest']),
     ]
+
     // Order is not guaranteed across connections, so the first message may overtake Bob's greeting.
     while (!bob.texts.some((text) => text.includes('hello'))) {
       alice.send(wire.message('alice', 'bob', 'honest', 'hello'))
       await setTimeout(50)
     }
+
     return new Conversation(wire, alice, bob)
   }
 
@@ -56,14 +58,18 @@ class Conversation {
     from.send(
       this.#wire.message(isAlice ? 'alice' : 'bob', isAlice ? 'bob' : 'alice', 'honest', text),
     )
-    if (!(await Promise.race([arrives(to, text), setTimeout(20_000, false, { ref: false })])))
+
+    if (!(await Promise.race([arrives(to, text), setTimeout(20_000, false, { ref: false })]))) {
       throw new Error(
         `honest ${text} was lost. Close reasons: ${from.closeReason}, ${to.closeReason}`,
       )
+    }
   }
 
   end(): void {
-    for (const socket of this.#sockets) socket.destroy()
+    for (const socket of this.#sockets) {
+      socket.destroy()
+    }
   }
 }
 
@@ -75,13 +81,25 @@ function hostileFrame(samples: readonly object[], random: () => number): Uint8Ar
   const sample = pick(samples)
   const text = JSON.stringify(sample)
   const chance = random()
-  if (chance < 0.002) return 'x'.repeat(1_100_000)
-  if (chance < 0.02) return text.slice(0, random() * text.length)
-  if (chance < 0.04)
+  if (chance < 0.002) {
+    return 'x'.repeat(1_100_000)
+  }
+
+  if (chance < 0.02) {
+    return text.slice(0, random() * text.length)
+  }
+
+  if (chance < 0.04) {
     return Buffer.from(text).map((byte) => (random() < 0.05 ? random() * 256 : byte))
-  if (chance < 0.06) return pick(ODD_VALUES)
+  }
+
+  if (chance < 0.06) {
+    return pick(ODD_VALUES)
+  }
+
   const keys: string[] = []
   JSON.stringify(sample, (key, value) => keys.push(key) && value)
+
   const chosen = pick(keys.slice(1))
   return JSON.stringify(sample, (key, value) => (key === chosen ? HOLE : value)).replaceAll(
     `"${HOLE}"`,
@@ -107,28 +125,39 @@ export async function hostileFrames(
   const attacker = async (name: string) => {
     while (sent < frames) {
       const socket = await openClient(wire, edge.port, [name, 'honest'])
+
       // Each socket stays within its burst limits, so that the edge reads every frame.
       for (let budget = 1_500_000; budget > 0 && sent < frames; ) {
         const frame = hostileFrame(samples, random)
         socket.send(frame)
         budget -= frame.length + 3_000
+
         // The echo shows that the edge has read the frame, and has not closed the socket.
-        if (await survives(wire, socket, ++sent, name)) continue
+        if (await survives(wire, socket, ++sent, name)) {
+          continue
+        }
+
         closes[socket.closeReason] = (closes[socket.closeReason] ?? 0) + 1
         break
       }
+
       socket.destroy()
     }
   }
+
   const talk = async () => {
-    for (; sent < frames; await setTimeout(100)) await honest.step()
+    for (; sent < frames; await setTimeout(100)) {
+      await honest.step()
+    }
   }
+
   await Promise.all([
     talk(),
     ...Array.from({ length: ATTACKERS }, (_, at) => attacker(`mallory${at}`)),
   ])
   await honest.step()
   honest.end()
+
   const faults = Object.keys(closes).filter(
     (reason) => !['malformed', 'too-large'].includes(reason),
   )
@@ -150,7 +179,11 @@ function survives(
 ): Promise<boolean> {
   const text = `echo ${number};`
   socket.texts.length = socket.messages.length = 0
-  for (const frame of wire.echo(name, text)) socket.send(frame)
+
+  for (const frame of wire.echo(name, text)) {
+    socket.send(frame)
+  }
+
   return arrives(socket, text)
 }
 
@@ -175,43 +208,66 @@ export async function slowReaders(
 ): Promise<LongRunResult> {
   const honest = await Conversation.start(wire, edge.port)
   const readers: RawSocket[] = []
+
   for (let at = 0; at < count; at++) {
     const reader = await openClient(wire, edge.port, [`slow${at}`, `slow${at}`])
     await survives(wire, reader, at, `slow${at}`)
     reader.stopsReading()
     readers.push(reader)
   }
+
   const beforeKb = residentKilobytes(edge.pid)
-  for (let round = 0; round < 6; round++)
+  for (let round = 0; round < 6; round++) {
     for (let at = 0; at < count; at++) {
       // Each sender stays within its burst limit.
       const name = `sender${round}x${at}`
       const sender = await openClient(wire, edge.port, [name, `slow${at}`])
-      for (let i = 0; i < 25; i++)
+
+      for (let i = 0; i < 25; i++) {
         sender.send(wire.message(name, `slow${at}`, `slow${at}`, 'x'.repeat(60_000)))
+      }
+
       await survives(wire, sender, round, name)
       sender.destroy()
+
       // The reader must keep sending, or the edge would close its socket for being idle rather than
       // for reading slowly.
-      for (const frame of wire.echo(`slow${at}`, 'echo')) readers[at]?.send(frame)
+      for (const frame of wire.echo(`slow${at}`, 'echo')) {
+        readers[at]?.send(frame)
+      }
+
       await honest.step()
     }
+  }
+
   const grownMb = Math.round((residentKilobytes(edge.pid) - beforeKb) / 1_024)
   honest.end()
+
   const faults: string[] = []
   for (const [at, reader] of readers.entries()) {
     reader.readsAgain()
+
     // Echoes are dropped as well until the reader has caught up.
     while (!reader.closed && !reader.texts.some((text) => text.includes('echo end'))) {
-      for (const frame of wire.echo(`slow${at}`, 'echo end')) reader.send(frame)
+      for (const frame of wire.echo(`slow${at}`, 'echo end')) {
+        reader.send(frame)
+      }
+
       await setTimeout(50)
     }
+
     const received = reader.texts.splice(0).filter((text) => text.length > 60_000).length
-    if (received === 6 * 25) faults.push('the edge kept all frames for a slow reader')
-    if (reader.closed && reader.closeReason !== 'slow-reader')
+    if (received === 6 * 25) {
+      faults.push('the edge kept all frames for a slow reader')
+    }
+
+    if (reader.closed && reader.closeReason !== 'slow-reader') {
       faults.push(`a slow reader has the close reason "${reader.closeReason}"`)
+    }
+
     reader.destroy()
   }
+
   return {
     faults,
     counts: { 'MB sent': count * 9, 'MB of memory added': grownMb, 'honest messages': honest.sent },

@@ -54,6 +54,7 @@ export async function pagesRun(
   let log = ''
   const edge = await LocalEdge.start({ ...compat.edge, onLog: (text) => (log += text) })
   const browser = await TestBrowser.launch()
+
   try {
     const content = await pageScript('app', `export * from './${compat.module}'`)
     const open = async () => {
@@ -61,11 +62,16 @@ export async function pagesRun(
       await page.goto(browser.url)
       await page.addScriptTag({ content })
       await page.evaluate((host) => app.start(host), `127.0.0.1:${edge.port}`)
+
       return page
     }
+
     const rounds = new Rounds(compat.isBroadcast ?? false)
     const pages: Page[] = []
-    while (pages.length < count) pages.push(await open())
+    while (pages.length < count) {
+      pages.push(await open())
+    }
+
     await rounds.play('all connected', pages)
 
     await browser.killPage(pages.pop() as Page)
@@ -74,16 +80,24 @@ export async function pagesRun(
     await edge.restart(compat.edge?.vars ?? {})
     pages.push(await open())
     await rounds.play('edge restarted', pages)
-    if (!(idles && compat.sleeps)) return { faults: [], counts: rounds.seconds }
+
+    if (!(idles && compat.sleeps)) {
+      return { faults: [], counts: rounds.seconds }
+    }
 
     // The last ICE candidates may still arrive after the first data.
     await setTimeout(10_000)
     log = ''
     await setTimeout(IDLE_MS)
+
     const faults = log === '' ? [] : [`idle sockets woke the object: ${log}`]
     pages.push(await open())
     await rounds.play('after the idle time', pages)
-    if (!/woke with [1-9]/.test(log)) faults.push('no object hibernated with its sockets')
+
+    if (!/woke with [1-9]/.test(log)) {
+      faults.push('no object hibernated with its sockets')
+    }
+
     return { faults, counts: { ...rounds.seconds, 'idle seconds': IDLE_MS / 1_000 } }
   } finally {
     await browser.close().finally(() => edge.stop())
@@ -102,17 +116,23 @@ class Rounds {
   /** Resolves when every page has received the message of every other sending page. */
   async play(round: string, pages: readonly Page[]): Promise<void> {
     const startedMs = performance.now()
-    if (!this.#isBroadcast) this.#sent = []
+    if (!this.#isBroadcast) {
+      this.#sent = []
+    }
+
     for (const [at, page] of pages.slice(0, this.#isBroadcast ? 1 : undefined).entries()) {
       const text = `${round}, from page ${at}`
       this.#sent.push({ page, text, address: await page.evaluate((own) => app.say(own), text) })
     }
+
     const ofOthers = (page: Page) => this.#sent.filter((sent) => sent.page !== page)
-    for (const page of pages)
+    for (const page of pages) {
       await page.evaluate(
         (all) => app.listen?.(all),
         ofOthers(page).map(({ address }) => address),
       )
+    }
+
     for (const page of pages) {
       const texts = ofOthers(page).map(({ text }) => text)
       const options = { timeout: ROUND_TIMEOUT_MS, polling: 200 }
@@ -122,6 +142,7 @@ class Rounds {
         options,
       )
     }
+
     this.seconds[round] = `${((performance.now() - startedMs) / 1_000).toFixed(1)} s`
   }
 }

@@ -14,6 +14,7 @@ export async function attack(
   const logged = new Set<string>()
   const edge = await LocalEdge.start({ ...wire.edge, onLog: (text) => logged.add(text) })
   const { faults, counts } = await run(edge).finally(() => edge.stop())
+
   return {
     faults: [...faults, ...[...logged].filter((text) => !/^Listening|disconnected/.test(text))],
     counts,

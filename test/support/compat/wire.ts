@@ -37,7 +37,11 @@ export async function openClient(
     [],
     address,
   )
-  if (wire.greeting !== undefined) socket.send(wire.greeting(client, group))
+
+  if (wire.greeting !== undefined) {
+    socket.send(wire.greeting(client, group))
+  }
+
   return socket
 }
 
@@ -55,12 +59,18 @@ export async function startOriginal(script: string): Promise<OriginalServer> {
     execArgv: [],
     stdio: ['ignore', 'ignore', 'pipe', 'ipc'],
   })
+
   logStreams(child.stderr)
   process.once('exit', () => child.kill('SIGKILL'))
+
   while (!(await listens(port))) {
-    if (child.exitCode !== null) throw new Error(`${script} ended with ${child.exitCode}`)
+    if (child.exitCode !== null) {
+      throw new Error(`${script} ended with ${child.exitCode}`)
+    }
+
     await setTimeout(100)
   }
+
   return { port, process: child }
 }
 
@@ -80,10 +90,12 @@ export async function diesOf(script: string, path: string, frame: string): Promi
   const socket = new WebSocket(`ws://127.0.0.1:${server.port}${path}`)
   await once(socket, 'open')
   socket.send(frame)
+
   const died = await Promise.race([
     once(server.process, 'exit'),
     setTimeout(10_000, undefined, { ref: false }),
   ])
   server.process.kill('SIGKILL')
+
   return died !== undefined
 }

@@ -31,6 +31,7 @@ export async function asAdmin(
     headers: { 'Content-Type': 'application/json', ...headers },
     ...(body === undefined ? {} : { body: typeof body === 'string' ? body : JSON.stringify(body) }),
   }
+
   const response = await exports.default.fetch(`https://edge.example${path}`, init as never)
   const text = await response.text()
   return { status: response.status, body: text === '' ? undefined : JSON.parse(text) }

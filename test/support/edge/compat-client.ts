@@ -6,13 +6,18 @@ export async function compatClient(path: string, headers: Readonly<Record<string
   const { webSocket: socket } = await exports.default.fetch(`https://edge.example/compat/${path}`, {
     headers: { Upgrade: 'websocket', ...headers },
   })
-  if (socket === null) throw new Error(`the request to ${path} was not upgraded to a WebSocket`)
+  if (socket === null) {
+    throw new Error(`the request to ${path} was not upgraded to a WebSocket`)
+  }
+
   const frames: (ArrayBuffer | string)[] = []
   socket.binaryType = 'arraybuffer'
   socket.addEventListener('message', ({ data }) => void frames.push(data))
+
   const closed = new Promise<string>((resolve) =>
     socket.addEventListener('close', ({ reason }) => resolve(reason)),
   )
   socket.accept()
+
   return { socket, frames, closed }
 }

@@ -38,11 +38,15 @@ async function open(
   })
   const answer = await exports.default.fetch(request)
   const socket = answer.webSocket
-  if (socket === null) return { send() {}, closed: answer.text() }
+  if (socket === null) {
+    return { send() {}, closed: answer.text() }
+  }
+
   const closed = new Promise<string>((resolve) =>
     socket.addEventListener('close', ({ reason }) => resolve(reason)),
   )
   socket.accept()
+
   return { send: (frame: Uint8Array | string) => socket.send(frame), closed }
 }
 
@@ -83,6 +87,7 @@ function testRefusals(route: CompatRoute): void {
 
   it(`${name}: blacklists the IP address of a client that keeps sending malformed frames`, async () => {
     const address = { 'CF-Connecting-IP': '203.0.113.2' }
+
     // Leave out Cloudflare's rate limiter, which allows only 50 requests in these tests.
     await deployedWith({ RATE_LIMITER: undefined }, async () => {
       const bystander = await open(route, undefined, address)
@@ -92,6 +97,7 @@ function testRefusals(route: CompatRoute): void {
         client.send(malformed)
         reason = await client.closed
       }
+
       expect([reason, await bystander.closed]).toEqual([
         expect.stringContaining('blacklisted'),
         'blacklisted',
@@ -117,8 +123,10 @@ function testTokens(route: CompatRoute): void {
         'forged',
         await tokenOf({ rooms: ['other'] }),
         await tokenOf({ rights: ['join'] }),
-      ])
+      ]) {
         expect(await (await open(route, token)).closed).toContain('not-allowed')
+      }
+
       const client = await open(route, await tokenOf({ expiresAt: new Date(Date.now() + 60_000) }))
       await later(61_000, async () => {
         client.send(frame)

@@ -9,10 +9,16 @@ const bindings = env as unknown as Record<string, unknown>
 const before = { ...bindings }
 
 afterAll(async () => {
-  for (const name of Object.keys(bindings)) if (!(name in before)) delete bindings[name]
+  for (const name of Object.keys(bindings)) {
+    if (!(name in before)) {
+      delete bindings[name]
+    }
+  }
+
   Object.assign(bindings, before)
   await reset()
   vi.resetModules()
+
   // Yjs prints a warning if it finds the global flag left by its previous import.
   Reflect.deleteProperty(globalThis, '__ $YJS$ __')
 })

@@ -7,15 +7,22 @@ export async function jsonClient(path: string, headers: Readonly<Record<string, 
   const { webSocket: socket } = await exports.default.fetch(`https://edge.example${path}`, {
     headers: { Upgrade: 'websocket', ...headers },
   })
-  if (socket === null) throw new Error(`the request to ${path} was not upgraded to a WebSocket`)
+  if (socket === null) {
+    throw new Error(`the request to ${path} was not upgraded to a WebSocket`)
+  }
+
   const unread: unknown[] = []
   socket.addEventListener('message', ({ data }) => {
-    if (typeof data === 'string') unread.push(JSON.parse(data))
+    if (typeof data === 'string') {
+      unread.push(JSON.parse(data))
+    }
   })
+
   const closeReason = new Promise<string>((resolve) =>
     socket.addEventListener('close', ({ reason }) => resolve(reason)),
   )
   socket.accept()
+
   return {
     socket,
     unread,

@@ -7,15 +7,20 @@ export function loggedObject<Class extends ObjectClass>(Base: Class): Class {
   return new Proxy(Base, {
     construct(target, [ctx, env]: [DurableObjectState, unknown], newTarget) {
       console.log(`woke with ${ctx.getWebSockets().length} sockets`)
+
       const object = Reflect.construct(target, [ctx, env], newTarget) as Record<string, unknown>
       for (const name of ['fetch', 'webSocketMessage', 'webSocketClose', 'alarm']) {
         const handler = object[name]
-        if (typeof handler !== 'function') continue
+        if (typeof handler !== 'function') {
+          continue
+        }
+
         object[name] = (...args: unknown[]) => {
           console.log(name)
           return handler.apply(object, args)
         }
       }
+
       return object
     },
   })

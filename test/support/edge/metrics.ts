@@ -59,6 +59,7 @@ export class Metrics {
         .split('\n')
         .filter((line) => line.startsWith(`${name}_${suffix}{`) && line.includes(label))
         .map((line) => Number(line.slice(line.lastIndexOf(' '))))
+
     return { buckets: valuesOf('bucket'), count: valuesOf('count')[0] ?? 0 }
   }
 }
@@ -70,10 +71,14 @@ export async function logged(run: () => Promise<unknown>): Promise<readonly stri
       lines.push(args.map(String).join(' '))
     }),
   )
+
   try {
     await run()
   } finally {
-    for (const spy of spies) spy.mockRestore()
+    for (const spy of spies) {
+      spy.mockRestore()
+    }
   }
+
   return lines
 }

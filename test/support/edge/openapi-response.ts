@@ -38,30 +38,48 @@ export function expectDescribed(
   const summary = `${method} ${path} → ${answer.status} ${type}`
   const body: unknown = type === 'application/json' && text !== '' ? JSON.parse(text) : undefined
   const code = (body as { error?: { code?: string } } | undefined)?.error?.code ?? ''
-  if (method === 'HEAD' || method === 'OPTIONS' || UNDESCRIBED.has(code)) return
+  if (method === 'HEAD' || method === 'OPTIONS' || UNDESCRIBED.has(code)) {
+    return
+  }
+
   const described = operation?.responses[answer.status]
-  if (described === undefined)
+  if (described === undefined) {
     throw new Error(
       `${summary} is not described in the OpenAPI document${code === '' ? '' : `: ${code}`}`,
     )
+  }
+
   const { content } = described
   if (content === undefined) {
-    if (text !== '') throw new Error(`${summary} has a body, and none is described`)
+    if (text !== '') {
+      throw new Error(`${summary} has a body, and none is described`)
+    }
+
     return
   }
-  if (!(type in content))
+
+  if (!(type in content)) {
     throw new Error(`${summary}: the OpenAPI document does not describe this media type`)
+  }
+
   const schema = content[type]?.schema
-  if (schema === undefined || body === undefined) return
+  if (schema === undefined || body === undefined) {
+    return
+  }
+
   const { valid, errors } = validatorOf(schema).validate(body)
-  if (!valid) throw new Error(`${summary}: ${JSON.stringify(errors.slice(-2), null, 1)} of ${text}`)
+  if (!valid) {
+    throw new Error(`${summary}: ${JSON.stringify(errors.slice(-2), null, 1)} of ${text}`)
+  }
 }
 
 /** Like fetch, but validates the response against the OpenAPI document. */
 export async function fetchDescribed(address: string, init: RequestInit = {}): Promise<Response> {
   const answer = await exports.default.fetch(address, init as never)
-  if (answer.status !== 101)
+  if (answer.status !== 101) {
     expectDescribed(init.method ?? 'GET', new URL(address).pathname, answer, await textOf(answer))
+  }
+
   return answer
 }
 
@@ -77,5 +95,6 @@ function validatorOf(schema: object): Validator {
     validator = new Validator({ ...schema, components: document.components } as never, '2020-12')
     validators.set(schema, validator)
   }
+
   return validator
 }

@@ -22,6 +22,7 @@ export async function meterOf(stub: DurableObjectStub): Promise<() => Promise<Co
       cursors.push(cursor)
       return cursor
     }
+
     Object.defineProperty(sql, 'exec', { value: counted, configurable: true })
     const countedAlarm = (atMs: number) => {
       alarms++
@@ -29,12 +30,14 @@ export async function meterOf(stub: DurableObjectStub): Promise<() => Promise<Co
     }
     Object.defineProperty(storage, 'setAlarm', { value: countedAlarm, configurable: true })
   })
+
   return () =>
     runInDurableObject(stub, () => {
       const statements = cursors.reduce((sum, { rowsWritten }) => sum + rowsWritten, 0)
       const rows = { statements, alarms }
       cursors.length = 0
       alarms = 0
+
       return rows
     })
 }

@@ -46,6 +46,7 @@ export function newPeer(): Uint8Array {
   created++
   const peer = crypto.getRandomValues(new Uint8Array(32))
   new DataView(peer.buffer).setUint32(0, created)
+
   return peer
 }
 
@@ -63,7 +64,10 @@ export function joinOf(peer = newPeer(), options: Omit<JoinOptions, 'network'> =
 
 export async function upgrade(path: string, offered?: readonly string[]): Promise<Response> {
   const headers = new Headers({ Upgrade: 'websocket' })
-  if (offered !== undefined) headers.set('Sec-WebSocket-Protocol', offered.join(', '))
+  if (offered !== undefined) {
+    headers.set('Sec-WebSocket-Protocol', offered.join(', '))
+  }
+
   return await exports.default.fetch(`https://edge.example${path}`, { headers })
 }
 
@@ -100,6 +104,7 @@ export class RoomSocket {
       this.closed = { code, reason, wasClean }
       this.#changed()
     })
+
     // By default, the standard API returns Blobs. The Workers types do not declare this property
     // yet.
     Object.assign(socket, { binaryType: 'arraybuffer' })
@@ -119,6 +124,7 @@ export class RoomSocket {
     const join = joinOf(peer, options)
     const network = options.network === undefined ? '' : `?network=${options.network}`
     const path = `/v1/rooms/${encodeURIComponent(room)}${network}`
+
     return RoomSocket.of(
       await upgrade(path, await offerOf(join, { network: options.network })),
       join,
@@ -126,8 +132,10 @@ export class RoomSocket {
   }
 
   static of(response: Response, join?: Pick<JoinFrame, 'peer' | 'session'>): RoomSocket {
-    if (response.webSocket === null)
+    if (response.webSocket === null) {
       throw new Error(`the request was not upgraded to a WebSocket: status ${response.status}`)
+    }
+
     return new RoomSocket(
       response.webSocket,
       join ?? { peer: new Uint8Array(), session: new Uint8Array() },
@@ -155,10 +163,15 @@ export class RoomSocket {
     for (;;) {
       while (this.#read < this.frames.length) {
         const frame = this.frames[this.#read++] as Frame
-        if (frame.kind === kind) return frame as Extract<Frame, { kind: Kind }>
+        if (frame.kind === kind) {
+          return frame as Extract<Frame, { kind: Kind }>
+        }
       }
-      if (this.closed !== undefined)
+
+      if (this.closed !== undefined) {
         throw new Error(`the socket closed (${this.closed.reason}) before a ${kind} frame arrived`)
+      }
+
       await this.#change()
     }
   }
@@ -166,13 +179,19 @@ export class RoomSocket {
   async nextText(): Promise<string> {
     for (;;) {
       const text = this.texts.shift()
-      if (text !== undefined) return text
+      if (text !== undefined) {
+        return text
+      }
+
       await this.#change()
     }
   }
 
   async closing(): Promise<CloseSeen> {
-    while (this.closed === undefined) await this.#change()
+    while (this.closed === undefined) {
+      await this.#change()
+    }
+
     return this.closed
   }
 
@@ -180,10 +199,14 @@ export class RoomSocket {
   async welcomed(): Promise<{ address: number; resumed: boolean; roster: RosterMember[] }> {
     const { address, resumed } = await this.next('welcome')
     const roster: RosterMember[] = []
+
     for (;;) {
       const part = await this.next('roster')
       roster.push(...part.members)
-      if (part.last) return { address, resumed, roster }
+
+      if (part.last) {
+        return { address, resumed, roster }
+      }
     }
   }
 
@@ -193,11 +216,16 @@ export class RoomSocket {
    */
   async settled(): Promise<void> {
     const address = this.view.address
-    if (address === undefined)
+    if (address === undefined) {
       throw new Error('settled() was called before the room welcomed this member')
+    }
+
     const wanted = ++this.#echoes
     this.send({ kind: 'relay', address, payload: Uint8Array.from([...ECHO, ...utf8(`${wanted}`)]) })
-    while (this.#echoed < wanted && this.closed === undefined) await this.#change()
+
+    while (this.#echoed < wanted && this.closed === undefined) {
+      await this.#change()
+    }
   }
 
   /**
@@ -213,12 +241,23 @@ export class RoomSocket {
         const masked = { logId: 0, position: 0, joinPosition: 0, connectedAtMs: 0, nowMs: 0 }
         return `welcome ${toHex(encode({ ...frame, ...masked }))}`
       }
+
       if (frame.kind === 'joined' || frame.kind === 'returned') {
         return `${frame.kind} ${describeMember(frame.member)}`
       }
-      if (frame.kind === 'left') return `left ${frame.address} ${frame.reason}`
-      if (frame.kind === 'swept') return 'swept'
-      if (frame.kind !== 'roster') return `${frame.kind} ${toHex(encode(frame))}`
+
+      if (frame.kind === 'left') {
+        return `left ${frame.address} ${frame.reason}`
+      }
+
+      if (frame.kind === 'swept') {
+        return 'swept'
+      }
+
+      if (frame.kind !== 'roster') {
+        return `${frame.kind} ${toHex(encode(frame))}`
+      }
+
       return [`roster ${frame.last}`, ...frame.members.map(describeMember).sort()].join('; ')
     })
   }
@@ -228,14 +267,18 @@ export class RoomSocket {
       this.texts.push(data)
       return
     }
+
     try {
       for (const bytes of framesOf(new Uint8Array(data as ArrayBuffer))) {
         this.bytesRead += bytes.length
         const frame = decode(bytes)
         this.view.receive(frame)
-        if (frame.kind === 'relay' && equalBytes(frame.payload.subarray(0, ECHO.length), ECHO))
+
+        if (frame.kind === 'relay' && equalBytes(frame.payload.subarray(0, ECHO.length), ECHO)) {
           this.#echoed++
-        else this.frames.push(frame)
+        } else {
+          this.frames.push(frame)
+        }
       }
     } catch (error) {
       this.#wrong = error
@@ -245,13 +288,22 @@ export class RoomSocket {
   #changed(): void {
     const waiting = this.#waiting
     this.#waiting = []
-    for (const resolve of waiting) resolve()
+
+    for (const resolve of waiting) {
+      resolve()
+    }
   }
 
   async #change(): Promise<void> {
-    if (this.#wrong !== undefined) throw this.#wrong
+    if (this.#wrong !== undefined) {
+      throw this.#wrong
+    }
+
     await new Promise<void>((resolve) => this.#waiting.push(resolve))
-    if (this.#wrong !== undefined) throw this.#wrong
+
+    if (this.#wrong !== undefined) {
+      throw this.#wrong
+    }
   }
 }
 

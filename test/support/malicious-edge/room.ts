@@ -39,21 +39,32 @@ export class MaliciousRoom extends SignalingRoom {
 
   override fetch(request: Request): Response | Promise<Response> {
     const { pathname, searchParams } = new URL(request.url)
-    if (pathname === ACCOMPLICE_PATH) return this.#conspire()
+    if (pathname === ACCOMPLICE_PATH) {
+      return this.#conspire()
+    }
+
     if (pathname === ORDERS_PATH) {
       this.#obey(JSON.parse(searchParams.get('order') ?? '') as Order)
       return new Response(null, { status: 204 })
     }
-    if (this.ctx.id.name?.startsWith(HONEST)) return super.fetch(request)
+
+    if (this.ctx.id.name?.startsWith(HONEST)) {
+      return super.fetch(request)
+    }
+
     const { 0: client, 1: outside } = new WebSocketPair()
     this.#tap(outside, request)
+
     const headers = { 'Sec-WebSocket-Protocol': SUBPROTOCOL }
     return new Response(null, { status: 101, webSocket: client, headers })
   }
 
   #tap(outside: WebSocket, request: Request): void {
     const join = decode(fromBase64url(request.headers.get(JOIN_HEADER) ?? '') ?? new Uint8Array())
-    if (join.kind !== 'join') throw new Error('expected a join frame from the Worker')
+    if (join.kind !== 'join') {
+      throw new Error('expected a join frame from the Worker')
+    }
+
     const { peer, session, metadata } = join
     const tap: Tap = {
       peer: peerIdText(peer),
@@ -69,6 +80,7 @@ export class MaliciousRoom extends SignalingRoom {
       },
       overtaken: undefined,
     }
+
     this.#taps.add(tap)
     const inside = this.#enter(tap, request)
     outside.binaryType = 'arraybuffer'
@@ -87,15 +99,22 @@ export class MaliciousRoom extends SignalingRoom {
   async #enter(tap: Tap, request: Request): Promise<WebSocket> {
     const { ROOMS } = this.env as unknown as Env
     const { webSocket } = await ROOMS.getByName(`${HONEST}${this.ctx.id.name}`).fetch(request)
-    if (webSocket === null) throw new Error('the honest room did not accept the socket')
+    if (webSocket === null) {
+      throw new Error('the honest room did not accept the socket')
+    }
+
     webSocket.binaryType = 'arraybuffer'
     webSocket.accept()
     webSocket.addEventListener('message', ({ data }) => {
-      if (typeof data === 'string') tap.outside.send(data)
-      else
-        for (const frame of framesOf(new Uint8Array(data as ArrayBuffer)))
+      if (typeof data === 'string') {
+        tap.outside.send(data)
+      } else {
+        for (const frame of framesOf(new Uint8Array(data as ArrayBuffer))) {
           this.#carry(decode(frame), tap)
+        }
+      }
     })
+
     webSocket.addEventListener('close', ({ code, reason }) => close(tap.outside, code, reason))
     return webSocket
   }
@@ -107,17 +126,23 @@ export class MaliciousRoom extends SignalingRoom {
         to.self = { ...to.self, address, joinPosition, connectedAtMs }
         return sendTo(to, frame)
       }
+
       case 'roster':
         return sendTo(to, {
           ...frame,
           members: frame.members.map((member) => this.#renamed(member)),
         })
+
       case 'joined':
       case 'returned':
         return sendTo(to, { ...frame, member: this.#renamed(frame.member) })
+
       case 'signal': {
         const from = this.#at(frame.address)
-        if (this.#order.do !== 'divert' || from === undefined) return sendTo(to, frame)
+        if (this.#order.do !== 'divert' || from === undefined) {
+          return sendTo(to, frame)
+        }
+
         if (isBindingMessage(frame.payload)) {
           return sendTo(to, frame)
         }
@@ -128,8 +153,10 @@ export class MaliciousRoom extends SignalingRoom {
         )
         return
       }
+
       case 'relay':
         return this.#relay(frame, to)
+
       default:
         return sendTo(to, frame)
     }
@@ -141,18 +168,28 @@ export class MaliciousRoom extends SignalingRoom {
       case 'double':
         sendTo(to, frame)
         return sendTo(to, frame)
+
       case 'swap': {
         const { overtaken } = to
         to.overtaken = overtaken === undefined ? frame : undefined
-        if (overtaken === undefined) return
+
+        if (overtaken === undefined) {
+          return
+        }
+
         sendTo(to, frame)
         return sendTo(to, overtaken)
       }
+
       case 'misdeliver': {
         const other = this.#of(order.to)
-        if (to.peer === order.for && other !== undefined) sendTo(other, frame)
+        if (to.peer === order.for && other !== undefined) {
+          sendTo(other, frame)
+        }
+
         return to.peer === order.to ? undefined : sendTo(to, frame)
       }
+
       default:
         return sendTo(to, frame)
     }
@@ -166,19 +203,35 @@ export class MaliciousRoom extends SignalingRoom {
   #obey(order: Order): void {
     const before = this.#order
     this.#order = order
+
     for (const tap of this.#taps) {
-      if (tap.overtaken !== undefined) sendTo(tap, tap.overtaken)
+      if (tap.overtaken !== undefined) {
+        sendTo(tap, tap.overtaken)
+      }
+
       tap.overtaken = undefined
     }
-    if (before.do === 'restart') this.#restart(before, true)
-    if (order.do === 'restart') this.#restart(order, false)
-    if (order.do === 'rename') this.#lies.set(order.who, order.as)
+
+    if (before.do === 'restart') {
+      this.#restart(before, true)
+    }
+
+    if (order.do === 'restart') {
+      this.#restart(order, false)
+    }
+
+    if (order.do === 'rename') {
+      this.#lies.set(order.who, order.as)
+    }
   }
 
   #restart({ who, recipient }: Extract<Order, { do: 'restart' }>, honestly: boolean): void {
     const of = this.#of(who)
     const to = this.#of(recipient)
-    if (of === undefined || to === undefined) return
+    if (of === undefined || to === undefined) {
+      return
+    }
+
     const session = honestly ? of.self.session : crypto.getRandomValues(new Uint8Array(16))
     sendTo(to, { kind: 'joined', member: { ...of.self, session }, hello: new Uint8Array() })
   }
@@ -190,9 +243,11 @@ export class MaliciousRoom extends SignalingRoom {
       const { from, to, frame } = JSON.parse(data as string) as Diverted
       const address = this.#of(from)?.self.address
       const tap = this.#of(to)
-      if (address !== undefined && tap !== undefined)
+      if (address !== undefined && tap !== undefined) {
         sendTo(tap, { kind: 'signal', address, payload: encode(frame) })
+      }
     })
+
     this.#accomplice = server
     return new Response(null, { status: 101, webSocket: client })
   }

@@ -12,8 +12,10 @@ export { MaliciousRoom as SignalingRoom } from './room.ts'
 export default {
   fetch(request: Request, env: Env, context: ExecutionContext): Promise<Response> {
     const { pathname, searchParams } = new URL(request.url)
-    if (pathname !== ACCOMPLICE_PATH && pathname !== ORDERS_PATH)
+    if (pathname !== ACCOMPLICE_PATH && pathname !== ORDERS_PATH) {
       return edge.fetch(request, env, context)
+    }
+
     const room = roomObjectName(DEFAULT_NETWORK, searchParams.get('room') ?? '')
     return env.ROOMS.getByName(room).fetch(request)
   },

@@ -42,6 +42,7 @@ export async function launch(name: BrowserName): Promise<Browser> {
     temporaryFolder(stack),
     stack,
   )
+
   const running = stack.move()
   return {
     name,
@@ -70,6 +71,7 @@ async function commandsTo(url: string, program: Program) {
     waiting.get(answer.id)?.(answer)
     waiting.delete(answer.id)
   })
+
   await once(socket, 'open', { signal: AbortSignal.timeout(60_000) })
   return async <Result>(
     method: string,
@@ -78,11 +80,15 @@ async function commandsTo(url: string, program: Program) {
   ): Promise<Result> => {
     const id = ++lastId
     socket.send(JSON.stringify({ id, method, params, sessionId }))
+
     const answer = await Promise.race([
       new Promise<object>((resolve) => waiting.set(id, resolve)),
       ended,
     ])
-    if ('result' in answer) return answer.result as Result
+    if ('result' in answer) {
+      return answer.result as Result
+    }
+
     throw new Error(`${method} failed: ${JSON.stringify(answer)}`)
   }
 }
@@ -93,7 +99,10 @@ interface Evaluation {
 }
 
 function textOf({ result, exceptionDetails }: Evaluation): string {
-  if (result === undefined || exceptionDetails) throw new Error(JSON.stringify(exceptionDetails))
+  if (result === undefined || exceptionDetails) {
+    throw new Error(JSON.stringify(exceptionDetails))
+  }
+
   return result.value
 }
 
@@ -125,6 +134,7 @@ const startChromium: Start = async (path, home, stack) => {
   )
   const send = await commandsTo(address, program)
   const { product } = await send<{ product: string }>('Browser.getVersion')
+
   return {
     version: product.replace(/.*\//, ''),
     program,
@@ -135,6 +145,7 @@ const startChromium: Start = async (path, home, stack) => {
         ...target,
         flatten: true,
       })
+
       return {
         run: (expression) =>
           send<Evaluation>('Runtime.evaluate', { expression, awaitPromise: true }, sessionId).then(
@@ -170,6 +181,7 @@ const startFirefox: Start = async (path, home, stack) => {
     ([name, value]) => `user_pref("${name}", ${JSON.stringify(value)});`,
   )
   writeFileSync(join(home, 'user.js'), lines.join('\n'))
+
   const args = [
     '--headless',
     '--no-remote',
@@ -178,6 +190,7 @@ const startFirefox: Start = async (path, home, stack) => {
     '--remote-debugging-port=0',
     'about:blank',
   ]
+
   const program = stack.use(new Program(path, args, homeIn(home)))
   const address = await program.waitFor(
     (output) => /WebDriver BiDi listening on (\S+)\s/.exec(output)?.[1],
@@ -186,6 +199,7 @@ const startFirefox: Start = async (path, home, stack) => {
   const session = await send<{ capabilities: { browserVersion: string } }>('session.new', {
     capabilities: {},
   })
+
   return {
     version: session.capabilities.browserVersion,
     program,
@@ -223,6 +237,7 @@ const startWebKit: Start = async (path, home, stack) => {
     // pages of tests.
     WEBKIT_DISABLE_SANDBOX_THIS_IS_DANGEROUS: '1',
   }
+
   const program = stack.use(new Program(path, [`--port=${port}`], env))
   async function send<Result>(method: string, route: string, body?: object): Promise<Result> {
     const response = await fetch(`http://127.0.0.1:${port}/${route}`, {
@@ -230,15 +245,21 @@ const startWebKit: Start = async (path, home, stack) => {
       body: JSON.stringify(body),
     })
     const { value } = await response.json()
-    if (!response.ok) throw new Error(`${route} failed: ${value.error}: ${value.message}`)
+
+    if (!response.ok) {
+      throw new Error(`${route} failed: ${value.error}: ${value.message}`)
+    }
+
     return value
   }
+
   await program.waitFor(() => send('GET', 'status'))
   const { sessionId, capabilities } = await send<{
     sessionId: string
     capabilities: { browserVersion: string }
   }>('POST', 'session', { capabilities: { alwaysMatch: { timeouts: { script: 300_000 } } } })
   let queue: Promise<unknown> = Promise.resolve()
+
   function sendTo<Result>(
     handle: string,
     method: string,
@@ -249,8 +270,10 @@ const startWebKit: Start = async (path, home, stack) => {
       .then(() => send('POST', `session/${sessionId}/window`, { handle }))
       .then(() => send<Result>(method, `session/${sessionId}/${route}`, body))
     queue = result.catch(() => {})
+
     return result
   }
+
   // The first window stays open, because the session would end with its last window.
   const first = await send<string>('GET', `session/${sessionId}/window`)
   return {
@@ -261,6 +284,7 @@ const startWebKit: Start = async (path, home, stack) => {
         type: 'window',
       })
       await sendTo(handle, 'POST', 'url', { url })
+
       return {
         run: (expression) =>
           sendTo(handle, 'POST', 'execute/sync', { script: `return ${expression}`, args: [] }),

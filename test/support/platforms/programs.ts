@@ -30,6 +30,7 @@ export function findProgram(...commands: string[]): string | undefined {
     join(SERVERS_FOLDER, 'usr', 'bin'),
     ...(process.env.PATH ?? '').split(delimiter),
   ]
+
   return commands
     .flatMap((command) => folders.map((folder) => join(folder, command)))
     .find(existsSync)
@@ -40,12 +41,27 @@ export function findProgram(...commands: string[]): string | undefined {
  * WAYPOST_FIREFOX takes precedence.
  */
 async function findPlatform(name: PlatformName): Promise<string | undefined> {
-  if (name === 'Chromium') return findBrowser()
+  if (name === 'Chromium') {
+    return findBrowser()
+  }
+
   const named = process.env[`WAYPOST_${name.toUpperCase()}`]
-  if (named) return named
-  if (name === 'Node') return process.execPath
-  if (name === 'Firefox') return findProgram('firefox-esr', 'firefox')
-  if (name === 'WebKit') return findProgram('Xvfb') && findProgram('WebKitWebDriver')
+  if (named) {
+    return named
+  }
+
+  if (name === 'Node') {
+    return process.execPath
+  }
+
+  if (name === 'Firefox') {
+    return findProgram('firefox-esr', 'firefox')
+  }
+
+  if (name === 'WebKit') {
+    return findProgram('Xvfb') && findProgram('WebKitWebDriver')
+  }
+
   return findProgram(name.toLowerCase())
 }
 
@@ -57,8 +73,10 @@ export async function missingPlatforms(): Promise<PlatformName[]> {
 
 export async function requireProgram(name: PlatformName): Promise<string> {
   const path = await findPlatform(name)
-  if (path === undefined)
+  if (path === undefined) {
     throw new Error(`${name} is not installed. \`npm run install:platforms\` installs it.`)
+  }
+
   return path
 }
 
@@ -78,6 +96,7 @@ export function homeIn(folder: string): NodeJS.ProcessEnv {
     `XDG_${kind}_HOME`,
     join(folder, kind.toLowerCase()),
   ])
+
   return { HOME: folder, ...Object.fromEntries(xdg) }
 }
 
@@ -94,16 +113,20 @@ export class Program implements AsyncDisposable {
 
   constructor(command: string, args: readonly string[], env: NodeJS.ProcessEnv = {}, cwd?: string) {
     this.child = spawn(command, args, { cwd, env: { ...process.env, ...env }, detached: true })
-    for (const stream of [this.child.stdout, this.child.stderr])
+
+    for (const stream of [this.child.stdout, this.child.stderr]) {
       stream?.on('data', (chunk) => {
         this.#output = (this.#output + chunk).slice(-OUTPUT_LENGTH_MAX)
       })
+    }
+
     this.ended = new Promise((resolve) => {
       this.child.once('error', (error) => resolve(`${command} did not start: ${error.message}`))
       this.child.once('exit', (code, signal) =>
         resolve(`${command} ended (${signal ?? code}):\n${this.#output}`),
       )
     })
+
     process.once('exit', this.#kill)
   }
 
@@ -116,10 +139,16 @@ export class Program implements AsyncDisposable {
   ): Promise<Value> {
     for (const endMs = Date.now() + START_TIMEOUT_MS; Date.now() < endMs; ) {
       const value = await (async () => probe(this.#output))().catch(() => undefined)
-      if (value !== undefined) return value
+      if (value !== undefined) {
+        return value
+      }
+
       const ending = await Promise.race([this.ended, sleep(50)])
-      if (ending !== undefined) throw new Error(ending)
+      if (ending !== undefined) {
+        throw new Error(ending)
+      }
     }
+
     throw new Error(`${this.child.spawnfile} did not become ready:\n${this.#output}`)
   }
 
@@ -140,9 +169,13 @@ export class Program implements AsyncDisposable {
 
   #signal(signal: NodeJS.Signals): void {
     try {
-      if (this.child.pid !== undefined) process.kill(-this.child.pid, signal)
+      if (this.child.pid !== undefined) {
+        process.kill(-this.child.pid, signal)
+      }
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
+      if ((error as NodeJS.ErrnoException).code !== 'ESRCH') {
+        throw error
+      }
     }
   }
 }

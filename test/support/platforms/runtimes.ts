@@ -39,6 +39,7 @@ export async function startRuntime(
 ): Promise<RuntimeProcess> {
   const launcher = join(dirname(entry), `launch-${crypto.randomUUID()}.mjs`)
   writeFileSync(launcher, launcherOf(entry))
+
   const env = { ...homeIn(home), DENO_NO_UPDATE_CHECK: '1', DO_NOT_TRACK: '1', NO_COLOR: '1' }
   const program = new Program(
     await requireProgram(name),
@@ -46,9 +47,11 @@ export async function startRuntime(
     env,
     dirname(entry),
   )
+
   const { stdin, stdout } = program.child
   const ended = program.ended.then((error) => JSON.stringify({ error }))
   const waiting = new Map<string, (report: string) => void>()
+
   // If the process has ended, `ended` reports why.
   stdin!.on('error', () => {})
   createInterface({ input: stdout! }).on('line', (line) => {
@@ -56,6 +59,7 @@ export async function startRuntime(
     waiting.get(id)?.(report)
     waiting.delete(id)
   })
+
   return {
     async evaluate(expression) {
       const id = crypto.randomUUID()

@@ -32,7 +32,10 @@ export const reporting = (expression: string) =>
 /** Returns the value of an expression that was wrapped by `reporting`, or throws its error. */
 export function resultOf<Value>(platform: string, report: string): Value {
   const { value, error } = JSON.parse(report)
-  if (error !== undefined) throw new Error(`${platform}: ${error}`)
+  if (error !== undefined) {
+    throw new Error(`${platform}: ${error}`)
+  }
+
   return value
 }
 
@@ -72,7 +75,10 @@ export class Tab {
    */
   async freeze(): Promise<() => Promise<unknown>> {
     const { setFrozen } = this.#driver
-    if (setFrozen === undefined) throw new Error(`${this.#browser} cannot be told to freeze a tab`)
+    if (setFrozen === undefined) {
+      throw new Error(`${this.#browser} cannot be told to freeze a tab`)
+    }
+
     await setFrozen(true)
     return () => setFrozen(false)
   }
@@ -97,12 +103,16 @@ export class Tab {
       const hasLoaded = this.evaluate(
         `!globalThis.isLeaving && location.href !== 'about:blank' && document.readyState === 'complete'`,
       )
+
       try {
-        if (await Promise.race([hasLoaded, sleep(2_000, false, { ref: false })])) return
+        if (await Promise.race([hasLoaded, sleep(2_000, false, { ref: false })])) {
+          return
+        }
       } catch (error) {
         cause = error
       }
     }
+
     throw new Error(`${this.#browser} did not finish loading a page`, { cause })
   }
 }

@@ -31,6 +31,7 @@ function topicOf(setup: Partial<TopicSetup> = {}) {
   const topic = new SimTopic({ size: 3, seed: 1, hasLinks: false, unconnectable: 0, ...setup })
   const [ada] = warmPublishers(topic, 1) as [SimPeer]
   const bob = topic.all.find((peer) => peer !== ada) as SimPeer
+
   return { topic, ada, bob, root: topic.relays.objectOf(ROOT) }
 }
 
@@ -78,12 +79,14 @@ it.each([
 it('reports no loss while a growing topic moves its subscribers to new relay objects', () => {
   const { topic, ada } = topicOf({ relay: { TOPIC_SOCKETS_MAX: 10 } })
   topic.wheel.run(100_000)
+
   for (let i = 0; i < 100; i++) {
     topic.join()
     topic.wheel.run(200)
     topic.publish(ada)
     topic.wheel.run(200)
   }
+
   expect(topic.relays.objects.size).toBeGreaterThan(8)
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
 })
@@ -91,10 +94,17 @@ it('reports no loss while a growing topic moves its subscribers to new relay obj
 it('reports a loss if one relay object could not forward the last message to another', () => {
   const { topic, ada } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
   const unreachable = [...topic.relays.objects.values()].filter((object) => object !== ada.object)
-  for (const object of unreachable) object.isUnreachable = true
+  for (const object of unreachable) {
+    object.isUnreachable = true
+  }
+
   topic.talk([ada], 1)
   topic.wheel.run(20_000)
-  for (const object of unreachable) object.isUnreachable = false
+
+  for (const object of unreachable) {
+    object.isUnreachable = false
+  }
+
   const { missed, silent, notified } = topic.report(RECOVERY_MS)
   expect(missed).toBeGreaterThan(50)
   expect({ silent, notified }).toEqual({ silent: 0, notified: missed })
@@ -106,11 +116,19 @@ it("does not confirm a message that only the publisher's neighbours have, becaus
   topic.canLink = () => false
   topic.join()
   topic.wheel.run(2_000)
-  for (const peer of linked) cutOff(peer)
+
+  for (const peer of linked) {
+    cutOff(peer)
+  }
+
   topic.wheel.run(1_000)
   topic.talk([ada], 1)
   topic.wheel.run(10_000)
-  for (const peer of linked) topic.leave(peer)
+
+  for (const peer of linked) {
+    topic.leave(peer)
+  }
+
   expect(topic.report(RECOVERY_MS)).toMatchObject({ unconfirmed: 1, silent: 0 })
 })
 
@@ -148,13 +166,25 @@ it.each([
   const { topic, ada } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
   const crashing = ada.object as RelayObject
   const others = [...topic.relays.objects.values()].filter((object) => object !== crashing)
-  for (const object of others) object.isUnreachable = true
+  for (const object of others) {
+    object.isUnreachable = true
+  }
+
   topic.publish(ada)
   topic.wheel.run(afterMs)
-  for (const peer of topic.all)
-    if (peer === ada || (doAllLeave && peer.object === crashing)) topic.leave(peer)
+
+  for (const peer of topic.all) {
+    if (peer === ada || (doAllLeave && peer.object === crashing)) {
+      topic.leave(peer)
+    }
+  }
+
   crashing.restart()
-  for (const object of others) object.isUnreachable = false
+
+  for (const object of others) {
+    object.isUnreachable = false
+  }
+
   const { missed, silent } = topic.report(RECOVERY_MS)
   expect(missed).toBeGreaterThan(50)
   expect(silent).toBe(0)
@@ -164,13 +194,23 @@ it('reports the crash of a relay object to which no subscriber returns', () => {
   const { topic, ada } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
   const crashing = ada.object as RelayObject
   const others = [...topic.relays.objects.values()].filter((object) => object !== crashing)
-  for (const object of others) object.isUnreachable = true
+  for (const object of others) {
+    object.isUnreachable = true
+  }
+
   topic.publish(ada)
   topic.wheel.run(1_000)
   const stranded = topic.all.filter(({ object }) => object === crashing)
   crashing.restart()
-  for (const peer of stranded) topic.leave(peer)
-  for (const object of others) object.isUnreachable = false
+
+  for (const peer of stranded) {
+    topic.leave(peer)
+  }
+
+  for (const object of others) {
+    object.isUnreachable = false
+  }
+
   const { missed, silent } = topic.report(RECOVERY_MS)
   expect(missed).toBeGreaterThan(50)
   expect(silent).toBe(0)
@@ -188,7 +228,13 @@ it.each([1_000, 20_000])(
       RelayObject,
     ]
     const crashing = topic.relays.objectOf(parentOf(child[0]) as string)
-    for (const peer of topic.all) if (peer.object === crashing) topic.leave(peer)
+
+    for (const peer of topic.all) {
+      if (peer.object === crashing) {
+        topic.leave(peer)
+      }
+    }
+
     topic.wheel.run(20_000)
     child[1].isUnreachable = true
     topic.publish(topic.honest.find(({ object }) => object === root) as SimPeer)
@@ -205,10 +251,23 @@ it('reports no loss when relay objects hibernate, with or without subscribers', 
   const { topic, root } = topicOf({ size: 60, relay: { TOPIC_SOCKETS_MAX: 5 } })
   topic.wheel.run(100_000)
   topic.report()
-  for (const peer of topic.all) if (peer.object === root) topic.leave(peer)
+
+  for (const peer of topic.all) {
+    if (peer.object === root) {
+      topic.leave(peer)
+    }
+  }
+
   topic.wheel.run(20_000)
-  for (const object of topic.relays.objects.values()) object.hibernate()
-  for (const object of topic.relays.objects.values()) object.dispatch({ kind: 'wake' })
+
+  for (const object of topic.relays.objects.values()) {
+    object.hibernate()
+  }
+
+  for (const object of topic.relays.objects.values()) {
+    object.dispatch({ kind: 'wake' })
+  }
+
   expect(topic.report(RECOVERY_MS)).toMatchObject(COMPLETE)
 })
 
@@ -219,9 +278,11 @@ it.each([1, 2, 3, 4, 5, 6])('loses no message silently under random faults (seed
     hasLinks: seed % 2 === 0,
     relay: { TOPIC_SOCKETS_MAX: 6 },
   }
+
   const topic = new SimTopic(setup)
   const { draws, wheel } = topic
   const publishers = warmPublishers(topic, 3)
+
   for (let step = 0; step < 40; step++) {
     const peer = draws.pick(topic.all)
     const object = draws.pick([...topic.relays.objects.values()])
@@ -229,9 +290,11 @@ it.each([1, 2, 3, 4, 5, 6])('loses no message silently under random faults (seed
     topic.publish(draws.pick(publishers), { bodyBytes: draws.pick([100, 100, 20_000]) })
     wheel.run(draws.pick([1_000, 3_000, 12_000]))
     const fault = draws.below(5)
-    if (fault === 0) object.restart()
-    else if (fault === 1 && object.isIdle) object.hibernate()
-    else if (fault === 2) {
+    if (fault === 0) {
+      object.restart()
+    } else if (fault === 1 && object.isIdle) {
+      object.hibernate()
+    } else if (fault === 2) {
       object.isUnreachable = true
       wheel.after(laterMs / 10, () => Object.assign(object, { isUnreachable: false }))
     } else if (fault > 2) {
@@ -239,11 +302,13 @@ it.each([1, 2, 3, 4, 5, 6])('loses no message silently under random faults (seed
       wheel.after(laterMs, () => Object.assign(peer, { isOffline: false }))
     }
   }
+
   expect(topic.report(100_000 + RECOVERY_MS)).toMatchObject({ silent: 0, doubled: 0 })
 
   for (const { gossip, name } of topic.all) {
     expectReleased(gossip, GOSSIP, name)
   }
+
   for (const { machine } of topic.relays.objects.values()) {
     expectReleased(machine, ['#openCalls', '#queue', '#lossNotices'])
   }

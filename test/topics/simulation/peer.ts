@@ -101,6 +101,7 @@ export class SimPeer implements RelayClient {
     this.peer = toyPeer(number)
     this.place = place
     this.traits = traits
+
     // In the latency model's map, one millisecond of round-trip time corresponds to about two
     // thirds of a degree.
     const square = cellOf(place.y * 0.3, place.x * 0.66)
@@ -113,6 +114,7 @@ export class SimPeer implements RelayClient {
       isReachable: !isPhone,
       isServer: false,
     }
+
     this.gossip = new Gossip({ settings: GOSSIP_DEFAULTS, random })
     const roundTripOf = (peer: string) =>
       2 * oneWayMs(place, (world.peers.get(peer) as SimPeer).place)
@@ -122,13 +124,18 @@ export class SimPeer implements RelayClient {
       random,
       roundTripOf,
     })
+
     this.#gossipAlarm = new WheelAlarm(wheel, () => this.dispatch({ kind: 'wake' }))
     this.#topologyAlarm = new WheelAlarm(wheel, () => this.dispatchTopology({ kind: 'wake' }))
     wheel.every(TOPIC_PING_MS, () => {
-      if (this.object !== undefined && !this.isRelaySilent)
+      if (this.object !== undefined && !this.isRelaySilent) {
         this.dispatch({ kind: 'pong', pingedAtMs: wheel.nowMs })
+      }
     })
-    if (isPhone) this.dispatch({ kind: 'relayPeer', isRelayPeer: false })
+
+    if (isPhone) {
+      this.dispatch({ kind: 'relayPeer', isRelayPeer: false })
+    }
   }
 
   /** Signs a new message from this peer and returns it, without sending it. */
@@ -136,6 +143,7 @@ export class SimPeer implements RelayClient {
     const { nowMs } = this.#world.wheel
     this.#publisherKey ??= toyPublisherKey(this.number, nowMs)
     this.#lastTimeMs = Math.max(nowMs, this.#lastTimeMs + 1)
+
     return {
       publisherKey: this.#publisherKey,
       message: toyMessage(this.#publisherKey, this.#lastTimeMs, options),
@@ -148,19 +156,26 @@ export class SimPeer implements RelayClient {
    */
   publish(options?: ToyOptions, signed?: (id: string) => void): string {
     const { publisherKey, message } = this.sign({ previousId: this.#previousId, ...options })
-    if (message.isReliable) this.#previousId = message.id
+    if (message.isReliable) {
+      this.#previousId = message.id
+    }
+
     signed?.(message.id)
     this.dispatch({ kind: 'publish', publisherKey, message })
     return message.id
   }
 
   fromRelay(frames: readonly TopicFrame[]): void {
-    if (this.isRelaySilent) return
+    if (this.isRelaySilent) {
+      return
+    }
+
     const [first] = frames
     if (first?.kind === 'size') {
       this.size = first.size
       this.dispatchTopology({ kind: 'size', size: first.size })
     }
+
     this.dispatch({ kind: 'frames', from: RELAY, frames })
   }
 
@@ -174,15 +189,26 @@ export class SimPeer implements RelayClient {
   }
 
   dispatch(input: GossipInput): void {
-    if (this.hasLeft) return
-    for (const effect of this.gossip.receive(input, this.#world.wheel.nowMs)) this.#perform(effect)
+    if (this.hasLeft) {
+      return
+    }
+
+    for (const effect of this.gossip.receive(input, this.#world.wheel.nowMs)) {
+      this.#perform(effect)
+    }
+
     this.#gossipAlarm.set(this.gossip.wakeAtMs)
   }
 
   dispatchTopology(input: TopologyInput): void {
-    if (this.hasLeft) return
-    for (const effect of this.topology.receive(input, this.#world.wheel.nowMs))
+    if (this.hasLeft) {
+      return
+    }
+
+    for (const effect of this.topology.receive(input, this.#world.wheel.nowMs)) {
       this.#performTopology(effect)
+    }
+
     this.#topologyAlarm.set(this.topology.wakeAtMs)
   }
 
@@ -190,15 +216,29 @@ export class SimPeer implements RelayClient {
   send(to: string, frames: readonly TopicFrame[]): void {
     const { wheel, bytes } = this.#world
     let length = PACKET_BYTES
-    for (const frame of frames) length += bytesOf(frame)
+
+    for (const frame of frames) {
+      length += bytesOf(frame)
+    }
+
     const kbps = this.traits.isPhone ? UPLOAD_KBPS.phone : UPLOAD_KBPS.home
     this.#uplinkFreeAtMs = Math.max(this.#uplinkFreeAtMs, wheel.nowMs) + (length * 8) / kbps
-    if (to === RELAY)
+
+    if (to === RELAY) {
       return this.isRelaySilent ? undefined : this.object?.send(this, frames, this.#uplinkFreeAtMs)
+    }
+
     const other = this.neighbours.get(to)
-    if (other === undefined) return
-    if (hasBody(frames)) bytes.bodies += length
-    else bytes.other += length
+    if (other === undefined) {
+      return
+    }
+
+    if (hasBody(frames)) {
+      bytes.bodies += length
+    } else {
+      bytes.other += length
+    }
+
     const input = { kind: 'frames', from: this.name, frames } as const
     wheel.at(this.#uplinkFreeAtMs + HOP_MS + oneWayMs(this.place, other.place), () =>
       other.dispatch(input),
@@ -208,51 +248,65 @@ export class SimPeer implements RelayClient {
   #reconnect(withinMs: number): void {
     const { wheel, relays, random } = this.#world
     wheel.after(random() * withinMs, () => {
-      if (!this.hasLeft && (this.isOffline || !relays.join(this)))
+      if (!this.hasLeft && (this.isOffline || !relays.join(this))) {
         this.#reconnect(Math.min(RECONNECT_MAX_MS, 2 * withinMs))
+      }
     })
   }
 
   #perform(effect: GossipEffect): void {
     switch (effect.kind) {
       case 'send':
-        if (this.traits.isDropper && hasBody(effect.frames)) return
+        if (this.traits.isDropper && hasBody(effect.frames)) {
+          return
+        }
         return this.send(effect.to, effect.frames)
+
       case 'check':
         return this.dispatch({
           kind: 'checked',
           check: effect,
           verdict: isForged(effect.message) ? 'forged' : 'valid',
         })
+
       case 'deliver':
         return this.#world.delivered(this, effect.message, effect.from)
+
       case 'missed':
         this.notifiedAtMs = this.#world.wheel.nowMs
         return
+
       case 'sent':
       case 'refused':
         return this.#world.answered(this, effect)
+
       case 'conduct':
-        if (!this.traits.isDropper)
+        if (!this.traits.isDropper) {
           this.dispatchTopology({
             kind: 'conduct',
             peer: effect.neighbour,
             conduct: effect.conduct,
           })
+        }
     }
   }
 
   #performTopology(effect: TopologyEffect): void {
     const world = this.#world
-    if (effect.kind === 'temporaryJoin') return effect.isWanted ? world.visit(this) : undefined
+    if (effect.kind === 'temporaryJoin') {
+      return effect.isWanted ? world.visit(this) : undefined
+    }
+
     if (effect.kind === 'place') {
       this.member = { ...this.member, placement: effect.placement }
       world.wheel.after(1, () => this.dispatchTopology({ kind: 'self', member: this.member }))
       return world.described(this)
     }
+
     const { peer } = effect
     const other = world.peers.get(peer) as SimPeer
     const wayMs = oneWayMs(this.place, other.place)
+
     switch (effect.kind) {
       case 'hold': {
         const isUp =
@@ -265,14 +319,19 @@ export class SimPeer implements RelayClient {
           state: isUp ? 'up' : 'failed',
           roundTripMs: 2 * wayMs,
         } as const
+
         // A peer that accepts a neighbour request (a graft) already has the link. Opening a new
         // link takes five round trips.
-        if (this.topology.neighbours.includes(peer)) return
+        if (this.topology.neighbours.includes(peer)) {
+          return
+        }
+
         world.upkeep.links++
         return world.wheel.after(isUp ? 10 * wayMs : DEFAULTS.connectTimeoutMs, () =>
           this.dispatchTopology(link),
         )
       }
+
       case 'send': {
         const input = {
           kind: 'message',
@@ -280,11 +339,17 @@ export class SimPeer implements RelayClient {
           message: effect.message,
           member: this.member,
         } as const
+
         return world.wheel.after(wayMs, () => other.dispatchTopology(input))
       }
+
       case 'neighbour':
-        if (effect.isNeighbour) this.neighbours.set(peer, other)
-        else this.neighbours.delete(peer)
+        if (effect.isNeighbour) {
+          this.neighbours.set(peer, other)
+        } else {
+          this.neighbours.delete(peer)
+        }
+
         return this.dispatch(
           effect.isNeighbour
             ? { kind: 'linked', neighbour: peer, peer: other.peer }
@@ -301,7 +366,13 @@ const hasBody = ([first]: readonly TopicFrame[]) => first !== undefined && 'mess
  * publisher keys and ids.
  */
 function bytesOf(frame: TopicFrame): number {
-  if ('ids' in frame) return 3 + frame.ids.length * ID_BYTES
-  if ('message' in frame) return 3 + frame.message.bytes.length
+  if ('ids' in frame) {
+    return 3 + frame.ids.length * ID_BYTES
+  }
+
+  if ('message' in frame) {
+    return 3 + frame.message.bytes.length
+  }
+
   return 3 + (frame.kind === 'publisherKey' ? frame.publisherKey.bytes.length : 8)
 }

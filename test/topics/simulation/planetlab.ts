@@ -28,13 +28,17 @@ function fitCells(roundTrips: readonly number[][]): number[] {
     const [a, b] = [random.below(points.length), random.below(points.length)]
     const away = points[a]!.map((value, axis) => value - points[b]![axis]!)
     const chord = Math.hypot(...away)
-    if (chord === 0) continue
+    if (chord === 0) {
+      continue
+    }
+
     const error =
       Math.min(Math.PI, roundTrips[a]![b]! / EARTH_RADIUS_MS) -
       2 * Math.asin(Math.min(1, chord / 2))
     const force = (0.3 * (1 - step / STEPS) * error) / chord
     points[a] = onGlobe(points[a]!.map((value, axis) => value + force * away[axis]!))
   }
+
   return points.map(([x, y, z]) =>
     cellOf((Math.asin(z!) * 180) / Math.PI, (Math.atan2(y!, x!) * 180) / Math.PI),
   )
@@ -43,8 +47,10 @@ function fitCells(roundTrips: readonly number[][]): number[] {
 function measure(setup: TopicSetup) {
   const topic = new SimTopic(setup)
   topic.wheel.run((SETTLE_MINUTES - 2) * 60_000)
+
   const before = { ...topic.upkeep }
   topic.wheel.run(2 * 60_000)
+
   const perPeerHour = (name: keyof typeof before) =>
     ((topic.upkeep[name] - before[name]) * 30) / setup.size
   const upkeep = { 'links/h': perPeerHour('links'), 'placements/h': perPeerHour('placements') }
@@ -53,6 +59,7 @@ function measure(setup: TopicSetup) {
       .filter((member) => member.peer !== peer.name)
       .map((member) => 2 * oneWayMs(peer.place, (topic.peers.get(member.peer) as SimPeer).place)),
   )
+
   const percentOfPeers = (matches: (peer: SimPeer) => boolean) =>
     (100 * topic.all.filter(matches).length) / setup.size
   const shape = {
@@ -60,32 +67,40 @@ function measure(setup: TopicSetup) {
     'pairs within 50 ms %': 100 * mean(inside.map((ms) => Number(ms <= 50))),
     'hubs %': percentOfPeers(({ topology }) => topology.role === 'hub'),
   }
+
   // Both variants use the same publishers. Each publishes once beforehand, so that everyone knows
   // their keys.
   const publishers = topic.all.filter(({ number }) => number % 16 === setup.seed % 16)
-  for (const publisher of publishers) topic.publish(publisher)
+  for (const publisher of publishers) {
+    topic.publish(publisher)
+  }
+
   topic.report(3_000)
   topic.setEdge(false)
   topic.wheel.run(2_000)
   topic.talk(publishers, publishers.length)
+
   const { p50, p99, missed, linkBytes } = topic.report()
   return { p50, p99, missed, bytes: linkBytes.bodies, ...shape, ...upkeep }
 }
 
 export function compareClusters(seeds: number, { seed, print }: LongRunOptions): LongRunResult {
   const roundTrips = measuredRoundTrips()
-  if (roundTrips === undefined)
+  if (roundTrips === undefined) {
     return {
       faults: [],
       counts: { 'not run': 'the PlanetLab data is missing (see test/sim/README.md)' },
     }
+  }
+
   const cells = fitCells(roundTrips)
   const locations: Record<string, (host: number) => number> = {
     accurate: (host) => cells[host]!,
     'a fifth wrong': (host) => cells[host % 5 === 0 ? (host * 7 + 101) % cells.length : host]!,
   }
   const faults: string[] = []
-  for (const [name, cellFor] of Object.entries(locations))
+
+  for (const [name, cellFor] of Object.entries(locations)) {
     for (const clusters of ['off', 'on'] as const) {
       const traits = (host: number) => ({
         cell: cellFor(host),
@@ -100,8 +115,12 @@ export function compareClusters(seeds: number, { seed, print }: LongRunOptions):
       print(
         `locations ${name}, clusters ${clusters}: ${means.join(', ')} (p50 by seed: ${runs.map(({ p50 }) => p50).join(' ')})`,
       )
-      if (runs.some(({ missed }) => missed > 0))
+
+      if (runs.some(({ missed }) => missed > 0)) {
         faults.push(`deliveries were missed with clusters ${clusters}`)
+      }
     }
+  }
+
   return { faults, counts: { hosts: roundTrips.length, seeds } }
 }

@@ -54,6 +54,7 @@ export class RelayTree {
       this.objects.get(node) ??
       new RelayObject(this, node, region ? centreOf(region) : (this.#home as Position))
     this.objects.set(node, object)
+
     return object
   }
 
@@ -62,19 +63,28 @@ export class RelayTree {
    * Returns false while the edge is down.
    */
   join(client: RelayClient): boolean {
-    if (!this.isUp) return false
+    if (!this.isUp) {
+      return false
+    }
+
     const { nowMs } = this.wheel
     const { region } = client.place
     this.#home ??= centreOf(region)
+
     let object = this.objectOf(ROOT)
     let redirect: Redirect | undefined
+
     for (;;) {
       const next = object.machine.redirectFor({ region, redirect }, nowMs)
-      if (next === undefined) break
+      if (next === undefined) {
+        break
+      }
+
       object.dispatch({ kind: 'wake' })
       redirect = next
       object = this.objectOf(next.node)
     }
+
     client.object = object
     const { peer, name: connectionId, address } = client
     const subscriber = { peer, connectionId, region, address, joinedAtMs: nowMs, paidUntilMs: 0 }
@@ -90,13 +100,16 @@ export class RelayTree {
         },
       ],
     )
+
     object.dispatch({ kind: 'join', socket: client, subscriber, outside: redirect?.outside })
     return true
   }
 
   stop(): void {
     this.isUp = false
-    for (const object of this.objects.values()) object.restart()
+    for (const object of this.objects.values()) {
+      object.restart()
+    }
   }
 }
 
@@ -128,9 +141,14 @@ export class RelayObject {
 
   /** Simulates a crash, which loses memory and sockets but keeps the stored row. */
   restart(): void {
-    if (this.machine.needsAlarm)
+    if (this.machine.needsAlarm) {
       this.#tree.wheel.after(CRASH_CHECK_MS, () => this.dispatch({ kind: 'wake' }))
-    for (const client of this.machine.subscribers.keys()) this.#close(client)
+    }
+
+    for (const client of this.machine.subscribers.keys()) {
+      this.#close(client)
+    }
+
     this.machine = this.#start([])
     this.#calls = 0
     this.#alarm.set(undefined)
@@ -143,19 +161,28 @@ export class RelayObject {
 
   send(socket: RelayClient, frames: readonly TopicFrame[], leavesAtMs: number): void {
     this.#tree.wheel.at(leavesAtMs + oneWayMs(socket.place, this.place), () => {
-      for (const frame of frames) this.dispatch({ kind: 'frame', socket, frame, maySend: true })
+      for (const frame of frames) {
+        this.dispatch({ kind: 'frame', socket, frame, maySend: true })
+      }
     })
   }
 
   dispatch(input: RelayInput<RelayClient>): void {
-    if (input.kind === 'reply') this.#calls--
-    for (const effect of this.machine.receive(input, this.#tree.wheel.nowMs)) this.#perform(effect)
+    if (input.kind === 'reply') {
+      this.#calls--
+    }
+
+    for (const effect of this.machine.receive(input, this.#tree.wheel.nowMs)) {
+      this.#perform(effect)
+    }
+
     this.#alarm.set(this.machine.wakeAtMs)
   }
 
   write(clients: readonly RelayClient[], frames: readonly TopicFrame[]): void {
     const { wheel } = this.#tree
     let atMs = Math.max(wheel.nowMs, this.#writtenAtMs)
+
     for (const client of clients) {
       atMs += WRITE_MS
       wheel.at(
@@ -163,6 +190,7 @@ export class RelayObject {
         () => client.object === this && client.fromRelay(frames),
       )
     }
+
     this.#writtenAtMs = atMs
   }
 
@@ -171,6 +199,7 @@ export class RelayObject {
     const subscribers = clients.map(
       (client) => [client, this.machine.subscribers.get(client) as never] as const,
     )
+
     return new Relay({
       node: this.#node,
       nowMs: this.#tree.wheel.nowMs,
@@ -197,7 +226,9 @@ export class RelayObject {
       case 'write':
         return this.write(effect.sockets, effect.frames)
       case 'verify':
-        if (!isForged(effect.message)) return this.dispatch({ ...effect, kind: 'verified' })
+        if (!isForged(effect.message)) {
+          return this.dispatch({ ...effect, kind: 'verified' })
+        }
         return this.reset(effect.socket)
       case 'sendGroups':
         return effect.socket.gotGroups(effect.count)
@@ -216,26 +247,37 @@ export class RelayObject {
     const { wheel } = tree
     const other = tree.objectOf(to)
     const { machine } = this
+
     // An object that has restarted gets no replies to its earlier calls.
     const reply = (tally?: Tally) =>
       machine === this.machine && this.dispatch({ kind: 'reply', from: to, call, tally })
     this.#calls++
+
     const wayMs = CALL_MS + oneWayMs(this.place, other.place)
     wheel.after(wayMs, () => {
-      if (other.isUnreachable || !tree.isUp)
+      if (other.isUnreachable || !tree.isUp) {
         return wheel.after(2 * RELAY_CALL_TIMEOUT_MS, () => reply())
+      }
+
       const callee = other.machine
       const earlier = other.#calls
       other.dispatch({ kind: 'call', call })
+
       const answer = (): unknown => {
-        if (other.machine !== callee) return reply()
+        if (other.machine !== callee) {
+          return reply()
+        }
+
         // Like the real object, an object without subscribers replies only after it has forwarded
         // the call.
-        if (callee.subscribers.size === 0 && other.#calls > earlier)
+        if (callee.subscribers.size === 0 && other.#calls > earlier) {
           return wheel.after(CALL_MS, answer)
+        }
+
         const tally = callee.replyTo(call, wheel.nowMs)
         return wheel.after(wayMs, () => reply(tally))
       }
+
       answer()
     })
   }

@@ -11,7 +11,10 @@ const PUBLISHERS = 10
 export function warmPublishers(topic: SimTopic, count = PUBLISHERS): SimPeer[] {
   const { honest } = topic
   const publishers = Array.from({ length: count }, () => topic.draws.pick(honest))
-  for (const publisher of publishers) topic.publish(publisher)
+  for (const publisher of publishers) {
+    topic.publish(publisher)
+  }
+
   topic.report(3_000)
   return publishers
 }
@@ -19,6 +22,7 @@ export function warmPublishers(topic: SimTopic, count = PUBLISHERS): SimPeer[] {
 export function withTree(setup: TopicSetup, seconds = 20, publishers = 20) {
   const topic = new SimTopic(setup)
   topic.talk(warmPublishers(topic, publishers), seconds)
+
   const objects = [...topic.relays.objects.values()].filter(
     ({ machine }) => machine.subscribers.size > 0,
   ).length
@@ -32,13 +36,16 @@ export function withTree(setup: TopicSetup, seconds = 20, publishers = 20) {
 export function meshOnly(setup: TopicSetup, seconds = 20, { bodyBytes = 100, usedMs = 0 } = {}) {
   const topic = new SimTopic(setup)
   const publishers = warmPublishers(topic, 20)
+
   for (let ms = 0; ms < usedMs; ms += 20_000) {
     topic.publish(publishers[0] as SimPeer)
     topic.report(20_000)
   }
+
   topic.setEdge(false)
   topic.wheel.run(2_000)
   topic.talk(publishers, seconds, { bodyBytes })
+
   return topic.report()
 }
 
@@ -49,18 +56,25 @@ export function meshOnly(setup: TopicSetup, seconds = 20, { bodyBytes = 100, use
 export function edgeLost(setup: TopicSetup) {
   const topic = new SimTopic(setup)
   const publishers = [...warmPublishers(topic, 3), topic.draws.pick(topic.honest)]
+
   for (let i = 0; i < 20; i++) {
     topic.publish(publishers[i % (i < 8 ? 3 : 4)] as SimPeer)
     topic.wheel.run(50)
-    if (i === 8) topic.setEdge(false)
+
+    if (i === 8) {
+      topic.setEdge(false)
+    }
+
     topic.wheel.run(50)
   }
+
   const lost = topic.report()
   const wantedBodies = shareWantingBodies(topic)
   topic.setEdge(true)
   topic.talk(publishers, 30)
   topic.report(1_000)
   topic.talk(publishers, 4)
+
   return {
     ...lost,
     wantedBodies,
@@ -75,16 +89,21 @@ export function edgeLost(setup: TopicSetup) {
 export function silentRelays(setup: TopicSetup, share: number, seconds = 10) {
   const topic = new SimTopic(setup)
   const publishers = warmPublishers(topic)
+
   // Whole regions fail together, so nearby neighbours cannot help.
   const byRegion = [...topic.all].sort((a, b) => a.place.x - b.place.x)
   const silent =
     share > 0.5
       ? topic.all.filter(({ number }) => number % 100 < share * 100)
       : byRegion.slice(0, share * setup.size)
-  for (const peer of silent) peer.isRelaySilent = !publishers.includes(peer)
+  for (const peer of silent) {
+    peer.isRelaySilent = !publishers.includes(peer)
+  }
+
   topic.talk(publishers, 1)
   const first = topic.report(4_000)
   topic.talk(publishers, seconds)
+
   return { first, later: topic.report() }
 }
 
@@ -97,14 +116,22 @@ export function churn(setup: TopicSetup, perSecond: number, seconds = 30) {
   const publishers = warmPublishers(topic)
   topic.wheel.every(1_000 / (perSecond * setup.size), () => {
     const peer = topic.draws.pick(topic.all)
-    if (peer.hasLeft || publishers.includes(peer)) return
+    if (peer.hasLeft || publishers.includes(peer)) {
+      return
+    }
+
     topic.leave(peer, topic.draws.chance(0.3))
-    if (topic.relays.isUp) topic.join()
+
+    if (topic.relays.isUp) {
+      topic.join()
+    }
   })
+
   topic.talk(publishers, seconds)
   const withEdge = topic.report(20_000)
   topic.setEdge(false)
   topic.talk(publishers, seconds)
+
   return { withEdge, withoutEdge: topic.report(20_000) }
 }
 
@@ -117,14 +144,18 @@ export function hostile(setup: TopicSetup & { readonly droppers: number }, secon
   const publishers = warmPublishers(topic, 4)
   const attackers = topic.all.filter(({ traits }) => traits.isDropper)
   let isOver = false
+
   // Together, the attackers send three times the topic's rate limit.
   topic.wheel.every(10, () => {
-    for (let i = 0; i < 3 && !isOver; i++)
+    for (let i = 0; i < 3 && !isOver; i++) {
       attack(topic.draws.pick(attackers), topic.draws.chance(0.02))
+    }
   })
+
   topic.wheel.run(3_000)
   topic.talk(publishers, seconds)
   isOver = true
+
   return topic.report(3_000)
 }
 
@@ -134,6 +165,7 @@ function attack(attacker: SimPeer, isForged: boolean): void {
     ? []
     : [{ kind: 'publisherKey', publisherKey } as const]
   attacker.send(RELAY, [...introduction, { kind: 'message', message }])
+
   // Pass the publisher key to the attacker's gossip machine, so that the machine answers requests
   // for that key.
   attacker.dispatch({
@@ -141,9 +173,13 @@ function attack(attacker: SimPeer, isForged: boolean): void {
     check: { kind: 'check', from: RELAY, publisherKey },
     verdict: 'valid',
   })
+
   const spam = { kind: 'unrelayed', message: attacker.sign({ isForged }).message } as const
   const lie = idFrames('have', [attacker.sign().message.id])
-  for (const to of attacker.neighbours.keys()) attacker.send(to, [spam, ...lie])
+
+  for (const to of attacker.neighbours.keys()) {
+    attacker.send(to, [spam, ...lie])
+  }
 }
 
 function shareWantingBodies({ honest }: SimTopic): number {

@@ -30,13 +30,18 @@ export class TimeWheel {
   }
 
   run(ms: number): void {
-    for (const untilMs = this.nowMs + ms; this.nowMs < untilMs; this.nowMs++) this.runDue()
+    for (const untilMs = this.nowMs + ms; this.nowMs < untilMs; this.nowMs++) {
+      this.runDue()
+    }
   }
 
   /** Runs the events that are due in the current millisecond, without advancing the time. */
   runDue(): void {
     const slot = (this.nowMs - START_TIME_MS) | 0
-    for (const event of this.#slots.get(slot) ?? []) event()
+    for (const event of this.#slots.get(slot) ?? []) {
+      event()
+    }
+
     this.#slots.delete(slot)
   }
 }
@@ -53,14 +58,20 @@ export class WheelAlarm {
   constructor(wheel: TimeWheel, ring: () => void) {
     this.#wheel = wheel
     this.#ring = () => {
-      if (this.#atMs > wheel.nowMs) return
+      if (this.#atMs > wheel.nowMs) {
+        return
+      }
+
       this.#atMs = Number.POSITIVE_INFINITY
       ring()
     }
   }
 
   set(atMs: number | undefined): void {
-    if (atMs === undefined || atMs >= this.#atMs) return
+    if (atMs === undefined || atMs >= this.#atMs) {
+      return
+    }
+
     this.#atMs = atMs
     this.#wheel.at(atMs, this.#ring)
   }

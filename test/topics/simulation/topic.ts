@@ -78,14 +78,24 @@ export class SimTopic implements PeerWorld {
     this.settings = { ...DEFAULTS, ...setup.connections }
     this.draws = new Random(seed)
     this.relays = new RelayTree(this.wheel, relay)
+
     for (let i = 0; i < size; i++) {
       this.join(this.wheel.nowMs - this.random() * HOUR_MS)
-      if (size < 1_000 || i % 10 === 0) this.wheel.run(2)
+      if (size < 1_000 || i % 10 === 0) {
+        this.wheel.run(2)
+      }
     }
+
     // Early subscribers would have changed groups as the topic grew. We skip that and start with
     // the final groups.
-    if (hasLinks) this.#groupCount = groupCount(size)
-    for (const peer of this.all) this.enterGroups(peer, groupCount(size))
+    if (hasLinks) {
+      this.#groupCount = groupCount(size)
+    }
+
+    for (const peer of this.all) {
+      this.enterGroups(peer, groupCount(size))
+    }
+
     this.wheel.every(1_000, () => this.#sendRosters())
     this.wheel.run(hasLinks ? SETTLE_MS : 1_000)
   }
@@ -107,10 +117,12 @@ export class SimTopic implements PeerWorld {
       network: 1 + draws.below(NETWORKS),
       ...this.#setup.traits?.(number),
     }
+
     const peer = new SimPeer(this, number, traits)
     this.peers.set(peer.name, peer)
     this.all.push(peer)
     this.relays.join(peer)
+
     return peer
   }
 
@@ -118,24 +130,38 @@ export class SimTopic implements PeerWorld {
   leave(peer: SimPeer, isSilent = false): void {
     peer.hasLeft = true
     peer.object?.dispatch({ kind: 'leave', socket: peer })
+
     for (const other of peer.neighbours.values()) {
       const suspected = { kind: 'unlinked', neighbour: peer.name } as const
-      if (isSilent) this.wheel.after(DEFAULTS.suspectMs, () => other.dispatch(suspected))
+      if (isSilent) {
+        this.wheel.after(DEFAULTS.suspectMs, () => other.dispatch(suspected))
+      }
+
       const noticedMs = isSilent ? DEFAULTS.failMs : oneWayMs(peer.place, other.place)
       this.wheel.after(noticedMs, () =>
         other.dispatchTopology({ kind: 'link', peer: peer.name, state: 'failed' }),
       )
     }
+
     const home = this.#homes.get(peer)
-    if (home === undefined) return
+    if (home === undefined) {
+      return
+    }
+
     this.#groups.get(home)?.residents.delete(peer)
     this.#changed.add(home)
   }
 
   setEdge(isUp: boolean): void {
-    if (isUp) this.relays.isUp = true
-    else this.relays.stop()
-    for (const peer of this.all) peer.dispatchTopology({ kind: 'edge', isOffline: !isUp })
+    if (isUp) {
+      this.relays.isUp = true
+    } else {
+      this.relays.stop()
+    }
+
+    for (const peer of this.all) {
+      peer.dispatchTopology({ kind: 'edge', isOffline: !isUp })
+    }
   }
 
   publish(from: SimPeer, options?: ToyOptions): string {
@@ -174,36 +200,60 @@ export class SimTopic implements PeerWorld {
       silent: 0,
       doubled: 0,
     }
+
     const { honest } = this
     const notified = honest.filter(({ notifiedAtMs }) => notifiedAtMs !== undefined).length
+
     for (const { from, atMs, before, copies, state } of this.#published.values()) {
       counts[state === 'refused' ? 'refused' : 'messages']++
-      if (state === 'waiting') counts.unconfirmed++
+
+      if (state === 'waiting') {
+        counts.unconfirmed++
+      }
+
       for (const peer of state === 'refused' ? [] : honest) {
-        if (peer === from || peer.number >= before) continue
+        if (peer === from || peer.number >= before) {
+          continue
+        }
+
         counts.expected++
-        if (copies[peer.number] === 0) counts.missed++
-        if (copies[peer.number] === 0 && state === 'sent' && (peer.notifiedAtMs ?? 0) < atMs)
+
+        if (copies[peer.number] === 0) {
+          counts.missed++
+        }
+
+        if (copies[peer.number] === 0 && state === 'sent' && (peer.notifiedAtMs ?? 0) < atMs) {
           counts.silent++
-        if ((copies[peer.number] as number) > 1) counts.doubled++
+        }
+
+        if ((copies[peer.number] as number) > 1) {
+          counts.doubled++
+        }
       }
     }
+
     const [p50, p99, max] = [0.5, 0.99, 1].map((share) => percentile(this.#latencies, share)) as [
       number,
       number,
       number,
     ]
+
     const ratio = Math.round((100 * p99) / percentile(this.#direct, 0.99)) / 100
     const perDelivery = (bytes: number) => Math.round(bytes / Math.max(1, counts.expected))
     const linkBytes = {
       bodies: perDelivery(this.bytes.bodies),
       other: perDelivery(this.bytes.other),
     }
-    for (const peer of this.all) peer.notifiedAtMs = undefined
+
+    for (const peer of this.all) {
+      peer.notifiedAtMs = undefined
+    }
+
     this.#published = new Map()
     this.#latencies.fill(0)
     this.#direct.fill(0)
     Object.assign(this.bytes, { bodies: 0, other: 0 })
+
     return { ...counts, notified, p50, p99, max, ratio, linkBytes }
   }
 
@@ -213,11 +263,15 @@ export class SimTopic implements PeerWorld {
         Math.imul(a.number + 1, 0x9e3779b1) ^ Math.imul(b.number + 1, 0x9e3779b1),
         0x85ebca6b,
       ) >>> 0
+
     return mixed / 2 ** 32 >= (this.#setup.unconnectable ?? 0.2)
   }
 
   enterGroups(peer: SimPeer, count: number): void {
-    if (this.#groupCount === undefined || this.#homes.has(peer)) return
+    if (this.#groupCount === undefined || this.#homes.has(peer)) {
+      return
+    }
+
     const home = this.draws.below(count)
     const group = this.#groups.get(home) ?? { residents: new Set(), roster: [] }
     this.#groups.set(home, group)
@@ -246,7 +300,10 @@ export class SimTopic implements PeerWorld {
 
   delivered(peer: SimPeer, { id }: TopicMessage): void {
     const published = this.#published.get(id)
-    if (published === undefined || peer.traits.isDropper || peer.number >= published.before) return
+    if (published === undefined || peer.traits.isDropper || peer.number >= published.before) {
+      return
+    }
+
     ;(published.copies[peer.number] as number)++
     ;(this.#latencies[Math.min(LATENCY_MAX_MS, this.wheel.nowMs - published.atMs)] as number)++
     ;(this.#direct[Math.ceil(oneWayMs(published.from.place, peer.place))] as number)++
@@ -257,17 +314,28 @@ export class SimTopic implements PeerWorld {
     { kind, id }: Extract<GossipEffect, { kind: 'sent' | 'refused' }>,
   ): void {
     const published = this.#published.get(id)
-    if (published !== undefined) published.state = kind
+    if (published !== undefined) {
+      published.state = kind
+    }
   }
 
   #sendRosters(): void {
-    if (!this.relays.isUp) return
+    if (!this.relays.isUp) {
+      return
+    }
+
     const groups = [...this.#changed].flatMap((index) => this.#groups.get(index) ?? [])
     this.#changed.clear()
-    for (const group of groups) group.roster = [...group.residents].map(({ member }) => member)
-    for (const { residents, roster } of groups)
-      for (const peer of residents)
+
+    for (const group of groups) {
+      group.roster = [...group.residents].map(({ member }) => member)
+    }
+
+    for (const { residents, roster } of groups) {
+      for (const peer of residents) {
         peer.dispatchTopology({ kind: 'group', group: 'home', members: roster })
+      }
+    }
   }
 }
 

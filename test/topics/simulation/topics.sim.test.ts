@@ -62,7 +62,11 @@ it.each([1, 10])('delivers every honest message when %i of 11 peers are hostile'
 it('sends over the links immediately in a small topic, without waiting for the relay', () => {
   const topic = new SimTopic({ size: 3, seed, unconnectable: 0 })
   const publishers = warmPublishers(topic, 1)
-  for (const peer of topic.all) peer.isRelaySilent = !publishers.includes(peer)
+
+  for (const peer of topic.all) {
+    peer.isRelaySilent = !publishers.includes(peer)
+  }
+
   topic.talk(publishers, 5)
   const { max, ...counts } = topic.report()
   expect(counts).toMatchObject({ ...CALM, expected: 10 })
@@ -85,20 +89,27 @@ it('replaces neighbours that drop messages, even on phones and even while the re
       .filter(({ traits }) => traits.isDropper && !traits.isPhone)
       .map(({ name }) => ({ peer, name })),
   )
+
   expect(links.length).toBeGreaterThan(10)
   const publishers = warmPublishers(topic, 2)
+
   // Allow time for two probes, plus the 30 s grace period for a neighbour that drops messages.
   for (let seconds = 0; seconds < 170; seconds += 10) {
     topic.talk(publishers, 10)
     links = links.filter(({ peer, name }) => peer.neighbours.has(name))
   }
+
   expect(links.length).toBe(0)
 })
 
 it('recovers messages over the mesh for the subscribers of an unreachable relay object', () => {
   const topic = new SimTopic({ size: 60, seed })
   const publishers = warmPublishers(topic, 4)
-  for (const [node, object] of topic.relays.objects) object.isUnreachable = node !== ''
+
+  for (const [node, object] of topic.relays.objects) {
+    object.isUnreachable = node !== ''
+  }
+
   topic.talk(publishers, 4)
   expect(topic.report()).toMatchObject(COMPLETE)
 })
@@ -108,7 +119,11 @@ it("reaches subscribers that have no links through the publisher's neighbours wh
   const publishers = warmPublishers(topic, 1)
   topic.canLink = () => false
   topic.join()
-  for (const publisher of publishers) publisher.isRelaySilent = true
+
+  for (const publisher of publishers) {
+    publisher.isRelaySilent = true
+  }
+
   topic.talk(publishers, 2)
   expect(topic.report()).toMatchObject({ ...DELIVERED, expected: 40 })
 })
@@ -116,8 +131,15 @@ it("reaches subscribers that have no links through the publisher's neighbours wh
 it('reconnects subscribers without links within 3 s of a relay restart, and replays what they missed', () => {
   const topic = new SimTopic({ size: 60, seed, hasLinks: false })
   const publishers = warmPublishers(topic, 4)
-  for (const object of topic.relays.objects.values()) object.restart()
-  for (const publisher of publishers) topic.publish(publisher)
+
+  for (const object of topic.relays.objects.values()) {
+    object.restart()
+  }
+
+  for (const publisher of publishers) {
+    topic.publish(publisher)
+  }
+
   const result = topic.report()
   expect(result).toMatchObject(COMPLETE)
   expect(result.max).toBeLessThan(3_000)
@@ -127,8 +149,13 @@ it('merges relay objects after most subscribers have left, without losing messag
   const topic = new SimTopic({ size: 300, seed, hasLinks: false, relay: { TOPIC_SOCKETS_MAX: 20 } })
   const publishers = warmPublishers(topic, 2)
   const objects = () => topic.relays.objectOf('').machine.tree.objects
-  for (const peer of topic.all)
-    if (peer.number % 10 > 0 && !publishers.includes(peer)) topic.leave(peer)
+
+  for (const peer of topic.all) {
+    if (peer.number % 10 > 0 && !publishers.includes(peer)) {
+      topic.leave(peer)
+    }
+  }
+
   topic.wheel.run(15_000)
   const before = objects()
   topic.talk(publishers, 15)
@@ -142,15 +169,21 @@ it('keeps delivering messages and counting subscribers after all objects hiberna
   const publishers = warmPublishers(topic, 4)
   const objects = [...topic.relays.objects]
   expect(Math.max(...objects.map(([node]) => node.split('.').length - 1))).toBe(2)
-  for (const [, object] of objects) object.hibernate()
+
+  for (const [, object] of objects) {
+    object.hibernate()
+  }
+
   topic.talk(publishers, 4)
   expect(topic.report()).toMatchObject(COMPLETE)
   expect(new Set(topic.all.map(({ size }) => size))).toEqual(new Set([200]))
+
   for (const peer of topic.all) {
     peer.object?.hibernate()
     topic.leave(peer)
     topic.wheel.run(100)
   }
+
   topic.wheel.run(1_000)
   expect(objects.filter(([, { stored }]) => stored !== undefined).map(([node]) => node)).toEqual([])
 })

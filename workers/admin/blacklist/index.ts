@@ -36,18 +36,26 @@ export const blacklistOf = (c: EdgeContext, network: string) => blacklistClient(
 async function admit(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal | undefined> {
   const network = c.get('network')
   const copy = copies.of(network)
+
   // If the peer is banned in a cached list that is no longer fresh, we wait for a new list, because
   // the ban may have been lifted.
   const mustWait =
     copy.banOf(peer, Date.now()) === undefined
       ? !isCheckedByObject(c) && copy.needsFetch(COPY_QUIET_MS, Date.now())
       : copy.needsFetch(COPY_FRESH_MS, Date.now())
-  if (mustWait) await refreshList(c, network)
+  if (mustWait) {
+    await refreshList(c, network)
+  }
+
   const ban = copy.banOf(peer, Date.now())
-  if (ban === undefined) return undefined
+  if (ban === undefined) {
+    return undefined
+  }
+
   const { untilMs } = ban
   const until = untilMs === null ? 'an administrator removes it' : new Date(untilMs).toISOString()
   const retryAfterMs = retryAfterMsOf(untilMs, Date.now())
+
   return [
     403,
     'blacklisted',
@@ -69,12 +77,16 @@ function isCheckedByObject(c: EdgeContext): boolean {
 
 function offended(c: EdgeContext, peer: Uint8Array, reason: string): void {
   const offence = offenceOf(reason)
-  if (offence === undefined) return
+  if (offence === undefined) {
+    return
+  }
+
   const copy = copies.of(c.get('network'))
   const report = blacklistOf(c, c.get('network')).offended(
     { peer, counts: { [offence]: 1 } },
     copy.version,
   )
+
   // A failed report is not retried, but the peer's next offence causes a new report.
   c.executionCtx.waitUntil(
     report.then((list) => copy.update(list, Date.now())).catch(logFailure('reporting an offence')),
@@ -116,6 +128,7 @@ async function notifyRooms(c: EdgeContext, network: string, peer: Uint8Array): P
       .get('features')
       .map(({ roomsOf }) => roomsOf?.(c, network, peer).catch(logFailure('finding a banned peer'))),
   )
+
   const notify = (room: string) =>
     c.env.ROOMS.getByName(roomObjectName(network, room))
       .callFeature('blacklist', undefined)
@@ -225,16 +238,24 @@ async function listPeer(c: EdgeContext): Promise<Response> {
     compatUser,
     ...fields
   } = c.get('body') as s.TypeOf<typeof NewListing>
+
   const terms = { untilMs: null, ...fields }
-  if ((id === undefined) === (compatUser === undefined))
+  if ((id === undefined) === (compatUser === undefined)) {
     return refuse(c, 400, 'malformed', 'the body must have either `id` or `compatUser`')
-  if (terms.untilMs !== null && terms.untilMs <= Date.now())
+  }
+
+  if (terms.untilMs !== null && terms.untilMs <= Date.now()) {
     return refuse(c, 400, 'malformed', 'body.untilMs must be a time in the future')
+  }
+
   const peer = id === undefined ? await compatUserPeer(compatUser ?? '') : parsePeerId(id)
   addAuditDetails(c, { network, id: peerIdText(peer), ...terms })
+
   const listing = await blacklistOf(c, network).list(peer, terms)
-  if (listing === undefined)
+  if (listing === undefined) {
     return refuse(c, 507, 'over-quota', 'the blacklist is full; remove one of the manual bans')
+  }
+
   await Promise.all([refreshList(c, network), notifyRooms(c, network, peer)])
   return c.json(listing, 201)
 }
@@ -244,6 +265,7 @@ async function unlistPeer(c: EdgeContext): Promise<Response> {
   const peer = parsePeerId(c.req.param('id') ?? '')
   const wasListed = await blacklistOf(c, network).unlist(peer)
   await refreshList(c, network)
+
   return wasListed
     ? c.body(null, 204)
     : refuse(c, 404, 'no-such-listing', 'this peer is not listed')

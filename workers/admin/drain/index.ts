@@ -69,5 +69,6 @@ function answer(c: EdgeContext): Response {
     known?.leaveInMs === undefined
       ? { drained: false }
       : { drained: true, leaveInMs: Math.max(0, known.atMs + known.leaveInMs - Date.now()) }
+
   return c.json(body)
 }

@@ -68,19 +68,32 @@ let attackSeenAtMs = Number.NEGATIVE_INFINITY
 export function countRequest(exchange: Exchange): void {
   const { request, response, env } = exchange
   const requestsMin = attackRequests(request, env)
+
   // A 404 is the normal response for a missing record, so it counts neither for nor against an
   // attack.
-  if (requestsMin === Number.POSITIVE_INFINITY || response.status === 404) return
+  if (requestsMin === Number.POSITIVE_INFINITY || response.status === 404) {
+    return
+  }
+
   const nowMs = Date.now()
   const isRefused = isCallersFault(response) && !wasOverCap(request)
+
   // A single customer may control a whole IPv6 /48.
   const source = (limitedAddress(request, env) ?? '').split(':', 3).join(':')
   const attack = detector.count(patternOf(request), isRefused, requestsMin, nowMs, source)
   const flood = total.count(ALL, isRefused, FLOOD_FACTOR * requestsMin, nowMs, source)
-  if (attack !== undefined) attackSeenAtMs = nowMs
-  else if (flood === undefined || nowMs - attackSeenAtMs < ATTACK_ALERT_EVERY_MS) return
+
+  if (attack !== undefined) {
+    attackSeenAtMs = nowMs
+  } else if (flood === undefined || nowMs - attackSeenAtMs < ATTACK_ALERT_EVERY_MS) {
+    return
+  }
+
   const subject = attack === undefined ? '' : `${attack.route} ${attack.client}`
-  if (!alerts.take(subject, ALERT_RATE, nowMs).ok) return
+  if (!alerts.take(subject, ALERT_RATE, nowMs).ok) {
+    return
+  }
+
   const text = attack === undefined ? FLOOD_TEXT : alertText(attack)
   raiseAlert(exchange, { name: 'attack', subject, text, forMs: ATTACK_ALERT_MS })
 }
@@ -102,14 +115,26 @@ async function refuseUnlessExempt(
   retryAfterMs: number,
 ): Promise<Response | undefined> {
   const { raw, method, path } = c.req
+
   // Preflights and tunnel requests carry no pass. The socket inside a tunnel is checked as a
   // separate request.
-  if (method === 'OPTIONS' || path.startsWith('/v1/tunnels')) return undefined
-  if ((await passHolderOf(raw, c.env)) !== undefined) return undefined
-  const token = bearerOf(raw)
-  if (token !== undefined && (await isAdminToken(c, token))) return undefined
-  if (allowances.take(limitedAddress(raw, c.env) ?? '', BLOCKED_ADDRESS_RATE, Date.now()).ok)
+  if (method === 'OPTIONS' || path.startsWith('/v1/tunnels')) {
     return undefined
+  }
+
+  if ((await passHolderOf(raw, c.env)) !== undefined) {
+    return undefined
+  }
+
+  const token = bearerOf(raw)
+  if (token !== undefined && (await isAdminToken(c, token))) {
+    return undefined
+  }
+
+  if (allowances.take(limitedAddress(raw, c.env) ?? '', BLOCKED_ADDRESS_RATE, Date.now()).ok) {
+    return undefined
+  }
+
   const message = 'requests like this one are part of an attack; send a pass, or try again later'
   return refuse(c, 429, 'rate-limited', message, { retryAfterMs })
 }
@@ -129,7 +154,10 @@ function attackRequests(request: Request, env: Env): number {
 
 function isCallersFault(response: Response): boolean {
   const code = socketRefusalOf(response)
-  if (code !== undefined) return !OWN_FAULTS.includes(code)
+  if (code !== undefined) {
+    return !OWN_FAULTS.includes(code)
+  }
+
   return response.status >= 400 && response.status < 500
 }
 
@@ -155,5 +183,6 @@ function alertText({ route, client, isBlocked, isNarrow }: Attack): string {
     ? 'So far it comes from few addresses, and their rate limits stop it'
     : `${price}. Peers with a pass are exempt`
   const shown = client.replace(/[^\w .,;()/?-]/g, '?')
+
   return `An attack on ${route} comes from \`${shown}\`. ${state}.`
 }

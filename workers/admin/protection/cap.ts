@@ -41,13 +41,21 @@ export const wasOverCap = (request: Request) => overCap.has(request)
 
 export async function admitNewPeer(c: EdgeContext): Promise<HttpRefusal | undefined> {
   const { CONNECTIONS_MAX: cap } = protectionSettings(c.env)
-  if (cap === 0) return undefined
-  if (reportPeriodMs(c.env) === 0)
+  if (cap === 0) {
+    return undefined
+  }
+
+  if (reportPeriodMs(c.env) === 0) {
     throw new Misconfigured(
       'CONNECTIONS_MAX counts the reports of rooms, so REPORT_EVERY_MS must not be 0',
     )
+  }
+
   const connections = await connectionsOf(c, cap)
-  if (connections !== undefined && connections < cap) return undefined
+  if (connections !== undefined && connections < cap) {
+    return undefined
+  }
+
   overCap.add(c.req.raw)
   const problem = connections === undefined ? 'cannot count its connections' : 'is full'
   return [
@@ -63,15 +71,24 @@ async function connectionsOf(c: EdgeContext, cap: number): Promise<number | unde
   const network = c.get('network')
   const known = sums.get(network)
   const usable = known !== undefined && Date.now() - known.atMs < SUM_MAX_AGE_MS ? known : undefined
-  if (usable !== undefined && Date.now() - usable.requestedAtMs < SUM_EVERY_MS)
+  if (usable !== undefined && Date.now() - usable.requestedAtMs < SUM_EVERY_MS) {
     return usable.connections
-  if (usable !== undefined) usable.requestedAtMs = Date.now()
+  }
+
+  if (usable !== undefined) {
+    usable.requestedAtMs = Date.now()
+  }
+
   const count = async () => metricsService(c.env).connections(network)
   const connections = await withDeadline(count(), SUM_TIMEOUT_MS).catch(
     logFailure('counting connections'),
   )
-  if (connections === undefined) return usable?.connections
+  if (connections === undefined) {
+    return usable?.connections
+  }
+
   sums.set(network, { connections, atMs: Date.now(), requestedAtMs: Date.now() })
+
   if (connections >= cap * CAP_ALERT_SHARE) {
     const text = `The network \`${network}\` has ${connections} of ${cap} connections. At the cap, new users are refused. Raise CONNECTIONS_MAX.`
     raiseAlert(
@@ -79,5 +96,6 @@ async function connectionsOf(c: EdgeContext, cap: number): Promise<number | unde
       { name: 'cap', subject: network, text, forMs: CAP_ALERT_MS },
     )
   }
+
   return connections
 }

@@ -22,7 +22,10 @@ export const protection: EdgeFeature = {
 function refuseAddress(c: EdgeContext): Response | undefined {
   const { ADDRESSES } = protectionSettings(c.env)
   const address = c.req.header('CF-Connecting-IP')?.trim()
-  if (isAddressAllowed(ADDRESSES, address)) return undefined
+  if (isAddressAllowed(ADDRESSES, address)) {
+    return undefined
+  }
+
   return refuse(
     c,
     403,

@@ -93,21 +93,27 @@ function objectRoute(
 ): Route {
   const handler = async (c: EdgeContext) => {
     const { binding = '', name = '' } = c.req.query()
-    if (!isBackedUp(c, { binding, name }) || name === '' || name.length > OBJECT_NAME_LENGTH_MAX)
+    if (!isBackedUp(c, { binding, name }) || name === '' || name.length > OBJECT_NAME_LENGTH_MAX) {
       return refuse(
         c,
         400,
         'malformed',
         'binding and name must be those of an object that this edge backs up',
       )
+    }
+
     const objects = Reflect.get(c.get('bareEnv'), binding) as Objects
     try {
       return await handle(c, (query) => objects.getByName(name).requestFeature('recovery', query))
     } catch (error) {
-      if (!isInvalid(error)) throw error
+      if (!isInvalid(error)) {
+        throw error
+      }
+
       return refuse(c, 400, 'object-refused', `the object refused: ${error.message}`)
     }
   }
+
   return {
     ...admin,
     ...route,
@@ -128,6 +134,7 @@ const isInvalid = (error: unknown): error is Error =>
 async function listObjects(c: EdgeContext): Promise<Response> {
   const { network, binding, name } = c.req.query()
   const catalog = serviceClient<CatalogService>(c.env, 'catalog')
+
   for (
     let after = binding === undefined || name === undefined ? undefined : { binding, name };
     ;
@@ -135,7 +142,10 @@ async function listObjects(c: EdgeContext): Promise<Response> {
     const listed = await catalog.list(network, after)
     const objects = listed.filter((each) => isBackedUp(c, each))
     after = listed.at(-1)
-    if (objects.length > 0 || after === undefined) return c.json({ objects })
+
+    if (objects.length > 0 || after === undefined) {
+      return c.json({ objects })
+    }
   }
 }
 
@@ -154,23 +164,30 @@ async function writePage(c: EdgeContext, send: Send): Promise<Response> {
     mayReplace: !!replace,
     bytes: content,
   }
+
   const response = await change(c, send, { kind: 'write', ...write }, (state) => state === restore)
   const { outcome } = (await response.clone().json()) as { outcome: string }
   const { binding = '', name = '' } = c.req.query()
   if (outcome !== 'skipped' && !SEPARATELY_BUDGETED.includes(storeOf({ binding, name }))) {
     await serviceClient<BudgetService>(c.env, 'budget').restored(content.length)
   }
+
   return response
 }
 
 async function rewind(c: EdgeContext, send: Send): Promise<Response> {
   const toMs = Number(c.req.query('at'))
-  if (!(toMs <= Date.now() && toMs > Date.now() - TIME_TRAVEL_MS))
+  if (!(toMs <= Date.now() && toMs > Date.now() - TIME_TRAVEL_MS)) {
     return refuse(c, 400, 'malformed', 'the time must be in the last 30 days')
+  }
+
   const restore = crypto.randomUUID()
   await send({ kind: 'mark', restore })
   return change(c, send, { kind: 'rewind', toMs }, (state) => state !== restore).catch((error) => {
-    if (!/does not implement point-in-time/i.test(String(error))) throw error
+    if (!/does not implement point-in-time/i.test(String(error))) {
+      throw error
+    }
+
     return refuse(
       c,
       501,
@@ -181,8 +198,10 @@ async function rewind(c: EdgeContext, send: Send): Promise<Response> {
 }
 
 async function erase(c: EdgeContext, send: Send): Promise<Response> {
-  if (!DRILL_NETWORK.test(c.req.query('name') ?? ''))
+  if (!DRILL_NETWORK.test(c.req.query('name') ?? '')) {
     return refuse(c, 400, 'malformed', 'only objects in the network of a drill can be erased')
+  }
+
   return change(c, send, { kind: 'erase' }, (state) => state === 'empty')
 }
 
@@ -197,8 +216,12 @@ async function change(
   isMade: (state: string | undefined) => boolean,
 ): Promise<Response> {
   const outcome = await send(query).catch(async (error) => {
-    if (isInvalid(error) || !isMade(await send({ kind: 'confirm' }))) throw error
+    if (isInvalid(error) || !isMade(await send({ kind: 'confirm' }))) {
+      throw error
+    }
+
     return 'restored'
   })
+
   return c.json({ outcome })
 }

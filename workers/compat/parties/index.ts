@@ -42,6 +42,7 @@ function partyRoutes(bindings: readonly string[]): Routes {
     socketRefusal: 'close',
     handler: (c) => passToParty(c, bindingOf),
   }
+
   // The wildcard also matches the room's path without any suffix.
   const methods = ['GET', 'POST', 'PUT', 'DELETE']
   return Object.fromEntries(methods.map((method) => [`${method} /parties/:server/:room/*`, route]))
@@ -68,18 +69,21 @@ async function passToParty(
 ): Promise<Response> {
   const { server = '' } = c.req.param()
   const binding = bindingOf.get(server)
-  if (binding === undefined)
+  if (binding === undefined) {
     return refuse(
       c,
       404,
       'not-found',
       `unknown party; set the option party to ${[...bindingOf.keys()].join(' or ')}`,
     )
+  }
+
   const objects = Reflect.get(c.env, binding) as CompatObjects | undefined
-  if (objects === undefined)
+  if (objects === undefined) {
     throw new Misconfigured(
       `add the Durable Object binding ${binding} to your wrangler configuration`,
     )
+  }
 
   // If the object waited for the body, a slow sender would count as a request in flight.
   const body = c.req.raw.body === null ? null : await readBody(c)
@@ -91,6 +95,7 @@ async function passToParty(
   const response = await objects
     .getByName(objectNameOf(c))
     .fetch(partyRequest(original, server, c.get('compat')))
+
   return isUpgrade(c.req.raw) ? refuseIfFull(c, response) : response
 }
 
@@ -101,10 +106,18 @@ function partyRequest(
 ): Request {
   const url = new URL(original.url)
   setSocketCaller(url, client)
-  if (access === undefined) url.searchParams.delete(USER_PARAMETER)
-  else url.searchParams.set(USER_PARAMETER, userJson(access))
+
+  if (access === undefined) {
+    url.searchParams.delete(USER_PARAMETER)
+  } else {
+    url.searchParams.set(USER_PARAMETER, userJson(access))
+  }
+
   const request = new Request(url, original)
-  for (const name of ROUTER_HEADERS) request.headers.delete(name)
+  for (const name of ROUTER_HEADERS) {
+    request.headers.delete(name)
+  }
+
   request.headers.set('x-partykit-namespace', server)
   return request
 }

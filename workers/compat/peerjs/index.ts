@@ -66,13 +66,15 @@ function networkOf(c: EdgeContext): string {
 
 async function openSocket(c: EdgeContext): Promise<Response> {
   const { id, token } = c.req.query()
-  if (!isPeerjsId(id) || !token)
+  if (!isPeerjsId(id) || !token) {
     return refuse(
       c,
       400,
       'bad-request',
       `expected a token, and an id of up to ${PEERJS_ID_LENGTH_MAX} characters`,
     )
+  }
+
   // On a closed edge the id belongs to the user, so it survives a change of token.
   const userId = c.get('compat').access?.userId
   const owner = await sha256Of(userId === undefined ? `token ${token}` : `user ${userId}`)

@@ -34,11 +34,13 @@ export const tracker: EdgeFeature = {
 async function openSocket(c: EdgeContext): Promise<Response> {
   const env = c.env as Bindings
   const { client } = c.get('compat')
+
   // All sockets from one address go to the same object, so that it can limit how many that address
   // opens.
   const shard = shardOf(
     client.address ?? crypto.randomUUID(),
     TRACKER_SHARDS.read('TRACKER_SHARDS', env.TRACKER_SHARDS),
   )
+
   return passSocket(c, env.TRACKERS, `${shard}`)
 }

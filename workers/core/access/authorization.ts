@@ -28,7 +28,10 @@ export const OPEN_EDGE =
   "this client has a token, but the edge is open to everyone; set the edge's TOKEN_SECRET, or remove `token`"
 
 export function accessMode(c: EdgeContext): (typeof ACCESS_MODES)[number] {
-  if (needsToken(c)) return 'token'
+  if (needsToken(c)) {
+    return 'token'
+  }
+
   return c.get('authorize') === undefined ? 'open' : 'hook'
 }
 
@@ -47,7 +50,10 @@ export function splitCredentials(credentials: string): {
 } {
   const [pass = '', encoded = ''] = credentials.split('.', 2)
   const bytes = fromBase64url(encoded)
-  if (!bytes?.length || bytes.length > TOKEN_LENGTH_MAX) return { pass }
+  if (!bytes?.length || bytes.length > TOKEN_LENGTH_MAX) {
+    return { pass }
+  }
+
   return { pass, token: new TextDecoder().decode(bytes) }
 }
 
@@ -62,15 +68,22 @@ export async function leaseFor(
   right: Right | undefined,
   room: string | undefined,
 ): Promise<Lease | string | undefined> {
-  if (accessMode(c) === 'open') return undefined
+  if (accessMode(c) === 'open') {
+    return undefined
+  }
+
   const peer = peerIdText(subject)
   const need = needOf(c.get('network'), right, room)
   const access = await allowedAccess(c, peer, token, need)
-  if (typeof access === 'string') return access
+  if (typeof access === 'string') {
+    return access
+  }
+
   c.set('userId', access.userId)
   const validForMs =
     c.get('authorize') === undefined ? (access.expiresAt?.getTime() ?? 0) - Date.now() : 0
   const lifetimeMs = leaseLifetimeMs(validForMs, c.get('settings').ACCESS_LEASE_MS)
+
   return leaseOf(peer, access, lifetimeMs, need)
 }
 
@@ -93,20 +106,32 @@ export async function allowedAccess(
   const signed = needsToken(c)
     ? (c.get('signed') ?? (await verifyToken(token, c.get('settings'))))
     : undefined
-  if (typeof signed === 'string') return signed
+  if (typeof signed === 'string') {
+    return signed
+  }
+
   c.set('signed', signed)
   const authorize = c.get('authorize')
   const { network, room, document } = need
   const question = { peer, network, room, document, token, access: signed, request: c.req.raw }
   const decision = authorize === undefined ? signed : await authorize(question)
-  if (!decision) return 'the application refused this user'
+  if (!decision) {
+    return 'the application refused this user'
+  }
+
   const problem = accessProblem(decision)
-  if (problem !== undefined) return `authorize(): ${problem}`
+  if (problem !== undefined) {
+    return `authorize(): ${problem}`
+  }
+
   // A field that the hook leaves undefined keeps the token's value. Overwriting it would widen the
   // user's access, because a missing list allows everything.
   const defined = Object.entries(decision).filter(([, value]) => value !== undefined)
   const access: Access = { ...signed, ...Object.fromEntries(defined) }
-  if (c.get('settings').TOKENS_REVOKED.has(access.userId)) return 'the user was revoked'
+  if (c.get('settings').TOKENS_REVOKED.has(access.userId)) {
+    return 'the user was revoked'
+  }
+
   c.set('access', access)
   return denialOf(access, need, Date.now()) ?? access
 }
@@ -117,8 +142,10 @@ export async function allowedAccess(
  */
 function needOf(network: string, right: Right | undefined, room?: string): AccessNeed {
   const document = documentOf(room)
-  if (document !== undefined || room?.startsWith(GROUP_PREFIX))
+  if (document !== undefined || room?.startsWith(GROUP_PREFIX)) {
     return { network, document, right: 'join' }
+  }
+
   return room !== undefined && isReservedName(room)
     ? { network, right: 'dht' }
     : { network, room, right }
@@ -152,6 +179,7 @@ export function leaseRoute(
       if (lease && object && !(await object.renewLease(c.req.query('lease') ?? '', lease))) {
         return refuse(c, 403, 'token-expired', 'the token has been revoked')
       }
+
       return c.body(null, 204)
     },
   }

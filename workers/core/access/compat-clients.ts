@@ -33,17 +33,28 @@ export async function admitCompatClient(
 
   const room = compatRoom(c)
   const access = isOpen ? undefined : await accessOf(c, room)
-  if (typeof access === 'string') return [403, 'not-allowed', `${access} (room ${room})`]
+  if (typeof access === 'string') {
+    return [403, 'not-allowed', `${access} (room ${room})`]
+  }
+
   const address = await hashAddress(c.req.raw, c.env, 'a compat client')
   const user = access?.userId === undefined ? undefined : await compatUserPeer(access.userId)
   const revoked = user && (await checkGrantedAccess(c, user))
-  if (revoked !== undefined) return revoked
+  if (revoked !== undefined) {
+    return revoked
+  }
+
   const retryAfterMs = user === undefined ? 0 : peerWaitMs(c, user)
-  if (retryAfterMs > 0)
+  if (retryAfterMs > 0) {
     return [429, 'rate-limited', 'too many requests from this user', { retryAfterMs }]
+  }
+
   const peer = user ?? address
   const refusal = peer && (await admitPeer(c, peer))
-  if (refusal !== undefined) return refusal
+  if (refusal !== undefined) {
+    return refusal
+  }
+
   const untilMs =
     access && Math.min(access.expiresAt?.getTime() ?? Infinity, Date.now() + SOCKET_LIFETIME_MS)
   const payer = await payerOf(c, access?.userId)
@@ -55,6 +66,7 @@ export async function admitCompatClient(
     address: address && toBase64url(address),
     peer: peer && toBase64url(peer),
   }
+
   c.set('compat', { client, access })
   return undefined
 }
@@ -67,15 +79,27 @@ export function compatUserPeer(userId: string): Promise<Uint8Array> {
 /** The token is in the query, because these clients cannot set headers. */
 async function accessOf(c: EdgeContext, room: string): Promise<Access | string> {
   const token = c.req.query('token')
-  if (token === undefined && accessMode(c) === 'token')
+  if (token === undefined && accessMode(c) === 'token') {
     return 'this edge needs a token; add ?token= to the URL'
-  if (token !== undefined && token.length > TOKEN_LENGTH_MAX) return 'the token is too long'
+  }
+
+  if (token !== undefined && token.length > TOKEN_LENGTH_MAX) {
+    return 'the token is too long'
+  }
+
   const access = await allowedAccess(c, '', token, {
     network: c.get('network'),
     room,
     right: 'join',
   })
-  if (typeof access === 'string') return access
-  if (isReadOnly(access, { room })) return 'the user may only read this room'
+
+  if (typeof access === 'string') {
+    return access
+  }
+
+  if (isReadOnly(access, { room })) {
+    return 'the user may only read this room'
+  }
+
   return access.rights?.includes('send') === false ? "the user lacks the right 'send'" : access
 }

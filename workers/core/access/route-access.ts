@@ -31,18 +31,24 @@ import { TOKEN_REVOKED } from './token.ts'
  */
 export async function checkAccess(c: EdgeContext, route: Route): Promise<Response | undefined> {
   const { access } = route
-  if (access === 'public' || (access === 'viewerIfClosed' && accessMode(c) === 'open'))
+  if (access === 'public' || (access === 'viewerIfClosed' && accessMode(c) === 'open')) {
     return undefined
+  }
+
   if (access === 'server') {
     const refusal = await admitServer(c)
     return refusal && refuse(c, ...refusal)
   }
-  if (typeof access === 'string')
+
+  if (typeof access === 'string') {
     return access !== 'admin' && isViewOpen(c) ? undefined : refuseUnlessAdmin(c)
+  }
+
   const refusal =
     'compatRoom' in access
       ? await admitCompatClient(c, access)
       : await admitCaller(c, access, route)
+
   return refusal && refuse(c, ...refusal)
 }
 
@@ -60,12 +66,18 @@ async function admitCaller(
     return [403, 'not-allowed', OPEN_EDGE, { detail: OPEN_EDGE }]
   }
 
-  if (anonymous && isOpen) return undefined
+  if (anonymous && isOpen) {
+    return undefined
+  }
+
   const room = c.req.param('room')
   const caller = isSocket
     ? await authenticateSocket(c, owner?.(c), room)
     : await authenticateRequest(c, owner?.(c))
-  if (!('pass' in caller)) return caller
+  if (!('pass' in caller)) {
+    return caller
+  }
+
   const { pass, token } = caller
   const lease = await leaseFor(
     c,
@@ -74,6 +86,7 @@ async function admitCaller(
     right,
     room ?? (await scope?.(c, pass.subject)),
   )
+
   if (typeof lease === 'string') {
     const code = Object.values(EXPIRED).includes(lease) ? 'token-expired' : 'not-allowed'
 
@@ -84,16 +97,22 @@ async function admitCaller(
     if (mayReport && (await limitPeer(c, pass.subject)) === undefined) {
       onDenied(c)
     }
+
     return [403, code, lease, { detail: lease }]
   }
 
   const refusal =
     (await checkGrantedAccess(c, pass.subject)) ??
     (isForRecovery ? undefined : await limitPeer(c, pass.subject))
-  if (refusal !== undefined) return refusal
+  if (refusal !== undefined) {
+    return refusal
+  }
 
   const grant = c.get('grant')
-  if (c.get('newPass') !== undefined) counters.passes.add('')
+  if (c.get('newPass') !== undefined) {
+    counters.passes.add('')
+  }
+
   c.set('pass', pass)
   c.set('lease', lease && grant ? { ...lease, grant } : lease)
   return undefined
@@ -105,6 +124,7 @@ async function limitPeer(c: EdgeContext, peer: Uint8Array): Promise<HttpRefusal 
     const message = 'too many requests from this peer; try again later'
     return [429, 'rate-limited', message, { retryAfterMs }]
   }
+
   return admitPeer(c, peer)
 }
 

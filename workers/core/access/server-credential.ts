@@ -66,5 +66,6 @@ async function isSigned(secret: string, signedAtMs: number, signature: string): 
   ])
   const presented = fromBase64url(signature) ?? new Uint8Array()
   const signed = utf8(serverCredentialText(signedAtMs))
+
   return crypto.subtle.verify('HMAC', key, presented.slice(), signed.slice())
 }

@@ -21,7 +21,10 @@ export const ACCESS_SETTINGS = {
   TOKEN_SECRET: secret(
     'Key with which your server signs access tokens. Setting it closes the edge to users without a token',
     (name, raw) => {
-      if (raw === '' || raw.length >= TOKEN_SECRET_LENGTH_MIN) return raw
+      if (raw === '' || raw.length >= TOKEN_SECRET_LENGTH_MIN) {
+        return raw
+      }
+
       throw new RangeError(`${name} must have at least ${TOKEN_SECRET_LENGTH_MIN} characters`)
     },
   ),

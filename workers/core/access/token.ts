@@ -44,14 +44,23 @@ class PublicKeys {
     try {
       return await this.#current(...token)
     } catch (error) {
-      if (isFresh) throw error
-      if (await this.#download()) return this.#current(...token)
+      if (isFresh) {
+        throw error
+      }
+
+      if (await this.#download()) {
+        return this.#current(...token)
+      }
+
       throw unavailable()
     }
   }
 
   get #current(): JWTVerifyGetKey {
-    if (this.#keys === undefined || Date.now() - this.#loadedAtMs > AGE_MAX_MS) throw unavailable()
+    if (this.#keys === undefined || Date.now() - this.#loadedAtMs > AGE_MAX_MS) {
+      throw unavailable()
+    }
+
     return this.#keys
   }
 
@@ -61,11 +70,16 @@ class PublicKeys {
     if (Date.now() - this.#triedAtMs < DOWNLOAD_MS) {
       // We poll instead of sharing a promise, because in workerd a promise created by one request
       // may never resolve for another.
-      while (Date.now() < this.#busyUntilMs) await sleep(50)
+      while (Date.now() < this.#busyUntilMs) {
+        await sleep(50)
+      }
+
       return this.#keys !== before
     }
+
     this.#triedAtMs = Date.now()
     this.#busyUntilMs = this.#triedAtMs + DOWNLOAD_MS
+
     try {
       const response = await fetch(this.url, {
         redirect: 'manual',
@@ -106,7 +120,10 @@ export async function verifyToken(
   token: string | undefined,
   settings: Settings,
 ): Promise<Access | string> {
-  if (token === undefined) return 'this edge needs a token; pass the `token` option to connect()'
+  if (token === undefined) {
+    return 'this edge needs a token; pass the `token` option to connect()'
+  }
+
   const { TOKEN_SECRET, TOKEN_JWKS_URL, TOKEN_AUDIENCE, TOKENS_REVOKED } = settings
   const algorithms = [
     ...(TOKEN_SECRET ? ['HS256'] : []),
@@ -114,17 +131,24 @@ export async function verifyToken(
   ]
   const keyOf: JWTVerifyGetKey = (header, jws) =>
     header.alg === 'HS256' ? utf8(TOKEN_SECRET) : publicKey(TOKEN_JWKS_URL, header, jws)
+
   try {
     const { payload, protectedHeader } = await jwtVerify(token, keyOf, {
       algorithms,
       requiredClaims: ['exp'],
     })
     const { sub: userId, jti, aud, claims, networks, rooms, documents, readOnly, rights } = payload
+
     // We check the audience, because the same key may also sign tokens for other purposes.
     const isOwn = protectedHeader.alg === 'HS256' && (aud ?? OWN_AUDIENCE) === OWN_AUDIENCE
-    if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE))
+    if (!isOwn && ![aud].flat().includes(TOKEN_AUDIENCE)) {
       return 'the token is for another audience; its `aud` must be the TOKEN_AUDIENCE of this edge'
-    if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) return TOKEN_REVOKED
+    }
+
+    if (TOKENS_REVOKED.has(userId) || TOKENS_REVOKED.has(jti)) {
+      return TOKEN_REVOKED
+    }
+
     const access = {
       userId,
       loggedInAt: dateOf(payload.loggedInAt),
@@ -138,13 +162,22 @@ export async function verifyToken(
       expiresAt: new Date(Number(payload.exp) * 1_000),
       issuedAt: dateOf(payload.iat),
     }
+
     const problem = accessProblem(access)
     return problem === undefined ? (access as Access) : `invalid token: ${problem}`
   } catch (error) {
-    if (error instanceof Unavailable) throw error
-    if (error instanceof errors.JWTExpired) return EXPIRED.token
-    if (error instanceof errors.JWTClaimValidationFailed)
+    if (error instanceof Unavailable) {
+      throw error
+    }
+
+    if (error instanceof errors.JWTExpired) {
+      return EXPIRED.token
+    }
+
+    if (error instanceof errors.JWTClaimValidationFailed) {
       return `the token needs a valid \`${error.claim}\``
+    }
+
     return 'invalid token; it must be a JWT, signed with TOKEN_SECRET or a key at TOKEN_JWKS_URL'
   }
 }
@@ -154,10 +187,14 @@ function dateOf(seconds: unknown): Date | undefined {
   if (seconds === undefined) {
     return undefined
   }
+
   return new Date(typeof seconds === 'number' ? Math.round(seconds * 1_000) : Number.NaN)
 }
 
 function publicKey(url: string, ...token: Parameters<JWTVerifyGetKey>) {
-  if (publicKeys?.url !== url) publicKeys = new PublicKeys(url)
+  if (publicKeys?.url !== url) {
+    publicKeys = new PublicKeys(url)
+  }
+
   return publicKeys.find(...token)
 }

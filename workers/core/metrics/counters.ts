@@ -50,8 +50,9 @@ export function countRefusal(code: string, over: 'http' | 'socket'): void {
 
 export function countCall(objectClass: string, end: CallEnd): void {
   counters.calls.add(callLabels(objectClass, end))
-  if (end !== 'succeeded' && end !== 'refused')
+  if (end !== 'succeeded' && end !== 'refused') {
     addMetric(unreported.counts, `failedClass ${objectClass}`)
+  }
 }
 
 const callLabels = (objectClass: string, end: CallEnd) => `class="${objectClass}",outcome="${end}"`
@@ -67,8 +68,12 @@ export function breakersOf(objectClass: string): BreakerTable {
   if (table === undefined) {
     table = new BreakerTable(Math.random)
     breakers.set(objectClass, table)
-    for (const end of CALL_ENDS) counters.calls.add(callLabels(objectClass, end), 0)
+
+    for (const end of CALL_ENDS) {
+      counters.calls.add(callLabels(objectClass, end), 0)
+    }
   }
+
   return table
 }
 
@@ -78,9 +83,13 @@ export const objectClasses = () => [...breakers.keys()]
 export function resetCounters(): void {
   Object.assign(counters, newCounters())
   unreported.counts = {}
+
   const classes = objectClasses()
   breakers.clear()
-  for (const objectClass of classes) breakersOf(objectClass)
+
+  for (const objectClass of classes) {
+    breakersOf(objectClass)
+  }
 }
 
 /** Durable Objects count as slow when at least this share of recent calls was late. */
@@ -94,6 +103,7 @@ export function isSlow(nowMs: number): boolean {
     calls += counts.calls
     late += counts.late
   }
+
   return calls >= CLASS_CALLS_MIN && late >= calls * SLOW_SHARE
 }
 

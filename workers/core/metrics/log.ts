@@ -49,6 +49,7 @@ function write(line: object, failure: LogLine['failure'], nowMs: number): void {
     counters.unlogged.add('')
     return
   }
+
   paidUntilMs = taken.paidUntilMs
   const entry = {
     at: new Date(nowMs).toISOString(),
@@ -56,18 +57,24 @@ function write(line: object, failure: LogLine['failure'], nowMs: number): void {
     ...(failure === undefined ? {} : { failed: failure.of, error: errorText(failure.error) }),
     ...(suppressed === 0 ? {} : { suppressed }),
   }
+
   suppressed = 0
+
   // biome-ignore lint/suspicious/noConsole: what is written there is the platform's log
   console.log(JSON.stringify(entry))
 }
 
 /** Returns the error's name, message and stack. The stack is reduced to function names. */
 function errorText(error: unknown): string {
-  if (!(error instanceof Error)) return redacted(typeof error)
+  if (!(error instanceof Error)) {
+    return redacted(typeof error)
+  }
+
   const { name, message, stack = '' } = error
   const frames = stack
     .split('\n')
     .flatMap((line) => /^\s+at ([\w.#<>$ ]+)/.exec(line)?.[1]?.trim() ?? [])
+
   return [redacted(`${name}: ${message}`).slice(0, LOG_TEXT_MAX), ...frames.slice(0, 4)].join(' < ')
 }
 

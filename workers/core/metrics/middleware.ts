@@ -33,6 +33,7 @@ export async function measure(
 ): Promise<void> {
   const meter = meterFor(c.req.raw, settings ?? NO_TRACES, Date.now())
   start(meter)
+
   // The runtime cancels a request when its client disconnects. `waitUntil` ensures that such a
   // request is still counted and releases its resources.
   const done = next().then(() => noteEnd(c, pattern, meter, settings ?? NO_TRACES))
@@ -53,27 +54,40 @@ function noteEnd(
   const ms = endedAtMs - meter.beganAtMs
   counters.requests.add(`method="${method}",route="${route}",status="${status}"`)
   counters.durations.observe(`route="${route}"`, ms)
-  if (isUpgrade(c.req.raw) && status === 101)
+
+  if (isUpgrade(c.req.raw) && status === 101) {
     counters.upgrades.add(
       `route="${route}",outcome="${wasRefused(c.res) ? 'refused' : 'accepted'}"`,
     )
+  }
+
   const failed = hasFailed(c, meter)
-  if (failed) failedRoutes.set(c.req.raw, `${method} ${route}`)
+  if (failed) {
+    failedRoutes.set(c.req.raw, `${method} ${route}`)
+  }
+
   const { trace } = meter
-  if (!failed && trace === undefined) return
+  if (!failed && trace === undefined) {
+    return
+  }
+
   const failure =
     meter.failure ?? (c.error === undefined ? undefined : { of: route, error: c.error })
   const requestId = c.get('requestId') ?? ''
   const level = failed ? 'error' : 'info'
   log({ level, requestId, method, route, status, ms, traceId: trace?.traceId, failure }, endedAtMs)
+
   const attributes = {
     'http.request.method': method,
     'http.route': route,
     'http.response.status_code': status,
   }
+
   const spans = meter.spans({ name: `${method} ${route}`, endedAtMs, failed, attributes })
   const exported = exportSpans(settings, spans)
-  if (exported !== undefined) c.executionCtx.waitUntil(exported)
+  if (exported !== undefined) {
+    c.executionCtx.waitUntil(exported)
+  }
 }
 
 /**
@@ -82,6 +96,9 @@ function noteEnd(
  */
 function hasFailed(c: EdgeContext, { failure, wasShed }: RequestMeter): boolean {
   const { status } = c.res
-  if (wasShed || status === 501) return false
+  if (wasShed || status === 501) {
+    return false
+  }
+
   return status >= 500 || (failure !== undefined && wasRefused(c.res))
 }

@@ -36,12 +36,14 @@ export function meterObjects(objects: Readonly<Record<string, string>>) {
         },
       ]),
     )
+
   /** An isolate normally has one environment, so the getters are defined only once. */
   const prototypes = new WeakMap<Env, object>()
   return (env: Env, meter: RequestMeter): Env => {
     const prototype =
       prototypes.get(env) ?? Object.create(env, propertiesFor(env as unknown as Bindings))
     prototypes.set(env, prototype)
+
     const wrapped = Object.create(prototype)
     wrapped[METER] = meter
     return wrapped
@@ -58,7 +60,10 @@ function metered(
       new Proxy(namespace.getByName(name, options), {
         get: (stub, method) => {
           // `await` looks for a `then` method, and must not mistake the stub for a promise.
-          if (typeof method !== 'string' || method === 'then') return undefined
+          if (typeof method !== 'string' || method === 'then') {
+            return undefined
+          }
+
           return (...args: readonly unknown[]) =>
             call({ objectClass, name, method, meter }, stub, args)
         },
@@ -90,31 +95,39 @@ type Callable = Readonly<Record<string, (...args: readonly unknown[]) => Promise
 async function call(target: CallTarget, stub: object, args: readonly unknown[]): Promise<unknown> {
   const { objectClass, name, method, meter } = target
   const beganAtMs = Date.now()
+
   // Health probes bypass the breaker, because failing objects are exactly what they need to reach.
   const verdict = method === 'probe' ? undefined : breakersOf(objectClass).tryCall(name, beganAtMs)
   if (verdict?.pass === false) {
     countCall(objectClass, `open-${verdict.by}`)
     throw new Unavailable(`${objectClass} keeps failing; try again later`, verdict.retryAfterMs)
   }
+
   const tracing = meter.begin()
   const isFetch = args[0] instanceof Request
-  if (tracing !== undefined && args[0] instanceof Request)
+
+  if (tracing !== undefined && args[0] instanceof Request) {
     args[0].headers.set(TRACE_HEADER, tracing.traceparent)
+  }
+
   try {
     if (tracing === undefined || isFetch) {
       const invoke = () => (stub as Callable)[method]?.(...args)
+
       // `fetch` is only used to open sockets. We set no timeout for it, because clients have their
       // own timeout, and a timer would add 10% to the cost of a join.
       const answer = isFetch ? await invoke() : await withCallTimeout(invoke)
       recordCall(target, verdict, tracing, beganAtMs, 'succeeded')
       return answer
     }
+
     // RPC has no headers for the trace context. Instead, the object returns its timing and the
     // Worker creates the span.
     const { answer, ...timing } = (await withCallTimeout(() =>
       (stub as Callable).timed?.(method, args),
     )) as Timed
     recordCall(target, verdict, tracing, beganAtMs, 'succeeded', timing)
+
     return answer
   } catch (error) {
     recordCall(target, verdict, tracing, beganAtMs, endOf(error))
@@ -124,10 +137,16 @@ async function call(target: CallTarget, stub: object, args: readonly unknown[]):
 }
 
 function endOf(error: unknown): CallEnd {
-  if (error instanceof Unavailable) return 'timeout'
+  if (error instanceof Unavailable) {
+    return 'timeout'
+  }
+
   // A quota error must not open the breaker, because an open breaker would hide the cause and block
   // reads that still work.
-  if (quotaProblemOf(error) !== undefined) return 'refused'
+  if (quotaProblemOf(error) !== undefined) {
+    return 'refused'
+  }
+
   // These errors mean that the object is healthy but rejected the arguments or the settings.
   return error instanceof RangeError || error instanceof TypeError ? 'refused' : 'failed'
 }
@@ -142,20 +161,29 @@ function recordCall(
 ): void {
   const endedAtMs = Date.now()
   const failed = end === 'failed' || end === 'timeout'
-  if (verdict !== undefined)
+
+  if (verdict !== undefined) {
     breakersOf(objectClass).record(verdict.call, failed ? 'failed' : 'succeeded', endedAtMs)
+  }
+
   countCall(objectClass, end)
   counters.callDurations.observe(`class="${objectClass}"`, endedAtMs - beganAtMs)
-  if (tracing === undefined) return
+
+  if (tracing === undefined) {
+    return
+  }
+
   const attributes = { 'rpc.service': objectClass, 'rpc.method': method, 'waypost.outcome': end }
   meter.end(tracing, { name: `${objectClass}.${method}`, beganAtMs, endedAtMs, failed, attributes })
-  if (timing !== undefined)
+
+  if (timing !== undefined) {
     meter.within(tracing, {
       name: `${objectClass} handles ${method}`,
       ...timing,
       failed,
       attributes,
     })
+  }
 }
 
 /** Rejects with `Unavailable` after `CALL_TIMEOUT_MS`. The object may still complete the call. */

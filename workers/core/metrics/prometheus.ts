@@ -29,7 +29,9 @@ export class Counter {
    * first event.
    */
   constructor(known: readonly Labels[] = []) {
-    for (const labels of known) this.#values.set(labels, 0)
+    for (const labels of known) {
+      this.#values.set(labels, 0)
+    }
   }
 
   add(labels: Labels, by = 1): void {
@@ -56,10 +58,13 @@ export class Histogram {
       observed = { counts: new Array<number>(LATENCY_BUCKETS.length + 1).fill(0), sum: 0 }
       this.#values.set(labels, observed)
     }
+
     const seconds = ms / 1_000
     let bucket = 0
-    while (bucket < LATENCY_BUCKETS.length && seconds > (LATENCY_BUCKETS[bucket] as number))
+    while (bucket < LATENCY_BUCKETS.length && seconds > (LATENCY_BUCKETS[bucket] as number)) {
       bucket++
+    }
+
     ;(observed.counts[bucket] as number)++
     observed.sum += seconds
   }
@@ -84,12 +89,16 @@ export class MetricsPage {
 
   counter(name: string, help: string, counter: Counter): void {
     this.#head(name, help, 'counter')
-    for (const [labels, value] of counter.values) this.#line(name, labels, value)
+    for (const [labels, value] of counter.values) {
+      this.#line(name, labels, value)
+    }
   }
 
   gauge(name: string, help: string, values: Iterable<readonly [Labels, number]>): void {
     this.#head(name, help, 'gauge')
-    for (const [labels, value] of values) this.#line(name, labels, value)
+    for (const [labels, value] of values) {
+      this.#line(name, labels, value)
+    }
   }
 
   /**
@@ -98,7 +107,9 @@ export class MetricsPage {
    */
   sharedGauge(name: string, help: string, values: Iterable<readonly [Labels, number]>): void {
     this.#head(name, help, 'gauge')
-    for (const [labels, value] of values) this.#text += `${name}{${labels}} ${value}\n`
+    for (const [labels, value] of values) {
+      this.#text += `${name}{${labels}} ${value}\n`
+    }
   }
 
   histogram(name: string, help: string, histogram: Histogram): void {
@@ -109,6 +120,7 @@ export class MetricsPage {
         total += count
         this.#line(`${name}_bucket`, `${labels},le="${LATENCY_BUCKETS[at] ?? '+Inf'}"`, total)
       }
+
       this.#line(`${name}_sum`, labels, sum)
       this.#line(`${name}_count`, labels, total)
     }

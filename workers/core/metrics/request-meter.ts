@@ -36,11 +36,20 @@ export function meterFor(
   { TRACE_SAMPLE: sample }: TraceSettings,
   nowMs: number,
 ): RequestMeter {
-  if (sample === 0) return new RequestMeter(nowMs)
+  if (sample === 0) {
+    return new RequestMeter(nowMs)
+  }
+
   const parent = parentOf(request)
-  if (parent?.sampled !== true && Math.random() >= sample) return new RequestMeter(nowMs)
+  if (parent?.sampled !== true && Math.random() >= sample) {
+    return new RequestMeter(nowMs)
+  }
+
   const taken = take(paidUntilMs, RATE, 1, nowMs)
-  if (!taken.ok) return new RequestMeter(nowMs)
+  if (!taken.ok) {
+    return new RequestMeter(nowMs)
+  }
+
   paidUntilMs = taken.paidUntilMs
   const traceId = parent?.traceId ?? newTraceId(randomBytes)
   return new RequestMeter(
@@ -65,11 +74,15 @@ export function exportSpans(
   { TRACE_COLLECTOR: collector, TRACE_HEADERS: headers }: TraceSettings,
   spans: readonly Span[],
 ): Promise<unknown> | undefined {
-  if (collector === '' || spans.length === 0) return undefined
+  if (collector === '' || spans.length === 0) {
+    return undefined
+  }
+
   if (exportsInFlight >= TRACE_EXPORTS_MAX) {
     count('dropped')
     return undefined
   }
+
   exportsInFlight++
   return post(collector, headers, spans)
     .then(count)
@@ -86,6 +99,7 @@ async function post(
     'service.version': VERSION,
     'service.instance.id': isolate().name,
   }
+
   try {
     const response = await fetch(collector, {
       method: 'POST',
@@ -95,6 +109,7 @@ async function post(
       redirect: 'manual',
       signal: AbortSignal.timeout(TRACE_EXPORT_TIMEOUT_MS),
     })
+
     await response.body?.cancel()
     return response.ok ? 'exported' : 'failed'
   } catch {
@@ -138,7 +153,10 @@ export class RequestMeter {
   /** Returns undefined if the request is not traced, or has too many spans. */
   begin(): Tracing | undefined {
     const { trace } = this
-    if (trace === undefined || this.#spans.length >= TRACE_SPANS_MAX) return undefined
+    if (trace === undefined || this.#spans.length >= TRACE_SPANS_MAX) {
+      return undefined
+    }
+
     const spanId = newSpanId(randomBytes)
     return { spanId, traceparent: formatTraceparent({ ...trace, spanId }) }
   }
@@ -154,14 +172,18 @@ export class RequestMeter {
   }
 
   #add(span: Omit<Span, 'traceId'>): void {
-    if (this.trace !== undefined && this.#spans.length < TRACE_SPANS_MAX)
+    if (this.trace !== undefined && this.#spans.length < TRACE_SPANS_MAX) {
       this.#spans.push({ ...span, traceId: this.trace.traceId })
+    }
   }
 
   /** Returns all spans, starting with the request's own. */
   spans(own: Pick<Span, 'name' | 'endedAtMs' | 'failed' | 'attributes'>): readonly Span[] {
     const { trace, parentSpanId, beganAtMs } = this
-    if (trace === undefined) return []
+    if (trace === undefined) {
+      return []
+    }
+
     const { traceId, spanId } = trace
     return [{ ...own, traceId, spanId, parentSpanId, kind: 'server', beganAtMs }, ...this.#spans]
   }

@@ -23,6 +23,7 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
   if (localAccessOf(request) !== undefined) {
     return undefined
   }
+
   return addressOf(request) ?? (settings(env).RATE_LIMIT_LOCAL === 'on' ? 'local' : undefined)
 }
 
@@ -45,7 +46,10 @@ export async function hashAddress(
   purpose: string,
 ): Promise<Uint8Array | undefined> {
   const address = limitedAddress(request, env)
-  if (address === undefined) return undefined
+  if (address === undefined) {
+    return undefined
+  }
+
   return keyedHash(env, `address of ${purpose} ${address}`)
 }
 
@@ -61,7 +65,10 @@ export async function keyedHash(env: Env, text: string): Promise<Uint8Array> {
 /** Returns the client's address, or undefined if it is unknown or a loopback address. */
 export function addressOf(request: Request): string | undefined {
   const address = request.headers.get('CF-Connecting-IP')?.trim()
-  if (address === undefined || address === '' || isLoopback(address)) return undefined
+  if (address === undefined || address === '' || isLoopback(address)) {
+    return undefined
+  }
+
   return address.includes(':') ? prefixOf(address) : address
 }
 
@@ -85,12 +92,16 @@ const isLoopback = (address: string) => address === '::1' || address.startsWith(
  */
 function prefixOf(address: string): string {
   const inner = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(address)?.[1]
-  if (inner !== undefined) return inner
+  if (inner !== undefined) {
+    return inner
+  }
+
   const [left = '', right] = address.toLowerCase().split('::')
   const groups = left === '' ? [] : left.split(':')
   const behind = right === undefined || right === '' ? [] : right.split(':')
   const zeros = right === undefined ? 0 : Math.max(0, 8 - groups.length - behind.length)
   const all = [...groups, ...Array<string>(zeros).fill('0'), ...behind]
   const first = all.slice(0, 4).map((group) => group.replace(/^0+(?=.)/, ''))
+
   return `${first.join(':')}::/64`
 }

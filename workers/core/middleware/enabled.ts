@@ -25,10 +25,19 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
   const { path } = c.req
   const [name, optional] =
     Object.entries(OPTIONAL_FEATURES).find(([, { paths }]) => paths.test(path)) ?? []
-  if (name === undefined || name in exportedFeatures) return undefined
+  if (name === undefined || name in exportedFeatures) {
+    return undefined
+  }
+
   const isListed = c.get('settings').FEATURES.includes(name)
-  if (isListed && c.get('features').some((feature) => feature.name === name)) return undefined
-  if (optional?.socketRefusal !== undefined) setSocketRefusal(c.req.raw, optional.socketRefusal)
+  if (isListed && c.get('features').some((feature) => feature.name === name)) {
+    return undefined
+  }
+
+  if (optional?.socketRefusal !== undefined) {
+    setSocketRefusal(c.req.raw, optional.socketRefusal)
+  }
+
   // Every configuration that we generate sets FEATURES, so if that setting is missing, we must be
   // running in an application's own Worker.
   const isOwnWorker = isListed || c.env.FEATURES === undefined
@@ -36,6 +45,7 @@ export function refuseDisabled(c: EdgeContext): Response | undefined {
     ? `add this line to your Worker: ${exportLine(name)}`
     : `add FEATURES = "${name}" to the edge's [vars] in wrangler.toml`
   const message = `${name} is disabled; ${advice}`
+
   return refuse(c, 403, 'disabled', message, { detail: message })
 }
 
@@ -48,6 +58,7 @@ export function missingBinding(env: object): string | undefined {
     Object.entries(feature.objects ?? {}),
   )
   const [binding, name] = objects.find(([each]) => !(each in env)) ?? []
+
   return (
     binding &&
     `in your wrangler configuration, add { "name": "${binding}", "class_name": "${name}" } to durable_objects.bindings, ` +
@@ -71,7 +82,10 @@ export function refuseUnlistedNetwork(c: EdgeContext): Response | undefined {
   const unlisted = named.find(
     (each) => !isServed(c.get('settings').NETWORKS, each) && isNetworkName(each),
   )
-  if (unlisted === undefined) return undefined
+  if (unlisted === undefined) {
+    return undefined
+  }
+
   // The network name goes at the end of the message, because a socket's close reason may be
   // truncated.
   const message = `this network is not served; add to the edge's [vars] in wrangler.toml: NETWORKS = "${unlisted}"`

@@ -42,10 +42,15 @@ const inFlight = new WeakSet<EdgeContext>()
  */
 export function shedEarly(request: Request, env: Env): undefined | Promise<Response | undefined> {
   const nowMs = Date.now()
-  if (!shedder.countArrival(settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? 0, nowMs))
+  if (!shedder.countArrival(settingsIfValid(env)?.OVERLOAD_REQUESTS_PER_SECOND ?? 0, nowMs)) {
     return undefined
+  }
+
   const address = limitedAddress(request, env)
-  if (address === undefined) return undefined
+  if (address === undefined) {
+    return undefined
+  }
+
   const waitMs = shedder.addressWaitMs(address, nowMs)
   return waitMs === 0 ? undefined : refuseEarly(request, env, waitMs)
 }
@@ -56,16 +61,21 @@ async function refuseEarly(
   waitMs: number,
 ): Promise<Response | undefined> {
   const headers = { ...headersFor(request, env), 'X-Request-Id': crypto.randomUUID() }
+
   // Preflights have no pass, and answering one costs no more than refusing it.
-  if (request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method'))
+  if (request.method === 'OPTIONS' && request.headers.has('Access-Control-Request-Method')) {
     return new Response(null, { status: 204, headers })
+  }
+
   if ((await hasServerCredential(request, env)) || (await hasPass(request, env))) {
     return undefined
   }
 
   shedder.noteShed('flood', Date.now())
   counters.refusals.add('code="rate-limited",over="early"')
+
   const message = `too many requests from this address while the edge is overloaded; try again in ${waitMs} ms`
+
   // WebSocket upgrades get this HTTP response too, because opening a socket just to send the reason
   // would cost too much.
   return Response.json(
@@ -91,10 +101,14 @@ async function hasPass(request: Request, env: Env): Promise<boolean> {
 /** Returns the peer's network and id if the request carries a valid pass. */
 export async function passHolderOf(request: Request, env: Env): Promise<string | undefined> {
   const text = offeredPass(request.headers.get('Sec-WebSocket-Protocol')) ?? bearerOf(request)
-  if (text === undefined) return undefined
+  if (text === undefined) {
+    return undefined
+  }
+
   const network = new URL(request.url).searchParams.get('network') ?? DEFAULT_NETWORK
   const { hash, ring } = await passCheck(env)
   const pass = await checkPass(hash, ring, splitCredentials(text).pass, { network }, Date.now())
+
   return typeof pass === 'string' ? undefined : `${network}/${peerIdText(pass.subject)}`
 }
 
@@ -116,6 +130,7 @@ export async function shedLoad(c: EdgeContext, next: Next): Promise<Response | u
   } finally {
     leave(c)
   }
+
   return undefined
 }
 
@@ -131,6 +146,7 @@ function enter(c: EdgeContext): Response | undefined {
   shedder.noteShed('in-flight', nowMs)
   counters.shed.add(`priority="${priority}"`)
   c.get('meter').wasShed = true
+
   return refuse(c, 503, 'overloaded', 'the edge is overloaded; try again later', { retryAfterMs })
 }
 
@@ -140,6 +156,7 @@ function leave(c: EdgeContext): boolean {
   if (wasCounted) {
     shedder.leave(c.get('priority'))
   }
+
   return wasCounted
 }
 

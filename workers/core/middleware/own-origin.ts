@@ -23,8 +23,14 @@ const PRIVATE_HOSTS = [
  */
 export function isOwnOrigin(request: Request, listed: ReadonlySet<string>): boolean {
   const { origin, hostname, protocol } = new URL(request.url)
-  if (LOOPBACK.test(hostname)) return true
-  if (listed.size > 0) return listed.has(origin)
+  if (LOOPBACK.test(hostname)) {
+    return true
+  }
+
+  if (listed.size > 0) {
+    return listed.has(origin)
+  }
+
   // Cloudflare routes only the Worker's own hostnames to it. We recognize Cloudflare by HTTPS
   // together with a data centre code: bare workerd provides no such code, and wrangler provides one
   // but serves plain HTTP.
@@ -41,6 +47,9 @@ const isLocalHost = (hostname: string) =>
  */
 export function isPublicPageAtLocalEdge({ url, headers }: Request): boolean {
   const origin = headers.get('Origin')
-  if (origin === null || !isLocalHost(new URL(url).hostname)) return false
+  if (origin === null || !isLocalHost(new URL(url).hostname)) {
+    return false
+  }
+
   return !isLocalHost(URL.parse(origin)?.hostname ?? '')
 }

@@ -57,7 +57,10 @@ const BINDING_PERIOD_MS = 10_000
  * hundreds of refusals.
  */
 export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
-  if (limitedAddress(c.req.raw, c.env) === undefined) return 0
+  if (limitedAddress(c.req.raw, c.env) === undefined) {
+    return 0
+  }
+
   const nowMs = Date.now()
   const name = `${c.get('network')}/${peerIdText(peer)}`
   const wait = waitMs(peers, name, c.get('settings').RATE_PEER_PER_SECOND, c.get('priority'), nowMs)
@@ -65,8 +68,10 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
     wait > 0 &&
     !refusalBudget.take(name, REFUSAL_RATE, nowMs).ok &&
     floodReports.take(name, FLOOD_REPORT_RATE, nowMs).ok
-  )
+  ) {
     reportOffence(c, peer, 'flooding')
+  }
+
   return wait
 }
 
@@ -76,7 +81,10 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
  */
 export function connectionWaitMs(env: Env, address: string, nowMs: number): WaitMs {
   const max = settings(env).SOCKETS_PER_ADDRESS_MAX
-  if (max === 0) return 0
+  if (max === 0) {
+    return 0
+  }
+
   const rate = { perSecond: max / CONNECTIONS_REFILL_SECONDS, burst: max }
   return connections.takeOrWaitMs(address, rate, nowMs)
 }
@@ -108,7 +116,10 @@ function freePassRate(env: Env): Rate | undefined {
  * isolate's own limits apply.
  */
 async function bindingWaitMs(env: Env, address: string): Promise<WaitMs> {
-  if (env.RATE_LIMITER === undefined) return 0
+  if (env.RATE_LIMITER === undefined) {
+    return 0
+  }
+
   try {
     const { success } = await env.RATE_LIMITER.limit({ key: address })
     return success ? 0 : BINDING_PERIOD_MS
@@ -134,6 +145,7 @@ export function extraBits(
       : addresses.used(address, rateOf(ofAddress), nowMs),
     address === undefined || ofNetwork === 0 ? 0 : networks.used(network, rateOf(ofNetwork), nowMs),
   ]
+
   return extraWorkBits(Math.max(...used))
 }
 
@@ -169,17 +181,23 @@ async function checkAddress(c: EdgeContext, address: string): Promise<Response |
   const priority = c.get('priority')
   const nowMs = Date.now()
   const localMs = waitMs(addresses, address, settings(env).RATE_ADDRESS_PER_SECOND, priority, nowMs)
+
   // Cloudflare's binding is unaware of priorities, so critical requests skip it.
   const retryAfterMs =
     localMs > 0 || priority === 'critical' ? localMs : await bindingWaitMs(env, address)
-  if (retryAfterMs > 0) return refuseForNow(c, 'too many requests from this address', retryAfterMs)
+  if (retryAfterMs > 0) {
+    return refuseForNow(c, 'too many requests from this address', retryAfterMs)
+  }
+
   const busyMs = isUpgrade(req.raw) ? connectionWaitMs(env, address, nowMs) : 0
-  if (busyMs > 0)
+  if (busyMs > 0) {
     return refuse(c, 429, 'edge-busy', 'too many new sockets from this address', {
       retryAfterMs: busyMs,
     })
+  }
 
   const network = req.query('network') ?? DEFAULT_NETWORK
+
   // An invalid network name is refused later, by the route's validation.
   const networkMs = isNetworkName(network)
     ? waitMs(networks, network, settings(env).RATE_NETWORK_PER_SECOND, priority, Date.now())

@@ -14,41 +14,58 @@ export const METHODS = ['GET', 'HEAD', 'POST', 'PUT', 'DELETE', 'OPTIONS']
 
 export function checkRequest(c: EdgeContext): Response | undefined {
   const { method, headers } = c.req.raw
-  if (!METHODS.includes(method))
+  if (!METHODS.includes(method)) {
     return refuse(c, 405, 'method-not-allowed', `the method must be one of ${METHODS.join(', ')}`)
+  }
+
   const declared = headers.get('Content-Length')
-  if (declared !== null && !/^\d+$/.test(declared))
+  if (declared !== null && !/^\d+$/.test(declared)) {
     return refuse(c, 400, 'malformed', 'the Content-Length must be a number')
+  }
+
   const bytesMax = c.get('route')?.bytesMax ?? REQUEST_BYTES_MAX
-  if (Number(declared) > bytesMax)
+  if (Number(declared) > bytesMax) {
     return refuse(c, 413, 'too-large', `the body must have at most ${bytesMax} bytes`)
+  }
 
   // The application's own server is in no country, and has no page.
   if (localAccessOf(c.req.raw) !== undefined) {
     return undefined
   }
+
   return checkHost(c) ?? checkOrigin(c)
 }
 
 function checkHost(c: EdgeContext): Response | undefined {
-  if (c.req.path === '/health' || isOwnOrigin(c.req.raw, c.get('settings').EDGE_ORIGINS))
+  if (c.req.path === '/health' || isOwnOrigin(c.req.raw, c.get('settings').EDGE_ORIGINS)) {
     return undefined
+  }
+
   const { origin } = new URL(c.req.url)
   const remedy = c.get('settings').EDGE_ORIGINS.has(origin.replace('http:', 'https:'))
     ? 'use HTTPS, and if a proxy provides it, declare that with `waypost serve --proxy`'
     : 'if it should be, add it to EDGE_ORIGINS'
+
   return refuse(c, 403, 'host-denied', `${origin} is not an origin of this edge; ${remedy}`)
 }
 
 function checkOrigin(c: EdgeContext): Response | undefined {
   const { ORIGINS, COUNTRIES, ASNS } = c.get('settings')
-  if (ORIGINS.size === 0 && COUNTRIES.kind === 'any' && ASNS.kind === 'any') return undefined
+  if (ORIGINS.size === 0 && COUNTRIES.kind === 'any' && ASNS.kind === 'any') {
+    return undefined
+  }
+
   const { pathname, origin: own } = new URL(c.req.url)
+
   // The health route is exempt, because uptime monitors can be anywhere.
-  if (pathname === '/health') return undefined
+  if (pathname === '/health') {
+    return undefined
+  }
+
   const origin = c.req.header('Origin')
+
   // Requests without an Origin header pass, because this setting only restricts web pages.
-  if (ORIGINS.size > 0 && origin !== undefined && origin !== own && !ORIGINS.has(origin))
+  if (ORIGINS.size > 0 && origin !== undefined && origin !== own && !ORIGINS.has(origin)) {
     return refuse(
       c,
       403,
@@ -59,11 +76,17 @@ function checkOrigin(c: EdgeContext): Response | undefined {
         headers: { 'Access-Control-Allow-Origin': '*' },
       },
     )
+  }
+
   const { country, asn } = cfOf(c.req.raw)
-  if (!isAllowed(COUNTRIES, textOf(country)))
+  if (!isAllowed(COUNTRIES, textOf(country))) {
     return refuse(c, 403, 'country-denied', 'this edge does not serve your country')
-  if (!isAllowed(ASNS, textOf(asn)))
+  }
+
+  if (!isAllowed(ASNS, textOf(asn))) {
     return refuse(c, 403, 'asn-denied', 'this edge does not serve your autonomous system')
+  }
+
   return undefined
 }
 
@@ -75,6 +98,9 @@ const textOf = (value: unknown) => (value === undefined || value === null ? unde
  */
 export function allowedOrigin(origin: string, env: Env): string | null {
   const origins = settingsIfValid(env)?.ORIGINS
-  if (origins === undefined || origins.size === 0) return '*'
+  if (origins === undefined || origins.size === 0) {
+    return '*'
+  }
+
   return origins.has(origin) ? origin : null
 }

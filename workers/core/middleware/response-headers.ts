@@ -46,7 +46,13 @@ export function headersFor({ method, headers }: Request, env: Env): Record<strin
 
 export function responseHeaders(c: EdgeContext, next: Next): ReturnType<MiddlewareHandler> {
   // The headers of a WebSocket upgrade response cannot be changed.
-  if (isUpgrade(c.req.raw)) return next()
-  for (const [name, value] of Object.entries(headersFor(c.req.raw, c.env))) c.header(name, value)
+  if (isUpgrade(c.req.raw)) {
+    return next()
+  }
+
+  for (const [name, value] of Object.entries(headersFor(c.req.raw, c.env))) {
+    c.header(name, value)
+  }
+
   return c.req.method === 'OPTIONS' ? Promise.resolve(c.body(null, 204)) : next()
 }

@@ -122,6 +122,7 @@ async function bootstrap(c: EdgeContext): Promise<Response> {
     ...(await passChallenge(c)),
     limits: bootstrapLimits(roomConfig(c.env), wire),
   }
+
   return c.json(Object.assign(body, ...(await Promise.all(parts))))
 }
 
@@ -143,6 +144,7 @@ async function pathInfo(c: EdgeContext): Promise<PathInfo> {
 function relaysFor(own: string, named: readonly NamedEdge[], region: Region | undefined): Relay[] {
   const others = named.filter(({ url }) => url !== own)
   const mean = (1 + others.reduce((sum, { weight = 1 }) => sum + weight, 0)) / (1 + others.length)
+
   // An edge with more weight has more capacity, so its relative load is lower.
   const loadOf = (weight = 1) => mean / (mean + weight)
   const edges = [
@@ -152,5 +154,6 @@ function relaysFor(own: string, named: readonly NamedEdge[], region: Region | un
       score: relayScore({ region: edgeRegion, load: loadOf(weight) }, region),
     })),
   ]
+
   return edges.sort((one, other) => other.score - one.score).map(({ relay }) => relay)
 }

@@ -22,7 +22,10 @@ export const budgetRoute: Route = {
     const budget = serviceClient<BudgetService>(c.env, 'budget')
     const excess =
       (await budget.status()).storedBytes - (c.get('body') as s.TypeOf<typeof Stored>).storedBytes
-    if (excess > 0) await budget.release(excess)
+    if (excess > 0) {
+      await budget.release(excess)
+    }
+
     return c.json({ storedBytes: (await budget.status()).storedBytes })
   },
 }

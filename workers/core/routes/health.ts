@@ -64,6 +64,7 @@ export function healthRoute(features: readonly EdgeFeature[]): Route {
     },
     'Health',
   )
+
   return {
     summary: 'Check that this edge works and has quota left',
     description:
@@ -102,16 +103,23 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
     const body = { status, reason, shedding, version: VERSION, uptimeMs, ...details }
     return c.json(body, status === 'ok' ? 200 : 503)
   }
+
   if (c.req.header('Authorization') === undefined) {
     // Requests can share this promise, because `measure` keeps the originating request alive until
     // the promise settles.
-    if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS)
+    if (cached === undefined || Date.now() - cached.atMs >= CHECK_CACHE_MS) {
       cached = { atMs: Date.now(), check: checkBudget(c) }
+    }
+
     const budget = await cached.check
     return answer(budget, { warning: budgetWarning(budget.value) })
   }
+
   const refused = await refuseUnlessAdmin(c)
-  if (refused !== undefined) return refused
+  if (refused !== undefined) {
+    return refused
+  }
+
   const bindings = c.env as unknown as Readonly<Record<string, Probed>>
   const probes = Object.entries(classes).map(
     async ([binding, name]) =>
@@ -119,6 +127,7 @@ async function health(c: EdgeContext, classes: Classes): Promise<Response> {
   )
   const [budget, checks] = await Promise.all([checkBudget(c), Promise.all(probes)])
   const { today, storedBytes } = budget.value ?? {}
+
   return answer(checks.find(([, { status }]) => status !== 'ok')?.[1] ?? budget, {
     warning: budgetWarning(budget.value),
     objects: Object.fromEntries(
@@ -161,5 +170,6 @@ async function check<Value>(call: () => Promise<Value>): Promise<Check<Value>> {
       ? ({ status: 'unavailable', reason: failure } as const)
       : ({ status: 'quota', reason } as const)
   })
+
   return { ...outcome, latencyMs: Date.now() - beganAtMs }
 }

@@ -48,20 +48,27 @@ async function metrics(c: EdgeContext): Promise<Response> {
   const page = new MetricsPage(labels({ isolate: name }))
   const build = labels({ version: VERSION, wire: WIRE_VERSION })
   page.gauge('waypost_build_info', 'The software and wire protocol versions.', [[build, 1]])
+
   const started = startedAtMs / 1_000
   page.gauge(
     'waypost_isolate_start_time_seconds',
     'Unix time at which this isolate handled its first request.',
     [['', started]],
   )
+
   const { bits } = await admissionContext(c.env)
   page.gauge('waypost_proof_of_work_bits', 'Current difficulty of the proof of work, in bits.', [
     ['', bits(nowMs)],
   ])
   writeRequests(page)
   writeObjects(page, nowMs)
-  if (networks.length > 0)
-    for (const feature of c.get('features')) await feature.metrics?.(c, page, networks)
+
+  if (networks.length > 0) {
+    for (const feature of c.get('features')) {
+      await feature.metrics?.(c, page, networks)
+    }
+  }
+
   return c.body(page.text, 200, { 'Content-Type': TYPE })
 }
 
@@ -72,28 +79,33 @@ function writeRequests(page: MetricsPage): void {
     'HTTP requests handled, by method, route and status.',
     requests,
   )
+
   page.histogram(
     'waypost_http_request_duration_seconds',
     'HTTP request duration, by route.',
     durations,
   )
+
   page.gauge(
     'waypost_http_requests_in_flight',
     'Requests in progress, by priority.',
     PRIORITIES.map((priority) => [labels({ priority }), shedder.inFlight(priority)]),
   )
+
   page.counter('waypost_shed_total', 'Requests refused by load shedding.', shed)
   page.counter(
     'waypost_refusals_total',
     'Refused requests, by error code and by whether they were refused over HTTP, over a socket, or early by the load shedder.',
     refusals,
   )
+
   page.counter('waypost_upgrades_total', 'WebSocket upgrades, by route and outcome.', upgrades)
   page.counter(
     'waypost_passes_issued_total',
     'Passes issued, with or without a proof of work.',
     passes,
   )
+
   page.counter('waypost_trace_exports_total', 'Trace exports, by outcome.', exports)
   page.counter(
     'waypost_log_lines_suppressed_total',
@@ -108,11 +120,13 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
     'Durable Object calls, by class and outcome.',
     counters.calls,
   )
+
   page.histogram(
     'waypost_object_call_duration_seconds',
     'Durable Object call duration, by class.',
     counters.callDurations,
   )
+
   const perClass = (values: (of: string) => Readonly<Record<string, number>>, label: string) =>
     objectClasses().flatMap((of) =>
       Object.entries(values(of)).map(([value, number]): [Labels, number] => [
@@ -120,6 +134,7 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
         number,
       ]),
     )
+
   const oneOf = (words: readonly string[], word: string) =>
     Object.fromEntries(words.map((each) => [each, each === word ? 1 : 0]))
   page.gauge(
@@ -127,11 +142,13 @@ function writeObjects(page: MetricsPage, nowMs: number): void {
     'Circuit breaker state of each class. The current state has the value 1.',
     perClass((of) => oneOf(BREAKER_STATES, breakersOf(of).state), 'state'),
   )
+
   page.gauge(
     'waypost_failing_objects',
     'Objects that failed recently, by the state of their circuit breakers.',
     perClass((of) => breakersOf(of).objects(), 'state'),
   )
+
   page.gauge(
     'waypost_dependency_health',
     'Health of each class. The current status has the value 1.',

@@ -76,9 +76,15 @@ export const passRoutes: Routes = {
 
 async function servePass(c: EdgeContext): Promise<Response> {
   const issued = await issuePass(c, c.get('bytes'))
-  if (typeof issued === 'string') return refuse(c, ERRORS[issued][0], issued, ERRORS[issued][1])
+  if (typeof issued === 'string') {
+    return refuse(c, ERRORS[issued][0], issued, ERRORS[issued][1])
+  }
+
   const refusal = (await admitNewPeer(c)) ?? (await admitPeer(c, issued.subject))
-  if (refusal !== undefined) return refuse(c, ...refusal)
+  if (refusal !== undefined) {
+    return refuse(c, ...refusal)
+  }
+
   counters.passes.add('')
   const answer: s.TypeOf<typeof Pass> = { pass: issued.pass, expiresAt: issued.expiresAtMs }
   return c.json(answer)

@@ -27,6 +27,7 @@ async function withOrigin(c: EdgeContext, join: JoinFrame): Promise<JoinFrame> {
     network: (high << 16) | (middle << 8) | low,
     joinedAtSeconds: Math.floor(Date.now() / 1_000),
   })
+
   return { ...join, metadata: concat([origin, join.metadata]) }
 }
 
@@ -69,6 +70,7 @@ async function joinRoom(c: EdgeContext): Promise<Response> {
     [REGION_HEADER]: regionOf(c.req.raw),
     ...(newPass !== undefined && { [NEW_PASS_HEADER]: newPass }),
   }
+
   return roomOf(c).fetch(await socketRequest(c, headers))
 }
 

@@ -28,6 +28,7 @@ export async function passSocket(
 ): Promise<Response> {
   const url = new URL('/', c.req.url)
   setSocketCaller(url, c.get('compat').client)
+
   const request = new Request(url, { headers: { ...headers, Upgrade: 'websocket' } })
   return refuseIfFull(
     c,
@@ -37,7 +38,10 @@ export async function passSocket(
 
 /** Turns an object's status 503 into a refusal that the client understands. */
 export function refuseIfFull(c: EdgeContext, response: Response): Response {
-  if (response.status !== 503) return response
+  if (response.status !== 503) {
+    return response
+  }
+
   return refuse(c, 429, 'edge-busy', 'too many sockets in this object, or from this address')
 }
 
@@ -87,6 +91,7 @@ export function socketRoute(
     responses: { 101: SOCKET },
     errors: { ...errors, 426: ['upgrade-required'] },
   }
+
   return {
     [`GET ${pattern}`]: open,
     [`POST ${pattern}/lease`]: leaseRoute({ access, path, query }, objectOf),
@@ -108,12 +113,14 @@ export async function socketRequest(
     payer: await payerOf(c),
     peer: toBase64url(c.get('pass').subject),
   })
+
   const headers = {
     ...own,
     ...leaseHeader(c.get('lease')),
     Upgrade: 'websocket',
     'Sec-WebSocket-Protocol': SUBPROTOCOL,
   }
+
   // A topic's relay may respond with a redirect that the Worker follows itself.
   return new Request(url, { headers, redirect: 'manual' })
 }

@@ -74,35 +74,44 @@ async function turn(c: EdgeContext): Promise<Response> {
   const settings = c.get('settings')
   const { subject } = c.get('pass')
   const configured = settings.ICE_SERVERS
+
   if (!hasTurnProvider(settings)) {
     const body: TurnCredentials = { iceServers: configured, expiresAtMs: null, lifetimeMs: null }
     return c.json(body)
   }
+
   const nowMs = Date.now()
   const retryAfterMs = buckets.takeOrWaitMs(toBase64url(subject), RATE, nowMs)
-  if (retryAfterMs > 0)
+  if (retryAfterMs > 0) {
     return refuse(c, 429, 'rate-limited', 'this peer has requested credentials too often', {
       retryAfterMs,
     })
+  }
+
   const lifetimeMs = settings.TURN_LIFETIME_MS
   const issued = await serversOf(c, nowMs + lifetimeMs)
-  if (issued === 'turn-refused')
+  if (issued === 'turn-refused') {
     return refuse(
       c,
       502,
       issued,
       'the TURN service refused to issue credentials; check TURN_KEY_ID and its token',
     )
-  if (issued === 'turn-unavailable')
+  }
+
+  if (issued === 'turn-unavailable') {
     return refuse(c, 503, issued, 'the TURN service is not responding; try again later', {
       retryAfterMs: TURN_RETRY_MS,
     })
+  }
+
   const body: TurnCredentials = {
     ...issued,
     iceServers: merged(configured, issued.iceServers),
     expiresAtMs: nowMs + lifetimeMs,
     lifetimeMs,
   }
+
   return c.json(body)
 }
 
@@ -112,6 +121,7 @@ async function serversOf(
 ): Promise<Pick<TurnCredentials, 'iceServers' | 'turnServers'> | UpstreamFailure> {
   const settings = c.get('settings')
   const { subject } = c.get('pass')
+
   if (settings.TURN_URLS.length === 0) {
     const iceServers = await cloudflareServers(settings, c.get('userId') ?? peerIdText(subject))
     return typeof iceServers === 'string' ? iceServers : { iceServers }
@@ -119,6 +129,7 @@ async function serversOf(
 
   const peer = { id: toBase64url(subject), region: regionOf(c.req.raw) || undefined }
   const ranked = rankTurnServers(settings.TURN_URLS, settings.TURN_REGIONS, peer)
+
   // A browser reserves a port at each server in its list, so connections start with only the
   // nearest servers.
   const nearest = ranked.slice(0, TURN_SERVERS_MAX).flatMap(({ urls }) => urls)
@@ -128,6 +139,7 @@ async function serversOf(
     score,
     server: { ...server, urls },
   }))
+
   return { iceServers: [server], ...(ranked.length > 1 && { turnServers }) }
 }
 
@@ -149,5 +161,6 @@ function merged(
       urls: urlsOf(server).filter((url) => !(url.startsWith('stun') && known.has(url))),
     }))
     .filter(({ urls }) => urls.length > 0)
+
   return [...configured, ...more]
 }

@@ -38,7 +38,10 @@ function matchesWithValidPort(match: RegExpExecArray | null): boolean {
  * belong in the headers.
  */
 export function parseCollector(text: string): string | undefined {
-  if (text === '') return text
+  if (text === '') {
+    return text
+  }
+
   const { protocol = '', username, password } = URL.parse(text) ?? {}
   return /^https?:$/.test(protocol) && !username && !password ? text : undefined
 }
@@ -53,11 +56,17 @@ export function parseCents(text: string): number | undefined {
 }
 
 export function parseHeaders(name: string, text: string): Readonly<Record<string, string>> {
-  if (text === '') return {}
+  if (text === '') {
+    return {}
+  }
+
   const headers = parseJsonFields(text) as Record<string, string> | undefined
   const hasTexts =
     headers !== undefined && Object.values(headers).every((each) => typeof each === 'string')
-  if (hasTexts && unlessThrown(() => new Headers(headers))) return headers
+  if (hasTexts && unlessThrown(() => new Headers(headers))) {
+    return headers
+  }
+
   throw new RangeError(`${name} must be JSON: an object of header names and their values`)
 }
 
@@ -71,14 +80,21 @@ export function parseTurnRegions(text: string): ReadonlyMap<string, Region> | un
   const regions = new Map<string, Region>()
   for (const entry of text === '' ? [] : text.split(',')) {
     const [, host, region = ''] = /^\s*([^\s=]+)=(\w+)\s*$/.exec(entry) ?? []
-    if (host === undefined || !isRegion(region)) return undefined
+    if (host === undefined || !isRegion(region)) {
+      return undefined
+    }
+
     regions.set(host.toLowerCase(), region)
   }
+
   return regions
 }
 
 export function parseTurnUrls(text: string): readonly string[] | undefined {
-  if (text === '') return []
+  if (text === '') {
+    return []
+  }
+
   const urls = text.split(',').map((url) => url.trim())
   return urls.every(isTurnUrl) ? urls : undefined
 }

@@ -253,7 +253,10 @@ let last: { readonly raw: RawCoreSettings; readonly settings: Settings } | undef
  * last time. Comparing every setting instead would take 3 µs per call.
  */
 export function settings(raw: RawCoreSettings): Settings {
-  if (last?.raw !== raw) last = { raw, settings: settingsOf(raw) }
+  if (last?.raw !== raw) {
+    last = { raw, settings: settingsOf(raw) }
+  }
+
   return last.settings
 }
 
@@ -265,7 +268,10 @@ export function settingsIfValid(env: RawCoreSettings): Settings | undefined {
   try {
     return settings(env)
   } catch (error) {
-    if (error instanceof RangeError) return undefined
+    if (error instanceof RangeError) {
+      return undefined
+    }
+
     throw error
   }
 }
@@ -290,9 +296,19 @@ export function turnProblem(settings: TurnSettings): string | undefined {
     TURN_URLS: urls,
     TURN_SECRET: secret,
   } = settings
-  if (keyId !== '' && urls.length > 0) return TWO_TURN_SERVICES
-  if (keyId !== '' && token === '') return missing('TURN_KEY_ID', 'TURN_KEY_API_TOKEN')
-  if (urls.length > 0 && secret === '') return missing('TURN_URLS', 'TURN_SECRET')
+
+  if (keyId !== '' && urls.length > 0) {
+    return TWO_TURN_SERVICES
+  }
+
+  if (keyId !== '' && token === '') {
+    return missing('TURN_KEY_ID', 'TURN_KEY_API_TOKEN')
+  }
+
+  if (urls.length > 0 && secret === '') {
+    return missing('TURN_URLS', 'TURN_SECRET')
+  }
+
   return undefined
 }
 

@@ -118,6 +118,7 @@ async function fetchUpgrade(c: EdgeContext, { url, headers }: Upgrade): Promise<
   if (!response.webSocket) {
     await response.body?.cancel()
   }
+
   return response
 }
 
@@ -129,11 +130,15 @@ function upgradeOf(c: EdgeContext): Upgrade | undefined {
   const { raw } = c.req
   const { path, subprotocols } = c.get('body') as s.TypeOf<typeof TunnelledSocket>
   const url = new URL(`${new URL(raw.url).origin}/${path}`)
-  if (!url.pathname.startsWith('/v1/')) return undefined
+  if (!url.pathname.startsWith('/v1/')) {
+    return undefined
+  }
+
   const headers = new Headers(raw.headers)
   headers.delete('Content-Length')
   headers.set('Upgrade', 'websocket')
   headers.set('Sec-WebSocket-Protocol', subprotocols.join(', '))
+
   return { url: url.href, headers: [...headers] }
 }
 
@@ -141,6 +146,7 @@ async function openInbox(c: EdgeContext): Promise<Inbox> {
   const id = crypto.randomUUID()
   const upgrade = new Request(c.req.url, { headers: { Upgrade: 'websocket' } })
   const { webSocket } = await c.env.TUNNEL_INBOXES.getByName(id).fetch(upgrade)
+
   return {
     socket: webSocket as WebSocket,
     key: await keyOf(c, id),

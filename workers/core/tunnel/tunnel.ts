@@ -113,6 +113,7 @@ export class Tunnel {
     }
 
     this.#reserve(number)
+
     let webSocket: WebSocket | null | undefined
     try {
       webSocket = await this.#inbox?.connect(upgrade)
@@ -152,6 +153,7 @@ export class Tunnel {
         this.#closeSocket(number, { code, reason })
       }
     }
+
     webSocket.addEventListener('close', closed)
     webSocket.addEventListener('error', () => closed())
 
@@ -176,7 +178,10 @@ export class Tunnel {
 
       // The platform answers pings itself, bypassing the object's rate limits, so we forward at
       // most one per request.
-      if (event.message === KEEP_ALIVE_PING && hasPinged) continue
+      if (event.message === KEEP_ALIVE_PING && hasPinged) {
+        continue
+      }
+
       hasPinged ||= event.message === KEEP_ALIVE_PING
 
       try {
@@ -189,11 +194,15 @@ export class Tunnel {
     if (carried.posted.held > TUNNEL_EVENT_LENGTH_MAX) {
       return this.#closeSocket(number)
     }
+
     this.#account()
   }
 
   #write(event: TunnelEvent): void {
-    if (this.#state !== 'open') return this.#close()
+    if (this.#state !== 'open') {
+      return this.#close()
+    }
+
     const text = `data: ${encodeEvent(event)}\n`
     this.#unread.push(text)
     this.#unreadLength += text.length
@@ -215,7 +224,11 @@ export class Tunnel {
     }
 
     this.#outliveNextWrite()
-    if (this.#isIdle) return controller.enqueue(utf8(HEARTBEAT))
+
+    if (this.#isIdle) {
+      return controller.enqueue(utf8(HEARTBEAT))
+    }
+
     // We hand over one event at a time, because data that the runtime has already pulled is no
     // longer counted.
     const text = this.#unread.shift()
@@ -223,6 +236,7 @@ export class Tunnel {
       this.#close()
       return controller.close()
     }
+
     this.#unreadLength -= text.length
     this.#account()
     controller.enqueue(utf8(text))
@@ -246,9 +260,11 @@ export class Tunnel {
   /** Ends the stream, which tells the client that all remaining sockets have broken. */
   #close(code = CLOSE_RECONNECTING): void {
     this.#state = 'closed'
+
     for (const { webSocket } of this.#sockets.values()) {
       closeIfOpen(webSocket, code)
     }
+
     this.#sockets.clear()
     closeIfOpen(this.#inbox?.socket, CLOSE_NORMAL)
 
@@ -267,9 +283,16 @@ export class Tunnel {
     }
 
     bufferedTotal += held - (bufferedByTunnel.get(this) ?? 0)
-    if (held === 0) bufferedByTunnel.delete(this)
-    else bufferedByTunnel.set(this, held)
-    if (bufferedTotal > TUNNELS_HELD_MAX) (bufferedByTunnel.keys().next().value as Tunnel).#evict()
+
+    if (held === 0) {
+      bufferedByTunnel.delete(this)
+    } else {
+      bufferedByTunnel.set(this, held)
+    }
+
+    if (bufferedTotal > TUNNELS_HELD_MAX) {
+      ;(bufferedByTunnel.keys().next().value as Tunnel).#evict()
+    }
   }
 
   /** The runtime ends a request when a write fails, unless the request has other work pending. */
@@ -302,9 +325,11 @@ export class Tunnel {
     this.#state = 'evicted'
     this.#unread = []
     this.#unreadLength = 0
+
     for (const { posted } of this.#sockets.values()) {
       posted.clear()
     }
+
     this.#account()
   }
 }

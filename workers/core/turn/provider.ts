@@ -77,6 +77,7 @@ export async function cloudflareServers(
   const address = turnCredentialsUrl(base, settings.TURN_KEY_ID)
   let response: Response
   let body: Uint8Array | undefined
+
   try {
     response = await fetch(address, {
       method: 'POST',
@@ -89,12 +90,20 @@ export async function cloudflareServers(
       redirect: 'manual',
       signal: AbortSignal.timeout(TURN_UPSTREAM_MS),
     })
+
     body = await readStream(response.body, TURN_UPSTREAM_BYTES_MAX)
   } catch {
     return 'turn-unavailable'
   }
-  if (response.status === 429 || response.status >= 500) return 'turn-unavailable'
-  if (!response.ok || body === undefined) return 'turn-refused'
+
+  if (response.status === 429 || response.status >= 500) {
+    return 'turn-unavailable'
+  }
+
+  if (!response.ok || body === undefined) {
+    return 'turn-refused'
+  }
+
   const servers = parseIceServers(parseJsonFields(new TextDecoder().decode(body))?.iceServers)
   const usable = servers?.map(withoutBlocked).filter(({ urls }) => urls.length > 0) ?? []
   return usable.some(({ username, credential }) => username && credential) ? usable : 'turn-refused'
@@ -152,6 +161,7 @@ export async function hmac(
     false,
     ['sign'],
   )
+
   return new Uint8Array(await crypto.subtle.sign(algorithm, key, bytes as Uint8Array<ArrayBuffer>))
 }
 

@@ -38,10 +38,12 @@ async function verifyIpns(
       import('ipns'),
       import('multiformats/hashes/digest'),
     ])
+
   try {
     await ipnsValidator(multihashToIPNSRoutingKey(decode(name) as never), record)
     const { sequence, validity } = unmarshalIPNSRecord(record)
     const bytes = encodeIpns({ name, record })
+
     return {
       kind: 'ipns',
       key: await ipnsKey(hash, name),
@@ -99,9 +101,18 @@ function filtered(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry
   const wantsProtocol =
     protocols.length === 0 ||
     protocols.some((name) => (name === UNKNOWN ? Protocols.length === 0 : Protocols.includes(name)))
-  if (!wantsProtocol) return undefined
-  if (addresses.length === 0) return peer
-  if (Addrs.length === 0) return addresses.includes(UNKNOWN) ? peer : undefined
+  if (!wantsProtocol) {
+    return undefined
+  }
+
+  if (addresses.length === 0) {
+    return peer
+  }
+
+  if (Addrs.length === 0) {
+    return addresses.includes(UNKNOWN) ? peer : undefined
+  }
+
   const left = Addrs.filter((address) => isWanted(address, addresses))
   return left.length === 0 ? undefined : { ...peer, Addrs: left }
 }
@@ -114,7 +125,11 @@ function filtered(peer: PeerEntry, { addresses, protocols }: Filters): PeerEntry
 function isWanted(address: string, filters: readonly string[]): boolean {
   const parts = new Set(address.split('/'))
   const wanted = filters.filter((filter) => !filter.startsWith('!') && filter !== UNKNOWN)
-  if (filters.some((filter) => filter.startsWith('!') && parts.has(filter.slice(1)))) return false
+
+  if (filters.some((filter) => filter.startsWith('!') && parts.has(filter.slice(1)))) {
+    return false
+  }
+
   return wanted.length === 0 || wanted.some((filter) => parts.has(filter))
 }
 
@@ -129,10 +144,14 @@ function answerPeers(
   const headers = {
     'Cache-Control': `public, max-age=${seconds}, stale-while-revalidate=172800, stale-if-error=172800`,
   }
+
   // Appending preserves `Vary: Origin`, which is set if the edge restricts origins.
   c.header('Vary', 'Accept', { append: true })
-  if (!(c.req.header('Accept') ?? '').includes(NDJSON))
+
+  if (!(c.req.header('Accept') ?? '').includes(NDJSON)) {
     return c.json({ [list]: entries }, 200, headers)
+  }
+
   const lines = entries.map((entry) => `${JSON.stringify(entry)}\n`).join('')
   return c.body(lines, 200, { ...headers, 'Content-Type': NDJSON })
 }
@@ -225,12 +244,18 @@ const refuseFailure = (c: EdgeContext) =>
 
 async function findProviders(c: EdgeContext): Promise<Response> {
   const named = namedKey(c.req.param('cid') ?? '')
-  if (named === undefined) return refuseBadKey(c)
+  if (named === undefined) {
+    return refuseBadKey(c)
+  }
+
   const near = regionOf(c.req.raw)
   const [answer] = await queryShards(c, [
     { kind: 'providers', limit: DHT_PROVIDERS_ANSWERED_MAX, near, ...named },
   ])
-  if (answer?.kind !== 'providers') return refuseFailure(c)
+  if (answer?.kind !== 'providers') {
+    return refuseFailure(c)
+  }
+
   const found = answer.providers.map(({ peer }) => peer)
   return answerPeers(c, 'Providers', await entriesOf(c, found))
 }
@@ -238,11 +263,18 @@ async function findProviders(c: EdgeContext): Promise<Response> {
 async function findPeer(c: EdgeContext): Promise<Response> {
   const text = c.req.param('peer') ?? ''
   const key = namedKey(text)?.key
+
   // Most IPFS peer ids use a hash that this DHT cannot store. Such an id is valid, so we respond
   // with "not found" rather than with an error.
-  if (key === undefined) return isPeerOfIpfs(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
+  if (key === undefined) {
+    return isPeerOfIpfs(text) ? answerPeers(c, 'Peers', []) : refuseBadKey(c)
+  }
+
   const [answer] = await queryShards(c, [{ kind: 'get', key, of: 'signed' }])
-  if (answer?.kind === 'nothing') return answerPeers(c, 'Peers', [])
+  if (answer?.kind === 'nothing') {
+    return answerPeers(c, 'Peers', [])
+  }
+
   return answer?.kind === 'record'
     ? answerPeers(c, 'Peers', [peerEntry(key, answer.bytes)])
     : refuseFailure(c)
@@ -267,26 +299,41 @@ function isPeerOfIpfs(text: string): boolean {
 
 async function findClosestPeers(c: EdgeContext): Promise<Response> {
   const target = namedKey(c.req.param('key') ?? '')?.key
-  if (target === undefined) return refuseBadKey(c)
+  if (target === undefined) {
+    return refuseBadKey(c)
+  }
+
   const [answer] = await queryShards(c, [{ kind: 'closest', target, limit: DHT_CLOSEST_MAX }])
-  if (answer?.kind !== 'closest') return refuseFailure(c)
+  if (answer?.kind !== 'closest') {
+    return refuseFailure(c)
+  }
+
   const entries = answer.records.map(({ key, bytes }) => peerEntry(key, bytes))
   return answerPeers(c, 'Peers', entries)
 }
 
 async function getIpns(c: EdgeContext): Promise<Response> {
   const name = nameOf(c.req.param('name') ?? '')
-  if (name === undefined) return refuseBadKey(c)
+  if (name === undefined) {
+    return refuseBadKey(c)
+  }
+
   const [answer] = await queryShards(c, [
     { kind: 'get', key: await ipnsKey(hash, name), of: 'signed' },
   ])
-  if (answer?.kind === 'nothing')
+  if (answer?.kind === 'nothing') {
     return refuse(c, 404, 'no-such-record', 'nothing is published under this name')
+  }
+
   const found = answer?.kind === 'record' ? readIpns(answer.bytes) : undefined
-  if (answer?.kind !== 'record' || found === undefined) return refuseFailure(c)
+  if (answer?.kind !== 'record' || found === undefined) {
+    return refuseFailure(c)
+  }
+
   const seconds = Math.max(0, Math.min(60, Math.floor((answer.expiresAtMs - Date.now()) / 1_000)))
   const headers = { 'Content-Type': IPNS_TYPE, 'Cache-Control': `public, max-age=${seconds}` }
   c.header('Vary', 'Accept', { append: true })
+
   return c.body(found.record.slice() as Uint8Array<ArrayBuffer>, 200, headers)
 }
 
@@ -295,21 +342,32 @@ async function getIpns(c: EdgeContext): Promise<Response> {
  */
 async function putIpns(c: EdgeContext): Promise<Response> {
   const name = nameOf(c.req.param('name') ?? '')
-  if (name === undefined) return refuseBadKey(c)
+  if (name === undefined) {
+    return refuseBadKey(c)
+  }
+
   const body = c.get('bytes')
   const record = await verifyIpns(name, body)
-  if (record === undefined)
+  if (record === undefined) {
     return refuse(
       c,
       422,
       'unprocessable',
       'the record is malformed, expired, or not signed by the key of the name',
     )
+  }
+
   const [answer] = await queryShards(c, [
     await withSource(c, { kind: 'put', record, owner: undefined }),
   ])
-  if (answer?.kind === 'stored') return c.body(null, 200)
-  if (answer?.kind !== 'refused') return refuseFailure(c)
+  if (answer?.kind === 'stored') {
+    return c.body(null, 200)
+  }
+
+  if (answer?.kind !== 'refused') {
+    return refuseFailure(c)
+  }
+
   const { reason, retryAfterMs } = answer
   const status = REFUSAL_STATUS[reason] ?? 422
   return refuse(

@@ -32,8 +32,10 @@ export function parseOffer(value: unknown): FileOffer {
   const offer = (value ?? {}) as FileOffer
   const { name, type, size, hash, call } = offer
   const hasTypes = [name, type, hash].every((text) => typeof text === 'string')
-  if (!hasTypes || !/^[0-9a-f]{64}$/.test(hash) || !isOffset(size) || !isOffset(call))
+  if (!hasTypes || !/^[0-9a-f]{64}$/.test(hash) || !isOffset(size) || !isOffset(call)) {
     throw new RangeError('the header does not describe a file')
+  }
+
   return { ...offer, name: name.replace(/^.*[\\/]/s, '') }
 }
 

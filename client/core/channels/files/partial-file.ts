@@ -63,9 +63,13 @@ export class PartialFile {
     while (this.#parts.length < this.#storedMax) {
       const key = `files/${this.#id}/${this.#parts.length}`
       const part = await this.#store?.storage.get(key).catch(this.#store.onFailure)
-      if (part === undefined) break
+      if (part === undefined) {
+        break
+      }
+
       this.#parts.push(new Blob([part as Uint8Array<ArrayBuffer>]))
     }
+
     return this.#parts.length * PART_BYTES
   }
 
@@ -74,18 +78,27 @@ export class PartialFile {
     const fits = bytes.subarray(0, PART_BYTES - this.#filled)
     this.#buffer.set(fits, this.#filled)
     this.#filled += fits.length
-    if (this.#filled < PART_BYTES) return
+
+    if (this.#filled < PART_BYTES) {
+      return
+    }
+
     this.#filled = 0
+
     const part = this.#buffer
     if (this.#store !== undefined) {
       // The storage is still reading this buffer while the next part arrives. A Blob makes a copy.
       this.#buffer = undefined
     }
+
     const number = this.#parts.push(new Blob([part])) - 1
     await this.#writing
-    if (number < this.#storedMax)
+
+    if (number < this.#storedMax) {
       this.#writing =
         this.#store && this.#write(this.#store.storage, number, part).catch(this.#store.onFailure)
+    }
+
     return this.append(bytes.subarray(fits.length))
   }
 
@@ -93,6 +106,7 @@ export class PartialFile {
     const file = new File([...this.#parts, this.#buffer?.subarray(0, this.#filled) ?? ''], name, {
       type,
     })
+
     // A browser that has no room for a Blob says so only when the Blob is read.
     await file
       .slice(-1)
@@ -104,10 +118,12 @@ export class PartialFile {
           hint,
         })
       })
+
     await this.#writing
     await this.#store?.storage
       .commit(removal(this.#id, this.#storedMax))
       .catch(this.#store.onFailure)
+
     return file
   }
 
@@ -126,6 +142,7 @@ export class PartialFile {
       // The earlier parts have been deleted, so this one would be useless.
       return
     }
+
     const entry = encodeCbor(
       [wallClockMs(), this.#storedMax, Math.max(stored, number + 1), this.#label],
       'index',
@@ -136,15 +153,18 @@ export class PartialFile {
         [INDEX + this.#id, entry],
       ]),
     )
+
     const files = (await storage.list(INDEX)).map(
       ([key, value]) =>
         [key.slice(INDEX.length), ...tryDecodeCbor(value)] as [string, ...IndexEntry],
     )
     let total = 0
+
     for (const [id, atMs, storedMax, parts] of files.sort((a, b) => b[1] - a[1])) {
       total += parts
-      if (total > STORED_PARTS_MAX || wallClockMs() > atMs + KEEP_MS)
+      if (total > STORED_PARTS_MAX || wallClockMs() > atMs + KEEP_MS) {
         await storage.commit(removal(id, storedMax))
+      }
     }
   }
 }
@@ -154,5 +174,6 @@ function removal(id: string, parts: number): Map<string, undefined> {
     INDEX + id,
     ...Array.from({ length: parts }, (_, number) => `files/${id}/${number}`),
   ]
+
   return new Map(keys.map((key) => [key, undefined]))
 }

@@ -33,7 +33,10 @@ export function leftError(role: 'sender' | 'receiver'): WaypostError {
  * Rewords a reset, which on the stream of a file can only mean that the other side has given up.
  */
 export function explainReset(error: unknown, role: 'sender' | 'receiver'): unknown {
-  if ((error as WaypostError).code !== 'reset') return error
+  if ((error as WaypostError).code !== 'reset') {
+    return error
+  }
+
   const hint = 'It aborted its call, closed the room, or could not read or store the file.'
   return new WaypostError('reset', `the ${role} cancelled the file transfer`, { hint })
 }
@@ -55,22 +58,45 @@ export function patiently<Result>(
   let isProbing = false
   const probe = async () => {
     isProbing = true
-    if (!(await stream().remote.probe())) idleMs = 0
-    else if (idleMs >= DEFAULT_TIMEOUT_MS) reject(stalledError(idleMs))
+
+    if (!(await stream().remote.probe())) {
+      idleMs = 0
+    } else if (idleMs >= DEFAULT_TIMEOUT_MS) {
+      reject(stalledError(idleMs))
+    }
+
     isProbing = false
   }
+
   const dueAtMs = () => progressAtMs + (timeoutMs ?? Number.POSITIVE_INFINITY)
   const schedule = () => setAlarm(Math.min(nowMs() + TICK_MS, dueAtMs()), tick)
   const tick = (): void => {
     const latestMs = stream().progressAtMs(role === 'sender')
-    if (latestMs > progressAtMs) [progressAtMs, idleMs] = [latestMs, 0]
-    if (stream().remote.hasLeft()) return reject(leftError(role))
-    if (nowMs() >= dueAtMs()) return reject(stalledError(timeoutMs as number))
+    if (latestMs > progressAtMs) {
+      ;[progressAtMs, idleMs] = [latestMs, 0]
+    }
+
+    if (stream().remote.hasLeft()) {
+      return reject(leftError(role))
+    }
+
+    if (nowMs() >= dueAtMs()) {
+      return reject(stalledError(timeoutMs as number))
+    }
+
     alarm = schedule()
-    if (timeoutMs !== undefined || isProbing) return
+
+    if (timeoutMs !== undefined || isProbing) {
+      return
+    }
+
     idleMs += TICK_MS
-    if (idleMs % PROBE_EVERY_MS === 0) void probe()
+
+    if (idleMs % PROBE_EVERY_MS === 0) {
+      void probe()
+    }
   }
+
   let alarm = schedule()
   return Promise.race([step, failed]).finally(() => alarm.cancel())
 }

@@ -39,13 +39,22 @@ export class Downloads {
     const offer = parseOffer(header)
     const id = `${from.id}-${offer.hash}-${offer.size}`
     const key = `${id} ${from.connectionId} ${offer.call}`
-    if (!offer.isResumed) return { file: await this.#incomingFile(stream, offer, id, key) }
+
+    if (!offer.isResumed) {
+      return { file: await this.#incomingFile(stream, offer, id, key) }
+    }
+
     const resume = () => {
       stream.accept()
-      if (this.#active.has(key)) this.#active.get(key)?.resume(stream)
-      else if (this.#finished.has(key)) answer(stream, offer.size)
-      else stream.reset()
+      if (this.#active.has(key)) {
+        this.#active.get(key)?.resume(stream)
+      } else if (this.#finished.has(key)) {
+        answer(stream, offer.size)
+      } else {
+        stream.reset()
+      }
     }
+
     return { resume }
   }
 
@@ -54,8 +63,11 @@ export class Downloads {
    * end it.
    */
   close(error: WaypostError, room?: string): void {
-    for (const download of this.#active.values())
-      if (room === undefined || download.room === room) download.close(error)
+    for (const download of this.#active.values()) {
+      if (room === undefined || download.room === room) {
+        download.close(error)
+      }
+    }
   }
 
   async #incomingFile(
@@ -69,17 +81,26 @@ export class Downloads {
     let isAccepted = false
     const claim = (what: string, options: Transfer, ...more: string[]) => {
       checkOptions(what, options, ['timeoutMs', 'signal', 'onProgress', ...more])
-      if (isAccepted) throw new TypeError(`${what}: the file has already been accepted`)
+
+      if (isAccepted) {
+        throw new TypeError(`${what}: the file has already been accepted`)
+      }
+
       isAccepted = true
     }
+
     const start = (options: Transfer, offset: number) => {
       const download = new Download(stream, size, offset, options, (isComplete) => {
         this.#active.delete(key)
-        if (isComplete) this.#finished.set(key, true)
+        if (isComplete) {
+          this.#finished.set(key, true)
+        }
       })
+
       this.#active.set(key, download)
       return download
     }
+
     return {
       id,
       name,
@@ -89,16 +110,21 @@ export class Downloads {
       receivedBytes: await partial.storedBytes(),
       stream: (options = {}) => {
         const { offset = 0 } = options
-        if (!isOffset(offset, size))
+        if (!isOffset(offset, size)) {
           throw new RangeError(`file.stream: offset must be a whole number from 0 to ${size}`)
+        }
+
         claim('file.stream', options, 'offset')
         return start(options, offset).readable()
       },
       accept: async (options = {}) => {
         claim('file.accept', options)
+
         const source = start(options, await partial.load())
-        for (let bytes = await source.read(); bytes; bytes = await source.read())
+        for (let bytes = await source.read(); bytes; bytes = await source.read()) {
           await partial.append(bytes)
+        }
+
         return partial.finish(name, type)
       },
       decline: () => stream.reset(DECLINED),
@@ -139,22 +165,32 @@ class Download {
     this.#onEnd = onEnd
     this.#stream = stream
     this.#reader = stream.readable.getReader()
-    if (stream.hasFailed)
+
+    if (stream.hasFailed) {
       // An unanswered offer is never resumed.
       this.#reader.closed.catch((error) =>
         this.close(explainReset(error, 'sender') as WaypostError),
       )
+    }
+
     options.signal?.addEventListener('abort', this.#abort)
-    if (options.signal?.aborted) this.#abort()
-    else answer(stream, offset)
+
+    if (options.signal?.aborted) {
+      this.#abort()
+    } else {
+      answer(stream, offset)
+    }
   }
 
   readable(): ByteStream['readable'] {
     return new ReadableStream({
       pull: async (controller) => {
         const bytes = await this.read()
-        if (bytes === undefined) controller.close()
-        else controller.enqueue(bytes)
+        if (bytes === undefined) {
+          controller.close()
+        } else {
+          controller.enqueue(bytes)
+        }
       },
       cancel: this.#abort,
     })
@@ -173,14 +209,22 @@ class Download {
         'sender',
         this.#options.timeoutMs,
       )
+
       this.#received += value?.length ?? 0
-      if (done ? this.#received < size : this.#received > size)
+
+      if (done ? this.#received < size : this.#received > size) {
         throw new WaypostError(
           'unverified',
           `the file does not have the ${size} bytes that its sender announced`,
         )
+      }
+
       this.#options.onProgress?.(done ? 1 : this.#received / size)
-      if (done) this.#end(true)
+
+      if (done) {
+        this.#end(true)
+      }
+
       return value
     } catch (error) {
       this.#fail(explainReset(error, 'sender'))
@@ -209,14 +253,21 @@ class Download {
       try {
         return await this.#reader.read()
       } catch (error) {
-        if (this.#next === undefined && (error as WaypostError).code !== 'peer-unreachable')
+        if (this.#next === undefined && (error as WaypostError).code !== 'peer-unreachable') {
           throw error
+        }
       }
-      if (this.#next === undefined && this.#error === undefined)
+
+      if (this.#next === undefined && this.#error === undefined) {
         await new Promise<void>((resolve) => {
           this.#wake = resolve
         })
-      if (this.#next === undefined || this.#error !== undefined) throw this.#error
+      }
+
+      if (this.#next === undefined || this.#error !== undefined) {
+        throw this.#error
+      }
+
       ;[this.#stream, this.#next] = [this.#next, undefined]
       this.#reader = this.#stream.readable.getReader()
       answer(this.#stream, this.#received)
@@ -224,8 +275,10 @@ class Download {
   }
 
   #fail(error: unknown): void {
-    if ((error as WaypostError).code === 'timeout')
+    if ((error as WaypostError).code === 'timeout') {
       this.#stream.breakOff(error as WaypostError, TIMED_OUT)
+    }
+
     this.close(error as WaypostError)
     this.#stream.reset()
     this.#next?.reset()
@@ -233,7 +286,10 @@ class Download {
   }
 
   #end(isComplete: boolean): void {
-    if (isComplete && this.#next !== undefined) answer(this.#next, this.#size)
+    if (isComplete && this.#next !== undefined) {
+      answer(this.#next, this.#size)
+    }
+
     this.#options.signal?.removeEventListener('abort', this.#abort)
     this.#onEnd(isComplete)
   }

@@ -72,20 +72,29 @@ export async function sendFile(
 ): Promise<FileResult[] | undefined> {
   checkOptions('sendFile', options, OPTIONS)
   checkDuration('sendFile: offerTimeoutMs', options.offerTimeoutMs, TIMER_MAX_MS)
-  if (!(file instanceof Blob)) throw new TypeError('sendFile: the file must be a File or a Blob')
+
+  if (!(file instanceof Blob)) {
+    throw new TypeError('sendFile: the file must be a File or a Blob')
+  }
+
   const { to, metadata, signal, onProgress, onResult } = options
   const endpoints = to === undefined ? owner.audience?.() : [endpointOf(owner, to)]
   if (endpoints === undefined) {
-    if (owner.audience === undefined) throw new TypeError('sendFile: `to` is missing; name a peer')
+    if (owner.audience === undefined) {
+      throw new TypeError('sendFile: `to` is missing; name a peer')
+    }
+
     const problem = `the room '${owner.room}' is reconnecting, so we do not know who is in it`
     throw new WaypostError('edge-unreachable', problem, {
       hint: "Send it again when `room.state` is 'connected'.",
     })
   }
+
   owner.checkRight(endpoints[0])
   const { name = 'file', type, size } = file as File
   const offer = { name, type, size, metadata, call: ++calls, hash: await hashOf(file, signal) }
   const call: Call = { owner, channel, file, offer, options, known: new Set() }
+
   /** The progress of each recipient that has accepted the file and has not failed. */
   const fractions = new Map<Endpoint, number>()
   const sendTo = async (endpoint: Endpoint): Promise<FileResult> => {
@@ -96,17 +105,28 @@ export async function sendFile(
     const recipient = { ...contactOf(endpoint), connectionId: endpoint.connectionId }
     const error = await upload.run().catch((error: unknown) => {
       fractions.delete(endpoint)
-      if (!(error instanceof WaypostError) || /aborted|closed|too-large/.test(error.code))
+
+      if (!(error instanceof WaypostError) || /aborted|closed|too-large/.test(error.code)) {
         throw error
+      }
+
       return error
     })
+
     const result: FileResult = { to: recipient, state: error ? 'failed' : 'received', error }
     Promise.resolve(result).then(onResult).catch(report)
     return result
   }
+
   const results = await Promise.all(endpoints.map(sendTo))
-  if (to === undefined) return results
-  if (results[0]?.error) throw results[0].error
+  if (to === undefined) {
+    return results
+  }
+
+  if (results[0]?.error) {
+    throw results[0].error
+  }
+
   return undefined
 }
 
@@ -126,14 +146,17 @@ class Upload {
   async run(): Promise<undefined> {
     const { owner, options } = this.#call
     let offset = await this.#offer(endpointOf(owner, this.#endpoint), false, options.timeoutMs)
+
     for (;;) {
       try {
         return await this.#send(offset)
       } catch (error) {
         giveUp(this.#stream, error)
-        if ((error as WaypostError).code !== 'peer-unreachable')
+        if ((error as WaypostError).code !== 'peer-unreachable') {
           throw explainReset(error, 'receiver')
+        }
       }
+
       offset = await this.#resume()
     }
   }
@@ -149,8 +172,13 @@ class Upload {
     const stream = await begin(owner, endpoint, [channel, { ...offer, isResumed }], limits)
     stream.hasWriteTimeout = false
     stream.ownsChunks = true
-    if (this.#stream === undefined)
-      for (const { connectionId } of stream.remote.siblings()) known.add(connectionId)
+
+    if (this.#stream === undefined) {
+      for (const { connectionId } of stream.remote.siblings()) {
+        known.add(connectionId)
+      }
+    }
+
     try {
       const answer = readOffset(stream, offer.size)
       const offset = await (isResumed
@@ -158,11 +186,16 @@ class Upload {
         : stream.watch(answer, 'the receiver did not answer the offer of the file'))
       this.#endpoint = endpoint
       this.#stream = stream
+
       return offset
     } catch (error) {
       giveUp(stream, error)
+
       const { code, cause } = error as WaypostError
-      if (code !== 'reset' || cause !== DECLINED) throw explainReset(error, 'receiver')
+      if (code !== 'reset' || cause !== DECLINED) {
+        throw explainReset(error, 'receiver')
+      }
+
       throw new WaypostError('declined', 'the receiver declined the file', {
         hint: 'It called `decline()`.',
       })
@@ -174,6 +207,7 @@ class Upload {
     const writer = this.#stream.writable.getWriter()
     const wait = (step: Promise<unknown>) =>
       patiently(step, () => this.#stream, 'receiver', options.timeoutMs)
+
     for (let at = offset; at < file.size; at += PART_BYTES) {
       const part = await readPart(file, at)
       for (let start = 0; start < part.length; start += WRITE_BYTES) {
@@ -182,7 +216,9 @@ class Upload {
         await wait(writer.write(part.subarray(start, start + WRITE_BYTES)))
       }
     }
+
     this.#progressAtMs = nowMs()
+
     // If the stream has already failed, `close()` rejects with a TypeError, whereas `closed`
     // rejects with the real cause.
     await wait(Promise.all([writer.closed, writer.close()]))
@@ -194,28 +230,48 @@ class Upload {
   async #resume(): Promise<number> {
     const { options, known } = this.#call
     const { remote } = this.#stream
+
     for (let goneMs = 0, refusals = 0; goneMs < RECONNECT_GRACE_MS; await sleep(TICK_MS)) {
       checkSignal(options.signal)
+
       const remainingMs = options.timeoutMs && this.#progressAtMs + options.timeoutMs - nowMs()
-      if (remainingMs !== undefined && remainingMs <= 0)
+      if (remainingMs !== undefined && remainingMs <= 0) {
         throw stalledError(options.timeoutMs as number)
+      }
+
       goneMs = remote.hasLeft() ? goneMs + TICK_MS : 0
       const isBack = this.#isInRoom(this.#endpoint)
       const isNew = (other: Endpoint) => !known.has(other.connectionId) && this.#isInRoom(other)
       const endpoint = isBack ? this.#endpoint : remote.siblings().findLast(isNew)
-      if (endpoint === undefined) continue
+      if (endpoint === undefined) {
+        continue
+      }
+
       known.add(endpoint.connectionId)
+
       try {
         return await this.#offer(endpoint, isBack, remainingMs)
       } catch (error) {
         const { code, cause } = error as WaypostError
+
         // An unanswered offer may have gone to another tab, while the receiver is merely offline.
-        if (code === 'timeout' && !isBack && !remote.hasLeft()) continue
-        if (code !== 'peer-unreachable' && (cause !== 'not-a-member' || ++refusals > REFUSALS_MAX))
+        if (code === 'timeout' && !isBack && !remote.hasLeft()) {
+          continue
+        }
+
+        if (
+          code !== 'peer-unreachable' &&
+          (cause !== 'not-a-member' || ++refusals > REFUSALS_MAX)
+        ) {
           throw error
-        if (!isBack) known.delete(endpoint.connectionId)
+        }
+
+        if (!isBack) {
+          known.delete(endpoint.connectionId)
+        }
       }
     }
+
     throw leftError('receiver')
   }
 
@@ -224,7 +280,10 @@ class Upload {
     try {
       return this.#call.owner.endpointOf(endpoint).connectionId === endpoint.connectionId
     } catch (error) {
-      if ((error as WaypostError).code === 'peer-unreachable') return false
+      if ((error as WaypostError).code === 'peer-unreachable') {
+        return false
+      }
+
       throw error
     }
   }
@@ -242,7 +301,10 @@ async function readOffset(stream: PeerStream, size: number): Promise<number> {
   const [offset] = tryDecodeCbor(
     (await readStream(stream.readable, ANSWER_BYTES_MAX)) ?? new Uint8Array(),
   )
-  if (isOffset(offset, size)) return offset
+  if (isOffset(offset, size)) {
+    return offset
+  }
+
   throw new WaypostError('unverified', 'the receiver asked for a position outside the file')
 }
 
@@ -261,6 +323,7 @@ async function hashOf(file: Blob, signal: AbortSignal | undefined): Promise<stri
     const [part] = await Promise.all([readPart(file, at), hashing])
     hashing = sha256(part).then((hash) => hashes.push(hash))
   }
+
   await hashing
 
   return toHex(await sha256(concat(hashes)))

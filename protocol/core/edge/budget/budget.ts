@@ -92,7 +92,10 @@ export class Budget {
    * error if the budget service fails.
    */
   pay(payer: Payer, cost: Cost): Promise<void> {
-    if (payer === undefined) return Promise.resolve()
+    if (payer === undefined) {
+      return Promise.resolve()
+    }
+
     return this.#payments.run(() => this.#pay(payer, cost))
   }
 
@@ -111,16 +114,22 @@ export class Budget {
    */
   payInOrder(payer: Payer, costs: readonly Cost[]): Promise<number> {
     const [first] = costs
-    if (first === undefined) return Promise.resolve(0)
+    if (first === undefined) {
+      return Promise.resolve(0)
+    }
+
     const payFrom = (index: number): number | Promise<number> => {
       const cost = costs[index]
       return cost
         ? this.tryToPay(payer, cost).then((isPaid) => (isPaid ? payFrom(index + 1) : index))
         : index
     }
+
     const paySeparately = () => this.pay(payer, first).then(() => payFrom(1))
-    if (costs.length === 1 || costs.some((cost) => cost.retentionDays !== first.retentionDays))
+    if (costs.length === 1 || costs.some((cost) => cost.retentionDays !== first.retentionDays)) {
       return paySeparately()
+    }
+
     return this.pay(payer, { ...first, ...costs.reduce(plus, NOTHING) }).then(
       () => costs.length,
       paySeparately,
@@ -132,7 +141,10 @@ export class Budget {
    * happen.
    */
   refund(payer: Payer, cost: Cost): void {
-    if (payer === undefined) return
+    if (payer === undefined) {
+      return
+    }
+
     const allowance = this.#allowanceOf(payer, cost)
     allowance.left = plus(allowance.left, cost)
     allowance.spent = minus(allowance.spent, cost)
@@ -159,26 +171,39 @@ export class Budget {
       refusal !== undefined &&
       refusal.untilMs > this.#nowMs() &&
       covers(missing, refusal.missing)
-    )
+    ) {
       throw quotaError(refusal.exhausted)
+    }
+
     // Deduct the cost before awaiting the draw, so that other requests in this isolate cannot spend
     // the same allowance in the meantime.
     allowance.left = minus(left, cost)
     allowance.spent = plus(spent, cost)
-    if (covers(left, cost)) return undefined
+
+    if (covers(left, cost)) {
+      return undefined
+    }
+
     const wanted = {
       rows: Math.min(ADVANCE_MAX.rows, Math.floor(spent.rows / 2)),
       bytes: Math.min(ADVANCE_MAX.bytes, Math.floor(spent.bytes / 2)),
     }
     const drawn = this.#service.draw(payer, { ...cost, ...missing }, minus(wanted, allowance.left))
+
     return drawn.then((draw) => {
       allowance.left = plus(allowance.left, 'advance' in draw ? draw.advance : minus(cost, missing))
-      if ('advance' in draw) return
+
+      if ('advance' in draw) {
+        return
+      }
+
       allowance.spent = minus(allowance.spent, cost)
+
       // A reserve can be refilled at any moment.
       if (!hasReserve(payer)) {
         allowance.refusal = { ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS }
       }
+
       throw quotaError(draw.exhausted)
     })
   }
@@ -186,10 +211,14 @@ export class Budget {
   /** Allowances expire at 00:00 UTC, so that nobody can accumulate them over several days. */
   #allowanceOf(payer: number, { retentionDays }: Cost): Allowance {
     const day = dayOf(this.#nowMs())
-    if (day !== isolate.day) Object.assign(isolate, { day, allowances: new Map() })
+    if (day !== isolate.day) {
+      Object.assign(isolate, { day, allowances: new Map() })
+    }
+
     const key = `${payer}/${retentionDays}`
     const allowance = isolate.allowances.get(key) ?? { left: NOTHING, spent: NOTHING }
     isolate.allowances.set(key, allowance)
+
     return allowance
   }
 }

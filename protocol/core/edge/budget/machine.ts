@@ -136,6 +136,7 @@ export class Ledger {
       if (!hasReserve(account)) {
         return { exhausted }
       }
+
       if (!this.#drawReserve(payer, needed) && !this.#drawCredit(payer, needed)) {
         return { exhausted: `${exhausted}, and so is the reserve for recovering from a theft` }
       }
@@ -150,6 +151,7 @@ export class Ledger {
     state.total = plus(state.total, granted)
     state.payers.set(payer, plus(state.payers.get(payer) ?? NOTHING, granted))
     this.#noteStored(granted.bytes, cost.retentionDays)
+
     return { advance }
   }
 
@@ -229,6 +231,7 @@ export class Ledger {
   release(bytes: number): void {
     const { expiring } = this.state
     let left = bytes
+
     for (const [day, stored] of [...expiring].sort(([a], [b]) => a - b)) {
       expiring.set(day, Math.max(0, stored - left))
       left = Math.max(0, left - stored)
@@ -262,6 +265,7 @@ export class Ledger {
     const earlierBytes = this.storedBytes - this.state.total.bytes
     const roomBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - earlierBytes / this.#scale
     const todayBytes = Math.max(0, roomBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
+
     return Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
   }
 
@@ -279,6 +283,7 @@ export class Ledger {
     if (!covers(deployment, newTotal)) {
       return `the edge's daily storage budget is used up${why}`
     }
+
     if (payer === undefined) {
       return undefined
     }
@@ -294,6 +299,7 @@ export class Ledger {
       rows: full.rows * this.#payerFraction(newTotal.rows / deployment.rows),
       bytes: full.bytes * this.#payerFraction(newTotal.bytes / deployment.bytes),
     }
+
     return covers(shrunk, used)
       ? undefined
       : `${usedUp}; it has been reduced because the edge's own is running out`
@@ -308,9 +314,16 @@ export class Ledger {
   #turnTo(nowMs: number): void {
     const { state } = this
     const day = dayOf(nowMs)
-    if (day <= state.day) return
+    if (day <= state.day) {
+      return
+    }
+
     Object.assign(state, { day, ...unusedBudgets() })
-    for (const expiresOn of state.expiring.keys())
-      if (expiresOn <= day) state.expiring.delete(expiresOn)
+
+    for (const expiresOn of state.expiring.keys()) {
+      if (expiresOn <= day) {
+        state.expiring.delete(expiresOn)
+      }
+    }
   }
 }

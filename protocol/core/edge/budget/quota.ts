@@ -15,10 +15,19 @@ export function quotaError(problem: string): Error {
 
 /** Returns what has run out, or undefined if the error has another cause. */
 export function quotaProblemOf(error: unknown): string | undefined {
-  if (!(error instanceof Error)) return undefined
-  if (error.message.startsWith(PREFIX)) return error.message.slice(PREFIX.length)
+  if (!(error instanceof Error)) {
+    return undefined
+  }
+
+  if (error.message.startsWith(PREFIX)) {
+    return error.message.slice(PREFIX.length)
+  }
+
   const [, what] = FREE_PLAN.exec(error.message) ?? []
-  if (what !== undefined) return `Cloudflare's Free plan has reached its limit for ${what}`
+  if (what !== undefined) {
+    return `Cloudflare's Free plan has reached its limit for ${what}`
+  }
+
   // Drizzle wraps storage errors, so check the cause too.
   return quotaProblemOf(error.cause)
 }

@@ -51,10 +51,19 @@ export class BreakerTable {
   tryCall(name: string, nowMs: number): ObjectVerdict {
     const object = this.#objects.get(name)
     const one = object?.tryCall(nowMs)
-    if (one?.pass === false) return { ...one, by: 'object' }
+    if (one?.pass === false) {
+      return { ...one, by: 'object' }
+    }
+
     const whole = this.#classBreaker.tryCall(nowMs)
-    if (whole.pass) return { pass: true, call: { name, ofClass: whole.call, ofObject: one?.call } }
-    if (one !== undefined) object?.record(one.call, 'inconclusive', nowMs)
+    if (whole.pass) {
+      return { pass: true, call: { name, ofClass: whole.call, ofObject: one?.call } }
+    }
+
+    if (one !== undefined) {
+      object?.record(one.call, 'inconclusive', nowMs)
+    }
+
     return { ...whole, by: 'class' }
   }
 
@@ -63,11 +72,20 @@ export class BreakerTable {
     const known = this.#objects.get(name)
     const countsForClass = !bad || known === undefined || known.state === 'closed'
     this.#classBreaker.record(ofClass, countsForClass ? outcome : 'inconclusive', nowMs)
+
     if (known !== undefined) {
-      if (ofObject !== undefined) known.record(ofObject, outcome, nowMs)
-      else known.recordUntracked(ofClass.beganAtMs, outcome, nowMs)
-      if (known.state === 'closed' && known.counts(nowMs).bad === 0) this.#objects.delete(name)
-    } else if (bad) this.#addBreaker(name).recordUntracked(ofClass.beganAtMs, outcome, nowMs)
+      if (ofObject !== undefined) {
+        known.record(ofObject, outcome, nowMs)
+      } else {
+        known.recordUntracked(ofClass.beganAtMs, outcome, nowMs)
+      }
+
+      if (known.state === 'closed' && known.counts(nowMs).bad === 0) {
+        this.#objects.delete(name)
+      }
+    } else if (bad) {
+      this.#addBreaker(name).recordUntracked(ofClass.beganAtMs, outcome, nowMs)
+    }
   }
 
   get state(): BreakerState {
@@ -85,7 +103,10 @@ export class BreakerTable {
   /** Counts the objects that failed recently, grouped by the state of their breakers. */
   objects(): Readonly<Record<BreakerState, number>> {
     const counts = { closed: 0, 'half-open': 0, open: 0 }
-    for (const { state } of this.#objects.values()) counts[state]++
+    for (const { state } of this.#objects.values()) {
+      counts[state]++
+    }
+
     return counts
   }
 

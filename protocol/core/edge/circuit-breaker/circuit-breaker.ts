@@ -157,31 +157,55 @@ export class CircuitBreaker {
 
   tryCall(nowMs: number): BreakerVerdict {
     this.#expireProbe(nowMs)
+
     if (this.#state === 'open') {
-      if (nowMs < this.#openUntilMs)
+      if (nowMs < this.#openUntilMs) {
         return { pass: false, retryAfterMs: Math.ceil(this.#openUntilMs - nowMs) }
+      }
+
       // Discard the earlier failures, so that they cannot open the breaker a second time.
       this.#slices = []
       this.#enter('half-open')
     }
+
     const call = { beganAtMs: nowMs, epoch: this.#epoch }
-    if (this.#state === 'closed') return { pass: true, call }
-    if (this.#probe !== undefined)
+    if (this.#state === 'closed') {
+      return { pass: true, call }
+    }
+
+    if (this.#probe !== undefined) {
       return { pass: false, retryAfterMs: this.#probe.beganAtMs + this.#patience.probeMs - nowMs }
+    }
+
     this.#probe = call
     return { pass: true, call }
   }
 
   record(call: BreakerCall, outcome: CallOutcome, nowMs: number): void {
-    if (call.epoch !== this.#epoch) return
-    if (call === this.#probe) this.#probe = undefined
-    else if (this.#state !== 'closed') return
-    if (outcome === 'inconclusive') return
+    if (call.epoch !== this.#epoch) {
+      return
+    }
+
+    if (call === this.#probe) {
+      this.#probe = undefined
+    } else if (this.#state !== 'closed') {
+      return
+    }
+
+    if (outcome === 'inconclusive') {
+      return
+    }
+
     const bad = this.#count(call, outcome, nowMs)
     if (this.#state === 'closed') {
-      if (bad && this.#shouldOpen(nowMs)) this.#open(nowMs)
-    } else if (bad) this.#open(nowMs)
-    else if (++this.#successes >= BREAKER.successes) this.#close()
+      if (bad && this.#shouldOpen(nowMs)) {
+        this.#open(nowMs)
+      }
+    } else if (bad) {
+      this.#open(nowMs)
+    } else if (++this.#successes >= BREAKER.successes) {
+      this.#close()
+    }
   }
 
   /**
@@ -193,7 +217,10 @@ export class CircuitBreaker {
   }
 
   isBad(call: { readonly beganAtMs: number }, outcome: CallOutcome, nowMs: number): boolean {
-    if (outcome === 'inconclusive') return false
+    if (outcome === 'inconclusive') {
+      return false
+    }
+
     return outcome === 'failed' || nowMs - call.beganAtMs >= this.#patience.slowMs
   }
 
@@ -212,11 +239,14 @@ export class CircuitBreaker {
     const late = failed || nowMs - call.beganAtMs > BREAKER.fastMs
     const counts = { calls: 1, failed: Number(failed), bad: Number(bad), late: Number(late) }
     const newest = this.#slices.at(-1)
+
     // If the clock has gone backwards, the call is added to the newest slice.
-    if (newest !== undefined && newest.number >= sliceAt(nowMs))
+    if (newest !== undefined && newest.number >= sliceAt(nowMs)) {
       newest.counts = sum(newest.counts, counts)
-    else
+    } else {
       this.#slices = [...this.#slices.slice(1 - BREAKER_SLICES), { number: sliceAt(nowMs), counts }]
+    }
+
     return bad
   }
 
@@ -227,7 +257,9 @@ export class CircuitBreaker {
 
   #expireProbe(nowMs: number): void {
     const probe = this.#probe
-    if (probe !== undefined && nowMs - probe.beganAtMs >= this.#patience.probeMs) this.#open(nowMs)
+    if (probe !== undefined && nowMs - probe.beganAtMs >= this.#patience.probeMs) {
+      this.#open(nowMs)
+    }
   }
 
   #open(nowMs: number): void {
@@ -257,8 +289,17 @@ export class CircuitBreaker {
  * - degraded: anything in between
  */
 function healthOf(state: BreakerState, { calls, failed, late }: CallCounts): Health {
-  if (state !== 'closed') return 'unhealthy'
-  if (calls === 0) return 'unknown'
-  if (1 - failed / calls < DEGRADED_SHARE) return 'unhealthy'
+  if (state !== 'closed') {
+    return 'unhealthy'
+  }
+
+  if (calls === 0) {
+    return 'unknown'
+  }
+
+  if (1 - failed / calls < DEGRADED_SHARE) {
+    return 'unhealthy'
+  }
+
   return 1 - late / calls >= HEALTHY_SHARE ? 'healthy' : 'degraded'
 }

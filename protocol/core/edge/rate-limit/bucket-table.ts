@@ -27,10 +27,18 @@ export class BucketTable {
       cost,
       nowMs,
     )
-    if (!taken.ok) return taken
+
+    if (!taken.ok) {
+      return taken
+    }
+
     this.#paidUntilMs.delete(name)
     this.#paidUntilMs.set(name, taken.paidUntilMs)
-    if (this.#paidUntilMs.size > this.#sizeMax) this.#makeRoom(nowMs)
+
+    if (this.#paidUntilMs.size > this.#sizeMax) {
+      this.#makeRoom(nowMs)
+    }
+
     return taken
   }
 
@@ -60,10 +68,15 @@ export class BucketTable {
    * the least recently used bucket.
    */
   #makeRoom(nowMs: number): void {
-    for (const [name, paidUntilMs] of this.#paidUntilMs)
-      if (paidUntilMs <= nowMs) this.#paidUntilMs.delete(name)
+    for (const [name, paidUntilMs] of this.#paidUntilMs) {
+      if (paidUntilMs <= nowMs) {
+        this.#paidUntilMs.delete(name)
+      }
+    }
+
     const [first] = this.#paidUntilMs.keys()
-    if (first !== undefined && this.#paidUntilMs.size > this.#sizeMax)
+    if (first !== undefined && this.#paidUntilMs.size > this.#sizeMax) {
       this.#paidUntilMs.delete(first)
+    }
   }
 }

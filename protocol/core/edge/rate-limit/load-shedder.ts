@@ -93,7 +93,11 @@ export class LoadShedder {
       this.#second = second
       this.#arrivals = 0
     }
-    if (++this.#arrivals > perSecondMax) this.#floodedUntilMs = nowMs + OVERLOAD_HOLD_MS
+
+    if (++this.#arrivals > perSecondMax) {
+      this.#floodedUntilMs = nowMs + OVERLOAD_HOLD_MS
+    }
+
     return perSecondMax > 0 && nowMs < this.#floodedUntilMs
   }
 
@@ -118,13 +122,20 @@ export class LoadShedder {
    */
   enter(priority: Priority, isSlow: boolean, nowMs: number, inFlightMax: number): number {
     const all = Object.values(this.#started)
-    for (const times of all) while ((times[0] ?? nowMs) < nowMs - IN_FLIGHT_MS_MAX) times.shift()
+    for (const times of all) {
+      while ((times[0] ?? nowMs) < nowMs - IN_FLIGHT_MS_MAX) {
+        times.shift()
+      }
+    }
+
     const inFlight = all.reduce((sum, { length }) => sum + length, 0)
     const isRestricted =
       (isSlow && (priority === 'normal' || priority === 'low')) ||
       inFlight >= inFlightMax * SHED_FROM[priority]
-    if (isRestricted && this.inFlight(priority) >= inFlightMax * shareOf(priority))
+    if (isRestricted && this.inFlight(priority) >= inFlightMax * shareOf(priority)) {
       return RETRY_MS[priority]
+    }
+
     this.#started[priority].push(nowMs)
     return 0
   }

@@ -27,7 +27,10 @@ export function parseAddressList(text: string): AddressList | undefined {
 
 /** Unknown addresses fail an allow-list and pass a deny-list. */
 export function isAddressAllowed({ kind, ranges }: AddressList, text: string | undefined): boolean {
-  if (kind === 'any') return true
+  if (kind === 'any') {
+    return true
+  }
+
   const address = parseAddress(text ?? '')
   const isListed =
     address !== undefined && ranges.some(({ freeBits, prefix }) => address >> freeBits === prefix)
@@ -39,6 +42,7 @@ function parseRange(text: string): Range | undefined {
   const address = parseAddress(first)
   const bits = first.includes(':') ? 128 : 32
   const freeBits = BigInt(bits - Number(length ?? bits))
+
   return address === undefined || freeBits < 0n
     ? undefined
     : { freeBits, prefix: address >> freeBits }
@@ -46,9 +50,15 @@ function parseRange(text: string): Range | undefined {
 
 export function parseAddress(text: string): bigint | undefined {
   const dotted = /^(?:::ffff:)?((?:(?:0|[1-9]\d{0,2})\.){3}(?:0|[1-9]\d{0,2}))$/i.exec(text)?.[1]
-  if (dotted === undefined) return parseIpv6(text)
+  if (dotted === undefined) {
+    return parseIpv6(text)
+  }
+
   const bytes = dotted.split('.').map(BigInt)
-  if (bytes.some((byte) => byte > 255n)) return undefined
+  if (bytes.some((byte) => byte > 255n)) {
+    return undefined
+  }
+
   return IPV4_BASE + bytes.reduce((sum, byte) => (sum << 8n) + byte)
 }
 
@@ -60,5 +70,6 @@ function parseIpv6(text: string): bigint | undefined {
   const groups = [...left, ...Array<string>(zeros).fill('0'), ...(right ?? [])]
   const isValid =
     more.length === 0 && groups.length === 8 && groups.every((each) => /^[\da-f]{1,4}$/i.test(each))
+
   return isValid ? BigInt(`0x${groups.map((group) => group.padStart(4, '0')).join('')}`) : undefined
 }

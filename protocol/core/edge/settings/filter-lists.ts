@@ -18,9 +18,15 @@ export interface Allowed {
 export function parseAllowed(text: string, isName: (name: string) => boolean): Allowed | undefined {
   const words = listOf(text)
   const denied = words.filter((word) => word.startsWith('!'))
-  if (denied.length > 0 && denied.length < words.length) return undefined
+  if (denied.length > 0 && denied.length < words.length) {
+    return undefined
+  }
+
   const names = words.map((word) => word.replace(/^!/, ''))
-  if (!names.every(isName)) return undefined
+  if (!names.every(isName)) {
+    return undefined
+  }
+
   const kind = words.length === 0 ? 'any' : denied.length > 0 ? 'except' : 'only'
   return { kind, names: new Set(names) }
 }
@@ -30,7 +36,10 @@ export function parseAllowed(text: string, isName: (name: string) => boolean): A
  * accepts it.
  */
 export function isAllowed({ kind, names }: Allowed, name: string | undefined): boolean {
-  if (kind === 'any') return true
+  if (kind === 'any') {
+    return true
+  }
+
   const isNamed = name !== undefined && names.has(name)
   return kind === 'only' ? isNamed : !isNamed
 }
@@ -45,7 +54,10 @@ export const isAsn = (name: string) => /^[1-9]\d{0,9}$/.test(name)
 export function isOrigin(text: string): boolean {
   const form = /^(https?):\/\/(?:[a-z0-9_-]+(?:\.[a-z0-9_-]+)*|\[[0-9a-f:]+\])(?::([1-9]\d{0,4}))?$/
   const [, scheme, port] = form.exec(text) ?? []
-  if (port === undefined) return scheme !== undefined
+  if (port === undefined) {
+    return scheme !== undefined
+  }
+
   return Number(port) <= 65_535 && port !== (scheme === 'https' ? '443' : '80')
 }
 
@@ -68,7 +80,10 @@ export function parseEdges(value: unknown): readonly NamedEdge[] | undefined {
 }
 
 function isNamedEdge(value: unknown): value is NamedEdge {
-  if (typeof value !== 'object' || value === null) return false
+  if (typeof value !== 'object' || value === null) {
+    return false
+  }
+
   const { url, region, weight, ...unknown } = value as Record<string, unknown>
   return (
     typeof url === 'string' &&

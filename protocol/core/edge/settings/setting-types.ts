@@ -39,10 +39,15 @@ export function integer(description: string, range: Range): Setting<number, stri
     max,
     isSecret: false,
     read(name, raw) {
-      if (isAbsent(raw)) return range.default
+      if (isAbsent(raw)) {
+        return range.default
+      }
+
       const value = Number(raw)
-      if (!Number.isInteger(value) || value < min || value > max)
+      if (!Number.isInteger(value) || value < min || value > max) {
         throw new RangeError(`${name} must be a whole number from ${min} to ${max}, not ${raw}`)
+      }
+
       return value
     },
   }
@@ -59,10 +64,15 @@ export function oneOf<Word extends string>(
     default: `\`${defaultWord}\``,
     isSecret: false,
     read(name, raw) {
-      if (isAbsent(raw)) return defaultWord
+      if (isAbsent(raw)) {
+        return defaultWord
+      }
+
       const word = words.find((one) => one === raw)
-      if (word === undefined)
+      if (word === undefined) {
         throw new RangeError(`${name} must be one of ${words.join(', ')}, not ${raw}`)
+      }
+
       return word
     },
   }
@@ -85,7 +95,10 @@ export function text<Value>(
     isSecret: false,
     read(name, raw) {
       const value = parse(isAbsent(raw) ? defaultText : `${raw}`.trim())
-      if (value === undefined) throw new RangeError(`${name} ${requirement}, not ${raw}`)
+      if (value === undefined) {
+        throw new RangeError(`${name} ${requirement}, not ${raw}`)
+      }
+
       return value
     },
   }
@@ -106,9 +119,15 @@ export function json<Value>(
     default: options.shown,
     isSecret: false,
     read(name, raw) {
-      if (isAbsent(raw)) return options.default
+      if (isAbsent(raw)) {
+        return options.default
+      }
+
       const value = parse(typeof raw === 'string' ? parseJson(name, raw) : raw)
-      if (value === undefined) throw new RangeError(`${name} ${requirement}`)
+      if (value === undefined) {
+        throw new RangeError(`${name} ${requirement}`)
+      }
+
       return value
     },
   }
@@ -162,6 +181,7 @@ export function readSettings<Table extends SettingTable>(
     name,
     read(name, env[name] as never),
   ])
+
   return Object.fromEntries(entries) as ValuesOf<Table>
 }
 
@@ -175,7 +195,10 @@ export function problemsIn(
       read(name, env[name] as never)
       return []
     } catch (error) {
-      if (!(error instanceof RangeError)) throw error
+      if (!(error instanceof RangeError)) {
+        throw error
+      }
+
       return [error.message]
     }
   })
@@ -192,8 +215,10 @@ export function memoized<Env, Value>(
 ): (env: Env) => Value {
   let cached: { readonly inputs: readonly unknown[]; readonly value: Value } | undefined
   return (env) => {
-    if (cached === undefined || names.some((name, at) => env[name] !== cached?.inputs[at]))
+    if (cached === undefined || names.some((name, at) => env[name] !== cached?.inputs[at])) {
       cached = { inputs: names.map((name) => env[name]), value: read(env) }
+    }
+
     return cached.value
   }
 }

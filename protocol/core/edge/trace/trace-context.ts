@@ -22,10 +22,23 @@ const FORM = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/
  */
 export function parseTraceparent(text: string | null | undefined): TraceContext | undefined {
   const [, version, traceId, spanId, flags, more] = FORM.exec(text ?? '') ?? []
-  if (version === undefined || traceId === undefined || spanId === undefined || flags === undefined)
+  if (
+    version === undefined ||
+    traceId === undefined ||
+    spanId === undefined ||
+    flags === undefined
+  ) {
     return undefined
-  if (version === 'ff' || (version === '00' && more !== undefined)) return undefined
-  if (/^0+$/.test(traceId) || /^0+$/.test(spanId)) return undefined
+  }
+
+  if (version === 'ff' || (version === '00' && more !== undefined)) {
+    return undefined
+  }
+
+  if (/^0+$/.test(traceId) || /^0+$/.test(spanId)) {
+    return undefined
+  }
+
   return { traceId, spanId, sampled: (Number.parseInt(flags, 16) & 1) === 1 }
 }
 

@@ -53,6 +53,7 @@ export function encodeEvent(event: TunnelEvent): string {
     'message' in event && typeof event.message !== 'string'
       ? { socket: event.socket, bytes: toBase64url(event.message) }
       : event
+
   return `${JSON.stringify(fields)}\n`
 }
 
@@ -61,9 +62,17 @@ export function decodeEvent(line: string): TunnelEvent | undefined {
   const { socket, key, message, bytes, code, reason } = parseJsonFields(line) ?? {}
   const address = typeof socket === 'number' ? { socket } : {}
 
-  if (typeof key === 'string') return { ...address, key }
-  if (typeof message === 'string') return { ...address, message }
-  if (typeof code === 'number' && typeof reason === 'string') return { ...address, code, reason }
+  if (typeof key === 'string') {
+    return { ...address, key }
+  }
+
+  if (typeof message === 'string') {
+    return { ...address, message }
+  }
+
+  if (typeof code === 'number' && typeof reason === 'string') {
+    return { ...address, code, reason }
+  }
 
   const decoded = typeof bytes === 'string' ? fromBase64url(bytes) : undefined
   return decoded && { ...address, message: decoded }
@@ -82,6 +91,7 @@ export class LineSplitter {
     const lines = text.split('\n')
     lines[0] = this.#rest + lines[0]
     this.#rest = lines.pop() ?? ''
+
     return lines
   }
 

@@ -46,12 +46,20 @@ export async function openBackup(
   passphrase: string,
 ): Promise<Uint8Array | BackupProblem> {
   const plain = text.replace(/\s+/g, '')
-  if (!plain.startsWith(VERSION_1)) return /^waypost-backup-\d+-/.test(plain) ? 'newer' : 'damaged'
+  if (!plain.startsWith(VERSION_1)) {
+    return /^waypost-backup-\d+-/.test(plain) ? 'newer' : 'damaged'
+  }
+
   const bytes = fromBase64url(plain.slice(VERSION_1.length))
-  if (bytes?.length !== BOX_BYTES + CHECK_BYTES) return 'damaged'
-  const box = bytes.subarray(0, BOX_BYTES)
-  if (!equalBytes(bytes.subarray(BOX_BYTES), await checkOf(storageCrypto.suite.hash, box)))
+  if (bytes?.length !== BOX_BYTES + CHECK_BYTES) {
     return 'damaged'
+  }
+
+  const box = bytes.subarray(0, BOX_BYTES)
+  if (!equalBytes(bytes.subarray(BOX_BYTES), await checkOf(storageCrypto.suite.hash, box))) {
+    return 'damaged'
+  }
+
   return (
     (await unlockBox(storageCrypto, passphrase, IDENTITY_BACKUP_LABEL, box)) ?? 'wrong-passphrase'
   )

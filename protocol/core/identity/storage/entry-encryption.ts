@@ -46,8 +46,10 @@ export async function entryEncryption(
     const bytes = await hash.expand(storageKey, label, SIZES.aeadKey)
     const key = await subtle.importKey('raw', bytes, algorithm, false, usages)
     bytes.fill(0)
+
     return key
   }
+
   const [hmacKey, valuesKey] = await Promise.all([
     importKey(STORED_KEYS_LABEL, { name: 'HMAC', hash: 'SHA-256' }, 'sign'),
     importKey(STORED_VALUES_LABEL, { name: 'AES-GCM' }, 'encrypt', 'decrypt'),
@@ -57,10 +59,14 @@ export async function entryEncryption(
   }
 
   const partOf = async (path: string, part: string) => {
-    if (NUMBER.test(part)) return `0${part.padStart(16, '0')}`
+    if (NUMBER.test(part)) {
+      return `0${part.padStart(16, '0')}`
+    }
+
     const mac = new Uint8Array(await subtle.sign('HMAC', hmacKey, utf8(path)))
     return `1${toBase64url(mac.subarray(0, PART_BYTES))}`
   }
+
   /** Caches the encrypted forms of folder prefixes, because most keys share a few folders. */
   const folders = new BoundedMap<string, Promise<string>>(CACHED_FOLDERS_MAX)
   const folderOf = (folder: string): Promise<string> => {
@@ -68,13 +74,16 @@ export async function entryEncryption(
       folders.get(folder) ??
       encryptKey(folder.slice(0, -1)).then((encryptedKey) => `${encryptedKey}/`)
     folders.set(folder, known)
+
     return known
   }
+
   const encryptKey = async (key: string): Promise<string> => {
     const cut = key.lastIndexOf('/') + 1
     const folder = cut === 0 ? '' : await folderOf(key.slice(0, cut))
     return cut === key.length ? folder : folder + (await partOf(key, key.slice(cut)))
   }
+
   return {
     encryptKey,
     seal: async (encryptedKey, entry) => {

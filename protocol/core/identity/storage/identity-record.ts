@@ -70,6 +70,7 @@ export async function sealSecrets(
   const sealed = await storageCrypto.subtle.encrypt(gcm(iv, bound), deviceKey, inner)
   inner.fill(0)
   plain.fill(0)
+
   return concat([iv, new Uint8Array(sealed)])
 }
 
@@ -82,7 +83,10 @@ export async function openSecrets(
   sealed: Uint8Array,
   passphrase: string | undefined,
 ): Promise<Secrets | OpenProblem> {
-  if (sealed.length !== sealedBytes(metadata.locked)) return 'damaged'
+  if (sealed.length !== sealedBytes(metadata.locked)) {
+    return 'damaged'
+  }
+
   const bound = boundTo(metadata)
   const how = gcm(sealed.subarray(0, SIZES.nonce), bound)
   const inner = await storageCrypto.subtle
@@ -91,18 +95,32 @@ export async function openSecrets(
       (bytes) => new Uint8Array(bytes),
       () => undefined,
     )
-  if (inner === undefined) return 'damaged'
-  if (metadata.locked && passphrase === undefined) return 'locked'
+
+  if (inner === undefined) {
+    return 'damaged'
+  }
+
+  if (metadata.locked && passphrase === undefined) {
+    return 'locked'
+  }
+
   // A passphrase for an unlocked identity is an error, because the caller wrongly believes that the
   // identity is protected.
-  if (!metadata.locked && passphrase !== undefined) return 'wrong-passphrase'
+  if (!metadata.locked && passphrase !== undefined) {
+    return 'wrong-passphrase'
+  }
+
   const plain =
     passphrase === undefined ? inner : await unlockBox(storageCrypto, passphrase, bound, inner)
-  if (plain === undefined) return 'wrong-passphrase'
+  if (plain === undefined) {
+    return 'wrong-passphrase'
+  }
+
   const [root, store] = [plain.slice(0, ROOT_SEED_BYTES), plain.slice(ROOT_SEED_BYTES, -1)]
   const secrets = { root, store, isOriginal: plain.at(-1) === 1 }
   inner.fill(0)
   plain.fill(0)
+
   return secrets
 }
 

@@ -37,6 +37,7 @@ export async function lockBox(
   const salt = suite.random(SALT_BYTES)
   const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
   const sealed = await key.seal(NONCE, associatedData, secret)
+
   return new Writer(LOCKED_OVERHEAD_BYTES + secret.length)
     .u32(rounds)
     .bytes(salt)
@@ -54,11 +55,18 @@ export async function unlockBox(
   associatedData: Uint8Array,
   box: Uint8Array,
 ): Promise<Uint8Array | undefined> {
-  if (box.length < LOCKED_OVERHEAD_BYTES) return undefined
+  if (box.length < LOCKED_OVERHEAD_BYTES) {
+    return undefined
+  }
+
   const reader = new Reader(box)
   const rounds = reader.u32()
   const salt = reader.bytes(SALT_BYTES)
-  if (rounds < 1 || rounds > PASSPHRASE_ROUNDS_MAX) return undefined
+
+  if (rounds < 1 || rounds > PASSPHRASE_ROUNDS_MAX) {
+    return undefined
+  }
+
   const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
   return key.open(NONCE, associatedData, reader.rest())
 }

@@ -32,6 +32,7 @@ export class EdgeClock {
       this.#roundTripMs = Math.min(this.#roundTripMs ?? Infinity, nowMs - this.#pingedAtMs)
       this.#pingedAtMs = undefined
     }
+
     if (edgeMs !== undefined) {
       this.#offsetsMs = [...this.#offsetsMs, edgeMs - nowMs].slice(-TIMESTAMPS_MAX)
     }

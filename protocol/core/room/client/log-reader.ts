@@ -85,6 +85,7 @@ export class LogReader {
     const awaited = this.roster
       .awaited()
       .map((member) => ({ kind: 'reachChanged', member }) as const)
+
     return [{ kind: 'resumed', resumption }, ...replayed, ...described, ...matched, ...awaited]
   }
 
@@ -97,6 +98,7 @@ export class LogReader {
     const position = positionOf(frame)
     const hasGap = position > this.log.position + 1
     this.log.position = position
+
     const events = this.#apply(frame)
     return hasGap ? [{ kind: 'resumed', resumption: { log: 'same', hasGap } }, ...events] : events
   }
@@ -106,9 +108,11 @@ export class LogReader {
       // If an earlier welcome was lost, we have been a member for longer than we knew.
       return { log: 'first', hasGap: welcome.position > welcome.joinPosition }
     }
+
     if (this.log.id === welcome.logId) {
       return { log: 'same', hasGap: replayed !== welcome.position - this.log.position }
     }
+
     return { log: 'new', hasGap: replayed !== welcome.position }
   }
 
@@ -118,15 +122,18 @@ export class LogReader {
       if (frame.kind === 'access') {
         return this.roster.setAccess(frame)
       }
+
       if (frame.kind === 'joined') {
         // The log has no metadata.
         const current = listedAt.get(frame.member.address)
         const isCurrent = current?.joinPosition === frame.member.joinPosition
         return this.#join({ ...frame.member, ...(isCurrent && { metadata: current.metadata }) })
       }
+
       if (frame.kind === 'logged') {
         return [...this.#recoverSender(frame, listedAt.get(frame.address)), ...this.#apply(frame)]
       }
+
       return isEntry(frame) ? this.#apply(frame) : []
     })
   }
@@ -147,6 +154,7 @@ export class LogReader {
     if (frame.kind === 'appended') {
       return [logged({ kind: 'appended', position, token: frame.token })]
     }
+
     if (frame.kind === 'revoked') {
       return [logged({ kind: 'revocation', position }), ...this.roster.revokeAwaited(frame)]
     }
@@ -161,6 +169,7 @@ export class LogReader {
     if (member === undefined) {
       return []
     }
+
     const departure = DEPARTURES[frame.reason]
     const entry = logged({ kind: 'leave', position, member, departure })
     return [entry, ...this.roster.leave(frame.address, departure)]
@@ -176,6 +185,7 @@ export class LogReader {
     const changes = this.roster.see(entry)
     const member = this.roster.at(entry.address)
     const isAccepted = member !== undefined && equalBytes(member.session, entry.session)
+
     return isAccepted ? [...changes, logged({ kind: 'join', position, member })] : changes
   }
 

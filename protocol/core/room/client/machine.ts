@@ -234,11 +234,15 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
   }
 
   get wakeAtMs(): number | undefined {
-    if (this.state === 'ended') return undefined
+    if (this.state === 'ended') {
+      return undefined
+    }
+
     const times: (number | undefined)[] = [this.#socket.wakeAtMs]
     if (this.state === 'joined') {
       times.push(this.#sendAtMs, this.#graceSweepAtMs, this.roster.awaitedUntilMs)
     }
+
     const next = Math.min(...times.filter((time) => time !== undefined))
     return next === Number.POSITIVE_INFINITY ? undefined : next
   }
@@ -256,13 +260,18 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     for (const endMs of this.#graceEndsMs.values()) {
       firstEndMs = Math.min(firstEndMs, endMs)
     }
+
     return Math.max(firstEndMs, this.#graceSweptAtMs + GRACE_SWEEP_INTERVAL_MS)
   }
 
   receive(input: RoomClientInput, nowMs: number): readonly RoomClientEffect[] {
     this.#nowMs = nowMs
     this.#effects = []
-    if (this.state !== 'ended') this.#receive(input, nowMs)
+
+    if (this.state !== 'ended') {
+      this.#receive(input, nowMs)
+    }
+
     return this.#effects
   }
 
@@ -270,45 +279,66 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     switch (input.kind) {
       case 'socketMessage':
         return this.#message(input, nowMs)
+
       case 'socketText':
         if (this.#socket.received(input.socket) && input.text === KEEP_ALIVE_PONG) {
           this.#window.pongReceived()
           this.#clock.answered(nowMs)
         }
+
         return this.#flush(nowMs)
+
       case 'relay':
       case 'signal': {
         const { kind, to, payload } = input
         const address = this.canReach(to) ? this.roster.of(to)?.address : undefined
-        if (address === undefined) return this.#emit({ kind: 'drop', reason: 'no-such-member' })
-        if (kind === 'relay') return this.outgoing.push(relayInPlace(address, payload))
+        if (address === undefined) {
+          return this.#emit({ kind: 'drop', reason: 'no-such-member' })
+        }
+
+        if (kind === 'relay') {
+          return this.outgoing.push(relayInPlace(address, payload))
+        }
+
         return this.outgoing.push(encode({ kind, address, payload }), true)
       }
+
       case 'broadcast':
         return this.outgoing.pushUnreliable(encode({ ...input, address: 0 }))
+
       case 'append':
         return this.state === 'joined' ? this.outgoing.push(encode(input)) : undefined
+
       case 'identify':
         this.#credentials = input.credentials
         this.#audience = input.audience
         return
+
       case 'describe':
         this.#metadata = input.metadata
-        if (this.state === 'joined')
+
+        if (this.state === 'joined') {
           this.#sendUrgently({ kind: 'metadata', address: 0, metadata: input.metadata })
+        }
+
         return
+
       case 'pageHidden':
         this.#flush(nowMs, FINAL_MESSAGES)
         return this.state === 'joined' ? this.#socket.renew(nowMs, true) : undefined
+
       case 'endOfTurn':
         return this.#flush(nowMs)
+
       case 'wake':
         return this.#wake(nowMs)
+
       case 'leave':
         // Sends the queued frames, as far as the rate limits allow.
         this.#flush(nowMs, FINAL_MESSAGES)
         this.#socket.close()
         return this.#ended('left')
+
       default:
         this.#needsTime ||= input.kind === 'networkChanged'
         return this.#socket.receive(input, nowMs)
@@ -323,6 +353,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#unreported = 0
     this.#joinedMetadata = metadata
     this.#lastWelcome = undefined
+
     // The hello is left empty here. The host may replace it with the first handshake message.
     const hello = new Uint8Array()
     const stay = this.#stay()
@@ -335,6 +366,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       stay,
       metadata,
     }
+
     this.#emit({ kind: 'openSocket', socket, join, pass })
   }
 
@@ -354,6 +386,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     if (this.#entryFrames.some(({ kind }) => kind === 'welcome')) {
       this.#unfinishedReplays++
     }
+
     this.#entryFrames = []
     this.#graceEndsMs.clear()
     this.roster.socketLost()
@@ -362,18 +395,22 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #wake(nowMs: number): void {
     this.#socket.wake(nowMs)
+
     if (this.state === 'joined' && nowMs >= this.roster.awaitedUntilMs) {
       this.#changed(this.roster.departAwaited())
     }
+
     if (nowMs >= this.#graceSweepAtMs) {
       this.#graceEnded(nowMs)
     }
+
     this.#flush(nowMs)
   }
 
   /** Prompts the room, which has no timer, to announce the leave on time. */
   #graceEnded(nowMs: number): void {
     this.#graceSweptAtMs = nowMs
+
     for (const [address, endMs] of this.#graceEndsMs) {
       if (endMs <= nowMs) {
         this.#graceEndsMs.delete(address)
@@ -411,6 +448,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#needsTime = false
     this.#clock.pinged(this.#nowMs)
     this.#emit({ kind: 'sendMessage', socket, message: encode({ kind: 'sweep' }) })
+
     return true
   }
 
@@ -421,26 +459,43 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
         reason === 'blacklisted' || reason === 'not-allowed' ? 'revoked' : 'left',
       ),
     )
+
     this.#emit({ kind: 'ended', reason })
   }
 
   #message(message: Extract<RoomClientInput, { kind: 'socketMessage' }>, nowMs: number): void {
     const { socket, bytes, receivedAtMs = nowMs } = message
-    if (!this.#socket.received(socket)) return
-    this.#receivedAtMs = receivedAtMs
-    const frames = tryFramesOf(bytes)
-    if (frames === undefined) return this.#emit({ kind: 'drop', reason: 'malformed' })
-    for (const each of frames) {
-      if (this.state === 'ended') return
-      this.#unreported += each.length
-      const frame = tryDecode(each)
-      if (frame === undefined) this.#emit({ kind: 'drop', reason: 'malformed' })
-      else this.#frame(frame, nowMs)
+    if (!this.#socket.received(socket)) {
+      return
     }
+
+    this.#receivedAtMs = receivedAtMs
+
+    const frames = tryFramesOf(bytes)
+    if (frames === undefined) {
+      return this.#emit({ kind: 'drop', reason: 'malformed' })
+    }
+
+    for (const each of frames) {
+      if (this.state === 'ended') {
+        return
+      }
+
+      this.#unreported += each.length
+
+      const frame = tryDecode(each)
+      if (frame === undefined) {
+        this.#emit({ kind: 'drop', reason: 'malformed' })
+      } else {
+        this.#frame(frame, nowMs)
+      }
+    }
+
     if (this.#unreported >= READ_REPORT_BYTES && this.state === 'joined') {
       this.#sendUrgently({ kind: 'drained', bytes: this.#unreported })
       this.#unreported = 0
     }
+
     this.#flush(nowMs)
   }
 
@@ -460,24 +515,42 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       case 'metadata':
       case 'access':
         return this.#read(frame, nowMs)
+
       case 'relay':
       case 'signal':
       case 'broadcast': {
         const from = this.roster.at(frame.address)
-        if (from === undefined) return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
-        if (frame.kind === 'broadcast') this.#senders.note(frame.address, nowMs)
+        if (from === undefined) {
+          return this.#emit({ kind: 'drop', reason: 'unknown-peer' })
+        }
+
+        if (frame.kind === 'broadcast') {
+          this.#senders.note(frame.address, nowMs)
+        }
+
         return this.#emit({ kind: 'received', as: frame.kind, from, payload: frame.payload })
       }
+
       case 'swept':
         return this.#clock.answered(nowMs, frame.nowMs)
+
       case 'undeliverable':
         return // Links resend their own frames, and the roster shows whether a member is gone.
+
       case 'pass':
         return this.#emit({ kind: 'passRenewed', pass: frame.pass })
+
       case 'refusal':
-        if (frame.code === 'rate-limited') this.#pause(frame.retryAfterMs, nowMs)
-        if (frame.code === 'blacklisted') this.#banned(frame.retryAfterMs, nowMs)
+        if (frame.code === 'rate-limited') {
+          this.#pause(frame.retryAfterMs, nowMs)
+        }
+
+        if (frame.code === 'blacklisted') {
+          this.#banned(frame.retryAfterMs, nowMs)
+        }
+
         return // Other fatal refusals are handled when they arrive again as close codes.
+
       default:
         return this.#emit({ kind: 'drop', reason: 'unexpected' })
     }
@@ -491,7 +564,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     this.#emit({ kind: 'blocked', retryAfterMs })
     const { socket } = this.#socket
     const code = CLOSE_CODE_BASE + REFUSAL.blacklisted
-    if (socket !== undefined) this.#socket.receive({ kind: 'socketClosed', socket, code }, nowMs)
+
+    if (socket !== undefined) {
+      this.#socket.receive({ kind: 'socketClosed', socket, code }, nowMs)
+    }
   }
 
   #read(frame: RosterFrame, nowMs: number): void {
@@ -554,8 +630,10 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       }
     }
 
-    if (this.#joinedMetadata !== this.#metadata)
+    if (this.#joinedMetadata !== this.#metadata) {
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
+    }
+
     this.#flush(nowMs)
   }
 
@@ -565,6 +643,7 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
       if (event.kind === 'arrived' || event.kind === 'returned') {
         this.#highestTerm = Math.max(this.#highestTerm, event.member.connectedAtMs)
       }
+
       this.#emit(event.kind === 'arrived' && hello ? { ...event, hello } : event)
     }
   }
@@ -575,9 +654,12 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
 
   #pause(retryAfterMs: number, nowMs: number): void {
     this.outgoing.holdUntil(nowMs + Math.min(retryAfterMs, RETRY_AFTER_MAX_MS))
+
     // The dropped message may have contained our metadata or an append.
-    if (this.#joinedMetadata !== this.#metadata)
+    if (this.#joinedMetadata !== this.#metadata) {
       this.#sendUrgently({ kind: 'metadata', address: 0, metadata: this.#metadata })
+    }
+
     this.#emit({ kind: 'throttled' })
   }
 
@@ -587,14 +669,19 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
    */
   #flush(nowMs: number, extraMessages = 0): void {
     const { socket } = this.#socket
-    if (socket === undefined) return
+    if (socket === undefined) {
+      return
+    }
+
     const isSending = (this.#sendAtMs ?? Number.POSITIVE_INFINITY) <= nowMs
+
     // A sweep request is not billed separately if it travels in the same WebSocket message as other
     // frames.
     if (isSending && this.roster.present < SWEEPERS && this.#socket.isPingNear(nowMs)) {
       this.#sendUrgently({ kind: 'sweep' })
       this.#socket.pinged(nowMs)
     }
+
     for (const message of this.outgoing.take(
       this.roster.present + 1,
       nowMs,
@@ -602,9 +689,15 @@ export class RoomClientMachine implements Machine<RoomClientInput, RoomClientEff
     )) {
       this.#window.messageSent()
       this.#emit({ kind: 'sendMessage', socket, message })
-      if (nowMs - this.#receivedAtMs > REPLY_MS) this.#socket.sent(nowMs)
+
+      if (nowMs - this.#receivedAtMs > REPLY_MS) {
+        this.#socket.sent(nowMs)
+      }
     }
-    if (this.#window.needsPing) this.#ping(socket)
+
+    if (this.#window.needsPing) {
+      this.#ping(socket)
+    }
   }
 
   #emit(effect: RoomClientEffect): void {

@@ -24,6 +24,7 @@ export class RecentSenders {
       if (nowMs - sentAtMs < WINDOW_MS) {
         return
       }
+
       this.#sentAtMs.delete(address)
     }
   }

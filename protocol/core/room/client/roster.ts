@@ -117,6 +117,7 @@ export class Roster {
     if (!equalBytes(known.peer, entry.peer)) {
       return []
     }
+
     if (equalBytes(known.credentials, entry.credentials)) {
       return this.#update(known, entry)
     }
@@ -124,9 +125,11 @@ export class Roster {
     // The endpoint has left and joined again, and its new rights have already arrived.
     const access = this.access.get(connectionId)
     const departure = this.#depart(known, 'left')
+
     if (access !== undefined) {
       this.access.set(connectionId, access)
     }
+
     return [departure, ...this.#add(connectionId, entry)]
   }
 
@@ -135,6 +138,7 @@ export class Roster {
     const listed = new Set(entries.map(({ session }) => toBase64url(session)))
     const gone = [...this.#byAddress.values()].filter((each) => !listed.has(each.connectionId))
     const departures = gone.map((member) => this.#depart(member, 'timeout'))
+
     return [...departures, ...entries.flatMap((entry) => this.#match(entry))]
   }
 
@@ -144,6 +148,7 @@ export class Roster {
       known?.attendance === 'present' &&
       known.connectedAtMs === entry.connectedAtMs &&
       known.joinPosition === entry.joinPosition
+
     return isUpToDate ? this.describe(entry.address, entry.metadata) : this.see(entry)
   }
 
@@ -162,6 +167,7 @@ export class Roster {
       access: this.access.get(connectionId),
       attendance: 'absent',
     }
+
     this.#byConnection.set(connectionId, member)
     return [...this.#place(member, entry), { kind: 'arrived', member }]
   }
@@ -182,9 +188,11 @@ export class Roster {
     member.connectedAtMs = entry.connectedAtMs
     member.attendance = entry.connectedAtMs === 0 ? 'absent' : 'present'
     this.#byAddress.set(member.address, member)
+
     if (member.attendance === 'present') {
       this.#present.add(member)
     }
+
     return displaced
   }
 
@@ -203,12 +211,16 @@ export class Roster {
     this.#present.delete(member)
     member.attendance = 'absent'
     member.connectedAtMs = 0
+
     return [{ kind: 'reachChanged', member }]
   }
 
   describe(address: number, metadata: Uint8Array): RosterChange[] {
     const member = this.#byAddress.get(address)
-    if (member === undefined || equalBytes(member.metadata, metadata)) return []
+    if (member === undefined || equalBytes(member.metadata, metadata)) {
+      return []
+    }
+
     member.metadata = metadata.slice()
     return [{ kind: 'described', member }]
   }
@@ -221,20 +233,26 @@ export class Roster {
     { connectionId }: Pick<KnownMember, 'connectionId'>,
     right: keyof typeof DENIED,
   ): void {
-    if (lacks({ access: this.access.get(connectionId) }, DENIED[right]))
+    if (lacks({ access: this.access.get(connectionId) }, DENIED[right])) {
       throw new WaypostError('not-allowed', `the user lacks the right '${right}'`)
+    }
   }
 
   setAccess({ session, denied, user }: AccessFrame): RosterChange[] {
     const connectionId = toBase64url(session)
     const member = this.of(connectionId)
     const isSame = member?.access?.user === user && member.access.denied === denied
+
     try {
       this.access.set(connectionId, { ...JSON.parse(user), denied, user })
     } catch {
       return [] // The edge sent invalid JSON.
     }
-    if (member === undefined) return []
+
+    if (member === undefined) {
+      return []
+    }
+
     member.access = this.access.get(connectionId)
     return isSame ? [] : [{ kind: 'described', member }]
   }
@@ -243,6 +261,7 @@ export class Roster {
     for (const member of this.#present) {
       member.attendance = 'unconfirmed'
     }
+
     this.#present.clear()
   }
 
@@ -250,6 +269,7 @@ export class Roster {
   logReplaced(nowMs: number): void {
     this.#byAddress.clear()
     this.#awaitedUntilMs = nowMs + RECONNECT_GRACE_MS
+
     for (const member of this.members()) {
       member.attendance = 'absent'
       member.joinPosition = 0
@@ -280,11 +300,14 @@ export class Roster {
     this.#byConnection.delete(member.connectionId)
     this.access.delete(member.connectionId)
     this.#vacate(member)
+
     return { kind: 'departed', member, departure }
   }
 
   #vacate(member: KnownMember): void {
     this.#present.delete(member)
-    if (this.#byAddress.get(member.address) === member) this.#byAddress.delete(member.address)
+    if (this.#byAddress.get(member.address) === member) {
+      this.#byAddress.delete(member.address)
+    }
   }
 }

@@ -89,6 +89,7 @@ export class SendQueue {
     } else {
       return
     }
+
     this.#bytes += frame.length
   }
 
@@ -96,6 +97,7 @@ export class SendQueue {
     if (this.#unreliable.length === UNRELIABLE_FRAMES_MAX) {
       this.#bytes -= this.#unreliable.shift()?.length ?? 0
     }
+
     this.#unreliable.push(frame)
     this.#bytes += frame.length
   }
@@ -133,11 +135,13 @@ export class SendQueue {
         this.#notBeforeMs = nowMs + Math.max(1, waitMs)
         break
       }
+
       this.#tokensPaidUntilMs = tokens.paidUntilMs
       this.#bytesPaidUntilMs = room.paidUntilMs
       this.#remove(part)
       messages.push(...messagesOf(part.frames))
     }
+
     return messages
   }
 
@@ -163,6 +167,7 @@ export class SendQueue {
       chargedBytes: 1,
       price: TOKEN_COST.message,
     }
+
     const queues = this.#isRelayedOverdue
       ? [this.#urgent, this.#relayed, this.#metadata, this.#unreliable]
       : [this.#urgent, this.#metadata, this.#relayed, this.#unreliable]
@@ -175,6 +180,7 @@ export class SendQueue {
         }
       }
     }
+
     return part
   }
 
@@ -191,21 +197,27 @@ export class SendQueue {
     const chargedBytes = part.chargedBytes + 2 + frame.length + extraBytesOf(frame)
     const extra = extraTokensOf(frame, () => members)
     const price = part.price + (alone ? 0 : TOKEN_COST.batchedFrame) + extra
+
     if (!alone) {
       if (
         part.frames.length === BATCH_FRAMES_MAX ||
         bytes > MESSAGE_BYTES_MAX ||
         price > PART_PRICE_MAX
-      )
+      ) {
         return false
-      if (affordableAtMs !== undefined && !this.#affordable(price, chargedBytes, affordableAtMs))
+      }
+
+      if (affordableAtMs !== undefined && !this.#affordable(price, chargedBytes, affordableAtMs)) {
         return false
+      }
     }
+
     part.frames.push(frame)
     part.from.push(from)
     part.bytes = bytes
     part.chargedBytes = chargedBytes
     part.price = price
+
     return true
   }
 
@@ -220,8 +232,12 @@ export class SendQueue {
     for (const queue of part.from) {
       const gone = queue.shift() as Uint8Array
       this.#bytes -= gone.length
-      if (queue === this.#relayed) this.#relayedCost -= costOf(gone)
+
+      if (queue === this.#relayed) {
+        this.#relayedCost -= costOf(gone)
+      }
     }
+
     this.#isRelayedOverdue =
       part.from.includes(this.#metadata) && !part.from.includes(this.#relayed)
   }

@@ -160,11 +160,13 @@ class Stream<Message> {
     this.waitingBytes -= this.head?.cost ?? 0
     this.slots.delete(this.#lowest)
     this.#lowest++
+
     if (this.slots.has(this.#lowest)) {
       return
     }
 
     this.#lowest = NEVER
+
     for (const number of this.slots.keys()) {
       this.#lowest = Math.min(this.#lowest, number)
     }
@@ -201,6 +203,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     for (const [stream, sinceMs] of this.#stuck) {
       next = Math.min(next, sinceMs + this.#patienceMs(stream, sinceMs))
     }
+
     return next === NEVER ? undefined : next
   }
 
@@ -208,6 +211,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     this.#effects = []
     this.#nowMs = nowMs
     this.#receive(input)
+
     return this.#effects
   }
 
@@ -268,6 +272,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       if (isBlocked) {
         stream.start = 'anywhere'
       }
+
       while (this.#stuck.has(stream)) {
         this.#stopWaiting(stream)
       }
@@ -281,6 +286,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     for (const id of [...this.#senders.keys()]) {
       this.#remove(id, false)
     }
+
     for (const stream of [...this.#former.values()].flatMap(({ streams }) => streams)) {
       stream.start = 'unknown'
     }
@@ -371,9 +377,11 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     }
 
     this.#reportLoss(stream)
+
     while ((stream.head?.number ?? NEVER) < number) {
       this.#stopWaiting(stream)
     }
+
     stream.next = Math.max(stream.next, number + 1)
     this.#drain(stream)
   }
@@ -395,8 +403,10 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
       if (head.number >= stream.next && (head.previous >= stream.next || isCopyComing)) {
         break
       }
+
       this.#takeHead(stream, head)
     }
+
     this.#deliverAddressed(stream)
 
     if (stream.head === undefined && stream.addressed.length === 0) {
@@ -409,6 +419,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
   #takeHead(stream: Stream<Message>, { number, source, message, cost }: Slot<Message>): void {
     stream.removeHead()
     this.#waitingBytes -= cost
+
     if (number < stream.next) {
       return this.#emit('repeat', message)
     }
@@ -416,6 +427,7 @@ export class RoomInbox<Message> implements Machine<InboxInput<Message>, InboxEff
     stream.next = number
     this.#deliverAddressed(stream)
     stream.next++
+
     if (stream.start === 'unknown') {
       stream.start = 'known'
     }

@@ -81,6 +81,7 @@ export function readPosition(value: unknown): Position | undefined {
   if (isCount(alias)) {
     return { kind: 'addressed', stream, isFirst, after: number, alias }
   }
+
   return alias === undefined && number > 0
     ? { kind: 'roomWide', stream, isFirst, number }
     : undefined

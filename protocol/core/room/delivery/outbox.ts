@@ -266,6 +266,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         const data = message.isBulky ? NO_BYTES : message.data
         copies.set(number, { ...message, token: HANDED_OVER, data, append: undefined, unanswered })
       }
+
       return { count, lastLogged, dueThrough: count, kept: copies }
     })
 
@@ -285,6 +286,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     for (const atMs of this.#deadlines.values()) {
       next = Math.min(next, atMs)
     }
+
     return next === NEVER ? undefined : next
   }
 
@@ -298,6 +300,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
         this.#logDue(stream)
       }
     }
+
     return this.#effects
   }
 
@@ -305,38 +308,53 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     switch (input.kind) {
       case 'sendAll':
         return this.#sendAll(input)
+
       case 'sendTo':
         return this.#sendTo(input.member, input)
+
       case 'cancel':
         this.#unsent = this.#unsent.filter(({ token }) => token !== input.token)
         return this.#forgetSend(input.token)
+
       case 'added':
         return this.#add(input.member, input.stay)
+
       case 'removed':
         if (input.hasTimedOut && !this.#isOnline) {
           this.#timedOut.add(input.member)
           return
         }
+
         return this.#remove(input.member)
+
       case 'blockedChanged':
         this.#hasBlocked = input.hasBlocked
         return this.#audienceChanged()
+
       case 'online':
         return this.#setOnline(input.isOnline)
+
       case 'linkSettled':
         return this.#linkSettled(input.message, input.outcome)
+
       case 'sealed':
         return this.#sealed(input.append, input.frame)
+
       case 'appended':
         return this.#appended(input.append)
+
       case 'throttled':
         return this.#restartAppends(() => true)
+
       case 'closing':
         this.#reportLossesAtMs = this.#nowMs + CLOSING_PATIENCE_MS
+
         for (const stream of this.#streams) {
           stream.dueThrough = stream.count
         }
+
         return
+
       case 'wake':
         return this.#expire()
     }
@@ -346,9 +364,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #add(id: string, stay: string): void {
     this.#timedOut.delete(id)
+
     if (this.#members.get(id)?.stay === stay) {
       return
     }
+
     this.#remove(id)
 
     const firsts = this.#earlierFirsts.get(stay)
@@ -381,6 +401,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     this.#members.delete(id)
     this.#deadlines.delete(member)
+
     for (const message of this.#streams.flatMap(({ kept }) => [...kept.values()])) {
       if (message.unanswered.delete(member)) {
         this.#reviewCopies(message)
@@ -392,11 +413,13 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     for (const id of this.#timedOut) {
       this.#remove(id)
     }
+
     this.#timedOut.clear()
   }
 
   #setOnline(isOnline: boolean): void {
     this.#isOnline = isOnline
+
     if (!isOnline) {
       return
     }
@@ -460,10 +483,12 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
     this.#keep(message)
     this.#unsettled.set(token, message)
+
     if (!isCopied) {
       this.#unconfirmed++
       stream.dueThrough = message.number
     }
+
     this.#sendCopies(message, isCopied ? members : [...blockers.keys()])
   }
 
@@ -480,6 +505,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
   #sendCopies(message: Kept, members: readonly Member[]): void {
     const { stream, number, data } = message
+
     // The members share these bytes, because a message can be large.
     const encodings = new Map<boolean, Uint8Array>()
 
@@ -492,9 +518,11 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
 
       state.lastCopied = number
       message.unanswered.set(member, 'pending')
+
       if (message.isCopied && !this.#deadlines.has(member)) {
         this.#deadlines.set(member, this.#nowMs + ACKNOWLEDGE_WITHIN_MS)
       }
+
       this.#sendByLink(member, message.token, position, bytes)
     }
   }
@@ -526,6 +554,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       isFirst: count < state.first,
       alias: member.alias,
     }
+
     this.#sendByLink(member, token, position, withPosition(position, data))
     state.lastAddressed = this.#serial
   }
@@ -561,6 +590,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     }
 
     member.pendingBytes -= sent.bytes
+
     if (outcome !== 'failed') {
       this.#answered(member, sent)
       member.knowsAlias ||= outcome === 'delivered' && !sent.isRoomWide
@@ -576,6 +606,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     } else {
       message.unanswered.delete(member)
     }
+
     this.#reviewCopies(message)
   }
 
@@ -613,6 +644,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       }
 
       this.#deadlines.delete(member)
+
       for (const [index, { pending, lastCopied }] of member.streams.entries()) {
         const stream = this.#stream(index)
         if (pending.size > 0) {
@@ -635,6 +667,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       if (message.append !== undefined) {
         continue
       }
+
       if (this.#isCoveredByNext(stream, message)) {
         this.#release(message)
       } else {
@@ -661,6 +694,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     const next = kept.get(message.number + 1)
     const isNextPlaceholder = next?.isBulky === true && next.number <= dueThrough
     const isNew = message.previous === undefined
+
     return message.isBulky && isNew && isNextPlaceholder && !hasFailedCopy(message)
   }
 
@@ -692,6 +726,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       withoutFormerMembers: message.isCopied,
       isIntroduction: !this.#isIntroduced,
     })
+
     this.#isIntroduced = true
   }
 
@@ -751,6 +786,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     } else if (![...message.unanswered.values()].includes('pending')) {
       this.#settle(message.token, 'unreachable')
     }
+
     this.#release(message)
   }
 
@@ -760,6 +796,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
       this.#endAppend(append.message)
       this.#isIntroduced = false
     }
+
     this.#effects.push({ kind: 'cancelSeals' })
   }
 
@@ -781,6 +818,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     if (this.#unsettled.has(token)) {
       this.#effects.push({ kind: 'settled', token, outcome })
     }
+
     this.#forgetSend(token)
   }
 
@@ -788,6 +826,7 @@ export class RoomOutbox implements Machine<OutboxInput, OutboxEffect> {
     if (this.#unsettled.get(token)?.isCopied === false) {
       this.#unconfirmed--
     }
+
     this.#unsettled.delete(token)
   }
 
@@ -804,6 +843,7 @@ function othersMayLack(message: Kept | undefined, member: string): boolean {
   if (message === undefined) {
     return false
   }
+
   return !message.isCopied || [...message.unanswered.keys()].some(({ id }) => id !== member)
 }
 

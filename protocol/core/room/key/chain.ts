@@ -52,6 +52,7 @@ export class KeyChain {
     this.listHash = listHash(founders)
     this.#founders = founders
     this.#firstStep = step
+
     for (const founder of founders) {
       this.#stepOfHolder.set(founder, 0)
     }
@@ -61,6 +62,7 @@ export class KeyChain {
       holdersHash = nextHoldersHash(holdersHash, member)
       this.#addHolder(member)
     }
+
     this.#addKey(roomKey(secret, holdersHash))
 
     for (const member of added.slice(step)) {
@@ -127,6 +129,7 @@ export class KeyChain {
     for (const { secret } of [...this.#keys, this.presence]) {
       secret.fill(0)
     }
+
     this.#stepOfKey.clear()
   }
 

@@ -179,6 +179,7 @@ export class Epochs {
   ownRecordLogged(at: LogPosition, nowMs: number): void {
     const draft = this.#draft
     this.#draft = undefined
+
     if (draft?.epoch.state !== 'spare') {
       return
     }
@@ -220,17 +221,20 @@ export class Epochs {
   /** Does what has become due. Returns a record if we must append one to the log. */
   advance(situation: Situation): EpochRecord | undefined {
     this.#wakeAtMs = NEVER
+
     if (this.#store.current?.outsiders.size === 0) {
       this.#wantsNoOutsiders = false
     }
 
     this.#watchFirstFetch(situation)
     this.#watchAnnouncement(situation)
+
     if (!this.#isOurTurn(situation)) {
       return undefined
     }
 
     const record = this.#startEpoch(situation)
+
     // Sets the time at which we give up on the record.
     this.#isOurTurn(situation)
     return record
@@ -241,6 +245,7 @@ export class Epochs {
     if (atMs > nowMs) {
       this.#wakeAtMs = Math.min(this.#wakeAtMs, atMs)
     }
+
     return atMs <= nowMs
   }
 
@@ -268,12 +273,14 @@ export class Epochs {
     }
 
     announcement.fetch ??= this.#fetchAnnounced(announcement, nowMs)
+
     const { fetch, announcer } = announcement
     if (fetch === undefined) {
       return
     }
 
     announcement.awaitedSinceMs = Math.min(announcement.awaitedSinceMs, fetch.startedAtMs)
+
     const overdueAtMs = announcement.awaitedSinceMs + EPOCH_PATIENCES * patienceMs
     if (!announcement.isOverdue && this.#hasCome(overdueAtMs, nowMs)) {
       announcement.isOverdue = true
@@ -294,6 +301,7 @@ export class Epochs {
       if (!allowance.ok) {
         return undefined
       }
+
       this.#unexpectedPaidUntilMs = allowance.paidUntilMs
     }
 
@@ -306,6 +314,7 @@ export class Epochs {
       madeAt: record.seen,
       expectedFounders: isBeforeOurJoin ? undefined : members.foundersAt(record.seen),
     }
+
     return new Fetch(options, nowMs)
   }
 
@@ -351,6 +360,7 @@ export class Epochs {
 
     const chain = KeyChain.found(tag, randomSecret(), members.foundersAt(seen))
     const epoch = this.#store.add(chain, nowMs)
+
     if (isAlone) {
       this.#announcement = undefined
       this.#adopt(epoch, nowMs)
@@ -402,5 +412,6 @@ function takeRecord(member: Member, nowMs: number): boolean {
   if (allowance.ok) {
     member.recordsPaidUntilMs = allowance.paidUntilMs
   }
+
   return allowance.ok
 }

@@ -79,6 +79,7 @@ export class Fetch {
       this.#rounds += 1
       this.#lastRoundAtMs = nowMs
     }
+
     this.#needsReplacement = false
 
     return this.#asked.size < REQUESTS_MAX ? this.#choose(ownSlot, reachable, random) : undefined
@@ -113,6 +114,7 @@ export class Fetch {
       this.#asked.add(chosen.hash)
       this.#unanswered.add(chosen.hash)
     }
+
     return chosen?.hash
   }
 }

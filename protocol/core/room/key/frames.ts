@@ -71,6 +71,7 @@ export function pad(plaintext: Uint8Array): Uint8Array {
   const padded = new Uint8Array(paddedSize(plaintext.length))
   new DataView(padded.buffer).setUint16(0, plaintext.length)
   padded.set(plaintext, LENGTH_BYTES)
+
   return padded
 }
 

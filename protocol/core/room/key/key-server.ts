@@ -50,6 +50,7 @@ export class KeyServer {
         if (effect !== undefined) {
           effects.push(effect)
         }
+
         if (effect !== undefined || isExpired) {
           requests.splice(requests.indexOf(waiting), 1)
         }

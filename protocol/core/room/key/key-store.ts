@@ -81,6 +81,7 @@ export class KeyStore {
   add(chain: KeyChain, nowMs: number): Epoch {
     const unseenExcludedAtMs = Math.min(this.#unseenExcludedAtMs, nowMs + FORMER_HOLDER_MS)
     const outsiders = new Map<string, number>()
+
     for (const holder of chain.holders()) {
       if (this.#members.present(holder) === undefined) {
         outsiders.set(holder, this.#members.known(holder)?.excludedAtMs ?? unseenExcludedAtMs)
@@ -97,6 +98,7 @@ export class KeyStore {
       sinceMs: nowMs,
       firstUsedAtMs: earliest(copies.map(({ firstUsedAtMs }) => firstUsedAtMs)),
     }
+
     this.#epochs.push(epoch)
     this.addPresenceKey(chain.presence.secret.slice(), nowMs)
 
@@ -118,6 +120,7 @@ export class KeyStore {
     }
 
     this.#current = epoch
+
     if (epoch !== undefined) {
       epoch.state = 'current'
       epoch.sinceMs = nowMs
@@ -201,11 +204,13 @@ export class KeyStore {
   /** Erases the epochs and presence keys that are no longer needed. */
   sweep(nowMs: number): void {
     this.#sweepAtMs = NEVER
+
     const isExpired = (sinceMs: number) => {
       const expiresAtMs = sinceMs + RETIRED_KEY_MS
       if (expiresAtMs > nowMs) {
         this.#sweepAtMs = Math.min(this.#sweepAtMs, expiresAtMs)
       }
+
       return expiresAtMs <= nowMs
     }
 
@@ -219,6 +224,7 @@ export class KeyStore {
     for (const { chain } of this.#epochs) {
       needed.add(chain.presence.id)
     }
+
     for (const [id, { key, lastNeededAtMs }] of this.#presenceKeys) {
       if (!needed.has(id) && isExpired(lastNeededAtMs)) {
         key.secret.fill(0)
@@ -240,6 +246,7 @@ export class KeyStore {
     for (const epoch of this.#epochs) {
       this.#erase(epoch)
     }
+
     for (const { key } of this.#presenceKeys.values()) {
       key.secret.fill(0)
     }

@@ -191,10 +191,12 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
 
     this.#effects = []
+
     if (input.kind === 'close') {
       this.#isClosed = true
       this.#wakeAtMs = NEVER
       this.#store.eraseAll()
+
       return []
     }
 
@@ -207,37 +209,50 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     switch (input.kind) {
       case 'member':
         return this.#memberChanged(input.member, nowMs)
+
       case 'left':
         return this.#left(input, nowMs)
+
       case 'outsiderRevoked':
         return this.#store.excludeOutsiders(nowMs)
+
       case 'entered':
         return this.#entered(input, nowMs)
+
       case 'interrupted':
         this.#isConnected = false
         this.#interruptedAtMs = Math.min(this.#interruptedAtMs, input.atMs)
         return
+
       case 'record':
         return this.#recordLogged(input, nowMs)
+
       case 'ownRecord':
         this.#see(input.at)
         return this.#epochs.ownRecordLogged(input.at, nowMs)
+
       case 'open':
         return this.#open(input, nowMs)
+
       case 'seal':
         this.#senders.push(input)
         return
+
       case 'cancelSeal':
         this.#senders = this.#senders.filter(({ token }) => token !== input.token)
         return
+
       case 'request': {
         const expiresAtMs = nowMs + FETCH_PATIENCES * this.#patienceMs
         return this.#server.add(input.endpoint, input.message, expiresAtMs)
       }
+
       case 'answer':
         return this.#answered(input.from, input.message, nowMs)
+
       case 'requestSettled':
         return this.#requestSettled(input)
+
       case 'measured': {
         // One quick operation does not prove that an overload is over.
         const patienceMs = Math.max(OPERATIONS_PER_FETCH * input.operationMs, this.#patienceMs / 2)
@@ -245,6 +260,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
         this.#isMeasuring = false
         return
       }
+
       case 'wake':
         return
     }
@@ -264,10 +280,12 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       if (isNew) {
         this.#unadmitted.set(member.hash, member)
       }
+
       return
     }
 
     this.#see(member.joinedAt)
+
     if (isNew) {
       this.#store.admit(member.hash)
       // A join yields no presence key, and a newcomer may be holding everyone's presence.
@@ -310,6 +328,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     if (this.#seen.log !== self.joinedAt.log) {
       this.#seen = self.joinedAt
     }
+
     for (const { entry } of this.#members.all()) {
       this.#see(entry.joinedAt)
     }
@@ -317,6 +336,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     for (const member of inLogOrder([...this.#unadmitted.values()])) {
       this.#store.admit(member)
     }
+
     this.#unadmitted.clear()
 
     // We may have missed a ban or an epoch, so we ask for the current key like a newcomer.
@@ -359,6 +379,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
     // An unreliable frame is given up at once, but its key is fetched for the sake of later ones.
     this.#frames.add(frame, nowMs)
+
     if (frame.frameKind === 'unreliable') {
       this.#effects.push({ kind: 'openWith', token: frame.token, key: 'key-unavailable' })
     }
@@ -412,6 +433,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       if (member !== undefined) {
         member.unavailableKeyId = keyId
       }
+
       this.#effects.push({ kind: 'openWith', token, key: 'key-unavailable' })
     }
   }
@@ -455,6 +477,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     if (!isAccepted) {
       this.#effects.push({ kind: 'drop', reason: 'not-a-key' })
     }
+
     this.#settleFrames(nowMs)
 
     const source = this.#members.known(fetch.options.source ?? '')
@@ -473,6 +496,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     if (isWanted) {
       this.#store.addPresenceKey(secret, nowMs)
     }
+
     return isWanted
   }
 
@@ -488,6 +512,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     if (!chain?.isHeldBy(from, grant.step) || !chain.isHeldBy(this.#options.self)) {
       return false
     }
+
     if (chain.key(wanted) === undefined && !this.#epochs.isAnswer(chain, fetch)) {
       return false
     }
@@ -495,6 +520,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     for (const member of this.#members.holdersSince(madeAt)) {
       chain.admit(member)
     }
+
     for (const secret of wanted === CURRENT ? grant.olderPresence : []) {
       this.#store.addPresenceKey(secret, nowMs)
     }
@@ -566,6 +592,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     }
 
     this.#giveUp(this.#frames.takeExpired(patienceMs, nowMs))
+
     // A key that is already on its way will probably open the waiting frames too.
     if (!this.#epochs.isExpectingKey) {
       this.#frames.startFetches(patienceMs, nowMs)
@@ -576,6 +603,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
       if (fetch.isDue(patienceMs, nowMs)) {
         this.#ask(fetch, self, nowMs)
       }
+
       wakeAtMs = Math.min(wakeAtMs, Math.max(fetch.nextRoundAtMs(patienceMs), nowMs))
     }
 
@@ -603,6 +631,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
 
   #use(epoch: Epoch, frameKind: FrameKind, nowMs: number): FrameKey {
     this.#epochs.used(epoch, this.#patienceMs, nowMs)
+
     if (frameKind !== 'presence') {
       return epoch.chain.newest
     }
@@ -610,6 +639,7 @@ export class RoomKeyMachine implements Machine<RoomKeyInput, RoomKeyEffect> {
     const { self, random } = this.#options
     this.#store.presenceSealed(self, epoch.chain.presence.id, nowMs)
     this.#resealAtEpoch = this.#epochs.count + PRESENCE_EPOCHS * (1 + random())
+
     return epoch.chain.presence
   }
 

@@ -84,6 +84,7 @@ export class Members {
     member.excludedAtMs = isRevoked ? leftAtMs : leftAtMs + FORMER_HOLDER_MS
     this.#present.delete(hash)
     this.#former.set(hash, member)
+
     return member.excludedAtMs
   }
 
@@ -141,6 +142,7 @@ export function ancestorOf(
     if (parent !== undefined) {
       return parent
     }
+
     child = parentSlot
   }
 

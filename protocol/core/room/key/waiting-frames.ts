@@ -68,6 +68,7 @@ export class WaitingFrames {
       }
 
       missing.frames = remaining
+
       if (remaining.length === 0) {
         this.#missing.delete(keyId)
       }
@@ -127,6 +128,7 @@ export class WaitingFrames {
       const retryAtMs = missing.fetch === undefined ? nowMs + patienceMs : NEVER
       wakeAtMs = Math.min(wakeAtMs, retryAtMs, expiryOf(missing, patienceMs))
     }
+
     return wakeAtMs
   }
 

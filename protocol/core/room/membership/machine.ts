@@ -232,9 +232,11 @@ export class MembershipMachine<Held>
     for (const atMs of this.#deadlines.values()) {
       next = Math.min(next, atMs)
     }
+
     for (const held of this.#held.values()) {
       next = Math.min(next, this.#holdEndsAtMs(held))
     }
+
     return next === NEVER ? undefined : next
   }
 
@@ -243,6 +245,7 @@ export class MembershipMachine<Held>
     this.#nowMs = nowMs
     this.#receive(input)
     this.#checkReady()
+
     return this.#effects
   }
 
@@ -309,6 +312,7 @@ export class MembershipMachine<Held>
     if (!this.#hasEntered) {
       this.#readyAtMs = this.#nowMs + JOIN_PATIENCE_MS
     }
+
     this.#hasEntered = true
     this.#enteredAtMs = this.#nowMs
 
@@ -341,6 +345,7 @@ export class MembershipMachine<Held>
     if (earlier !== undefined && earlier.departure === undefined) {
       return
     }
+
     if (earlier !== undefined) {
       this.#deadlines.delete(earlier)
     }
@@ -357,9 +362,11 @@ export class MembershipMachine<Held>
       presence: {},
       ourPresence: 'unsent',
     }
+
     this.#members.set(id, member)
     this.#count++
     this.#newMembers.add(member)
+
     if (!hasPresence || (this.#hiddenMsByUser.get(userId) ?? 0) >= HIDDEN_MAX_MS) {
       return this.#announce(member)
     }
@@ -367,6 +374,7 @@ export class MembershipMachine<Held>
     if (!this.#hasEntered) {
       this.#awaited.add(member)
     }
+
     this.#deadlines.set(member, this.#nowMs + PRESENCE_WAIT_MS)
     this.#endHold(id) // The member's presence may be among the held messages.
   }
@@ -450,9 +458,11 @@ export class MembershipMachine<Held>
     this.#deadlines.delete(member)
 
     this.#effects.push({ kind: 'silenced', member: id })
+
     if (emitsLeave) {
       this.#effects.push({ kind: 'leave', member: id })
     }
+
     this.#effects.push({ kind: 'forgotten', member: id })
   }
 
@@ -485,6 +495,7 @@ export class MembershipMachine<Held>
       this.#effects.push({ kind: 'release', message })
       return
     }
+
     if (this.#heldBytes + bytes > HELD_BYTES_MAX) {
       this.#effects.push({ kind: 'refuse', message, reason: 'overloaded' })
       return
@@ -545,6 +556,7 @@ export class MembershipMachine<Held>
 
     member.nextVersion = version + 1
     member.presence = presence
+
     if (member.state === 'arriving') {
       this.#announce(member)
     } else {
@@ -567,6 +579,7 @@ export class MembershipMachine<Held>
     const intervalMs = isUrgent
       ? sharedIntervalMs(this.#count, this.#otherSenders)
       : SMALL_ROOM_PUBLISH_MS
+
     return Math.max(0, this.#publishedAtMs + intervalMs)
   }
 
@@ -577,6 +590,7 @@ export class MembershipMachine<Held>
     }
 
     this.#linkPacer.changed()
+
     if (this.#roster === 'current') {
       this.#roster = 'behind'
     }
@@ -598,6 +612,7 @@ export class MembershipMachine<Held>
         this.#presenceDue.add(member)
       }
     }
+
     this.#newMembers.clear()
 
     const change = this.#linkPacer.take(this.#nowMs)
@@ -623,6 +638,7 @@ export class MembershipMachine<Held>
       if (isDatagram && member.isReachable) {
         this.#effects.push({ kind: 'sendPresence', member: member.id, as: 'datagram' })
       }
+
       if (as === 'message') {
         this.#presenceDue.add(member)
       }

@@ -53,6 +53,7 @@ export class LinkPacer {
     if (this.#state === 'changed') {
       return Math.max(0, this.#sentAtMs + INTERVAL_MIN_MS)
     }
+
     return this.#state === 'unconfirmed' ? this.#reliableAtMs + RELIABLE_INTERVAL_MS : NEVER
   }
 
@@ -63,6 +64,7 @@ export class LinkPacer {
     }
 
     this.#sentAtMs = nowMs
+
     if (nowMs < this.#reliableAtMs + RELIABLE_INTERVAL_MS) {
       this.#state = 'unconfirmed'
       return 'datagram'

@@ -126,6 +126,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
       const endsAtMs = nowMs + CONFIRMATION_WAIT_MS
       this.#state = { kind: 'deciding', joinPosition, endsAtMs, askAtMs: nowMs }
     }
+
     return this.#decide(nowMs)
   }
 
@@ -190,6 +191,7 @@ export class PasswordMachine implements Machine<PasswordInput, PasswordEffect> {
       QUESTIONS_PER_ROUND,
     )
     this.#questionsAsked += asked.length
+
     return asked.map(({ member }) => ({ kind: 'signal', to: member, signal: 'question' }))
   }
 

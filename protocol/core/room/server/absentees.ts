@@ -62,11 +62,13 @@ export class Absentees {
     const peer = absentee.slice(0, PEER_ID_BYTES)
     const session = absentee.slice(PEER_ID_BYTES)
     const kept = this.ofPeer(peer).filter((each) => !equalBytes(each.session, session))
+
     if (frame[0] === FRAME.left) {
       // A member that joins in the meantime counts its own 30 seconds.
       const untilMs = atMs + 2 * FORMER_HOLDER_MS
       kept.push({ peer, session, access, untilMs, replayFrom: NEVER })
     }
+
     this.#byPeer.set(toBase64url(peer), kept)
   }
 
@@ -81,6 +83,7 @@ export class Absentees {
       if (known.replayFrom !== NEVER) {
         known.replayFrom = Math.min(known.replayFrom, witness.joinPosition)
       }
+
       return false
     }
 
@@ -96,6 +99,7 @@ export class Absentees {
       replayFrom: witness.joinPosition,
       audience: witness.audience,
     }
+
     this.#byPeer.set(toBase64url(endpoint.peer), [...this.ofPeer(endpoint.peer), awaited])
     return true
   }
@@ -118,6 +122,7 @@ export class Absentees {
     this.#awaitedCount++
     this.#namedCounts.set(witnessKey, total + 1)
     this.#namedCounts.set(pairKey, ofPeer + 1)
+
     return true
   }
 

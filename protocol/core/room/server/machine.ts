@@ -107,6 +107,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     for (const member of this.#state?.commit() ?? []) {
       this.#emit({ kind: 'save', member })
     }
+
     return this.#effects
   }
 
@@ -114,13 +115,16 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     switch (input.kind) {
       case 'join':
         return this.#join(input.join, input.access ?? NO_BYTES, input.source)
+
       case 'message':
         return this.#receiveMessage(input.from, input.bytes, nowMs)
+
       case 'text':
         if (this.#charge(input.from, TOKEN_COST.message, input.length, 0, nowMs)) {
           this.#refuseFrame(input.from, 'malformed', 0)
         }
         return
+
       case 'disconnect': {
         if (input.code === CLOSE_REVOKED) {
           // On an open edge there is no access to lose, so the claim would only force a new key.
@@ -131,14 +135,19 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         const hasLeft = this.#isLeave(input.member, input.code)
         return this.#disconnect(input.member, hasLeft ? 'closed' : 'lost')
       }
+
       case 'slowReader':
         return this.#disconnect(input.member, 'expelled', { code: 'slow-reader' })
+
       case 'ban':
         return this.#membership().revoke(input.peer)
+
       case 'banWhere':
         return this.#banWhere(input.isBanned)
+
       case 'refused':
         return this.#refused(input.endpoint)
+
       case 'close': {
         const { member, code, retryAfterMs } = input
         if (code === 'edge-changed') {
@@ -231,6 +240,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
         this.#emit({ kind: 'remove', member, reason: 'lost', code: 'edge-changed' })
       }
     }
+
     this.#state = undefined
   }
 
@@ -238,11 +248,13 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     this.#state ??= RoomState.restore(
       [...this.#members.all()].filter((member) => !this.#removed.has(member)),
     )
+
     if (this.#state === undefined || this.#state.position >= LOG_POSITION_MAX) {
       this.#restart()
       // The time distinguishes this log from earlier ones. 0 stands for no log.
       this.#state = RoomState.empty(Math.floor(this.#nowMs) + 1)
     }
+
     return this.#state
   }
 
@@ -264,21 +276,32 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
   #receiveMessage(from: Member, bytes: Uint8Array, nowMs: number): void {
     const type = bytes[0] ?? 0
     if (bytes.length > MESSAGE_BYTES_MAX) {
-      if (this.#charge(from, TOKEN_COST.message, bytes.length, type, nowMs))
+      if (this.#charge(from, TOKEN_COST.message, bytes.length, type, nowMs)) {
         this.#refuseFrame(from, 'too-large', type)
+      }
+
       return
     }
+
     // Fast path: most messages are a single relayed frame.
     if (type === FRAME.relay || type === FRAME.signal) {
-      if (this.#charge(from, TOKEN_COST.message, bytes.length, type, nowMs))
+      if (this.#charge(from, TOKEN_COST.message, bytes.length, type, nowMs)) {
         this.#relay(from, bytes)
+      }
+
       return
     }
+
     const frames = tryFramesOf(bytes)
     const cost = frames === undefined ? TOKEN_COST.message : this.#costOf(frames)
     const appendCost = (frames ?? []).reduce((sum, frame) => sum + extraBytesOf(frame), 0)
-    if (!this.#charge(from, cost, bytes.length + appendCost, type, nowMs)) return
-    if (frames === undefined) return this.#refuseFrame(from, 'malformed', type)
+    if (!this.#charge(from, cost, bytes.length + appendCost, type, nowMs)) {
+      return
+    }
+
+    if (frames === undefined) {
+      return this.#refuseFrame(from, 'malformed', type)
+    }
 
     if (appendCost > 0) {
       const allowance = this.#appendedBytes.take(from.peer, appendCost, nowMs)
@@ -287,7 +310,9 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       }
     }
 
-    for (const frame of frames) this.#receiveFrame(from, frame, nowMs)
+    for (const frame of frames) {
+      this.#receiveFrame(from, frame, nowMs)
+    }
   }
 
   #receiveFrame(from: Member, bytes: Uint8Array, nowMs: number): void {
@@ -301,29 +326,39 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       case SERVICE_FEATURE:
         return this.#emit({ kind: 'featureMessage', from, message: bytes })
     }
+
     const frame = tryDecode(bytes)
     switch (frame?.kind) {
       case undefined:
         return this.#refuseFrame(from, 'malformed', type)
+
       case 'drained':
         return this.#emit({ kind: 'reduceUnread', member: from, bytes: frame.bytes })
+
       case 'metadata':
-        if (frame.metadata.length > METADATA_BYTES_MAX)
+        if (frame.metadata.length > METADATA_BYTES_MAX) {
           return this.#refuseFrame(from, 'too-large', type)
+        }
+
         setMetadata(from, frame.metadata, this.#originBytes)
         this.#emit({ kind: 'save', member: from })
         return this.#announceMetadata(from)
+
       case 'append':
         return this.#append(from, frame, nowMs)
+
       case 'awaiting':
         return this.#membership().expect(frame.members, from)
+
       case 'passWanted':
         return this.#emit({ kind: 'renewPass', member: from })
+
       case 'sweep': {
         const reply = encode({ kind: 'swept', nowMs: Math.floor(nowMs) })
         this.#emit({ kind: 'send', to: from, frame: reply })
         return this.#membership().sweep(from)
       }
+
       default:
         return this.#refuseFrame(from, 'unexpected', type)
     }
@@ -331,12 +366,20 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
 
   /** Forwards a frame to one member. Hot path: replaces the address in place and copies nothing. */
   #relay(from: Member, bytes: Uint8Array): void {
-    if (bytes.length < PAYLOAD_AT) return this.#refuseFrame(from, 'malformed', bytes[0] as number)
+    if (bytes.length < PAYLOAD_AT) {
+      return this.#refuseFrame(from, 'malformed', bytes[0] as number)
+    }
+
     const address = readAddress(bytes)
     const to = this.#members.at(address)
-    if (to === undefined || this.#removed.has(to)) return this.#undeliverable(from, address, 'gone')
-    if (this.#members.unreadBytes(to) + bytes.length > UNREAD_BYTES_MAX)
+    if (to === undefined || this.#removed.has(to)) {
+      return this.#undeliverable(from, address, 'gone')
+    }
+
+    if (this.#members.unreadBytes(to) + bytes.length > UNREAD_BYTES_MAX) {
       return this.#undeliverable(from, address, 'slow')
+    }
+
     writeAddress(bytes, from.address)
     this.#emit({ kind: 'send', to, frame: bytes })
   }
@@ -345,6 +388,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     if (payload.length > APPEND_BYTES_MAX) {
       return this.#refuseFrame(from, 'too-large', FRAME.append)
     }
+
     if (!this.#mayAppend(from, payload)) {
       return this.#refuseFrame(from, 'not-allowed', FRAME.append)
     }
@@ -362,6 +406,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
       nowMs,
       from,
     )
+
     this.#sendToAudience(from, frame, false)
 
     // Members with another password get only the position, so that they see no gap.
@@ -379,6 +424,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     if (this.#members.maySend(from)) {
       return true
     }
+
     return isEpochRecord(payload) && this.#readerRecords.take(from.peer, 1, this.#nowMs).ok
   }
 
@@ -386,6 +432,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     if (bytes.length < PAYLOAD_AT) {
       return this.#refuseFrame(from, 'malformed', FRAME.broadcast)
     }
+
     if (!this.#members.maySend(from)) {
       return this.#refuseFrame(from, 'not-allowed', FRAME.broadcast)
     }
@@ -420,6 +467,7 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     for (const frame of frames) {
       cost += extraTokensOf(frame, () => this.#members.count)
     }
+
     return cost
   }
 
@@ -428,17 +476,21 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
     const tokens = take(from.tokensPaidUntilMs, this.#config.tokens, cost, nowMs)
     const bytes = take(from.bytesPaidUntilMs, this.#config.bytes, length, nowMs)
     this.#emit({ kind: 'save', member: from })
+
     if (tokens.ok && bytes.ok) {
       from.activeAtMs = nowMs
       from.tokensPaidUntilMs = tokens.paidUntilMs
       from.bytesPaidUntilMs = bytes.paidUntilMs
+
       return true
     }
+
     const retryAfterMs = Math.max(
       tokens.ok ? 0 : tokens.retryAfterMs,
       bytes.ok ? 0 : bytes.retryAfterMs,
     )
     this.#rateLimit(from, type, retryAfterMs, nowMs)
+
     return false
   }
 
@@ -448,10 +500,18 @@ export class RoomMachine implements Machine<RoomInput, RoomEffect> {
    */
   #rateLimit(from: Member, refusedType: number, retryAfterMs: number, nowMs: number): void {
     this.#emit({ kind: 'drop', reason: 'rate-limited' })
+
     const refusals = take(from.refusalsPaidUntilMs, REFUSALS, 1, nowMs)
-    if (!refusals.ok) return this.#disconnect(from, 'expelled', { code: 'flooding' })
+    if (!refusals.ok) {
+      return this.#disconnect(from, 'expelled', { code: 'flooding' })
+    }
+
     from.refusalsPaidUntilMs = refusals.paidUntilMs
-    if (nowMs < from.refusedUntilMs) return
+
+    if (nowMs < from.refusedUntilMs) {
+      return
+    }
+
     from.refusedUntilMs = nowMs + retryAfterMs
     const frame = encode({ kind: 'refusal', code: 'rate-limited', refusedType, retryAfterMs })
     this.#emit({ kind: 'send', to: from, frame })

@@ -129,6 +129,7 @@ export function packMember(member: Member, last?: Uint8Array): Uint8Array {
   record.set(credentials, FIXED_BYTES)
   record.set(metadata, metadataAt)
   record.set(share, shareAt)
+
   return record
 }
 

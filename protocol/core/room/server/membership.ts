@@ -78,6 +78,7 @@ export class Membership {
       if (equalBytes(connected.credentials, credentials)) {
         return this.#replaceSocket(connected, join)
       }
+
       this.disconnect(connected, 'closed', { code: 'superseded' })
     }
 
@@ -86,6 +87,7 @@ export class Membership {
       if (equalBytes(reconnecting.member.credentials, credentials)) {
         return this.#readmit(reconnecting, join)
       }
+
       this.#stopWaitingFor(reconnecting, 'closed')
     }
 
@@ -124,6 +126,7 @@ export class Membership {
   #admit(join: JoinFrame, credentials: Uint8Array, access: Uint8Array): void {
     const { nowMs, emit } = this.#context
     const hello = this.#size() < SMALL_ROOM_PEERS_MAX ? join.hello : NO_BYTES
+
     // Copy the fields, because views would keep the whole join in memory, including its hello.
     const entry: RosterMember = {
       address: addressOf(this.#freeSlot(), join.session),
@@ -134,6 +137,7 @@ export class Membership {
       credentials: credentials.slice(),
       metadata: join.metadata.slice(),
     }
+
     const member = newMember(entry, nowMs, join.stay?.audience)
     this.#state.connected(member)
 
@@ -257,11 +261,13 @@ export class Membership {
     if (this.#context.originBytes > 0) {
       yield ownEntry(member)
     }
+
     for (const other of this.#connected()) {
       if (other !== member) {
         yield other
       }
     }
+
     for (const record of this.#state.reconnecting()) {
       yield record.member
     }
@@ -277,6 +283,7 @@ export class Membership {
     while (this.#context.members.slotTaken(slot) || this.#state.isSlotReserved(slot)) {
       slot++
     }
+
     return slot
   }
 
@@ -295,6 +302,7 @@ export class Membership {
     if (reason === 'closed' || reason === 'revoked') {
       return this.#logLeave(member, reason, access)
     }
+
     if (untilMs <= nowMs) {
       return this.#logLeave(member, 'timeout', access)
     }
@@ -309,6 +317,7 @@ export class Membership {
       hasLostAccess: notice.code === 'lease-ended',
       access,
     })
+
     const graceMs = Math.ceil(untilMs - nowMs)
     this.#announce(undefined, encode({ kind: 'reconnecting', address, graceMs }))
   }
@@ -359,6 +368,7 @@ export class Membership {
     if (reason !== 'vanished') {
       return nowMs
     }
+
     return Math.min(nowMs, this.#heardAtMs(member) + keepAliveMsOf(config) + PONG_TIMEOUT_MS)
   }
 
@@ -410,12 +420,15 @@ function replayOf(entry: StoredEntry, member: Member): Uint8Array[] {
   if (sender === ROOM_ITSELF) {
     return frame[0] === FRAME.joined ? [entry.access, frame] : [frame]
   }
+
   if (sender === member.address && position > member.joinPosition) {
     return [encode({ kind: 'appended', position, token })]
   }
+
   if (entry.audience !== member.audience) {
     return [encode({ kind: 'logged', position, address: sender, payload: NO_BYTES })]
   }
+
   return [frame]
 }
 
@@ -427,6 +440,7 @@ function rosterFrames(members: Iterable<RosterMember>): Uint8Array[] {
   const frames: Uint8Array[] = []
   let part: RosterMember[] = []
   let bytes = 0
+
   for (const member of members) {
     const more = MEMBER_FIXED_BYTES + member.credentials.length + member.metadata.length
     if (bytes + more > ROSTER_FRAME_BYTES) {
@@ -434,6 +448,7 @@ function rosterFrames(members: Iterable<RosterMember>): Uint8Array[] {
       part = []
       bytes = 0
     }
+
     part.push(member)
     bytes += more
   }

@@ -23,6 +23,7 @@ export class PeerBuckets {
       this.#paidUntilMs.delete(key)
       this.#paidUntilMs.set(key, result.paidUntilMs)
     }
+
     return result
   }
 }

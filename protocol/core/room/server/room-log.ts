@@ -70,6 +70,7 @@ export class RoomLog {
       if (nowMs - entry.atMs <= LOG_RETENTION_MS) {
         return
       }
+
       this.#evictOldestOf(entry.owner)
     }
   }
@@ -85,6 +86,7 @@ export class RoomLog {
         heaviest = { owner, bytes }
       }
     }
+
     return heaviest.owner
   }
 
@@ -92,6 +94,7 @@ export class RoomLog {
     const usage = this.#byOwner.get(owner) as Usage
     const entry = usage.entries.shift() as StoredEntry
     usage.bytes -= sizeOf(entry)
+
     if (usage.entries.length === 0) {
       this.#byOwner.delete(owner)
     }

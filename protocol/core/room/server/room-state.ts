@@ -63,6 +63,7 @@ export class RoomState {
 
     const state = new RoomState(header)
     const entries: StoredEntry[] = []
+
     for (const record of members.flatMap((member) => state.#shares.restore(member))) {
       if (record.kind === 'entry') {
         entries.push(record)
@@ -70,6 +71,7 @@ export class RoomState {
         state.#reserve(record)
       }
     }
+
     for (const entry of entries.sort((one, other) => one.position - other.position)) {
       state.#log.add(entry)
       state.absentees.read(entry)
@@ -200,15 +202,19 @@ export class RoomState {
 
     this.#hasChanged = false
     this.#revision++
+
     const header = this.#header()
     let copies = 0
+
     for (const holder of this.#shares.holders()) {
       holder.header = header
       changed.add(holder)
+
       if (++copies === HEADER_COPIES) {
         break
       }
     }
+
     return changed
   }
 

@@ -118,6 +118,7 @@ export class Shares {
 
     this.#shares.delete(holder)
     this.#changed.delete(share)
+
     for (const record of share.records) {
       this.#shareOf.delete(record)
       this.add(record)
@@ -136,6 +137,7 @@ export class Shares {
 
   delete(record: RoomRecord): void {
     this.#unsaved.delete(record)
+
     const share = this.#shareOf.get(record)
     if (share === undefined) {
       return
@@ -151,9 +153,11 @@ export class Shares {
   commit(): Member[] {
     const changed = [...this.#changed]
     this.#changed.clear()
+
     for (const { holder, records, bytes } of changed) {
       holder.share = t.encode(RECORDS, [...records], bytes)
     }
+
     return changed.map(({ holder }) => holder)
   }
 
@@ -175,9 +179,11 @@ export class Shares {
     if (bytesOf(record) > SHARE_BYTES_MAX) {
       return undefined
     }
+
     if (preferred !== undefined && fits(record, preferred)) {
       return preferred
     }
+
     for (const share of this.#shares.values()) {
       if (fits(record, share)) {
         return share
@@ -200,6 +206,7 @@ export class Shares {
       this.delete(displaced)
       this.#unsaved.add(displaced)
     }
+
     return true
   }
 }
@@ -207,6 +214,7 @@ export class Shares {
 function oldestOfHeaviestOwner(records: readonly RoomRecord[]): StoredEntry | undefined {
   const entries = records.filter((record) => record.kind === 'entry')
   const bytesByOwner = new Map<string, number>()
+
   for (const entry of entries) {
     bytesByOwner.set(entry.owner, (bytesByOwner.get(entry.owner) ?? 0) + sizeOf(entry))
   }

@@ -51,13 +51,18 @@ const ADDRESS_MAX = 0xffff_ffff
  * bug in this client.
  */
 export async function encodeBinding(hash: Hash, binding: Binding): Promise<Uint8Array> {
-  if (binding.kind === 'relay') return framed(TYPE.relay, await hash.sha256(relayed(binding)))
+  if (binding.kind === 'relay') {
+    return framed(TYPE.relay, await hash.sha256(relayed(binding)))
+  }
+
   for (const fingerprint of [binding.initiator, binding.responder]) {
-    if (fingerprint.length !== FINGERPRINT_BYTES)
+    if (fingerprint.length !== FINGERPRINT_BYTES) {
       throw new RangeError(
         `a fingerprint has ${FINGERPRINT_BYTES} bytes, not ${fingerprint.length}`,
       )
+    }
   }
+
   return framed(TYPE.dtls, concat([binding.initiator, binding.responder]))
 }
 
@@ -70,15 +75,24 @@ function relayed({ network, room, initiator, responder }: RelayBinding): Uint8Ar
   const writer = new Writer()
   for (const text of [network, room]) {
     const bytes = utf8(text)
-    if (bytes.length > TEXT_BYTES_MAX) throw new RangeError('the network or room name is too long')
+    if (bytes.length > TEXT_BYTES_MAX) {
+      throw new RangeError('the network or room name is too long')
+    }
+
     writer.u16(bytes.length).bytes(bytes)
   }
+
   for (const { address, session } of [initiator, responder]) {
-    if (!Number.isInteger(address) || address < 0 || address > ADDRESS_MAX)
+    if (!Number.isInteger(address) || address < 0 || address > ADDRESS_MAX) {
       throw new RangeError(`${address} is not a member address`)
-    if (session.length !== SESSION_BYTES)
+    }
+
+    if (session.length !== SESSION_BYTES) {
       throw new RangeError(`a session id must have ${SESSION_BYTES} bytes`)
+    }
+
     writer.u32(address).bytes(session)
   }
+
   return writer.done()
 }

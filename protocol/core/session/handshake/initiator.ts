@@ -70,13 +70,17 @@ export class Initiator {
 
   static async start(suite: Suite, options: InitiatorOptions): Promise<Initiator> {
     const { identity, peer } = options
-    if (peer.length !== SIZES.hash) throw new RangeError('a peer id must have 32 bytes')
+    if (peer.length !== SIZES.hash) {
+      throw new RangeError('a peer id must have 32 bytes')
+    }
+
     const [binding, { m1, secret }] = await Promise.all([
       encodeBinding(suite.hash, options.binding),
       options.hello ? copyOf(options.hello) : makeHello(suite),
     ])
     const h1 = suite.hash.sha256(NAME, binding, m1) // Not awaited, so that M1 can be sent sooner.
     h1.catch(() => {}) // `receive` reports the failure.
+
     return new Initiator(suite, { identity, peer: peer.slice() }, m1, h1, secret)
   }
 
@@ -97,17 +101,28 @@ export class Initiator {
   /** Handles a message from the peer. Invalid input results in a drop, never in a rejection. */
   async receive(bytes: Uint8Array): Promise<InitiatorAnswer> {
     const state = this.#state
-    if (state.kind === 'established' && equalBytes(bytes, state.m2))
+    if (state.kind === 'established' && equalBytes(bytes, state.m2)) {
       return { kind: 'again', m3: state.m3 }
+    }
+
     const received = bytes.slice()
     const m2 = readM2(received)
-    if (m2 === undefined) return dropped('malformed')
-    if (state.kind !== 'dialled') return dropped('unexpected')
+    if (m2 === undefined) {
+      return dropped('malformed')
+    }
+
+    if (state.kind !== 'dialled') {
+      return dropped('unexpected')
+    }
 
     const opened = await this.#open(m2, state.secret)
-    if ('kind' in opened) return opened
+    if ('kind' in opened) {
+      return opened
+    }
+
     const { keys, h2, auth } = opened
     const peer = await isKeyOf(this.#suite.hash, this.#options.peer, auth.publicKey)
+
     // Verify the peer's signature and create ours in parallel. Our signature is sent only if the
     // peer's signature is valid.
     const [good, proof] = peer
@@ -117,12 +132,15 @@ export class Initiator {
       wipe(keys.initiator, keys.master)
       return dropped(peer ? 'signature' : 'wrong-peer')
     }
+
     const { m3, session } = await this.#answer(opened, proof)
+
     // Another message may have been handled during the awaits. The first valid answer wins.
     if (this.#state !== state) {
       eraseSession(session)
       return dropped('unexpected')
     }
+
     wipe(state.secret.seed)
     this.#state = { kind: 'established', m2: received, m3 }
     return { kind: 'established', m3, session }
@@ -130,7 +148,10 @@ export class Initiator {
 
   /** Erases the remaining secrets. */
   close(): void {
-    if (this.#state.kind === 'dialled') wipe(this.#state.secret.seed)
+    if (this.#state.kind === 'dialled') {
+      wipe(this.#state.secret.seed)
+    }
+
     this.#state = { kind: 'closed' }
   }
 
@@ -140,11 +161,18 @@ export class Initiator {
       secret.pair.decapsulate(m2.ciphertext),
       this.#h1.then((h1) => hash.sha256(h1, m2.covered)),
     ])
-    if (sharedSecret === undefined) return dropped('not-a-key')
+    if (sharedSecret === undefined) {
+      return dropped('not-a-key')
+    }
+
     const keys = await boxKeys(hash, sharedSecret, h2)
     const content = await (await aead.key(keys.responder)).open(NONCE_0, h2, m2.box)
     wipe(sharedSecret, keys.responder)
-    if (content !== undefined) return { keys, h2, auth: readAuth(content) }
+
+    if (content !== undefined) {
+      return { keys, h2, auth: readAuth(content) }
+    }
+
     wipe(keys.initiator, keys.master)
     return dropped('unopened')
   }
@@ -171,6 +199,7 @@ export class Initiator {
     const content = writeAuth({ publicKey: identity.key.publicKey, signature })
     const box = await (await aead.key(keys.initiator)).seal(NONCE_0, h3, content)
     wipe(keys.initiator)
+
     const h4 = await hash.sha256(h3, box)
     const session = await makeSession(hash, keys.master, h4, { role: 'initiator', peer })
     return { m3: writeM3(box), session }

@@ -65,7 +65,9 @@ export const NONCE_0 = new Uint8Array(SIZES.nonce)
  * Overwrites secrets with zeros. This cannot erase any copies that the JavaScript engine has made.
  */
 export function wipe(...secrets: readonly (Uint8Array | undefined)[]): void {
-  for (const secret of secrets) secret?.fill(0)
+  for (const secret of secrets) {
+    secret?.fill(0)
+  }
 }
 
 /**
@@ -74,8 +76,10 @@ export function wipe(...secrets: readonly (Uint8Array | undefined)[]): void {
  * from zeros.
  */
 export function takeSecret(secret: Uint8Array): Uint8Array {
-  if (secret.every((byte) => byte === 0))
+  if (secret.every((byte) => byte === 0)) {
     throw new TypeError('this secret has already been taken or erased')
+  }
+
   const ours = secret.slice()
   wipe(secret)
   return ours
@@ -109,6 +113,7 @@ export async function boxKeys(
     of(BOX_INITIATOR),
     of(MASTER),
   ])
+
   wipe(prk)
   return { responder, initiator, master }
 }
@@ -138,5 +143,6 @@ export async function linkSecrets(
     of(PATHS),
     of(LINK_ID, LINK_ID_BYTES),
   ])
+
   return { initiator, responder, root, paths, id }
 }

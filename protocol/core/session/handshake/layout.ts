@@ -60,7 +60,10 @@ export function coveredM2(random: Uint8Array, ciphertext: Uint8Array): Uint8Arra
 }
 
 export function readM2(bytes: Uint8Array): M2 | undefined {
-  if (!isMessage('m2', bytes)) return undefined
+  if (!isMessage('m2', bytes)) {
+    return undefined
+  }
+
   const covered = bytes.subarray(0, COVERED.m2)
   return {
     ciphertext: covered.subarray(HEAD + RANDOM_BYTES),

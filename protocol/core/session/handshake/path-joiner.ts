@@ -75,22 +75,37 @@ export class PathJoiner {
   /** Returns undefined if the link is closed, or has used all its path numbers. */
   async start(binding: Binding): Promise<Join | undefined> {
     const path = this.#next
-    if (path > PATH_MAX) return undefined
+    if (path > PATH_MAX) {
+      return undefined
+    }
+
     this.#next += 2
     const channel = await encodeBinding(this.#suite.hash, binding)
     const covered = coveredJoining('join', path, this.#link.link, this.#suite.random(RANDOM_BYTES))
     const made = await this.#mac(PATH_JOIN, this.#link.role, channel, covered)
-    if (made === undefined) return undefined
+    if (made === undefined) {
+      return undefined
+    }
+
     const message = concat([covered, made])
     const receive = async (bytes: Uint8Array) => {
       const accept = readJoining('accept', bytes.slice())
-      if (accept === undefined) return dropped('malformed')
-      if (accept.path !== path || !equalBytes(accept.link, this.#link.link))
+      if (accept === undefined) {
+        return dropped('malformed')
+      }
+
+      if (accept.path !== path || !equalBytes(accept.link, this.#link.link)) {
         return dropped('unexpected')
+      }
+
       const mac = await this.#mac(PATH_ACCEPT, this.#link.role, channel, message, accept.covered)
-      if (mac === undefined || !equalMacs(mac, accept.mac)) return dropped('mac')
+      if (mac === undefined || !equalMacs(mac, accept.mac)) {
+        return dropped('mac')
+      }
+
       return { kind: 'joined' as const, path }
     }
+
     return { path, message, receive }
   }
 
@@ -98,16 +113,29 @@ export class PathJoiner {
   async receive(bytes: Uint8Array, binding: Binding): Promise<JoinAnswer> {
     const received = bytes.slice()
     const join = readJoining('join', received)
-    if (join === undefined) return dropped('malformed')
-    if (!equalBytes(join.link, this.#link.link)) return dropped('unexpected')
+    if (join === undefined) {
+      return dropped('malformed')
+    }
+
+    if (!equalBytes(join.link, this.#link.link)) {
+      return dropped('unexpected')
+    }
+
     const joiner = other(this.#link.role)
-    if (join.path % 2 !== (joiner === 'initiator' ? 0 : 1)) return dropped('unexpected')
+    if (join.path % 2 !== (joiner === 'initiator' ? 0 : 1)) {
+      return dropped('unexpected')
+    }
+
     const channel = await encodeBinding(this.#suite.hash, binding)
     const mac = await this.#mac(PATH_JOIN, joiner, channel, join.covered)
-    if (mac === undefined || !equalMacs(mac, join.mac)) return dropped('mac')
+    if (mac === undefined || !equalMacs(mac, join.mac)) {
+      return dropped('mac')
+    }
+
     const before = this.#on(channel)
-    if (before !== undefined && equalBytes(received, before.join))
+    if (before !== undefined && equalBytes(received, before.join)) {
       return { kind: 'accepted', accept: before.accept, path: before.path, again: true }
+    }
 
     const covered = coveredJoining(
       'accept',
@@ -115,13 +143,24 @@ export class PathJoiner {
       this.#link.link,
       this.#suite.random(RANDOM_BYTES),
     )
+
     const proof = await this.#mac(PATH_ACCEPT, joiner, channel, received, covered)
-    if (proof === undefined) return dropped('unexpected')
+    if (proof === undefined) {
+      return dropped('unexpected')
+    }
+
     const accept = concat([covered, proof])
+
     // This is checked after the last `await`, so that two concurrent joins cannot both get the same
     // path number.
-    if (join.path <= (this.#on(channel)?.path ?? this.#over)) return dropped('replayed')
-    if (this.#accepted.some(({ path }) => path === join.path)) return dropped('replayed')
+    if (join.path <= (this.#on(channel)?.path ?? this.#over)) {
+      return dropped('replayed')
+    }
+
+    if (this.#accepted.some(({ path }) => path === join.path)) {
+      return dropped('replayed')
+    }
+
     this.#remember({ channel, path: join.path, join: received, accept })
     return { kind: 'accepted', accept, path: join.path, again: false }
   }
@@ -135,7 +174,10 @@ export class PathJoiner {
       (accepted) => !equalBytes(accepted.channel, latest.channel),
     )
     const all = [...others, latest]
-    for (const { path } of all.slice(0, -CHANNELS_MAX)) this.#over = Math.max(this.#over, path)
+    for (const { path } of all.slice(0, -CHANNELS_MAX)) {
+      this.#over = Math.max(this.#over, path)
+    }
+
     this.#accepted = all.slice(-CHANNELS_MAX)
   }
 
@@ -147,10 +189,14 @@ export class PathJoiner {
   /** Returns undefined after `close()`, because anyone can compute a MAC with an erased key. */
   async #mac(label: Uint8Array, joiner: Role, ...parts: readonly Uint8Array[]) {
     const { hash } = this.#suite
-    if (this.#key === undefined) return undefined
+    if (this.#key === undefined) {
+      return undefined
+    }
+
     const key = await expand(hash, this.#key, label, Uint8Array.of(joiner === 'initiator' ? 0 : 1))
     const mac = await hash.hmac(key, ...parts)
     wipe(key)
+
     return this.#key === undefined ? undefined : mac
   }
 }
@@ -173,10 +219,14 @@ export function coveredJoining(
 }
 
 export function readJoining(type: 'join' | 'accept', bytes: Uint8Array): Joining | undefined {
-  if (!isMessage(type, bytes)) return undefined
+  if (!isMessage(type, bytes)) {
+    return undefined
+  }
+
   const reader = new Reader(bytes.subarray(HEAD))
   const path = reader.u16()
   const link = reader.bytes(LINK_ID_BYTES)
+
   return {
     path,
     link,

@@ -67,25 +67,41 @@ export class Responder {
 
   /** Erases the remaining secrets. */
   close(): void {
-    if (this.#state.kind === 'answered') wipe(this.#state.keys.initiator, this.#state.keys.master)
+    if (this.#state.kind === 'answered') {
+      wipe(this.#state.keys.initiator, this.#state.keys.master)
+    }
+
     this.#state = { kind: 'closed' }
   }
 
   async #receiveM1(received: Uint8Array): Promise<ResponderAnswer> {
     const state = this.#state
     const publicKey = readM1(received)
-    if (publicKey === undefined) return dropped('malformed')
-    if (state.kind === 'answered' && equalBytes(received, state.m1))
+    if (publicKey === undefined) {
+      return dropped('malformed')
+    }
+
+    if (state.kind === 'answered' && equalBytes(received, state.m1)) {
       return { kind: 'answer', m2: state.m2 }
-    if (state.kind !== 'listening') return dropped('unexpected')
+    }
+
+    if (state.kind !== 'listening') {
+      return dropped('unexpected')
+    }
+
     const { hash, kem } = this.#suite
-    if (this.#options.admits?.() === false) return dropped('rate-limited')
+    if (this.#options.admits?.() === false) {
+      return dropped('rate-limited')
+    }
 
     const [made, h1] = await Promise.all([
       kem.encapsulate(publicKey),
       hash.sha256(NAME, this.#binding, received),
     ])
-    if (made === undefined) return dropped('not-a-key')
+    if (made === undefined) {
+      return dropped('not-a-key')
+    }
+
     const front = coveredM2(this.#suite.random(RANDOM_BYTES), made.ciphertext)
     const h2 = await hash.sha256(h1, front)
     const [keys, content] = await Promise.all([
@@ -93,15 +109,19 @@ export class Responder {
       this.#proof(h2),
     ])
     wipe(made.sharedSecret)
+
     const box = await (await this.#suite.aead.key(keys.responder)).seal(NONCE_0, h2, content)
     wipe(keys.responder)
+
     const m2 = concat([front, box])
     const h3 = await hash.sha256(h2, box)
+
     // Another M1 may have been answered during the awaits. The first one wins.
     if (this.#state !== state) {
       wipe(keys.initiator, keys.master)
       return dropped('unexpected')
     }
+
     this.#state = { kind: 'answered', m1: received, m2, h3, keys }
     return { kind: 'answer', m2 }
   }
@@ -110,16 +130,23 @@ export class Responder {
     const { identity } = this.#options
     const { publicKey } = identity.key
     const signature = await identity.key.sign(SIGN_RESPONDER, concat([h2, publicKey]))
+
     return writeAuth({ publicKey, signature })
   }
 
   async #receiveM3(box: Uint8Array): Promise<ResponderAnswer> {
     const state = this.#state
-    if (state.kind !== 'answered') return dropped('unexpected')
+    if (state.kind !== 'answered') {
+      return dropped('unexpected')
+    }
+
     const { hash, aead, signatures } = this.#suite
     const { h3, keys } = state
     const content = await (await aead.key(keys.initiator)).open(NONCE_0, h3, box)
-    if (content === undefined) return dropped('unopened')
+    if (content === undefined) {
+      return dropped('unopened')
+    }
+
     const auth = readAuth(content)
     const peer = await peerIdOf(hash, auth.publicKey)
     const signed = concat([h3, auth.publicKey])
@@ -127,11 +154,18 @@ export class Responder {
       signatures.verify(auth.publicKey, SIGN_INITIATOR, signed, auth.signature),
       hash.sha256(h3, box),
     ])
-    if (!good) return dropped('signature')
+    if (!good) {
+      return dropped('signature')
+    }
+
     // Another M3 may have finished the handshake meanwhile.
-    if (this.#state !== state) return dropped('unexpected')
+    if (this.#state !== state) {
+      return dropped('unexpected')
+    }
+
     this.#state = { kind: 'closed' }
     wipe(keys.initiator)
+
     const session = await makeSession(hash, keys.master, h4, { role: 'responder', peer })
     return { kind: 'established', session }
   }

@@ -14,6 +14,9 @@ export function fingerprintOf(sdp: string): Uint8Array | undefined {
     sdp.match(ANY_LINE)?.map((line) => line.trimEnd().toLowerCase()),
   )
   const hex = SHA_256_LINE.exec(first)?.[1]
-  if (hex === undefined || others.length > 0) return undefined
+  if (hex === undefined || others.length > 0) {
+    return undefined
+  }
+
   return Uint8Array.from(hex.split(':'), (byte) => Number.parseInt(byte, 16))
 }

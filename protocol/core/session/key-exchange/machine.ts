@@ -257,10 +257,17 @@ class PathKeys {
 
   down(id: number): void {
     const path = this.#paths.get(id)
-    if (path !== undefined) this.#endJoin(path)
+    if (path !== undefined) {
+      this.#endJoin(path)
+    }
+
     this.#paths.delete(id)
+
     for (const [task, on] of this.#accepting) {
-      if (on !== id) continue
+      if (on !== id) {
+        continue
+      }
+
       this.#accepting.delete(task)
       this.#owner.emit({ kind: 'end', task })
     }
@@ -270,14 +277,24 @@ class PathKeys {
   adopt(session: SessionState, roundTripMs: number | undefined): void {
     // Joins that are still being verified belong to the old session. Their path numbers must not be
     // used in the new one.
-    for (const task of this.#accepting.keys()) this.#owner.emit({ kind: 'end', task })
+    for (const task of this.#accepting.keys()) {
+      this.#owner.emit({ kind: 'end', task })
+    }
+
     this.#accepting.clear()
+
     for (const path of this.#paths.values()) {
       this.#endJoin(path)
-      if (path.attached) this.detach(path)
+      if (path.attached) {
+        this.detach(path)
+      }
     }
+
     const path = this.#paths.get(session.path)
-    if (path === undefined) return
+    if (path === undefined) {
+      return
+    }
+
     this.#attach(path, session, 0)
     this.open(path, session.role === 'initiator', roundTripMs)
   }
@@ -298,12 +315,22 @@ class PathKeys {
    * path.
    */
   joinAll({ role, id: session }: SessionState): void {
-    if (role !== 'initiator') return
+    if (role !== 'initiator') {
+      return
+    }
+
     const paths = [...this.#paths.values()].reverse()
     let isRelayed = paths.some(({ via, attached, join }) => via === 'relay' && (attached || join))
+
     for (const path of paths) {
-      if (path.attached || path.join !== undefined || (path.via === 'relay' && isRelayed)) continue
-      if (path.via === 'relay') isRelayed = true
+      if (path.attached || path.join !== undefined || (path.via === 'relay' && isRelayed)) {
+        continue
+      }
+
+      if (path.via === 'relay') {
+        isRelayed = true
+      }
+
       const task = this.#owner.newTask()
       path.join = { task, tries: 0 }
       this.#owner.emit({ kind: 'begin', task, as: 'join', path: path.id, session })
@@ -321,14 +348,22 @@ class PathKeys {
     session: SessionState | undefined,
   ): boolean {
     if (type === 'accept') {
-      if (path.join !== undefined) this.#owner.emit({ kind: 'feed', task: path.join.task, bytes })
+      if (path.join !== undefined) {
+        this.#owner.emit({ kind: 'feed', task: path.join.task, bytes })
+      }
+
       return path.join !== undefined
     }
-    if (session === undefined) return false
+
+    if (session === undefined) {
+      return false
+    }
+
     const task = this.#owner.newTask()
     this.#accepting.set(task, path.id)
     this.#owner.emit({ kind: 'begin', task, as: 'accept', path: path.id, session: session.id })
     this.#owner.emit({ kind: 'feed', task, bytes })
+
     return true
   }
 
@@ -343,6 +378,7 @@ class PathKeys {
       this.#accepted(task, accepted, result, session)
       return undefined
     }
+
     const path = [...this.#paths.values()].find(({ join }) => join?.task === task)
     return path?.join === undefined
       ? undefined
@@ -351,8 +387,12 @@ class PathKeys {
 
   wake(nowMs: number): SessionOutcome {
     let outcome: SessionOutcome
-    for (const path of [...this.#paths.values()])
-      if (isDue(path.join, nowMs)) outcome = this.#joinAgain(path, path.join, nowMs) ?? outcome
+    for (const path of [...this.#paths.values()]) {
+      if (isDue(path.join, nowMs)) {
+        outcome = this.#joinAgain(path, path.join, nowMs) ?? outcome
+      }
+    }
+
     return outcome
   }
 
@@ -364,16 +404,21 @@ class PathKeys {
     isSent = false,
   ): void {
     const load = this.get(path)?.load
-    if (sender.sinceMs === undefined) load?.advanced(nowMs)
-    else if (load?.isQueuedHere(sender.sinceMs, nowMs)) {
+    if (sender.sinceMs === undefined) {
+      load?.advanced(nowMs)
+    } else if (load?.isQueuedHere(sender.sinceMs, nowMs)) {
       sender.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
       return
     }
+
     sender.sinceMs ??= nowMs
     sender.message = message
     sender.dueAtMs = nowMs + backoffMs(sender.tries, HANDSHAKE_RESEND_MS, HANDSHAKE_RESEND_MAX_MS)
     sender.tries++
-    if (!isSent) this.#owner.emit({ kind: 'transmit', path, bytes: message })
+
+    if (!isSent) {
+      this.#owner.emit({ kind: 'transmit', path, bytes: message })
+    }
   }
 
   #joined(
@@ -394,32 +439,52 @@ class PathKeys {
       this.#endJoin(path)
       return 'lost'
     }
+
     return undefined
   }
 
   #accepted(task: number, id: number, result: TaskResult, session: SessionState | undefined): void {
     this.#accepting.delete(task)
     this.#owner.emit({ kind: 'end', task })
+
     const path = this.#paths.get(id)
-    if (result.kind === 'repeat')
+    if (result.kind === 'repeat') {
       this.#owner.emit({ kind: 'transmit', path: id, bytes: result.bytes })
-    if (result.kind !== 'joined' || path === undefined || session === undefined) return
-    if (result.reply !== undefined)
+    }
+
+    if (result.kind !== 'joined' || path === undefined || session === undefined) {
+      return
+    }
+
+    if (result.reply !== undefined) {
       this.#owner.emit({ kind: 'transmit', path: id, bytes: result.reply })
+    }
+
     this.#endJoin(path)
     this.#attach(path, session, result.number)
+
     // A direct connection opens only when the first record arrives on it (see README.md).
-    if (path.via === 'relay') this.open(path, false)
+    if (path.via === 'relay') {
+      this.open(path, false)
+    }
   }
 
   #joinAgain(path: PathState, join: ResendingTask, nowMs: number): SessionOutcome {
-    if (join.message === undefined) return undefined
+    if (join.message === undefined) {
+      return undefined
+    }
+
     if (join.tries < PATH_JOIN_TRIES) {
       this.send(join, path.id, join.message, nowMs)
       return undefined
     }
+
     this.#endJoin(path)
-    if (path.via === 'relay') return 'lost'
+
+    if (path.via === 'relay') {
+      return 'lost'
+    }
+
     this.giveUp(path)
     return undefined
   }
@@ -430,13 +495,19 @@ class PathKeys {
   }
 
   #attach(path: PathState, session: SessionState, number: number): void {
-    if (path.attached) this.detach(path)
+    if (path.attached) {
+      this.detach(path)
+    }
+
     path.attached = true
     this.#owner.emit({ kind: 'attach', session: session.id, path: path.id, number })
   }
 
   #endJoin(path: PathState): void {
-    if (path.join !== undefined) this.#owner.emit({ kind: 'end', task: path.join.task })
+    if (path.join !== undefined) {
+      this.#owner.emit({ kind: 'end', task: path.join.task })
+    }
+
     path.join = undefined
   }
 }
@@ -509,8 +580,15 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       this.#strandedAtMs,
       ...this.#paths.wakesAtMs(),
     ]
-    for (const { dueAtMs } of this.#answers.values()) times.push(dueAtMs)
-    if (this.#paths.relay !== undefined && !this.#isStale) times.push(this.#expiresAtMs)
+
+    for (const { dueAtMs } of this.#answers.values()) {
+      times.push(dueAtMs)
+    }
+
+    if (this.#paths.relay !== undefined && !this.#isStale) {
+      times.push(this.#expiresAtMs)
+    }
+
     const due = times.filter((time) => time !== undefined)
     return due.length === 0 ? undefined : Math.min(...due)
   }
@@ -519,7 +597,11 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     this.#effects = []
     this.#receive(input, nowMs)
     this.#dialIfNeeded()
-    if (this.#session !== undefined) this.#paths.joinAll(this.#session)
+
+    if (this.#session !== undefined) {
+      this.#paths.joinAll(this.#session)
+    }
+
     this.#strandedAtMs = this.#isStranded
       ? (this.#strandedAtMs ?? nowMs + PATH_JOIN_WAIT_MS)
       : undefined
@@ -531,24 +613,35 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       case 'wanted':
         this.#isWanted = true
         return
+
       case 'pathUp':
         return this.#paths.up(input.path, input.via, input.load)
+
       case 'pathDown':
         return this.#pathDown(input.path)
+
       case 'message':
         return this.#message(input)
+
       case 'result':
         return this.#result(input.task, input.result, nowMs)
+
       case 'received':
         return this.#received(input.session, input.path, nowMs)
+
       case 'broken': {
         const path = this.#paths.get(input.path)
-        if (path?.attached !== true) return
+        if (path?.attached !== true) {
+          return
+        }
+
         this.#paths.detach(path)
         return this.#paths.giveUp(path)
       }
+
       case 'unanswered':
         return this.#session && this.#unanswered(this.#session, nowMs)
+
       case 'wake':
         return this.#wake(nowMs)
     }
@@ -560,43 +653,69 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
    */
   #repeatM3(nowMs: number): void {
     const finished = this.#finished
-    if (finished === undefined) return
+    if (finished === undefined) {
+      return
+    }
+
     const isQueued = this.#paths
       .get(finished.path)
       ?.load?.isQueuedHere(this.#session?.sinceMs ?? 0, nowMs)
     finished.dueAtMs = isQueued ? nowMs + M3_REPEAT_MS : undefined
-    if (finished.reply && !isQueued) this.#transmit(finished.path, finished.reply)
+
+    if (finished.reply && !isQueued) {
+      this.#transmit(finished.path, finished.reply)
+    }
   }
 
   #unanswered({ path, sinceMs }: SessionState, nowMs: number): void {
     // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still
     // waiting for it.
-    if (this.#paths.get(path)?.load?.mayBeQueued(sinceMs, nowMs)) return this.#repeatM3(nowMs)
+    if (this.#paths.get(path)?.load?.mayBeQueued(sinceMs, nowMs)) {
+      return this.#repeatM3(nowMs)
+    }
+
     // Until a record of our last handshake has arrived, the peer may really lack its keys.
-    if (nowMs < this.#renewableAtMs && !this.#finished) return
+    if (nowMs < this.#renewableAtMs && !this.#finished) {
+      return
+    }
+
     this.#renewableAtMs = nowMs + RENEWAL_PAUSE_MS
     this.#startOver()
   }
 
   #pathDown(id: number): void {
     this.#paths.down(id)
+
     if (this.#dial?.path === id) {
       this.#endDial()
       this.#isWanted = true
     }
+
     this.#endAnswer(id)
-    if (this.#finished?.path === id) this.#endFinished()
+
+    if (this.#finished?.path === id) {
+      this.#endFinished()
+    }
   }
 
   #dialIfNeeded(): void {
     const { relay, isAnyOpen } = this.#paths
-    if (!this.#isWanted || this.#dial !== undefined || relay === undefined) return
+    if (!this.#isWanted || this.#dial !== undefined || relay === undefined) {
+      return
+    }
+
     // Each peer sends an M1 when it joins a room, and may never continue that handshake. Both peers
     // could then be answering such a handshake and wait for each other. The tie-break winner
     // therefore starts its own handshake, unless it is already answering one on this path.
-    if (this.#config.wins ? this.#answers.has(relay.id) : this.#answers.size > 0) return
-    if (this.#session === undefined || this.#isStale) this.#beginDial(relay.id)
-    else if (isAnyOpen) this.#isWanted = false
+    if (this.#config.wins ? this.#answers.has(relay.id) : this.#answers.size > 0) {
+      return
+    }
+
+    if (this.#session === undefined || this.#isStale) {
+      this.#beginDial(relay.id)
+    } else if (isAnyOpen) {
+      this.#isWanted = false
+    }
   }
 
   #beginDial(path: number): void {
@@ -607,7 +726,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   /** True if we depend on the initiator to join a path, and it has not joined any. */
   get #isStranded(): boolean {
-    if (this.#session?.role !== 'responder' || !this.#isWanted || this.#isStale) return false
+    if (this.#session?.role !== 'responder' || !this.#isWanted || this.#isStale) {
+      return false
+    }
+
     return this.#paths.relay !== undefined && !this.#paths.isAnyOpen
   }
 
@@ -623,20 +745,26 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   #message({ path: id, type, bytes }: Extract<KeyExchangeInput, { kind: 'message' }>): void {
     const path = this.#paths.get(id)
-    if (path === undefined) return this.#unexpected()
+    if (path === undefined) {
+      return this.#unexpected()
+    }
+
     switch (type) {
       case 'm1':
         // A handshake is bound to both peers' session ids in a room. A direct connection does not
         // provide those ids, so it cannot carry a handshake.
         return path.via === 'relay' ? this.#dialled(id, bytes) : this.#unexpected()
+
       case 'm2': {
         const ours = [this.#dial, this.#finished].find((dial) => dial?.path === id)
         return ours === undefined ? this.#unexpected() : this.#feed(ours.task, bytes)
       }
+
       case 'm3': {
         const answer = this.#answers.get(id)
         return answer === undefined ? this.#unexpected() : this.#feed(answer.task, bytes)
       }
+
       case 'join':
       case 'accept':
         // If we have no session, the peer is using that of a link which we have ended. It would
@@ -650,16 +778,26 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
 
   #dialled(path: number, first: Uint8Array): void {
     const known = this.#answers.get(path)
-    if (known !== undefined && equalBytes(known.first, first)) return this.#feed(known.task, first)
+    if (known !== undefined && equalBytes(known.first, first)) {
+      return this.#feed(known.task, first)
+    }
+
     if (this.#dial !== undefined) {
       // Both sides dialled. The tie-break winner's handshake continues, unless its messages do not
       // seem to reach the other side.
-      if (this.#config.wins && this.#dial.tries <= CROSSED_DIAL_TRIES) return
+      if (this.#config.wins && this.#dial.tries <= CROSSED_DIAL_TRIES) {
+        return
+      }
+
       // The winner never abandons its own handshake. The loser abandons its own as soon as the
       // winner's M1 arrives on the same path.
-      if (!this.#config.wins && this.#dial.path === path) this.#endDial()
+      if (!this.#config.wins && this.#dial.path === path) {
+        this.#endDial()
+      }
+
       this.#isWanted = true // We will dial again if the peer's handshake fails.
     }
+
     this.#endAnswer(path)
     const task = ++this.#tasks
     this.#answers.set(path, { task, path, first, tries: 0 })
@@ -668,35 +806,68 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   }
 
   #received(session: number, id: number, nowMs: number): void {
-    if (session !== this.#session?.id) return
-    if (this.#finished?.task === session) this.#endFinished()
+    if (session !== this.#session?.id) {
+      return
+    }
+
+    if (this.#finished?.task === session) {
+      this.#endFinished()
+    }
+
     const path = this.#paths.get(id)
     path?.load?.advanced(nowMs)
-    if (path?.attached === true && !path.open) this.#paths.open(path, false)
+
+    if (path?.attached === true && !path.open) {
+      this.#paths.open(path, false)
+    }
   }
 
   #result(task: number, result: TaskResult, nowMs: number): void {
-    if (result.kind === 'drop') this.#emit({ kind: 'drop', reason: result.reason })
-    if (task === this.#dial?.task) return this.#dialResult(this.#dial, result, nowMs)
-    for (const answer of this.#answers.values())
-      if (task === answer.task) return this.#answerResult(answer, result, nowMs)
+    if (result.kind === 'drop') {
+      this.#emit({ kind: 'drop', reason: result.reason })
+    }
+
+    if (task === this.#dial?.task) {
+      return this.#dialResult(this.#dial, result, nowMs)
+    }
+
+    for (const answer of this.#answers.values()) {
+      if (task === answer.task) {
+        return this.#answerResult(answer, result, nowMs)
+      }
+    }
+
     if (task === this.#finished?.task) {
-      if (result.kind === 'repeat') this.#transmit(this.#finished.path, result.bytes)
+      if (result.kind === 'repeat') {
+        this.#transmit(this.#finished.path, result.bytes)
+      }
+
       return
     }
-    if (this.#paths.result(task, result, this.#session, nowMs) === 'lost') this.#startOver()
+
+    if (this.#paths.result(task, result, this.#session, nowMs) === 'lost') {
+      this.#startOver()
+    }
   }
 
   #dialResult(dial: Dial, result: TaskResult, nowMs: number): void {
     switch (result.kind) {
       case 'send':
         return this.#paths.send(dial, dial.path, result.bytes, nowMs, result.isSent)
+
       case 'established':
-        if (result.reply !== undefined) this.#transmit(dial.path, result.reply)
+        if (result.reply !== undefined) {
+          this.#transmit(dial.path, result.reply)
+        }
+
         this.#dial = undefined
+
         // If both handshakes finish at once, both peers must end up with the same keys. The winner
         // therefore ends the peer's handshakes, while the loser keeps answering.
-        if (this.#config.wins) this.#endAnswers()
+        if (this.#config.wins) {
+          this.#endAnswers()
+        }
+
         this.#endFinished()
         this.#finished = {
           task: dial.task,
@@ -704,7 +875,9 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
           reply: result.reply,
           dueAtMs: undefined,
         }
+
         return this.#adopt(dial, result.role, nowMs)
+
       case 'impossible':
         this.#endDial()
         this.#isWanted = false
@@ -716,30 +889,43 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     switch (result.kind) {
       case 'send':
         return this.#paths.send(answer, answer.path, result.bytes, nowMs)
+
       case 'repeat':
         return this.#transmit(answer.path, result.bytes)
+
       case 'established':
         this.#endAnswers()
         return this.#adopt(answer, result.role, nowMs)
+
       case 'impossible':
         return this.#endAnswer(answer.path)
+
       case 'drop':
         // Once we have sent M2, a forged message must not end the handshake, because the real M3
         // may still arrive.
-        if (answer.message === undefined) this.#endAnswer(answer.path)
+        if (answer.message === undefined) {
+          this.#endAnswer(answer.path)
+        }
     }
   }
 
   #adopt({ task: id, path, sinceMs = 0 }: Dial, role: Role, nowMs: number): void {
-    if (this.#session !== undefined) this.#emit({ kind: 'retire', session: this.#session.id })
+    if (this.#session !== undefined) {
+      this.#emit({ kind: 'retire', session: this.#session.id })
+    }
+
     this.#endDial()
     this.#session = { id, role, path, sinceMs: nowMs }
     this.#isWanted = false
     this.#isStale = false
+
     const load = this.#paths.get(path)?.load
     load?.advanced(nowMs)
-    if (this.#finished?.task === id && load?.mayBeQueued(nowMs, nowMs + M3_REPEAT_MS))
+
+    if (this.#finished?.task === id && load?.mayBeQueued(nowMs, nowMs + M3_REPEAT_MS)) {
       this.#finished.dueAtMs = nowMs + M3_REPEAT_MS
+    }
+
     this.#paths.adopt(
       this.#session,
       load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined,
@@ -747,21 +933,43 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   }
 
   #wake(nowMs: number): void {
-    if (isDue(this.#dial, nowMs)) this.#dialAgain(this.#dial, nowMs)
-    if (nowMs >= (this.#finished?.dueAtMs ?? Number.POSITIVE_INFINITY)) this.#repeatM3(nowMs)
+    if (isDue(this.#dial, nowMs)) {
+      this.#dialAgain(this.#dial, nowMs)
+    }
+
+    if (nowMs >= (this.#finished?.dueAtMs ?? Number.POSITIVE_INFINITY)) {
+      this.#repeatM3(nowMs)
+    }
+
     for (const answer of this.#answers.values()) {
-      if (!isDue(answer, nowMs)) continue
+      if (!isDue(answer, nowMs)) {
+        continue
+      }
+
       const { message, tries, sinceMs = nowMs } = answer
+
       // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we
       // do whether it is overloaded.
-      if (this.#paths.get(answer.path)?.load?.mayBeQueued(sinceMs, nowMs))
+      if (this.#paths.get(answer.path)?.load?.mayBeQueued(sinceMs, nowMs)) {
         answer.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
-      else if (message === undefined || tries > CROSSED_DIAL_TRIES) this.#endAnswer(answer.path)
-      else this.#paths.send(answer, answer.path, message, nowMs)
+      } else if (message === undefined || tries > CROSSED_DIAL_TRIES) {
+        this.#endAnswer(answer.path)
+      } else {
+        this.#paths.send(answer, answer.path, message, nowMs)
+      }
     }
-    if (this.#paths.wake(nowMs) === 'lost') this.#startOver()
-    if (this.#strandedAtMs !== undefined && nowMs >= this.#strandedAtMs) this.#isStale = true
-    if (this.#expiresAtMs !== undefined && nowMs >= this.#expiresAtMs) this.#startOver()
+
+    if (this.#paths.wake(nowMs) === 'lost') {
+      this.#startOver()
+    }
+
+    if (this.#strandedAtMs !== undefined && nowMs >= this.#strandedAtMs) {
+      this.#isStale = true
+    }
+
+    if (this.#expiresAtMs !== undefined && nowMs >= this.#expiresAtMs) {
+      this.#startOver()
+    }
   }
 
   #dialAgain(dial: Dial, nowMs: number): void {
@@ -770,7 +978,10 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
       this.#endDial()
       return this.#beginDial(other.id)
     }
-    if (dial.message !== undefined) this.#paths.send(dial, dial.path, dial.message, nowMs)
+
+    if (dial.message !== undefined) {
+      this.#paths.send(dial, dial.path, dial.message, nowMs)
+    }
   }
 
   #feed(task: number, bytes: Uint8Array): void {
@@ -778,22 +989,33 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   }
 
   #endDial(): void {
-    if (this.#dial !== undefined) this.#emit({ kind: 'end', task: this.#dial.task })
+    if (this.#dial !== undefined) {
+      this.#emit({ kind: 'end', task: this.#dial.task })
+    }
+
     this.#dial = undefined
   }
 
   #endAnswer(path: number): void {
     const answer = this.#answers.get(path)
-    if (answer !== undefined) this.#emit({ kind: 'end', task: answer.task })
+    if (answer !== undefined) {
+      this.#emit({ kind: 'end', task: answer.task })
+    }
+
     this.#answers.delete(path)
   }
 
   #endAnswers(): void {
-    for (const path of this.#answers.keys()) this.#endAnswer(path)
+    for (const path of this.#answers.keys()) {
+      this.#endAnswer(path)
+    }
   }
 
   #endFinished(): void {
-    if (this.#finished !== undefined) this.#emit({ kind: 'end', task: this.#finished.task })
+    if (this.#finished !== undefined) {
+      this.#emit({ kind: 'end', task: this.#finished.task })
+    }
+
     this.#finished = undefined
   }
 

@@ -41,8 +41,12 @@ export class EpochKeys {
 
   async channel(suite: Suite, channel: number): Promise<ChannelKey> {
     this.#check()
+
     const known = this.#channels.get(channel)
-    if (known !== undefined) return known
+    if (known !== undefined) {
+      return known
+    }
+
     const context = Uint8Array.of(channel >>> 16, channel >>> 8, channel)
     const [bytes, iv] = await Promise.all([
       expand(suite.hash, this.#secret, RECORD_KEY, context),
@@ -51,6 +55,7 @@ export class EpochKeys {
     const made = { key: await suite.aead.key(bytes), iv }
     wipe(bytes)
     this.#channels.set(channel, made)
+
     return made
   }
 
@@ -65,14 +70,21 @@ export class EpochKeys {
    * another generation.
    */
   stepsTo(byte: number): number | undefined {
-    if (byte >>> 4 !== this.generation % MODULUS) return undefined
+    if (byte >>> 4 !== this.generation % MODULUS) {
+      return undefined
+    }
+
     return ((byte % MODULUS) - (this.step % MODULUS) + MODULUS) % MODULUS
   }
 
   erase(): void {
     this.#erased = true
     wipe(this.#secret)
-    for (const { iv } of this.#channels.values()) wipe(iv)
+
+    for (const { iv } of this.#channels.values()) {
+      wipe(iv)
+    }
+
     this.#channels.clear()
   }
 
@@ -81,6 +93,8 @@ export class EpochKeys {
    * zeros.
    */
   #check(): void {
-    if (this.#erased) throw new TypeError('these keys have already been erased')
+    if (this.#erased) {
+      throw new TypeError('these keys have already been erased')
+    }
   }
 }

@@ -74,7 +74,10 @@ export class KeyUpdater {
    * cross. An idle link keeps its keys.
    */
   due(nowMs: number): boolean {
-    if (this.#role !== 'initiator' || !this.#layer.settled || this.#layer.bytes === 0) return false
+    if (this.#role !== 'initiator' || !this.#layer.settled || this.#layer.bytes === 0) {
+      return false
+    }
+
     return nowMs - this.#sinceMs >= REKEY_MS || this.#layer.bytes >= REKEY_BYTES
   }
 
@@ -83,13 +86,23 @@ export class KeyUpdater {
    * undefined if there is nothing to offer.
    */
   async offer(): Promise<Uint8Array | undefined> {
-    if (this.#offered !== undefined) return this.#offered.body
-    if (this.#role !== 'initiator' || this.#layer.closed || !this.#layer.settled) return undefined
+    if (this.#offered !== undefined) {
+      return this.#offered.body
+    }
+
+    if (this.#role !== 'initiator' || this.#layer.closed || !this.#layer.settled) {
+      return undefined
+    }
+
     const secret = await secretKey(this.#suite)
+
     // In the meantime, the link may have closed, or another call may have made the offer.
-    if (this.#layer.closed || this.#offered !== undefined) wipe(secret.seed)
-    else
+    if (this.#layer.closed || this.#offered !== undefined) {
+      wipe(secret.seed)
+    } else {
       this.#offered = { secret, body: concat([u32(this.#generation + 1), secret.pair.publicKey]) }
+    }
+
     return this.#offered?.body
   }
 
@@ -101,10 +114,22 @@ export class KeyUpdater {
   /** Handles a key update record. Invalid input results in a drop, never in a rejection. */
   async receive(type: RecordType, bytes: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
     const body = bytes.slice()
-    if (type === 'rekeyOffer') return this.#answer(body, nowMs)
-    if (type === 'rekeyAnswer') return this.#finish(body, nowMs)
-    if (type !== 'rekeyDone' || body.length > 0) return dropped('malformed')
-    if (this.#role === 'initiator') return { kind: 'nothing' }
+    if (type === 'rekeyOffer') {
+      return this.#answer(body, nowMs)
+    }
+
+    if (type === 'rekeyAnswer') {
+      return this.#finish(body, nowMs)
+    }
+
+    if (type !== 'rekeyDone' || body.length > 0) {
+      return dropped('malformed')
+    }
+
+    if (this.#role === 'initiator') {
+      return { kind: 'nothing' }
+    }
+
     return { kind: 'send', type: 'rekeyDone', body }
   }
 
@@ -115,10 +140,15 @@ export class KeyUpdater {
   }
 
   async #answer(offer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
-    if (offer.length !== OFFER_BYTES) return dropped('malformed')
+    if (offer.length !== OFFER_BYTES) {
+      return dropped('malformed')
+    }
+
     const before = this.#answered
-    if (before !== undefined && equalBytes(before.offer, offer))
+    if (before !== undefined && equalBytes(before.offer, offer)) {
       return { kind: 'send', type: 'rekeyAnswer', body: before.answer }
+    }
+
     const generation = this.#generation + 1
     const awaited = () =>
       this.#role === 'responder' &&
@@ -126,30 +156,57 @@ export class KeyUpdater {
       this.#layer.settled &&
       generation === this.#generation + 1 &&
       equalBytes(offer.subarray(0, GENERATION_BYTES), u32(generation))
-    if (!awaited()) return dropped('unexpected')
+
+    if (!awaited()) {
+      return dropped('unexpected')
+    }
+
     const made = await this.#suite.kem.encapsulate(offer.subarray(GENERATION_BYTES))
-    if (made === undefined) return dropped('not-a-key')
+    if (made === undefined) {
+      return dropped('not-a-key')
+    }
+
     const answer = concat([u32(generation), made.ciphertext])
     const fresh = await this.#mix(made.sharedSecret, offer, answer)
-    if (!awaited()) return abandon(fresh)
+
+    if (!awaited()) {
+      return abandon(fresh)
+    }
+
     this.#answered = { offer, answer }
     this.#take(fresh, nowMs, false)
     return { kind: 'send', type: 'rekeyAnswer', body: answer }
   }
 
   async #finish(answer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
-    if (answer.length !== ANSWER_BYTES) return dropped('malformed')
+    if (answer.length !== ANSWER_BYTES) {
+      return dropped('malformed')
+    }
+
     const offered = this.#offered
-    if (offered === undefined || !this.#layer.settled) return dropped('unexpected')
+    if (offered === undefined || !this.#layer.settled) {
+      return dropped('unexpected')
+    }
+
     const head = (bytes: Uint8Array) => bytes.subarray(0, GENERATION_BYTES)
-    if (!equalBytes(head(answer), head(offered.body))) return dropped('unexpected')
+    if (!equalBytes(head(answer), head(offered.body))) {
+      return dropped('unexpected')
+    }
+
     const sharedSecret = await offered.secret.pair.decapsulate(answer.subarray(GENERATION_BYTES))
-    if (sharedSecret === undefined) return dropped('not-a-key')
+    if (sharedSecret === undefined) {
+      return dropped('not-a-key')
+    }
+
     const fresh = await this.#mix(sharedSecret, offered.body, answer)
-    if (this.#offered !== offered || this.#layer.closed) return abandon(fresh)
+    if (this.#offered !== offered || this.#layer.closed) {
+      return abandon(fresh)
+    }
+
     wipe(offered.secret.seed)
     this.#offered = undefined
     this.#take(fresh, nowMs, true)
+
     return { kind: 'send', type: 'rekeyDone', body: new Uint8Array() }
   }
 
@@ -162,6 +219,7 @@ export class KeyUpdater {
       responder: await expand(hash, prk, TRAFFIC_RESPONDER, transcript),
       root: await expand(hash, prk, ROOT, transcript),
     }
+
     wipe(prk, sharedSecret)
     return fresh
   }

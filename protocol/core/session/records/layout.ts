@@ -43,7 +43,9 @@ export function readHeader(record: Uint8Array): Header | undefined {
 /** Builds the nonce as TLS does, by XORing the sequence number into the end of the IV. */
 export function nonceOf(iv: Uint8Array, header: Uint8Array): Uint8Array {
   const nonce = iv.slice()
-  for (let i = 0; i < 6; i++)
+  for (let i = 0; i < 6; i++) {
     nonce[SIZES.nonce - 6 + i] = (nonce[SIZES.nonce - 6 + i] ?? 0) ^ (header[2 + i] ?? 0)
+  }
+
   return nonce
 }

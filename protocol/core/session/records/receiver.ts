@@ -70,23 +70,45 @@ export class RecordReceiver {
     nowMs: number,
   ): Promise<OpenedRecord | Dropped> {
     this.sweep(nowMs)
+
     const header = readHeader(record)
-    if (header === undefined) return dropped('malformed')
-    if (ordered && header.sequence !== (this.#next.get(channel) ?? 0))
+    if (header === undefined) {
+      return dropped('malformed')
+    }
+
+    if (ordered && header.sequence !== (this.#next.get(channel) ?? 0)) {
       return dropped('out-of-order')
+    }
+
     const candidate = await this.#find(header.epoch)
-    if (candidate === undefined) return dropped('epoch')
+    if (candidate === undefined) {
+      return dropped('epoch')
+    }
+
     const { key, iv } = await candidate.keys.channel(this.#suite, channel)
     const front = record.subarray(0, HEADER_BYTES)
     const body = await key.open(nonceOf(iv, front), front, record.subarray(HEADER_BYTES))
     if (body === undefined) {
-      for (const keys of candidate.chain) if (keys !== this.#fresh) keys.erase()
+      for (const keys of candidate.chain) {
+        if (keys !== this.#fresh) {
+          keys.erase()
+        }
+      }
+
       return dropped('unopened')
     }
+
     const renewed = candidate.keys.generation > this.#keys.generation
-    if (candidate.after === undefined) this.#move(candidate.chain, nowMs)
-    else this.#remember(candidate.chain, candidate.after)
-    if (!this.#isNew(channel, ordered, header)) return dropped('replayed')
+    if (candidate.after === undefined) {
+      this.#move(candidate.chain, nowMs)
+    } else {
+      this.#remember(candidate.chain, candidate.after)
+    }
+
+    if (!this.#isNew(channel, ordered, header)) {
+      return dropped('replayed')
+    }
+
     return { kind: 'opened', type: header.type, body, renewed }
   }
 
@@ -96,13 +118,20 @@ export class RecordReceiver {
   }
 
   sweep(nowMs: number): void {
-    for (const { keys, untilMs } of this.#old) if (nowMs >= untilMs) keys.erase()
+    for (const { keys, untilMs } of this.#old) {
+      if (nowMs >= untilMs) {
+        keys.erase()
+      }
+    }
+
     this.#old = this.#old.filter(({ untilMs }) => nowMs < untilMs)
   }
 
   erase(): void {
-    for (const keys of [this.#keys, this.#fresh, ...this.#old.map(({ keys }) => keys)])
+    for (const keys of [this.#keys, this.#fresh, ...this.#old.map(({ keys }) => keys)]) {
       keys?.erase()
+    }
+
     this.#old = []
     this.#fresh = undefined
   }
@@ -111,13 +140,20 @@ export class RecordReceiver {
     const had = [this.#keys, ...this.#old.map(({ keys }) => keys)].find(
       (keys) => keys.byte === byte,
     )
-    if (had !== undefined) return { keys: had, chain: [] }
+    if (had !== undefined) {
+      return { keys: had, chain: [] }
+    }
+
     const ahead = this.#keys.stepsTo(byte)
-    if (ahead !== undefined)
+    if (ahead !== undefined) {
       return ahead > STEPS_AHEAD_MAX ? undefined : this.#walk(this.#keys, ahead, [])
+    }
+
     const beyond = this.#fresh?.stepsTo(byte)
-    if (this.#fresh !== undefined && beyond !== undefined && beyond <= STEPS_AHEAD_MAX)
+    if (this.#fresh !== undefined && beyond !== undefined && beyond <= STEPS_AHEAD_MAX) {
       return this.#walk(this.#fresh, beyond, [this.#fresh])
+    }
+
     return this.#findLate(byte)
   }
 
@@ -127,7 +163,10 @@ export class RecordReceiver {
    */
   async #findLate(byte: number): Promise<Candidate | undefined> {
     const after = this.#old.find(({ keys }) => keys.stepsTo(byte) !== undefined)
-    if (after === undefined || after.keys.generation === this.#keys.generation) return undefined
+    if (after === undefined || after.keys.generation === this.#keys.generation) {
+      return undefined
+    }
+
     const steps = after.keys.stepsTo(byte) ?? 0
     return steps > STEPS_AHEAD_MAX
       ? undefined
@@ -137,21 +176,30 @@ export class RecordReceiver {
   async #walk(from: EpochKeys, steps: number, first: readonly EpochKeys[]): Promise<Candidate> {
     const chain = [...first]
     let keys = from
+
     for (let step = 0; step < steps; step++) {
       keys = await keys.next(this.#suite.hash)
       chain.push(keys)
     }
+
     return { keys, chain }
   }
 
   /** Advances to the last keys of the chain, and retires all earlier ones. */
   #move(chain: readonly EpochKeys[], nowMs: number): void {
     const latest = chain.at(-1)
-    if (latest === undefined) return
+    if (latest === undefined) {
+      return
+    }
+
     const passed = [...chain.slice(0, -1).reverse(), this.#keys]
     const old = [...passed.map((keys) => ({ keys, untilMs: nowMs + OLD_EPOCH_MS })), ...this.#old]
     this.#keep(old)
-    if (latest.generation > this.#keys.generation) this.#fresh = undefined
+
+    if (latest.generation > this.#keys.generation) {
+      this.#fresh = undefined
+    }
+
     this.#keys = latest
   }
 
@@ -167,7 +215,10 @@ export class RecordReceiver {
 
   /** Retains only as many old keys as a record header can distinguish, and erases the rest. */
   #keep(old: readonly Old[]): void {
-    for (const { keys } of old.slice(EPOCHS_BEHIND_MAX)) keys.erase()
+    for (const { keys } of old.slice(EPOCHS_BEHIND_MAX)) {
+      keys.erase()
+    }
+
     this.#old = old.slice(0, EPOCHS_BEHIND_MAX)
   }
 
@@ -176,6 +227,7 @@ export class RecordReceiver {
       this.#next.set(channel, sequence + 1)
       return true
     }
+
     const window = this.#windows.get(channel) ?? new ReplayWindow()
     this.#windows.set(channel, window)
     return window.take(sequence)
@@ -202,24 +254,34 @@ export class ReplayWindow {
    * authenticated.
    */
   take(sequence: number): boolean {
-    if (sequence <= this.#highest - WINDOW) return false
+    if (sequence <= this.#highest - WINDOW) {
+      return false
+    }
+
     this.#advance(sequence)
     const word = Math.floor(sequence / WORD) % this.#bits.length
     const bit = 1 << (sequence % WORD)
     const had = this.#bits[word] ?? 0
-    if ((had & bit) !== 0) return false
+    if ((had & bit) !== 0) {
+      return false
+    }
+
     this.#bits[word] = had | bit
     return true
   }
 
   /** Slides the window forward, clearing the bits that the new numbers reuse. */
   #advance(sequence: number): void {
-    if (sequence <= this.#highest) return
+    if (sequence <= this.#highest) {
+      return
+    }
+
     const from = sequence - this.#highest > WINDOW ? sequence - WINDOW + 1 : this.#highest + 1
     for (let passed = from; passed <= sequence; passed++) {
       const word = Math.floor(passed / WORD) % this.#bits.length
       this.#bits[word] = (this.#bits[word] ?? 0) & ~(1 << (passed % WORD))
     }
+
     this.#highest = sequence
   }
 }

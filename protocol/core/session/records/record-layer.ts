@@ -73,8 +73,10 @@ export class RecordLayer {
   ): Promise<Uint8Array> {
     const number = numberOf(channel)
     return this.#seals.run(() => {
-      if (this.#closed || this.#over.has(channel.path))
+      if (this.#closed || this.#over.has(channel.path)) {
         throw new TypeError('this link or path is closed')
+      }
+
       this.#bytes += body.length
       return this.#sending.seal(number, type, body, nowMs)
     })
@@ -86,14 +88,24 @@ export class RecordLayer {
    */
   open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | Dropped> {
     const number = numberOf(channel)
+
     // Copy a record that is a small part of a large message, so that the message can be
     // garbage-collected.
     const record = bytes.buffer.byteLength > 2 * bytes.length ? bytes.slice() : bytes
     return this.#opens.run(async (): Promise<OpenedRecord | Dropped> => {
-      if (this.#closed || this.#over.has(channel.path)) return { kind: 'drop', reason: 'closed' }
+      if (this.#closed || this.#over.has(channel.path)) {
+        return { kind: 'drop', reason: 'closed' }
+      }
+
       const result = await this.#receiving.open(number, channel.ordered, record, nowMs)
-      if (result.kind === 'opened') this.#bytes += result.body.length
-      if (result.kind === 'opened' && result.renewed) this.#sendUnderFresh()
+      if (result.kind === 'opened') {
+        this.#bytes += result.body.length
+      }
+
+      if (result.kind === 'opened' && result.renewed) {
+        this.#sendUnderFresh()
+      }
+
       return result
     })
   }
@@ -107,10 +119,14 @@ export class RecordLayer {
       wipe(traffic.send, traffic.receive)
       throw new TypeError('the link is closed, or a key update is pending')
     }
+
     this.#receiving.renew(traffic.receive)
     this.#waiting = traffic.send
     this.#bytes = 0
-    if (peerHasIt) this.#sendUnderFresh()
+
+    if (peerHasIt) {
+      this.#sendUnderFresh()
+    }
   }
 
   /** Stops sending and receiving records on a path. Path numbers are never reused. */
@@ -141,7 +157,11 @@ export class RecordLayer {
   #sendUnderFresh(): void {
     const secret = this.#waiting
     this.#waiting = undefined
-    if (secret === undefined) return
+
+    if (secret === undefined) {
+      return
+    }
+
     // Queued, so that the keys do not change while a record is being encrypted.
     void this.#seals.run(() => this.#sending.renew(secret))
   }
@@ -149,7 +169,9 @@ export class RecordLayer {
 
 function numberOf({ path, lane }: RecordChannel): number {
   const good = (value: number, max: number) => Number.isInteger(value) && value >= 0 && value <= max
-  if (!good(path, PATH_MAX) || !good(lane, LANE_MAX))
+  if (!good(path, PATH_MAX) || !good(lane, LANE_MAX)) {
     throw new RangeError(`path ${path} or lane ${lane} is out of range`)
+  }
+
   return path * 256 + lane
 }

@@ -68,8 +68,12 @@ export class RecordWriter {
   }
 
   #start(): void {
-    if (this.#busy || this.#isClosed) return
+    if (this.#busy || this.#isClosed) {
+      return
+    }
+
     this.#busy = true
+
     // Wait for one microtask, so that frames pushed in the same turn share the record.
     void Promise.resolve().then(() => this.#run())
   }
@@ -80,8 +84,11 @@ export class RecordWriter {
         this.#needsEmptyRecord = false
         const sealing = this.#layer.seal(this.#channel, 'data', this.#next(), this.#nowMs())
         this.#sink.expect?.(sealing)
+
         const record = await sealing
-        if (!this.#isClosed) this.#sink.send(record)
+        if (!this.#isClosed) {
+          this.#sink.send(record)
+        }
       }
     } catch {
       // The keys have been erased. The link will resend any unacknowledged frames on another path.
@@ -94,17 +101,24 @@ export class RecordWriter {
   }
 
   #next(): Uint8Array {
-    if (this.#frames.length === 0) return NO_BYTES
+    if (this.#frames.length === 0) {
+      return NO_BYTES
+    }
+
     const { message, count } = packMessage(this.#frames, this.#bytesMax, (bytes) => {
-      if (bytes < SHARED_FROM_BYTES || bytes > this.#bytesMax) return new Uint8Array(bytes)
+      if (bytes < SHARED_FROM_BYTES || bytes > this.#bytesMax) {
+        return new Uint8Array(bytes)
+      }
 
       if (this.#buffer === undefined) {
         this.#buffer =
           spareBuffer?.length === this.#bytesMax ? spareBuffer : new Uint8Array(this.#bytesMax)
         spareBuffer = undefined
       }
+
       return this.#buffer
     })
+
     this.#frames.splice(0, count)
     return message
   }

@@ -41,10 +41,14 @@ export class RecordSender {
     nowMs: number,
   ): Promise<Uint8Array> {
     const sequence = this.#sequences.get(channel) ?? 0
-    if (sequence > SEQUENCE_MAX) throw new RangeError('the sequence number is too large')
+    if (sequence > SEQUENCE_MAX) {
+      throw new RangeError('the sequence number is too large')
+    }
+
     // Increment first, so that a sequence number is never reused, even after a failure.
     this.#sequences.set(channel, sequence + 1)
     await this.#stepIfDue(nowMs)
+
     const { key, iv } = await this.#keys.channel(this.#suite, channel)
     const header = writeHeader({ type, epoch: this.#keys.byte, sequence })
     return joined(header, await key.seal(nonceOf(iv, header), header, body))
@@ -62,10 +66,12 @@ export class RecordSender {
 
   async #stepIfDue(nowMs: number): Promise<void> {
     this.#sinceMs ??= nowMs
+
     if (this.#records >= STEP_RECORDS || nowMs - this.#sinceMs >= STEP_MS) {
       this.#replace(await this.#keys.next(this.#suite.hash))
       this.#sinceMs = nowMs
     }
+
     this.#records++
   }
 
@@ -81,5 +87,6 @@ function joined(header: Uint8Array, sealed: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(RECORD_FRONT_BYTES + header.length + sealed.length)
   bytes.set(header, RECORD_FRONT_BYTES)
   bytes.set(sealed, RECORD_FRONT_BYTES + header.length)
+
   return bytes.subarray(RECORD_FRONT_BYTES)
 }

@@ -70,6 +70,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     this.#effects = []
     this.#receive(input)
     this.#deliverIfReady()
+
     return this.#effects
   }
 
@@ -98,6 +99,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
    */
   #bind(ends: Ends | undefined): boolean {
     this.#ends ??= ends
+
     if (ends === undefined || this.#ends === undefined || !areSame(ends, this.#ends)) {
       this.#held = undefined
       this.#effects.push({ kind: 'drop', reason: 'wrong-peer' }, { kind: 'giveUp' })
@@ -108,6 +110,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
       this.#isAdded = true
       this.#effects.push({ kind: 'addPath', ends })
     }
+
     return true
   }
 
@@ -117,6 +120,7 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     }
 
     this.#isOpen = true
+
     if (this.#signalled !== undefined && !this.#holdsAccept) {
       this.#send(this.#signalled)
     }
@@ -133,10 +137,12 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
       if (this.#signalled !== undefined && equalBytes(bytes, this.#signalled)) {
         return
       }
+
       this.#held = undefined
     }
 
     this.#signalled = bytes
+
     // The room takes ownership of what it sends.
     this.#effects.push({ kind: 'send', bytes: bytes.slice(), via: 'signal' })
   }
@@ -147,11 +153,13 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
       if (!this.#isOpen) {
         this.#held = message
       }
+
       return
     }
 
     const isCopy = this.#expectedCopy !== undefined && equalBytes(message.bytes, this.#expectedCopy)
     this.#expectedCopy = undefined
+
     if (!isCopy) {
       this.#held = message
     }
@@ -176,14 +184,17 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     if (held === undefined || !this.#isAdded) {
       return
     }
+
     if (!this.#isOpen && (this.#holdsAccept || !this.#hasSession())) {
       return
     }
 
     this.#held = undefined
+
     if (held.via === 'signal') {
       this.#expectedCopy = held.bytes
     }
+
     this.#effects.push({ kind: 'deliver', bytes: held.bytes })
   }
 

@@ -223,7 +223,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   get state(): NegotiationState {
-    if (this.#connection === undefined) return this.#closedState
+    if (this.#connection === undefined) {
+      return this.#closedState
+    }
+
     return this.#connection.open ? { kind: 'open' } : { kind: 'attempting' }
   }
 
@@ -233,19 +236,26 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     }
 
     const c = this.#connection
-    if (c === undefined)
+    if (c === undefined) {
       return this.#closedState.kind === 'failed' ? this.#closedState.retryAtMs : undefined
+    }
+
     const resendAtMs = c.offering?.frame === undefined ? undefined : c.offering.resendAtMs
     const due = [c.deadlineMs, c.restartAtMs, c.candidatesDueAtMs, resendAtMs].filter(
       (time) => time !== undefined,
     )
+
     return due.length === 0 ? undefined : Math.min(...due)
   }
 
   receive(input: NegotiationInput, nowMs: number): readonly NegotiationEffect[] {
     this.#effects = []
+
     const c = this.#connection
-    if ('connection' in input && input.connection !== c?.id) return []
+    if ('connection' in input && input.connection !== c?.id) {
+      return []
+    }
+
     this.#receive(input, c, nowMs)
     return this.#effects
   }
@@ -253,49 +263,79 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #receive(input: NegotiationInput, c: Connection | undefined, nowMs: number): void {
     switch (input.kind) {
       case 'connect':
-        if (c === undefined && this.#closedState.kind === 'idle') this.#attempt(nowMs)
+        if (c === undefined && this.#closedState.kind === 'idle') {
+          this.#attempt(nowMs)
+        }
         return
+
       case 'signal':
         return this.#signal(input.frame, nowMs)
+
       case 'described':
         return this.#described(c as Connection, input.as, input.round, input.sdp, nowMs)
+
       case 'candidate':
         return this.#candidate(c as Connection, input.candidate, nowMs)
+
       case 'broken':
         return this.#fail('not-supported', nowMs)
+
       case 'iceState':
         return this.#iceState(c as Connection, input.state, nowMs)
+
       case 'channelsOpen':
         return this.#opened(c as Connection)
+
       case 'channelsClosed':
         return this.#lost(nowMs)
+
       case 'silent':
         if (c?.open) {
           c.silent = true
           c.restartAtMs ??= nowMs + ICE_RESTART_SILENT_MS + this.#politeDelayMs()
         }
+
         return
+
       case 'responsive':
-        if (c?.open) this.#recovered(c)
+        if (c?.open) {
+          this.#recovered(c)
+        }
         return
+
       case 'reachable':
         return this.#isPostponed ? this.#attempt(nowMs) : this.#repeat(nowMs)
+
       case 'renewed':
-        if (c?.open) this.#restart(c, nowMs)
+        if (c?.open) {
+          this.#restart(c, nowMs)
+        }
         return
+
       case 'networkChanged':
-        if (c?.open) return this.#restart(c, nowMs)
-        if (c === undefined && this.#closedState.kind !== 'failed') return
+        if (c?.open) {
+          return this.#restart(c, nowMs)
+        }
+
+        if (c === undefined && this.#closedState.kind !== 'failed') {
+          return
+        }
+
         this.#destroy()
         return this.#attempt(nowMs)
+
       case 'skip':
-        if (!c?.open) this.#fail(input.reason, nowMs, ATTEMPT_RETRY_MAX_MS)
+        if (!c?.open) {
+          this.#fail(input.reason, nowMs, ATTEMPT_RETRY_MAX_MS)
+        }
         return
+
       case 'close':
         this.#isPostponed = false
         this.#destroy()
         this.#closedState = { kind: 'idle' }
         return
+
       case 'wake':
         return this.#wake(c, nowMs)
     }
@@ -305,6 +345,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #attempt(nowMs: number): void {
     this.#isPostponed = !this.#config.canSignal()
+
     if (this.#isPostponed) {
       return
     }
@@ -313,6 +354,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       this.#closedState = { kind: 'idle' }
       return
     }
+
     const id = randomU32(this.#config.random) || 1
     this.#offer(this.#create(id, nowMs), false, nowMs)
   }
@@ -322,6 +364,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     this.#connection = connection
     this.#isPostponed = false
     this.#emit({ kind: 'create', connection: id })
+
     return connection
   }
 
@@ -335,7 +378,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #restart(c: Connection, nowMs: number): void {
     c.restartAtMs = undefined
-    if (c.offering !== undefined) return // A restart is in progress.
+
+    if (c.offering !== undefined) {
+      return // A restart is in progress.
+    }
+
     c.deadlineMs = nowMs + RESTART_TIMEOUT_MS
     this.#offer(c, true, nowMs)
   }
@@ -351,7 +398,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     c.silent = false
     c.disconnected = false
     c.restartAtMs = undefined
-    if (c.offering === undefined) c.deadlineMs = undefined
+
+    if (c.offering === undefined) {
+      c.deadlineMs = undefined
+    }
   }
 
   #iceState(
@@ -359,18 +409,30 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     state: 'connected' | 'disconnected' | 'failed' | 'closed',
     nowMs: number,
   ): void {
-    if (state === 'closed') return this.#lost(nowMs)
+    if (state === 'closed') {
+      return this.#lost(nowMs)
+    }
+
     if (state === 'connected') {
       c.disconnected = false
+
       // ICE can report `connected` although no data gets through. If the link has reported silence,
       // only the link can confirm that the path works again.
-      if (c.open && !c.silent) this.#recovered(c)
+      if (c.open && !c.silent) {
+        this.#recovered(c)
+      }
+
       return
     }
+
     if (!c.open) {
-      if (state === 'failed') this.#fail('ice-failed', nowMs)
+      if (state === 'failed') {
+        this.#fail('ice-failed', nowMs)
+      }
+
       return
     }
+
     c.disconnected = true
     const waitMs = state === 'failed' ? 0 : ICE_RESTART_AFTER_MS
     c.restartAtMs = Math.min(c.restartAtMs ?? NEVER, nowMs + waitMs + this.#politeDelayMs())
@@ -386,7 +448,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #lost(nowMs: number): void {
     const wasOpen = this.#connection?.open === true
-    if (!wasOpen) return this.#fail('ice-failed', nowMs)
+    if (!wasOpen) {
+      return this.#fail('ice-failed', nowMs)
+    }
+
     this.#openAtMs = nowMs
     this.#destroy()
     this.#closedState = {
@@ -409,7 +474,10 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #destroy(): void {
     const c = this.#connection
-    if (c === undefined) return
+    if (c === undefined) {
+      return
+    }
+
     this.#connection = undefined
     this.#markClosed(c.id)
     this.#emit({ kind: 'destroy', connection: c.id })
@@ -421,22 +489,39 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   #wake(c: Connection | undefined, nowMs: number): void {
     if (c === undefined) {
-      if (this.#closedState.kind === 'failed' && nowMs >= this.#closedState.retryAtMs)
+      if (this.#closedState.kind === 'failed' && nowMs >= this.#closedState.retryAtMs) {
         this.#attempt(nowMs)
+      }
+
       return
     }
+
     if (c.deadlineMs !== undefined && nowMs >= c.deadlineMs) {
-      if (c.open) this.#openAtMs = nowMs
-      if (!c.open || c.silent || c.disconnected)
+      if (c.open) {
+        this.#openAtMs = nowMs
+      }
+
+      if (!c.open || c.silent || c.disconnected) {
         return this.#fail(c.met ? 'no-path' : 'no-answer', nowMs)
+      }
+
       c.deadlineMs = undefined
+
       // The peer has not answered. The browser lets the next offer replace this one.
       c.offering = undefined
     }
-    if (c.candidatesDueAtMs !== undefined && nowMs >= c.candidatesDueAtMs)
+
+    if (c.candidatesDueAtMs !== undefined && nowMs >= c.candidatesDueAtMs) {
       this.#sendCandidates(c, nowMs)
-    if (c.restartAtMs !== undefined && nowMs >= c.restartAtMs) this.#restart(c, nowMs)
-    if (c.offering?.frame !== undefined && nowMs >= c.offering.resendAtMs) this.#repeat(nowMs)
+    }
+
+    if (c.restartAtMs !== undefined && nowMs >= c.restartAtMs) {
+      this.#restart(c, nowMs)
+    }
+
+    if (c.offering?.frame !== undefined && nowMs >= c.offering.resendAtMs) {
+      this.#repeat(nowMs)
+    }
   }
 
   // ---- signals to the peer ----------------------------------------------------------------------
@@ -453,16 +538,21 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         // We have abandoned this offer in the meantime.
         return
       }
+
       c.offering = {
         frame: { kind: 'offer', connection: c.id, round, sdp },
         resendAtMs: nowMs + SIGNAL_RESEND_MS,
       }
       this.#send(c.offering.frame as SignalFrame)
     } else {
-      if (c.answered?.round !== round) return
+      if (c.answered?.round !== round) {
+        return
+      }
+
       c.answered.frame = { kind: 'answer', connection: c.id, round, sdp }
       this.#send(c.answered.frame)
     }
+
     this.#sendCandidates(c, nowMs)
   }
 
@@ -480,26 +570,44 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
    */
   #sendCandidates(c: Connection, nowMs: number): void {
     c.candidatesDueAtMs = undefined
+
     const described = c.offering === undefined ? c.answered : c.offering
-    if (described !== undefined && described.frame === undefined) return
+    if (described !== undefined && described.frame === undefined) {
+      return
+    }
+
     if (c.candidatesSent === c.candidates.length) {
-      if (c.deadlineMs === undefined) return
+      if (c.deadlineMs === undefined) {
+        return
+      }
+
       c.candidatesSent = 0
     }
-    if (c.candidates.length === 0) return
+
+    if (c.candidates.length === 0) {
+      return
+    }
+
     this.#send({
       kind: 'candidates',
       connection: c.id,
       candidates: c.candidates.slice(c.candidatesSent),
     })
+
     c.candidatesSent = c.candidates.length
-    if (c.deadlineMs !== undefined) c.candidatesDueAtMs = nowMs + SIGNAL_RESEND_MS
+
+    if (c.deadlineMs !== undefined) {
+      c.candidatesDueAtMs = nowMs + SIGNAL_RESEND_MS
+    }
   }
 
   /** Repeats everything that the peer may have missed. */
   #repeat(nowMs: number): void {
     const c = this.#connection
-    if (c === undefined) return
+    if (c === undefined) {
+      return
+    }
+
     if (c.offering?.frame !== undefined) {
       c.offering.resendAtMs = nowMs + SIGNAL_RESEND_MS
       this.#send(c.offering.frame)
@@ -508,6 +616,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     } else if (c.answered?.round === c.round && c.answered.frame !== undefined) {
       this.#send(c.answered.frame)
     }
+
     c.candidatesSent = 0
     this.#sendCandidates(c, nowMs)
   }
@@ -523,17 +632,27 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     switch (frame.kind) {
       case 'offer':
         return this.#offered(frame, nowMs)
+
       case 'answer':
-        if (c?.id !== frame.connection || c.offering === undefined || c.round !== frame.round)
+        if (c?.id !== frame.connection || c.offering === undefined || c.round !== frame.round) {
           return this.#stale()
+        }
+
         c.offering = undefined
         c.met = true
         return this.#emit({ kind: 'acceptAnswer', connection: c.id, sdp: frame.sdp })
+
       case 'candidates':
-        if (c?.id !== frame.connection) return this.#stale()
+        if (c?.id !== frame.connection) {
+          return this.#stale()
+        }
         return this.#emit({ kind: 'addCandidates', connection: c.id, candidates: frame.candidates })
+
       case 'decline':
-        if (c?.id !== frame.connection) return this.#stale()
+        if (c?.id !== frame.connection) {
+          return this.#stale()
+        }
+
         this.#destroy()
         this.#closedState = { kind: 'declined', reason: frame.reason }
         return
@@ -541,21 +660,33 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   #offered(offer: FrameOf<'offer'>, nowMs: number): void {
-    if (this.#closedIds.includes(offer.connection)) return this.#stale()
+    if (this.#closedIds.includes(offer.connection)) {
+      return this.#stale()
+    }
+
     const c = this.#connection
-    if (c?.id === offer.connection) return this.#offeredAgain(c, offer, nowMs)
+    if (c?.id === offer.connection) {
+      return this.#offeredAgain(c, offer, nowMs)
+    }
+
     // An offer that replaces an existing connection is never declined.
     const reason = c === undefined ? this.#config.declineReason() : undefined
-    if (reason !== undefined)
+    if (reason !== undefined) {
       return this.#send({ kind: 'decline', connection: offer.connection, reason })
+    }
+
     // Both peers started a connection. The polite one gives up its own.
     const crossed = c !== undefined && !c.met
     if (crossed && !this.#config.polite) {
       this.#markClosed(offer.connection)
       return this.#stale()
     }
+
     const taken = take(this.#paidUntilMs, RATE, 1, nowMs)
-    if (!taken.ok) return this.#emit({ kind: 'drop', reason: 'rate-limited' })
+    if (!taken.ok) {
+      return this.#emit({ kind: 'drop', reason: 'rate-limited' })
+    }
+
     this.#paidUntilMs = taken.paidUntilMs
     this.#destroy()
     this.#accept(this.#create(offer.connection, nowMs), offer)
@@ -568,17 +699,33 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #offeredAgain(c: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
     if (c.answered?.round === offer.round) {
       // The peer did not receive our answer, and must receive it before any newer offer from us.
-      if (c.answered.frame !== undefined) this.#send(c.answered.frame)
-      if (c.offering === undefined) c.candidatesSent = 0
+      if (c.answered.frame !== undefined) {
+        this.#send(c.answered.frame)
+      }
+
+      if (c.offering === undefined) {
+        c.candidatesSent = 0
+      }
+
       return this.#sendCandidates(c, nowMs)
     }
-    if (offer.round < c.round || (offer.round === c.round && c.offering === undefined))
+
+    if (offer.round < c.round || (offer.round === c.round && c.offering === undefined)) {
       return this.#stale()
+    }
+
     if (c.offering !== undefined) {
-      if (!this.#config.polite) return this.#stale()
+      if (!this.#config.polite) {
+        return this.#stale()
+      }
+
       c.offering = undefined // The browser rolls back our offer when it accepts the peer's.
     }
-    if (c.open) c.deadlineMs = nowMs + ATTEMPT_TIMEOUT_MS
+
+    if (c.open) {
+      c.deadlineMs = nowMs + ATTEMPT_TIMEOUT_MS
+    }
+
     this.#accept(c, offer)
   }
 

@@ -44,9 +44,11 @@ export function stunUrls(servers: readonly IceServer[]): string[] {
   for (const url of servers.flatMap(({ urls }) => urls)) {
     const [, scheme, host, transport] =
       /^(stun|turn):([^?]+)(?:\?transport=(\w+))?$/.exec(url) ?? []
-    if (scheme !== undefined && host !== undefined && transport !== 'tcp')
+    if (scheme !== undefined && host !== undefined && transport !== 'tcp') {
       found.add(`stun:${/:\d+$/.test(host) ? host : `${host}:3478`}`)
+    }
   }
+
   return [...found].slice(0, 3)
 }
 
@@ -55,20 +57,33 @@ const GLOBAL_IPV6 = /^[23][\da-f]{3}:/i
 export function natOf({ candidates, finished, errors, servers }: Gathered): NatType {
   // A browser that has not even gathered its own addresses in time is just busy, so the lack of
   // candidates does not show that UDP is blocked.
-  if (servers === 0 || (candidates.length === 0 && !finished)) return 'unknown'
+  if (servers === 0 || (candidates.length === 0 && !finished)) {
+    return 'unknown'
+  }
+
   const mapped = candidates.filter(({ type }) => type === 'srflx')
   const isComplete = finished && errors === 0
+
   // All servers answered and saw the device's own address, so there is no NAT.
-  if (mapped.length === 0 && isComplete && candidates.length > 0) return 'open'
+  if (mapped.length === 0 && isComplete && candidates.length > 0) {
+    return 'open'
+  }
+
   // Mobile networks often have a symmetric NAT for IPv4, and none for IPv6.
   const hasIpv6 = candidates.some(({ address }) => GLOBAL_IPV6.test(address))
-  if (mapped.length === 0) return hasIpv6 ? 'unknown' : 'udp-blocked'
+  if (mapped.length === 0) {
+    return hasIpv6 ? 'unknown' : 'udp-blocked'
+  }
+
   // Each network interface has its own foundation and its own mapping.
   const mappings = new Set(mapped.map(({ foundation, address }) => `${foundation} ${address}`))
   const ports = new Set(
     mapped.map(({ foundation, address, port }) => `${foundation} ${address} ${port}`),
   )
-  if (ports.size > mappings.size) return hasIpv6 ? 'unknown' : 'symmetric'
+  if (ports.size > mappings.size) {
+    return hasIpv6 ? 'unknown' : 'symmetric'
+  }
+
   return servers > 1 && isComplete ? 'cone' : 'unknown'
 }
 
@@ -81,8 +96,14 @@ export function outlookOf(
   other: NatType,
 ): 'direct' | 'uncertain' | 'udp-blocked' | 'symmetric-nats' {
   const both = [one, other]
-  if (both.includes('udp-blocked')) return 'udp-blocked'
-  if (both.every((nat) => nat === 'symmetric')) return 'symmetric-nats'
+  if (both.includes('udp-blocked')) {
+    return 'udp-blocked'
+  }
+
+  if (both.every((nat) => nat === 'symmetric')) {
+    return 'symmetric-nats'
+  }
+
   return both.every((nat) => nat === 'open' || nat === 'cone') ? 'direct' : 'uncertain'
 }
 

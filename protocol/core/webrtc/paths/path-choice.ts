@@ -125,14 +125,23 @@ export class PathChoice {
     this.#messages++
     this.#isBusy = nowMs - this.#carriedAtMs < COMPARE_OFTEN_MS
     this.#carriedAtMs = nowMs
-    if (nowMs - this.#second.fromMs >= 1_000) this.#second = { fromMs: nowMs, bytes: 0 }
+
+    if (nowMs - this.#second.fromMs >= 1_000) {
+      this.#second = { fromMs: nowMs, bytes: 0 }
+    }
+
     this.#second.bytes += bytes
-    if (this.#second.bytes > BULK_BYTES_PER_SECOND) this.#pause(nowMs + COMPARE_OFTEN_MS)
+
+    if (this.#second.bytes > BULK_BYTES_PER_SECOND) {
+      this.#pause(nowMs + COMPARE_OFTEN_MS)
+    }
   }
 
   /** Records that a frame which expects a response was sent on the relay. */
   sentOnRelay(nowMs: number): void {
-    if (this.path === 'relay') this.#owedSinceMs ??= nowMs
+    if (this.path === 'relay') {
+      this.#owedSinceMs ??= nowMs
+    }
   }
 
   answeredOnRelay(nowMs: number, moreOwed: boolean): void {
@@ -142,11 +151,21 @@ export class PathChoice {
   /** Returns the round trip, if the pong belongs to the current comparison. */
   ponged(path: PathName, token: number, nowMs: number): number | undefined {
     const comparison = this.#comparison
-    if (comparison?.token !== token || path in comparison.roundTripMs) return undefined
+    if (comparison?.token !== token || path in comparison.roundTripMs) {
+      return undefined
+    }
+
     const { roundTripMs } = comparison
     roundTripMs[path] = nowMs - this.#comparedAtMs
-    if (path === 'relay') this.#owedSinceMs = undefined
-    if ('relay' in roundTripMs && 'webrtc' in roundTripMs) this.#compare(comparison)
+
+    if (path === 'relay') {
+      this.#owedSinceMs = undefined
+    }
+
+    if ('relay' in roundTripMs && 'webrtc' in roundTripMs) {
+      this.#compare(comparison)
+    }
+
     return roundTripMs[path]
   }
 
@@ -156,19 +175,34 @@ export class PathChoice {
    */
   check(directMs: number | undefined, isRelayUp: boolean, nowMs: number): number | undefined {
     const canRelay = isRelayUp && this.#prices().relay !== NEVER
-    if (!canRelay) this.#moveTo('webrtc')
+    if (!canRelay) {
+      this.#moveTo('webrtc')
+    }
+
     this.#directMs = canRelay ? directMs : undefined
+
     if (this.#directMs === undefined) {
       this.#wins = 0
       this.#comparison = undefined
     }
-    if (nowMs >= this.#relaySilentAtMs()) this.#pause(nowMs + COMPARE_EVERY_MS)
-    if (this.#comparison !== undefined && nowMs >= this.#dueAtMs()) this.#compare(this.#comparison)
-    if (nowMs < this.#dueAtMs()) return undefined
+
+    if (nowMs >= this.#relaySilentAtMs()) {
+      this.#pause(nowMs + COMPARE_EVERY_MS)
+    }
+
+    if (this.#comparison !== undefined && nowMs >= this.#dueAtMs()) {
+      this.#compare(this.#comparison)
+    }
+
+    if (nowMs < this.#dueAtMs()) {
+      return undefined
+    }
+
     this.#comparison = { token: ++this.#token, roundTripMs: {} }
     this.#comparedAtMs = nowMs
     this.#messages = 0
     this.sentOnRelay(nowMs)
+
     return this.#token
   }
 
@@ -192,7 +226,10 @@ export class PathChoice {
     this.#comparison = undefined
     this.#wins = this.#otherWins(ms) ? this.#wins + 1 : 0
     this.#comparisons++
-    if (this.#wins === MOVE_WINS) this.#moveTo(otherThan(this.path))
+
+    if (this.#wins === MOVE_WINS) {
+      this.#moveTo(otherThan(this.path))
+    }
   }
 
   /**
@@ -206,6 +243,7 @@ export class PathChoice {
       const wasLost = this.#late === path && riseOf(path) < -RETRANSMITTED_MS
       this.#loss[path] += (Number(wasLost) - this.#loss[path]) / LOSS_COMPARISONS
     }
+
     const late = PATHS.filter((path) => riseOf(path) > RETRANSMITTED_MS)
     this.#late = late.length === 1 ? late[0] : undefined
   }
@@ -217,7 +255,10 @@ export class PathChoice {
     const other = otherThan(this.path)
     const gainMs = costOf(this.path) - costOf(other)
     const cents = this.#prices()
-    if (cents[other] < cents[this.path]) return gainMs >= -CHEAPER_WITHIN_MS
+    if (cents[other] < cents[this.path]) {
+      return gainMs >= -CHEAPER_WITHIN_MS
+    }
+
     // Requiring a relative gain keeps a link from flapping between paths. That margin does not
     // apply to the first decision after WebRTC has opened.
     const share = this.#comparisons === this.#wins ? 0 : MOVE_GAIN
@@ -226,8 +267,14 @@ export class PathChoice {
 
   /** Returns when the current comparison times out, or when the next one begins. */
   #dueAtMs(): number {
-    if (this.#directMs === undefined) return NEVER
-    if (this.#comparison !== undefined) return this.#comparedAtMs + COMPARE_TIMEOUT_MS
+    if (this.#directMs === undefined) {
+      return NEVER
+    }
+
+    if (this.#comparison !== undefined) {
+      return this.#comparedAtMs + COMPARE_TIMEOUT_MS
+    }
+
     const intervalMs = this.#intervalMs(this.#directMs)
     return intervalMs === NEVER
       ? NEVER
@@ -236,11 +283,23 @@ export class PathChoice {
 
   #intervalMs(directMs: number): number {
     const isOnRelay = this.path === 'relay'
-    if (!isOnRelay && !this.#otherWins({ webrtc: directMs, relay: 0 })) return NEVER
-    if (this.#wins > 0 || this.#comparisons === 0) return COMPARE_SOON_MS
-    if (this.#messages === 0) return NEVER
+    if (!isOnRelay && !this.#otherWins({ webrtc: directMs, relay: 0 })) {
+      return NEVER
+    }
+
+    if (this.#wins > 0 || this.#comparisons === 0) {
+      return COMPARE_SOON_MS
+    }
+
+    if (this.#messages === 0) {
+      return NEVER
+    }
+
     const isMoveLikely = this.#otherWins({ webrtc: directMs, relay: this.#last?.relay ?? 0 })
-    if (this.#isBusy && (isOnRelay || isMoveLikely)) return COMPARE_OFTEN_MS
+    if (this.#isBusy && (isOnRelay || isMoveLikely)) {
+      return COMPARE_OFTEN_MS
+    }
+
     return this.#messages < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
   }
 

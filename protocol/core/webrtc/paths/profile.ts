@@ -80,7 +80,10 @@ export function encodeProfile(profile: Profile): Uint8Array {
 
 /** Returns undefined if the signal is malformed. Invalid fields are omitted. */
 export function decodeProfile(signal: Uint8Array): Profile | undefined {
-  if (signal.length > PROFILE_BYTES_MAX) return undefined
+  if (signal.length > PROFILE_BYTES_MAX) {
+    return undefined
+  }
+
   try {
     const { nat, site, ticket, isNode, skip, turnScores, turnMs } = JSON.parse(
       new TextDecoder().decode(signal.subarray(1)),
@@ -119,8 +122,14 @@ function areApart(own: Profile, peer: Profile): boolean {
  * attempt cannot be classified. The statistics describe only browsers.
  */
 export function attemptKind(own: Profile, peer: Profile): string | undefined {
-  if (!areApart(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) return undefined
-  if (own.isNode || peer.isNode || outlookOf(own.nat, peer.nat) !== 'uncertain') return undefined
+  if (!areApart(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) {
+    return undefined
+  }
+
+  if (own.isNode || peer.isNode || outlookOf(own.nat, peer.nat) !== 'uncertain') {
+    return undefined
+  }
+
   return `${own.nat} ${Number.parseInt(peer.ticket, 10)} ${peer.nat}`
 }
 
@@ -133,8 +142,14 @@ export function skipReason(
   peer: Profile,
   rarelyWorking: readonly string[],
 ): SkipReason | undefined {
-  if (!areApart(own, peer) || (own.isNode && peer.isNode)) return undefined
+  if (!areApart(own, peer) || (own.isNode && peer.isNode)) {
+    return undefined
+  }
+
   const outlook = outlookOf(own.nat ?? 'unknown', peer.nat ?? 'unknown')
-  if (outlook !== 'direct' && outlook !== 'uncertain') return outlook
+  if (outlook !== 'direct' && outlook !== 'uncertain') {
+    return outlook
+  }
+
   return rarelyWorking.some((kind) => kind === attemptKind(own, peer)) ? 'rarely-works' : undefined
 }

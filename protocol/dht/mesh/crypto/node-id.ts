@@ -82,8 +82,10 @@ export async function checkNode(
   nowMs: number,
   bits: number = DHT_NODE_PROOF_OF_WORK_BITS,
 ): Promise<Uint8Array | undefined> {
-  if (claim.proofOfWork.length !== NODE_PROOF_OF_WORK_BYTES || !isEra(claim.era, nowMs))
+  if (claim.proofOfWork.length !== NODE_PROOF_OF_WORK_BYTES || !isEra(claim.era, nowMs)) {
     return undefined
+  }
+
   const { challenge, binding } = await nodePuzzle(hash, peer, claim.era, bits)
   const digest = await hash.sha256(challenge, FIRST_PUZZLE, binding, claim.proofOfWork)
   return leadingZeros(digest) >= bits ? nodeId(hash, peer, claim) : undefined

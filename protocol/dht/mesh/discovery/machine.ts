@@ -116,7 +116,10 @@ export function bucketRoom(
   random: () => number,
 ): Bits {
   let bits = `${bitsOf(self, bucket)}${1 - bitOf(self, bucket)}`
-  while (bits.length < depth) bits += random() < 0.5 ? '0' : '1'
+  while (bits.length < depth) {
+    bits += random() < 0.5 ? '0' : '1'
+  }
+
   return bits
 }
 
@@ -185,14 +188,19 @@ class RoomView {
 
   setMember(member: DiscoveryMember, nowMs: number): void {
     const known = this.#members.get(member.peer)
-    if (known === undefined && this.#members.size >= DISCOVERY_MEMBERS_MAX) return
+    if (known === undefined && this.#members.size >= DISCOVERY_MEMBERS_MAX) {
+      return
+    }
+
     this.#members.set(member.peer, { member, seenAtMs: known?.seenAtMs ?? nowMs })
     this.#lastSeenAtMs = nowMs
     this.#clearCache()
   }
 
   removeMember(peer: string): void {
-    if (this.#members.delete(peer)) this.#clearCache()
+    if (this.#members.delete(peer)) {
+      this.#clearCache()
+    }
   }
 
   /**
@@ -201,7 +209,10 @@ class RoomView {
    */
   shouldConnect(peer: string, nowMs: number): boolean {
     const seenAtMs = this.#members.get(peer)?.seenAtMs
-    if (seenAtMs === undefined || this.enteredAtMs === undefined) return false
+    if (seenAtMs === undefined || this.enteredAtMs === undefined) {
+      return false
+    }
+
     return seenAtMs <= this.enteredAtMs || nowMs >= seenAtMs + DISCOVERY_CONNECT_DELAY_MS
   }
 
@@ -239,16 +250,27 @@ export function leastUsefulPeer<P>(
   const far = linked.toSorted((a, b) => compareDistance(a.node, b.node, self)).slice(nearest)
   const sizes = new Map<number, number>()
   const sizeOf = ({ node }: Linked<P>) => sizes.get(sharedBits(self, node)) ?? 0
-  for (const one of far) sizes.set(sharedBits(self, one.node), sizeOf(one) + 1)
+
+  for (const one of far) {
+    sizes.set(sharedBits(self, one.node), sizeOf(one) + 1)
+  }
+
   let worst: Linked<P> | undefined
+
   // `linked` is sorted oldest first, so the oldest link wins a tie.
   for (const one of linked) {
-    if (!far.includes(one) || !mayClose(one.peer)) continue
+    if (!far.includes(one) || !mayClose(one.peer)) {
+      continue
+    }
+
     const isWorse =
       worst === undefined ||
       (one.isInbound === worst.isInbound ? sizeOf(one) > sizeOf(worst) : one.isInbound)
-    if (isWorse) worst = one
+    if (isWorse) {
+      worst = one
+    }
   }
+
   return worst?.peer
 }
 
@@ -334,7 +356,10 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   }
 
   get wakeAtMs(): number | undefined {
-    if (this.#joinAtMs === NEVER) return undefined
+    if (this.#joinAtMs === NEVER) {
+      return undefined
+    }
+
     const isBusy = this.#search !== undefined || this.#deeperAtMs !== undefined
     const hasRecentJoins = this.#neighbourhood?.hasRecentJoins(this.#nowMs) === true
     return this.#nowMs + (isBusy || hasRecentJoins ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS)
@@ -359,6 +384,7 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   receive(input: DiscoveryInput, nowMs: number): readonly DiscoveryEffect[] {
     this.#nowMs = nowMs
     this.#effects = []
+
     for (const [peer, untilMs] of this.#pausedUntilMs) {
       if (nowMs >= untilMs) {
         this.#pausedUntilMs.delete(peer)
@@ -375,25 +401,35 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       case 'begin':
         this.#joinAtMs = this.#nowMs
         return
+
       case 'entered':
         return this.#roomOf(input.room)?.markEntered(this.#nowMs)
+
       case 'ended':
         return this.#ended(input.room, input.isFull)
+
       case 'seen':
         return this.#roomOf(input.room)?.setMember(input.member, this.#nowMs)
+
       case 'gone':
         return this.#roomOf(input.room)?.removeMember(input.peer)
+
       case 'linked': {
         const { peer, node } = input
         const isInbound = this.#linked.get(peer)?.isInbound ?? !this.#connecting.delete(peer)
-        return void this.#linked.set(peer, { peer, node, isInbound })
+        this.#linked.set(peer, { peer, node, isInbound })
+        return
       }
+
       case 'unlinked':
-        return void this.#linked.delete(input.peer)
+        this.#linked.delete(input.peer)
+        return
+
       case 'failed':
         this.#connecting.delete(input.peer)
         this.#pausedUntilMs.set(input.peer, this.#nowMs + FAILURE_PAUSE_MS)
         return
+
       case 'wanted':
         this.#wanted = input.buckets
         return
@@ -402,12 +438,25 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   #settle(): void {
     if (this.#neighbourhood === undefined) {
-      if (this.#nowMs >= this.#joinAtMs) this.#moveTo('')
+      if (this.#nowMs >= this.#joinAtMs) {
+        this.#moveTo('')
+      }
+
       return
     }
-    if (this.#neighbourhood.isIn) this.#splitIfCrowded(this.#neighbourhood)
-    if (this.#neighbourhood.isIn) this.#mergeIfLonely(this.#neighbourhood)
-    if (!this.#neighbourhood.isIn) return
+
+    if (this.#neighbourhood.isIn) {
+      this.#splitIfCrowded(this.#neighbourhood)
+    }
+
+    if (this.#neighbourhood.isIn) {
+      this.#mergeIfLonely(this.#neighbourhood)
+    }
+
+    if (!this.#neighbourhood.isIn) {
+      return
+    }
+
     this.#connectToNearest(this.#neighbourhood)
     this.#fillBuckets(this.#neighbourhood)
   }
@@ -422,7 +471,10 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       this.#neighbourhood = markedRoom
       this.#markedRoom = undefined
       this.#emit({ kind: 'setMarker', room: bits, isMarker: false })
-    } else this.#neighbourhood = this.#enter(bits)
+    } else {
+      this.#neighbourhood = this.#enter(bits)
+    }
+
     this.#deeperAtMs = undefined
     this.#lonelySinceMs = undefined
   }
@@ -433,33 +485,46 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    */
   #splitIfCrowded(neighbourhood: RoomView): void {
     const { bits } = neighbourhood
-    if (bits.length >= DISCOVERY_BITS_MAX || this.#nowMs < this.#returnedUntilMs) return
+    if (bits.length >= DISCOVERY_BITS_MAX || this.#nowMs < this.#returnedUntilMs) {
+      return
+    }
+
     const residents = neighbourhood.residents
     const markers = residents.filter(({ isMarker }) => isMarker).length
     if (markers === 0) {
       this.#deeperAtMs = undefined
+
       // All residents choose the same markers: those with the lowest ids.
       const isFull = residents.length + 1 > DISCOVERY_RESIDENTS_MAX
       const before = residents.filter(
         ({ node }) => compareBytes(node, this.#config.self) < 0,
       ).length
-      if (isFull && before < DISCOVERY_MARKERS) this.#moveDeeper(neighbourhood, true)
+      if (isFull && before < DISCOVERY_MARKERS) {
+        this.#moveDeeper(neighbourhood, true)
+      }
+
       return
     }
+
     // A node that has just joined moves to the child room at once. Existing residents move at
     // random times, so that they do not all join it together.
     const wait =
       neighbourhood.enteredAtMs === this.#nowMs ? 0 : this.#config.random() * DISCOVERY_SPREAD_MS
     this.#deeperAtMs ??= this.#nowMs + wait
-    if (this.#nowMs >= this.#deeperAtMs)
+
+    if (this.#nowMs >= this.#deeperAtMs) {
       this.#moveDeeper(neighbourhood, markers < DISCOVERY_MARKERS)
+    }
   }
 
   #moveDeeper(neighbourhood: RoomView, staysBehind: boolean): void {
     if (staysBehind && this.#markedRoom === undefined) {
       this.#markedRoom = neighbourhood
       this.#emit({ kind: 'setMarker', room: neighbourhood.bits, isMarker: true })
-    } else this.#leave(neighbourhood)
+    } else {
+      this.#leave(neighbourhood)
+    }
+
     this.#moveTo(childOf(neighbourhood.bits, this.#config.self))
   }
 
@@ -474,8 +539,13 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       this.#lonelySinceMs = undefined
       return
     }
+
     this.#lonelySinceMs ??= this.#nowMs
-    if (this.#nowMs < this.#lonelySinceMs + DISCOVERY_LONELY_MS) return
+
+    if (this.#nowMs < this.#lonelySinceMs + DISCOVERY_LONELY_MS) {
+      return
+    }
+
     this.#returnedUntilMs = this.#nowMs + DISCOVERY_RETURNED_MS
     this.#leave(neighbourhood)
     this.#moveTo(neighbourhood.bits.slice(0, -1))
@@ -483,12 +553,16 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
 
   #ended(bits: Bits, isFull: boolean): void {
     const neighbourhood = this.#neighbourhood
-    if (this.#markedRoom?.bits === bits) this.#markedRoom = undefined
-    else if (this.#search?.room.bits === bits) this.#search = undefined
-    else if (neighbourhood?.bits === bits) {
+    if (this.#markedRoom?.bits === bits) {
+      this.#markedRoom = undefined
+    } else if (this.#search?.room.bits === bits) {
+      this.#search = undefined
+    } else if (neighbourhood?.bits === bits) {
       // Treat a full room as if it had split, since the child neighbourhood will have space.
-      if (isFull && bits.length < DISCOVERY_BITS_MAX)
+      if (isFull && bits.length < DISCOVERY_BITS_MAX) {
         return this.#moveTo(childOf(bits, this.#config.self))
+      }
+
       this.#neighbourhood = undefined
       this.#joinAtMs = this.#nowMs + DISCOVERY_RETRY_MS
     }
@@ -497,9 +571,17 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
   #connectToNearest(neighbourhood: RoomView): void {
     let near = 0
     for (const { peer } of neighbourhood.nearest) {
-      if (!this.#linked.has(peer) && this.#isBackingOff(peer)) continue
-      if (neighbourhood.shouldConnect(peer, this.#nowMs)) this.#connect(neighbourhood, peer)
-      if (++near === DISCOVERY_NEAREST) return
+      if (!this.#linked.has(peer) && this.#isBackingOff(peer)) {
+        continue
+      }
+
+      if (neighbourhood.shouldConnect(peer, this.#nowMs)) {
+        this.#connect(neighbourhood, peer)
+      }
+
+      if (++near === DISCOVERY_NEAREST) {
+        return
+      }
     }
   }
 
@@ -509,19 +591,26 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    */
   #fillBuckets(neighbourhood: RoomView): void {
     this.#continueSearch()
+
     for (const bucket of this.#wanted) {
-      if (this.#isFilled(bucket)) continue
-      if (bucket >= neighbourhood.bits.length) this.#connectToBucket(neighbourhood, bucket)
-      else if (this.#search === undefined && this.#config.hasCapacity()) {
+      if (this.#isFilled(bucket)) {
+        continue
+      }
+
+      if (bucket >= neighbourhood.bits.length) {
+        this.#connectToBucket(neighbourhood, bucket)
+      } else if (this.#search === undefined && this.#config.hasCapacity()) {
         const bits = bucketRoom(
           this.#config.self,
           bucket,
           neighbourhood.bits.length,
           this.#config.random,
         )
+
         this.#search = { bucket, room: this.#enter(bits) }
       }
     }
+
     // We make one attempt to fill each bucket. If the bucket stays empty, the mesh reports it again
     // later.
     this.#wanted = this.#wanted.filter(
@@ -536,14 +625,30 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
    */
   #continueSearch(): void {
     const search = this.#search
-    if (search?.room.isIn !== true) return
+    if (search?.room.isIn !== true) {
+      return
+    }
+
     const { bucket, room } = search
-    if (this.#isFilled(bucket)) return this.#endSearch(search)
-    if ([...this.#connecting.values()].includes(room.bits)) return
-    if (this.#connectToBucket(room, bucket)) return
+    if (this.#isFilled(bucket)) {
+      return this.#endSearch(search)
+    }
+
+    if ([...this.#connecting.values()].includes(room.bits)) {
+      return
+    }
+
+    if (this.#connectToBucket(room, bucket)) {
+      return
+    }
+
     this.#endSearch(search)
+
     const shorter = bucket + 1 + ((room.bits.length - bucket - 1) >>> 1)
-    if (shorter === room.bits.length || room.hasTriedMember || !this.#config.hasCapacity()) return
+    if (shorter === room.bits.length || room.hasTriedMember || !this.#config.hasCapacity()) {
+      return
+    }
+
     this.#search = { bucket, room: this.#enter(room.bits.slice(0, shorter)) }
   }
 
@@ -553,15 +658,19 @@ export class DiscoveryMachine implements Machine<DiscoveryInput, DiscoveryEffect
       ({ peer, node }) => sharedBits(self, node) === bucket && !this.#isBackingOff(peer),
     )
     const one = pickOne(some, random)
+
     return one !== undefined && this.#connect(room, one.peer)
   }
 
   #connect(room: RoomView, peer: string): boolean {
-    if (this.#linked.has(peer) || this.#connecting.has(peer) || !this.#config.hasCapacity())
+    if (this.#linked.has(peer) || this.#connecting.has(peer) || !this.#config.hasCapacity()) {
       return false
+    }
+
     room.hasTriedMember = true
     this.#connecting.set(peer, room.bits)
     this.#emit({ kind: 'connect', room: room.bits, peer })
+
     return true
   }
 

@@ -17,8 +17,9 @@ const waypost = edge({ path: '/edge' })
 
 export default {
   async fetch(request, env, context) {
-    if (new URL(request.url).pathname.startsWith('/edge'))
+    if (new URL(request.url).pathname.startsWith('/edge')) {
       return waypost.fetch(request, env, context)
+    }
     return new Response(await env.GREETER.getByName('only').greet())
   },
 }

@@ -19,6 +19,7 @@ describe('traceparent', () => {
       spanId: SPAN,
       sampled: true,
     })
+
     expect(parseTraceparent(`00-${TRACE}-${SPAN}-00`)?.sampled).toBe(false)
     expect(parseTraceparent(`00-${TRACE}-${SPAN}-02`)?.sampled).toBe(false)
     expect(parseTraceparent(`cc-${TRACE}-${SPAN}-01-what-the-future-will-be-like`)?.sampled).toBe(
@@ -49,6 +50,7 @@ describe('traceparent', () => {
       const context = { traceId: newTraceId(random), spanId: newSpanId(random), sampled }
       expect(parseTraceparent(formatTraceparent(context))).toEqual(context)
     }
+
     expect(newTraceId((length) => new Uint8Array(length).fill(10))).toBe('0a'.repeat(16))
   })
 })
@@ -65,6 +67,7 @@ it('an OTLP export encodes times as strings and enums as numbers, and omits the 
     failed: true,
     attributes: { 'http.response.status_code': 503, 'http.route': '/health' },
   } as const
+
   const { resourceSpans } = exportRequest({ 'service.name': 'waypost' }, [
     span,
     { ...span, parentSpanId: SPAN, failed: false },
@@ -86,5 +89,6 @@ it('an OTLP export encodes times as strings and enums as numbers, and omits the 
     ],
     status: { code: 2 },
   })
+
   expect(second).toMatchObject({ parentSpanId: SPAN, status: { code: 0 } })
 })

@@ -96,9 +96,13 @@ function expectSound(span: Span): void {
   expect(span.spanId).toMatch(/^[0-9a-f]{16}$/)
   expect([1, 2, 3, 4, 5]).toContain(span.kind)
   expect([0, 1, 2]).toContain(span.status.code)
-  for (const time of [span.startTimeUnixNano, span.endTimeUnixNano])
+
+  for (const time of [span.startTimeUnixNano, span.endTimeUnixNano]) {
     expect(time).toMatch(/^\d{19}$/)
+  }
+
   expect(BigInt(span.endTimeUnixNano) >= BigInt(span.startTimeUnixNano)).toBe(true)
+
   for (const { key, value } of span.attributes) {
     expect(key).toMatch(/^[a-z][a-z_.]+$/)
     expect(Object.keys(value)).toHaveLength(1)
@@ -124,10 +128,14 @@ describe('a traced request', () => {
       objects: object
     }
     const classes = Object.keys(objects).sort()
+
     // In addition to probing each class, the route calls the ServiceObject twice: once for the
     // budget and once for the audit.
     const spans = await spansOfTrace(traceId, 5 + 2 * classes.length)
-    for (const span of spans) expectSound(span)
+    for (const span of spans) {
+      expectSound(span)
+    }
+
     const [own, ...rest] = spans
     const [calls, work] = [3, 2].map((kind) => rest.filter((span) => span.kind === kind)) as [
       Span[],
@@ -139,10 +147,15 @@ describe('a traced request', () => {
       parentSpanId: PARENT,
       status: { code: 0 },
     })
+
     expect(calls.map(({ name }) => name).sort()).toEqual(
       [...classes.map((name) => `${name}.probe`), 'ServiceObject.run', 'ServiceObject.run'].sort(),
     )
-    for (const { parentSpanId } of calls) expect(parentSpanId).toBe(own?.spanId)
+
+    for (const { parentSpanId } of calls) {
+      expect(parentSpanId).toBe(own?.spanId)
+    }
+
     expect(work.map(({ name }) => name).sort()).toEqual(
       [
         ...classes.map((name) => `${name} handles probe`),
@@ -150,6 +163,7 @@ describe('a traced request', () => {
         'ServiceObject handles run',
       ].sort(),
     )
+
     expect(new Set(work.map(({ parentSpanId }) => parentSpanId))).toEqual(
       new Set(calls.map(({ spanId }) => spanId)),
     )
@@ -161,6 +175,7 @@ describe('a traced request', () => {
 
   it('continues its trace in the Durable Object that accepts the socket', async () => {
     const [join, traceId] = [newJoin(), newTrace()]
+
     // Node's WebSocket accepts headers, unlike a browser's.
     const options = {
       protocols: await offerOf(join),
@@ -170,13 +185,17 @@ describe('a traced request', () => {
     await new NodeMember(socket).next('welcome')
     socket.close()
     const spans = await spansOfTrace(traceId, 3)
-    for (const span of spans) expectSound(span)
+    for (const span of spans) {
+      expectSound(span)
+    }
+
     const named = (name: string) => spans.find((span) => span.name === name)
     const [own, call, object] = [
       'GET /v1/rooms/:room',
       'SignalingRoom.fetch',
       'SignalingRoom accepts a socket',
     ].map(named)
+
     expect([own?.parentSpanId, call?.parentSpanId, object?.parentSpanId]).toEqual([
       PARENT,
       own?.spanId,
@@ -192,6 +211,7 @@ describe('a traced request', () => {
       relayOnly: true,
       traceparent: () => traceparent,
     })
+
     try {
       await waypost.join('lobby')
       const spans = await spansOfTrace(traceId, 2)
@@ -202,6 +222,7 @@ describe('a traced request', () => {
       expect(spans.map(({ name }) => name)).toContain('SignalingRoom accepts a socket')
       traceparent = undefined
       await waypost.join('annex')
+
       // The collector receives spans in order. Once this marker request's span has arrived, any
       // spans from the second join would have arrived too.
       const last = newTrace()
@@ -229,8 +250,10 @@ describe('a traced request', () => {
           new RegExp(`trace_exports_total\\{.*outcome="${outcome}"\\} (\\d+)`).exec(text)?.[1] ?? 0,
         ),
       )
+
       return { failed, all: failed + dropped }
     }
+
     const before = await countExports()
     const beganAtMs = performance.now()
     status = 500
@@ -241,7 +264,10 @@ describe('a traced request', () => {
     const seconds = Math.ceil((performance.now() - beganAtMs) / 1_000)
     expect(after.failed).toBeGreaterThan(before.failed)
     expect(after.all - before.all).toBeLessThanOrEqual((seconds + 1) * TRACED_PER_SECOND)
-    for (const { spans } of exports) expect(spans.length).toBeLessThanOrEqual(1 + TRACE_SPANS_MAX)
+
+    for (const { spans } of exports) {
+      expect(spans.length).toBeLessThanOrEqual(1 + TRACE_SPANS_MAX)
+    }
   })
 })
 
@@ -251,6 +277,7 @@ describe('sampling', () => {
     const [before, traceId] = [exports.length, newTrace()]
     await fetch(`${edge.url}/health`, { headers: { traceparent: `00-${traceId}-${PARENT}-01` } })
     await edge.restart(vars(1e-9))
+
     // At any sampling rate above 0, the edge traces requests from traced clients. Once these spans
     // arrive, any earlier ones would have arrived too.
     const asked = newTrace()
@@ -273,6 +300,7 @@ describe('a client that disconnects before the response', () => {
     const silent = createServer(() => asked++)
     silent.listen(0, '127.0.0.1')
     await once(silent, 'listening')
+
     try {
       const { port } = silent.address() as AddressInfo
       const service = { TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: SERVICE_KEY }
@@ -285,6 +313,7 @@ describe('a client that disconnects before the response', () => {
         `GET /v1/turn HTTP/1.1\r\nHost: ${hostname}\r\nAuthorization: Bearer ${pass}\r\n\r\n`,
       )
       await expect.poll(() => asked).toBe(1)
+
       // Resets the connection, so that the server notices that the client is gone.
       client.resetAndDestroy()
       const metrics = async () => {
@@ -294,11 +323,13 @@ describe('a client that disconnects before the response', () => {
         const text = await answer.text()
         const value = (name: string) =>
           Number(new RegExp(`${name}.*\\} (\\d+)`).exec(text)?.[1] ?? 0)
+
         return {
           inFlight: value('in_flight\\{.*priority="normal"'),
           counted: value('requests_total\\{.*route="/v1/turn"'),
         }
       }
+
       expect(await metrics()).toEqual({ inFlight: 1, counted: 0 })
       await expect.poll(metrics).toEqual({ inFlight: 0, counted: 1 })
     } finally {
@@ -316,11 +347,13 @@ describe('secrets', () => {
       TURN_KEY_API_TOKEN: SERVICE_KEY,
       TURN_API_BASE: 'http://127.0.0.1:9',
     }
+
     await edge.restart({ ...vars(1), ...service })
     log = ''
     const peer = crypto.getRandomValues(new Uint8Array(32))
     const [pass, id] = [await passFor(peer), peerIdText(peer)]
     const before = exports.length
+
     for (const secret of [pass, TOKEN]) {
       const places: [string, RequestInit][] = [
         [`/v1/mailboxes/${id}/messages`, { headers: { Authorization: `Bearer ${secret}` } }],
@@ -343,8 +376,12 @@ describe('secrets', () => {
           { method: 'PUT', body: secret, headers: { Authorization: `Bearer ${secret}` } },
         ],
       ]
-      for (const [path, init] of places) await (await fetch(`${edge.url}${path}`, init)).text()
+
+      for (const [path, init] of places) {
+        await (await fetch(`${edge.url}${path}`, init)).text()
+      }
     }
+
     const traceId = newTrace()
     await expect
       .poll(async () => {
@@ -354,20 +391,24 @@ describe('secrets', () => {
         return exports.some(({ text }) => text.includes(traceId)) && log.includes(traceId)
       })
       .toBe(true)
+
     const lines = log.split('\n').filter((line) => line.startsWith('{'))
     expect(lines.length).toBeGreaterThan(10)
     const failed = lines.map((line) => JSON.parse(line)).filter(({ level }) => level === 'error')
     expect(failed.length).toBeGreaterThan(0)
+
     for (const { status, method, requestId, ms } of failed) {
       expect(status).toBeGreaterThanOrEqual(500)
       expect([method, requestId.length <= 40, typeof ms]).toEqual(['GET', true, 'number'])
     }
+
     const said =
       log +
       exports
         .slice(before)
         .map(({ text }) => text)
         .join('\n')
+
     for (const secret of [pass, TOKEN, COLLECTOR_KEY, SERVICE_KEY, id, pass.slice(0, 40)]) {
       expect(said).not.toContain(secret)
       expect(said).not.toContain(Buffer.from(secret).toString('base64'))

@@ -46,7 +46,9 @@ describe('the storage location of a key', () => {
     await fc.assert(
       fc.asyncProperty(key, key, async (a, b) => {
         expect((await one.encryptKey(a)) === (await one.encryptKey(b))).toBe(a === b)
-        if (!/^[\d/]*$/.test(a)) expect(await other.encryptKey(a)).not.toBe(await one.encryptKey(a))
+        if (!/^[\d/]*$/.test(a)) {
+          expect(await other.encryptKey(a)).not.toBe(await one.encryptKey(a))
+        }
       }),
       { numRuns: cases(100) },
     )
@@ -73,6 +75,7 @@ describe('a stored entry', () => {
       expanded('waypost/1 stored values'),
       sealed.subarray(0, 12),
     )
+
     cipher.setAAD(utf8(place)).setAuthTag(sealed.subarray(-16))
     const entry = Buffer.concat([cipher.update(sealed.subarray(12, -16)), cipher.final()])
     expect(entry).toEqual(Buffer.from('\u0000\u0001avalue'))
@@ -90,6 +93,7 @@ describe('a stored entry', () => {
     expect(await one.open(await one.encryptKey('b'), sealed)).toBeUndefined()
     expect(await other.open(place, sealed)).toBeUndefined()
     expect(await one.seal(place, utf8('entry'))).not.toEqual(sealed)
+
     for (let at = 0; at < sealed.length; at++) {
       const changed = sealed.map((byte, i) => (i === at ? byte ^ 1 : byte))
       expect(await one.open(place, changed)).toBeUndefined()

@@ -72,6 +72,7 @@ describe('a locked box', () => {
 
   it('does not open if it was changed or truncated', async () => {
     const box = await lockBox(keeping, 'open', about, secret, 10)
+
     // Skips the two high bytes of the round count. Changing them would only add thousands or
     // millions of rounds.
     for (let at = 2; at < box.length; at++) {
@@ -80,6 +81,7 @@ describe('a locked box', () => {
         `byte ${at}`,
       ).toBeUndefined()
     }
+
     for (let length = 0; length < box.length; length++) {
       expect(await unlockBox(keeping, 'open', about, box.subarray(0, length))).toBeUndefined()
     }
@@ -88,6 +90,7 @@ describe('a locked box', () => {
   it('refuses a round count of zero or above the maximum, without deriving a key', async () => {
     const box = await lockBox(keeping, 'open', about, secret, 10)
     const view = new DataView(box.buffer, box.byteOffset)
+
     for (const rounds of [0, PASSPHRASE_ROUNDS_MAX + 1, 0xffff_ffff]) {
       view.setUint32(0, rounds)
       using derive = vi.spyOn(crypto.subtle, 'deriveBits')
@@ -152,8 +155,11 @@ describe('a backup', () => {
       text.toUpperCase(),
       text.slice(0, 30) + text.slice(31),
     ]
-    for (const each of damaged)
+
+    for (const each of damaged) {
       expect(await openBackup(keeping, each, 'correct horse'), each).toBe('damaged')
+    }
+
     for (let at = 17; at < text.length; at++) {
       const other = text.slice(0, at) + (text[at] === 'A' ? 'B' : 'A') + text.slice(at + 1)
       expect(await openBackup(keeping, other, 'correct horse'), other).toBe('damaged')
@@ -202,6 +208,7 @@ describe('an identity record', () => {
       newSecrets(keeping.suite.random),
       undefined,
     )
+
     expect(await openSecrets(keeping, key, about, sealed, 'open')).toBe('wrong-passphrase')
   })
 
@@ -214,17 +221,21 @@ describe('an identity record', () => {
       newSecrets(keeping.suite.random),
       undefined,
     )
+
     const others: readonly IdentityMetadata[] = [
       { ...about, name: 'bob' },
       { ...about, id: new Uint8Array(32) },
       { ...about, locked: true },
     ]
+
     for (const other of others) {
       expect(await openSecrets(keeping, key, other, sealed, undefined)).toBe('damaged')
     }
+
     for (let at = 0; at < sealed.length; at++) {
       expect(await openSecrets(keeping, key, about, flipped(sealed, at), undefined)).toBe('damaged')
     }
+
     expect(await openSecrets(keeping, key, about, sealed.subarray(1), undefined)).toBe('damaged')
   })
 })

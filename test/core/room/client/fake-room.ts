@@ -106,7 +106,10 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
   }
 
   says(...frames: Frame[]): this {
-    for (const frame of frames) this.sends(encode(frame))
+    for (const frame of frames) {
+      this.sends(encode(frame))
+    }
+
     return this
   }
 
@@ -116,57 +119,84 @@ export class Scene extends KeptSocketScene<RoomClientMachine, RoomClientInput, R
         this.joinMetadata = effect.join.metadata
         this.stay = effect.join.stay
         return
+
       case 'resumed':
         this.read.push(
           `${effect.resumption.log} log${effect.resumption.hasGap ? ' with a gap' : ''}`,
         )
         return
+
       case 'reachChanged':
         this.unreachable.push(effect.member.peer[0])
         return
+
       case 'logged':
         this.read.push(`${effect.entry.kind} ${effect.entry.position}`)
         return
+
       case 'sendMessage':
-        if (effect.socket !== this.socket) throw new Error('sent on a closed socket')
+        if (effect.socket !== this.socket) {
+          throw new Error('sent on a closed socket')
+        }
+
         if (effect.socket !== this.#enteredSocket) {
           throw new Error('the client sent a frame before it had the welcome and the whole roster')
         }
-        for (const frame of framesOf(effect.message)) this.frames.push(decode(frame))
+
+        for (const frame of framesOf(effect.message)) {
+          this.frames.push(decode(frame))
+        }
+
         if (framesOf(effect.message).some(([type]) => type === FRAME.sweep)) {
           this.echoes.push(encode({ kind: 'swept', nowMs: Math.floor(this.nowMs) }))
         }
+
         return
+
       case 'arrived':
       case 'departed': {
         const { connectionId: id, peer, session } = effect.member
-        if (this.here.has(id) === (effect.kind === 'arrived'))
+        if (this.here.has(id) === (effect.kind === 'arrived')) {
           throw new Error(`${effect.kind} was emitted twice`)
-        if (effect.kind === 'arrived') this.here.add(id)
-        else this.here.delete(id)
+        }
+
+        if (effect.kind === 'arrived') {
+          this.here.add(id)
+        } else {
+          this.here.delete(id)
+        }
+
         const hello = 'hello' in effect ? ' with a hello' : ''
         this.told.push(`${effect.kind} ${peer[0]}.${session[0]}${hello}`)
         return
       }
+
       case 'returned':
       case 'described':
-        if (!this.here.has(effect.member.connectionId))
+        if (!this.here.has(effect.member.connectionId)) {
           throw new Error(`${effect.kind} was emitted for an absent member`)
+        }
+
         this.told.push(`${effect.kind} ${effect.member.peer[0]}`)
         return
+
       case 'received':
         this.told.push(`heard ${effect.as} ${effect.from.peer[0]}`)
         return
+
       case 'interrupted':
         this.#enteredSocket = undefined
         return
+
       case 'entered':
         this.#enteredSocket = this.socket
         this.told.push(`entered${effect.again ? ' again' : ''}${effect.greeted ? ', greeted' : ''}`)
         return
+
       case 'ended':
         this.told.push(`ended ${effect.reason}`)
         return
+
       case 'drop':
         this.told.push(`drop ${effect.reason}`)
         return

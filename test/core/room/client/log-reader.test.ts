@@ -46,6 +46,7 @@ describe('a client that reconnects', () => {
       'leave 5',
       'appended 6',
     ])
+
     expect(scene.told.slice(3)).toEqual([
       'arrived 2.1',
       'departed 2.1',
@@ -71,6 +72,7 @@ describe('a client that reconnects', () => {
       joins(joinedAt(SELF, 3)),
       { kind: 'roster', last: true, members: [member(1)] },
     )
+
     expect(scene.read).toEqual(['same log with a gap', 'ownJoin 3'])
   })
 
@@ -116,6 +118,7 @@ describe('a client that reconnects', () => {
         .closes()
         .after(4 * RECONNECT_BASE_MS)
     }
+
     expect(scene.stay?.logId).toBe(0)
   })
 })

@@ -72,7 +72,10 @@ describe('a join', () => {
 
   it('times out even while the client is waiting between two attempts', () => {
     const scene = new Scene({ firstJoinWithinMs: 1_000, random: () => 0.999 }).starts()
-    for (let i = 0; i < 20 && scene.machine.state !== 'ended'; i++) scene.closes().after(100)
+    for (let i = 0; i < 20 && scene.machine.state !== 'ended'; i++) {
+      scene.closes().after(100)
+    }
+
     expect(scene.told.at(-1)).toBe('ended unreachable')
     expect(scene.nowMs - START_MS).toBeLessThanOrEqual(1_100)
   })
@@ -139,12 +142,18 @@ describe('reconnection', () => {
   it('uses exponential backoff with jitter, and a lower maximum delay during the grace period', () => {
     const scene = new Scene({ random: () => 0.999_999 }).starts().welcomes()
     const waitsMs: number[] = []
+
     for (let i = 0; i < 14; i++) {
       scene.closes()
       const fromMs = scene.nowMs
-      while (scene.machine.state === 'waiting') scene.after(1)
+
+      while (scene.machine.state === 'waiting') {
+        scene.after(1)
+      }
+
       waitsMs.push(scene.nowMs - fromMs)
     }
+
     expect(waitsMs.map((ms) => Math.round(ms / 10) * 10)).toEqual([
       250,
       500,
@@ -158,16 +167,26 @@ describe('reconnection', () => {
   it('backs off if the room keeps accepting sockets and closing them immediately', () => {
     const scene = joined()
     for (let i = 0; i < 300; i++) {
-      if (scene.machine.state === 'connecting') scene.welcomes().closes()
+      if (scene.machine.state === 'connecting') {
+        scene.welcomes().closes()
+      }
+
       scene.after(1_000)
     }
+
     expect(scene.opened.length).toBeLessThan(70)
   })
 
   it('resets its backoff after a long-lived connection', () => {
     const scene = joined()
-    for (let i = 0; i < 20; i++) scene.closes().after(20_000)
-    while (scene.machine.state !== 'connecting') scene.after(1)
+    for (let i = 0; i < 20; i++) {
+      scene.closes().after(20_000)
+    }
+
+    while (scene.machine.state !== 'connecting') {
+      scene.after(1)
+    }
+
     scene.welcomes().after(20_000).closes().after(RECONNECT_BASE_MS)
     expect(scene.machine.state).toBe('connecting')
   })
@@ -202,6 +221,7 @@ it('a ban stops the room client immediately, without waiting for the socket to c
     refusedType: 0,
     retryAfterMs: 0,
   })
+
   expect([scene.machine.state, scene.closed]).toEqual(['ended', [1]])
 })
 
@@ -249,7 +269,11 @@ describe('a ping', () => {
     const scene = joined().after(KEEP_ALIVE_MS / 2, 'dead')
     scene.nowMs += PONG_TIMEOUT_MS + 1_000
     scene.give({ kind: 'wake' })
-    if (isAnswered) scene.give({ kind: 'socketText', socket: 1, text: 'pong' })
+
+    if (isAnswered) {
+      scene.give({ kind: 'socketText', socket: 1, text: 'pong' })
+    }
+
     scene.nowMs += 60_000
     expect(scene.give({ kind: 'wake' }).closed).toEqual(closed)
   })
@@ -284,11 +308,13 @@ describe('the send window', () => {
    * socket alive.
    */
   function sendIntoBacklog(scene: Scene, messages: number): Scene {
-    for (let sent = 0; sent < messages; sent++)
+    for (let sent = 0; sent < messages; sent++) {
       scene
         .give({ kind: 'append', token: sent, payload: new Uint8Array(6) })
         .says({ kind: 'swept', nowMs: 1 })
         .after(20, 'dead')
+    }
+
     return scene
   }
 
@@ -336,6 +362,7 @@ describe('the roster', () => {
       address: 0x0001_0001,
       reason: 'closed',
     })
+
     expect(scene.told).toEqual(['entered', 'arrived 1.1', 'departed 1.1'])
   })
 
@@ -349,6 +376,7 @@ describe('the roster', () => {
       'returned 1',
       'entered again',
     ])
+
     expect(scene.machine.canReach(toBase64url(member(1).session))).toBe(true)
   })
 
@@ -371,6 +399,7 @@ describe('the roster', () => {
     for (let passedMs = 0; passedMs < RECONNECT_GRACE_MS; passedMs += 10_000) {
       scene.closes().after(RECONNECT_BASE_MS).welcomesAfterRestart().after(10_000)
     }
+
     expect(scene.told).toContain('departed 1.1')
   })
 
@@ -444,8 +473,10 @@ describe('sent frames', () => {
 
   it('metadata changes within one microtask are sent once, with the newest value', () => {
     const scene = joined()
-    for (let i = 0; i < 1_000; i++)
+    for (let i = 0; i < 1_000; i++) {
       scene.give({ kind: 'describe', metadata: Uint8Array.of(i & 255) })
+    }
+
     scene.give({ kind: 'endOfTurn' })
     expect(scene.sent('metadata').map(({ metadata }) => [...metadata])).toEqual([[999 & 255]])
     expect(scene.machine.outgoing.waitingBytes).toBe(0)
@@ -457,9 +488,11 @@ describe('sent frames', () => {
       session: Uint8Array.of(slot >> 8, slot & 255, ...new Uint8Array(14).fill(1)),
     }))
     const scene = new Scene().starts().says(WELCOME)
+
     for (let from = 0; from < crowd.length; from += 500) {
       scene.says({ kind: 'roster', last: from > 0, members: crowd.slice(from, from + 500) })
     }
+
     const moveCursor = (ms: number) => {
       for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 20) {
         broadcast(scene, 'cursor').give({ kind: 'describe', metadata: Uint8Array.of(elapsedMs) })
@@ -499,9 +532,13 @@ describe('sent frames', () => {
     const payload = new Uint8Array(60_000)
     const from = member(1).address
     const hears = (times: number) => {
-      for (let i = 0; i < times; i++) scene.says({ kind: 'broadcast', address: from, payload })
+      for (let i = 0; i < times; i++) {
+        scene.says({ kind: 'broadcast', address: from, payload })
+      }
+
       scene.after(1)
     }
+
     hears(3)
     scene.closes().after(RECONNECT_BASE_MS).welcomes(member(1))
     hears(2)
@@ -531,7 +568,11 @@ describe('when the edge announces invalid limits', () => {
       { ...WELCOME, tokensPerSecond: 0, tokensBurst: 0, bytesPerSecond: 0, bytesBurst: 0 },
       { kind: 'roster', last: true, members: [member(1)] },
     )
-    for (let i = 0; i < 10; i++) broadcast(scene, 'hello')
+
+    for (let i = 0; i < 10; i++) {
+      broadcast(scene, 'hello')
+    }
+
     scene.give({ kind: 'endOfTurn' }).after(60_000)
     expect(scene.sent('broadcast').length).toBeGreaterThan(0)
   })

@@ -78,13 +78,20 @@ describe('a pass', () => {
     const scene = new Scene().starts()
     const closes = (code?: number) => {
       scene.closes(code)
-      while (scene.machine.state === 'waiting') scene.after(100)
+      while (scene.machine.state === 'waiting') {
+        scene.after(100)
+      }
     }
+
     if (hasJoined) {
       scene.welcomes()
       closes()
     }
-    for (let i = 0; i < PASS_REFUSALS_MAX; i++) closes(codeOf('pass-forged'))
+
+    for (let i = 0; i < PASS_REFUSALS_MAX; i++) {
+      closes(codeOf('pass-forged'))
+    }
+
     expect(scene.machine.state).toBe('connecting')
     closes(codeOf('pass-forged'))
     expect([scene.machine.state, scene.told.includes('ended pass-refused')]).toEqual([

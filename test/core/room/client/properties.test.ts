@@ -156,7 +156,11 @@ const history = fc.array(step, { minLength: 5, maxLength: 60, size: 'max' })
 function lives(steps: readonly Step[], random: number): Scene {
   const scene = new Scene({ random: () => random })
   scene.starts()
-  for (const each of steps) each(scene)
+
+  for (const each of steps) {
+    each(scene)
+  }
+
   return scene
 }
 
@@ -190,11 +194,19 @@ describe('the room client', () => {
             ...each,
             address: slot << 16,
           }))
+
           scene.closes()
-          for (let i = 0; i < 100 && scene.machine.state === 'waiting'; i++) scene.after(200)
+
+          for (let i = 0; i < 100 && scene.machine.state === 'waiting'; i++) {
+            scene.after(200)
+          }
+
           // The edge has refused the client permanently, or the client gave up before its first
           // join.
-          if (scene.machine.state === 'ended') return
+          if (scene.machine.state === 'ended') {
+            return
+          }
+
           scene
             .says(WELCOME, { kind: 'roster', last: true, members: roster })
             .after(RECONNECT_GRACE_MS)
@@ -225,8 +237,13 @@ describe('the room client', () => {
           { outgoing: SEND_QUEUE, roster: ['#byConnection', '#byAddress'] },
         ])
         const told = scene.told.length
-        for (const each of steps) each(scene)
+
+        for (const each of steps) {
+          each(scene)
+        }
+
         expect(scene.told.length).toBe(told)
+
         // The client closes each socket at most once.
         expect(new Set(scene.closed).size).toBe(scene.closed.length)
       }),

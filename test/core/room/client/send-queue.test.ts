@@ -30,6 +30,7 @@ function join(peer: number): JoinFrame {
   const id = new Uint8Array(32)
   new DataView(id.buffer).setUint32(0, peer)
   const session = new Uint8Array(16).fill(peer)
+
   return {
     kind: 'join',
     version: WIRE_VERSION,
@@ -47,8 +48,9 @@ class Room {
 
   constructor(members: number) {
     this.host.connect(this.ours, join(0), START_MS)
-    for (let i = 1; i < members; i++)
+    for (let i = 1; i < members; i++) {
       this.host.connect({ send: () => {}, close: () => {} }, join(i), START_MS)
+    }
   }
 
   get refusals(): number {
@@ -71,12 +73,19 @@ function drain(outgoing: SendQueue, members: number, fromMs: number, untilMs: nu
   const left: { atMs: number; messages: Uint8Array[] }[] = []
   for (let atMs = fromMs; atMs <= untilMs; ) {
     const messages = outgoing.take(members, atMs)
-    if (messages.length > 0) left.push({ atMs, messages })
+    if (messages.length > 0) {
+      left.push({ atMs, messages })
+    }
+
     const wakeAtMs = outgoing.wakeAtMs()
-    if (wakeAtMs === undefined) break
+    if (wakeAtMs === undefined) {
+      break
+    }
+
     expect(wakeAtMs).toBeGreaterThan(atMs)
     atMs = wakeAtMs
   }
+
   return left
 }
 
@@ -106,16 +115,23 @@ describe('the room’s rate limit', () => {
           const leave = (untilMs: number) => {
             for (const { atMs, messages } of drain(outgoing, members, nowMs, untilMs)) {
               arrivedMs = Math.max(arrivedMs, atMs + (delays.next().value ?? 0))
-              for (const message of messages)
+              for (const message of messages) {
                 room.host.message(room.ours, message.slice(), arrivedMs)
+              }
             }
+
             nowMs = untilMs
           }
+
           for (const { frame, times, afterMs } of pushes) {
             const urgent = frame[0] === FRAME.metadata || frame[0] === FRAME.drained
-            for (let i = 0; i < times; i++) outgoing.push(frame, urgent)
+            for (let i = 0; i < times; i++) {
+              outgoing.push(frame, urgent)
+            }
+
             leave(nowMs + afterMs)
           }
+
           leave(nowMs + 30_000)
           expect(room.refusals).toBe(0)
 
@@ -130,7 +146,10 @@ describe('the room’s rate limit', () => {
 
   it('the send queue uses the full rate limit by packing small relayed frames into full batches', () => {
     const outgoing = allowed()
-    for (let i = 0; i < 20_000; i++) outgoing.push(relay(50))
+    for (let i = 0; i < 20_000; i++) {
+      outgoing.push(relay(50))
+    }
+
     const left = drain(outgoing, 10, START_MS, START_MS + 10_000)
     expect(framesIn(left.flatMap(({ messages }) => messages)).length).toBeGreaterThan(6_000)
     const lengths = left
@@ -141,27 +160,40 @@ describe('the room’s rate limit', () => {
 
   it('the send queue sends each broadcast in a large room as soon as the limit allows', () => {
     const outgoing = allowed()
-    for (let i = 0; i < 64; i++) outgoing.push(broadcast(10))
+    for (let i = 0; i < 64; i++) {
+      outgoing.push(broadcast(10))
+    }
+
     const left = drain(outgoing, 1_000, START_MS, START_MS + 60_000)
     for (const { messages } of left.slice(0, 20)) {
-      for (const message of messages) expect(framesOf(message).length).toBe(1)
+      for (const message of messages) {
+        expect(framesOf(message).length).toBe(1)
+      }
     }
-    for (const [i, { atMs }] of left.slice(1, 20).entries())
+
+    for (const [i, { atMs }] of left.slice(1, 20).entries()) {
       expect(atMs - (left[i]?.atMs ?? 0)).toBeLessThan(250)
+    }
   })
 })
 
 describe('an urgent frame', () => {
   it('is sent first', () => {
     const outgoing = allowed()
-    for (let i = 0; i < 10; i++) outgoing.push(relay(10))
+    for (let i = 0; i < 10; i++) {
+      outgoing.push(relay(10))
+    }
+
     outgoing.push(DRAINED, true)
     expect(typesIn(outgoing.take(2, START_MS))[0]).toBe(FRAME.drained)
   })
 
   it('does not wait behind other frames that are held back by the rate limit', () => {
     const outgoing = allowed()
-    for (let i = 0; i < 40; i++) outgoing.push(broadcast(10))
+    for (let i = 0; i < 40; i++) {
+      outgoing.push(broadcast(10))
+    }
+
     drain(outgoing, 1_000, START_MS, START_MS + 100)
     const signal = encode({ kind: 'signal', address: 1, payload: new Uint8Array(10) })
     outgoing.push(signal, true)
@@ -172,7 +204,10 @@ describe('an urgent frame', () => {
 
   it('that carries metadata is sent only once, however often it was queued', () => {
     const outgoing = allowed()
-    for (let i = 0; i < 1_000; i++) outgoing.push(METADATA, true)
+    for (let i = 0; i < 1_000; i++) {
+      outgoing.push(METADATA, true)
+    }
+
     expect(typesIn(outgoing.take(2, START_MS))).toEqual([FRAME.metadata])
     expect(outgoing.waitingBytes).toBe(0)
   })
@@ -181,16 +216,26 @@ describe('an urgent frame', () => {
 describe('waiting frames', () => {
   it('are limited in total size, and relayed frames beyond that limit are dropped', () => {
     const outgoing = allowed()
-    for (let i = 0; i < 1_000; i++) outgoing.push(relay(60_000))
+    for (let i = 0; i < 1_000; i++) {
+      outgoing.push(relay(60_000))
+    }
+
     expect(outgoing.waitingBytes).toBeLessThan(17 * MIB)
     const empty = allowed()
-    for (let i = 0; i < 400_000; i++) empty.push(relay(0))
+
+    for (let i = 0; i < 400_000; i++) {
+      empty.push(relay(0))
+    }
+
     expect(empty.waitingBytes).toBeLessThan(300_000 * relay(0).length)
   })
 
   it('have separate size limits for broadcasts and relayed frames', () => {
     const outgoing = allowed()
-    for (let i = 0; i < 256; i++) outgoing.push(broadcast(65_000))
+    for (let i = 0; i < 256; i++) {
+      outgoing.push(broadcast(65_000))
+    }
+
     const before = outgoing.waitingBytes
     outgoing.push(relay(10))
     expect(outgoing.waitingBytes).toBe(before + relay(10).length)
@@ -198,7 +243,10 @@ describe('waiting frames', () => {
 
   it('keep their order across broadcasts and relayed frames', () => {
     const outgoing = allowed()
-    for (let i = 0; i < 9; i++) outgoing.push(i % 3 === 0 ? broadcast(1) : relay(1))
+    for (let i = 0; i < 9; i++) {
+      outgoing.push(i % 3 === 0 ? broadcast(1) : relay(1))
+    }
+
     const { relay: r, broadcast: b } = FRAME
     expect(typesIn(outgoing.take(2, START_MS))).toEqual([b, r, r, b, r, r, b, r, r])
   })
@@ -218,10 +266,15 @@ describe('waiting frames', () => {
     const outgoing = new SendQueue()
     outgoing.allow({ perSecond: 1e6, burst: 1e6 }, { perSecond: 1e9, burst: 1e9 })
     const before = process.cpuUsage()
-    for (let i = 0; i < count; i++) outgoing.push(relay(20), i % 4 === 0)
+
+    for (let i = 0; i < count; i++) {
+      outgoing.push(relay(20), i % 4 === 0)
+    }
+
     drain(outgoing, 2, START_MS, START_MS + 60_000)
     const { user, system } = process.cpuUsage(before)
     expect(outgoing.waitingBytes).toBe(0)
+
     return (user + system) / count
   }
 

@@ -60,9 +60,11 @@ class Room {
   /** Bob is always there. The other members are called m1, m2 and so on. */
   constructor(others: number) {
     this.add('bob')
+
     for (let index = 1; index <= others; index++) {
       this.add(`m${index}`)
     }
+
     this.ada({ kind: 'online', isOnline: true })
   }
 
@@ -105,6 +107,7 @@ class Room {
         this.outcomes.push(effect.outcome)
       }
     }
+
     return this
   }
 
@@ -119,11 +122,13 @@ class Room {
       if (effect.kind === 'deliver') {
         member.received.push(effect.message.text)
       }
+
       if (effect.message.sent !== undefined) {
         const outcome = effect.kind === 'overtaken' ? 'rejected' : 'delivered'
         this.ada({ kind: 'linkSettled', message: effect.message.sent, outcome })
       }
     }
+
     return this
   }
 
@@ -133,6 +138,7 @@ class Room {
       const position = readPosition(fields) as Position
       this.tell(name, { kind: 'linkMessage', sender: 'ada', position, message: { text, sent } })
     }
+
     return this
   }
 
@@ -140,6 +146,7 @@ class Room {
     for (const { message } of this.member(name).link.splice(0)) {
       this.ada({ kind: 'linkSettled', message, outcome })
     }
+
     return this
   }
 
@@ -147,11 +154,14 @@ class Room {
   append(count = Number.POSITIVE_INFINITY): this {
     for (const frame of this.appends.splice(0, count)) {
       this.log.push(frame)
+
       for (const { unread } of this.members.values()) {
         unread.push(frame)
       }
+
       this.ada({ kind: 'appended', append: frame.append })
     }
+
     return this
   }
 
@@ -160,6 +170,7 @@ class Room {
       const message = frame.data && { text: decodeCbor(frame.data)[0] as string }
       this.tell(name, { ...frame, kind: 'frame', sender: 'ada', message, bytes: 100 })
     }
+
     return this
   }
 
@@ -172,9 +183,11 @@ class Room {
   after(ms: number): this {
     this.#nowMs += ms
     this.ada({ kind: 'wake' })
+
     for (const name of this.members.keys()) {
       this.tell(name, { kind: 'wake' })
     }
+
     return this
   }
 
@@ -187,6 +200,7 @@ class Room {
         this.readLog(name).passLink(name)
       }
     }
+
     return this
   }
 }
@@ -247,6 +261,7 @@ describe('a small room', () => {
     for (let passed = 0; passed < 3; passed++) {
       room.after(ACKNOWLEDGE_WITHIN_MS - 1).passLink('bob', 1)
     }
+
     expect(room.appends).toEqual([])
   })
 
@@ -267,7 +282,9 @@ describe('a small room', () => {
     for (let sent = 0; sent < 100; sent++) {
       room.send(`${sent}`, { bytes: 50_000 })
     }
+
     room.passLink('m1').after(ACKNOWLEDGE_WITHIN_MS)
+
     while (room.appends.length > 0) {
       room.append().readLog()
     }
@@ -393,6 +410,7 @@ describe('a large room', () => {
   it('loses no message because the frames of another sender fill the inbox', () => {
     const room = largeRoom()
     const frame = { sender: 'eve', stream: NORMAL, previous: 0, message: undefined }
+
     for (let number = 1; number <= 64; number++) {
       room.tell('bob', { ...frame, kind: 'frame', number, byLink: ['bob'], bytes: 65_024 })
     }
@@ -424,6 +442,7 @@ describe('a large room', () => {
     for (let sent = 0; sent <= UNCONFIRMED_MAX; sent++) {
       room.send(`${sent}`)
     }
+
     expect(room.outcomes).toEqual(['queue-full'])
     expect(room.settle().bob.received).toHaveLength(UNCONFIRMED_MAX)
   })
@@ -432,6 +451,7 @@ describe('a large room', () => {
     const room = largeRoom().send('one').settle().send('two')
     room.appends.length = 0
     room.outbox = new RoomOutbox(room.outbox.handOver(), Math.random)
+
     for (const member of room.members.keys()) {
       room.ada({ kind: 'added', member, stay: member })
     }
@@ -478,6 +498,7 @@ describe('a room that crosses the size of ten', () => {
       }
     },
   }
+
   const SENDS = ['broadcast', 'longBroadcast', 'privateMessage']
 
   it('delivers everything once and in order, however the links and the log interleave', () => {
@@ -487,11 +508,13 @@ describe('a room that crosses the size of ten', () => {
       for (const [index, name] of names.entries()) {
         STEPS[name]?.(room, `${index}`)
       }
+
       room.settle()
 
       const sent = names.flatMap((name, index) => (SENDS.includes(name) ? [`${index}`] : []))
       expect(room.bob.received).toEqual(sent)
       expectReleased(room.outbox, ROOM_OUTBOX)
+
       for (const { inbox, received } of room.members.values()) {
         expect(received).not.toContain('missed')
         expectReleased(inbox, ROOM_INBOX)

@@ -24,6 +24,7 @@ class Scene {
     for (const member of earlierMembers) {
       this.arrive(member)
     }
+
     this.give({ kind: 'entered' })
 
     onTestFinished(() => {
@@ -33,8 +34,10 @@ class Scene {
   }
 
   give(input: MembershipInput<string>): this {
-    for (const each of [input, { kind: 'endOfTurn' } as const])
+    for (const each of [input, { kind: 'endOfTurn' } as const]) {
       this.#log.push(...this.#machine.receive(each, this.#nowMs).map(describeEffect))
+    }
+
     return this
   }
 
@@ -60,6 +63,7 @@ class Scene {
       this.#nowMs = Math.max(this.#nowMs, atMs)
       this.give({ kind: 'wake' })
     }
+
     this.#nowMs = untilMs
     return this
   }
@@ -71,10 +75,18 @@ class Scene {
 }
 
 function describeEffect(effect: MembershipEffect<string>): string {
-  if ('state' in effect)
+  if ('state' in effect) {
     return `${effect.kind} ${effect.member} ${effect.state} ${JSON.stringify(effect.presence)}`
-  if (effect.kind === 'sendPresence') return `${effect.as} to ${effect.member}`
-  if ('message' in effect) return `${effect.kind} ${effect.message}`
+  }
+
+  if (effect.kind === 'sendPresence') {
+    return `${effect.as} to ${effect.member}`
+  }
+
+  if ('message' in effect) {
+    return `${effect.kind} ${effect.message}`
+  }
+
   return 'member' in effect ? `${effect.kind} ${effect.member}` : effect.kind
 }
 
@@ -93,6 +105,7 @@ function withBob(): Scene {
 function largeRoom(size: number): Scene {
   const names = Array.from({ length: size - 1 }, (_, index) => `m${index}`)
   const scene = new Scene(...names)
+
   for (const name of names) {
     scene.presence(name, 1, 'edge')
   }
@@ -156,9 +169,11 @@ describe('the events of a member', () => {
     for (const [index, stayMs] of stays.entries()) {
       const member = `tab ${index}`
       scene.arrive(member).after(stayMs)
+
       if (sendsPresence) {
         scene.presence(member, 1)
       }
+
       scene.give({ kind: 'departed', member, hasLeft: true })
     }
 
@@ -224,6 +239,7 @@ describe('our presence', () => {
     for (let moves = 0; moves < 200; moves++) {
       scene.changePresence(otherSenders).after(50)
     }
+
     return scene
   }
 

@@ -27,19 +27,27 @@ function churn(
     latency === undefined ? { conditions } : { conditions, latency },
   )
   const { random } = sim
+
   for (let i = 0; i < incidents; i++) {
     const name = `person ${random.below(people)}`
-    if (!sim.alive.has(name)) sim.joins(name)
-    else
+    if (!sim.alive.has(name)) {
+      sim.joins(name)
+    } else {
       random.pick([
         () => sim.leaves(name),
         () => sim.vanishes(name),
         () => sim.reloads(name),
         () => {},
       ])()
-    if (evicted) sim.edge.evicts()
+    }
+
+    if (evicted) {
+      sim.edge.evicts()
+    }
+
     sim.runs(random.exponential(2_000))
   }
+
   sim.settles(GHOST_MS_MAX + 20_000)
   return sim
 }
@@ -68,6 +76,7 @@ describe('with members joining and leaving at random', () => {
       churn('story', 8, POOR_NETWORK, 150),
       churn('other', 8, POOR_NETWORK, 150),
     ].map(({ world }) => world.hash)
+
     expect(hashes[1]).toBe(hashes[0])
     expect(hashes[2]).not.toBe(hashes[0])
   })
@@ -82,7 +91,10 @@ describe('with members joining and leaving at random', () => {
 describe('disconnected members', () => {
   const gathered = (seed: string, count: number) => {
     const sim = new RoomSimulation(seed)
-    for (let i = 0; i < count; i++) sim.joins(`person ${i}`)
+    for (let i = 0; i < count; i++) {
+      sim.joins(`person ${i}`)
+    }
+
     sim.settles(20_000)
     return sim
   }
@@ -103,9 +115,13 @@ describe('disconnected members', () => {
     const away = ['person 1', 'person 2', 'person 3']
     sim.network.partition(away)
     sim.runs(120_000)
+
     for (const [name, client] of sim.alive) {
-      if (!away.includes(name)) expect(client.present.size).toBe(6)
+      if (!away.includes(name)) {
+        expect(client.present.size).toBe(6)
+      }
     }
+
     sim.network.heal()
     sim.settles(60_000)
   })
@@ -135,7 +151,10 @@ describe('disconnected members', () => {
 
   it('are removed even if most of them disappear at once', () => {
     const sim = gathered('majority', 20)
-    for (let i = 0; i < 16; i++) sim.vanishes(`person ${i}`)
+    for (let i = 0; i < 16; i++) {
+      sim.vanishes(`person ${i}`)
+    }
+
     sim.settles(120_000)
     expect(sim.oldestGhostMs).toBeLessThan(90_000)
   })

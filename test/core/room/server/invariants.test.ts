@@ -31,6 +31,7 @@ function having(
     conversation.take(next)
     afterEach(conversation, next)
   }
+
   return conversation
 }
 
@@ -39,6 +40,7 @@ function expectFullCapacity(room: Room): void {
   for (const person of room.people) {
     person.closes()
   }
+
   expect(room.host.count).toBe(0)
   room.passes(RECONNECT_GRACE_MS)
 
@@ -58,11 +60,15 @@ function fitsIntoAttachments({ host }: Room): boolean {
 function described(effect: RoomEffect): string {
   return Object.entries(effect)
     .map(([key, value]) => {
-      if (value instanceof Uint8Array)
+      if (value instanceof Uint8Array) {
         return `${key} ${toHex(value.subarray(0, 64))} of ${value.length}`
+      }
+
       // After an eviction, other members may hold the room's state.
-      if (typeof value === 'object')
+      if (typeof value === 'object') {
         return `${key} ${JSON.stringify(Object.entries({ ...value, share: 0, header: 0 }).sort())}`
+      }
+
       return `${key} ${value}`
     })
     .join(', ')
@@ -85,6 +91,7 @@ describe('under random sequences of actions', () => {
           )
           expect(new Set(connections).size).toBe(connections.length)
         })
+
         expectFullCapacity(conversation.room)
       }),
       { numRuns: cases(300) },
@@ -96,14 +103,24 @@ describe('under random sequences of actions', () => {
       fc.property(conversations, (steps) => {
         const { room, addresses } = having(steps, () => {})
         const present = room.present()
+
         // Refills all tokens. Then all members report that they have read everything.
         room.nowMs += 600_000
-        for (const person of present) person.sends({ kind: 'drained', bytes: 0xffff_ffff })
+
+        for (const person of present) {
+          person.sends({ kind: 'drained', bytes: 0xffff_ffff })
+        }
+
         for (const address of new Set(addresses.flat())) {
-          for (const person of present) person.hears('relay')
+          for (const person of present) {
+            person.hears('relay')
+          }
+
           present[0]?.sends({ kind: 'relay', address, payload: Uint8Array.of(1) })
-          for (const person of present)
+
+          for (const person of present) {
             expect(person.hears('relay').length).toBe(person.address === address ? 1 : 0)
+          }
         }
       }),
       { numRuns: cases(200) },
@@ -122,7 +139,10 @@ describe('under random sequences of actions', () => {
           const { messages, frames } = conversation.sizeOf(next)
           conversation.take(next)
           const paidAfter = sender && paidBy(room, sender)
-          if (messages === 0 || paidBefore === undefined || paidAfter === undefined) continue
+          if (messages === 0 || paidBefore === undefined || paidAfter === undefined) {
+            continue
+          }
+
           expect(paidAfter - paidBefore).toBeGreaterThan(messages - 0.01)
           expect(answersTo(sender!) - answersBefore!).toBeLessThanOrEqual(frames)
         }
@@ -136,10 +156,17 @@ describe('under random sequences of actions', () => {
       fc.property(conversations, (steps) => {
         const [awake, evicted] = [new Room(TIGHT), new Room(TIGHT)]
         const conversationsOf = [new Conversation(awake, 'same'), new Conversation(evicted, 'same')]
+
         for (const next of steps) {
-          for (const conversation of conversationsOf) conversation.take(next)
+          for (const conversation of conversationsOf) {
+            conversation.take(next)
+          }
+
           // Without sockets, or with more entries than they hold, hibernation loses something.
-          if (fitsIntoAttachments(evicted)) evicted.host.evict()
+          if (fitsIntoAttachments(evicted)) {
+            evicted.host.evict()
+          }
+
           expect(visible(evicted)).toEqual(visible(awake))
           awake.effects.length = 0
           evicted.effects.length = 0
@@ -156,7 +183,10 @@ describe('under random sequences of actions', () => {
  */
 function paidBy(room: Room, person: Person): number | undefined {
   const member = room.memberOf(person)
-  if (member === undefined || !person.isHere) return undefined
+  if (member === undefined || !person.isHere) {
+    return undefined
+  }
+
   const owed = (untilMs: number, perSecond: number) =>
     (Math.max(0, untilMs - room.nowMs) * perSecond) / 1_000
   const { perSecond } = TIGHT.tokens!
@@ -176,9 +206,13 @@ describe('a stored member record', () => {
     new Person('alice').joins(room)
     const record = packMember([...room.host.all()][0]!)
     expect(unpackMember(record)).toBeDefined()
-    for (let length = 0; length < record.length; length++)
+
+    for (let length = 0; length < record.length; length++) {
       expect(unpackMember(record.subarray(0, length))).toBeUndefined()
-    for (const version of [0, 1, 255])
+    }
+
+    for (const version of [0, 1, 255]) {
       expect(unpackMember(Uint8Array.from([version, ...record.subarray(1)]))).toBeUndefined()
+    }
   })
 })

@@ -85,12 +85,14 @@ describe('invalid frames', () => {
         metadata: new Uint8Array(),
       },
     ]
+
     for (const frame of frames) {
       alice.sends(frame)
       expect(alice.hears('refusal')).toMatchObject([
         { code: 'unexpected', refusedType: FRAME[frame.kind] },
       ])
     }
+
     expectAgreement(room)
   })
 
@@ -126,7 +128,10 @@ describe('pass renewal', () => {
   it('a pass request is answered and counts against the rate limit', () => {
     const { room, alice } = two()
     const most = Math.floor(TOKENS_BURST / (TOKEN_COST.message + TOKEN_COST.pass))
-    for (let i = 0; i < most; i++) alice.sends({ kind: 'passWanted' })
+    for (let i = 0; i < most; i++) {
+      alice.sends({ kind: 'passWanted' })
+    }
+
     expect(renewals(room).length).toBe(most)
     expect(renewals(room)[0]).toMatchObject({ member: { peer: alice.peer } })
     expect(alice.hears('refusal')).toEqual([])
@@ -141,6 +146,7 @@ describe('pass renewal', () => {
     const { room, alice } = two()
     const wanted = encode({ kind: 'passWanted' })
     alice.sends({ kind: 'batch', frames: Array(BATCH_FRAMES_MAX).fill(wanted) })
+
     // A cost above the burst is allowed once, and leaves the bucket in debt.
     expect(renewals(room).length).toBe(BATCH_FRAMES_MAX)
     room.nowMs += (1_000 * (BATCH_FRAMES_MAX * TOKEN_COST.pass - TOKENS_BURST)) / TOKENS_PER_SECOND
@@ -152,7 +158,10 @@ describe('pass renewal', () => {
 describe('a member that exceeds its rate limit', () => {
   it('is notified once of how long to wait, and can send again after that time', () => {
     const { room, alice, bob } = two()
-    for (let i = 0; i < TOKENS_BURST + 50; i++) alice.tells(bob, 'much')
+    for (let i = 0; i < TOKENS_BURST + 50; i++) {
+      alice.tells(bob, 'much')
+    }
+
     expect(bob.hears('relay').length).toBe(TOKENS_BURST)
     const refusals = alice.hears('refusal')
     expect(refusals).toMatchObject([{ code: 'rate-limited', refusedType: FRAME.relay }])
@@ -164,8 +173,10 @@ describe('a member that exceeds its rate limit', () => {
 
   it('is also limited by the number of bytes that it sends', () => {
     const { alice, bob } = two(new Room({ bytes: { perSecond: 1_000, burst: 10_000 } }))
-    for (let i = 0; i < 3; i++)
+    for (let i = 0; i < 3; i++) {
       alice.sends({ kind: 'relay', address: bob.address, payload: new Uint8Array(4_995) })
+    }
+
     expect(bob.hears('relay').length).toBe(2)
     expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited', retryAfterMs: 5_000 }])
   })
@@ -183,7 +194,10 @@ describe('a member that exceeds its rate limit', () => {
 
   it('loses its socket if it keeps flooding', () => {
     const { room, alice, bob } = two()
-    for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST; i++) bob.tells(alice, 'much')
+    for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST; i++) {
+      bob.tells(alice, 'much')
+    }
+
     expect(bob.isHere).toBe(true)
     bob.tells(alice, 'too much')
     expectClosed(bob, 4008, 'flooding')
@@ -193,8 +207,10 @@ describe('a member that exceeds its rate limit', () => {
 
   it('is charged as much for invalid messages as for valid ones', () => {
     const { alice } = two()
-    for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST + 1; i++)
+    for (let i = 0; i < TOKENS_BURST + REFUSALS_BURST + 1; i++) {
       alice.sendsBytes(Uint8Array.of(0xee))
+    }
+
     expectClosed(alice, 4008, 'flooding')
   })
 })
@@ -202,8 +218,9 @@ describe('a member that exceeds its rate limit', () => {
 describe('a member that does not read its socket', () => {
   const chunk = new Uint8Array(60_000)
   const fill = (from: Person, to: Person, bytes: number) => {
-    for (let sent = 0; sent < bytes; sent += chunk.length + 5)
+    for (let sent = 0; sent < bytes; sent += chunk.length + 5) {
       from.sends({ kind: 'relay', address: to.address, payload: chunk })
+    }
   }
 
   it('is sent data only up to the limit, after which senders get an error', () => {
@@ -217,6 +234,7 @@ describe('a member that does not read its socket', () => {
       address: bob.address,
       reason: 'slow',
     })
+
     expect(room.host.drops.of('slow-receiver')).toBeGreaterThan(60)
   })
 
@@ -245,7 +263,10 @@ describe('a member that does not read its socket', () => {
     expect(bob.hears('joined').length).toBe(1)
     const metadata = new Uint8Array(METADATA_BYTES_MAX)
     const needed = (UNREAD_BYTES_CEILING - UNREAD_BYTES_MAX) / METADATA_BYTES_MAX + 100
-    for (let i = 0; i < needed; i++) carol.sends({ kind: 'metadata', address: 0, metadata })
+    for (let i = 0; i < needed; i++) {
+      carol.sends({ kind: 'metadata', address: 0, metadata })
+    }
+
     carol.metadata = metadata
     expectClosed(bob, 4013, 'slow-reader')
     expectReconnecting(bob)

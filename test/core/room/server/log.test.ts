@@ -120,9 +120,11 @@ describe.each([false, true])('a replay (hibernating after each step: %s)', (hibe
     const { room, alice, bob, carol } = meeting(new Room(UNLIMITED))
     step(room, () => bob.breaks())
     step(room, () => alice.appends('before'))
+
     for (let bytes = 0; bytes < 2 * LOG_BYTES_MAX; bytes += 4_000) {
       step(room, () => carol.appends('flood'.padEnd(4_000)))
     }
+
     step(room, () => alice.appends('after'))
     const texts = textsOf(bob.resumes(room))
 
@@ -202,6 +204,7 @@ describe('all connections of a peer', () => {
   it('count as one sender when the log is full', () => {
     const { room, alice, bob } = meeting(new Room(UNLIMITED))
     bob.breaks()
+
     for (const sender of [alice, alice, alice, ...tabsOf(room)]) {
       sender.appends('x'.repeat(64_000))
     }
@@ -251,6 +254,7 @@ it('a member without the right to send can append only a few epoch records', () 
   for (let token = 0; token < 20; token++) {
     alice.sends({ kind: 'append', token, payload: new Uint8Array(126).fill(0xb8) })
   }
+
   expect(textsOf(bob)).toHaveLength(10)
 })
 
@@ -265,6 +269,7 @@ describe('a loss of access is announced at once', () => {
   it('for a member that has just left, but not a second time', () => {
     const { room, alice, bob } = meeting()
     bob.closes()
+
     for (let count = 0; count < 2; count++) {
       room.host.evict()
       room.host.ban(bob.peer, room.nowMs)
@@ -325,9 +330,11 @@ describe('a user cannot weaken a later revocation', () => {
   it.each(Object.entries(tricks))('by %s', (_, trick) => {
     const { room, alice } = meeting()
     vi.spyOn(room.host, 'accessOf').mockReturnValue(accessOf('eve'))
+
     for (let count = 0; count < 10; count++) {
       trick(new Person('eve').joins(room), room)
     }
+
     room.passes(RECONNECT_GRACE_MS)
     alice.sends({ kind: 'sweep' })
 
@@ -355,10 +362,12 @@ describe('a hostile witness', () => {
     const { room, alice, bob, carol } = meeting()
     room.crashes()
     carol.resumes(room)
+
     for (let count = 0; count < 30; count++) {
       invent(carol, 1, bob.peer)
       room.host.ban(bob.peer, room.nowMs)
     }
+
     carol.awaits(bob)
     expect(checksIn(room)).toBe(CONNECTIONS_OF_PEER_MAX)
 
@@ -369,6 +378,7 @@ describe('a hostile witness', () => {
   it('cannot take the places that the others need', () => {
     const { room, alice, bob } = meeting()
     room.crashes()
+
     for (let count = 0; count < 4; count++) {
       const eve = new Person('eve').joins(room)
       invent(eve, CONNECTIONS_OF_PEER_MAX, bob.peer)
@@ -433,6 +443,7 @@ it('a slow reader loses its socket, stays a member, and resumes', () => {
     alice.appends('much'.padEnd(60_000))
     carol.sends({ kind: 'drained', bytes: 0xffff_ffff })
   }
+
   expectClosed(bob, 4013, 'slow-reader')
 
   const { position } = bob.view
@@ -444,9 +455,11 @@ describe('hibernation', () => {
   it('needs no attachment that exceeds its share', () => {
     const { room, alice, bob } = meeting(new Room(UNLIMITED))
     alice.describes('x'.repeat(METADATA_BYTES_MAX))
+
     for (let count = 0; count < 500; count++) {
       bob.appends('x'.repeat(count))
     }
+
     bob.closes()
 
     for (const member of room.host.all()) {
@@ -486,6 +499,7 @@ describe('hibernation', () => {
     for (const other of others) {
       other.breaks()
     }
+
     expect(room.host.awakeUntilMs).toBeGreaterThan(room.nowMs)
 
     room.host.evict()

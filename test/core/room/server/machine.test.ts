@@ -33,6 +33,7 @@ function meeting(room = new Room()) {
   const alice = new Person('alice').joins(room)
   const bob = new Person('bob').joins(room)
   const carol = new Person('carol').joins(room)
+
   return { room, alice, bob, carol }
 }
 
@@ -53,6 +54,7 @@ describe('a join', () => {
       presenceTimeoutMs: 6_000,
       peersMax: 7,
     })
+
     expect(welcome).toMatchObject({
       tokensPerSecond: 100,
       tokensBurst: 200,
@@ -103,6 +105,7 @@ describe('a join', () => {
   it('to a room of 1,000 returns the whole roster, in frames that each fit into a message', () => {
     const room = new Room()
     const metadata = new Uint8Array(100)
+
     for (let i = 1; i < ROOM_PEERS_MAX; i++) {
       const deaf = { send: () => {}, close: () => {} } // A thousand real clients would be slow.
       const peer = new Uint8Array(32)
@@ -115,12 +118,18 @@ describe('a join', () => {
         hello: new Uint8Array(),
         metadata,
       } as const
+
       room.host.connect(deaf, join, room.nowMs)
       room.effects.length = 0
     }
+
     const last = new Person('last').joins(room)
     expect(last.view.members.size).toBe(ROOM_PEERS_MAX - 1)
-    for (const part of last.hears('roster')) expect(encode(part).length).toBeLessThanOrEqual(33_000)
+
+    for (const part of last.hears('roster')) {
+      expect(encode(part).length).toBeLessThanOrEqual(33_000)
+    }
+
     expectClosed(new Person('one more').joins(room), 4005, 'room-full')
   })
 
@@ -139,10 +148,17 @@ describe('a new member’s hello', () => {
 
   it('reaches all current members of a small room, but not those who join later', () => {
     const { room, alice, bob } = meeting()
-    for (const person of [alice, bob]) person.hears('joined')
+    for (const person of [alice, bob]) {
+      person.hears('joined')
+    }
+
     const dave = new Person('dave').joins(room, { hello })
     expect(dave.hears('welcome')).toMatchObject([{ greeted: true }])
-    for (const person of [alice, bob]) expect(person.hears('joined')).toMatchObject([{ hello }])
+
+    for (const person of [alice, bob]) {
+      expect(person.hears('joined')).toMatchObject([{ hello }])
+    }
+
     const late = new Person('late').joins(room)
     expect(late.hears('welcome')).toMatchObject([{ greeted: false }])
     const most = Math.max(...late.hears('roster').map((part) => encode(part).length))
@@ -154,11 +170,16 @@ describe('a new member’s hello', () => {
     const people = Array.from({ length: SMALL_ROOM_PEERS_MAX }, (_, n) =>
       new Person(`${n}`).joins(room),
     )
-    for (const person of people) person.hears('joined')
+    for (const person of people) {
+      person.hears('joined')
+    }
+
     const late = new Person('late').joins(room, { hello })
     expect(late.hears('welcome')).toMatchObject([{ greeted: false }])
-    for (const person of people)
+
+    for (const person of people) {
       expect(person.hears('joined')).toMatchObject([{ hello: new Uint8Array() }])
+    }
   })
 
   it('is not stored', () => {
@@ -167,8 +188,9 @@ describe('a new member’s hello', () => {
     const [member] = room.effects.flatMap((effect) =>
       effect.kind === 'accept' ? [effect.member] : [],
     )
-    for (const bytes of [member?.peer, member?.session, member?.metadata])
+    for (const bytes of [member?.peer, member?.session, member?.metadata]) {
       expect(bytes?.buffer.byteLength).toBe(bytes?.length)
+    }
   })
 
   it('is refused if it is too large', () => {
@@ -183,12 +205,19 @@ describe('a reconnect', () => {
   it('with the same session keeps the address, and is no leave', () => {
     const { room, alice, bob, carol } = meeting()
     const { address, line: before } = bob
-    for (const other of [alice, carol]) other.hears('joined')
+
+    for (const other of [alice, carol]) {
+      other.hears('joined')
+    }
+
     bob.resumes(room)
     expect(bob.hears('welcome')).toMatchObject([{ resumed: true, address }])
     expect(before?.closedWith).toEqual({ code: 4000 + REFUSAL.superseded, reason: 'superseded' })
-    for (const other of [alice, carol])
+
+    for (const other of [alice, carol]) {
       expect(other.heard.slice(-1)).not.toMatchObject([{ kind: 'left' }])
+    }
+
     expect(carol.hears('left')).toEqual([])
     expectAgreement(room)
     alice.tells(bob, 'still here?')
@@ -230,6 +259,7 @@ describe('a reconnect', () => {
     if (isLost) {
       bob.breaks()
     }
+
     const credentials = new Uint8Array(CREDENTIALS_BYTES_MAX).fill(1)
     bob.resumes(room, { credentials })
 
@@ -274,7 +304,11 @@ describe('a reconnect', () => {
   it('does not reset the rate limit', () => {
     const room = new Room({ tokens: { perSecond: 1, burst: 4 } })
     const alice = new Person('alice').joins(room)
-    for (let i = 0; i < 3; i++) alice.says('much')
+
+    for (let i = 0; i < 3; i++) {
+      alice.says('much')
+    }
+
     alice.resumes(room)
     alice.says('more')
     expect(alice.hears('refusal')).toMatchObject([{ code: 'rate-limited' }])
@@ -302,6 +336,7 @@ describe('a reconnect', () => {
       tab.peer.set(room.people[0]?.peer ?? tab.peer)
       return tab.joins(room)
     })
+
     const last = tabs.at(-1) as Person
     expectClosed(last, 4005, 'room-full')
     tabs[0]?.vanishes()
@@ -468,12 +503,14 @@ describe('a frame', () => {
     bob.closes()
     const dave = new Person('dave').joins(room)
     expect(dave.address >>> 16).toBe(address >>> 16)
+
     for (const kind of ['relay', 'signal'] as const) {
       alice.sends({ kind, address, payload: utf8('bob?') })
       expect(alice.hears('undeliverable')).toEqual([
         { kind: 'undeliverable', address, reason: 'gone' },
       ])
     }
+
     expect(dave.hears('relay')).toEqual([])
     expect(room.host.drops.of('no-such-member')).toBe(2)
   })

@@ -39,7 +39,9 @@ export class Room {
     const untilMs = this.nowMs + ms
     while (this.nowMs < untilMs) {
       this.nowMs = Math.min(untilMs, this.nowMs + KEEP_ALIVE_MS)
-      for (const person of this.people) person.pings()
+      for (const person of this.people) {
+        person.pings()
+      }
     }
   }
 
@@ -47,6 +49,7 @@ export class Room {
   crashes(): void {
     this.host.crash()
     this.nowMs++
+
     for (const { line } of this.people) {
       if (line !== undefined) {
         line.open = false
@@ -112,13 +115,18 @@ export class Person {
 
   /** Joins with a new session, like a reloaded page. An earlier connection closes first. */
   joins(room: Room, as: JoinsAs = {}): this {
-    if (this.#room !== undefined) this.closes()
+    if (this.#room !== undefined) {
+      this.closes()
+    }
+
     this.session = new Uint8Array(16)
+
     // The first two bytes become the tag in the member's address, so they must be different for
     // every session in a test.
     this.#sessions++
     new DataView(this.session.buffer).setUint16(0, this.#sessions * 256 + (this.#number % 256))
     new DataView(this.session.buffer).setUint32(4, this.#number)
+
     return this.#connects(room, as)
   }
 
@@ -147,8 +155,9 @@ export class Person {
   }
 
   pings(): void {
-    if (this.#wellBehaved && this.line?.open === true)
+    if (this.#wellBehaved && this.line?.open === true) {
       this.room.host.ping(this.line, this.room.nowMs)
+    }
   }
 
   sends(frame: Frame): void {
@@ -156,11 +165,15 @@ export class Person {
   }
 
   sendsBytes(bytes: Uint8Array): void {
-    if (this.line?.open === true) this.room.host.message(this.line, bytes.slice(), this.room.nowMs)
+    if (this.line?.open === true) {
+      this.room.host.message(this.line, bytes.slice(), this.room.nowMs)
+    }
   }
 
   sendsText(text: string): void {
-    if (this.line?.open === true) this.room.host.text(this.line, text, this.room.nowMs)
+    if (this.line?.open === true) {
+      this.room.host.text(this.line, text, this.room.nowMs)
+    }
   }
 
   tells(other: Person, text: string): void {
@@ -189,7 +202,10 @@ export class Person {
   }
 
   get address(): number {
-    if (this.view.address === undefined) throw new Error('this person has not received a welcome')
+    if (this.view.address === undefined) {
+      throw new Error('this person has not received a welcome')
+    }
+
     return this.view.address
   }
 
@@ -198,7 +214,10 @@ export class Person {
   }
 
   get room(): Room {
-    if (this.#room === undefined) throw new Error('this person has not joined a room')
+    if (this.#room === undefined) {
+      throw new Error('this person has not joined a room')
+    }
+
     return this.#room
   }
 
@@ -211,14 +230,21 @@ export class Person {
 
   knew(address: number): boolean {
     return this.heard.some((frame) => {
-      if (frame.kind === 'joined') return frame.member.address === address
+      if (frame.kind === 'joined') {
+        return frame.member.address === address
+      }
+
       return frame.kind === 'roster' && frame.members.some((member) => member.address === address)
     })
   }
 
   #connects(room: Room, as: JoinsAs): this {
     this.#room = room
-    if (!room.people.includes(this)) room.people.push(this)
+
+    if (!room.people.includes(this)) {
+      room.people.push(this)
+    }
+
     const { line, heard, view, metadata, session } = this
     const before = { line, heard, view, metadata, session: line?.session ?? session }
     this.#wellBehaved = true
@@ -226,6 +252,7 @@ export class Person {
     this.heard = []
     this.#read = 0
     this.view = new RosterView()
+
     const version = as.version ?? WIRE_VERSION
     const { hello = new Uint8Array(), credentials = new Uint8Array(), term = 0 } = as
     const logId = line?.session === session ? view.logId : 0
@@ -238,10 +265,15 @@ export class Person {
       stay: { logId, position: view.position, audience: 0, term, credentials, ...as.stay },
       metadata: this.metadata,
     }
+
     this.line = this.#newLine()
     room.host.connect(this.line, join, room.nowMs)
+
     // After a refused join, the person keeps its previous connection if that is still open.
-    if (!this.line.open && line?.open === true) Object.assign(this, before)
+    if (!this.line.open && line?.open === true) {
+      Object.assign(this, before)
+    }
+
     return this
   }
 
@@ -252,24 +284,34 @@ export class Person {
       open: true,
       closedWith: undefined,
       send: (message) => {
-        if (!line.open) return
+        if (!line.open) {
+          return
+        }
+
         for (const frame of framesOf(message.slice()).map(decode)) {
           heard.push(frame)
           view.receive(frame)
         }
       },
       close: (code, reason) => {
-        if (!line.open) return
+        if (!line.open) {
+          return
+        }
+
         line.open = false
         line.closedWith = { code, reason }
       },
     }
+
     return line
   }
 
   #goes(clean: boolean): void {
     const { line } = this
-    if (line === undefined || !line.open) return
+    if (line === undefined || !line.open) {
+      return
+    }
+
     line.open = false
     this.room.host.gone(line, clean, this.room.nowMs)
   }
@@ -280,7 +322,11 @@ export function expectGone(person: Person, reason: LeftReason): void {
   const others = person.room.present().filter((other) => other !== person)
   for (const other of others) {
     expect(other.view.members.has(address)).toBe(false)
-    if (!other.knew(address)) continue // the other member joined after this person had left
+
+    if (!other.knew(address)) {
+      continue // the other member joined after this person had left
+    }
+
     expect(other.hears('left')).toContainEqual(expect.objectContaining({ address, reason }))
   }
 }
@@ -298,6 +344,7 @@ export function expectClosed(person: Person, code: number, reason: string): void
     refusedType: 0,
     retryAfterMs: 0,
   })
+
   expect(person.line?.closedWith).toEqual({ code, reason })
 }
 
@@ -311,5 +358,6 @@ export function expectAgreement(room: Room): void {
     const truth = present.filter((other) => other !== person).map(describeMember)
     expect(person.view.peers()).toEqual(truth.sort())
   }
+
   expect(room.host.count).toBe(present.length)
 }

@@ -90,26 +90,38 @@ export class Conversation {
   }
 
   take(step: Step): void {
-    if (step.does === 'wait') return this.room.passes(step.ms)
+    if (step.does === 'wait') {
+      return this.room.passes(step.ms)
+    }
+
     const person = this.people[step.who]!
     switch (step.does) {
       case 'join':
         person.joins(this.room, { metadata: Uint8Array.from(step.metadata), version: step.version })
         break
+
       case 'resume':
         person.resumes(this.room, { metadata: Uint8Array.from(step.metadata) })
         break
+
       case 'close':
         return person.closes()
+
       case 'break':
         return person.breaks()
+
       case 'vanish':
         return person.vanishes()
+
       case 'text':
         return person.sendsText(step.text)
+
       case 'say':
-        for (let i = 0; i < step.times; i++) person.sendsBytes(this.#bytesOf(step.frame))
+        for (let i = 0; i < step.times; i++) {
+          person.sendsBytes(this.#bytesOf(step.frame))
+        }
         return this.#believe(person, [step.frame])
+
       case 'batch':
         // A frame's length must fit into two bytes. Even a frame of that maximum length makes the
         // batch too large for the room.
@@ -117,9 +129,13 @@ export class Conversation {
           kind: 'batch',
           frames: step.frames.map((frame) => this.#bytesOf(frame).subarray(0, 0xffff)),
         })
+
         return this.#believe(person, step.frames)
     }
-    if (person.view.address !== undefined) this.addresses[step.who]!.push(person.view.address)
+
+    if (person.view.address !== undefined) {
+      this.addresses[step.who]!.push(person.view.address)
+    }
   }
 
   /**
@@ -127,13 +143,22 @@ export class Conversation {
    * that they contain.
    */
   sizeOf(step: Step): { readonly messages: number; readonly frames: number } {
-    if (step.does === 'say') return { messages: step.times, frames: step.times * BATCH_FRAMES_MAX }
-    if (step.does === 'batch') return { messages: 1, frames: Math.max(1, step.frames.length) }
+    if (step.does === 'say') {
+      return { messages: step.times, frames: step.times * BATCH_FRAMES_MAX }
+    }
+
+    if (step.does === 'batch') {
+      return { messages: 1, frames: Math.max(1, step.frames.length) }
+    }
+
     return step.does === 'text' ? { messages: 1, frames: 1 } : { messages: 0, frames: 0 }
   }
 
   #bytesOf(said: Say): Uint8Array {
-    if (said.say === 'garbage') return Uint8Array.from(said.garbage)
+    if (said.say === 'garbage') {
+      return Uint8Array.from(said.garbage)
+    }
+
     return encode(this.#frameOf(said))
   }
 
@@ -165,6 +190,8 @@ export class Conversation {
   #believe(person: Person, said: readonly Say[]): void {
     const own = said.some(({ say }) => say === 'metadata' || say === 'garbage')
     const taken = own ? this.room.metadataOf(person) : undefined
-    if (taken !== undefined) person.metadata = Uint8Array.from(taken)
+    if (taken !== undefined) {
+      person.metadata = Uint8Array.from(taken)
+    }
   }
 }

@@ -63,7 +63,10 @@ describe('when the responder is impersonated, the initiator', () => {
     const forger = await Forger.dialling(suite, RELAY)
     const { content } = await forger.read(await m2Of(await listen(suite, peers.bob), forger.m1))
     const theirs = readAuth(content ?? new Uint8Array())
-    if (theirs === undefined) throw new Error('the M2 contains no proof of identity')
+    if (theirs === undefined) {
+      throw new Error('the M2 contains no proof of identity')
+    }
+
     expect(await answered(async () => theirs)).toEqual(drop('signature'))
   })
 
@@ -78,6 +81,7 @@ describe('when the responder is impersonated, the initiator', () => {
     const initiator = await dial(suite, peers.alice, peers.bob)
     const forged = await forgedM2(suite, initiator.m1, RELAY, signed(peers.mallory, SIGN_RESPONDER))
     expect(Object.keys(await initiator.receive(forged))).toEqual(['kind', 'reason'])
+
     // A forged M2 does not end the handshake. The real one is still accepted.
     const real = await m2Of(await listen(suite, peers.bob), initiator.m1)
     expect(await initiator.receive(real)).toMatchObject({ kind: 'established' })
@@ -89,6 +93,7 @@ describe('when the initiator is impersonated, the responder', () => {
     const forger = await Forger.dialling(suite, RELAY)
     const responder = await listen(suite, peers.bob)
     const m2 = await m2Of(responder, forger.m1)
+
     return responder.receive(await forger.claiming(m2, claim))
   }
 
@@ -110,6 +115,7 @@ describe('when the initiator is impersonated, the responder', () => {
 
   it('drops an M3 that is signed with the responder’s own stolen key (key compromise impersonation)', async () => {
     expect(await dialled(signed(peers.bob, SIGN_INITIATOR, peers.alice))).toEqual(drop('signature'))
+
     // An attacker with Bob’s key can still connect as a second tab of Bob.
     const session = { peer: peers.bob.id }
     expect(await dialled(signed(peers.bob, SIGN_INITIATOR))).toMatchObject({
@@ -135,7 +141,10 @@ describe('a man in the middle', () => {
     const forger = await Forger.dialling(suite, RELAY)
     const m2 = await m2Of(bob, forger.m1)
     const bobs = readAuth((await forger.read(m2)).content ?? new Uint8Array())
-    if (bobs === undefined) throw new Error('the M2 contains no proof of identity')
+    if (bobs === undefined) {
+      throw new Error('the M2 contains no proof of identity')
+    }
+
     const relayed = await forgedM2(suite, alice.m1, RELAY, async () => bobs)
     expect(await alice.receive(relayed)).toEqual(drop('signature'))
   })
@@ -217,6 +226,7 @@ function swapped<Any extends Binding>(binding: Any): Any {
 describe('reflected and repeated messages', () => {
   it('M1 is dropped if it is reflected to its sender', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
+
     // The responder acts like another tab of Alice, with the two ends of the path swapped.
     const alices = await listen(suite, peers.alice, { binding: swapped(RELAY) })
     expect(await alice.receive(await m2Of(alices, alice.m1))).toEqual(drop('unopened'))

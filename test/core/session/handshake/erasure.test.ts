@@ -26,6 +26,7 @@ function watched() {
     remaining('shared', 'extracted', 'expanded')
       .map(({ bytes }) => bytes)
       .filter(({ length }) => length !== LINK_ID_BYTES)
+
   return { suite, remaining, derived }
 }
 

@@ -33,11 +33,15 @@ export async function forgedM2(
   claim: Claim,
 ): Promise<Uint8Array> {
   const made = await suite.kem.encapsulate(readM1(m1) ?? new Uint8Array())
-  if (made === undefined) throw new Error('the M1 contains no valid public key')
+  if (made === undefined) {
+    throw new Error('the M1 contains no valid public key')
+  }
+
   const front = coveredM2(suite.random(32), made.ciphertext)
   const h2 = await suite.hash.sha256(await transcriptOf(suite, m1, binding), front)
   const keys = await boxKeys(suite.hash, made.sharedSecret, h2)
   const content = writeAuth(await claim(h2))
+
   return concat([front, await (await suite.aead.key(keys.responder)).seal(NONCE_0, h2, content)])
 }
 
@@ -67,7 +71,10 @@ export class Forger {
   /** Returns the transcripts, the keys and the decrypted content. */
   async read(bytes: Uint8Array) {
     const m2 = readM2(bytes)
-    if (m2 === undefined) throw new Error('the bytes are not a valid M2')
+    if (m2 === undefined) {
+      throw new Error('the bytes are not a valid M2')
+    }
+
     const { hash, aead } = this.#suite
     const secret = await this.#pair.decapsulate(m2.ciphertext)
     const h2 = await hash.sha256(
@@ -76,6 +83,7 @@ export class Forger {
     )
     const keys = await boxKeys(hash, secret ?? new Uint8Array(), h2)
     const content = await (await aead.key(keys.responder)).open(NONCE_0, h2, m2.box)
+
     return { h2, h3: await hash.sha256(h2, m2.box), keys, content }
   }
 

@@ -68,15 +68,20 @@ describe('golden bytes', () => {
   it('match for paths that either peer joins', async () => {
     const [alices, bobs] = [new PathJoiner(suite, met.alices), new PathJoiner(suite, met.bobs)]
     const messages: Uint8Array[] = []
+
     for (const [joiner, joined] of [
       [alices, bobs],
       [bobs, alices],
     ] as const) {
       const join = await joiner.start(DTLS)
       const answer = await joined.receive(join?.message as Uint8Array, DTLS)
-      if (answer.kind !== 'accepted') throw new Error('the join was not accepted')
+      if (answer.kind !== 'accepted') {
+        throw new Error('the join was not accepted')
+      }
+
       messages.push(join?.message as Uint8Array, answer.accept)
     }
+
     expect(messages.map(hex)).toMatchInlineSnapshot(`
       [
         "5750483104000002764cf8e17fa2a420f2620072d8c2c2527122c1b89e8c0e8986e147d2d098473b9f8a4851fdb5a29a71734bce9a268c2862eecb3d050972a51c965019d785fc57d7de5b52b33784a8095dbee64e36db59",
@@ -98,17 +103,23 @@ describe('golden bytes', () => {
       { path: 3, lane: 2, ordered: false },
     ]
     const records: Uint8Array[] = []
+
     for (const [channel, atMs] of [
       [control, 0],
       [control, 1],
       [gossip, 2],
       [control, 60_000],
-    ] as const)
+    ] as const) {
       records.push(await alices.seal(channel, 'data', utf8('frame'), NOW + atMs))
+    }
+
     records.push(await bobs.seal(control, 'data', utf8('frame'), NOW))
     const offer = await rekeying.offer()
     const answer = await theirs.receive('rekeyOffer', offer as Uint8Array, NOW)
-    if (answer.kind !== 'send') throw new Error('the offer was not answered')
+    if (answer.kind !== 'send') {
+      throw new Error('the offer was not answered')
+    }
+
     const done = await rekeying.receive('rekeyAnswer', answer.body, NOW)
     records.push(await alices.seal(control, 'rekeyDone', new Uint8Array(), NOW))
     expect(done).toEqual({ kind: 'send', type: 'rekeyDone', body: new Uint8Array() })
@@ -118,6 +129,7 @@ describe('golden bytes', () => {
         "1124 72c54596f3a0da515e2197b63e5db58a03be87d00d6741fc3c6b43c7996d49aa 00000001be43e8e8f3d267038aae66f9..1af535d93ac97f53",
       ]
     `)
+
     expect(records.map(hex)).toMatchInlineSnapshot(`
       [
         "0100000000000000a070d66caf608c03f647696ef1870f071757706405",

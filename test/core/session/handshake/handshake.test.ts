@@ -61,14 +61,17 @@ describe('a handshake', () => {
   it('derives secrets that differ from each other and from those of the next handshake', async () => {
     const { alice, bob } = casts.native
     const seen = new Set<string>()
+
     for (let time = 0; time < 2; time++) {
       const { alices } = await meet(
         await dial(suites.native, alice, bob),
         await listen(suites.native, bob),
       )
-      for (const secret of [alices.send, alices.receive, alices.root, alices.paths, alices.link])
+      for (const secret of [alices.send, alices.receive, alices.root, alices.paths, alices.link]) {
         seen.add(Buffer.from(secret).toString('hex'))
+      }
     }
+
     expect(seen.size).toBe(10)
   })
 
@@ -137,8 +140,10 @@ describe('a handshake', () => {
       await listen(suites.native, bob),
     )
     eraseSession(alices)
-    for (const secret of [alices.send, alices.receive, alices.root, alices.paths])
+
+    for (const secret of [alices.send, alices.receive, alices.root, alices.paths]) {
       expect(secret).toEqual(new Uint8Array(32))
+    }
   })
 })
 
@@ -162,6 +167,7 @@ describe('one hello for several peers', () => {
       root,
       paths,
     ])
+
     expect(new Set(secrets.map(String)).size).toBe(8)
   })
 

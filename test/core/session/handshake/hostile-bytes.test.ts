@@ -26,7 +26,10 @@ const suites = {} as Record<Backend, Suite>
 let suite: Suite
 let peers: Cast
 beforeAll(async () => {
-  for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
+  for (const backend of BACKENDS) {
+    suites[backend] = await suiteOf(backend)
+  }
+
   suite = suites.native
   peers = await cast(suite)
 })
@@ -53,8 +56,11 @@ describe('bit flips', () => {
     const noticed = async (bit: number) => {
       const bob = await listen(suite, peers.bob)
       const answer = await bob.receive(flipped(alice.m1, bit))
-      if (answer.kind === 'answer') expect(await alice.receive(answer.m2)).toEqual(drop('unopened'))
+      if (answer.kind === 'answer') {
+        expect(await alice.receive(answer.m2)).toEqual(drop('unopened'))
+      }
     }
+
     await fc.assert(fc.asyncProperty(anyBit(LENGTH.m1), noticed), many(within(M1_EDGES, LENGTH.m1)))
   })
 
@@ -72,7 +78,10 @@ describe('bit flips', () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const told = await alice.receive(await m2Of(bob, alice.m1))
-    if (told.kind !== 'established') throw new Error('the initiator produced no M3')
+    if (told.kind !== 'established') {
+      throw new Error('the initiator produced no M3')
+    }
+
     const refused = async (bit: number) => {
       expect(await bob.receive(flipped(told.m3, bit))).toMatchObject({ kind: 'drop' })
     }
@@ -86,10 +95,15 @@ describe('wrong lengths', () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const m2 = await m2Of(await listen(suite, peers.bob), alice.m1)
+
     for (const length of [0, 1, 4, 5, 6, 1261, 1263, 5542, 6696, 65_535]) {
       const resized = (bytes: Uint8Array) =>
         patched(new Uint8Array(length), 0, bytes.subarray(0, length))
-      if (length !== LENGTH.m2) expect(await alice.receive(resized(m2))).toEqual(drop('malformed'))
+
+      if (length !== LENGTH.m2) {
+        expect(await alice.receive(resized(m2))).toEqual(drop('malformed'))
+      }
+
       expect((await bob.receive(resized(alice.m1))).kind).toBe('drop')
     }
   })
@@ -131,8 +145,11 @@ describe('random bytes', () => {
       fc.asyncProperty(messages, async (bytes) => {
         typeOf(bytes)
         readJoining('join', bytes)
-        for (const receiving of [alice, bob, answered])
+
+        for (const receiving of [alice, bob, answered]) {
           expect((await receiving.receive(bytes)).kind).toBe('drop')
+        }
+
         expect((await joins.receive(bytes, RELAY)).kind).toBe('drop')
         expect((await join?.receive(bytes))?.kind).toBe('drop')
       }),
@@ -145,9 +162,11 @@ describe('random bytes', () => {
     async (backend) => {
       const own = suites[backend]
       const [ours, theirs] = [await cast(own), peers]
+
       for (const filling of [0, 1, 255]) {
         const alice = await dial(own, ours.alice, theirs.bob)
         const m2 = await m2Of(await listen(suite, theirs.bob), alice.m1)
+
         for (const [from, to] of [
           [38, 1158],
           [38, 1126],
@@ -156,6 +175,7 @@ describe('random bytes', () => {
           const forged = patched(m2, from, new Uint8Array(to - from).fill(filling))
           expect((await alice.receive(forged)).kind).toBe('drop')
         }
+
         for (const [from, to] of [
           [38, 1254],
           [38, 1222],
@@ -164,7 +184,9 @@ describe('random bytes', () => {
           const bob = await listen(own, theirs.bob)
           const forged = patched(alice.m1, from, new Uint8Array(to - from).fill(filling))
           const answer = await bob.receive(forged)
-          if (answer.kind === 'drop') expect(answer.reason).toBe('not-a-key')
+          if (answer.kind === 'drop') {
+            expect(answer.reason).toBe('not-a-key')
+          }
         }
       }
     },
@@ -178,7 +200,9 @@ it('a channel binding encodes the network name and the room name unambiguously',
     ['a', 'bc'],
     ['abc', ''],
     ['', 'abc'],
-  ] as const)
+  ] as const) {
     seen.add(String(await encodeBinding(suite.hash, { ...RELAY, network, room })))
+  }
+
   expect(seen.size).toBe(4)
 })

@@ -19,6 +19,7 @@ function reusing<Result>(bytes: Uint8Array, use: (buffer: Uint8Array) => Result)
   const buffer = bytes.slice()
   const result = use(buffer)
   buffer.fill(0)
+
   return result
 }
 
@@ -53,7 +54,10 @@ it('a curve point of small order is dropped, and the handshake can still finish'
 it('only the first of two concurrent M3s yields a session', async () => {
   const [initiator, responder] = [await dial(suite, alice, bob), await listen(suite, bob)]
   const answer = await initiator.receive(await m2Of(responder, initiator.m1))
-  if (answer.kind !== 'established') throw new Error('the initiator dropped M2')
+  if (answer.kind !== 'established') {
+    throw new Error('the initiator dropped M2')
+  }
+
   const results = await Promise.all([responder.receive(answer.m3), responder.receive(answer.m3)])
   expect(results.filter(({ kind }) => kind !== 'established')).toEqual([drop('unexpected')])
 })
@@ -72,10 +76,15 @@ it('a relay binding accepts only values that its encoding can distinguish', asyn
   const at = (address: number, length = 16) => ({
     initiator: { address, session: new Uint8Array(length) },
   })
-  for (const valid of [{ room: 'x'.repeat(0xffff) }, at(0), at(2 ** 32 - 1)])
+  for (const valid of [{ room: 'x'.repeat(0xffff) }, at(0), at(2 ** 32 - 1)]) {
     expect(await encode(valid)).toHaveLength(2 + SIZES.hash)
+  }
+
   await expect(encode({ room: 'x'.repeat(0x1_0000) })).rejects.toThrow('too long')
-  for (const address of [-1, 0.5, 2 ** 32])
+
+  for (const address of [-1, 0.5, 2 ** 32]) {
     await expect(encode(at(address))).rejects.toThrow('member address')
+  }
+
   await expect(encode(at(1, 15))).rejects.toThrow('session id')
 })

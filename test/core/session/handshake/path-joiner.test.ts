@@ -35,14 +35,19 @@ const both = () => ({
 
 async function started(joins: PathJoiner, binding = DTLS): Promise<Join> {
   const join = await joins.start(binding)
-  if (join === undefined) throw new Error('the path joiner could not start a join')
+  if (join === undefined) {
+    throw new Error('the path joiner could not start a join')
+  }
+
   return join
 }
 
 async function accepted(joins: PathJoiner, message: Uint8Array, binding = DTLS) {
   const answer = await joins.receive(message, binding)
-  if (answer.kind !== 'accepted')
+  if (answer.kind !== 'accepted') {
     throw new Error(`expected an acceptance, but got ${JSON.stringify(answer)}`)
+  }
+
   return answer
 }
 
@@ -50,6 +55,7 @@ describe('joining a path', () => {
   it('either peer can add a path, and their path numbers never collide', async () => {
     const { alice, bob } = both()
     const paths: number[] = []
+
     for (const [joiner, other] of [
       [alice, bob],
       [bob, alice],
@@ -61,6 +67,7 @@ describe('joining a path', () => {
       expect(await join.receive(accept)).toEqual({ kind: 'joined', path })
       paths.push(path)
     }
+
     expect(paths).toEqual([2, 1, 4, 3])
   })
 
@@ -90,9 +97,13 @@ describe('joins on several channels', () => {
     initiator: new Uint8Array(32).fill(byte),
     responder: new Uint8Array(32).fill(byte + 1),
   })
+
   const startedOn = async (joins: PathJoiner, byte: number) => {
     const join = await joins.start(channel(byte))
-    if (join === undefined) throw new Error('the path joiner could not start a join')
+    if (join === undefined) {
+      throw new Error('the path joiner could not start a join')
+    }
+
     return join
   }
 
@@ -113,9 +124,15 @@ describe('joins on several channels', () => {
     const { alice, bob } = both()
     const early = await startedOn(alice, 100)
     const joins: Join[] = []
-    for (let i = 0; i < 9; i++) joins.push(await startedOn(alice, i))
-    for (const [i, { message }] of joins.entries())
+
+    for (let i = 0; i < 9; i++) {
+      joins.push(await startedOn(alice, i))
+    }
+
+    for (const [i, { message }] of joins.entries()) {
       expect(await bob.receive(message, channel(i))).toMatchObject({ kind: 'accepted' })
+    }
+
     expect(await bob.receive((joins[0] as Join).message, channel(0))).toEqual(drop('replayed'))
     expect(await bob.receive((joins[1] as Join).message, channel(1))).toMatchObject({ again: true })
     expect(await bob.receive(early.message, channel(100))).toEqual(drop('replayed'))
@@ -131,6 +148,7 @@ describe('refused joins', () => {
       initiator: new Uint8Array(32).fill(0x22),
       responder: new Uint8Array(32).fill(0x11),
     }
+
     expect(await bob.receive(join.message, swapped as typeof DTLS)).toEqual(drop('mac'))
     expect(await bob.receive(join.message, RELAY)).toEqual(drop('mac'))
     const { accept } = await accepted(bob, join.message)
@@ -153,6 +171,7 @@ describe('refused joins', () => {
     const { alice, bob } = both()
     const join = await started(alice)
     expect(await alice.receive(join.message, DTLS)).toEqual(drop('unexpected'))
+
     // The MAC covers the role of the joining peer, so changing the path number does not make the
     // join valid.
     expect(await alice.receive(patched(join.message, 6, Uint8Array.of(0, 1)), DTLS)).toEqual(
@@ -175,11 +194,14 @@ describe('refused joins', () => {
   it('a join is dropped if any bit is flipped', async () => {
     const { alice, bob } = both()
     const join = await started(alice)
-    for (let bit = 0; bit < join.message.length * 8; bit++)
+    for (let bit = 0; bit < join.message.length * 8; bit++) {
       expect((await bob.receive(flipped(join.message, bit), DTLS)).kind).toBe('drop')
+    }
+
     const { accept } = await accepted(bob, join.message)
-    for (let bit = 0; bit < accept.length * 8; bit++)
+    for (let bit = 0; bit < accept.length * 8; bit++) {
       expect((await join.receive(flipped(accept, bit))).kind).toBe('drop')
+    }
   })
 
   it('a join is dropped after close(), even if it was made with a key of zeros', async () => {
@@ -194,6 +216,7 @@ describe('refused joins', () => {
     expect(await bob.receive(forged, DTLS)).toEqual(drop('mac'))
     expect(await bob.start(DTLS)).toBeUndefined()
   })
+
   it('the path joiner throws if the secret of the session was already used', () => {
     const session = copy(sessions.alices)
     const joins = new PathJoiner(suite, session)
@@ -212,6 +235,7 @@ describe('edge cases of joins', () => {
 
   it('a peer starts no more joins once it has used the last path number', async () => {
     const { bob } = both()
+
     // These joins fail at once because of their invalid binding, but each uses up a number.
     const failure = new Error('invalid')
     const invalid = {
@@ -219,7 +243,11 @@ describe('edge cases of joins', () => {
         throw failure
       },
     } as never
-    for (let path = 1; path < 0xffff; path += 2) bob.start(invalid).catch(() => {})
+
+    for (let path = 1; path < 0xffff; path += 2) {
+      bob.start(invalid).catch(() => {})
+    }
+
     expect((await bob.start(DTLS))?.path).toBe(0xffff)
     expect(await bob.start(DTLS)).toBeUndefined()
   })
@@ -243,9 +271,13 @@ describe('edge cases of joins', () => {
   it('a join fails if the link closes while a MAC is being computed', async () => {
     let macs = 0
     const hmac: Suite['hash']['hmac'] = (...args) => {
-      if (++macs === 2) closing.close()
+      if (++macs === 2) {
+        closing.close()
+      }
+
       return suite.hash.hmac(...args)
     }
+
     const closing = new PathJoiner({ ...suite, hash: { ...suite.hash, hmac } }, copy(sessions.bobs))
     const { alice, bob } = both()
     const join = await started(alice)

@@ -65,7 +65,10 @@ export const listen = (suite: Suite, identity: Identity, more: Partial<Responder
 
 export async function m2Of(responder: Responder, m1: Uint8Array): Promise<Uint8Array> {
   const answer = await responder.receive(m1)
-  if (answer.kind !== 'answer') throw new Error(`expected an M2, but got ${JSON.stringify(answer)}`)
+  if (answer.kind !== 'answer') {
+    throw new Error(`expected an M2, but got ${JSON.stringify(answer)}`)
+  }
+
   return answer.m2
 }
 
@@ -80,11 +83,15 @@ export interface Met {
 export async function meet(initiator: Initiator, responder: Responder): Promise<Met> {
   const m2 = await m2Of(responder, initiator.m1)
   const told = await initiator.receive(m2)
-  if (told.kind !== 'established')
+  if (told.kind !== 'established') {
     throw new Error(`expected an M3, but got ${JSON.stringify(told)}`)
+  }
+
   const done = await responder.receive(told.m3)
-  if (done.kind !== 'established')
+  if (done.kind !== 'established') {
     throw new Error(`expected a session, but got ${JSON.stringify(done)}`)
+  }
+
   return { m1: initiator.m1, m2, m3: told.m3, alices: told.session, bobs: done.session }
 }
 

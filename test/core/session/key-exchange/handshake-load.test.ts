@@ -13,12 +13,17 @@ function inRoom(present: number) {
     script.wants()
     script.says(1, 'm1')
   }
+
   /** Lets time pass while our other handshakes keep advancing. */
   const busyFor = (seconds: number) =>
     Array.from({ length: seconds }).flatMap(() => {
-      for (let step = 0; step < 20; step++) load.advanced(script.nowMs)
+      for (let step = 0; step < 20; step++) {
+        load.advanced(script.nowMs)
+      }
+
       return script.after(1_000)
     })
+
   return { script, dial, busyFor }
 }
 

@@ -23,8 +23,11 @@ export class Script {
   give(input: KeyExchangeInput): string[] {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
-      if (effect.kind === 'begin') this.#begun.push(effect)
+      if (effect.kind === 'begin') {
+        this.#begun.push(effect)
+      }
     }
+
     return effects.map(inWords)
   }
 
@@ -34,7 +37,10 @@ export class Script {
    */
   task(as?: string): number {
     const found = this.#begun.findLast((begun) => as === undefined || begun.as === as)
-    if (found === undefined) throw new Error(`no ${as ?? 'task'} was begun`)
+    if (found === undefined) {
+      throw new Error(`no ${as ?? 'task'} was begun`)
+    }
+
     return found.task
   }
 
@@ -83,14 +89,25 @@ export class Script {
     const sinceMs = this.nowMs
     const untilMs = sinceMs + ms
     const said: string[] = []
+
     for (let wakes = 0; ; wakes++) {
       const atMs = this.machine.wakeAtMs
-      if (atMs === undefined || atMs > untilMs) break
-      if (wakes > 1_000) throw new Error('the machine keeps waking')
+      if (atMs === undefined || atMs > untilMs) {
+        break
+      }
+
+      if (wakes > 1_000) {
+        throw new Error('the machine keeps waking')
+      }
+
       this.nowMs = Math.max(this.nowMs, atMs)
+
       const seconds = (this.nowMs - sinceMs) / 1_000
-      for (const effect of this.give({ kind: 'wake' })) said.push(`${seconds}: ${effect}`)
+      for (const effect of this.give({ kind: 'wake' })) {
+        said.push(`${seconds}: ${effect}`)
+      }
     }
+
     this.nowMs = untilMs
     return said
   }
@@ -99,6 +116,7 @@ export class Script {
   static with(role: Role): Script {
     const script = new Script()
     script.up(1)
+
     if (role === 'initiator') {
       script.wants()
       script.says(script.task('dial'), 'm1')
@@ -110,6 +128,7 @@ export class Script {
       script.hears(1, 'm3')
       script.established(script.task('answer'), 'responder')
     }
+
     script.give({ kind: 'received', session: script.task(), path: 1 })
     return script
   }

@@ -29,9 +29,13 @@ describe('dialling', () => {
 
   it('tries the next shared room after seven seconds without a response', () => {
     const script = new Script()
-    for (const way of [1, 2, 3]) script.up(way)
+    for (const way of [1, 2, 3]) {
+      script.up(way)
+    }
+
     script.up(4, 'webrtc')
     expect(script.wants()).toEqual(['dial 1 on 3'])
+
     for (const [task, way] of [2, 1, 3, 2].entries()) {
       script.says(task + 1, 'm1')
       expect(script.after(7_000).slice(2)).toEqual([
@@ -52,6 +56,7 @@ describe('dialling', () => {
       'attach 1 as number 0 of 1',
       'open 1 first',
     ])
+
     expect(script.machine.isBusy).toBe(false)
     expect(script.after(60_000)).toEqual([])
     expect(script.wants()).toEqual([])
@@ -165,6 +170,7 @@ describe('when both peers dial at once', () => {
     script.up(1)
     script.wants()
     script.says(1, 'm1')
+
     return script
   }
 
@@ -185,6 +191,7 @@ describe('when both peers dial at once', () => {
       script.after(1)
       expect(script.hears(1, 'm1', 'theirs')).toEqual(['answer 2 on 1', 'feed 2 theirs'])
       script.says(2, 'm2')
+
       return script
     }
 
@@ -223,6 +230,7 @@ describe('when peers share two rooms, the key exchange', () => {
     script.hears(1, 'm1', 'with the first join')
     script.says(1, 'm2')
     script.up(2)
+
     return script
   }
 

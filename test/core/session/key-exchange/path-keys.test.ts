@@ -34,6 +34,7 @@ describe('additional paths', () => {
       'say accept on 2',
       'attach 2 as number 4 of 1',
     ])
+
     expect(script.give({ kind: 'received', session: 1, path: 2 })).toEqual(['open 2'])
     expect(script.give({ kind: 'received', session: 1, path: 2 })).toEqual([])
   })
@@ -48,6 +49,7 @@ describe('additional paths', () => {
       '7: end 2',
       '7: giveUp 2',
     ])
+
     expect(script.hears(2, 'accept')).toEqual(['drop unexpected'])
     expect(script.wants()).toEqual([])
   })
@@ -176,6 +178,7 @@ describe('session renewal', () => {
       'attach 2 as number 2 of 1',
       'open 2',
     ])
+
     expect(script.after(60_000)).toEqual([])
   })
 })

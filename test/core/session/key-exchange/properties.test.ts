@@ -29,40 +29,64 @@ class Watch {
   see(effect: KeyExchangeEffect): void {
     switch (effect.kind) {
       case 'begin':
-        if (effect.task <= this.begun) throw new Error('a task number was used twice')
+        if (effect.task <= this.begun) {
+          throw new Error('a task number was used twice')
+        }
+
         this.begun = effect.task
         this.tasks.set(effect.task, effect)
         return
+
       case 'end':
-        if (!this.tasks.delete(effect.task)) throw new Error(`${effect.task} ended twice`)
+        if (!this.tasks.delete(effect.task)) {
+          throw new Error(`${effect.task} ended twice`)
+        }
         return
+
       case 'feed':
-        if (!this.tasks.has(effect.task))
+        if (!this.tasks.has(effect.task)) {
           throw new Error(`task ${effect.task} got input after it ended`)
+        }
         return
+
       case 'retire':
-        if (!this.sessions.delete(effect.session))
+        if (!this.sessions.delete(effect.session)) {
           throw new Error(`${effect.session} retired twice`)
+        }
         return
+
       case 'attach':
         if (effect.session !== this.current) {
-          if (this.attached.size > 0)
+          if (this.attached.size > 0) {
             throw new Error('paths are still attached to the previous session')
-          if (!this.sessions.has(effect.session))
+          }
+
+          if (!this.sessions.has(effect.session)) {
             throw new Error('attached to a session that is not established')
+          }
+
           this.current = effect.session
         }
+
         this.attached.set(effect.path, effect.number)
         return
+
       case 'open':
-        if (!this.attached.has(effect.path))
+        if (!this.attached.has(effect.path)) {
           throw new Error('a path was opened before it was attached')
+        }
+
         this.open.add(effect.path)
         return
+
       case 'detach':
-        if (!this.attached.delete(effect.path)) throw new Error('a path was detached twice')
+        if (!this.attached.delete(effect.path)) {
+          throw new Error('a path was detached twice')
+        }
+
         this.open.delete(effect.path)
         return
+
       default:
         return
     }
@@ -119,7 +143,9 @@ class Run {
   }
 
   give(input: KeyExchangeInput): void {
-    for (const effect of this.machine.receive(input, this.nowMs)) this.watch.see(effect)
+    for (const effect of this.machine.receive(input, this.nowMs)) {
+      this.watch.see(effect)
+    }
   }
 
   takes({ what, a, b, c }: Step): void {
@@ -128,11 +154,13 @@ class Run {
       case 'up':
         this.#lastPath++
         return this.give({ kind: 'pathUp', path: this.#lastPath, via: a % 3 ? 'relay' : 'webrtc' })
+
       case 'down':
         // A real host also stops all records on the path before it informs the machine.
         this.watch.attached.delete(path)
         this.watch.open.delete(path)
         return this.give({ kind: 'pathDown', path })
+
       case 'message':
         return this.give({
           kind: 'message',
@@ -140,18 +168,23 @@ class Run {
           type: TYPES[a % TYPES.length] as 'm1',
           bytes: bytes(c),
         })
+
       case 'result':
         return this.#result(a, b, c)
+
       case 'received': {
         const sessions = [...this.watch.sessions]
         return sessions.length === 0
           ? undefined
           : this.give({ kind: 'received', session: sessions[a % sessions.length] as number, path })
       }
+
       case 'broken':
         return this.give({ kind: 'broken', path })
+
       case 'wait':
         return this.waits(WAITS[a % WAITS.length] as number)
+
       default:
         return this.give({ kind: what })
     }
@@ -161,8 +194,10 @@ class Run {
   #result(a: number, b: number, c: number): void {
     const tasks = [...this.watch.tasks.values()]
     const begun = tasks[a % Math.max(1, tasks.length)]
-    if (begun === undefined)
+    if (begun === undefined) {
       return this.give({ kind: 'result', task: b, result: { kind: 'impossible' } })
+    }
+
     const { as, task } = begun
     const reply = c % 2 ? bytes(c) : undefined
     const result: TaskResult[] = [
@@ -171,7 +206,10 @@ class Run {
       { kind: 'drop', reason: 'mac' },
       { kind: 'impossible' },
     ]
-    if (as === 'join' || as === 'accept') result.push({ kind: 'joined', number: 2 + c, reply })
+
+    if (as === 'join' || as === 'accept') {
+      result.push({ kind: 'joined', number: 2 + c, reply })
+    }
     // A task establishes only one session, which handshake-tasks.ts guarantees in the real host.
     else if (!this.watch.sessions.has(task) && task !== this.watch.current) {
       this.watch.sessions.add(task)
@@ -183,10 +221,14 @@ class Run {
         task,
         result: { kind: 'established', role, reply: said },
       })
-      if (known < this.watch.sessions.size)
+
+      if (known < this.watch.sessions.size) {
         throw new Error('a session appeared that no task established')
+      }
+
       return
     }
+
     this.give({ kind: 'result', task, result: result[b % result.length] as TaskResult })
   }
 
@@ -200,9 +242,11 @@ class Run {
       this.nowMs = Math.max(this.nowMs, at)
       this.give({ kind: 'wake' })
       const next = this.machine.wakeAtMs
-      if (next !== undefined && next <= this.nowMs)
+      if (next !== undefined && next <= this.nowMs) {
         throw new Error(`woken at ${this.nowMs}, and again at ${next}`)
+      }
     }
+
     this.nowMs = untilMs
   }
 }
@@ -216,6 +260,7 @@ describe('the key exchange machine', () => {
           run.takes(each)
           const of = (...as: string[]) =>
             [...run.watch.tasks.values()].filter((task) => as.includes(task.as))
+
           // There can be one dial in progress, one finished dial that is kept to resend M3, and one
           // response in progress.
           expect(of('dial').length).toBeLessThanOrEqual(2)
@@ -231,8 +276,14 @@ describe('the key exchange machine', () => {
     fc.assert(
       fc.property(fc.boolean(), fc.array(step, { maxLength: 80, size: 'max' }), (ours, steps) => {
         const run = new Run(ours)
-        for (const each of steps) run.takes(each)
-        for (let path = 0; path <= 120; path++) run.takes({ what: 'down', a: 0, b: path, c: 0 })
+        for (const each of steps) {
+          run.takes(each)
+        }
+
+        for (let path = 0; path <= 120; path++) {
+          run.takes({ what: 'down', a: 0, b: path, c: 0 })
+        }
+
         run.waits(3_600_000)
         expect(run.machine.wakeAtMs).toBeUndefined()
         expect(run.machine.isBusy).toBe(false)

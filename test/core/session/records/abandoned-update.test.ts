@@ -40,6 +40,7 @@ it('erases the new keys if the link closes while the responder derives them', as
     (await alice.rekeying.offer()) as Uint8Array,
     0,
   )
+
   close(bob)
   expect(await answering).toEqual(drop('unexpected'))
   expect(remaining('shared', 'expanded')).toEqual([])
@@ -52,7 +53,11 @@ it('erases the new keys if the link closes while the initiator derives them', as
     (await alice.rekeying.offer()) as Uint8Array,
     0,
   )
-  if (answer.kind !== 'send') throw new Error('the responder did not answer')
+
+  if (answer.kind !== 'send') {
+    throw new Error('the responder did not answer')
+  }
+
   const finishing = alice.rekeying.receive('rekeyAnswer', answer.body, 0)
   close(alice)
   expect(await finishing).toEqual(drop('unexpected'))

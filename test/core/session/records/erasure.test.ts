@@ -25,10 +25,12 @@ function watched(role: 'initiator' | 'responder') {
     extract: (salt, secret) => suite.hash.extract(seen.add(salt) && salt, secret),
     expand: (secret, ...rest) => suite.hash.expand(seen.add(secret) && secret, ...rest),
   }
+
   const secrets = () =>
     [...new Set([...seen, ...remaining('expanded').map(({ bytes }) => bytes)])].filter(
       (bytes) => bytes.length === SIZES.hash && !isErased(bytes),
     ).length
+
   return Object.assign(new End({ ...suite, hash }, role), { secrets, remaining })
 }
 
@@ -53,6 +55,7 @@ it('a sender keeps one secret, and a receiver keeps a limited number for a limit
     await bob.hears(await step(alice), GOSSIP)
     expect([alice.secrets(), bob.secrets()]).toEqual([1, 1 + Math.min(steps, EPOCHS_BEHIND_MAX)])
   }
+
   bob.nowMs = 1
   await bob.hears(await step(alice), GOSSIP)
   expect(bob.layer.wakeAtMs).toBe(OLD_EPOCH_MS)
@@ -86,10 +89,12 @@ it('a key update leaves only the new root and the new traffic secrets', async ()
   await talk()
   await exchange(alice, bob)
   expect(await talk()).toEqual(['a', 'b'])
+
   for (const end of [alice, bob]) {
     await end.layer.sweep(OLD_EPOCH_MS)
     expect([end.secrets(), end.remaining('shared', 'extracted')]).toEqual([3, []])
   }
+
   expect(alice.remaining('seed')).toEqual([])
 })
 
@@ -104,6 +109,7 @@ it('new traffic secrets are erased if the record layer cannot take them', async 
   const { alice, bob } = pair()
   await exchange(alice, bob)
   await close(alice)
+
   for (const { layer } of [alice, bob]) {
     const traffic = { send: plain.random(32), receive: plain.random(32) }
     expect(() => layer.renew(traffic, true)).toThrow('closed, or a key update is pending')

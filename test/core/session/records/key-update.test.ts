@@ -13,7 +13,10 @@ import { BULK, CONTROL, End, ends, exchange, GOSSIP, offered, passes, sent } fro
 const suites = {} as Record<Backend, Suite>
 let suite: Suite
 beforeAll(async () => {
-  for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
+  for (const backend of BACKENDS) {
+    suites[backend] = await suiteOf(backend)
+  }
+
   suite = suites.mixed
 })
 
@@ -62,10 +65,12 @@ describe('key updates', () => {
 
     const busy = ends(suites.native)
     const piece = new Uint8Array(8 * 1024 * 1024)
+
     for (let sentBytes = 0; sentBytes < REKEY_BYTES; sentBytes += piece.length) {
       expect(busy.alice.rekeying.due(0)).toBe(false)
       await busy.alice.says(piece, GOSSIP)
     }
+
     expect(busy.alice.rekeying.due(0)).toBe(true)
   })
 
@@ -83,6 +88,7 @@ describe('key updates', () => {
         return made && { ...made, sharedSecret: made.sharedSecret.slice() }
       },
     }
+
     const { alice, bob } = ends(suite, { ...suite, kem: watched })
     const { offer, answer } = await exchange(alice, bob)
     const known = made as Encapsulated
@@ -94,6 +100,7 @@ describe('key updates', () => {
     const record = await alice.says('not for thieves')
     const stolen = await thief.hears(record)
     expect(await bob.hears(record)).toBe('not for thieves')
+
     return stolen
   }
 
@@ -113,6 +120,7 @@ describe('key updates', () => {
     expect(await sent(bob.rekeying.receive('rekeyOffer', offer, 0))).toEqual(answer)
     await sent(alice.rekeying.receive('rekeyAnswer', answer, 0))
     expect(await alice.rekeying.receive('rekeyAnswer', answer, 0)).toEqual(drop('unexpected'))
+
     // The rekeyDone message was lost. The next record with the new keys has the same effect.
     expect(await bob.hears(await alice.says('hello'))).toBe('hello')
     expect(await alice.rekeying.offer()).toBeUndefined()
@@ -158,13 +166,19 @@ describe('key updates', () => {
     passes(1, alice)
     await bob.hears(await alice.says('0'))
     const slow: Uint8Array[] = []
+
     for (let step = 1; step <= 3; step++) {
       passes(STEP_MS, alice)
       slow.push(await alice.says(`${step}`, BULK))
     }
+
     await exchange(alice, bob)
     expect(await bob.hears(await alice.says('new'))).toBe('new')
-    for (const [i, record] of slow.entries()) expect(await bob.hears(record, BULK)).toBe(`${i + 1}`)
+
+    for (const [i, record] of slow.entries()) {
+      expect(await bob.hears(record, BULK)).toBe(`${i + 1}`)
+    }
+
     const [, ahead] = [await alice.says('a', GOSSIP), (await alice.says('b', GOSSIP)).slice()]
     ahead[1] = 0x05
     expect(await bob.hears(ahead, GOSSIP)).toBe('unopened')
@@ -197,8 +211,11 @@ describe('key updates', () => {
     expect(await bob.rekeying.receive('rekeyOffer', skipping, 0)).toEqual(drop('unexpected'))
     const nonsense = offer.slice().fill(255, 4)
     expect(await bob.rekeying.receive('rekeyOffer', nonsense, 0)).toEqual(drop('not-a-key'))
-    for (const type of ['rekeyOffer', 'rekeyAnswer', 'rekeyDone', 'data'] as const)
+
+    for (const type of ['rekeyOffer', 'rekeyAnswer', 'rekeyDone', 'data'] as const) {
       expect(await bob.rekeying.receive(type, new Uint8Array(7), 0)).toEqual(drop('malformed'))
+    }
+
     // Starting a second generation before the first is in use would leave a record without keys.
     await sent(bob.rekeying.receive('rekeyOffer', offer, 0))
     expect(await bob.rekeying.receive('rekeyOffer', skipping, 0)).toEqual(drop('unexpected'))
@@ -211,10 +228,12 @@ describe('key updates', () => {
     const { alice, bob } = ends(suite)
     const offer = await offered(alice)
     const answer = await sent(bob.rekeying.receive('rekeyOffer', offer, 0))
+
     for (const end of [alice, bob]) {
       end.rekeying.close()
       end.layer.close()
     }
+
     expect(await alice.rekeying.offer()).toBeUndefined()
     expect(await alice.rekeying.receive('rekeyAnswer', answer, 0)).toEqual(drop('unexpected'))
     expect(

@@ -47,19 +47,26 @@ export function ends(suite: Suite, other = suite): { readonly alice: End; readon
 }
 
 export function passes(ms: number, ...who: readonly End[]): void {
-  for (const end of who) end.nowMs += ms
+  for (const end of who) {
+    end.nowMs += ms
+  }
 }
 
 export async function offered(alice: End): Promise<Uint8Array> {
   const offer = await alice.rekeying.offer()
-  if (offer === undefined) throw new Error('the key updater made no offer')
+  if (offer === undefined) {
+    throw new Error('the key updater made no offer')
+  }
+
   return offer
 }
 
 export async function sent(answer: ReturnType<End['rekeying']['receive']>): Promise<Uint8Array> {
   const what = await answer
-  if (what.kind !== 'send')
+  if (what.kind !== 'send') {
     throw new Error(`expected a message to send, but got ${JSON.stringify(what)}`)
+  }
+
   return what.body
 }
 
@@ -68,5 +75,6 @@ export async function exchange(alice: End, bob: End) {
   const offer = await offered(alice)
   const answer = await sent(bob.rekeying.receive('rekeyOffer', offer, bob.nowMs))
   await sent(alice.rekeying.receive('rekeyAnswer', answer, alice.nowMs))
+
   return { offer, answer }
 }

@@ -29,7 +29,10 @@ import { BULK, CONTROL, ends, GOSSIP, passes } from './record-pair.ts'
 const suites = {} as Record<Backend, Suite>
 let suite: Suite
 beforeAll(async () => {
-  for (const backend of BACKENDS) suites[backend] = await suiteOf(backend)
+  for (const backend of BACKENDS) {
+    suites[backend] = await suiteOf(backend)
+  }
+
   suite = suites.pure
 })
 
@@ -45,6 +48,7 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
           expect(await bob.hears(await alice.says('to bob', channel), channel)).toBe('to bob')
           expect(await alice.hears(await bob.says('', channel), channel)).toBe('')
         }
+
         passes(STEP_MS, alice, bob)
       }
     })
@@ -75,10 +79,12 @@ describe('a record', () => {
     for (const channel of [CONTROL, GOSSIP]) {
       const { alice, bob } = ends(suite)
       const record = await alice.says('a few words', channel)
-      for (let bit = 0; bit < record.length * 8; bit++)
+      for (let bit = 0; bit < record.length * 8; bit++) {
         expect(['malformed', 'out-of-order', 'epoch', 'unopened']).toContain(
           await bob.hears(flipped(record, bit), channel),
         )
+      }
+
       expect(await bob.hears(record, channel)).toBe('a few words')
     }
   })
@@ -87,16 +93,21 @@ describe('a record', () => {
     const { alice } = ends(suite)
     const zeros = new Uint8Array(64)
     const seen = new Set<string>()
-    for (const channel of [CONTROL, CONTROL, BULK, GOSSIP, GOSSIP])
+
+    for (const channel of [CONTROL, CONTROL, BULK, GOSSIP, GOSSIP]) {
       seen.add(String((await alice.says(zeros, channel)).subarray(HEADER_BYTES, HEADER_BYTES + 64)))
+    }
+
     expect(seen.size).toBe(5)
   })
 
   it('fails to decrypt if it is truncated or extended', async () => {
     const { alice, bob } = ends(suite)
     const record = await alice.says('words')
-    for (let length = 0; length < record.length; length++)
+    for (let length = 0; length < record.length; length++) {
       expect(['malformed', 'unopened']).toContain(await bob.hears(record.subarray(0, length)))
+    }
+
     expect(await bob.hears(Uint8Array.of(...record, 0))).toBe('unopened')
   })
 
@@ -107,13 +118,16 @@ describe('a record', () => {
       bytes.fill(0, 2, 7)
       return bytes
     })
+
     await fc.assert(
       fc.asyncProperty(fc.oneof(fc.uint8Array({ maxLength: 100 }), heads), async (bytes) => {
-        for (const channel of [CONTROL, GOSSIP])
+        for (const channel of [CONTROL, GOSSIP]) {
           expect((await bob.layer.open(channel, bytes, 0)).kind).toBe('drop')
+        }
       }),
       { numRuns: cases(300) },
     )
+
     expect(await bob.hears(await alice.says('still here'))).toBe('still here')
   })
 
@@ -133,6 +147,7 @@ describe('an ordered channel', () => {
       await alice.says('2'),
       await alice.says('3'),
     ]
+
     expect(await bob.hears(second)).toBe('out-of-order')
     expect(await bob.hears(first)).toBe('1')
     expect(await bob.hears(first)).toBe('out-of-order')
@@ -146,19 +161,29 @@ describe('an unordered channel', () => {
   it('accepts each record once, in any order', async () => {
     const { alice, bob } = ends(suite)
     const records = await Promise.all([0, 1, 2, 3].map((i) => alice.says(`${i}`, GOSSIP)))
-    for (const i of [2, 0, 3, 1])
+
+    for (const i of [2, 0, 3, 1]) {
       expect(await bob.hears(records[i] as Uint8Array, GOSSIP)).toBe(`${i}`)
-    for (const record of records) expect(await bob.hears(record, GOSSIP)).toBe('replayed')
+    }
+
+    for (const record of records) {
+      expect(await bob.hears(record, GOSSIP)).toBe('replayed')
+    }
   })
 
   it('drops records that are older than the replay window, and does not advance the window for a forged record', async () => {
     const { alice, bob } = ends(suite)
     const old = await alice.says('old', GOSSIP)
     const edge = await alice.says('edge', GOSSIP)
+
     // the flipped bit raises the sequence number into the thousands
     const far = flipped(await alice.says('x', GOSSIP), 8 * 6 + 4)
     expect(await bob.hears(far, GOSSIP)).toBe('unopened')
-    for (let i = 3; i < WINDOW; i++) await alice.says('', GOSSIP)
+
+    for (let i = 3; i < WINDOW; i++) {
+      await alice.says('', GOSSIP)
+    }
+
     expect(await bob.hears(await alice.says('new', GOSSIP), GOSSIP)).toBe('new')
     expect(await bob.hears(old, GOSSIP)).toBe('replayed')
     expect(await bob.hears(edge, GOSSIP)).toBe('edge')
@@ -171,11 +196,15 @@ describe('an unordered channel', () => {
         (sequences) => {
           const window = new ReplayWindow()
           const had = new Set<number>()
+
           for (const sequence of sequences) {
             const highest = Math.max(-1, ...had)
             const fresh = !had.has(sequence) && sequence > highest - WINDOW
             expect(window.take(sequence)).toBe(fresh)
-            if (fresh) had.add(sequence)
+
+            if (fresh) {
+              had.add(sequence)
+            }
           }
         },
       ),
@@ -188,11 +217,18 @@ describe('key ratchet steps', () => {
   it('a step happens after STEP_RECORDS records across all channels', async () => {
     const { alice, bob } = ends(suite)
     const channels = [CONTROL, GOSSIP]
+
     for (let i = 0; i < STEP_RECORDS; i++) {
       const record = await alice.says('', channels[i % 2])
-      if (i % 4_000 < 2 || i >= STEP_RECORDS - 2) expect(epochOf(record)).toBe(0)
-      if (channels[i % 2] === CONTROL) await bob.hears(record)
+      if (i % 4_000 < 2 || i >= STEP_RECORDS - 2) {
+        expect(epochOf(record)).toBe(0)
+      }
+
+      if (channels[i % 2] === CONTROL) {
+        await bob.hears(record)
+      }
     }
+
     const record = await alice.says('next')
     expect(epochOf(record)).toBe(1)
     expect(await bob.hears(record)).toBe('next')
@@ -228,16 +264,20 @@ describe('key ratchet steps', () => {
   it('a receiver can skip ahead by up to STEPS_AHEAD_MAX steps, and still decrypts the records of the skipped steps', async () => {
     const { alice, bob } = ends(suite)
     const records: Uint8Array[] = []
+
     for (let step = 0; step <= STEPS_AHEAD_MAX + 1; step++) {
       records.push(await alice.says(`${step}`, GOSSIP))
       passes(STEP_MS, alice)
     }
+
     expect(await bob.hears(records[STEPS_AHEAD_MAX + 1] as Uint8Array, GOSSIP)).toBe('epoch')
     expect(await bob.hears(records[STEPS_AHEAD_MAX] as Uint8Array, GOSSIP)).toBe(
       `${STEPS_AHEAD_MAX}`,
     )
-    for (let step = 0; step < STEPS_AHEAD_MAX; step++)
+
+    for (let step = 0; step < STEPS_AHEAD_MAX; step++) {
       expect(await bob.hears(records[step] as Uint8Array, GOSSIP)).toBe(`${step}`)
+    }
   })
 
   it('the step number wraps around when it no longer fits into its four header bits', async () => {
@@ -248,6 +288,7 @@ describe('key ratchet steps', () => {
       expect(await bob.hears(record)).toBe(`${step}`)
       passes(STEP_MS, alice)
     }
+
     expect(EPOCHS_BEHIND_MAX + 1 + STEPS_AHEAD_MAX).toBeLessThanOrEqual(16)
   })
 
@@ -281,9 +322,12 @@ describe('closing and misuse', () => {
     const refused = expect(Promise.all(asked)).rejects.toThrow('closed')
     alice.layer.close()
     await refused
-    for (const outcome of await Promise.allSettled(asked))
-      if (outcome.status === 'fulfilled')
+
+    for (const outcome of await Promise.allSettled(asked)) {
+      if (outcome.status === 'fulfilled') {
         expect(['1', '2']).toContain(await bob.hears(outcome.value))
+      }
+    }
   })
 
   it('erased keys derive no further keys', async () => {

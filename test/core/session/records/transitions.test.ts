@@ -27,6 +27,7 @@ async function steps(sender: End, count: number): Promise<Uint8Array[]> {
     records.push(await sender.says(`${step}`, GOSSIP))
     passes(STEP_MS, sender)
   }
+
   return records
 }
 
@@ -36,7 +37,10 @@ async function heard(
   order: readonly number[],
 ): Promise<string> {
   const results: string[] = []
-  for (const at of order) results.push(await receiver.hears(records[at]!, GOSSIP))
+  for (const at of order) {
+    results.push(await receiver.hears(records[at]!, GOSSIP))
+  }
+
   return results.join(' ')
 }
 
@@ -66,6 +70,7 @@ describe('late records of the previous generation', () => {
     const old = await steps(alice, 11)
     await exchange(alice, bob)
     await heard(bob, await steps(alice, 2), [1])
+
     return { bob, old }
   }
 
@@ -140,6 +145,7 @@ describe('the messages of a key update', () => {
       await offered(new End(suite, 'initiator')),
       0,
     )
+
     await exchange(alice, bob)
     await bob.hears(await alice.says('new'))
     resolve()
@@ -163,11 +169,15 @@ it('a replay window rejects a replay after it has slid past that number and clea
 it('a full replay window accepts exactly the numbers that it has not seen, after jumps of any size', () => {
   const window = new ReplayWindow()
   let highest = -1
+
   for (const jump of [WINDOW, 1, 33, WINDOW - 1, WINDOW, WINDOW + 1, 3 * WINDOW]) {
     highest += jump
     let accepted = 0
-    for (let back = 0; back <= Math.min(highest, WINDOW + 1); back++)
+
+    for (let back = 0; back <= Math.min(highest, WINDOW + 1); back++) {
       accepted += Number(window.take(highest - back))
+    }
+
     expect(accepted).toBe(Math.min(jump, WINDOW))
   }
 })

@@ -28,6 +28,7 @@ function answered(): BindingMachine {
   const machine = described()
   machine.receive({ kind: 'send', bytes: JOIN })
   expect(machine.receive({ kind: 'received', bytes: ACCEPT, via: 'signal' })).toEqual([])
+
   return machine
 }
 

@@ -17,6 +17,7 @@ it.each([true, false])(
       declineReason: () => undefined,
       random: () => 0.5,
     })
+
     const offer = (connection: number, nowMs: number) =>
       machine
         .receive(
@@ -24,10 +25,12 @@ it.each([true, false])(
           nowMs,
         )
         .filter(({ kind }) => kind === 'create' || kind === 'drop')
+
     const flood = Array.from({ length: 500 }, (_, n) => offer(n + 1, 1_000)).flat()
     expect(flood.filter(({ kind }) => kind === 'create').length).toBe(OFFERS_BURST)
     expect(flood).toContainEqual({ kind: 'drop', reason: 'rate-limited' })
     expect(machine.state).toEqual({ kind: 'attempting' })
+
     // A refused offer does not block its connection id. A later offer with the same id is accepted.
     const laterMs = 1_000 + 1_000 / OFFERS_PER_SECOND
     expect(offer(500, laterMs)).toContainEqual({ kind: 'create', connection: 500 })

@@ -17,6 +17,7 @@ function open(): Pair {
   pair.connects(pair.other)
   pair.after(2_000)
   expect(pair.bothOpen).toBe(true)
+
   return pair
 }
 
@@ -34,7 +35,10 @@ describe('connecting', () => {
 
   it('opens only one connection if both peers make an offer at once', () => {
     const pair = new Pair(seeded(2))
-    for (const party of pair.parties) pair.connects(party)
+    for (const party of pair.parties) {
+      pair.connects(party)
+    }
+
     pair.after(1_000)
     expect(pair.bothOpen).toBe(true)
     expect(pair.parties.map(({ told }) => told.filter((each) => each === 'opened').length)).toEqual(
@@ -44,10 +48,16 @@ describe('connecting', () => {
 
   it('is not disturbed by a late copy of the offer that lost the collision', () => {
     const pair = new Pair(seeded(3))
-    for (const party of pair.parties) pair.connects(party)
+    for (const party of pair.parties) {
+      pair.connects(party)
+    }
+
     pair.after(1_000)
     const [late] = pair.polite.signals.filter(({ kind }) => kind === 'offer')
-    if (late !== undefined) pair.give(pair.other, { kind: 'signal', frame: late })
+    if (late !== undefined) {
+      pair.give(pair.other, { kind: 'signal', frame: late })
+    }
+
     pair.after(20_000)
     expect(pair.other.told.filter((each) => !each.startsWith('drop'))).toEqual(['opened'])
     expect(pair.bothOpen).toBe(true)
@@ -61,12 +71,15 @@ describe('connecting', () => {
         const give = party.machine.receive.bind(party.machine)
         let lost = false
         party.machine.receive = (input, nowMs) => {
-          if (input.kind !== 'signal' || input.frame.kind !== kind || lost)
+          if (input.kind !== 'signal' || input.frame.kind !== kind || lost) {
             return give(input, nowMs)
+          }
+
           lost = true
           return []
         }
       }
+
       pair.connects(pair.other)
       pair.after(2 * SIGNAL_RESEND_MS + 1_000)
       expect(pair.bothOpen).toBe(true)
@@ -80,6 +93,7 @@ describe('connecting', () => {
       random: () => 0.5,
       declineReason: () => undefined,
     })
+
     const [{ connection }] = machine.receive({ kind: 'connect' }, 0) as [
       { kind: 'create'; connection: number },
     ]
@@ -89,8 +103,11 @@ describe('connecting', () => {
     expect(machine.receive({ kind: 'wake' }, 1)).toMatchObject([
       { frame: { candidates: ['first'] } },
     ])
-    for (const candidate of ['second', 'third'])
+
+    for (const candidate of ['second', 'third']) {
       machine.receive({ kind: 'candidate', connection, candidate }, 2)
+    }
+
     expect(machine.wakeAtMs).toBe(22)
     expect(machine.receive({ kind: 'wake' }, 22)).toMatchObject([
       { frame: { candidates: ['second', 'third'] } },
@@ -166,7 +183,10 @@ describe('failed attempts', () => {
 
   it('closed peers make no further attempts', () => {
     const pair = open()
-    for (const party of pair.parties) pair.give(party, { kind: 'close' })
+    for (const party of pair.parties) {
+      pair.give(party, { kind: 'close' })
+    }
+
     expect(pair.parties.map(({ machine }) => machine.wakeAtMs)).toEqual([undefined, undefined])
     pair.after(60_000)
     expect(pair.parties.map(({ machine }) => machine.state.kind)).toEqual(['idle', 'idle'])
@@ -177,10 +197,15 @@ describe('an open connection', () => {
   it('survives unnecessary ICE restarts', () => {
     const pair = open()
     const { id } = pair.other.browser ?? { id: 0 }
+
     for (let i = 0; i < 5; i++) {
-      for (const party of pair.parties) pair.give(party, { kind: 'networkChanged' })
+      for (const party of pair.parties) {
+        pair.give(party, { kind: 'networkChanged' })
+      }
+
       pair.after(60_000)
     }
+
     expect(pair.other.browser?.id).toBe(id)
     expect(pair.polite.told.filter((each) => each !== 'drop stale')).toEqual(['opened'])
   })
@@ -202,11 +227,13 @@ describe('an open connection', () => {
   it('restarts ICE immediately when the network changes, and keeps the same connection id', () => {
     const pair = open()
     const { id } = pair.other.browser ?? { id: 0 }
+
     for (const party of pair.parties) {
       pair.changesNetwork(party)
       pair.after(1_000)
       expect(pair.bothOpen).toBe(true)
     }
+
     expect(pair.other.browser?.id).toBe(id)
   })
 
@@ -256,8 +283,12 @@ describe('an open connection', () => {
     const offers = () => pair.other.signals.filter(({ kind }) => kind === 'offer')
     pair.give(pair.other, { kind: 'renewed', connection: connection + 1 })
     expect(offers()).toHaveLength(1)
+
     // Both peers make an offer. The polite one withdraws its own.
-    for (const party of pair.parties) pair.give(party, { kind: 'renewed', connection })
+    for (const party of pair.parties) {
+      pair.give(party, { kind: 'renewed', connection })
+    }
+
     pair.after(60_000)
     expect(offers().map((frame) => 'round' in frame && frame.round)).toEqual([1, 2])
     expect(pair.bothOpen).toBe(true)

@@ -90,7 +90,9 @@ export class Pair {
    */
   changesNetwork(party: Party, notices = true): void {
     this.#cut()
-    if (notices) this.give(party, { kind: 'networkChanged' })
+    if (notices) {
+      this.give(party, { kind: 'networkChanged' })
+    }
   }
 
   /** Cuts the connection. From then on ICE finds no path. */
@@ -107,19 +109,33 @@ export class Pair {
         ...this.parties.map(({ machine }) => machine.wakeAtMs ?? Number.POSITIVE_INFINITY),
       )
       if (!this.#clock.step(Math.min(untilMs, Math.max(beforeMs, wakeAtMs)))) {
-        if (wakeAtMs > untilMs) return
+        if (wakeAtMs > untilMs) {
+          return
+        }
+
         this.#wake()
       }
+
       steps = this.nowMs > beforeMs ? 0 : steps + 1
-      if (steps > 100) throw new Error('the machines loop without time passing')
+
+      if (steps > 100) {
+        throw new Error('the machines loop without time passing')
+      }
     }
   }
 
   give(party: Party, input: NegotiationInput): void {
     party.inputs.push(input)
-    if (party.inputs.length > 1) return
+
+    if (party.inputs.length > 1) {
+      return
+    }
+
     for (let next = party.inputs[0]; next !== undefined; next = party.inputs[0]) {
-      for (const effect of party.machine.receive(next, this.nowMs)) this.#perform(party, effect)
+      for (const effect of party.machine.receive(next, this.nowMs)) {
+        this.#perform(party, effect)
+      }
+
       party.inputs.shift()
     }
   }
@@ -127,11 +143,16 @@ export class Pair {
   #wake(): void {
     for (const party of this.parties) {
       const { wakeAtMs } = party.machine
-      if (wakeAtMs === undefined || wakeAtMs > this.nowMs) continue
+      if (wakeAtMs === undefined || wakeAtMs > this.nowMs) {
+        continue
+      }
+
       this.give(party, { kind: 'wake' })
+
       const after = party.machine.wakeAtMs
-      if (after !== undefined && after <= this.nowMs)
+      if (after !== undefined && after <= this.nowMs) {
         throw new Error('a wake did not change the deadline')
+      }
     }
   }
 
@@ -150,6 +171,7 @@ export class Pair {
           busyUntilMs: 0,
         }
         return
+
       case 'makeOffer':
         return this.#work(party, (browser) => {
           const sdp = `${party.name} ${++this.#descriptions}`
@@ -157,6 +179,7 @@ export class Pair {
           browser.candidates = 0
           this.#describes(party, 'offer', effect.round, sdp)
         })
+
       case 'acceptOffer':
         return this.#work(party, (browser) => {
           browser.pending = undefined // any pending offer is rolled back
@@ -165,28 +188,38 @@ export class Pair {
           browser.agreed = `${effect.sdp} | ${sdp}`
           this.#describes(party, 'answer', effect.round, sdp)
         })
+
       case 'acceptAnswer':
         return this.#work(party, (browser) => {
           if (browser.pending === undefined || !effect.sdp.endsWith(` to ${browser.pending}`)) {
             return this.give(party, { kind: 'broken', connection: browser.id })
           }
+
           browser.agreed = `${browser.pending} | ${effect.sdp}`
           browser.pending = undefined
         })
+
       case 'addCandidates':
         return this.#work(party, (browser) => {
-          if (browser.agreed !== undefined) browser.candidates += effect.candidates.length
+          if (browser.agreed !== undefined) {
+            browser.candidates += effect.candidates.length
+          }
         })
+
       case 'destroy':
         return this.#destroy(party)
+
       case 'signal':
         return this.#carry(party, effect.frame)
+
       case 'opened':
         party.told.push(effect.kind)
         return
+
       case 'failed':
         party.told.push(`failed ${effect.reason}`)
         return
+
       case 'drop':
         party.told.push(`drop ${effect.reason}`)
         return
@@ -196,11 +229,16 @@ export class Pair {
   /** Browser calls take a few milliseconds, and run one after another. */
   #work(party: Party, step: (browser: Browser) => void): void {
     const { browser } = party
-    if (browser === undefined)
+    if (browser === undefined) {
       throw new Error('the machine emitted an effect while it had no connection')
+    }
+
     browser.busyUntilMs = Math.max(browser.busyUntilMs, this.nowMs) + 1 + this.#random() * 5
     this.#clock.at(browser.busyUntilMs, () => {
-      if (browser.over) return
+      if (browser.over) {
+        return
+      }
+
       step(browser)
       this.#look()
     })
@@ -209,6 +247,7 @@ export class Pair {
   #describes(party: Party, as: 'offer' | 'answer', round: number, sdp: string): void {
     const connection = party.browser?.id ?? 0
     this.give(party, { kind: 'described', connection, as, round, sdp })
+
     for (const each of [1, 30]) {
       this.#clock.after(each, () => {
         this.give(party, { kind: 'candidate', connection, candidate: `${party.name} ${each}` })
@@ -218,44 +257,77 @@ export class Pair {
 
   #look(): void {
     const [a, b] = this.parties.map(({ browser }) => browser)
-    if (!this.network || a === undefined || b === undefined || a.id !== b.id || a.over || b.over)
+    if (!this.network || a === undefined || b === undefined || a.id !== b.id || a.over || b.over) {
       return
-    if (a.agreed === undefined || a.agreed !== b.agreed || a.candidates === 0 || b.candidates === 0)
+    }
+
+    if (
+      a.agreed === undefined ||
+      a.agreed !== b.agreed ||
+      a.candidates === 0 ||
+      b.candidates === 0
+    ) {
       return
+    }
+
     const { agreed } = a
-    if (a.connected === agreed) return
+    if (a.connected === agreed) {
+      return
+    }
+
     this.#clock.after(100, () => {
-      if (!this.network || a.over || b.over || a.agreed !== agreed || b.agreed !== agreed) return
-      for (const party of this.parties) this.#connect(party, agreed)
+      if (!this.network || a.over || b.over || a.agreed !== agreed || b.agreed !== agreed) {
+        return
+      }
+
+      for (const party of this.parties) {
+        this.#connect(party, agreed)
+      }
     })
   }
 
   #connect(party: Party, agreed: string): void {
     const { browser } = party
-    if (browser === undefined || browser.connected === agreed) return
+    if (browser === undefined || browser.connected === agreed) {
+      return
+    }
+
     browser.connected = agreed
     const connection = browser.id
     this.give(party, { kind: 'iceState', connection, state: 'connected' })
-    if (!browser.opened) this.give(party, { kind: 'channelsOpen', connection })
-    else this.give(party, { kind: 'responsive' })
+
+    if (!browser.opened) {
+      this.give(party, { kind: 'channelsOpen', connection })
+    } else {
+      this.give(party, { kind: 'responsive' })
+    }
+
     browser.opened = true
   }
 
   #cut(): void {
     for (const party of this.parties) {
       const { browser } = party
-      if (browser?.connected === undefined) continue
+      if (browser?.connected === undefined) {
+        continue
+      }
+
       browser.connected = undefined
       const agreed = browser.agreed
+
       // Candidates with the old addresses do not help.
       browser.candidates = 0
       this.give(party, { kind: 'silent' })
+
       for (const [ms, state] of [
         [5_000, 'disconnected'],
         [15_000, 'failed'],
       ] as const) {
         this.#clock.after(ms, () => {
-          if (browser.over || browser.connected !== undefined || browser.agreed !== agreed) return
+          if (browser.over || browser.connected !== undefined || browser.agreed !== agreed) {
+            return
+          }
+
           this.give(party, { kind: 'iceState', connection: browser.id, state })
         })
       }
@@ -264,23 +336,36 @@ export class Pair {
 
   #destroy(party: Party): void {
     const { browser } = party
-    if (browser === undefined) return
+    if (browser === undefined) {
+      return
+    }
+
     browser.over = true
     party.browser = undefined
+
     const peer = this.parties.find((each) => each !== party)
     const theirs = peer?.browser
-    if (peer === undefined || theirs?.id !== browser.id || theirs.connected === undefined) return
+    if (peer === undefined || theirs?.id !== browser.id || theirs.connected === undefined) {
+      return
+    }
+
     theirs.connected = undefined
     this.#clock.after(this.delayMs, () => {
-      if (!theirs.over) this.give(peer, { kind: 'channelsClosed', connection: theirs.id })
+      if (!theirs.over) {
+        this.give(peer, { kind: 'channelsClosed', connection: theirs.id })
+      }
     })
   }
 
   #carry(from: Party, frame: SignalFrame): void {
     from.signals.push(frame)
+
     const to = from === this.polite ? this.other : this.polite
     for (const chance of [1, this.repeat]) {
-      if (this.#random() >= chance || this.#random() < this.loss) continue
+      if (this.#random() >= chance || this.#random() < this.loss) {
+        continue
+      }
+
       this.#clock.after(this.delayMs + this.#random() * this.jitterMs, () => {
         this.give(to, { kind: 'signal', frame })
       })

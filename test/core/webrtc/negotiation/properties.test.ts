@@ -29,7 +29,9 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   {
     weight: 2,
     arbitrary: fc.constant<Step>((pair) => {
-      for (const each of pair.parties) pair.connects(each)
+      for (const each of pair.parties) {
+        pair.connects(each)
+      }
     }),
   },
   {
@@ -78,6 +80,7 @@ function lives(steps: readonly Step[], seed: number): Pair {
       expect(kind === 'attempting' || kind === 'open').toBe(browser !== undefined)
     }
   }
+
   return pair
 }
 
@@ -99,7 +102,11 @@ describe('two peers with unreliable signals', () => {
         (steps, seed) => {
           const pair = lives(steps, seed)
           Object.assign(pair, { loss: 0, repeat: 0, jitterMs: 0, network: true })
-          for (const party of pair.parties) pair.connects(party)
+
+          for (const party of pair.parties) {
+            pair.connects(party)
+          }
+
           pair.after(2 * ATTEMPT_RETRY_MAX_MS)
           expect(pair.bothOpen).toBe(true)
           expectCleanClose(pair)
@@ -117,13 +124,18 @@ describe('two peers with unreliable signals', () => {
         (steps, seed) => {
           const pair = lives(steps, seed)
           pair.breaks()
+
           for (let i = 0; i < 60; i++) {
             pair.after(1_000)
             for (const { machine, createdAtMs } of pair.parties) {
-              if (machine.state.kind !== 'attempting') continue
+              if (machine.state.kind !== 'attempting') {
+                continue
+              }
+
               expect(pair.nowMs - createdAtMs).toBeLessThanOrEqual(ATTEMPT_TIMEOUT_MS)
             }
           }
+
           expect(pair.parties.every(({ machine }) => machine.state.kind !== 'open')).toBe(true)
           expectCleanClose(pair)
         },
@@ -143,12 +155,14 @@ describe('two peers with unreliable signals', () => {
         (frames, seed) => {
           const pair = new Pair(seeded(seed))
           pair.loss = 1
+
           for (const [each, connection] of frames) {
             const party = pair.other
             const id = connection === 0 ? (party.browser?.id ?? 1) : connection
             pair.give(party, { kind: 'signal', frame: { ...each, connection: id } as never })
             pair.after(100)
           }
+
           pair.after(ATTEMPT_TIMEOUT_MS)
           expect(pair.other.machine.state.kind).not.toBe('attempting')
           expectCleanClose(pair)

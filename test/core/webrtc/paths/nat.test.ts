@@ -114,6 +114,7 @@ describe('a network profile', () => {
       skip: 'udp-blocked',
       turnMs: { 'a.example': 12 },
     } as const
+
     expect(decodeProfile(encodeProfile(profile))).toEqual(profile)
     expect(
       decoded('{"nat":"x","site":1,"skip":"<b>","turnMs":{"a":"1"},"turnScores":null}'),

@@ -27,6 +27,7 @@ function linked(
   world.opens('relay')
   world.opens('webrtc')
   world.after(3_000)
+
   return world
 }
 
@@ -38,15 +39,20 @@ function chat(world: World, ms: number): Set<PathName | undefined> {
     world.after(100)
     paths.add(world.a.machine.path)
   }
+
   return paths
 }
 
 function countRelayPings(world: World): () => number {
   let pings = 0
   world.passes = (from, frame, path) => {
-    if (from === world.a && path === 'relay' && frame.kind === 'linkPing') pings++
+    if (from === world.a && path === 'relay' && frame.kind === 'linkPing') {
+      pings++
+    }
+
     return true
   }
+
   return () => pings
 }
 
@@ -106,14 +112,21 @@ describe('path choice', () => {
       const world = linked(60, 100)
       const random = seeded(seed)
       world.passes = (from, _frame, path) => {
-        if (path === 'webrtc')
+        if (path === 'webrtc') {
           setRoundTrips(world, from === world.a && random() < 0.2 ? 660 : 60, 100)
+        }
+
         return true
       }
+
       chat(world, 60_000)
       return chat(world, 60_000)
     })
-    for (const paths of minutes) expect(paths).toContain('relay')
+
+    for (const paths of minutes) {
+      expect(paths).toContain('relay')
+    }
+
     expect(minutes.filter((paths) => !paths.has('webrtc')).length).toBeGreaterThanOrEqual(3)
   })
 
@@ -139,6 +152,7 @@ describe('path choice', () => {
     'a link abandons a dead direct path within a second (round trip of %i ms)',
     (ms) => {
       const world = linked(ms, ms)
+
       // Pings that are already in flight still arrive in the simulation, and would delay detecting
       // the failure.
       world.after(ms)
@@ -167,10 +181,12 @@ describe('path choice', () => {
   it('a link does not ping the relay for an occasional message', () => {
     const world = linked(60, 100)
     const pings = countRelayPings(world)
+
     for (let message = 0; message < 10; message++) {
       chat(world, 100)
       world.after(2 * COMPARE_EVERY_MS)
     }
+
     expect(pings()).toBe(0)
   })
 
@@ -178,10 +194,12 @@ describe('path choice', () => {
     const world = linked(60, 100)
     const pings = countRelayPings(world)
     setRoundTrips(world, 200, 200)
+
     for (let message = 0; message < 10; message++) {
       chat(world, 100)
       world.after(COMPARE_EVERY_MS)
     }
+
     expect(pings()).toBe(0)
   })
 

@@ -27,6 +27,7 @@ const placed = (first: number, second = 0) => {
   const place = new Uint8Array(32).fill(0x55)
   place[0] = first
   place[1] = second
+
   return place
 }
 
@@ -36,6 +37,7 @@ describe('mesh rooms', () => {
       expect(isReservedName(neighbourhoodRoom(bits))).toBe(true)
       expect(isRoomName(neighbourhoodRoom(bits))).toBe(true)
     }
+
     expect(new Set(['', '0', '00', '1'].map(neighbourhoodRoom)).size).toBe(4)
     expect(['mesh', 'lobby', 'waypost'].some(isReservedName)).toBe(false)
   })
@@ -52,6 +54,7 @@ describe('a few mesh nodes', () => {
     const nodes = Array.from({ length: 12 }, () => world.arrives())
     world.runs(60_000)
     expect(world.residents('')).toBe(12)
+
     for (const node of nodes) {
       expect(node.entries).toBe(1)
       const near = nearestOf(node, world).slice(0, DISCOVERY_NEAREST)
@@ -67,9 +70,15 @@ describe('a few mesh nodes', () => {
     const receive = one.meeting.receive.bind(one.meeting)
     one.meeting.receive = (input, nowMs) => {
       const effects = receive(input, nowMs)
-      for (const effect of effects) if (effect.kind === 'connect') asked.push(effect.peer)
+      for (const effect of effects) {
+        if (effect.kind === 'connect') {
+          asked.push(effect.peer)
+        }
+      }
+
       return effects
     }
+
     // This node does not exist, so it never answers.
     const ghost = { peer: 'ghost', node: placed(0, 1), isMarker: false }
     world.gives(one, { kind: 'seen', room: '', member: ghost })
@@ -92,10 +101,14 @@ describe('a few mesh nodes', () => {
 describe('many mesh nodes', () => {
   const PEERS = 300
   const world = new MeetingWorld(4)
+
   for (let i = 0; i < PEERS; i++) {
     world.arrives()
-    if (i % 10 === 0) world.runs(1_000)
+    if (i % 10 === 0) {
+      world.runs(1_000)
+    }
   }
+
   world.runs(120_000)
   const nodes = [...world.nodes.values()]
 
@@ -108,6 +121,7 @@ describe('many mesh nodes', () => {
       )
       expect(world.residents(home as string)).toBeLessThanOrEqual(DISCOVERY_RESIDENTS_MAX)
     }
+
     const depths = nodes.map(({ meeting }) => meeting.neighbourhood?.length ?? 0)
     expect(Math.min(...depths)).toBeGreaterThanOrEqual(1)
     expect(Math.max(...depths)).toBeLessThanOrEqual(3)
@@ -127,6 +141,7 @@ describe('many mesh nodes', () => {
       const near = nearestOf(node, world).slice(0, DISCOVERY_NEAREST)
       return near.filter((other) => node.linked.has(other)).length / DISCOVERY_NEAREST
     })
+
     // In this simulation, one in five pairs of nodes cannot connect.
     expect(shares.reduce((a, b) => a + b) / shares.length).toBeGreaterThan(0.7)
     const empty = nodes.map((node) => emptyOf(node).length)
@@ -140,6 +155,7 @@ describe('many mesh nodes', () => {
     )
     const links = nodes.map(({ linked }) => linked.size)
     expect(links.reduce((a, b) => a + b) / nodes.length).toBeLessThan(20)
+
     // Eventually each node is only in its neighbourhood's room, except for a few nodes that are
     // also markers in a split room.
     expect(nodes.filter(({ rooms }) => rooms.size > 2).length).toBeLessThan(PEERS / 20)
@@ -148,9 +164,18 @@ describe('many mesh nodes', () => {
   })
 
   it('find each other again after most have left', () => {
-    for (const node of nodes) if (nodes.indexOf(node) % 30 !== 0) world.goes(node)
+    for (const node of nodes) {
+      if (nodes.indexOf(node) % 30 !== 0) {
+        world.goes(node)
+      }
+    }
+
     world.runs(4 * DISCOVERY_LONELY_MS + DISCOVERY_SPREAD_MS)
-    for (const node of world.nodes.values()) expect(node.linked.size).toBeGreaterThan(0)
+
+    for (const node of world.nodes.values()) {
+      expect(node.linked.size).toBeGreaterThan(0)
+    }
+
     const homes = new Set([...world.nodes.values()].map(({ meeting }) => meeting.neighbourhood))
     expect(homes.size).toBeLessThanOrEqual(4)
   })
@@ -160,14 +185,20 @@ describe('mesh links', () => {
   it('are closed when the application needs the capacity, with links to the closest nodes closed last', () => {
     const world = new MeetingWorld(5, 0)
     const one = world.arrives()
-    for (let i = 0; i < 12; i++) world.arrives()
+
+    for (let i = 0; i < 12; i++) {
+      world.arrives()
+    }
+
     world.runs(30_000)
     const ours = [...one.linked.keys()]
+
     for (let i = 0; i < DEFAULTS.linksMax; i++) {
       const friend = world.arrives()
       one.met.add(friend)
       world.links(one, friend)
     }
+
     world.runs(120_000)
     expect([...one.met].every((friend) => one.linked.has(friend))).toBe(true)
     const left = ours.filter((other) => one.linked.has(other))
@@ -204,7 +235,11 @@ describe('mesh rooms that refuse a node', () => {
 
 function placeOf(bits: string): Uint8Array {
   const place = new Uint8Array(32)
-  for (let at = 0; at < bits.length; at++)
-    if (bits[at] === '1') place[at >>> 3] = (place[at >>> 3] as number) | (0x80 >>> (at & 7))
+  for (let at = 0; at < bits.length; at++) {
+    if (bits[at] === '1') {
+      place[at >>> 3] = (place[at >>> 3] as number) | (0x80 >>> (at & 7))
+    }
+  }
+
   return place
 }

@@ -26,8 +26,11 @@ describe('link discovery', () => {
     const one = new Alone(placed(0))
     const came = one.comesInto('', DISCOVERY_NEAREST + 1, 0, (i) => placed(0x80, 9 - i))
     expect(names(came)).toEqual(['peer 4', 'peer 3', 'peer 2', 'peer 1'])
-    for (const peer of names(came))
+
+    for (const peer of names(came)) {
       expect(one.tell({ kind: 'linked', peer, node: placed(0x80) })).toEqual([])
+    }
+
     expect(names(one.tell({ kind: 'unlinked', peer: 'peer 4' }))).toEqual(['peer 4'])
     const nearer = { peer: 'nearer', node: placed(0x80, 1), isMarker: false }
     one.nowMs++
@@ -47,9 +50,11 @@ describe('link discovery', () => {
         ),
       )
     }
+
     expect([3, DISCOVERY_MEMBERS_MAX - 1, DISCOVERY_MEMBERS_MAX].map(askedBehind)).toEqual([
       1, 1, 0,
     ])
+
     // Even at the limit, the machine still applies updates from members that it already tracks.
     const one = new Alone(placed(0))
     one.comesInto('', DISCOVERY_MARKERS, DISCOVERY_MARKERS)
@@ -65,23 +70,33 @@ describe('link discovery', () => {
   it('closes a link in the fullest bucket, but keeps the links to its closest nodes', () => {
     const one = new Alone(placed(0))
     const far = { 'alone there': 0x40, 'one of two': 0x80, 'the other': 0x81 }
-    for (const [peer, first] of Object.entries(far))
+    for (const [peer, first] of Object.entries(far)) {
       one.tell({ kind: 'linked', peer, node: placed(first) })
-    for (let i = 0; i < DISCOVERY_NEAREST; i++)
+    }
+
+    for (let i = 0; i < DISCOVERY_NEAREST; i++) {
       one.tell({ kind: 'linked', peer: `near ${i}`, node: placed(0, 0, i + 1) })
+    }
+
     const peers = [...Object.keys(far), 'near 0']
     for (const peer of ['one of two', 'the other', 'alone there']) {
       expect(one.meeting.leastUseful(peers)).toBe(peer)
       peers.splice(peers.indexOf(peer), 1)
     }
+
     expect(one.meeting.leastUseful(peers)).toBeUndefined()
   })
 
   it('closes an inbound link before an outbound one', () => {
     const { one } = among(0, 1)
-    for (let i = 0; i < DISCOVERY_NEAREST; i++)
+    for (let i = 0; i < DISCOVERY_NEAREST; i++) {
       one.tell({ kind: 'linked', peer: `near ${i}`, node: placed(0, i + 1) })
-    for (const peer of ['peer 0', 'came']) one.tell({ kind: 'linked', peer, node: placed(0x80) })
+    }
+
+    for (const peer of ['peer 0', 'came']) {
+      one.tell({ kind: 'linked', peer, node: placed(0x80) })
+    }
+
     expect(one.meeting.leastUseful(['peer 0', 'came'])).toBe('came')
   })
 })

@@ -57,6 +57,7 @@ export class Node {
         })),
       leastUseful: (_, peers) => this.meeting.leastUseful(peers),
     })
+
     this.meeting = new DiscoveryMachine({
       self: place,
       random,
@@ -94,41 +95,67 @@ export class MeetingWorld {
     const node = new Node(`node ${this.nodes.size}`, place, random, () => this.nowMs)
     this.nodes.set(node.name, node)
     this.gives(node, { kind: 'begin' })
+
     return node
   }
 
   goes(node: Node): void {
     this.nodes.delete(node.name)
-    for (const bits of [...node.rooms.keys()]) this.#leaves(node, bits)
-    for (const other of [...node.linked.keys()]) this.unlinks(node, other)
+
+    for (const bits of [...node.rooms.keys()]) {
+      this.#leaves(node, bits)
+    }
+
+    for (const other of [...node.linked.keys()]) {
+      this.unlinks(node, other)
+    }
   }
 
   runs(ms: number): void {
     for (const endMs = this.nowMs + ms; this.nowMs < endMs; this.#world.runs(TICK_MS)) {
       for (const node of [...this.nodes.values()]) {
-        if (this.nowMs % REFRESH_MS < TICK_MS)
+        if (this.nowMs % REFRESH_MS < TICK_MS) {
           this.gives(node, { kind: 'wanted', buckets: emptyOf(node) })
-        if ((node.meeting.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
+        }
+
+        if ((node.meeting.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
           this.gives(node, { kind: 'wake' })
-        if ((node.pool.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs)
+        }
+
+        if ((node.pool.wakeAtMs ?? Number.POSITIVE_INFINITY) <= this.nowMs) {
           this.pools(node, { kind: 'wake' })
+        }
       }
     }
   }
 
   gives(node: Node, input: DiscoveryInput): void {
-    if (this.nodes.get(node.name) !== node) return
-    for (const effect of node.meeting.receive(input, this.nowMs)) this.#perform(node, effect)
+    if (this.nodes.get(node.name) !== node) {
+      return
+    }
+
+    for (const effect of node.meeting.receive(input, this.nowMs)) {
+      this.#perform(node, effect)
+    }
   }
 
   pools(node: Node, input: ManagerInput): void {
-    if (this.nodes.get(node.name) !== node) return
-    for (const effect of node.pool.receive(input, this.nowMs)) this.#performForPool(node, effect)
+    if (this.nodes.get(node.name) !== node) {
+      return
+    }
+
+    for (const effect of node.pool.receive(input, this.nowMs)) {
+      this.#performForPool(node, effect)
+    }
   }
 
   links(one: Node, other: Node): void {
     one.making.delete(other)
-    if (one.linked.has(other)) return
+
+    if (one.linked.has(other)) {
+      return
+    }
+
     const id = ++this.lastLink
     for (const [a, b] of [
       [one, other],
@@ -138,6 +165,7 @@ export class MeetingWorld {
       a.linksMost = Math.max(a.linksMost, a.linked.size)
       this.gives(a, { kind: 'linked', peer: b.name, node: b.place })
     }
+
     this.pools(one, { kind: 'hold', holder: MESH, peer: other.name })
     this.pools(other, { kind: 'hold', holder: MESH, peer: one.name })
   }
@@ -146,11 +174,12 @@ export class MeetingWorld {
     for (const [a, b] of [
       [one, other],
       [other, one],
-    ] as const)
+    ] as const) {
       if (a.linked.delete(b)) {
         this.pools(a, { kind: 'wake' })
         this.gives(a, { kind: 'unlinked', peer: b.name })
       }
+    }
   }
 
   residents(bits: Bits): number {
@@ -165,33 +194,46 @@ export class MeetingWorld {
         node.rooms.set(effect.room, { isMarker: false })
         node.roomsMost = Math.max(node.roomsMost, node.rooms.size)
         node.entries++
-        return void this.#world.after(ENTER_MS, () => this.#entered(node, effect.room))
+        this.#world.after(ENTER_MS, () => this.#entered(node, effect.room))
+        return
+
       case 'leave':
         return this.#leaves(node, effect.room)
+
       case 'setMarker': {
         node.rooms.set(effect.room, { isMarker: effect.isMarker })
-        for (const other of this.#rooms.get(effect.room) ?? [])
+
+        for (const other of this.#rooms.get(effect.room) ?? []) {
           this.#shows(other, effect.room, node)
+        }
+
         return
       }
+
       case 'connect':
         return this.pools(node, { kind: 'hold', holder: MESH, peer: effect.peer })
     }
   }
 
   #performForPool(node: Node, effect: ManagerEffect): void {
-    if (effect.kind === 'state' && effect.state === 'failed')
+    if (effect.kind === 'state' && effect.state === 'failed') {
       this.gives(node, { kind: 'failed', peer: effect.peer })
+    }
+
     const other = this.nodes.get(effect.peer)
-    if (other === undefined) return
+    if (other === undefined) {
+      return
+    }
+
     if (effect.kind === 'close') {
       node.making.delete(other)
       this.unlinks(node, other)
     } else if (effect.kind === 'connect' && this.#canConnect(node, other)) {
       node.making.add(other)
       this.#world.after(LINK_MS, () => {
-        if (this.nodes.get(other.name) === other && this.nodes.get(node.name) === node)
+        if (this.nodes.get(other.name) === other && this.nodes.get(node.name) === node) {
           this.links(node, other)
+        }
       })
     }
   }
@@ -202,32 +244,58 @@ export class MeetingWorld {
   }
 
   #entered(node: Node, bits: Bits): void {
-    if (!node.rooms.has(bits) || this.nodes.get(node.name) !== node) return
+    if (!node.rooms.has(bits) || this.nodes.get(node.name) !== node) {
+      return
+    }
+
     const room = this.#rooms.get(bits) ?? new Set()
     this.#rooms.set(bits, room)
-    for (const other of room) this.#shows(node, bits, other)
+
+    for (const other of room) {
+      this.#shows(node, bits, other)
+    }
+
     this.gives(node, { kind: 'entered', room: bits })
-    if (!node.rooms.has(bits)) return
-    for (const other of room) this.#shows(other, bits, node)
+
+    if (!node.rooms.has(bits)) {
+      return
+    }
+
+    for (const other of room) {
+      this.#shows(other, bits, node)
+    }
+
     room.add(node)
   }
 
   #shows(to: Node, room: Bits, { name, place, rooms }: Node): void {
-    if (to.name === name) return
+    if (to.name === name) {
+      return
+    }
+
     const isMarker = rooms.get(room)?.isMarker === true
     this.gives(to, { kind: 'seen', room, member: { peer: name, node: place, isMarker } })
   }
 
   #leaves(node: Node, bits: Bits): void {
     node.rooms.delete(bits)
+
     const room = this.#rooms.get(bits)
-    if (room?.delete(node) !== true) return
-    for (const other of room) this.gives(other, { kind: 'gone', room: bits, peer: node.name })
+    if (room?.delete(node) !== true) {
+      return
+    }
+
+    for (const other of room) {
+      this.gives(other, { kind: 'gone', room: bits, peer: node.name })
+    }
   }
 }
 
 export function emptyOf(node: Node): readonly number[] {
   const table = new RoutingTable(node.place)
-  for (const [other, id] of node.linked) table.add(id, other.place, undefined, 0)
+  for (const [other, id] of node.linked) {
+    table.add(id, other.place, undefined, 0)
+  }
+
   return table.empty
 }

@@ -60,13 +60,16 @@ export class Alone {
       return this.tell({ kind: 'seen', room, member })
     })
     this.nowMs++
+
     return [...before.flat(), ...this.tell({ kind: 'entered', room })]
   }
 
   /** Descends through split rooms to the room `home`, which has `others` other members. */
   livesIn(home: Bits, others: number): void {
-    for (let bits = ''; bits.length < home.length; bits += '0')
+    for (let bits = ''; bits.length < home.length; bits += '0') {
       this.comesInto(bits, DISCOVERY_MARKERS, DISCOVERY_MARKERS)
+    }
+
     this.comesInto(home, others)
     expect(this.meeting.neighbourhood).toBe(home)
   }

@@ -53,9 +53,11 @@ describe('a node choosing its neighbourhood', () => {
       one.nowMs++
       return moved(one.tell({ kind: 'seen', room, member }))
     }
+
     expect(marker('')).toEqual([])
     one.tell({ kind: 'gone', room: '', peer: 'marker' })
     expect(moved(one.onWake(DISCOVERY_SPREAD_MS))).toEqual([])
+
     for (const room of ['', '0']) {
       expect(marker(room)).toEqual([])
       expect(moved(one.onWake(DISCOVERY_SPREAD_MS / 2 - 1))).toEqual([])
@@ -85,11 +87,13 @@ describe('a node choosing its neighbourhood', () => {
   it('moves up one level after being isolated for too long, and stays there for a while', () => {
     const one = new Alone(placed(0))
     one.livesIn('00', DISCOVERY_OTHERS_MIN - 1)
+
     for (const home of ['00', '0']) {
       expect(moved(one.onWake(DISCOVERY_LONELY_MS - 1))).toEqual([])
       expect(moved(one.onWake(1))).toEqual([leave(home), enter(home.slice(1))])
       one.tell({ kind: 'entered', room: home.slice(1) })
     }
+
     one.comesInto('', DISCOVERY_MARKERS, DISCOVERY_MARKERS)
     expect(moved(one.onWake(DISCOVERY_RETURNED_MS - 3))).toEqual([])
     expect(moved(one.onWake(1))).toEqual([leave(''), enter('0')])
@@ -124,7 +128,11 @@ describe('a node choosing its neighbourhood', () => {
   it('ignores events from rooms that it has left', () => {
     const one = new Alone(placed(0))
     one.livesIn('0', DISCOVERY_OTHERS_MIN)
-    for (const isFull of [true, false]) one.tell({ kind: 'ended', room: '', isFull })
+
+    for (const isFull of [true, false]) {
+      one.tell({ kind: 'ended', room: '', isFull })
+    }
+
     expect(one.meeting.neighbourhood).toBe('0')
   })
 })
@@ -139,13 +147,17 @@ describe('the discovery timer', () => {
         isBackingOff: () => false,
       }).wakeAtMs,
     ).toBe(undefined)
+
     const one = new Alone(placed(0))
     one.livesIn('000', DISCOVERY_OTHERS_MIN)
     const isBusy = (isIt: boolean) =>
       expect(one.meeting.wakeAtMs).toBe(one.nowMs + (isIt ? DISCOVERY_BUSY_MS : DISCOVERY_IDLE_MS))
     isBusy(true)
-    for (let i = 0; i < DISCOVERY_OTHERS_MIN; i++)
+
+    for (let i = 0; i < DISCOVERY_OTHERS_MIN; i++) {
       one.tell({ kind: 'linked', peer: `peer ${i}`, node: placed(0, 0, i + 1) })
+    }
+
     isBusy(true) // The members have just joined.
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(false)
@@ -154,6 +166,7 @@ describe('the discovery timer', () => {
       room: '000',
       member: { peer: 'late', node: placed(0x10), isMarker: false },
     })
+
     isBusy(true)
     one.tell({ kind: 'gone', room: '000', peer: 'late' })
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
@@ -168,6 +181,7 @@ describe('the discovery timer', () => {
       room: '000',
       member: { peer: 'peer 0', node: placed(0, 0, 1), isMarker: true },
     })
+
     one.onWake(DISCOVERY_CONNECT_DELAY_MS)
     isBusy(true)
     one.tell({ kind: 'gone', room: '000', peer: 'peer 0' })
@@ -183,8 +197,11 @@ describe('an empty bucket', () => {
   function settled(home: Bits = '000'): Alone {
     const one = new Alone(placed(0))
     one.livesIn(home, DISCOVERY_OTHERS_MIN)
-    for (let i = 0; i < DISCOVERY_OTHERS_MIN; i++)
+
+    for (let i = 0; i < DISCOVERY_OTHERS_MIN; i++) {
       one.tell({ kind: 'linked', peer: `peer ${i}`, node: placed(0, 0, i + 1) })
+    }
+
     return one
   }
 
@@ -224,8 +241,11 @@ describe('an empty bucket', () => {
   it('triggers no more searches once the node has linked to a candidate or has tried every candidate', () => {
     const one = settled()
     one.tell(WANTED)
-    for (const peer of ['far', 'farther'])
+
+    for (const peer of ['far', 'farther']) {
       one.tell({ kind: 'seen', room: '100', member: OTHER(peer) })
+    }
+
     one.random = 0.9
     expect(one.comesInto('100')).toEqual([{ kind: 'connect', room: '100', peer: 'farther' }])
     expect(one.onWake(1)).toEqual([])

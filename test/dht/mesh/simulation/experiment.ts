@@ -123,6 +123,7 @@ class Experiment {
     const { seed, peers, minutes = 15, maliciousShare = 0, malice = 'drops' } = options
     this.#world = new World(`mesh ${seed}`)
     this.#untilMs = LOOK_FROM_MS + minutes * MINUTE_MS
+
     const edgeGoneAtMs =
       LOOK_FROM_MS + (options.edgeGoneAfterMinutes ?? Number.POSITIVE_INFINITY) * MINUTE_MS
     const random = this.#world.random('keys')
@@ -133,6 +134,7 @@ class Experiment {
       version: 1,
       holders: new Set<number>(),
     }))
+
     this.#lives = new Lives(this.#world.random('lives'), {
       peers,
       arrivalsMs: Math.min(this.#untilMs, edgeGoneAtMs),
@@ -141,6 +143,7 @@ class Experiment {
       sybilsOfEach: options.sybilsOfEach ?? 0,
       churn: options.churn ?? true,
     })
+
     const map = this.#world.random('map')
     const latency =
       (options.measured === true ? measuredLatency(map) : undefined) ?? seededLatency(map)
@@ -152,21 +155,27 @@ class Experiment {
       ...(pathsMax === undefined ? {} : { pathsMax }),
       edgeGoneAtMs,
     })
+
     this.#baseline = options.baseline?.(this.#world, this.#lives, latency, malice)
   }
 
   runs(): Outcome {
     const random = this.#world.random('scenario')
     this.#crowd.begins()
-    for (const record of this.#options.absent === true ? [] : this.#records)
+
+    for (const record of this.#options.absent === true ? [] : this.#records) {
       this.#world.after(PUT_FROM_MS + random.below(PUT_FOR_MS), () => this.#puts(record))
+    }
+
     this.#world.runs(LOOK_FROM_MS)
     const [messages, bytes] = [this.#crowd.messages, this.#crowd.bytes]
     const count = this.#options.lookups ?? 1_000
-    for (let i = 0; i < count; i++)
+    for (let i = 0; i < count; i++) {
       this.#world.after(random.below(this.#untilMs - LOOK_FROM_MS), () =>
         this.#looks(random.pick(this.#records)),
       )
+    }
+
     this.#world.runs(this.#untilMs - LOOK_FROM_MS + ENDS_MS)
     return this.#outcome(count, this.#crowd.messages - messages, this.#crowd.bytes - bytes)
   }
@@ -176,7 +185,9 @@ class Experiment {
     const random = this.#world.random(`somebody ${this.#world.ran}`)
     for (;;) {
       const peer = random.below(this.#lives.all.length)
-      if (this.#lives.isThere(peer) && !(this.#lives.all[peer] as Life).malicious) return peer
+      if (this.#lives.isThere(peer) && !(this.#lives.all[peer] as Life).malicious) {
+        return peer
+      }
     }
   }
 
@@ -185,19 +196,30 @@ class Experiment {
     const item = this.#itemOf(record)
     this.#crowd.puts(record.owner, record.key, item, ({ copies }) => this.#copies.push(copies))
     this.#storeInBaseline(record)
+
     // The record is stored now, and its owner republishes it later. A name gets a new version
     // halfway through the experiment.
     this.#world.after(REPUBLISH_MS, () => this.#publishes(record))
-    if (record.isFinal) return
+
+    if (record.isFinal) {
+      return
+    }
+
     this.#world.after((this.#untilMs - LOOK_FROM_MS) / 2, () => {
-      if (!this.#crowd.isThere(record.owner)) return
+      if (!this.#crowd.isThere(record.owner)) {
+        return
+      }
+
       record.version++
       this.#publishes(record)
     })
   }
 
   #publishes(record: Known): void {
-    if (!this.#crowd.isThere(record.owner)) return
+    if (!this.#crowd.isThere(record.owner)) {
+      return
+    }
+
     this.#crowd.publishes(record.owner, record.key, this.#itemOf(record))
     this.#storeInBaseline(record)
   }
@@ -208,7 +230,9 @@ class Experiment {
 
   #storeInBaseline(record: Known): void {
     for (const peer of this.#baseline?.holdersOf(record.key) ?? []) {
-      if (!(this.#lives.all[peer] as Life).malicious) record.holders.add(peer)
+      if (!(this.#lives.all[peer] as Life).malicious) {
+        record.holders.add(peer)
+      }
     }
   }
 
@@ -231,12 +255,20 @@ class Experiment {
           `found ${best?.sequence} after ${ms.toFixed(3)}, ${hops} hops, ${paths} paths`,
         )
         this.#paths += paths
-        if (record.isFinal || best === undefined) return
+
+        if (record.isFinal || best === undefined) {
+          return
+        }
+
         this.#versioned++
         this.#settledMs.push(this.#world.nowMs - atMs)
-        if (best.sequence >= BigInt(version)) this.#newest++
+
+        if (best.sequence >= BigInt(version)) {
+          this.#newest++
+        }
       },
     })
+
     this.#baseline?.finds(peer, record.key, record.holders, ({ found, ms, hops }) =>
       this.#theirs.push({ atMs, found, ms, hops }),
     )
@@ -249,6 +281,7 @@ class Experiment {
       this.#ours.filter(
         ({ atMs }) => Math.min(4, Math.floor((atMs - beganAtMs) / fifthMs)) === fifth,
       )
+
     return {
       hash: this.#world.hash,
       events: this.#world.ran,
@@ -280,6 +313,7 @@ function statsOf(samples: readonly Sample[]): LookupStats {
   const found = samples.filter(({ found }) => found)
   const times = found.map(({ ms }) => ms)
   const hops = found.map(({ hops }) => hops)
+
   return {
     lookups: samples.length,
     successShare: share(samples),

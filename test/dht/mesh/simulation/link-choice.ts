@@ -43,10 +43,14 @@ export class MeetingPlaces {
       (bucket) => !this.#linking.isFilled(peer, bucket),
     )
     const met = [...this.inNeighbourhood(peer), ...this.inBuckets(peer, buckets)]
+
     for (let i = 0; i < OF_APPLICATION; i++) {
       const other = this.#visit(peer, 0, this.#lives.all.length, met)
-      if (other !== undefined) met.push(other)
+      if (other !== undefined) {
+        met.push(other)
+      }
     }
+
     return met
   }
 
@@ -58,36 +62,52 @@ export class MeetingPlaces {
       NEAREST,
       (other) => other !== peer && this.#lives.isThere(other) && isConnectable(peer, other),
     )
+
     return nearest.filter((other) => this.#isOpen(peer, other))
   }
 
   inBuckets(peer: number, buckets: readonly number[]): number[] {
     const met: number[] = []
     for (const bucket of buckets) {
-      if (bucket >= this.depth) continue
+      if (bucket >= this.depth) {
+        continue
+      }
+
       const place = this.#random.bytes(32)
       const own = this.#lives.node(peer)
-      for (let bit = 0; bit <= bucket; bit++)
+
+      for (let bit = 0; bit <= bucket; bit++) {
         setBit(place, bit, bitOf(own, bit) !== (bit === bucket))
+      }
+
       const [from, to] = this.#lives.range(place, this.depth)
       const other = this.#visit(peer, from, to, met)
-      if (other !== undefined) met.push(other)
+      if (other !== undefined) {
+        met.push(other)
+      }
     }
+
     return met
   }
 
   #visit(peer: number, from: number, to: number, met: readonly number[]): number | undefined {
     for (let i = 0; i < TRIES && from < to; i++) {
       const other = from + this.#random.below(to - from)
-      if (!met.includes(other) && this.#isOpen(peer, other)) return other
+      if (!met.includes(other) && this.#isOpen(peer, other)) {
+        return other
+      }
     }
+
     // Random picks may keep failing if few of these peers are connectable, so scan the peers in
     // order from a random starting point.
     const first = this.#random.below(Math.max(1, to - from))
     for (let i = 0; i < Math.min(to - from, NEIGHBOURHOOD * 2); i++) {
       const other = from + ((first + i) % (to - from))
-      if (!met.includes(other) && this.#isOpen(peer, other)) return other
+      if (!met.includes(other) && this.#isOpen(peer, other)) {
+        return other
+      }
     }
+
     return undefined
   }
 

@@ -99,7 +99,10 @@ export class Crowd {
 
   get meanLinks(): number {
     let links = 0
-    for (const peer of this.#peers.values()) links += peer.links.size
+    for (const peer of this.#peers.values()) {
+      links += peer.links.size
+    }
+
     return links / this.#peers.size
   }
 
@@ -117,12 +120,20 @@ export class Crowd {
       if (fromMs === 0) {
         this.#enters(number)
         first.push(number)
-      } else this.#world.at(START_TIME_MS + fromMs, () => this.#arrives(number))
-      if (Number.isFinite(untilMs))
+      } else {
+        this.#world.at(START_TIME_MS + fromMs, () => this.#arrives(number))
+      }
+
+      if (Number.isFinite(untilMs)) {
         this.#world.at(START_TIME_MS + untilMs, () => this.#departs(number))
+      }
     })
-    for (const number of first)
-      for (const other of this.#places.atFirst(number)) this.#links(number, other)
+
+    for (const number of first) {
+      for (const other of this.#places.atFirst(number)) {
+        this.#links(number, other)
+      }
+    }
   }
 
   finds(number: number, key: Uint8Array, thorough: boolean, asked: Asked): void {
@@ -154,8 +165,12 @@ export class Crowd {
 
   #isFilled(number: number, bucket: number): boolean {
     const own = this.#lives.node(number)
-    for (const other of this.#peers.get(number)?.links.keys() ?? [])
-      if (sharedBits(own, this.#lives.node(other)) === bucket) return true
+    for (const other of this.#peers.get(number)?.links.keys() ?? []) {
+      if (sharedBits(own, this.#lives.node(other)) === bucket) {
+        return true
+      }
+    }
+
     return false
   }
 
@@ -173,27 +188,36 @@ export class Crowd {
       ...(paths === undefined ? {} : { paths }),
       ...(pathsMax === undefined ? {} : { pathsMax }),
     }
+
     const machine = malicious ? undefined : new MeshNode(config)
     this.#peers.set(number, { number, machine, links: new Map(), alarm: undefined })
     this.#lives.arrives(number)
   }
 
   #arrives(number: number): void {
-    if (!this.#hasEdge) return
+    if (!this.#hasEdge) {
+      return
+    }
+
     this.#enters(number)
     this.#meets(number, this.#places.atFirst(number))
   }
 
   #meets(number: number, others: readonly number[]): void {
-    for (const other of others)
+    for (const other of others) {
       this.#world.after(LINKING_MS * (0.5 + this.#random.unit()), () => this.#links(number, other))
+    }
   }
 
   #links(a: number, b: number): void {
     const [one, other] = [this.#peers.get(a), this.#peers.get(b)]
-    if (one === undefined || other === undefined || one.links.has(b)) return
+    if (one === undefined || other === undefined || one.links.has(b)) {
+      return
+    }
+
     one.links.set(b, { peer: b, node: this.#lives.node(b), isInbound: false })
     other.links.set(a, { peer: a, node: this.#lives.node(a), isInbound: true })
+
     const roundTripMs = 2 * this.#latency(`${a}`, `${b}`)
     this.#give(a, { kind: 'linked', neighbour: b, node: this.#lives.node(b), roundTripMs })
     this.#give(b, { kind: 'linked', neighbour: a, node: this.#lives.node(a), roundTripMs })
@@ -206,10 +230,16 @@ export class Crowd {
    * limit.
    */
   #makeRoom(number: number): void {
-    if (this.#linksOf(number) <= LINKS_MAX) return
+    if (this.#linksOf(number) <= LINKS_MAX) {
+      return
+    }
+
     const { links } = this.#peers.get(number) as Peer
     const other = leastUsefulPeer(this.#lives.node(number), [...links.values()], NEAREST)
-    if (other === undefined) return
+    if (other === undefined) {
+      return
+    }
+
     links.delete(other)
     this.#give(number, { kind: 'unlinked', neighbour: other })
     this.#world.after(this.#latency(`${number}`, `${other}`), () => this.#misses(other, number))
@@ -217,36 +247,49 @@ export class Crowd {
 
   #departs(number: number): void {
     const peer = this.#peers.get(number)
-    if (peer === undefined) return
+    if (peer === undefined) {
+      return
+    }
+
     this.#peers.delete(number)
     this.#lives.departs(number)
     peer.alarm?.cancel()
+
     const silentMs = this.#random.chance(VANISH_SHARE) ? NOTICED_AFTER_MS : 0
-    for (const other of peer.links.keys())
+    for (const other of peer.links.keys()) {
       this.#world.after(silentMs + this.#latency(`${number}`, `${other}`), () =>
         this.#misses(other, number),
       )
+    }
   }
 
   #misses(number: number, gone: number): void {
     const peer = this.#peers.get(number)
-    if (peer === undefined) return
+    if (peer === undefined) {
+      return
+    }
+
     peer.links.delete(gone)
     this.#give(number, { kind: 'unlinked', neighbour: gone })
     this.#world.after(RELINK_MS, () => {
-      if (this.#hasEdge && this.#peers.has(number))
+      if (this.#hasEdge && this.#peers.has(number)) {
         this.#meets(number, this.#places.inNeighbourhood(number))
+      }
     })
   }
 
   #give(number: number, input: MeshInput): void {
     const peer = this.#peers.get(number)
-    if (peer?.machine === undefined) return
+    if (peer?.machine === undefined) {
+      return
+    }
+
     for (const effect of peer.machine.receive(input, this.#world.nowMs)) {
       switch (effect.kind) {
         case 'send':
           this.#sends(number, effect.neighbour, effect.bytes)
           break
+
         case 'verify': {
           const item = checks(effect.key, effect.bytes, Number.POSITIVE_INFINITY)
           this.#world.after(VERIFY_MS, () =>
@@ -254,23 +297,31 @@ export class Crowd {
           )
           break
         }
+
         case 'found':
           this.#asked.get(effect.lookup)?.found(effect.item)
           break
+
         case 'done':
           this.#asked.get(effect.lookup)?.done(effect.result)
           this.#asked.delete(effect.lookup)
           break
+
         case 'wanted':
-          if (this.#hasEdge) this.#meets(number, this.#places.inBuckets(number, effect.buckets))
+          if (this.#hasEdge) {
+            this.#meets(number, this.#places.inBuckets(number, effect.buckets))
+          }
           break
+
         case 'drop':
           this.drops.count(effect.reason)
           break
+
         case 'spare':
           break
       }
     }
+
     this.#rearms(peer)
   }
 
@@ -280,14 +331,20 @@ export class Crowd {
    */
   #rearms(peer: Peer): void {
     const atMs = peer.machine?.wakeAtMs
-    if (atMs === undefined || (peer.alarm !== undefined && peer.alarm.atMs <= atMs)) return
+    if (atMs === undefined || (peer.alarm !== undefined && peer.alarm.atMs <= atMs)) {
+      return
+    }
+
     peer.alarm?.cancel()
     peer.alarm = this.#world.at(atMs, () => {
       peer.alarm = undefined
+
       const dueMs = peer.machine?.wakeAtMs
-      if (dueMs !== undefined && dueMs <= this.#world.nowMs)
+      if (dueMs !== undefined && dueMs <= this.#world.nowMs) {
         this.#give(peer.number, { kind: 'wake' })
-      else this.#rearms(peer)
+      } else {
+        this.#rearms(peer)
+      }
     })
   }
 
@@ -295,13 +352,20 @@ export class Crowd {
     this.messages++
     const carriesRecord = bytes[0] === MESH_FRAME.record || bytes[0] === MESH_FRAME.store
     this.bytes += bytes.length + (carriesRecord ? REAL_RECORD_BYTES : 0)
+
     const ms =
       this.#latency(`${from}`, `${to}`) * (1 + JITTER_SHARE * this.#random.unit()) + HANDLING_MS
     this.#world.after(ms, () => {
       const peer = this.#peers.get(to)
-      if (peer === undefined || !peer.links.has(from)) return
-      if (peer.machine === undefined) this.#cheats(to, from, bytes)
-      else this.#give(to, { kind: 'message', neighbour: from, bytes })
+      if (peer === undefined || !peer.links.has(from)) {
+        return
+      }
+
+      if (peer.machine === undefined) {
+        this.#cheats(to, from, bytes)
+      } else {
+        this.#give(to, { kind: 'message', neighbour: from, bytes })
+      }
     })
   }
 
@@ -311,10 +375,18 @@ export class Crowd {
    */
   #cheats(liar: number, from: number, bytes: Uint8Array): void {
     const message = tryDecodeMesh(bytes)
-    if (message === undefined) return
-    if (message.kind === 'ping')
+    if (message === undefined) {
+      return
+    }
+
+    if (message.kind === 'ping') {
       return this.#sends(liar, from, encodeMesh({ kind: 'pong', token: message.token }))
-    if (!isRequest(message) || this.#options.malice === 'drops') return
+    }
+
+    if (!isRequest(message) || this.#options.malice === 'drops') {
+      return
+    }
+
     const { token, kind, key } = message
     const answer =
       kind === 'store'
@@ -322,6 +394,7 @@ export class Crowd {
         : this.#random.chance(0.5)
           ? ({ kind: 'record', token, hops: 3, bytes: forgedRecord(key) } as const)
           : ({ kind: 'nodes', token, hops: 3, nodes: [] } as const)
+
     this.#sends(liar, from, encodeMesh(answer))
   }
 }

@@ -26,6 +26,7 @@ export function recordOf(
   const bytes = new Uint8Array(BYTES)
   bytes.set(key)
   bytes.set([version, isFinal ? 1 : 0, TRUE], 32)
+
   return checkedOf(bytes, expiresAtMs)
 }
 
@@ -34,6 +35,7 @@ export function forgedRecord(key: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(BYTES)
   bytes.set(key)
   bytes.set([0xff, 0, FALSE], 32)
+
   return bytes
 }
 

@@ -37,6 +37,7 @@ export function runScenario(
   const share = (value: number) => `${(100 * value).toFixed(1)} %`
   const of = ({ successShare, p50Ms, p99Ms, meanHops, hopsMax }: typeof ours) =>
     `${share(successShare)} found, p50 ${p50Ms.toFixed(0)} ms, p99 ${p99Ms.toFixed(0)} ms, ${meanHops.toFixed(1)} hops, at most ${hopsMax}`
+
   return {
     mesh: of(ours),
     ...(extra.baseline && { baseline: of(baseline) }),

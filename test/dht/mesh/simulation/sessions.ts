@@ -48,17 +48,22 @@ export class Lives {
         untilMs,
         malicious: random.chance(options.maliciousShare),
       })
-    for (let i = 0; i < options.peers; i++)
+
+    for (let i = 0; i < options.peers; i++) {
       add(0, options.churn ? residualMs(random) : Number.POSITIVE_INFINITY)
+    }
+
     const everyMs = MEAN_MS / options.peers
     if (options.churn) {
       for (
         let ms = random.exponential(everyMs);
         ms < options.arrivalsMs;
         ms += random.exponential(everyMs)
-      )
+      ) {
         add(ms, ms + sessionMs(random))
+      }
     }
+
     for (const key of options.sybilsNear) {
       for (let i = 0; i < options.sybilsOfEach; i++) {
         const node = key.slice()
@@ -66,6 +71,7 @@ export class Lives {
         lives.push({ node, fromMs: 0, untilMs: Number.POSITIVE_INFINITY, malicious: true })
       }
     }
+
     this.all = lives.sort((a, b) => compare(a.node, b.node))
     this.#there = new Uint8Array(lives.length)
   }
@@ -108,8 +114,17 @@ export class Lives {
     for (let bits = Math.min(40, Math.ceil(Math.log2(this.all.length)) + 8); ; bits--) {
       const [from, to] = this.range(place, bits)
       const found: number[] = []
-      for (let peer = from; peer < to; peer++) if (isMeant(peer)) found.push(peer)
-      if (found.length < count && bits > 0) continue
+
+      for (let peer = from; peer < to; peer++) {
+        if (isMeant(peer)) {
+          found.push(peer)
+        }
+      }
+
+      if (found.length < count && bits > 0) {
+        continue
+      }
+
       return found
         .sort((a, b) => compareDistance(this.node(a), this.node(b), place))
         .slice(0, count)
@@ -121,9 +136,13 @@ export class Lives {
     while (low < high) {
       const middle = (low + high) >>> 1
       const order = comparePrefix(this.node(middle), place, bits)
-      if (order < 0 || (order === 0 && filler === 0xff)) low = middle + 1
-      else high = middle
+      if (order < 0 || (order === 0 && filler === 0xff)) {
+        low = middle + 1
+      } else {
+        high = middle
+      }
     }
+
     return low
   }
 }
@@ -145,8 +164,11 @@ function residualMs(random: Random): number {
 function compare(a: Uint8Array, b: Uint8Array): number {
   for (let i = 0; i < a.length; i++) {
     const difference = (a[i] as number) - (b[i] as number)
-    if (difference !== 0) return difference
+    if (difference !== 0) {
+      return difference
+    }
   }
+
   return 0
 }
 
@@ -154,7 +176,10 @@ function comparePrefix(a: Uint8Array, b: Uint8Array, bits: number): number {
   for (let i = 0; 8 * i < bits; i++) {
     const mask = 0xff & (0xff00 >> Math.min(8, bits - 8 * i))
     const difference = ((a[i] as number) & mask) - ((b[i] as number) & mask)
-    if (difference !== 0) return difference
+    if (difference !== 0) {
+      return difference
+    }
   }
+
   return 0
 }

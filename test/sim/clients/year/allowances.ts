@@ -43,6 +43,7 @@ export function compareMonths(early: Month, late: Month, workplaces: readonly Wo
     const before = early.costs[name] ?? 0
     const tolerance = name === 'bytes of memory' ? MEMORY_TOLERANCE : TOLERANCE
     const limit = Math.round(before * (1 + tolerance) + (allowances[name] ?? 0))
+
     return {
       // A cost that has halved would mean that its meter is broken.
       isExplained: cost > before / 2 && cost <= limit,

@@ -54,9 +54,11 @@ export class CostMeter {
     for (const [name, count] of Object.entries(this.#readCounters())) {
       costs[name] = count - (this.#before[name] ?? 0)
     }
+
     for (const [name, peaks] of Object.entries(this.#peaks)) {
       costs[name] = sum(peaks)
     }
+
     return costs
   }
 
@@ -80,11 +82,13 @@ export async function measureMemory(team: Team, workplaces: readonly Workplace[]
   // Pending events and the objects' old sockets refer to the tabs, and would keep them in memory.
   await team.advance(HOUR)
   team.edge.hibernate()
+
   const before = await liveBytes()
 
   for (const workplace of workplaces) {
     workplace.close()
   }
+
   team.modules.load([])
   return before - (await liveBytes())
 }

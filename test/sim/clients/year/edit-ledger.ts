@@ -52,6 +52,7 @@ export class EditLedger {
       if (saved !== 'memory') {
         edit.savedOnDeviceAtMs = Math.min(edit.savedOnDeviceAtMs, passedMs)
       }
+
       if (saved === 'edge') {
         edit.savedAtEdgeAtMs = passedMs
         stop()
@@ -63,6 +64,7 @@ export class EditLedger {
   check(document: SharedDocument, reader: Installation, sinceMs: number): void {
     const { id, synced, saved, error } = document
     const copy = `document ${id.slice(0, 6)} at ${reader.name}`
+
     if (!synced || saved !== 'edge' || error !== undefined) {
       this.#report('not in sync', `${copy}: synced ${synced}, saved ${saved}, error ${error}`)
       return

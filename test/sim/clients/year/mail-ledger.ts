@@ -64,6 +64,7 @@ export class MailLedger {
       receipts: [],
       arrivals: new Map(),
     }
+
     this.#all.push(mail)
     this.#team.count('mail sent')
 
@@ -101,18 +102,22 @@ export class MailLedger {
   #arrived(here: Installation, { number, text }: Payload, sender: string | undefined): void {
     const mail = this.#all[number] as Mail
     const { passedMs } = this.#team.world
+
     if (here.userId !== mail.to || sender !== mail.from.userId || text !== TEXT) {
       this.#broken('misdelivered', mail, `arrived at ${here.name} from ${sender}`)
     }
 
     this.#team.log?.(here.name, `receives #${number}`)
+
     const earlierAtMs = mail.arrivals.get(here)
     if (earlierAtMs !== undefined) {
       if (!wasInterruptedAfter(here, earlierAtMs, RECORDING_MS)) {
         this.#broken('duplicate', mail, `arrived at ${here.name} again`)
       }
+
       return
     }
+
     mail.arrivals.set(here, passedMs)
 
     const pair = `${mail.from.name} to ${here.name}`
@@ -120,6 +125,7 @@ export class MailLedger {
     if (number < lastNumber) {
       this.#broken('out of order', mail, `arrived at ${here.name} after #${lastNumber}`)
     }
+
     this.#lastNumbers.set(pair, number)
   }
 
@@ -131,6 +137,7 @@ export class MailLedger {
     if (state === 'expired' && this.#team.world.passedMs < mail.expiresAtMs - SECOND) {
       this.#broken('expired early', mail, 'was reported as expired')
     }
+
     if (state === 'read' && mail.arrivals.size === 0) {
       this.#broken('false receipt', mail, 'was reported as read before it arrived')
     }
@@ -167,6 +174,7 @@ export class MailLedger {
         (atMs > expiresAtMs - DEADLINE_MARGIN_MS ||
           wasInterruptedAfter(reader, atMs, ACKNOWLEDGING_MS)),
     )
+
     // Like any envelope, an acknowledgement waits in the sender's mailbox for at most 30 days.
     const wasSenderAway = [...arrivals.values()].every(
       (atMs) =>

@@ -71,9 +71,11 @@ export class Office {
           joinsRoom: number < 3,
         }),
       )
+
       if (number % SQUAD_SIZE === 0) {
         add('phone', { afterwards: 'closes' })
       }
+
       if (number === 1) {
         add('private window', { afterwards: 'forgets' })
       }
@@ -87,11 +89,13 @@ export class Office {
     }
 
     await this.#share('handbook', this.#laptops, 'read')
+
     for (let first = 0; first < this.#laptops.length; first += SQUAD_SIZE) {
       await this.#share('board', this.#laptops.slice(first, first + SQUAD_SIZE), 'write')
     }
 
     await this.#team.advance(QUIET_MS)
+
     for (const laptop of this.#laptops) {
       laptop.close()
     }
@@ -119,6 +123,7 @@ export class Office {
     let listedDevices = 0
 
     await this.#arrive(this.#laptops)
+
     for (const laptop of this.#laptops) {
       const tab = await laptop.open()
       const devices = await tab.run(sdk.listDevices)
@@ -132,6 +137,7 @@ export class Office {
     }
 
     await this.#team.advance(QUIET_MS)
+
     for (const laptop of this.#laptops) {
       this.#leave(laptop)
     }
@@ -150,6 +156,7 @@ export class Office {
       for (const { person } of others) {
         await document.members.add({ userId: person.userId }, role)
       }
+
       for (const { person } of members) {
         person.documentUrls.push(document.url)
       }
@@ -177,6 +184,7 @@ export class Office {
       if (workplace !== victim || !isDisturbed) {
         workplace.completeSession(startedAtMs)
       }
+
       this.#leave(workplace)
     }
   }
@@ -186,6 +194,7 @@ export class Office {
       workplace.device.resume()
       await workplace.open()
     }
+
     await this.#team.until(() => workplaces.every(({ documents }) => documents.length > 0))
   }
 
@@ -200,6 +209,7 @@ export class Office {
     if (habits.afterwards === 'forgets') {
       workplace.wipe()
     }
+
     if (!device.isOnline) {
       device.goOnline()
     }
@@ -261,6 +271,7 @@ export class Office {
     } else if (incident !== 'crash') {
       victim.wipe()
     }
+
     victim.close()
 
     if (lost !== undefined) {

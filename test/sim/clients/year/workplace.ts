@@ -59,6 +59,7 @@ export class Workplace {
       this.#installation = new Installation(this.person.userId, name)
       this.#ledgers.installations.push(this.#installation)
     }
+
     return this.#installation
   }
 
@@ -70,6 +71,7 @@ export class Workplace {
       tab.start(() => this.#load(tab, startedAtMs))
       this.tab = tab
     }
+
     return this.tab
   }
 
@@ -114,6 +116,7 @@ export class Workplace {
   async #load({ waypost }: Tab, startedAtMs: number): Promise<void> {
     const { team } = this.device
     this.#ledgers.mail.listen(waypost, this.installation)
+
     const documents = await Promise.all(
       this.person.documentUrls.map((url) => team.sdk.openDocument(waypost, url)),
     )
@@ -124,6 +127,7 @@ export class Workplace {
     if (this.habits.joinsRoom) {
       await waypost.join('office')
     }
+
     this.documents = documents
   }
 }

@@ -9,6 +9,7 @@ it('loses nothing and does not age during five months in a team of five', {
   const { faults, counts } = await playYear({ people: 5, months: 5, seed: 1, print() {} })
 
   expect(faults).toEqual([])
+
   for (const event of [
     'mail read',
     'mail expired',

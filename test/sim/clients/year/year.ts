@@ -83,6 +83,7 @@ export async function playYear({
       costs['bytes of memory'] = await measureMemory(team, veterans)
       measured.push({ costs, inventory })
     }
+
     print(
       `month ${month} of ${months}: ${team.counts['mail sent']} messages, ${team.counts.edits} edits, ${faults.length} faults`,
     )
@@ -92,10 +93,12 @@ export async function playYear({
   for (const days of [0, 1, MAIL_TTL_MAX_DAYS + 1]) {
     await office.playDay({ day: day + days })
   }
+
   mail.checkOutcomes(ledgers.installations)
 
   const [early, late] = measured as [Month, Month]
   print(`content: ${JSON.stringify(early.inventory)} → ${JSON.stringify(late.inventory)}`)
+
   for (const { isExplained, summary } of compareMonths(early, late, office.workplaces)) {
     print(summary)
     if (!isExplained) {

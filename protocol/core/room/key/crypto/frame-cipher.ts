@@ -85,6 +85,7 @@ export class FrameCipher {
     const { suite, passwordKey } = this.#options
     const cipher = this.#ciphers.get(key) ?? suite.aead.key(cipherKey(key, passwordKey))
     this.#ciphers.set(key, cipher)
+
     return cipher
   }
 }
