@@ -34,7 +34,7 @@ const CHUNKS = {
  * without it: a server, React's hooks, and a stored document.
  *
  * The order matters, because a module goes to the first chunk that reaches it. List a shared module
- * before every chunk that imports it. test/project/imports.build.test.ts and the tests that
+ * before every chunk that imports it. test/project/package/imports.build.test.ts and the tests that
  * withhold the core fail if one is missing.
  */
 const { connect: FIRST_SCRIPT, ...LATER_CHUNKS } = CHUNKS

@@ -36,7 +36,10 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
   {
     folder: 'test/documents/editors',
     tsconfigs: ['test/documents/editors/tsconfig.json'],
-    tests: ['test/documents/editors/editors.browser.test.ts', 'test/project/docs-code.test.ts'],
+    tests: [
+      'test/documents/editors/editors.browser.test.ts',
+      'test/project/docs/docs-code.test.ts',
+    ],
   },
 ]
 

@@ -19,9 +19,9 @@ const EXPENSIVE = [
   'core/load-balancing/strategies.sim',
   'dht/mesh/{mesh.sim,discovery/discovery}',
   'documents/{identity-replacement,life-cycle}.sim',
-  'mail/bursts.sim',
+  'mail/delivery/bursts.sim',
   'private/attacks.sim',
-  'project/{cli,docs-code}',
+  'project/{cli/cli,docs/docs-code}',
   'sim/clients/year/year.sim',
 ]
 
@@ -30,8 +30,8 @@ const STANDARD = [
   'core/admission/{admission,passes}.edge',
   'core/access/*.edge',
   'core/rate-limit/{rate-limit,load-shedding}.edge',
-  'project/route-access.edge',
-  'project/{link-rights,socket-rights}.client',
+  'project/access/route-access.edge',
+  'project/access/{link-rights,socket-rights}.client',
   'users/attacks.client',
 
   // Rooms, links and messages.
@@ -43,8 +43,8 @@ const STANDARD = [
   'core/secure-link/{secure-link,secure-link-attacks}.client',
 
   // Stored data must not be lost, repeated or forged.
-  'mail/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
-  'mail/guarantees.client',
+  'mail/edge/{mailbox-expiry,mailbox-http,mailbox-socket,store}.edge',
+  'mail/delivery/guarantees.client',
   'documents/{documents,recovery}.client',
   'dht/{http,shard-store}.edge',
   'dht/{block-server,block-store}.client',
@@ -72,20 +72,21 @@ const STANDARD = [
 const INTEGRATION = [
   ...EXPENSIVE,
   '**/*.edge',
-  'project/{test-runner,turn-setup}.client',
+  'project/{repository/test-runner,cli/turn-setup}.client',
   'server/early-join.client',
   'compat/parties/parties.client',
 
   // The way from a clone or the package to a running app.
-  'project/{start.faults,wrangler-deploy.client}',
-  'project/{deploy,imports,package,serve}.build',
+  'project/cli/{start.faults,wrangler-deploy.client}',
+  'project/cli/{deploy,serve}.build',
+  'project/package/{imports,package}.build',
   'project/releases/*.client',
 
   // Access control and recovery from a theft.
   '**/{access,attacks,closed-edge}.client',
   'core/{access,admission,secure-link}/*.client',
   'documents/{attachments,evasion,first-check,peer-rights,sharing,tokens}.client',
-  'project/{removed-device,stale-sockets}.client',
+  'project/access/{removed-device,stale-sockets}.client',
   'server/*.{build,client}',
   'server/room-{attachments,successor}.client',
   'users/*.client',
@@ -97,8 +98,9 @@ const INTEGRATION = [
   'core/failover/failover.client',
   'dht/{balancer,content,dht}.client',
   'dht/mesh/departure.client',
-  'mail/{ageing,devices,false-answers,mail,processes}.client',
-  '{faults/short,mail/mailbox}.faults',
+  'mail/delivery/{ageing,mail,processes}.client',
+  'mail/{attacks/false-answers,devices/devices}.client',
+  '{faults/short,mail/faults/mailbox}.faults',
 
   // Pages, browser storage, calls and TURN.
   'core/identity/storage.browser',
@@ -107,7 +109,7 @@ const INTEGRATION = [
   'dashboard/playground.browser',
   'documents/{documents,storage-first}.browser',
   'media/calls.browser',
-  'project/readme.browser',
+  'project/docs/readme.browser',
   'react/react.browser',
 ]
 
@@ -116,7 +118,7 @@ const WITH_CHROMIUM = [
   'conformance/conformance.build',
   'examples/{functions,partykit,workspace}.build',
   'faults/short.faults',
-  'project/first-app.build',
+  'project/docs/first-app.build',
   'recipes/{pages,webassembly}.recipes',
 ]
 

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import { openBalancer, openDht } from '../../client/dht/index.ts'
-import { read } from '../project/repository-files.ts'
+import { read } from '../project/repository/repository-files.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 

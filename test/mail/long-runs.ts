@@ -2,9 +2,9 @@
 // connections.
 
 import type { LongRuns } from '../support/long-run.ts'
-import { killEdges } from './edge-kills.ts'
-import { killPeople } from './kills.ts'
-import { killAgainAndAgain } from './mailbox-kills.ts'
+import { killEdges } from './faults/edge-kills.ts'
+import { killPeople } from './faults/kills.ts'
+import { killAgainAndAgain } from './faults/mailbox-kills.ts'
 
 const CUTS_PER_KILL = 5
 

@@ -1,5 +1,5 @@
 // Tests the circuit breaker of a Durable Object class in which every object fails. Single objects
-// are tested in test/mail/breakers.edge.test.ts.
+// are tested in test/mail/edge/breakers.edge.test.ts.
 
 import { describe, expect, it, vi } from 'vitest'
 import { SignalingRoom } from '../../../durable-objects/core/signaling-room.ts'

@@ -1,6 +1,6 @@
 // Compares the cryptography implementations in workerd. The Worker ships only the native
-// implementation (see test/project/worker-bundle.test.ts), and this test checks it against the
-// JavaScript implementation.
+// implementation (see test/project/package/worker-bundle.test.ts), and this test checks it against
+// the JavaScript implementation.
 
 import { describe, expect, it } from 'vitest'
 import { platformSuite } from '../../../protocol/core/crypto/platform-suite.ts'

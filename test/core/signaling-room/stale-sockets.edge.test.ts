@@ -1,5 +1,6 @@
 // Tests which configuration changes make a room close the sockets that an earlier deployment
-// admitted. test/project/stale-sockets.client.test.ts covers the other Durable Object classes.
+// admitted. test/project/access/stale-sockets.client.test.ts covers the other Durable Object
+// classes.
 
 import { evictDurableObject, runInDurableObject } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'

@@ -14,7 +14,7 @@ import {
 } from '../../../protocol/mail/frames.ts'
 import type { ReceivedEnvelope } from '../../../protocol/mail/mailbox-client.ts'
 import { KeptSocketScene } from '../../core/reconnecting-socket/fake-edge.ts'
-import { decodeMail } from '../decode.ts'
+import { decodeMail } from '../wire/decode.ts'
 import type { MailboxClientConfig, MailboxClientEffect, MailboxClientInput } from './host.ts'
 import { MailboxClientMachine } from './host.ts'
 

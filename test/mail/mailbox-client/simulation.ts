@@ -19,9 +19,9 @@ import type {
   StoredEnvelope,
 } from '../../../protocol/mail/mailbox/types.ts'
 import { START_MS } from '../../core/reconnecting-socket/fake-edge.ts'
-import { decodeMail } from '../decode.ts'
 import { DEFAULT_MAILBOX_CONFIG } from '../mailbox/mailbox.ts'
 import { MemoryEnvelopeStore } from '../mailbox/memory-store.ts'
+import { decodeMail } from '../wire/decode.ts'
 import { idOf, numberOf } from './fake-mailbox.ts'
 import type { MailboxClientEffect, MailboxClientInput } from './host.ts'
 import { MailboxClientMachine } from './host.ts'

@@ -7,7 +7,7 @@ import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { type EnvelopeFrame, encodeMail, mailSubprotocols } from '../../../protocol/mail/frames.ts'
 import { passFor } from '../../support/passes.ts'
-import type { MailOwner } from '../participants.ts'
+import type { MailOwner } from '../support/participants.ts'
 import { incarnationOf, type Ledger, type Reading, type Tracked } from './ledger.ts'
 import { heardIn, sleep, type Transport, type Wire } from './transport.ts'
 

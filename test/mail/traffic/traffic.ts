@@ -3,7 +3,7 @@
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { passFor } from '../../support/passes.ts'
 import { seeded } from '../../support/seeded-random.ts'
-import { type MailOwner, newOwner } from '../participants.ts'
+import { type MailOwner, newOwner } from '../support/participants.ts'
 import { Ledger } from './ledger.ts'
 import { HomeOwner, PageOwner, type Reader } from './owners.ts'
 import { Sender } from './senders.ts'

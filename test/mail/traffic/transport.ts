@@ -5,7 +5,7 @@ import { framesOf } from '../../../protocol/core/wire/batch.ts'
 import { FRAME } from '../../../protocol/core/wire/frame-registry.ts'
 import { decode, type Frame } from '../../../protocol/core/wire/frames.ts'
 import type { MailFrame } from '../../../protocol/mail/frames.ts'
-import { decodeMail } from '../decode.ts'
+import { decodeMail } from '../wire/decode.ts'
 
 export interface TestRequest {
   readonly method: string

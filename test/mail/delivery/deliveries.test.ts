@@ -1,0 +1,31 @@
+// Tests how a tab recognises the messages that the leader offers again.
+
+import { expect, it, vi } from 'vitest'
+import { Deliveries, type TabContext } from '../../../client/mail/deliveries.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+
+it('queues a message once, however many others pass while it waits for a listener', () => {
+  const deliver = vi.fn()
+  const context = { host: { self: { id: 'bob' } }, port: { deliver } }
+  const deliveries = new Deliveries(context as unknown as TabContext)
+  const offer = (id: string) =>
+    deliveries.deliver({
+      from: 'ada' as PeerId,
+      userId: undefined,
+      id,
+      data: new Uint8Array(),
+      via: 'mailbox',
+      isStored: true,
+    })
+
+  offer('waiting')
+
+  for (let other = 0; other < 5_000; other++) {
+    offer(String(other))
+  }
+
+  deliver.mockClear()
+  offer('waiting')
+
+  expect(deliver).not.toHaveBeenCalled()
+})

@@ -1,0 +1,430 @@
+// Runs an outbox machine against the inbox machines of two devices, over paths that lose, repeat
+// and reorder everything, while the machines restart from what they have stored.
+
+import { expect, it } from 'vitest'
+import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../protocol/core/base/units.ts'
+import type { PeerId } from '../../../protocol/core/identity/peer-id.ts'
+import type { Acknowledgement } from '../../../protocol/mail/acknowledgement.ts'
+import {
+  type HeldPart,
+  type InboxInput,
+  InboxMachine,
+  type InboxMessage,
+  type InboxStream,
+} from '../../../protocol/mail/inbox.ts'
+import { OUTBOX_BYTES_MAX, OutboxMachine } from '../../../protocol/mail/outbox/machine.ts'
+import type {
+  Batch,
+  NewMessage,
+  OutboxEffect,
+  OutboxInput,
+  OutboxMessage,
+  Path,
+  StreamRecord,
+} from '../../../protocol/mail/outbox/types.ts'
+import { cases } from '../../support/cases.ts'
+
+const ADA = 'ada' as PeerId
+const BOB = 'bob' as PeerId
+const LAPTOP = 'laptop' as PeerId
+const PHONE = 'phone' as PeerId
+const dateMs = (nowMs: number) => nowMs
+
+class Receiver {
+  readonly received: string[] = []
+  readonly disk = {
+    saveStream: new Map<string, InboxStream>(),
+    savePart: new Map<string, HeldPart>(),
+    saveMessage: new Map<string, InboxMessage>(),
+  }
+  machine = this.load()
+
+  load(): InboxMachine {
+    const { saveStream, savePart, saveMessage } = structuredClone(this.disk)
+    return new InboxMachine(
+      {
+        streams: [...saveStream.values()],
+        parts: [...savePart.values()],
+        messages: [...saveMessage.values()],
+      },
+      dateMs,
+    )
+  }
+}
+
+class Conversation {
+  nowMs = DAY_MS
+  lossRate = 0
+  /** If false, the mailboxes accept envelopes but nobody reads them. */
+  isArriving = true
+  readonly receivers = new Map([LAPTOP, PHONE].map((id) => [id, new Receiver()]))
+  readonly receipts = new Map<string, string[]>()
+  readonly batches: Batch[] = []
+  disk = { streams: new Map<string, StreamRecord>(), messages: new Map<string, OutboxMessage>() }
+  #outbox!: OutboxMachine
+  #events: { readonly atMs: number; readonly run: () => void }[] = []
+  #seed: number
+
+  constructor(seed = 1) {
+    this.#seed = seed
+    this.restartSender()
+  }
+
+  readonly random = (): number => {
+    this.#seed = (this.#seed * 48_271) % 2_147_483_647
+    return this.#seed / 2_147_483_647
+  }
+
+  restartSender(): void {
+    const { streams, messages } = structuredClone(this.disk)
+    const options = { random: this.random, newSecret: () => String(this.random()), dateMs }
+    this.#outbox = new OutboxMachine(
+      { streams: [...streams.values()], messages: [...messages.values()] },
+      options,
+    )
+    this.toSender({ kind: 'networkChanged' })
+  }
+
+  restartReceiver(device: PeerId): void {
+    const receiver = this.receivers.get(device)!
+    receiver.machine = receiver.load()
+    this.#toReceiver(device, { kind: 'flush' })
+  }
+
+  send(id: string, fields: Partial<NewMessage> = {}): void {
+    this.receipts.set(id, [])
+    const message: NewMessage = {
+      id,
+      to: BOB,
+      userId: undefined,
+      channel: 'mail',
+      priority: 'normal',
+      expiresAtMs: this.nowMs + DAY_MS,
+      keepForNextLogin: false,
+      bytes: 1,
+      ...fields,
+    }
+
+    this.toSender({ kind: 'add', message })
+  }
+
+  toSender(input: OutboxInput): void {
+    for (const effect of this.#outbox.receive(input, this.nowMs)) {
+      this.#perform(structuredClone(effect))
+    }
+  }
+
+  advance(ms: number): void {
+    const untilMs = this.nowMs + ms
+
+    for (let steps = 0; steps < 100_000; steps++) {
+      const alarms = [...this.receivers].map(([device, { machine }]) => ({
+        atMs: machine.wakeAtMs ?? Infinity,
+        run: () => this.#toReceiver(device, { kind: 'wake' }),
+      }))
+      alarms.push({
+        atMs: this.#outbox.wakeAtMs ?? Infinity,
+        run: () => this.toSender({ kind: 'wake' }),
+      })
+
+      const next = [...this.#events, ...alarms].reduce((one, other) =>
+        other.atMs < one.atMs ? other : one,
+      )
+      this.nowMs = Math.max(this.nowMs, Math.min(next.atMs, untilMs))
+
+      if (next.atMs > untilMs) {
+        return
+      }
+
+      this.#events = this.#events.filter((event) => event !== next)
+      next.run()
+    }
+
+    throw new Error('the machines never come to rest')
+  }
+
+  #perform(effect: OutboxEffect): void {
+    const outbox = this.#outbox
+    const answer = (input: OutboxInput) =>
+      this.#later(() => outbox === this.#outbox && this.toSender(input))
+
+    if (effect.kind === 'saveMessage') {
+      this.disk.messages.set(effect.message.id, effect.message)
+    } else if (effect.kind === 'deleteMessage') {
+      this.disk.messages.delete(effect.id)
+    } else if (effect.kind === 'saveStream') {
+      this.disk.streams.set(effect.record.id, effect.record)
+    } else if (effect.kind === 'deleteStream') {
+      this.disk.streams.delete(effect.id)
+    } else if (effect.kind === 'receipt') {
+      this.receipts.get(effect.message.id)?.push(effect.state)
+    } else if (effect.kind === 'catchUp') {
+      answer({ kind: 'caughtUp', isComplete: true })
+    } else if (effect.kind === 'list') {
+      const listing = { devices: [...this.receivers.keys()], version: '1', hadDevices: false }
+      answer({ kind: 'listed', stream: effect.stream, listing })
+    } else if (effect.kind === 'sendByLink') {
+      this.#transmit(effect.batch, 'direct')
+    } else if (effect.kind === 'put' && !this.receivers.has(effect.batch.device)) {
+      const { stream, device } = effect.batch
+      answer({ kind: 'putEnded', stream, device, outcome: { kind: 'devicesChanged' } })
+    } else if (effect.kind === 'put') {
+      const { stream, device, headings } = effect.batch
+      const isAnswered = this.random() >= this.lossRate
+      this.#transmit(effect.batch, 'mailbox')
+      answer({
+        kind: 'putEnded',
+        stream,
+        device,
+        outcome: isAnswered
+          ? { kind: 'stored', through: headings.at(-1)!.number }
+          : { kind: 'later', retryAfterMs: 0 },
+      })
+    }
+  }
+
+  #transmit(batch: Batch, via: Path): void {
+    this.batches.push(batch)
+    for (const heading of this.isArriving ? batch.headings : []) {
+      const part = { heading, index: 0, count: 1, bytes: new Uint8Array(1) }
+      const arrivals = [
+        { from: ADA, device: ADA, accessKey: undefined, via, part, isBlocked: false },
+      ]
+      this.#unreliably(() => this.#toReceiver(batch.device, { kind: 'arrived', arrivals }))
+    }
+  }
+
+  #toReceiver(device: PeerId, input: InboxInput): void {
+    const receiver = this.receivers.get(device)!
+    const answers: InboxInput[] = []
+
+    for (const effect of receiver.machine.receive(input, this.nowMs)) {
+      if ('key' in effect && effect.value === undefined) {
+        receiver.disk[effect.kind].delete(effect.key)
+      } else if ('key' in effect) {
+        receiver.disk[effect.kind].set(effect.key, structuredClone(effect.value) as never)
+      } else if (effect.kind === 'deliver') {
+        receiver.received.push(effect.message.id)
+        answers.push({ kind: 'handled', message: effect.message, fate: 'read' })
+      } else if (effect.kind === 'mailAck') {
+        const { acknowledgement, stream } = effect
+        this.#unreliably(() =>
+          this.toSender({
+            kind: 'acknowledged',
+            ...acknowledgement,
+            ackKey: stream.ackKey,
+            via: 'mailbox',
+          }),
+        )
+
+        answers.push(
+          { kind: 'ackSettled', from: ADA, ...acknowledgement },
+          { kind: 'ackEnded', from: ADA, ...acknowledgement },
+        )
+      }
+    }
+
+    for (const answer of answers) {
+      this.#toReceiver(device, answer)
+    }
+  }
+
+  #unreliably(run: () => void): void {
+    if (this.random() >= this.lossRate) {
+      this.#later(run)
+    }
+
+    if (this.random() < this.lossRate * (1 - this.lossRate)) {
+      this.#later(run)
+    }
+  }
+
+  #later(run: () => void): void {
+    this.#events.push({ atMs: this.nowMs + Math.ceil(this.random() * 500), run })
+  }
+}
+
+it.for(Array.from({ length: cases(100) }, (_, index) => index + 1))(
+  'delivers once and in order, with a true outcome for each message (seed %i)',
+  (seed) => {
+    const conversation = new Conversation(seed)
+    const pick = <Item>(items: readonly Item[]) =>
+      items[Math.floor(conversation.random() * items.length)]!
+    const longLived: string[] = []
+    conversation.lossRate = 0.2
+
+    for (let number = 0; number < 30; number++) {
+      const ttlMs = pick([2_000, 20_000, DAY_MS, DAY_MS])
+      const device = pick([LAPTOP, PHONE])
+      conversation.send(String(number), { expiresAtMs: conversation.nowMs + ttlMs })
+      longLived.push(...(ttlMs === DAY_MS ? [String(number)] : []))
+      pick([
+        () => conversation.restartSender(),
+        () => conversation.restartReceiver(device),
+        () =>
+          conversation.toSender({
+            kind: pick(['linked', 'unlinked', 'lost'] as const),
+            to: BOB,
+            device,
+          }),
+        () => {},
+      ])()
+
+      conversation.advance(pick([0, 100, 3_000]))
+    }
+
+    // If a mailbox loses the last envelope, only a later message reveals the gap.
+    conversation.lossRate = 0
+    conversation.advance(HOUR_MS)
+    conversation.send('30')
+    conversation.advance(70 * DAY_MS)
+
+    const all = [...conversation.receivers.values()]
+    for (const { received, disk } of all) {
+      expect(received).toEqual(
+        [...new Set(received)].sort((one, other) => Number(one) - Number(other)),
+      )
+      expect(received).toEqual(expect.arrayContaining(longLived))
+      expect(disk.savePart.size + disk.saveMessage.size).toBe(0)
+    }
+
+    for (const [id, states] of conversation.receipts) {
+      const hasArrived = all.some(({ received }) => received.includes(id))
+      const allowed = [hasArrived && 'delivered,read', !longLived.includes(id) && 'expired']
+      expect(allowed).toContain(states.join())
+    }
+
+    expect(conversation.disk.messages.size + conversation.disk.streams.size).toBe(0)
+  },
+)
+
+it('does not reuse numbers after the sender was restored from a backup', () => {
+  const conversation = new Conversation()
+  conversation.send('first')
+  conversation.advance(HOUR_MS)
+  const backup = structuredClone(conversation.disk)
+  conversation.send('second')
+  conversation.advance(HOUR_MS)
+
+  conversation.disk = backup
+  conversation.restartSender()
+  conversation.send('third')
+  conversation.advance(HOUR_MS)
+
+  expect(conversation.receivers.get(PHONE)?.received).toEqual(['first', 'second', 'third'])
+})
+
+it('lets the keys that a removed device may know acknowledge only earlier mail', () => {
+  const conversation = new Conversation()
+  conversation.lossRate = 1
+  conversation.send('before')
+  conversation.advance(HOUR_MS)
+  const stolen = conversation.batches.flatMap(({ headings }) => headings)
+
+  conversation.receivers.delete(PHONE)
+  conversation.advance(12 * HOUR_MS)
+  conversation.send('after')
+  conversation.toSender({ kind: 'linked', to: BOB, device: LAPTOP })
+
+  for (const { stream, ackKey } of stolen) {
+    const runs = [{ through: Number.MAX_SAFE_INTEGER, fate: 'delivered' }] as const
+    conversation.toSender({
+      kind: 'acknowledged',
+      stream,
+      ackKey,
+      runs,
+      revision: 1,
+      hasGap: false,
+      via: 'mailbox',
+    })
+  }
+
+  expect([...conversation.receipts.values()]).toEqual([['delivered'], []])
+})
+
+it('refuses a message rather than drop an unconfirmed one when the outbox is full', () => {
+  const conversation = new Conversation()
+  conversation.send('huge', { bytes: OUTBOX_BYTES_MAX })
+  conversation.send('refused')
+  conversation.advance(HOUR_MS)
+
+  expect([...conversation.receipts.values()]).toEqual([['delivered', 'read'], ['failed']])
+})
+
+/** Returns a conversation in which nothing arrives, after a hundred messages have been put. */
+function withBacklog() {
+  const conversation = new Conversation()
+  conversation.receivers.delete(PHONE)
+  conversation.isArriving = false
+
+  for (let number = 0; number < 100; number++) {
+    conversation.send(String(number))
+  }
+
+  conversation.advance(HOUR_MS)
+  return conversation
+}
+
+function acknowledge(batch: Batch, fields: Partial<Acknowledgement>): OutboxInput {
+  const { stream, ackKey } = batch.headings[0]!
+  const empty = { revision: 1, hasGap: false, runs: [] }
+  return { kind: 'acknowledged', stream, ackKey, via: 'mailbox', ...empty, ...fields }
+}
+
+it.for(['gap', 'lost', 'new device', 'greeting'] as const)(
+  'repeats a backlog only a few times for a recipient that keeps sending: %s',
+  (claim) => {
+    const conversation = withBacklog()
+    const first = conversation.batches[0]!
+
+    for (let round = 0; round < 100; round++) {
+      const invented = `device ${round}` as PeerId
+      if (claim === 'new device') {
+        conversation.receivers.clear()
+        conversation.receivers.set(invented, new Receiver())
+      }
+
+      const inputs = {
+        gap: acknowledge(first, { hasGap: true }),
+        lost: { kind: 'lost', to: BOB, device: LAPTOP },
+        'new device': { kind: 'seen', to: BOB, device: invented },
+        greeting: { kind: 'linked', to: BOB, device: LAPTOP },
+      } as const
+
+      conversation.toSender(inputs[claim])
+      conversation.advance(claim === 'greeting' ? 10 : 6 * MINUTE_MS)
+    }
+
+    expect(conversation.batches.flatMap(({ headings }) => headings).length).toBeLessThan(2_000)
+  },
+)
+
+it('does not let a removed device confirm a message that its mailbox has refused', () => {
+  const conversation = withBacklog()
+  const stolen = conversation.batches[0]!
+
+  conversation.receivers.delete(LAPTOP)
+  conversation.receivers.set(PHONE, new Receiver())
+  conversation.send('after')
+  conversation.advance(MINUTE_MS)
+  const runs = [{ through: Number.MAX_SAFE_INTEGER, fate: 'read' }] as const
+  conversation.toSender(acknowledge(stolen, { runs }))
+
+  expect(conversation.receipts.get('99')).toEqual(['delivered', 'read'])
+  expect(conversation.receipts.get('after')).toEqual([])
+})
+
+it("confirms a message whose put was in flight when another device's removal was seen", () => {
+  const conversation = new Conversation()
+  conversation.send('first')
+  conversation.advance(MINUTE_MS)
+  const { stream } = conversation.batches[0]!
+
+  conversation.receivers.delete(LAPTOP)
+  conversation.send('second')
+  const listing = { devices: [PHONE], version: '2', hadDevices: true }
+  conversation.toSender({ kind: 'listed', stream, listing })
+  conversation.advance(HOUR_MS)
+
+  expect(conversation.receipts.get('second')).toEqual(['delivered', 'read'])
+})

@@ -1,0 +1,69 @@
+// Tests mail on a production-like edge that has exhausted its budget and cannot store anything.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
+import type { TestEdge } from '../../../cli/test-edge.ts'
+import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
+import { newRoom } from '../../support/clients.ts'
+import { startCloudEdge } from '../../support/cloud-edge.ts'
+import { hasMailbox, openMailPeer } from '../support/clients.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'waypost-quota-'))
+let edge: TestEdge
+
+beforeAll(async () => {
+  edge = await startCloudEdge({ cloud: { latencyMs: 0 } })
+})
+afterEach(() => vi.restoreAllMocks())
+afterAll(async () => {
+  await edge.close()
+  rmSync(directory, { recursive: true, force: true })
+})
+
+const open = (identity: string) =>
+  openMailPeer(edge.url, { identity: identity.replaceAll(' ', '-'), directory })
+const useUpBudget = () => edge.deploy({ vars: { BUDGET_SCALE: '0.0000001' } })
+const restoreBudget = () => edge.deploy({ vars: { BUDGET_SCALE: null } })
+
+it.for(['in the same run', 'after a reload'])(
+  'receipts that the edge refuses for lack of budget are sent over a link instead (%s)',
+  async (when) => {
+    await restoreBudget()
+    const [ada, offline] = [await open(`ada ${when}`), await open(`bob ${when}`)]
+    await Promise.all([hasMailbox(ada), hasMailbox(offline)])
+    await offline.waypost.close()
+    const { id } = await ada.mail.send('first', { to: offline.id })
+    await useUpBudget()
+    const put = vi.spyOn(MailboxApi.prototype, 'put')
+    let bob = await open(`bob ${when}`)
+    await expect.poll(bob.messages).toEqual(['first'])
+    await expect.poll(() => put.mock.settledResults[0]?.value).toMatchObject({ reason: 'quota' })
+
+    if (when === 'after a reload') {
+      await bob.waypost.close()
+      bob = await open(`bob ${when}`)
+    }
+
+    const name = newRoom()
+    const [room] = await Promise.all([ada.waypost.join(name), bob.waypost.join(name)])
+    await expect.poll(() => room.peers.length).toBe(1)
+    expect((await ada.mail.send('second', { to: bob.id })).via).toBe('relay')
+    expect(ada.receipts.slice(0, 2)).toEqual(
+      ['delivered', 'read'].map((state) => ({ id, to: bob.id, state })),
+    )
+    expect(bob.status()?.outbox).toBe(0)
+  },
+)
+
+it('a new mailbox that is refused because the budget is exhausted reports the cause, and opens later', async () => {
+  await useUpBudget()
+  const newcomer = await open('newcomer')
+  await expect
+    .poll(newcomer.status)
+    .toMatchObject({ state: 'connecting', error: expect.stringContaining('quota') })
+  await restoreBudget()
+  await hasMailbox(newcomer)
+  expect(newcomer.status()?.error).toBeUndefined()
+})

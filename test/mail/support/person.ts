@@ -1,0 +1,118 @@
+// A client process that may be killed at any moment. It mails numbers to its peers, and prints a
+// line before and after each step.
+//
+//   node test/mail/support/person.ts <url> <directory> <name> <{ peer id: first number }>
+
+import { writeSync } from 'node:fs'
+import { connect } from '../../support/relay-client.ts'
+import { reportOf } from '../../support/report.ts'
+
+export type PersonSays =
+  | { readonly kind: 'open'; readonly id: string }
+  | {
+      readonly kind: 'sending' | 'failed'
+      readonly peer: string
+      readonly n: number
+      readonly code?: string
+    }
+  | {
+      readonly kind: 'sent'
+      readonly peer: string
+      readonly n: number
+      readonly id: string
+      readonly via: string
+    }
+  | {
+      readonly kind: 'heard' | 'handled'
+      readonly peer: string
+      readonly n: number
+      readonly id: string
+      readonly atMs: number
+    }
+  | { readonly kind: 'read'; readonly peer: string; readonly id: string }
+  | { readonly kind: 'status'; readonly outbox: number; readonly inbox: number }
+
+const PAUSE_MS = 30
+const HANDLING_MS = 25
+const STATUS_MS = 100
+
+const [url = '', directory = '', name = '', peers = '{}'] = process.argv.slice(2)
+const say = (what: PersonSays) => writeSync(1, `${JSON.stringify(what)}\n`)
+const pause = (most: number) =>
+  new Promise<void>((resolve) => setTimeout(resolve, Math.random() * most))
+
+/** Most messages are short. Some fill an envelope, and some need several. */
+function padding(): string {
+  const which = Math.random()
+  const characters = which < 0.9 ? 100 : which < 0.97 ? 40_000 : 400_000
+  return 'x'.repeat(characters)
+}
+
+let going = true
+process.stdin.once('data', () => {
+  going = false
+})
+
+async function toEdge() {
+  for (;;) {
+    try {
+      return await connect(url, { identity: name, directory })
+    } catch {
+      await pause(200) // The edge may be down.
+    }
+  }
+}
+
+const waypost = await toEdge()
+
+const mail = waypost.channel<{ readonly n: number; readonly padding: string }>('mail')
+
+mail.on('message', async ({ n }, { from, id }) => {
+  const message = { peer: from.id, n, id }
+  say({ kind: 'heard', ...message, atMs: Date.now() })
+  await pause(HANDLING_MS)
+  say({ kind: 'handled', ...message, atMs: Date.now() })
+})
+mail.on('receipt', ({ to: peer = '', id, state }) => {
+  if (state === 'read') {
+    say({ kind: 'read', peer, id })
+  }
+
+  if (state === 'failed') {
+    say({ kind: 'failed', peer, n: -1 })
+  }
+})
+
+async function count(peer: string, from: number): Promise<void> {
+  for (let n = from; going; n++) {
+    say({ kind: 'sending', peer, n })
+
+    try {
+      const { id, via } = await mail.send({ n, padding: padding() }, { to: peer })
+      say({ kind: 'sent', peer, n, id, via })
+    } catch (error) {
+      say({ kind: 'failed', peer, n, code: String(error) })
+    }
+
+    await pause(PAUSE_MS)
+  }
+}
+
+for (const [peer, from] of Object.entries(JSON.parse(peers) as Record<string, number>)) {
+  void count(peer, from)
+}
+
+let opened = false
+setInterval(() => {
+  const status = reportOf(waypost).mail
+  if (status === undefined) {
+    return
+  }
+
+  if (!opened && status.state === 'open') {
+    say({ kind: 'open', id: waypost.id })
+  }
+
+  opened ||= status.state === 'open'
+  say({ kind: 'status', outbox: status.outbox, inbox: status.inbox })
+}, STATUS_MS)

@@ -1,0 +1,210 @@
+// Checks that budgets charge neither more nor less than what is actually stored. Each test repeats
+// an attack from the security review.
+
+import { CID } from 'multiformats/cid'
+import { sha256 } from 'multiformats/hashes/sha2'
+import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
+import type { TestEdge } from '../../../cli/test-edge.ts'
+import { untilTomorrowMs } from '../../../protocol/core/edge/budget/machine.ts'
+import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
+import { encodePutBatch, type PutRequest } from '../../../protocol/mail/frames.ts'
+import { contactPut, newOwner, publicationOf } from '../../mail/support/participants.ts'
+import { ADMIN_TOKEN, startCloudEdge } from '../../support/cloud-edge.ts'
+import { waitOutMidnight } from '../../support/midnight.ts'
+import { openMailbox, putEnvelope, request } from './budget-attacks.ts'
+
+const headers = { Authorization: `Bearer ${ADMIN_TOKEN}`, 'Content-Type': 'application/json' }
+const random = (length: number) => crypto.getRandomValues(new Uint8Array(length))
+
+let edge: TestEdge
+beforeAll(async () => {
+  edge = await startCloudEdge({ cloud: { latencyMs: 0, isolates: 1, requestsPerIsolate: 1_000 } })
+})
+afterAll(() => edge.close())
+beforeEach(waitOutMidnight)
+
+async function ledger({ url } = edge): Promise<{ rowsToday: number; storedBytes: number }> {
+  return (await (await fetch(`${url}/health`, { headers })).json()).budget
+}
+
+it('charges nothing for republishing the same prekeys, and no additional bytes for replacing them with new ones', async () => {
+  const [url, owner] = [edge.url, await newOwner()]
+  const publish = async (publication: Uint8Array) =>
+    expect(
+      (await request(`${url}/v1/mailboxes/${owner.text}/prekeys`, owner, 'PUT', publication))
+        .status,
+    ).toBe(200)
+
+  const [first, second] = [await publicationOf(owner, 64), await publicationOf(owner, 64)]
+  for (const publication of [first, second]) {
+    await publish(publication)
+  }
+
+  const before = await ledger()
+  for (let round = 0; round < 10; round++) {
+    await publish(second)
+  }
+
+  expect(await ledger()).toEqual(before)
+
+  for (let round = 0; round < 5; round++) {
+    for (const publication of [first, second]) {
+      await publish(publication)
+    }
+  }
+
+  expect((await ledger()).storedBytes - before.storedBytes).toBeLessThan(2 * first.length)
+})
+
+it('stops counting large mail as stored once it is acknowledged', async () => {
+  const [url, owner] = [edge.url, await newOwner()]
+  await openMailbox(url, owner)
+  await putEnvelope(url, owner, 262_144)
+  const before = await ledger()
+  const messages = `${url}/v1/mailboxes/${owner.text}/messages`
+  const [{ id }] = (await request(messages, owner, 'GET')).body.messages
+  await request(`${messages}/${id}`, owner, 'DELETE')
+  await expect.poll(async () => before.storedBytes - (await ledger()).storedBytes).toBe(262_144)
+})
+
+it('charges for each envelope of a batch, and confirms those that were stored before the budget ran out', async () => {
+  await using edge = await startCloudEdge({
+    vars: { BUDGET_SCALE: '0.01' },
+    cloud: { latencyMs: 0, isolates: 1 },
+  })
+  const owner = await newOwner()
+  await openMailbox(edge.url, owner)
+  const path = `/v1/mailboxes/${owner.text}/messages`
+  let acceptedAlone = 0
+
+  while (await putEnvelope(edge.urlFrom('203.0.113.1'), owner)) {
+    acceptedAlone++
+  }
+
+  expect(acceptedAlone).toBeGreaterThan(1)
+
+  const post = (puts: readonly PutRequest[]) =>
+    request(edge.urlFrom('203.0.113.2') + path, owner, 'POST', encodePutBatch(puts))
+  const puts = await Promise.all(Array.from({ length: 20 }, () => contactPut(owner)))
+  const { stored } = (await post(puts)).body
+
+  // The ledger grants each address 60 rows, and an envelope costs 6.
+  expect(stored.length).toBeGreaterThanOrEqual(acceptedAlone)
+  expect(stored.length).toBeLessThanOrEqual(10)
+  expect((await post(puts.slice(stored.length))).body.error.code).toBe('quota')
+  expect((await request(edge.url + path, owner, 'GET')).body.messages).toHaveLength(
+    acceptedAlone + stored.length,
+  )
+})
+
+it('lets the admin correct the stored total', async () => {
+  await openMailbox(edge.url, await newOwner())
+  const body = JSON.stringify({ storedBytes: 1_000 })
+  const response = await fetch(`${edge.url}/network/budget`, { method: 'PUT', headers, body })
+  expect(await response.json()).toEqual({ storedBytes: 1_000 })
+  await edge.evict()
+  expect((await ledger()).storedBytes).toBe(1_000)
+})
+
+it('charges for a replayed list of provider records, because it wakes many shards', async () => {
+  const [url, peer] = [edge.url, await newOwner()]
+  const keys = Array.from({ length: 64 }, () => random(32))
+  const list = await signProvided(peer, keys, {
+    ttlSeconds: 3_600,
+    region: 'weur',
+    createdMs: Date.now(),
+  })
+
+  const before = await ledger()
+  await edge.resetMeters()
+
+  for (let round = 0; round < 30; round++) {
+    await request(`${url}/v1/dht/providers`, peer, 'POST', list)
+  }
+
+  const { objectRequests } = await edge.meters()
+  expect((await ledger()).rowsToday - before.rowsToday).toBeGreaterThan(5 * objectRequests)
+})
+
+it('does not write a row per refused message once the metrics allowance of an IP address is used up', async () => {
+  await using scarce = await startCloudEdge({
+    vars: { BUDGET_SCALE: '0.01' },
+    cloud: { latencyMs: 0 },
+  })
+
+  // The test advances the clock by three minutes, and midnight would renew the allowance.
+  const untilMidnightMs = untilTomorrowMs(Date.now())
+  if (untilMidnightMs < 360_000) {
+    await scarce.advance(untilMidnightMs)
+  }
+
+  const [url, owner] = [scarce.url, await newOwner()]
+  await openMailbox(url, owner)
+  const stranger = { ...owner, accessKey: random(32) }
+  const refuse = async (times: number) => {
+    for (let time = 0; time < times; time++) {
+      await expect(putEnvelope(url, stranger)).rejects.toThrow()
+      await scarce.advance(1_000)
+    }
+  }
+
+  // Usage of the allowance is estimated by sampling one in every sixteen metrics reports.
+  await refuse(160)
+  await scarce.resetMeters()
+  await refuse(30)
+  expect((await scarce.meters()).rowsWritten).toBeLessThan(8)
+})
+
+it('charges infrequent DHT writes for every row that they cause, including the metrics that each expiry sweep reports', async () => {
+  await using quiet = await startCloudEdge({ cloud: { latencyMs: 0 } })
+  const [url, peer, count] = [quiet.url, await newOwner(), 6]
+  const put = async (ttlS: number) => {
+    const value = random(16)
+    const key = CID.createV1(0x55, await sha256.digest(value))
+    expect(
+      (await request(`${url}/v1/dht/records/${key}?ttl=${ttlS}`, peer, 'PUT', value)).status,
+    ).toBeLessThan(300)
+  }
+
+  // Warm up, so that the shards create their tables.
+  const keys = Array.from({ length: 128 }, () => random(32))
+  const list = await signProvided(peer, keys, {
+    ttlSeconds: 86_400,
+    region: 'weur',
+    createdMs: Date.now(),
+  })
+
+  await request(`${url}/v1/dht/providers`, peer, 'POST', list)
+  await quiet.advance(60_000)
+
+  // The clock advances by more than two hours and may cross midnight UTC, which resets `rowsToday`.
+  // So we add up the increases.
+  let [charged, last] = [0, (await ledger(quiet)).rowsToday]
+  const addCharges = async () => {
+    const { rowsToday } = await ledger(quiet)
+    charged += rowsToday < last ? rowsToday : rowsToday - last
+    last = rowsToday
+  }
+
+  await quiet.resetMeters()
+
+  for (let round = 0; round < count; round++) {
+    await quiet.replaceIsolates()
+    await put(60)
+    await addCharges()
+    await quiet.advance(300_000)
+    await addCharges()
+  }
+
+  await quiet.advance(7_200_000)
+  await addCharges()
+  const written = (await quiet.meters()).by.rowsWritten
+
+  // Other metrics rows, such as the history, are bounded separately. The audit and status rows come
+  // from this test's own ledger reads.
+  const own = Object.entries(written).filter(
+    ([label]) => !/#(metrics\.|audit\.|budget\.status)/.test(label),
+  )
+  const rows = own.reduce((sum, [, each]) => sum + each, count)
+  expect(rows, JSON.stringify(written)).toBeLessThanOrEqual(charged)
+})

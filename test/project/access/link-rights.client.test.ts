@@ -1,0 +1,70 @@
+// Some features offer peers the same services over links that the edge offers. On a closed edge,
+// these features must ignore peers that lack the required right.
+
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { meet } from '../../../client/core/host/meeting.ts'
+import { openStream } from '../../../client/core/host/open-stream.ts'
+import { openDht } from '../../../client/dht/index.ts'
+import type { Waypost } from '../../../client/index.ts'
+import { openPrivateRoutes } from '../../../client/private/index.ts'
+import { newRoom, openClient } from '../../support/clients.ts'
+import { LocalEdge } from '../../support/local-edge.ts'
+import { TOKEN_SECRET, withAccess } from '../../support/tokens.ts'
+
+const RIGHT_OF_FEATURE = {
+  dht: 'dht',
+  mesh: 'dht',
+  'peer-exchange': 'dht',
+  private: 'mail',
+} as const
+
+let edge: LocalEdge
+beforeAll(async () => {
+  edge = await LocalEdge.start({ vars: { TOKEN_SECRET } })
+})
+afterAll(() => edge.stop())
+
+it.each([
+  ['a room of the application', (waypost: Waypost, name: string) => waypost.join(name)],
+  [
+    'a hidden room',
+    (waypost: Waypost, name: string) =>
+      meet(hostOf(waypost, 'test'), `waypost/group/${name}`).wait(),
+  ],
+])(
+  'features ignore the messages and streams of a peer that lacks the required right and is linked through %s',
+  async (_, join) => {
+    const name = newRoom()
+    const victim = await openClient(edge.url, withAccess({}))
+    const senders = {
+      dht: await openClient(edge.url, withAccess({ rights: ['join', 'dht'] })),
+      mail: await openClient(edge.url, withAccess({ rights: ['join', 'mail'] })),
+    }
+    await (await openDht(victim)).put(new Uint8Array(1))
+    await openPrivateRoutes(victim)
+
+    for (const waypost of [victim, senders.dht, senders.mail]) {
+      await join(waypost, name)
+    }
+
+    for (const [feature, right] of Object.entries(RIGHT_OF_FEATURE)) {
+      const received = new Set<string>()
+      hostOf(victim, feature).onMessage((from) => received.add(`message of ${from.id}`))
+      hostOf(victim, feature).onStream((_, from) => received.add(`stream of ${from.id}`))
+
+      for (const sender of [senders[right === 'dht' ? 'mail' : 'dht'], senders[right]]) {
+        const host = hostOf(sender, feature)
+        await host.send(hostOf(victim, feature).self.id, Uint8Array.of(255), { mayHandshake: true })
+        openStream(host, hostOf(victim, feature).self.id)
+          .writable.getWriter()
+          .write(Uint8Array.of(255))
+          .catch(() => {})
+      }
+
+      const { id } = senders[right]
+      await expect.poll(() => received.has(`stream of ${id}`)).toBe(true)
+      expect([feature, ...received]).toEqual([feature, `message of ${id}`, `stream of ${id}`])
+    }
+  },
+)

@@ -1,0 +1,104 @@
+// Tests what a removed device can still do if its client ignores the removal, and that it cannot
+// keep its owner from recovering.
+
+import { afterAll, beforeAll, expect, it } from 'vitest'
+import type { TestEdge } from '../../../cli/test-edge.ts'
+import { moveDocuments, openDocument } from '../../../client/documents/index.ts'
+import type { Waypost } from '../../../client/index.ts'
+import { createToken } from '../../../client/server/index.ts'
+import { openTopic } from '../../../client/topics/index.ts'
+import { usersOf } from '../../../client/users/index.ts'
+import { removeDevice, replaceIdentity } from '../../../client/users.ts'
+import { body, saved, shows } from '../../documents/helpers.ts'
+import { codeOf, newRoom } from '../../support/clients.ts'
+import { startCloudEdge } from '../../support/cloud-edge.ts'
+import { waitOutMidnight } from '../../support/midnight.ts'
+import { TOKEN_SECRET } from '../../support/tokens.ts'
+import { newUser, openUser, secretOf } from '../../support/users.ts'
+
+let edge: TestEdge
+beforeAll(async () => {
+  await waitOutMidnight()
+  // Leases last ten minutes. The budgets are small, so that a thief uses one up quickly.
+  const vars = { TOKEN_SECRET, BUDGET_SCALE: '0.1', FEATURES: '*' }
+  edge = await startCloudEdge({ vars, cloud: { latencyMs: 0 } })
+}, 90_000)
+afterAll(() => edge.close())
+
+/** Opens a user's laptop, and a phone whose thief has one token and ignores the removal. */
+async function stealPhone() {
+  const userId = newUser('ada')
+  const token = await createToken(TOKEN_SECRET, { userId })
+  const phone = await openUser(edge.url, userId, 1, { token: () => token })
+  const laptop = await openUser(edge.url, userId, 2)
+  usersOf(phone).closeIfFatal = () => {}
+
+  const phoneId = await usersOf(phone).deviceId()
+  return { userId, token, phone, laptop, removePhone: () => removeDevice(laptop, phoneId) }
+}
+
+it("closes all sockets of a removed device, and none of its owner's", async () => {
+  const { token, phone, laptop, removePhone } = await stealPhone()
+  const name = newRoom()
+  const openAll = (waypost: Waypost) =>
+    Promise.all([waypost.join(name), openTopic(waypost, name), openDocument(waypost, 'notes')])
+  const [hostile, honest] = [await openAll(phone), await openAll(laptop)]
+  await expect
+    .poll(() => [...hostile, ...honest].map(({ state }) => state))
+    .toEqual(Array(6).fill('connected'))
+
+  const compat = new WebSocket(`${edge.url.replace('http', 'ws')}/compat/y-webrtc?token=${token}`)
+  await new Promise((resolve) => compat.addEventListener('open', resolve))
+  const changes: string[] = []
+  honest[0].on('state', (state) => changes.push(state))
+  honest[1].on('state', (state) => changes.push(state))
+  honest[2].on('state', (state) => changes.push(state))
+
+  await removePhone()
+
+  await expect
+    .poll(() => hostile.map(({ state, error }) => `${state} ${error?.code}`))
+    .toEqual(Array(3).fill('closed not-allowed'))
+  expect(compat.readyState).not.toBe(WebSocket.OPEN)
+  expect(changes).toEqual([])
+})
+
+it('does not let a removed device delete a document', async () => {
+  const { phone, laptop, removePhone } = await stealPhone()
+  const notes = await openDocument(laptop, 'notes')
+  body(notes).insert(0, 'kept')
+  const stolen = await openDocument(phone, 'notes')
+  await shows(stolen, 'kept')
+
+  await removePhone()
+
+  expect(await codeOf(stolen.delete())).toBe('not-allowed')
+  await notes.sync()
+  expect(notes.state).toBe('connected')
+})
+
+it('replaces an identity whose budget the thief has used up', async () => {
+  const { userId, phone, laptop, removePhone } = await stealPhone()
+  const bobId = newUser('bob')
+  await openUser(edge.url, bobId, 3)
+  const notes = await openDocument(laptop, 'notes')
+  body(notes).insert(0, 'kept')
+  await notes.members.add({ userId: bobId }, 'write')
+  await saved(notes)
+
+  const junk = await openDocument(phone, 'junk')
+  for (let error: string | undefined; error !== 'quota'; ) {
+    error = await codeOf(junk.members.invite('read'))
+  }
+
+  await removePhone()
+  await notes.members.remove({ userId: bobId })
+  const secret = () => secretOf(userId, 2)
+  const { lost, unrotated } = await replaceIdentity(laptop, { secret, documents: moveDocuments })
+
+  expect([lost, unrotated]).toEqual([[], []])
+  await shows(
+    await openDocument(await openUser(edge.url, userId, 4, { version: 2 }), 'notes'),
+    'kept',
+  )
+})

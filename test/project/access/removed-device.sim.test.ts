@@ -1,0 +1,341 @@
+// Tests a thief who has a user's phone and one token, and whose client ignores its removal.
+
+import { beforeEach, expect, it } from 'vitest'
+import type { Waypost } from '../../../client/index.ts'
+import { blacklistClient } from '../../../protocol/admin/blacklist/blacklist-cache.ts'
+import { COPY_FRESH_MS } from '../../../protocol/admin/blacklist/limits.ts'
+import { RENEWAL_GRACE_MS } from '../../../protocol/core/access/grant.ts'
+import type { ServiceEnv } from '../../../protocol/core/edge/service-object.ts'
+import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
+import { encodeLogEntry, type LogEntry } from '../../../protocol/documents/entry.ts'
+import { OBJECTS_PER_USER_MAX } from '../../../protocol/users/directory.ts'
+import { directoryShard } from '../../../protocol/users/shards.ts'
+import { listNames, openCopy, SETTLE_MS } from '../../sim/clients/document-copy.ts'
+import {
+  errorCode,
+  MINUTE,
+  SECOND,
+  startTeam,
+  type Tab,
+  type Team,
+} from '../../sim/clients/team.ts'
+
+const SOON_MS = RENEWAL_GRACE_MS + SECOND
+
+let team: Team
+let laptop: Tab
+let thief: Tab
+let bob: Tab
+/** While this is set, the thief does not close its sockets when the edge asks for a new token. */
+let ignoresRenewals: boolean
+
+async function stealPhone(vars: Record<string, unknown> = {}) {
+  team = await startTeam({ vars })
+  laptop = await team.device('ada').open()
+  bob = await team.device('bob').open({ relayOnly: false })
+
+  const token = await laptop.run(() => team.token({ userId: 'ada' }))
+  ignoresRenewals = false
+  const stolenToken = () => (ignoresRenewals ? new Promise<never>(() => {}) : token)
+  thief = await team.device('ada', 'phone').open({ token: stolenToken, relayOnly: false })
+  team.sdk.usersOf(thief.waypost).closeIfFatal = () => {}
+}
+beforeEach(() => stealPhone())
+
+async function removePhone() {
+  const id = await thief.run((waypost) => team.sdk.usersOf(waypost).deviceId())
+  await laptop.run((waypost) => team.sdk.removeDevice(waypost, id))
+}
+
+const join = (tab: Tab, name = 'hall') => tab.run((waypost) => waypost.join(name))
+
+const directLinks = ({ waypost }: Tab) =>
+  waypost.status().links.filter(({ via }) => via === 'direct').length
+
+async function joinWithLink() {
+  const [hall, stolen] = [await join(bob), await join(thief)]
+  await team.until(() => directLinks(bob) === 1)
+  return { hall, stolen }
+}
+
+it("ends the thief's direct link in a hibernating room, and leaves the owner alone", async () => {
+  const { hall, stolen } = await joinWithLink()
+  const own = await join(laptop)
+  const changes: string[] = []
+  own.on('state', (state) => changes.push(state))
+  await team.advance(MINUTE)
+  team.edge.hibernate()
+
+  ignoresRenewals = true
+  await removePhone()
+  await team.advance(SOON_MS)
+
+  expect(stolen.state).not.toBe('connected')
+  expect(directLinks(bob)).toBe(0)
+  expect(hall.peers).toHaveLength(1)
+  expect(changes).toEqual([])
+})
+
+it.each(['before', 'after'])(
+  'ends the link of a thief who drops its socket %s the removal',
+  async (when) => {
+    const { hall } = await joinWithLink()
+
+    if (when === 'before') {
+      thief.device.goOffline()
+    }
+
+    await removePhone()
+    thief.device.goOffline()
+    await team.advance(SOON_MS)
+
+    expect([directLinks(bob), hall.peers]).toEqual([0, []])
+  },
+)
+
+it('closes a socket that a Worker with an outdated cache has admitted', async () => {
+  const hall = await join(bob)
+  await join(thief, 'warms the cache')
+
+  // Another isolate handles the removal.
+  const shard = directoryShard(team.edge.env as unknown as ServiceEnv, 'default', 'ada')
+  team.edge.realm.run(() => void shard.revokeTokens('ada', 2 ** 50, { isKeyExposed: true }))
+  thief.start((waypost) => waypost.join('hall').catch(() => {}))
+
+  let presentMs = 0
+  for (let passedMs = 0; passedMs < 15 * SECOND; passedMs += 100) {
+    await team.advance(100)
+    presentMs += hall.peers.length * 100
+  }
+
+  expect(presentMs).toBeLessThan(SECOND)
+})
+
+it('closes every socket of a thief who has opened as many as it can', async () => {
+  await stealPhone({
+    SOCKETS_PER_ADDRESS_MAX: 0,
+    RATE_ADDRESS_PER_SECOND: 0,
+    RATE_PEER_PER_SECOND: 0,
+  })
+
+  const rooms: Awaited<ReturnType<Waypost['join']>>[] = []
+  for (let index = 0; index < OBJECTS_PER_USER_MAX + 10; index++) {
+    thief.start((waypost) =>
+      waypost.join(`room ${index}`).then(
+        (room) => rooms.push(room),
+        () => {},
+      ),
+    )
+  }
+
+  const connected = () => rooms.filter(({ state }) => state === 'connected').length
+  await team.until(() => connected() > OBJECTS_PER_USER_MAX - 10)
+  await team.advance(2 * SECOND)
+
+  ignoresRenewals = true
+  await removePhone()
+  await team.advance(SOON_MS)
+  expect(connected()).toBe(0)
+
+  const hall = await join(laptop)
+  await team.advance(SETTLE_MS)
+  expect(hall.state).toBe('connected')
+})
+
+it('writes no row when a user returns to a room', async () => {
+  const rowsWritten = () => team.edge.total('rowsWritten', 'SERVICE_OBJECTS')
+  await laptop.run(async (waypost) => (await waypost.join('hall')).close())
+  await team.advance(MINUTE)
+  const before = rowsWritten()
+
+  await join(laptop)
+  await team.advance(SECOND)
+  expect(rowsWritten()).toBe(before)
+})
+
+async function shareBoard() {
+  const board = await openCopy(laptop, 'board')
+  await board.append('plan')
+  await board.run(({ members }) => members.add({ userId: 'bob' }, 'write'))
+
+  const [copy, stolen] = [await openCopy(bob, board.url), await openCopy(thief, 'board')]
+  await stolen.expectText('plan')
+  return { board, copy, stolen }
+}
+
+it('refuses roster changes at once, while the owner can make them', async () => {
+  const { board, copy, stolen } = await shareBoard()
+  await removePhone()
+
+  const removal = stolen.run(({ members }) => members.remove(bob.waypost.id))
+  expect(await errorCode(removal)).toBe('not-allowed')
+
+  await board.run(({ members }) => members.add({ userId: 'bob' }, 'admin'))
+  await copy.until(({ role }) => role === 'admin')
+})
+
+/** Makes the thief sign the removal of Bob, without sending it anywhere. */
+async function signRemoval(url: string) {
+  const { sdk } = team
+  return thief.run(async (waypost) => {
+    const host = sdk.hostOf(waypost, 'documents')
+    const access = await sdk.urlAccess(host, sdk.parseUrl(url) as never)
+    const replica = await sdk.OpenDocuments.of(host).load(access, {
+      doc: new sdk.Y.Doc(),
+      schema: 0,
+    })
+    await replica.log.idle
+    const entry = await replica.membership.remove(replica.membership.roster.slots[1]?.id, 0)
+
+    return { access, entry: encodeLogEntry(entry as LogEntry) }
+  })
+}
+
+it("does not let the thief use the owner's keys from an account of its own", async () => {
+  const { board, copy, stolen } = await shareBoard()
+  await stolen.close()
+  const { access, entry } = await signRemoval(board.url)
+  await removePhone()
+
+  const mallory = await team.device('mallory').open()
+  const replica = await mallory.run(async (waypost) => {
+    const documents = team.sdk.OpenDocuments.of(team.sdk.hostOf(waypost, 'documents'))
+    const loaded = await documents.load(access, { doc: new team.sdk.Y.Doc(), schema: 0 })
+    loaded.log.connect()
+
+    return loaded
+  })
+
+  await team.until(() => replica.log.problem === 'refused' || replica.log.isSynced)
+  expect(replica.doc.getText().toString()).toBe('')
+
+  // A member's client uploads an entry that it took from a peer while it was offline.
+  await copy.close()
+  await bob.run(async (waypost) => {
+    const host = team.sdk.hostOf(waypost, 'documents')
+    const own = await team.sdk.urlAccess(host, team.sdk.parseUrl(board.url) as never)
+    const relay = await team.sdk.OpenDocuments.of(host).load(own, {
+      doc: new team.sdk.Y.Doc(),
+      schema: 0,
+    })
+    await relay.membership.add([entry])
+    relay.log.connect()
+  })
+
+  await team.advance(SETTLE_MS)
+
+  expect(board.document.members.list()).toHaveLength(2)
+})
+
+it("does not let the thief keep a socket by renewing it with another account's token", async () => {
+  const { sdk } = team
+  const { board } = await shareBoard()
+  const { access } = await signRemoval(board.url)
+  let userId = 'ada'
+  const token = () => team.token({ userId })
+  const throwaway = await thief.device.open({ identity: undefined, token })
+  const replica = await throwaway.run(async (waypost) => {
+    const documents = sdk.OpenDocuments.of(sdk.hostOf(waypost, 'documents'))
+    const loaded = await documents.load(access, { doc: new sdk.Y.Doc(), schema: 0 })
+    loaded.log.connect()
+
+    return loaded
+  })
+
+  await team.until(() => replica.log.isSynced)
+
+  userId = 'mallory'
+  await removePhone()
+  await team.advance(SOON_MS)
+  await board.append(' B')
+  await team.advance(SETTLE_MS)
+
+  expect(replica.doc.getText().toString()).toBe('plan')
+})
+
+it('lets the owner recover after the thief has had the identity banned for flooding', async () => {
+  await stealPhone({ RATE_ADDRESS_PER_SECOND: 0 })
+  await shareBoard()
+  const flood = (waypost: Waypost) => {
+    const { edge } = team.sdk.hostOf(waypost, 'users')
+    const requests = Array.from({ length: 300 }, () => edge.fetch('v1/users?userId=bob'))
+    return Promise.all(requests)
+  }
+
+  const blacklist = blacklistClient(team.edge.env as unknown as ServiceEnv, 'default')
+  const report = { peer: parsePeerId(thief.waypost.id), counts: { flooding: 100 } }
+  team.edge.realm.run(() => void blacklist.offended(report))
+  await thief.run(flood)
+  await team.advance(40 * SECOND)
+  expect(await errorCode(join(laptop))).toBe('not-allowed')
+
+  const secret = () => team.secret('ada', 2)
+  const replace = () =>
+    laptop.run((waypost) =>
+      team.sdk.replaceIdentity(waypost, { secret, documents: team.sdk.moveDocuments }),
+    )
+  expect(await errorCode(replace())).toBe('not-allowed')
+
+  await thief.run(flood)
+  await removePhone()
+  await team.advance(COPY_FRESH_MS)
+  await thief.run(flood)
+
+  expect(await replace()).toMatchObject({ lost: [] })
+})
+
+it('recovers although the thief fights back at each step', async () => {
+  await stealPhone({ BUDGET_SCALE: '0.1' })
+  const { sdk } = team
+  const { board, copy, stolen } = await shareBoard()
+  const diary = await openCopy(laptop, 'diary')
+  await diary.append('private')
+  await diary.close()
+  const { hall } = await joinWithLink()
+
+  // The thief adds an accomplice, deletes a document, and uses up the budget and the reserve.
+  const mallory = await team.device('mallory').open()
+  await stolen.run(({ members }) => members.add({ userId: 'mallory' }, 'write'))
+  const spy = await openCopy(mallory, board.url)
+  await (await openCopy(thief, 'diary')).run((document) => document.delete())
+
+  const junk = await openCopy(thief, 'junk')
+  const invite = () => junk.run(({ members }) => members.invite('read'))
+  while ((await errorCode(invite())) !== 'quota') {}
+  await junk.close()
+
+  const deleteAndUndelete = async () => {
+    await (await openCopy(thief, 'junk')).run((document) => document.delete())
+    await thief.run((waypost) => sdk.undeleteDocument(waypost, 'junk'))
+  }
+  await expect(async () => {
+    for (let count = 0; count < 50; count++) {
+      await deleteAndUndelete()
+    }
+  }).rejects.toMatchObject({ code: 'quota' })
+
+  await removePhone()
+  expect(await errorCode(stolen.run((document) => document.delete()))).toBe('not-allowed')
+  await board.run(({ members }) => members.remove({ userId: 'mallory' }))
+  await team.advance(SOON_MS)
+  expect([hall.peers, spy.document.error?.code]).toEqual([[], 'removed'])
+
+  const secret = () => team.secret('ada', 2)
+  const { lost, unrotated } = await laptop.run((waypost) =>
+    sdk.replaceIdentity(waypost, { secret, documents: sdk.moveDocuments }),
+  )
+  expect([lost, unrotated]).toEqual([[], []])
+
+  const ada = await laptop.device.open({ version: 2 })
+  expect(await listNames(ada)).toContain('board')
+  await team.advance(SETTLE_MS)
+  const deleted = await ada.run((waypost) => sdk.listDocuments(waypost, { deleted: true }))
+  expect(deleted.map(({ name }) => name)).toContain('diary')
+  await ada.run((waypost) => sdk.undeleteDocument(waypost, 'diary'))
+  await (await openCopy(ada, 'diary')).expectText('private')
+
+  await copy.append(' B')
+  await (await openCopy(ada, 'board')).expectText('plan B')
+  await bob.run((waypost) => waypost.channel('dm').send('Hi', { to: { userId: 'ada' } }))
+  expect([stolen.text, spy.text]).toEqual(['plan', 'plan'])
+})

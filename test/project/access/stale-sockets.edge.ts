@@ -1,0 +1,18 @@
+// The whole edge and a PartyKit room in one Worker, for stale-sockets.client.test.ts.
+
+export {
+  AgreementLog,
+  BackendMember,
+  DhtShard,
+  DocumentLog,
+  PeerjsShard,
+  RelayMailbox,
+  ServiceObject,
+  SignalingRoom,
+  TopicRelay,
+  Tracker,
+  TunnelInbox,
+  YWebrtcHub,
+  YWebsocketRoom,
+} from '../../../workers/index.ts'
+export { Chat, default } from '../../compat/parties/worker.edge.ts'

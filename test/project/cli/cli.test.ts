@@ -1,0 +1,40 @@
+// Tests how the `waypost` command parses its arguments.
+
+import { expect, it } from 'vitest'
+import { COMMANDS } from '../../../cli/commands.ts'
+import { filesOf } from '../../../cli/examples.ts'
+import { runCli } from '../../support/cli.ts'
+
+// `wrangler` passes all its arguments on.
+const names = Object.keys(COMMANDS).filter((name) => name !== 'wrangler')
+
+it.each(names)(
+  '`waypost %s` has its own help page, and rejects an unknown option',
+  async (name) => {
+    expect(await runCli([name, '--help'])).toEqual({
+      code: 0,
+      output: expect.stringContaining(`Usage: npx waypost ${name} `),
+    })
+    const { code, output } = await runCli([name, '--colour'])
+    expect([code, output]).toEqual([1, expect.stringContaining("Unknown option '--colour'")])
+    expect(output).toContain(`npx waypost ${name} --help`)
+  },
+)
+
+it.each([
+  [['doctor', '--undo'], "Unknown option '--undo'"],
+  [['deploy', 'dist', 'more'], 'Unexpected argument "more"'],
+  [['dev', '--port', 'eighty'], '"eighty" is not a port'],
+  [['constructor'], 'There is no command "constructor"'],
+])('`waypost %j` fails with a clear message', async (args, message) => {
+  expect(await runCli(args)).toEqual({ code: 1, output: expect.stringContaining(message) })
+})
+
+it('`waypost help` lists the commands, or explains the one that it is given', async () => {
+  expect((await runCli(['help'])).output).toContain('Usage: npx waypost <command>')
+  expect((await runCli(['help', 'dev'])).output).toContain('Usage: npx waypost dev ')
+})
+
+it('the starter has no comments for our linter, and does not exclude functions from its type check', () => {
+  expect([...filesOf('chat').values()].join()).not.toMatch(/biome-ignore|"functions\.ts"/)
+})

@@ -1,0 +1,90 @@
+// Tests what `npx waypost doctor` reports about edges and networks.
+
+import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { doctor, type Venue } from '../../../cli/doctor.ts'
+import { createToken } from '../../../client/server/index.ts'
+import { freePort, LocalEdge } from '../../support/local-edge.ts'
+import { needs } from '../../support/requirements.ts'
+import { type Mapping, StunServer } from '../../support/stun-server.ts'
+import { TURN_SECRET, TurnServer } from '../../support/turn-server.ts'
+
+const BEHIND_NAT: Mapping = { address: '198.51.100.1', port: 4000 }
+
+let edge: LocalEdge
+const servers: StunServer[] = []
+beforeAll(async () => {
+  servers.push(
+    await StunServer.start(BEHIND_NAT),
+    await StunServer.start({ ...BEHIND_NAT, port: 5000 }),
+  )
+  edge = await LocalEdge.start({
+    vars: { ICE_SERVERS: JSON.stringify([{ urls: servers.map(({ url }) => url) }]) },
+  })
+}, 90_000)
+afterAll(async () => {
+  await edge?.stop()
+  await Promise.all(servers.map((server) => server.stop()))
+})
+
+/** Returns what the doctor prints. */
+async function examine(url: string, venue?: Venue): Promise<string> {
+  let output = ''
+  const write = vi.spyOn(process.stdout, 'write').mockImplementation((text) => {
+    output += text
+    return true
+  })
+  await doctor(url, venue).finally(() => write.mockRestore())
+
+  return output
+}
+
+it('the doctor sends a message through the edge and reports the NAT type', async () => {
+  const output = await examine(edge.url)
+  expect(output).toMatch(/Message +arrived in \d+ ms/)
+  expect(output).toMatch(/TURN +is not set up/)
+  expect(output).toMatch(/NAT +is symmetric/)
+  expect(output).toContain('Peers can connect from here.')
+})
+
+it('the doctor tests the credentials of a TURN server', needs('coturn'), async () => {
+  const server = await TurnServer.start()
+  try {
+    for (const [secret, state] of [
+      [TURN_SECRET, 'works'],
+      ['another-secret', 'refuses'],
+    ] as const) {
+      await edge.restart({ TURN_URLS: server.url, TURN_SECRET: secret, ICE_SERVERS: '[]' })
+      expect(await examine(edge.url)).toMatch(new RegExp(`TURN +${state}`))
+    }
+  } finally {
+    await server.stop()
+  }
+})
+
+it('the doctor works on a closed edge, and never blames the network for a refusal', async () => {
+  const TOKEN_SECRET = 'a-secret-of-at-least-thirty-two-characters'
+  await edge.restart({ TOKEN_SECRET, ICE_SERVERS: '[]' })
+  onTestFinished(() => void vi.unstubAllEnvs())
+  const withoutToken = await examine(edge.url)
+  expect(withoutToken).toContain(
+    'The edge is reachable from here, but messages and TURN were not tested',
+  )
+  expect(withoutToken).toContain('WAYPOST_TOKEN')
+
+  vi.stubEnv('TOKEN_SECRET', TOKEN_SECRET)
+  expect(await examine(edge.url)).toContain('Peers can connect from here.')
+
+  vi.stubEnv('WAYPOST_TOKEN', await createToken(TOKEN_SECRET, { userId: 'ada', rooms: ['team-*'] }))
+  await expect(examine(edge.url)).rejects.toMatchObject({
+    message: expect.stringContaining('refuses the token'),
+    hint: expect.stringContaining('--room'),
+  })
+  expect(await examine(edge.url, { room: 'team-doctor' })).toContain('Peers can connect from here.')
+})
+
+it('the doctor explains how to start an edge if none is running locally', async () => {
+  await expect(doctor(`http://localhost:${await freePort()}`)).rejects.toMatchObject({
+    message: expect.stringContaining('No answer from http://localhost'),
+    hint: expect.stringContaining('npx waypost dev'),
+  })
+})

@@ -1,0 +1,97 @@
+// Tests `waypost/test` in the way that an application's tests would use it.
+
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { beforeAll, expect, it } from 'vitest'
+import { startEdge } from '../../../cli/test-edge.ts'
+import { buildEdge } from '../../../scripts/build-edge.ts'
+import { CLI } from '../../support/cli.ts'
+import { freePort } from '../../support/local-edge.ts'
+import { connect } from '../../support/relay-client.ts'
+import { reportOf } from '../../support/report.ts'
+
+const DAY_MS = 86_400_000
+
+beforeAll(buildEdge, 60_000)
+
+it('shows a client as reconnecting to its peers after setOnline() has taken it offline', async () => {
+  await using edge = await startEdge()
+  await using alice = await connect(edge.url)
+  await using bob = await connect(edge.url)
+  await alice.join('room')
+  const room = await bob.join('room')
+  await expect.poll(() => room.peers.map(({ id }) => id)).toEqual([alice.id])
+
+  edge.setOnline(alice, false)
+  await expect.poll(() => room.peers[0]?.state).toBe('reconnecting')
+  expect(room.state).toBe('connected')
+  edge.setOnline(alice, true)
+  await expect.poll(() => room.peers[0]?.state).toBe('connected')
+})
+
+it('expires an unread message when advance() moves the clock past its lifetime', async () => {
+  await using edge = await startEdge()
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-test-edge-'))
+  const waiting = async () => {
+    const response = await fetch(`${edge.url}/network/queue/stats`)
+    const { mail } = (await response.json()) as { mail: { total: { depth: number } } }
+    return mail.total.depth
+  }
+
+  const bob = await connect(edge.url, { identity: 'bob', directory })
+  await expect.poll(() => reportOf(bob).mail?.state).toBe('open')
+  await bob.close()
+  await using alice = await connect(edge.url, { identity: 'alice', directory })
+  await alice.channel('mail').send('hello', { to: bob.id, ttlMs: DAY_MS })
+  await expect.poll(waiting).toBe(1)
+  await edge.advance(2 * DAY_MS)
+  await expect.poll(waiting).toBe(0)
+  rmSync(directory, { recursive: true })
+})
+
+it('keeps connected clients in their room during advance()', async () => {
+  await using edge = await startEdge()
+  await using alice = await connect(edge.url)
+  const room = await alice.join('long')
+  const states: string[] = []
+  room.on('state', (state) => states.push(state))
+  await edge.advance(60_000)
+  await using bob = await connect(edge.url)
+  const bobsRoom = await bob.join('long')
+  await expect.poll(() => bobsRoom.peers.length).toBe(1)
+  expect(states).toEqual([])
+})
+
+it('serves the dashboard and rooms with `waypost dev --cloud`, and prints the billable usage', async () => {
+  const cwd = mkdtempSync(join(tmpdir(), 'waypost-dev-cloud-'))
+  const port = await freePort()
+  const child = spawn(process.execPath, [CLI, 'dev', '--cloud', '--port', `${port}`], { cwd })
+  const exited = once(child, 'exit')
+  let output = ''
+
+  for (const stream of [child.stdout, child.stderr]) {
+    stream.on('data', (chunk) => (output += chunk))
+  }
+
+  try {
+    await expect.poll(() => output).toContain('Waypost is running')
+    expect(output).toContain(`connect('http://localhost:${port}/edge')`)
+
+    for (const path of ['/', '/edge/']) {
+      expect(await (await fetch(`http://127.0.0.1:${port}${path}`)).text()).toContain('<title>')
+    }
+
+    await using waypost = await connect(`http://127.0.0.1:${port}/edge`)
+    await waypost.join('lobby')
+    await expect
+      .poll(() => output)
+      .toMatch(/Billed so far: [1-9]\d* Worker requests, [1-9]\d* object requests/)
+  } finally {
+    child.kill('SIGINT')
+    await exited
+    rmSync(cwd, { recursive: true })
+  }
+})

@@ -1,0 +1,134 @@
+// Tests the cache rules and the service worker that a deploy adds to a site.
+
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { runInNewContext } from 'node:vm'
+import { expect, it, onTestFinished } from 'vitest'
+import { Project } from '../../../cli/project.ts'
+import { hashedFolders, prepareSite } from '../../../cli/site.ts'
+
+/** Returns the prepared files in the site's top folder. */
+function prepared(files: Readonly<Record<string, string>>): Record<string, string> {
+  const folder = mkdtempSync(join(tmpdir(), 'waypost-site-'))
+  onTestFinished(() => rmSync(folder, { recursive: true }))
+
+  for (const [name, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(folder, 'dist', name)), { recursive: true })
+    writeFileSync(join(folder, 'dist', name), text)
+  }
+
+  prepareSite(join(folder, 'dist'), join(folder, 'site'))
+  const top = readdirSync(join(folder, 'site'), { withFileTypes: true }).filter((entry) =>
+    entry.isFile(),
+  )
+
+  return Object.fromEntries(
+    top.map(({ name }) => [name, readFileSync(join(folder, 'site', name), 'utf8')]),
+  )
+}
+
+it.each([
+  [
+    ['/assets/index-B4x_9Qz1.js', '/assets/index-B4x_9Qz1.js.map', '/assets/a-kqzvhrtw.css'],
+    ['/assets/'],
+  ],
+  [['/static/js/main.3f2a9c1b7d.chunk.js', '/static/media/logo.svg'], ['/static/js/']],
+  [['/assets/index-B4x_9Qz1.js', '/assets/logo.svg'], []],
+  [['/index-B4x_9Qz1.js'], []],
+  [
+    [
+      '/a/icon-facebook.svg',
+      '/b/Inter-SemiBold.woff2',
+      '/c/photo-20260101.jpg',
+      '/d/og-1200x630.png',
+    ],
+    [],
+  ],
+])(
+  'given the files %j, identifies %j as the folders with only content-hashed files',
+  (files, folders) => {
+    expect(hashedFolders(files)).toEqual(folders)
+  },
+)
+
+it('uses the folder name for an application that has no name', () => {
+  expect(new Project(join(tmpdir(), 'My_Shop 2')).name).toBe('my-shop-2')
+})
+
+it("adds preload hints for each page's own styles and scripts", () => {
+  const { _headers: headers } = prepared({
+    'docs/index.html':
+      '<link rel="stylesheet" href="../a.css"><script src="https://other.example/a.js"></script>',
+    'about.html': '<link rel="icon" href="a.css"><script type=module src=/a.js></script>',
+    'a.css': '',
+    'a.js': '',
+  })
+
+  expect(headers).toBe(
+    '/about\n  Link: </a.js>; rel=preload; as=script; crossorigin\n/docs/\n  Link: </a.css>; rel=preload; as=style\n',
+  )
+})
+
+it("keeps the application's sw.js and cache rules, and does not publish hidden files", () => {
+  const own = { 'index.html': '', 'sw.js': 'own', _headers: '/*\n  Cache-Control: no-cache\n' }
+  expect(prepared({ ...own, '.env': 'SECRET=1', 'assets/index-B4x_9Qz1.js': '' })).toEqual(own)
+})
+
+it.each([
+  ['wasm', 4, true],
+  ['js', 4, true],
+  ['wasm', 9, false],
+  ['png', 4, false],
+])('decides whether sw.js stores a .%s file of %i MB: %s', (extension, megabytes, isStored) => {
+  const file = `assets/a-B4x_9Qz1.${extension}`
+  const site = prepared({ 'index.html': '', [file]: 'x'.repeat(megabytes * 2 ** 20) })
+  expect(site['sw.js']?.includes(file)).toBe(isStored)
+})
+
+it('changes sw.js when a script without a content hash changes', () => {
+  const workerWith = (script: string) =>
+    prepared({ 'index.html': '<script src="a.js"></script>', 'a.js': script })['sw.js']
+  expect(workerWith('1')).toContain('["/","/a.js"]')
+  expect(workerWith('1')).not.toBe(workerWith('2'))
+})
+
+it.each([
+  [200, 'network'],
+  [404, 'network'],
+  [500, 'network'],
+  [502, 'cache'],
+  [503, 'cache'],
+  [504, 'cache'],
+  ['no answer', 'cache'],
+])('if the server gives %s, sw.js serves pages and scripts from the %s', async (status, source) => {
+  const origin = 'https://app.example'
+  const listeners: Record<string, (event: object) => void> = {}
+  runInNewContext(
+    prepared({ 'index.html': '<script src="a.js"></script>', 'a.js': '' })['sw.js'] ?? '',
+    {
+      URL,
+      location: { origin },
+      addEventListener: (name: string, listener: () => void) =>
+        Object.assign(listeners, { [name]: listener }),
+      caches: { match: async () => new Response('cache') },
+      fetch: async () =>
+        typeof status === 'number'
+          ? new Response('network', { status })
+          : Promise.reject(new TypeError(status)),
+    },
+  )
+
+  for (const path of ['/', '/rooms/7', '/a.js']) {
+    const request = {
+      method: 'GET',
+      url: origin + path,
+      mode: path === '/a.js' ? 'no-cors' : 'navigate',
+    }
+
+    const response = await new Promise<Response>((respondWith) =>
+      listeners.fetch?.({ request, respondWith }),
+    )
+    expect(await response.text()).toBe(source)
+  }
+})

@@ -1,0 +1,51 @@
+// Checks that when an SDK call needs something that is disabled by default, the error names the
+// setting that enables it.
+
+import { mkdtempSync, rmSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
+import type { TestEdge } from '../../../cli/test-edge.ts'
+import { openAgreement } from '../../../client/agreement/index.ts'
+import { openDht } from '../../../client/dht/index.ts'
+import { openDocument } from '../../../client/documents/index.ts'
+
+import { openPrivateRoutes } from '../../../client/private/index.ts'
+import { openTopic } from '../../../client/topics/index.ts'
+import { startCloudEdge } from '../../support/cloud-edge.ts'
+import { connect } from '../../support/relay-client.ts'
+
+let edge: TestEdge
+beforeAll(async () => {
+  edge = await startCloudEdge()
+})
+afterAll(() => edge.close())
+
+const naming = (line: string) => ({ code: 'not-allowed', hint: expect.stringContaining(line) })
+
+it('refuses an unlisted network, and shows the setting that would allow it', async () => {
+  const refusal = naming('NETWORKS = "staging"')
+  const directory = mkdtempSync(join(tmpdir(), 'waypost-disabled-'))
+  onTestFinished(() => rmSync(directory, { recursive: true }))
+  await using waypost = await connect(edge.url, { network: 'staging', identity: 'ada', directory })
+  await expect.soft(waypost.join('lobby')).rejects.toMatchObject(refusal)
+  await expect.soft((await openDht(waypost)).put(new Uint8Array(1))).rejects.toMatchObject(refusal)
+  await using other = await connect(edge.url)
+  await expect
+    .soft(waypost.channel('mail').send('hello', { to: other.id }))
+    .rejects.toMatchObject(refusal)
+  await expect.soft(openTopic(waypost, 'news')).rejects.toMatchObject(refusal)
+
+  // A document opens without the edge, and reports the refusal later.
+  const document = await openDocument(waypost, 'notes', { password: 'a long password' })
+  await expect.poll(() => document.error).toMatchObject(refusal)
+})
+
+it('refuses agreements and private routes, and shows the setting that would enable them', async () => {
+  await using waypost = await connect(edge.url)
+  const room = await waypost.join('lobby')
+  await expect.soft(openAgreement(room)).rejects.toMatchObject(naming('FEATURES = "agreement"'))
+  await expect
+    .soft(openPrivateRoutes(waypost, { hop: false }))
+    .rejects.toMatchObject(naming('FEATURES = "private"'))
+})

@@ -1,0 +1,87 @@
+// Tests that an application's imports decide which features its Vite build contains, including the
+// chunks that its pages never load.
+
+import { expect, it } from 'vitest'
+import { lazy } from '../../../protocol/core/base/promises.ts'
+import { bundlePackage } from '../../../scripts/package-scripts.ts'
+import { ChatPage } from '../../support/chat-page.ts'
+
+/**
+ * Every build has these: the reports, and a chunk with the checks of users, which `auth`, `token`
+ * and `identity` load.
+ */
+const ALWAYS = ['monitoring', 'users']
+
+const packageFiles = lazy(bundlePackage)
+
+async function contentsOf(source?: string) {
+  const page = await ChatPage.build(source)
+  await page.close()
+
+  const { sources } = page
+  const featureOf = (path: string) =>
+    path.endsWith('/failover/machine.ts')
+      ? 'failover'
+      : /^(?:client|protocol)\/([\w-]+)\//.exec(path)?.[1]
+  const features = new Set(sources.map(featureOf))
+  features.delete(undefined)
+  features.delete('core')
+
+  return { sources, features: [...features].sort() }
+}
+
+it("a chat's build contains no feature that it does not import", async () => {
+  const { features, sources } = await contentsOf()
+
+  expect(features).toEqual(ALWAYS)
+  expect(sources).not.toContain('client/users/api.ts')
+})
+
+it.each([
+  { name: 'mail', entry: 'mail', adds: ['mail'] },
+  { name: 'calls', entry: 'calls', adds: ['connections', 'media'] },
+  { name: 'failover', entry: 'failover', adds: ['failover'] },
+])('importing $name adds only $adds', async ({ name, entry, adds }) => {
+  const { features } = await contentsOf(`
+    import { connect } from 'waypost'
+    import { ${name} } from 'waypost/${entry}'
+    await connect('/edge', { features: [${name}] })`)
+
+  expect(features).toEqual([...ALWAYS, ...adds].sort())
+})
+
+/** Returns the files of the package that an entry point imports statically. */
+async function loadedBy(entryPoint: string): Promise<string[]> {
+  const files = await packageFiles()
+
+  // A set's iterator also visits the entries that are added while it runs.
+  const loaded = new Set([entryPoint])
+  for (const name of loaded) {
+    const imports = files.find(({ fileName }) => fileName === name)?.imports ?? []
+    for (const imported of imports) {
+      loaded.add(imported)
+    }
+  }
+
+  expect(files.map(({ fileName }) => fileName)).toContain(entryPoint)
+  return [...loaded]
+}
+
+it('`waypost/server` loads neither the core of the client nor its cryptography', async () => {
+  const loaded = await loadedBy('client/server/index.js')
+
+  expect(loaded).toContain('chunks/errors.js')
+  expect(loaded.filter((name) => /core|noble|yjs/.test(name))).toEqual([])
+})
+
+it.each([
+  'index',
+  'react',
+  'attachments',
+  'calls',
+  'failover',
+  'mail/index',
+  'peer-exchange/index',
+])("client/%s.js leaves the core out of a page's first script", async (name) => {
+  expect(await loadedBy(`client/${name}.js`)).not.toContain('chunks/core.js')
+})

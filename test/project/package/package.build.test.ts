@@ -1,0 +1,297 @@
+// Tests the package as applications install it from npm: its files, types and dependencies, and how
+// well it tree-shakes.
+
+import { execFileSync, spawnSync } from 'node:child_process'
+import { cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { rolldown } from 'rolldown'
+import { afterAll, beforeAll, describe, expect, inject, it, onTestFinished } from 'vitest'
+import { createTestHarness } from 'wrangler'
+import { DASHBOARD_HEADERS } from '../../../protocol/core/edge/dashboard-assets.ts'
+import { root } from '../../../scripts/paths.ts'
+import { ExampleApp } from '../../examples/example-app.ts'
+import { TEST_SECRET } from '../../support/passes.ts'
+import { readJson } from '../repository/repository-files.ts'
+import { importsOf, parse } from '../repository/source.ts'
+
+const DEPENDENCIES = Object.keys(readJson('package.json').dependencies).sort()
+const { peerDependencies, optionalDependencies } = readJson('package.json')
+const PEERS = Object.keys({ ...peerDependencies, ...optionalDependencies })
+
+/** Transitive dependencies that our code does not import: protobuf for UnixFS. */
+const BROUGHT = ['protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
+
+function packageOf(specifier: string): string {
+  return specifier
+    .split('/')
+    .slice(0, specifier.startsWith('@') ? 2 : 1)
+    .join('/')
+}
+
+/** Type-checks an application file in strict mode, including the declarations of its libraries. */
+function checkTypes(folder: string, file: string, own: object = {}): void {
+  const compilerOptions = {
+    target: 'ES2022',
+    lib: ['ES2024', 'DOM', 'DOM.AsyncIterable', 'ESNext.Disposable'],
+    module: 'NodeNext',
+    strict: true,
+    noEmit: true,
+    skipLibCheck: false,
+    types: [],
+    ...own,
+  }
+
+  writeFileSync(join(folder, 'package.json'), JSON.stringify({ type: 'module' }))
+  writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions, files: [file] }))
+  const tsc = join(root, 'node_modules', 'typescript', 'bin', 'tsc')
+  const checked = spawnSync(process.execPath, [tsc, '-p', folder], { encoding: 'utf8' })
+  expect(checked.stdout).toBe('')
+  expect(checked.status).toBe(0)
+}
+
+describe('the package', () => {
+  const { files, tarball } = inject('packed')
+  let consumer = ''
+
+  beforeAll(() => {
+    consumer = mkdtempSync(join(tmpdir(), 'waypost-consumer-'))
+    const installed = join(consumer, 'node_modules', 'waypost')
+    mkdirSync(installed, { recursive: true })
+    execFileSync('tar', ['-xzf', tarball, '-C', installed, '--strip-components=1'])
+
+    // Copy the dependencies that npm would install.
+    for (const name of [...DEPENDENCIES, ...BROUGHT]) {
+      const installed = join('node_modules', name)
+      cpSync(join(root, installed), join(consumer, installed), {
+        recursive: true,
+        dereference: true,
+      })
+    }
+  })
+
+  afterAll(() => rmSync(consumer, { recursive: true, force: true }))
+
+  /** Bundles an application, and returns the size of its first output file. */
+  async function bundledLength(code: string): Promise<number> {
+    const input = join(consumer, 'app.js')
+    writeFileSync(input, code)
+    await using bundle = await rolldown({ input, platform: 'browser', external: /^node:/ })
+    const { output } = await bundle.generate({ minify: true })
+    expect(output[0].imports).toEqual([])
+
+    return output[0].code.length
+  }
+
+  it('contains the client, the edge, the CLI and the documentation, and nothing else', () => {
+    const expected = [
+      /^dist\/(?:client|protocol)\/.*\.d\.ts$/,
+      /^dist\/(?:chunks|client)\/.*\.js$/,
+      /^dist\/cli\/[\w/-]+\.(?:js|d\.ts)$/,
+      /^dist\/edge\/(?:[\w-]+\.(?:[cm]?js|d\.ts)|all-features\.json|wrangler\.json|LICENSES\.txt)$/,
+      /^dist\/assets\/_waypost\/[\w.-]+\.(?:css|html\.txt|js|svg)$/,
+      /^examples\/[\w./-]+$/,
+      /^cli\/(?:Containerfile|waypost\.service)$/,
+      /^client\/node\/peer\/(?:Containerfile|waypost-peer\.service)$/,
+      /^docs\/(?!decisions\/|index\.md)[\w/-]+\.md$/,
+      /^(?:package\.json|README\.md|LICENSE|CHANGELOG\.md|SECURITY\.md)$/,
+    ]
+
+    expect(files.filter((path) => !expected.some((pattern) => pattern.test(path)))).toEqual([])
+
+    for (const path of [
+      'dist/client/index.js',
+      'dist/client/index.d.ts',
+      'docs/README.md',
+      'LICENSE',
+    ]) {
+      expect(files).toContain(path)
+    }
+  })
+
+  it('contains a file for every export', () => {
+    const targets = Object.values<string | object>(readJson('package.json').exports).flatMap(
+      (target) => (typeof target === 'string' ? [target] : Object.values<string>({ ...target })),
+    )
+    for (const target of targets) {
+      expect(files).toContain(target.replace('./', '').replace('*', 'peerjs'))
+    }
+  })
+
+  it('imports only its declared dependencies, and none of them in the first file that a page loads', () => {
+    const scripts = files.filter((path) => /^dist\/(?:chunks|client)\/.*\.js$/.test(path))
+    const sources = parse(
+      Object.fromEntries(
+        scripts.map((path) => [path.replace(/js$/, 'ts'), readFileSync(join(root, path), 'utf8')]),
+      ),
+    )
+
+    const foreign = sources.flatMap((source) =>
+      importsOf(source)
+        .filter(({ specifier }) => !/^(?:\.{1,2}\/|node:)/.test(specifier))
+        .map(({ specifier }) => ({ path: source.path, name: packageOf(specifier) })),
+    )
+
+    expect([...new Set(foreign.map(({ name }) => name))].sort()).toEqual(
+      [...DEPENDENCIES, ...PEERS].sort(),
+    )
+    expect(foreign.map(({ path }) => path)).not.toContain('dist/chunks/core.ts')
+  })
+
+  it('has types that compile without `skipLibCheck`', () => {
+    writeFileSync(
+      join(consumer, 'use.ts'),
+      `import { connect } from 'waypost'\nexport const start: typeof connect = connect\nexport { edge } from 'waypost/edge'\n`,
+    )
+    checkTypes(consumer, 'use.ts')
+  })
+
+  it('can be bundled by Vite into a page with a Web Worker', async () => {
+    const app = new ExampleApp('chat')
+    onTestFinished(() => app.remove())
+    app.write(
+      'tasks.ts',
+      `import { serve } from 'waypost/compute/worker'\nserve({ double: (n) => 2 * n })`,
+    )
+    app.write(
+      'main.ts',
+      `import { connect } from 'waypost'
+      import { openCompute } from 'waypost/compute'
+      const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { type: 'module' })
+      await openCompute(await (await connect('/edge')).join('tasks'), { worker })`,
+    )
+
+    expect(await app.run('vite', 'build')).toMatch(/tasks-[\w-]+\.js/)
+  })
+
+  it('loads with both import and require', () => {
+    const load = (...args: string[]) =>
+      spawnSync(process.execPath, [...args], { cwd: consumer, encoding: 'utf8' }).stdout
+    expect(load('-p', `typeof require('waypost').connect`)).toBe('function\n')
+    const code = `import { connect } from 'waypost'; console.log(typeof connect)`
+    expect(load('--input-type=module', '-e', code)).toBe('function\n')
+  })
+
+  it('`waypost/node` starts without its optional dependencies, and reports that they are missing', () => {
+    const code = `import { connect } from 'waypost/node'
+      console.log((await connect('http://127.0.0.1:9')).status().report.node.webrtc)`
+    const options = { cwd: consumer, encoding: 'utf8' } as const
+    expect(spawnSync(process.execPath, ['--input-type=module', '-e', code], options).stdout).toBe(
+      'missing\n',
+    )
+  })
+
+  it('an application can mount the edge in its own Worker, alongside its own routes', async () => {
+    const worker = `import { edge } from 'waypost/edge'
+export * from 'waypost/edge/objects'
+export * from 'waypost/edge/ipfs'
+const waypost = edge<Env>({ path: '/p2p' })
+interface Env { readonly PASS_SECRET: string }
+export default {
+  fetch(request: Request, env: Env, context: ExecutionContext): Response | Promise<Response> {
+    const { pathname } = new URL(request.url)
+    return pathname.startsWith('/p2p') ? waypost.fetch(request, env, context) : new Response('my own page')
+  },
+}
+`
+
+    writeFileSync(join(consumer, 'worker.ts'), worker)
+    const installed = join('node_modules', '@cloudflare', 'workers-types')
+    cpSync(join(root, installed), join(consumer, installed), { recursive: true })
+    checkTypes(consumer, 'worker.ts', { lib: ['ES2024'], types: ['@cloudflare/workers-types'] })
+    const config = { ...readJson('dist/edge/wrangler.json'), name: 'own-worker', main: 'worker.ts' }
+    writeFileSync(join(consumer, 'wrangler.json'), JSON.stringify(config))
+    const harness = createTestHarness({
+      workers: [
+        { configPath: join(consumer, 'wrangler.json'), secrets: { PASS_SECRET: TEST_SECRET } },
+      ],
+    })
+
+    try {
+      await harness.listen()
+      const answers = [
+        '/',
+        '/p2p/health',
+        '/p2p/v1/bootstrap',
+        '/p2p/',
+        '/p2p/main.js',
+        '/p2p/waypost.js',
+      ].map(async (path) => {
+        const response = await harness.fetch(path)
+        return [response.status, response.headers.get('Content-Type')?.split(';')[0]]
+      })
+
+      expect(await Promise.all(answers)).toEqual([
+        [200, 'text/plain'],
+        [200, 'application/json'],
+        [200, 'application/json'],
+        [200, 'text/html'],
+        [200, 'text/javascript'],
+        [200, 'text/javascript'],
+      ])
+
+      const etag = (await harness.fetch('/p2p/waypost.js')).headers.get('ETag') ?? ''
+      expect(
+        (await harness.fetch('/p2p/waypost.js', { headers: { 'If-None-Match': etag } })).status,
+      ).toBe(304)
+      expect(
+        (await harness.fetch('/p2p/main.js', { headers: { 'If-None-Match': etag } })).status,
+      ).toBe(200)
+
+      // IPFS routing is exported above, so its handler runs and rejects this CID. PeerJS is not
+      // exported.
+      expect((await harness.fetch('/p2p/routing/v1/providers/no-cid')).status).toBe(422)
+      expect(await (await harness.fetch('/p2p/compat/peerjs')).text()).toContain(
+        "export * from 'waypost/edge/peerjs'",
+      )
+    } finally {
+      await harness.close()
+    }
+  })
+
+  it('explains how to add the dashboard to a single-page app, and then serves it with its own headers', async () => {
+    const app = new ExampleApp('own-worker')
+    onTestFinished(() => app.remove())
+    mkdirSync(join(app.folder, 'dist'))
+    app.write('dist/index.html', '<title>My app</title>')
+    app.write('dist/_headers', '/*\n  Content-Security-Policy: default-src *\n')
+
+    const configPath = join(app.folder, 'wrangler.json')
+    const config = JSON.parse(readFileSync(configPath, 'utf8'))
+    const singlePage = { ...config.assets, not_found_handling: 'single-page-application' }
+
+    async function openDashboard(assets: object | undefined) {
+      app.write('wrangler.json', JSON.stringify({ ...config, assets }))
+      const harness = createTestHarness({ workers: [{ configPath }] })
+
+      try {
+        await harness.listen()
+        const response = await harness.fetch('/edge/')
+        return { text: await response.text(), headers: response.headers }
+      } finally {
+        await harness.close()
+      }
+    }
+
+    expect((await openDashboard(undefined)).text).toContain('no static assets bound as ASSETS')
+    expect((await openDashboard(singlePage)).text).toContain('npx waypost assets')
+
+    await app.run('waypost', 'assets', 'dist')
+    const { text, headers } = await openDashboard(singlePage)
+
+    expect(text).toContain('<title>Waypost</title>')
+    expect(text).not.toContain('data-checkout')
+
+    for (const [name, value] of Object.entries(DASHBOARD_HEADERS)) {
+      expect(headers.get(name)).toBe(value)
+    }
+  })
+
+  it('adds almost nothing to the bundle of an application that does not use `connect`', async () => {
+    const small = await bundledLength(
+      `import { identities, WaypostError } from 'waypost'; globalThis.kept = [identities, WaypostError]`,
+    )
+    expect(small).toBeLessThan(4_000)
+    expect(await bundledLength(`import 'waypost'`)).toBe(0)
+  })
+})

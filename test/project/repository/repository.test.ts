@@ -1,0 +1,203 @@
+// Checks that a fresh clone works anywhere: it contains no machine-specific paths, its documented
+// commands exist, and its dependencies are pinned.
+
+import { execFileSync } from 'node:child_process'
+import { statSync } from 'node:fs'
+import { join } from 'node:path'
+import { describe, expect, it } from 'vitest'
+import { root } from '../../../scripts/paths.ts'
+import { exists, read, readJson, trackedFiles } from './repository-files.ts'
+
+const manifest = readJson('package.json')
+const lock = readJson('package-lock.json')
+
+// Matches absolute paths that are specific to one machine. The lookbehind excludes URL paths and
+// relative paths.
+const MACHINE_PATH = /(?<![\w.:/~$}*-])\/(?:work|root|home|Users|tmp)\/[\w.-]+/
+
+const isText = (path: string) => !/\.(?:png|ico|svg|woff2|bin|wasm|br)$/.test(path)
+
+describe('the repository', () => {
+  it('contains no machine-specific paths', () => {
+    const found = trackedFiles()
+      .filter((path) => isText(path) && path !== 'test/project/repository/repository.test.ts')
+      .flatMap((path) =>
+        read(path)
+          .split('\n')
+          .flatMap((line, index) =>
+            MACHINE_PATH.test(line) ? [`${path}:${index + 1}: ${line.trim()}`] : [],
+          ),
+      )
+
+    expect(found).toEqual([])
+  })
+
+  it.each(['open("/root/thing")', `cd ${'/'}work/somewhere`, "'/home/me/x'"])(
+    'detects the machine-specific path in %s',
+    (line) => {
+      expect(line).toMatch(MACHINE_PATH)
+    },
+  )
+
+  it.each(['https://a.example/work/x', './workshop/here', 'GET /v1/rooms/x'])(
+    'detects no machine-specific path in %s',
+    (line) => {
+      expect(line).not.toMatch(MACHINE_PATH)
+    },
+  )
+
+  it('has a license, and names it in package.json', () => {
+    expect(read('LICENSE')).toContain('Apache License')
+    expect(manifest.license).toBe('Apache-2.0')
+  })
+
+  it('lists its long runs, including all those that the nightly workflow starts', () => {
+    const listed = execFileSync(process.execPath, ['scripts/long-tests.ts'], {
+      cwd: root,
+      encoding: 'utf8',
+    })
+    const jobs = [...read('.github/workflows/nightly.yml').matchAll(/^ {10}- (.+)$/gm)]
+    expect(jobs.length).toBeGreaterThan(0)
+
+    for (const [, job = ''] of jobs) {
+      const [feature, first = '--', ...others] = job.split(' ')
+      for (const run of [first, ...others]) {
+        expect(listed).toContain(`\n${feature} ${run}`)
+      }
+    }
+  })
+
+  it('needs only npm to run its CI checks', () => {
+    expect(read('.ci/run')).toMatch(/^npm test -- --strict$/m)
+    if (process.platform !== 'win32') {
+      expect(statSync(join(root, '.ci/run')).mode & 0o111).not.toBe(0)
+    }
+  })
+})
+
+describe('the dependencies', () => {
+  const runtime: Record<string, string> = manifest.dependencies
+  const { devDependencies, optionalDependencies } = manifest
+  const listed = Object.entries<string>({ ...devDependencies, ...optionalDependencies, ...runtime })
+
+  // An alias such as `npm:yjs@13.6.0` installs a second version of a package.
+  const wanted = Object.fromEntries(
+    listed.map(([name, version]) => [name, version.replace(/^npm:.+@/, '')]),
+  )
+
+  it('pins every dependency to an exact version', () => {
+    for (const [name, version] of Object.entries(wanted)) {
+      expect(version, name).toMatch(/^\d+\.\d+\.\d+(?:-[\w.]+)?$/)
+    }
+  })
+
+  it('has a lockfile that matches package.json', () => {
+    expect(lock.packages[''].devDependencies).toEqual(manifest.devDependencies)
+    expect(lock.packages[''].dependencies).toEqual(runtime)
+
+    for (const [name, version] of Object.entries(wanted)) {
+      expect(lock.packages[`node_modules/${name}`]?.version, name).toBe(version)
+    }
+  })
+
+  // An installed client needs only lattice cryptography, the formats of DHT content, and their own
+  // dependencies. The dependencies of Node peers are optional.
+  it('has only cryptography and content formats as runtime dependencies', () => {
+    const lattices = ['ciphers', 'curves', 'hashes', 'post-quantum'].map((name) => `@noble/${name}`)
+    const formats = ['@ipld/dag-pb', 'ipfs-unixfs', 'multiformats']
+    const theirs = ['protons-runtime', 'uint8-varint', 'uint8arraylist', 'uint8arrays']
+    expect(Object.keys(runtime).sort()).toEqual([...lattices, ...formats].sort())
+    const installed = Object.entries(lock.packages).filter(([, entry]) => isRuntime(entry))
+    expect(installed.map(([folder]) => folder).sort()).toEqual(
+      [...lattices, ...formats, ...theirs].map((name) => `node_modules/${name}`).sort(),
+    )
+  })
+
+  it('imports each dependency only from the module that wraps it', () => {
+    const importers = trackedFiles().filter(
+      (path) =>
+        /^(?:client|protocol|workers|durable-objects)\/.*\.ts$/.test(path) &&
+        /from '@/.test(read(path)),
+    )
+
+    expect(new Set(importers)).toEqual(
+      new Set([
+        'client/dht/unixfs.ts',
+        'protocol/dht/crypto/blake3.ts',
+        'protocol/core/crypto/noble.ts',
+        'protocol/core/crypto/noble-classical.ts',
+        'protocol/core/crypto/pure-ed25519.ts',
+        // Objects need a synchronous hash when they wake, and must not load the rest of noble.ts
+        // for it.
+        'protocol/core/admission/fingerprint.ts',
+        // The DAG's machine compares hashes before it votes, and a machine is synchronous.
+        'protocol/dag/crypto/wire.ts',
+        // A join advances the room key before the next entry of the log is handled.
+        'protocol/core/room/key/crypto/schedule.ts',
+      ]),
+    )
+  })
+
+  it('resolves dependencies from whichever registry npm is configured to use', () => {
+    expect(read('package-lock.json')).not.toMatch(/https?:\/\/[^"]*\.tgz/)
+    expect(read('.npmrc')).not.toMatch(/registry\s*=\s*http/)
+  })
+
+  // If the registry lacks one platform's package for a new release, npm writes a lockfile that
+  // `npm ci` rejects.
+  it('lists the packages for all platforms in the lockfile', () => {
+    const missing = Object.entries<LockEntry>(lock.packages).flatMap(
+      ([folder, { optionalDependencies }]) =>
+        Object.keys(optionalDependencies ?? {})
+          .filter((name) => lock.packages[`node_modules/${name}`] === undefined)
+          .filter((name) => lock.packages[`${folder}/node_modules/${name}`] === undefined)
+          .map((name) => `${folder} wants ${name}`),
+    )
+
+    expect(missing).toEqual([])
+  })
+})
+
+interface LockEntry {
+  readonly dev?: boolean
+  readonly optional?: boolean
+  readonly devOptional?: boolean
+  readonly peer?: boolean
+  readonly name?: string
+  readonly optionalDependencies?: Readonly<Record<string, string>>
+}
+
+function isRuntime(entry: unknown): boolean {
+  const { dev, devOptional, optional, name } = entry as LockEntry
+  return name !== 'waypost' && !dev && !devOptional && !optional
+}
+
+describe('the documents', () => {
+  const documents = trackedFiles().filter((path) => path.endsWith('.md'))
+  const commands = (text: string) =>
+    [...text.matchAll(/\bnpm run (?:--?[\w-]+ )*([\w:][\w:-]*)/g)].map((match) => match[1] ?? '')
+
+  it.each(documents)('%s names only npm scripts that exist', (path) => {
+    for (const name of commands(read(path))) {
+      expect(Object.keys(manifest.scripts), path).toContain(name)
+    }
+  })
+
+  it.each(documents)('%s links only to paths that exist', (path) => {
+    const links = [...read(path).matchAll(/\]\((?!https?:|#|mailto:)([^)#\s]+)/g)].map(
+      (match) => match[1] ?? '',
+    )
+    for (const link of links) {
+      expect(exists(join(path, '..', link)), `${path} links to ${link}`).toBe(true)
+    }
+  })
+
+  it('has npm scripts that run only existing files', () => {
+    for (const [name, command] of Object.entries<string>(manifest.scripts)) {
+      const file = /^node (\S+)/.exec(command)?.[1]
+      if (file !== undefined) {
+        expect(exists(file), `${name}: ${file}`).toBe(true)
+      }
+    }
+  })
+})
