@@ -38,6 +38,8 @@ export type {
   PersistentIdentity,
   Priority,
   Receipt,
+  PresenceEvents,
+  PresenceScope,
   Room,
   RoomChannel,
   RoomFileOptions,

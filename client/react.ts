@@ -9,7 +9,6 @@ import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
 import type { Connecting, ConnectOptions, LoggedInWaypost, Room, Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
-import { oncePer } from './core/base/once-per.ts'
 import type {
   DocumentOptions,
   ListedDocument,
@@ -149,7 +148,7 @@ export function useWaypost(
 const loadDocuments = () => loadCode(() => import('./documents/index.ts'))
 
 /** The status and members of a document, which `useDocument` returns beside it. */
-export type DocumentDetails = Pick<SharedDocument, 'role' | 'synced' | 'saved'> & {
+export type DocumentDetails = Pick<SharedDocument, 'role' | 'saved'> & {
   readonly members: Member[]
 }
 
@@ -179,11 +178,10 @@ const DOCUMENTS: Kind<
   openEarly: loadAndOpenDocument,
   watch: (document, changed) =>
     (['state', 'status', 'members'] as const).map((event) => document.on(event, changed)),
-  read: ({ state, error, role, synced, saved, members }) => ({
+  read: ({ state, error, role, saved, members }) => ({
     state,
     error,
     role,
-    synced,
     saved,
     members: members.list(),
   }),
@@ -231,50 +229,6 @@ export function useDocument(
   const options = isForRoom ? (second as DocumentOptions | undefined) : third
 
   return useHandle(DOCUMENTS, parent, name, options)
-}
-
-// These keep their identity between renders, so that effects can depend on them.
-const NOBODY = [] as const
-const ignore = () => {}
-const updaterOf = oncePer(
-  (awareness: SharedDocument['awareness']) => (fields: object) =>
-    awareness.setLocalState({ ...awareness.getLocalState(), ...fields }),
-)
-
-/** Another tab or device that has a document open, as returned by `useAwareness`. */
-export interface AwarenessPeer<State> {
-  /** Its Yjs client id, which is suitable as a React key. */
-  readonly clientId: number
-  /** The fields that it has set. They come from a member, but are not otherwise verified. */
-  readonly state: Partial<State>
-}
-
-/**
- * Returns the awareness states of the others who have a document open, and a function that merges
- * fields into your own. Use it for cursors and selections that only the document's members may see.
- * The state must be JSON, and is not stored.
- *
- * @example
- * const [others, update] = useAwareness<{ x: number; y: number }>(notes)
- * const onPointerMove = (event: PointerEvent) => update({ x: event.clientX, y: event.clientY })
- */
-export function useAwareness<State extends object = Record<string, unknown>>(
-  document: SharedDocument | undefined,
-): [readonly AwarenessPeer<State>[], (fields: Partial<State>) => void] {
-  const awareness = document?.awareness
-  const others = useSelected(
-    awareness,
-    (source, changed) => {
-      source.on('change', changed)
-      return [() => source.off('change', changed)]
-    },
-    (source) =>
-      [...source.getStates()]
-        .filter(([clientId]) => clientId !== source.clientID)
-        .map(([clientId, state]) => ({ clientId, state: state as Partial<State> })),
-  )
-
-  return [others ?? NOBODY, awareness ? updaterOf(awareness) : ignore]
 }
 
 /**

@@ -56,6 +56,7 @@ const PACKAGE_CHUNKS = {
     'client/core/base/deadline.ts',
     'client/core/base/handles.ts',
     'client/core/base/machine-runner.ts',
+    'client/core/base/presence.ts',
     'protocol/core/base/codec.ts',
     'protocol/core/base/timeouts.ts',
   ],

@@ -692,6 +692,47 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
   ): void
 }
 
+/**
+ * Who is here, and what is their state? A room and a shared document both answer that, with these
+ * members. Each has a presence of its own, which only those who may enter it can see.
+ */
+export interface PresenceScope<Presence extends object = Fields> extends Pick<Handle, 'state'> {
+  /** Everyone else who is here, with their presence. Each change produces a new array. */
+  readonly peers: readonly Peer<Presence>[]
+  /**
+   * You, as the others see you. Each change produces a new object. It is undefined in a document
+   * whose client is still starting.
+   */
+  readonly self: RoomSelf<Presence> | undefined
+  /** Your own presence, which the others see as `peer.presence`. */
+  readonly presence: Partial<Presence>
+  /**
+   * Merges the changes into your presence. Updates are throttled, so you can call this as often as
+   * you like.
+   *
+   * @throws {WaypostError} `too-large` above 960 bytes in a room, or 60 KiB in a document.
+   * @example
+   * addEventListener('pointermove', ({ x, y }) => room.updatePresence({ cursor: { x, y } }), {
+   *   signal: room.signal,
+   * })
+   */
+  updatePresence(changes: Partial<Presence>): void
+  /** Adds a listener, and returns a function that removes it. */
+  readonly on: On<PresenceEvents<Presence>>
+}
+
+/** The events about presence, which rooms and shared documents have in common. */
+export interface PresenceEvents<Presence extends object = Fields> extends HandleEvents {
+  /** A peer was added to `peers`. */
+  join(peer: Peer<Presence>): void
+  /** A peer left, lost its access, or lost its connection. */
+  leave(peer: Peer<Presence>): void
+  /** A peer's `presence`, `state`, `via` or user changed. */
+  update(peer: Peer<Presence>): void
+  /** Your own `presence` or `self` changed, through this handle or another one. */
+  presence(presence: Partial<Presence>): void
+}
+
 /** Why a call cannot connect. The guide to calls says what to do in each case. */
 export type MediaBlockedReason =
   | 'no-answer'

@@ -58,7 +58,8 @@ import { ActiveRoom, type RoomRegistry, type StayOptions } from './room/active-r
 import { block } from './room/blocked-peers.ts'
 import type { RoomConnection } from './room/room-connection.ts'
 import { wrongPasswordError } from './room/room-connection.ts'
-import { mergePresence, RoomView } from './room/room-view.ts'
+import { mergePresence } from './base/presence.ts'
+import { RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
 
 /** The core imports no feature, so `connect()` supplies this. */

@@ -13,7 +13,7 @@ export { type Meeting, meet } from './host/meeting.ts'
 export { openStream } from './host/open-stream.ts'
 export { type ReportSource, reportSource } from './host/report-source.ts'
 export { accessOf, type ApplicationRoom } from './host/room-access.ts'
-export { type EarlyStorage, openEarlyStorage, runBeforeClient } from './host/early-storage.ts'
+export { type EarlyStorage, ignoreStorageFailure, openEarlyStorage, runBeforeClient } from './host/early-storage.ts'
 
 // Types that the host takes and returns.
 export type { Endpoint, FeatureStatus, WaypostStream } from './base/types.ts'
@@ -74,9 +74,13 @@ export type {
   MailReceipt,
   MediaBlockedReason,
   On,
+  Peer,
   PeerId,
+  PresenceEvents,
+  PresenceScope,
   Receipt,
   Room,
+  RoomSelf,
   Schema,
   SendOptions,
   To,
@@ -90,6 +94,7 @@ export { compress, decompress } from './base/deflate.ts'
 export { awaitCode, loadCode } from './base/lazy-code.ts'
 export { missingFeatureError } from './base/missing-feature.ts'
 export { Listeners } from './base/listeners.ts'
+export { mergePresence } from './base/presence.ts'
 export { oncePer } from './base/once-per.ts'
 export { checkChoice, checkDuration, checkOptions, refuseUnknown } from './base/options.ts'
 export { isServer, lockLostError, openTabChannel, subtleFor } from './base/platform.ts'

@@ -1,6 +1,5 @@
 // The public types of `waypost/documents`.
 
-import type { Awareness } from 'y-protocols/awareness'
 import type { Doc } from 'yjs'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type {
@@ -8,7 +7,7 @@ import type {
   AttachmentCallOptions,
   AttachmentTransferOptions,
 } from '../attachments/index.ts'
-import type { CallOptions, Handle, HandleEvents, On } from '../core/index.ts'
+import type { CallOptions, Handle, On, Peer, PresenceEvents, PresenceScope } from '../core/index.ts'
 
 /**
  * The options of `openDocument()`. `timeoutMs` (default: 30 seconds) and `signal` apply to opening
@@ -22,6 +21,8 @@ export interface DocumentOptions extends CallOptions {
    * the edge can test guesses offline.
    */
   readonly password?: string
+  /** Your initial presence, which the others see as `peer.presence`. */
+  readonly presence?: Peer['presence']
   /** Your own Y.Doc. Its content is merged into the document. */
   readonly doc?: Doc
   /**
@@ -45,8 +46,11 @@ export interface DocumentOptions extends CallOptions {
 /**
  * An open document, as returned by `openDocument()`. Edit its content through `doc`. If it cannot
  * sync or save, `error` says why, and docs/reference/errors.md explains how to handle each code.
+ * Its `state` is `connected` once it has received everything that the edge has stored.
+ *
+ * Its `peers` are those who have it open, and only its members can see their presence.
  */
-export interface SharedDocument extends Handle {
+export interface SharedDocument extends Handle, Omit<PresenceScope, 'on'> {
   /**
    * Identifies the document for all members. Tokens and the `authorize` hook name documents by this
    * id.
@@ -54,8 +58,6 @@ export interface SharedDocument extends Handle {
   readonly id: string
   /** The content, as an ordinary `Y.Doc` that works with any Yjs editor binding. */
   readonly doc: Doc
-  /** The Yjs awareness instance, which editor bindings use for cursors, names and colours. */
-  readonly awareness: Awareness
   /**
    * A URL that opens this document for existing members. It does not grant access to anyone else.
    */
@@ -65,8 +67,6 @@ export interface SharedDocument extends Handle {
    * deleted.
    */
   readonly role: Role | undefined
-  /** True while this client is connected and has received everything that the edge has stored. */
-  readonly synced: boolean
   /**
    * The most durable place that all edits in `doc` have reached. `device` requires a persistent
    * identity.
@@ -178,8 +178,8 @@ export interface DocumentVersion {
 }
 
 /** The events of a shared document. */
-export interface DocumentEvents extends HandleEvents {
-  /** `role`, `synced`, `saved` or `error` changed. */
+export interface DocumentEvents extends PresenceEvents {
+  /** `role`, `saved` or `error` changed. */
   status(document: SharedDocument): void
   /** The list of members changed. */
   members(members: Member[]): void

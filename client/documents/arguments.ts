@@ -2,7 +2,8 @@
 
 import * as Y from 'yjs'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
-import { checkOptions } from '../core/index.ts'
+import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
+import { checkOptions, mergePresence } from '../core/index.ts'
 import type { DocumentOptions } from './api.ts'
 import { type DocumentUrl, parseUrl } from './document-url.ts'
 
@@ -32,7 +33,7 @@ export function targetOf(document: unknown): Target {
 export type Settings = ReturnType<typeof checkSettings>
 
 export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
-  const known = ['password', 'doc', 'initial', 'version', 'listed', 'timeoutMs', 'signal']
+  const known = ['password', 'doc', 'initial', 'version', 'listed', 'presence', 'timeoutMs', 'signal']
   checkOptions('openDocument', options, known)
 
   const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options
@@ -60,6 +61,10 @@ export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
 
   if (typeof listed !== 'boolean') {
     throw new TypeError('openDocument: listed must be a boolean')
+  }
+
+  if (options.presence !== undefined) {
+    mergePresence({}, options.presence, DOCUMENT_PRESENCE_BYTES_MAX) // Throws if it is invalid.
   }
 
   return { options, password, doc, initial: url ? undefined : initial, schema, listed }

@@ -6,19 +6,12 @@
 // after that call is lost, and is reported as an uncaught error.
 
 import type { Transaction } from 'yjs'
-import {
-  type Handle,
-  loadCode,
-  type OpenHandle,
-  type Resource,
-  type Waypost,
-} from '../core/index.ts'
+import type { OpenHandle, Resource } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
+import { type ClientDocument, createDocumentApi, type DocumentApi, type DocumentSource, documentsOfHandles } from './document-api.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
 import type { SyncedDocument } from './synced-document.ts'
-
-export type DocumentApi = Omit<SharedDocument, keyof Handle>
 
 /** The document that most recently used each Y.Doc. */
 const users = new WeakMap<object, SyncedDocument>()
@@ -99,65 +92,27 @@ export function reportLossOnClose(
   return Object.assign(handle, { close, [Symbol.asyncDispose]: close })
 }
 
-export function apiOf(
-  documents: OpenDocuments,
-  document: SyncedDocument,
-  handle: OpenHandle<DocumentEvents>,
-): DocumentApi {
-  const api: DocumentApi = {
-    id: document.id,
-    doc: document.doc,
-    awareness: document.awareness,
-    url: document.url,
+export function createHandleApi(opened: ClientDocument, handle: OpenHandle<DocumentEvents>): DocumentApi {
+  const { document } = opened
+  const { id, doc, url, presence } = document
+  const source: DocumentSource = {
+    id,
+    doc,
+    url,
+    presence,
+    opened,
     get role() {
       return document.role
-    },
-    get synced() {
-      return document.synced && !handle.signal.aborted
     },
     get saved() {
       return document.saved
     },
-    members: handle.guard({ ...document.members }, { add: 2, invite: 1, remove: 1 }),
-    ...handle.guard(
-      { versionAt: document.versionAt.bind(document), restore: document.restore.bind(document) },
-      { versionAt: 1, restore: 1 },
-    ),
-    ...handle.guard(attachmentCalls(documents.host.waypost, document), { attach: 1, detach: 1 }),
-    // This is not guarded, so that it shares the time that `close()` gives the last edits.
-    async sync(options) {
-      handle.signal.throwIfAborted()
-      await document.sync(options)
-    },
-    // These two calls close the handle themselves, so `guard` would abort them.
-    async delete(options) {
-      handle.signal.throwIfAborted()
-      await document.delete(options)
-      await documents.erased
-    },
-    discardUnsent: () => documents.discardUnsent(document),
   }
 
+  const api = createDocumentApi(source, handle)
+  documentsOfHandles.set(api, opened)
   handle.own(document.on('status', () => handle.listeners.emit('status', api as SharedDocument)))
   handle.own(document.on('members', (members) => handle.listeners.emit('members', members)))
-  return api
-}
 
-function attachmentCalls(
-  waypost: Waypost,
-  document: SyncedDocument,
-): Pick<SharedDocument, 'attach' | 'detach'> {
-  const load = () => loadCode(() => import('./attachments.ts'))
-  return {
-    async attach(file, options) {
-      const { upload, restore, ownerOf } = await load()
-      return file instanceof Blob
-        ? upload(waypost, file, options, ownerOf(document))
-        : restore(waypost, file, options, ownerOf(document))
-    },
-    async detach(attachment, options) {
-      const { remove, ownerOf } = await load()
-      return remove(waypost, attachment, options, ownerOf(document))
-    },
-  }
+  return api
 }

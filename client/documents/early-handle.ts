@@ -1,20 +1,21 @@
-// Opens a document for a client that is still connecting. The application's handle shows the stored
-// copy at first, and forwards to an ordinary handle as soon as the client has opened one.
+// Opens a document for a client that is still connecting. The application's handle shows the early
+// document (early-document.ts) at first, and follows an ordinary handle once the client has one.
 
-import type { Transaction } from 'yjs'
+import type { Doc, Transaction } from 'yjs'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { type CallOptions, OpenHandle, Shared, type Waypost, within } from '../core/index.ts'
+import { OpenHandle, Shared, type Waypost } from '../core/index.ts'
 import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
 import { checkSettings, targetOf } from './arguments.ts'
-import type { DocumentApi } from './document-handle.ts'
+import { type ClientDocument, createDocumentApi, DOCUMENT_EVENTS, type DocumentSource, documentsOfHandles } from './document-api.ts'
 import { formatUrl } from './document-url.ts'
 import { loadCalls, waitWithin } from './load.ts'
+import type { DocumentPresence } from './presence.ts'
 import { reportUncaught } from './problems.ts'
-import { openStoredCopy } from './stored-copies.ts'
-import type { StoredCopy } from './stored-copy.ts'
+import { openEarlyDocument } from './early-documents.ts'
+import type { EarlyDocument } from './early-document.ts'
 
 export async function openWhileConnecting(
   connecting: Promise<Waypost>,
@@ -23,13 +24,13 @@ export async function openWhileConnecting(
 ): Promise<SharedDocument> {
   const target = targetOf(document)
   const { password } = checkSettings(options, target.url)
-  const { timeoutMs, signal, ...settings } = options
+  const { timeoutMs, signal, presence, ...settings } = options
 
   // The application's own Y.Doc may have content and observers, which only a replica can handle.
-  const { result: copy, rest } = await waitWithin('openDocument', options, async (ended) => {
+  const { result: early, rest } = await waitWithin('openDocument', options, async (ended) => {
     const found = options.doc
       ? undefined
-      : await openStoredCopy(connecting, { ...target, password })
+      : await openEarlyDocument(connecting, { ...target, password })
 
     if (ended.aborted) {
       await found?.release()
@@ -39,15 +40,21 @@ export async function openWhileConnecting(
   })
 
   const start = () => Promise.all([connecting, loadCalls()])
-  if (copy !== undefined) {
-    const url = formatUrl({ id: fromBase64url(copy.id) ?? NO_BYTES, room: target.room })
-    return new EarlyHandle(copy, url, async (closed) => {
-      await sleep(0) // The application shows the copy first.
+  if (early !== undefined) {
+    const url = formatUrl({ id: fromBase64url(early.id) ?? NO_BYTES, room: target.room })
+    const { api } = new EarlyHandle(early, url, async (closed) => {
+      await sleep(0) // The application shows the stored content first.
       const [waypost, calls] = await start()
       closed.throwIfAborted()
 
       return calls.openDocument(waypost, document, { ...settings, signal: closed })
-    }).api
+    })
+
+    if (presence !== undefined) {
+      early.presence.update(presence)
+    }
+
+    return api
   }
 
   const started = await waitWithin('openDocument', rest, start)
@@ -61,94 +68,64 @@ function otherDocumentError(): WaypostError {
   })
 }
 
-class EarlyHandle {
+class EarlyHandle implements DocumentSource {
   readonly api: SharedDocument
-  readonly #copy: StoredCopy
-  readonly #shared = new Shared<DocumentEvents>('the document', ['status', 'members'], () =>
+  readonly id: string
+  readonly doc: Doc
+  readonly url: string
+  readonly presence: DocumentPresence
+  opened: DocumentSource['opened']
+  readonly #early: EarlyDocument
+  readonly #shared = new Shared<DocumentEvents>('the document', DOCUMENT_EVENTS, () =>
     this.#release(),
   )
   readonly #handle = new OpenHandle(this.#shared)
-  readonly #attaching: Promise<SharedDocument>
-  readonly #stopWatchingCopy: () => void
+  readonly #stopWatchingEarly: () => void
   #attached: SharedDocument | undefined
   #hasLateEdit = false
   #reportedStatus: string
 
   constructor(
-    copy: StoredCopy,
+    early: EarlyDocument,
     url: string,
     open: (closed: AbortSignal) => Promise<SharedDocument>,
   ) {
-    this.#copy = copy
-    this.api = this.#handle.expose(this.#createApi(url))
+    this.#early = early
+    this.id = early.id
+    this.doc = early.doc
+    this.url = url
+    this.presence = early.presence
+    this.api = this.#handle.expose(createDocumentApi(this, this.#handle))
+
     this.#reportedStatus = this.#status
-    this.#stopWatchingCopy = copy.events.add('change', () => this.#showCopy())
-    this.#showCopy()
-    copy.doc.once('destroy', () => this.#end())
+    this.#stopWatchingEarly = early.events.add('change', () => this.#showEarlyState())
+    this.#showEarlyState()
+    early.doc.once('destroy', () => this.#end())
 
-    this.#attaching = open(this.#handle.signal).then((document) => this.#attach(document))
-    this.#attaching.catch((error) => this.#fail(error))
+    const attaching = open(this.#handle.signal).then((document) => this.#attach(document))
+    attaching.catch((error) => this.#fail(error))
+    this.opened = attaching
   }
 
-  #createApi(url: string): DocumentApi {
-    const { id, doc, awareness } = this.#copy
-    const self = this
-    return {
-      id,
-      doc,
-      awareness,
-      url,
-      get role() {
-        return (self.#attached ?? self.#copy).role
-      },
-      get synced() {
-        return self.#attached?.synced ?? false
-      },
-      get saved() {
-        return self.#hasLateEdit ? 'memory' : (self.#attached ?? self.#copy).saved
-      },
-      members: {
-        list: () => this.#attached?.members.list() ?? [],
-        add: (who, role, options) =>
-          this.#forward('add', options, ({ members }) => members.add(who, role, options)),
-        invite: (role, options) =>
-          this.#forward('invite', options, ({ members }) => members.invite(role, options)),
-        remove: (who, options) =>
-          this.#forward('remove', options, ({ members }) => members.remove(who, options)),
-      },
-      sync: (options) => this.#forward('sync', options, (document) => document.sync(options)),
-      attach: (file, options) =>
-        this.#forward('attach', options, (document) => document.attach(file, options)),
-      detach: (attachment, options) =>
-        this.#forward('detach', options, (document) => document.detach(attachment, options)),
-      delete: (options) => this.#forward('delete', options, (document) => document.delete(options)),
-      versionAt: (date, options) =>
-        this.#forward('versionAt', options, (document) => document.versionAt(date, options)),
-      restore: (version, options) =>
-        this.#forward('restore', options, (document) => document.restore(version, options)),
-      discardUnsent: () =>
-        this.#forward('discardUnsent', {}, (document) => document.discardUnsent()),
-    }
+  get role(): SharedDocument['role'] {
+    return (this.#attached ?? this.#early).role
   }
 
-  async #forward<Result>(
-    what: string,
-    { timeoutMs, signal }: CallOptions = {},
-    call: (document: SharedDocument) => Promise<Result>,
-  ): Promise<Result> {
-    const limits = { timeoutMs, signal, closed: this.#handle.signal }
-    return call(this.#attached ?? (await within(what, limits, () => this.#attaching)))
+  get saved(): SharedDocument['saved'] {
+    return this.#hasLateEdit ? 'memory' : (this.#attached ?? this.#early).saved
   }
 
-  async #attach(document: SharedDocument): Promise<SharedDocument> {
-    if (this.#handle.signal.aborted || document.doc !== this.#copy.doc) {
+  async #attach(document: SharedDocument): Promise<ClientDocument> {
+    if (this.#handle.signal.aborted || document.doc !== this.#early.doc) {
       await document.close()
       this.#handle.signal.throwIfAborted()
-      throw this.#copy.closedError ?? otherDocumentError()
+      throw this.#early.closedError ?? otherDocumentError()
     }
 
+    const opened = documentsOfHandles.get(document) as ClientDocument
+    this.opened = opened
     this.#attached = document
-    this.#stopWatchingCopy()
+    this.#stopWatchingEarly()
     document.on('state', (state, error) => this.#shared.setState(state, error))
     document.on('status', () => this.#reportStatus())
     document.on('members', (members) => this.#shared.emit('members', members))
@@ -160,11 +137,11 @@ class EarlyHandle {
       this.#shared.emit('members', document.members.list())
     }
 
-    return document
+    return opened
   }
 
-  #showCopy(): void {
-    const { state, error, doc } = this.#copy
+  #showEarlyState(): void {
+    const { state, error, doc } = this.#early
     this.#shared.setState(state === 'ended' ? 'closed' : 'connecting', error)
     this.#reportStatus()
 
@@ -173,15 +150,15 @@ class EarlyHandle {
     }
   }
 
-  /** Edits are still stored until the application calls `close()`, unless the copy has ended. */
+  /** Unless the early document has ended, it stores edits until the application calls `close()`. */
   #fail(cause: unknown): void {
     const error =
       cause instanceof WaypostError
         ? cause
         : new WaypostError('closed', `the document could not be opened: ${cause}`, { cause })
 
-    if (this.#copy.isAbandoned && !this.#handle.signal.aborted) {
-      this.#copy.doc.on('update', this.#reportLateEdit)
+    if (this.#early.isAbandoned && !this.#handle.signal.aborted) {
+      this.#early.doc.on('update', this.#reportLateEdit)
     }
 
     this.#shared.setState('closed', error)
@@ -200,8 +177,8 @@ class EarlyHandle {
   }
 
   get #status(): string {
-    const { role, synced, saved, error } = this.api
-    return `${role} ${synced} ${saved} ${error?.code}`
+    const { role, saved, error } = this.api
+    return `${role} ${saved} ${error?.code}`
   }
 
   #reportStatus(): void {
@@ -216,9 +193,9 @@ class EarlyHandle {
   }
 
   async #release(): Promise<void> {
-    // The copy goes first, because only a document's last handle reports lost edits.
-    await Promise.all([this.#copy.release(), this.#attached?.close()]).finally(
-      this.#stopWatchingCopy,
+    // The early document goes first, because only a document's last handle reports lost edits.
+    await Promise.all([this.#early.release(), this.#attached?.close()]).finally(
+      this.#stopWatchingEarly,
     )
   }
 }

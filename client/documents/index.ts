@@ -30,6 +30,7 @@ export type {
   SharedDocument,
   SharedFields,
 } from './api.ts'
+export { getAwareness } from './awareness.ts'
 export { fields } from './fields.ts'
 export type {
   HistoryMessage,

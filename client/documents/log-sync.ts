@@ -87,7 +87,7 @@ export interface LogSyncOptions extends SyncPorts {
   /** Returns the content of the Y.Doc that is not in the log yet. */
   difference(): Uint8Array | undefined
   apply(updates: Uint8Array[]): void
-  /** Receives the live frames: edits, awareness, and other clients joining or leaving. */
+  /** Receives the live frames: edits, presence, and other clients joining or leaving. */
   live(frame: DocumentFrame): void
   /** Called when the edge becomes unreachable or refuses this client. */
   lost(): void

@@ -6,6 +6,7 @@ import { encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DAY_MS } from '../../protocol/core/base/units.ts'
+import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnecting-socket.ts'
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
@@ -13,6 +14,7 @@ import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/docu
 import {
   type CallOptions,
   type Changes,
+  type Contact,
   type EdgeAccess,
   type Endpoint,
   type FeatureHost,
@@ -362,6 +364,8 @@ export class OpenDocuments {
       connect: (listener: SocketListener) =>
         openLogSocket(this.edge, `v1/documents/${name}${query}`, scope, intercept(listener)),
       failed: reportUncaught,
+      isHidden: ({ id, userId }: Contact) =>
+        this.host.isBlocked(id as PeerId) || this.host.client.isImpostor(userId, id),
     }
 
     return Replica.open(ports, access, options)

@@ -8,12 +8,13 @@ import { type FeatureHost, loadCode, openHandle } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
 import type { Settings } from './arguments.ts'
 import { loadCatalogue, syncInBackground } from './background-sync.ts'
-import { apiOf, type DocumentApi, reportLossOnClose, reportTo } from './document-handle.ts'
+import { DOCUMENT_EVENTS, type DocumentApi } from './document-api.ts'
+import { createHandleApi, reportLossOnClose, reportTo } from './document-handle.ts'
 import type { DocumentAccess } from './membership.ts'
 import { type CatalogueNote, OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
-import { claimStoredCopy } from './stored-copies.ts'
-import type { StoredCopy } from './stored-copy.ts'
+import { claimEarlyDocument } from './early-documents.ts'
+import type { EarlyDocument } from './early-document.ts'
 import { limitsOf, type SyncedDocument } from './synced-document.ts'
 
 export interface FoundDocument {
@@ -33,7 +34,7 @@ export async function openFound(
   const opened = await openHandle<DocumentEvents, SyncedDocument, DocumentApi>(host, {
     title: 'the document',
     key: found.then(({ access }) => toBase64url(access.id)),
-    events: ['status', 'members'],
+    events: DOCUMENT_EVENTS,
     limits: options,
     settings: { version: settings.schema, doc: options.doc },
     create: async (resource) => {
@@ -43,11 +44,11 @@ export async function openFound(
       const { access } = await found
       resource.closed.throwIfAborted()
 
-      const copy = claimStoredCopy(host.waypost, toBase64url(access.id))
-      copy?.hold(resource)
+      const early = claimEarlyDocument(host.waypost, toBase64url(access.id))
+      early?.hold(resource)
 
-      const { replica, note } = await load(host, settings, await found, copy).finally(() => {
-        copy?.release().catch(reportUncaught)
+      const { replica, note } = await load(host, settings, await found, early).finally(() => {
+        early?.release().catch(reportUncaught)
       })
       resource.timeoutError = (timeoutMs) =>
         limitsOf('openDocument', timeoutMs ? { timeoutMs } : {}, host, replica).late()
@@ -97,7 +98,11 @@ export async function openFound(
         Y.applyUpdate(document.doc, await initialUpdate(host.suite.hash, settings.initial))
       }
 
-      return apiOf(OpenDocuments.of(host), document, handle)
+      if (options.presence !== undefined) {
+        document.presence.update(options.presence)
+      }
+
+      return createHandleApi({ document, documents: OpenDocuments.of(host) }, handle)
     },
   })
 
@@ -109,12 +114,12 @@ async function load(
   host: FeatureHost,
   settings: Settings,
   { access, origin, wasDeleted }: FoundDocument,
-  copy: StoredCopy | undefined,
+  early: EarlyDocument | undefined,
 ) {
   const { options, initial, schema, listed } = settings
   const documents = OpenDocuments.of(host)
 
-  const doc = copy?.doc ?? settings.doc
+  const doc = early?.doc ?? settings.doc
   if (options.doc !== undefined && options.doc !== doc) {
     throw new TypeError(
       'the document is already open with another `doc`; pass the same one each time',
@@ -123,7 +128,13 @@ async function load(
 
   const first =
     initial && !wasDeleted ? { initial: () => initialUpdate(host.suite.hash, initial) } : {}
-  const replica = await documents.load(access, { doc, schema, copy, ...first })
+  const replica = await documents.load(access, { doc, schema, early, ...first })
+
+  // The others must not see us without our initial presence.
+  const { id, connectionId, userId } = host.waypost
+  replica.presence.update(options.presence ?? {})
+  replica.presence.identify({ id, connectionId, userId })
+
   const item = {
     schema,
     openedAtMs: Date.now(),

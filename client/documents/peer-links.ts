@@ -9,7 +9,7 @@ import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
-import { type Endpoint, type FeatureHost, loadCode, openTabChannel } from '../core/index.ts'
+import { type Contact, contactOf, type Endpoint, type FeatureHost, loadCode, openTabChannel } from '../core/index.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 
@@ -89,6 +89,7 @@ export class PeerLinks {
       name: endpoint.connectionId,
       id: parsePeerId(endpoint.id),
       denied: () => this.#deniedTo(endpoint),
+      contact: () => this.#describe(endpoint),
       send,
     }
 
@@ -124,6 +125,12 @@ export class PeerLinks {
     return joined !== undefined && joined.password === room?.password ? joined.members : []
   }
 
+  /** The members' room does not name users, but this device may have looked the peer up. */
+  #describe({ id, connectionId }: Endpoint): Contact {
+    const member = this.#roomMembers.find((other) => other.connectionId === connectionId)
+    return member?.id === id ? contactOf(member) : { id, userId: this.#host.client.userOfKey(id) }
+  }
+
   #deniedTo({ id, connectionId }: Endpoint): number | undefined {
     if (this.#replica.membership.room !== undefined) {
       const current = this.#roomMembers.find((each) => each.connectionId === connectionId)
@@ -154,7 +161,7 @@ export class PeerLinks {
     }
 
     if (!isMember) {
-      this.#replica.presence.remove((sender) => sender === endpoint.connectionId)
+      this.#replica.presenceSync.routeClosed(endpoint.connectionId)
     }
     // Restart the exchange, because we have ignored the peer's messages so far.
     else if (peer !== undefined) {

@@ -4,7 +4,7 @@
 // update.
 //
 // The sender may be a modified client, so the receiver enforces the same rules as the edge: an
-// update requires a writer's role and the `send` right, and awareness requires the `presence`
+// update requires a writer's role and the `send` right, and presence requires the `presence`
 // right. A roster entry requires the same rights as it would at the edge. Nothing is sent to a peer
 // whose rights are not known (peer-links.ts decides that).
 //
@@ -17,11 +17,12 @@ import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import type { EpochKeys } from '../../protocol/documents/crypto/keys.ts'
+import { type EpochKeys, presenceUse } from '../../protocol/documents/crypto/keys.ts'
 import { encodeLogEntry, type LogEntry, needsSendRight } from '../../protocol/documents/entry.ts'
 import { INVITATION_LIFETIME_MS } from '../../protocol/documents/limits.ts'
+import type { Contact } from '../core/index.ts'
 import type { Membership } from './membership.ts'
-import type { DocumentPresence } from './presence.ts'
+import type { OwnState, PresenceSync } from './presence-sync.ts'
 
 export interface SyncPeer {
   /**
@@ -36,13 +37,15 @@ export interface SyncPeer {
    * not known.
    */
   denied(): number | undefined
+  /** The peer as the application sees it. This identity's other tabs have none. */
+  contact?(): Contact
   send(message: Uint8Array): void
 }
 
 export interface PeerSyncOptions {
   readonly doc: Y.Doc
   readonly membership: Membership
-  readonly presence: DocumentPresence
+  readonly presence: PresenceSync
   /** Returns false if the document has local edits that this client is not allowed to append. */
   mayShare(): boolean
   /** Returns the current date, which is used to expire invitations. */
@@ -53,9 +56,14 @@ export interface PeerSyncOptions {
 
 type Message =
   | { kind: 'hello' | 'answer'; version: number; isOffline: boolean; stateVector: Uint8Array }
-  | { kind: 'update' | 'awareness'; epoch: number; roster: Uint8Array[]; sealed: Uint8Array }
+  | SealedMessage
 
-type Use = 'peer' | 'awareness'
+interface SealedMessage {
+  kind: 'update' | 'presence'
+  epoch: number
+  roster: Uint8Array[]
+  sealed: Uint8Array
+}
 
 interface PeerState {
   /**
@@ -73,6 +81,11 @@ function isWellFormed(message: Message): boolean {
     : Number.isInteger(message.epoch) &&
         Array.isArray(message.roster) &&
         [message.sealed, ...message.roster].every((bytes) => bytes instanceof Uint8Array)
+}
+
+function hasRight(peer: SyncPeer, right: 'send' | 'presence'): boolean {
+  const denied = peer.denied()
+  return denied !== undefined && (denied & DENIED[right]) === 0
 }
 
 const EMPTY_UPDATE = Uint8Array.of(0, 0)
@@ -101,7 +114,16 @@ export class PeerSync {
 
   remove(peer: SyncPeer): void {
     this.#peers.delete(peer)
-    this.#options.presence.remove((sender) => sender === peer.name)
+    this.#options.presence.routeClosed(peer.name)
+  }
+
+  /** A removed member's link stays open, but its presence must not outlast its membership. */
+  hideFormerMembers(): void {
+    for (const peer of this.#peers.keys()) {
+      if (this.#roleOf(peer) === undefined) {
+        this.#options.presence.routeClosed(peer.name)
+      }
+    }
   }
 
   /**
@@ -129,20 +151,21 @@ export class PeerSync {
     }
   }
 
-  /**
-   * Forwards an update or an awareness state. Updates from the edge are not forwarded to other
-   * tabs, which have their own sockets. Awareness states are not sent to other tabs either, because
-   * a tab could not detect when the sender has crashed.
-   */
-  async forward(
-    kind: 'update' | 'awareness',
-    content: Uint8Array,
-    origin?: SyncPeer | 'edge',
-  ): Promise<void> {
-    const isForTabs = kind === 'update' && origin !== 'edge'
+  /** Updates from the edge are not forwarded to other tabs, which have their own sockets. */
+  async forwardUpdate(update: Uint8Array, origin?: SyncPeer | 'edge'): Promise<void> {
     for (const peer of this.#receivers) {
-      if (peer !== origin && (peer.name !== '' || isForTabs)) {
-        await this.#send(peer, kind, content)
+      const hasOwnCopy = peer === origin || (peer.name === '' && origin === 'edge')
+      if (!hasOwnCopy) {
+        await this.#sendUpdate(peer, update)
+      }
+    }
+  }
+
+  /** Other tabs get our presence only from the edge, because they could not tell if we crashed. */
+  async forwardPresence({ senderId, state }: OwnState): Promise<void> {
+    for (const peer of this.#receivers) {
+      if (peer.name !== '') {
+        await this.#send(peer, 'presence', (keys) => keys.seal(presenceUse(senderId), state))
       }
     }
   }
@@ -171,10 +194,10 @@ export class PeerSync {
       const update = this.#options.mayShare()
         ? Y.encodeStateAsUpdate(doc, message.stateVector)
         : EMPTY_UPDATE
-      await this.#send(peer, 'update', update)
+      await this.#sendUpdate(peer, update)
 
       if (!this.#receivers.includes(peer)) {
-        presence.remove((sender) => sender === peer.name)
+        presence.routeClosed(peer.name)
       }
 
       return presence.announce()
@@ -184,42 +207,52 @@ export class PeerSync {
       await this.#options.addRoster(message.roster, (entry) => this.#mayBring(peer, entry))
     }
 
-    const use = message.kind === 'update' ? 'peer' : 'awareness'
-    const content = await this.#open(use, message.epoch, message.sealed)
-    if (content === undefined) {
-      return
-    }
-
-    if ((peer.denied() ?? ~0) & (use === 'peer' ? DENIED.send : DENIED.presence)) {
-      return
-    }
-
-    if (use === 'peer' && (this.#roleOf(peer) ?? 'read') !== 'read') {
-      this.#options.apply(content, peer)
-    }
-
-    if (use === 'awareness' && this.#receivers.includes(peer)) {
-      presence.receive(peer.name, content)
+    if (message.kind === 'update') {
+      await this.#receiveUpdate(peer, message)
+    } else {
+      await this.#receivePresence(peer, message)
     }
   }
 
-  async #open(use: Use, epoch: number, sealed: Uint8Array): Promise<Uint8Array | undefined> {
+  async #receiveUpdate(peer: SyncPeer, { epoch, sealed }: SealedMessage): Promise<void> {
+    const keys = this.#findKeys(epoch)
+    const isForGroup = this.#options.membership.group !== undefined
+    const update = await (isForGroup ? keys?.openLive(sealed) : keys?.open('peer', sealed))
+
+    const isWriter = (this.#roleOf(peer) ?? 'read') !== 'read'
+    if (update !== undefined && isWriter && hasRight(peer, 'send')) {
+      this.#options.apply(update, peer)
+    }
+  }
+
+  async #receivePresence(peer: SyncPeer, { epoch, sealed }: SealedMessage): Promise<void> {
+    const sender = peer.contact?.()
+    if (sender === undefined) {
+      return
+    }
+
+    const state = await this.#findKeys(epoch)?.open(presenceUse(sender.id), sealed)
+    const isMember = this.#roleOf(peer) !== undefined && this.#receivers.includes(peer)
+    if (state !== undefined && isMember && hasRight(peer, 'presence')) {
+      this.#options.presence.receive(peer.name, sender, state)
+    }
+  }
+
+  /** In a group, only the current keys count, because they are the only proof of membership. */
+  #findKeys(epoch: number): EpochKeys | undefined {
     const { group, epochs, keys } = this.#options.membership
-    if (group === undefined) {
-      return epochs[epoch]?.open(use, sealed)
-    }
-
-    // Only the current keys count, because they are the sender's only proof of membership.
-    return use === 'peer' ? keys?.openLive(sealed) : keys?.open(use, sealed)
+    return group === undefined ? epochs[epoch] : keys
   }
 
-  async #seal(use: Use, keys: EpochKeys, content: Uint8Array): Promise<Uint8Array> {
-    const { group, hasReaders } = this.#options.membership
-    if (group === undefined || use === 'awareness') {
-      return keys.seal(use, content)
-    }
+  #sendUpdate(peer: SyncPeer, update: Uint8Array): Promise<void> {
+    return this.#send(peer, 'update', async (keys) => {
+      const { group, hasReaders } = this.#options.membership
+      if (group === undefined) {
+        return keys.seal('peer', update)
+      }
 
-    return group.role === 'write' ? keys.sealLive(content, hasReaders) : NO_BYTES
+      return group.role === 'write' ? keys.sealLive(update, hasReaders) : NO_BYTES
+    })
   }
 
   #mayBring(peer: SyncPeer, entry: LogEntry): boolean {
@@ -232,7 +265,7 @@ export class PeerSync {
     // removed device. A removal that we took from such a device could not be discarded again.
     if (needsSendRight(entry)) {
       const isOnlySource = this.#isOffline || peer.name === ''
-      return isOnlySource && !((peer.denied() ?? ~0) & DENIED.send)
+      return isOnlySource && hasRight(peer, 'send')
     }
 
     const invitation = this.#options.membership.roster.signerOf(entry)?.invitation
@@ -290,7 +323,7 @@ export class PeerSync {
    * Sends content along with the roster entries that the peer lacks, which may contain its next key
    * or a removal.
    */
-  async #send(peer: SyncPeer, kind: 'update' | 'awareness', content: Uint8Array): Promise<void> {
+  async #send(peer: SyncPeer, kind: SealedMessage['kind'], seal: (keys: EpochKeys) => Promise<Uint8Array>): Promise<void> {
     const { keys, roster } = this.#options.membership
     const { epoch } = roster
     const state = this.#peers.get(peer)
@@ -298,7 +331,7 @@ export class PeerSync {
       return
     }
 
-    const sealed = await this.#seal(kind === 'update' ? 'peer' : kind, keys, content)
+    const sealed = await seal(keys)
     this.#post(peer, {
       kind,
       epoch,

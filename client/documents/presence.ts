@@ -1,108 +1,148 @@
-// A document's Yjs awareness. Unlike in y-protocols, states are not renewed and never time out: a
-// state is removed when its sender's socket or link closes.
+// Who has a document open, and with what presence. The application sees the same peers and events
+// as in a room, but the states travel with the document's key, so only its members can see them.
+//
+// A state reaches us by a route: a socket at the edge, or a link to a peer. The route proves who
+// sent it, so a member can change no presence but its own. There are no timers: a peer is listed
+// until its last route closes.
 
+import { equalBytes, WireError } from '../../protocol/core/base/bytes.ts'
+import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'
+import { NO_BYTES } from '../../protocol/core/base/units.ts'
+import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import {
-  Awareness,
-  applyAwarenessUpdate,
-  encodeAwarenessUpdate,
-  modifyAwarenessUpdate,
-  removeAwarenessStates,
-} from 'y-protocols/awareness'
-import type { Doc } from 'yjs'
-import { WireError } from '../../protocol/core/base/bytes.ts'
-import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import { LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import type { Time } from '../core/index.ts'
+  type Contact,
+  Listeners,
+  mergePresence,
+  type Peer,
+  type PresenceEvents,
+  type RoomSelf,
+} from '../core/index.ts'
 
-type AwarenessChanges = Readonly<Record<'added' | 'updated' | 'removed', number[]>>
+export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
+
 /** The address of a socket at the edge, or the connection id of a linked peer. */
-type Sender = number | string
+export type Route = number | string
 
-export function newAwareness(doc: Doc): Awareness {
-  const awareness = new Awareness(doc)
-  clearInterval(awareness._checkInterval)
-  return awareness
+type Presence = Peer['presence']
+
+interface ListedPeer {
+  readonly key: string
+  /** A peer has two routes while it or this client is losing or regaining the edge. */
+  readonly routes: Set<Route>
+  /** The snapshot that the application sees, and what it was made from. */
+  peer: Peer
+  state: Uint8Array
 }
 
 export class DocumentPresence {
-  readonly awareness: Awareness
-  /** The latest sender of each Yjs client's state. */
-  readonly #senders = new Map<number, Sender>()
+  readonly events = new Listeners<PresenceEvents>('presence', PRESENCE_EVENTS)
+  #own: Presence = {}
+  #self: RoomSelf | undefined
+  readonly #byKey = new Map<string, ListedPeer>()
+  readonly #byRoute = new Map<Route, ListedPeer>()
+  #peers: readonly Peer[] | undefined
 
-  constructor(awareness: Awareness, time: Time, send: (state: Uint8Array) => void) {
-    this.awareness = awareness
-    const sendState = throttle(time, LIVE_PERIOD_MS.awareness, () => send(this.state))
-    this.awareness.on(
-      'update',
-      ({ added, updated, removed }: AwarenessChanges, origin: unknown) => {
-        if (origin === 'local') {
-          sendState()
-        } else {
-          for (const client of [...added, ...updated]) {
-            this.#senders.set(client, (origin as Sender[])[0] ?? 0)
-          }
-        }
-
-        for (const client of removed) {
-          this.#senders.delete(client)
-        }
-      },
-    )
+  get own(): Presence {
+    return this.#own
   }
 
+  /** Undefined until `identify()`, so a document that syncs in the background stays invisible. */
+  get self(): RoomSelf | undefined {
+    return this.#self
+  }
+
+  get peers(): readonly Peer[] {
+    this.#peers ??= Array.from(this.#byKey.values(), ({ peer }) => peer)
+    return this.#peers
+  }
+
+  /** Our state, as others pass it to `receive()`. An empty state means that its sender has left. */
   get state(): Uint8Array {
-    return encodeAwarenessUpdate(this.awareness, [this.awareness.clientID])
+    return this.#self ? encodeCbor([this.#self.connectionId, this.#own], 'presence') : NO_BYTES
   }
 
-  /** Throws a WireError if the update is malformed. Any other error is from a listener. */
-  receive(sender: Sender, update: Uint8Array): void {
-    if (!unlessThrown(() => modifyAwarenessUpdate(update, () => null))) {
-      throw new WireError('bad-value')
-    }
-
-    applyAwarenessUpdate(this.awareness, update, [sender])
+  identify(self: Omit<RoomSelf, 'presence'>): void {
+    this.#self = { ...self, presence: this.#own }
+    this.events.emit('presence', this.#own)
   }
 
-  /**
-   * Resends the local state with a newer clock, because a client that has removed the state would
-   * ignore a copy with the old clock value.
-   */
-  announce(): void {
-    this.awareness.setLocalState(this.awareness.getLocalState())
+  update(changes: Presence): void {
+    this.#own = mergePresence(this.#own, changes, DOCUMENT_PRESENCE_BYTES_MAX)
+    this.#self &&= { ...this.#self, presence: this.#own }
+    this.events.emit('presence', this.#own)
   }
 
-  remove(hasLeft: (sender: Sender) => boolean): void {
-    const clients = [...this.#senders]
-      .filter(([, sender]) => hasLeft(sender))
-      .map(([client]) => client)
-    removeAwarenessStates(this.awareness, clients, [])
-  }
-}
-
-/**
- * Runs the first call immediately, and combines further calls within the period into a single call
- * at the end of that period.
- */
-export function throttle(time: Time, periodMs: number, run: () => void): () => void {
-  let nextAtMs = 0
-  let isWaiting = false
-  const runNow = () => {
-    isWaiting = false
-    nextAtMs = time.nowMs() + periodMs
-    run()
-  }
-
-  return () => {
-    if (isWaiting) {
+  /** Throws a WireError if the state is malformed. */
+  receive(route: Route, sender: Contact, state: Uint8Array): void {
+    if (state.length === 0) {
+      this.removeRoute(route)
       return
     }
 
-    isWaiting = true
+    const { connectionId, presence } = parseState(state)
+    const key = `${sender.id} ${connectionId}`
 
-    if (time.nowMs() >= nextAtMs) {
-      runNow()
-    } else {
-      time.setAlarm(nextAtMs, runNow)
+    // One route carries one peer, so a member cannot fill the list by inventing tabs.
+    if (this.#byRoute.get(route)?.key !== key) {
+      this.removeRoute(route)
+    }
+
+    const via = typeof route === 'number' ? 'relay' : 'direct'
+    const peer: Peer = { ...sender, connectionId, state: 'connected', via, presence }
+    const known = this.#byKey.get(key)
+    const listed = known ?? { key, routes: new Set(), peer, state }
+    listed.routes.add(route)
+    this.#byRoute.set(route, listed)
+
+    if (known === undefined) {
+      this.#byKey.set(key, listed)
+      this.#emit('join', peer)
+    } else if (!equalBytes(known.state, state) || !hasSameDetails(known.peer, peer)) {
+      known.peer = peer
+      known.state = state
+      this.#emit('update', peer)
     }
   }
+
+  removeRoute(route: Route): void {
+    const listed = this.#byRoute.get(route)
+    if (listed === undefined) {
+      return
+    }
+
+    this.#byRoute.delete(route)
+    listed.routes.delete(route)
+
+    if (listed.routes.size === 0) {
+      this.#byKey.delete(listed.key)
+      this.#emit('leave', listed.peer)
+    }
+  }
+
+  close(): void {
+    this.#self = undefined
+    for (const route of this.#byRoute.keys()) {
+      this.removeRoute(route)
+    }
+  }
+
+  #emit(event: 'join' | 'update' | 'leave', peer: Peer): void {
+    this.#peers = undefined
+    this.events.emit(event, peer)
+  }
+}
+
+function parseState(state: Uint8Array): Pick<Peer, 'connectionId' | 'presence'> {
+  const [connectionId, presence] = decodeCbor(state)
+  const isPlainObject = presence != null && Object.getPrototypeOf(presence) === Object.prototype
+  if (typeof connectionId !== 'string' || !isPlainObject) {
+    throw new WireError('bad-value')
+  }
+
+  return { connectionId, presence: presence as Presence }
+}
+
+function hasSameDetails(one: Peer, other: Peer): boolean {
+  const hasSameClaims = JSON.stringify(one.claims) === JSON.stringify(other.claims)
+  return one.via === other.via && one.userId === other.userId && hasSameClaims
 }

@@ -10,13 +10,15 @@
 
 import * as Y from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
+import { decode } from '../../protocol/core/base/codec.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
+import { type EpochKeys, presenceUse } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
-import { type DocumentFrame, documentFrame } from '../../protocol/documents/frames.ts'
+import { type DocumentFrame, documentFrame, parseSender, RELAYED_PRESENCE } from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_RETRY_MS,
   LIVE_BYTES_MAX,
@@ -28,15 +30,17 @@ import { diverged } from './divergence.ts'
 import { LogSync, type SyncPorts } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
 import { PeerSync, type SyncPeer } from './peer-sync.ts'
-import { DocumentPresence, newAwareness, throttle } from './presence.ts'
+import { DocumentPresence } from './presence.ts'
+import { type OwnState, type PresencePorts, PresenceSync } from './presence-sync.ts'
+import { throttle } from './throttle.ts'
 import { problemError } from './problems.ts'
-import type { StoredCopy } from './stored-copy.ts'
+import type { EarlyDocument } from './early-document.ts'
 import { applyUpdates, Coverage, isFormatCleanup, mergeInHalves } from './updates.ts'
 
 /** The average interval between sweep requests, across all clients of a document. */
 const DOCUMENT_SWEEP_MS = 15_000
 
-export interface ReplicaPorts extends SyncPorts {
+export interface ReplicaPorts extends SyncPorts, Pick<PresencePorts, 'isHidden'> {
   readonly suite: Suite
   readonly storage: Storage
   random(): number
@@ -48,7 +52,7 @@ export interface ReplicaOptions {
   readonly doc: Y.Doc
   readonly schema: number
   /** Set if the page has opened `doc` from storage already. The replica takes it over. */
-  readonly copy?: StoredCopy | undefined
+  readonly early?: EarlyDocument | undefined
   /**
    * Verifies the log without decrypting it, which is enough to change the roster. Only for the
    * application's server.
@@ -68,6 +72,7 @@ export class Replica {
   readonly membership: Membership
   readonly log: LogSync
   readonly presence: DocumentPresence
+  readonly presenceSync: PresenceSync
   readonly peers: PeerSync
   /**
    * True once a Yjs transaction has failed to finish. Such a Y.Doc stops reporting edits, so they
@@ -98,28 +103,28 @@ export class Replica {
     access: DocumentAccess,
     options: ReplicaOptions,
   ): Promise<Replica> {
-    const { doc, copy } = options
-    if (copy === undefined && diverged.has(doc)) {
+    const { doc, early } = options
+    if (early === undefined && diverged.has(doc)) {
       throw problemError('discarded')
     }
 
-    if (copy !== undefined) {
-      await copy.moveTo(ports)
+    if (early !== undefined) {
+      await early.moveTo(ports)
     }
 
-    const device = copy?.device ?? newDeviceLog(ports, access, options)
+    const device = early?.device ?? newDeviceLog(ports, access, options)
     const [{ roster, updates }, confirmed] = await Promise.all([
-      copy === undefined ? device.load() : { roster: copy.roster, updates: [] },
+      early === undefined ? device.load() : { roster: early.roster, updates: [] },
       device.loadConfirmedHash(),
     ])
     const membership = new Membership(ports.suite, access, device)
     await membership.load(roster, access.creation, confirmed)
 
-    if (copy?.state === 'ended') {
-      throw copy.error
+    if (early?.state === 'ended') {
+      throw early.error
     }
 
-    const isEmpty = copy === undefined && updates.length === 0
+    const isEmpty = early === undefined && updates.length === 0
     if (isEmpty && options.initial && !membership.isReader) {
       Y.applyUpdate(doc, await options.initial())
     }
@@ -132,7 +137,7 @@ export class Replica {
     ports: ReplicaPorts,
     membership: Membership,
     device: DeviceLog,
-    { doc, schema, copy }: ReplicaOptions,
+    { doc, schema, early }: ReplicaOptions,
     updates: Uint8Array[],
   ) {
     const { time } = ports
@@ -143,11 +148,11 @@ export class Replica {
     this.#ports = ports
     this.#appends = new AppendSchedule(device.pending, ports.random())
     this.#sendEdits = throttle(time, LIVE_PERIOD_MS.edit, () =>
-      this.#sendLive('edit', this.#unsent.splice(0)),
+      this.#sendLiveEdit(this.#unsent.splice(0)),
     )
 
-    const awareness = copy?.awareness ?? newAwareness(doc)
-    this.presence = new DocumentPresence(awareness, time, (state) => this.#sendAwareness(state))
+    this.presence = early?.presence ?? new DocumentPresence()
+    this.presenceSync = new PresenceSync(this.presence, ports, (own) => this.#sendPresence(own))
     this.log = new LogSync({
       ...ports,
       schema,
@@ -168,7 +173,7 @@ export class Replica {
     this.peers = new PeerSync({
       doc,
       membership,
-      presence: this.presence,
+      presence: this.presenceSync,
       mayShare: () => !this.hasDiverged && (this.log.maySend || device.pending.size === 0),
       dateMs: ports.dateMs,
       addRoster: (entries, isAllowed) => this.log.addRoster(entries, isAllowed),
@@ -178,12 +183,14 @@ export class Replica {
     device.onCommit = () => this.#committed()
     device.onOmission = (bytes) => this.#appends.contentOmitted(bytes, time.nowMs())
 
-    // Resend our awareness state, because the others drop states encrypted with an old key.
-    membership.onChange = () => this.presence.announce()
+    membership.onChange = () => {
+      this.peers.hideFormerMembers()
+      this.presenceSync.announce() // The others drop a state that is encrypted with an old key.
+    }
 
-    if (copy !== undefined) {
-      copy.handOver()
-      void device.commit() // If the copy's last commit has failed, this starts the retries.
+    if (early !== undefined) {
+      early.handOver()
+      void device.commit() // If the early's last commit has failed, this starts the retries.
     } else if (doc.store.clients.size > 0) {
       this.#addOwnContent(Y.encodeStateAsUpdate(doc))
     }
@@ -264,9 +271,7 @@ export class Replica {
     this.doc.off('update', this.#updated)
     this.doc.off('afterTransaction', this.#detectReaderEdit)
     this.doc.off('beforeTransaction', this.#detectDamageSoon)
-    this.presence.remove(() => true)
-    this.presence.awareness.destroy()
-    this.#sendAwareness(this.presence.state)
+    this.presenceSync.close()
     await this.#queues.out.settled()
     this.#isClosed = true
     this.log.close()
@@ -363,7 +368,7 @@ export class Replica {
     }
 
     if (this.peers.isActive && (!isLocal || this.log.maySend)) {
-      this.#enqueue('out', () => this.peers.forward('update', update, from))
+      this.#enqueue('out', () => this.peers.forwardUpdate(update, from))
     }
 
     if (isLocal) {
@@ -455,33 +460,36 @@ export class Replica {
     }
   }
 
-  #sendAwareness(state: Uint8Array): void {
-    this.#sendLive('awareness', [state])
+  #sendPresence(own: OwnState): void {
+    this.#sendLive('presence', async (keys) => keys.seal(presenceUse(own.senderId), own.state))
+
     if (this.peers.isActive) {
-      this.#enqueue('out', () => this.peers.forward('awareness', state))
+      this.#enqueue('out', () => this.peers.forwardPresence(own))
     }
   }
 
-  #sendLive(kind: 'edit' | 'awareness', contents: Uint8Array[]): void {
+  #sendLiveEdit(updates: Uint8Array[]): void {
+    this.#sendLive('edit', async (keys) => {
+      const update = mergeInHalves(updates)
+      const maySend = update.length <= LIVE_BYTES_MAX && this.log.maySend
+      return maySend ? keys.sealLive(update, this.membership.hasReaders) : undefined
+    })
+  }
+
+  #sendLive(
+    kind: 'edit' | 'presence',
+    seal: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
+  ): void {
     if (this.others === 0) {
       return
     }
 
     this.#enqueue('out', async () => {
-      const { keys, hasReaders } = this.membership
-      const content = mergeInHalves(contents)
-      if (
-        keys === undefined ||
-        content.length > LIVE_BYTES_MAX ||
-        (kind === 'edit' && !this.log.maySend)
-      ) {
-        return
+      const { keys } = this.membership
+      const sealed = keys && (await seal(keys))
+      if (sealed !== undefined) {
+        this.log.send(documentFrame(kind, 0, sealed))
       }
-
-      const sealed = await (kind === 'edit'
-        ? keys.sealLive(content, hasReaders)
-        : keys.seal(kind, content))
-      this.log.send(documentFrame(kind, 0, sealed))
     })
   }
 
@@ -490,47 +498,84 @@ export class Replica {
       return
     }
 
-    if (kind === 'joined') {
-      return this.#joined(number)
-    }
-
-    if (kind === 'left') {
-      this.#appends.others = Math.max(0, this.others - 1)
-      return this.presence.remove((sender) => sender === number)
-    }
-
-    const open = () => {
-      const { keys } = this.membership
-      return kind === 'edit' ? keys?.openLive(payload) : keys?.open('awareness', payload)
-    }
-
-    // If decryption fails, retry once the log is idle: the sender may be using a new key that we
-    // have not yet read from the log.
-    const content = (await open()) ?? (await this.log.idle.then(open))
-    if (content === undefined) {
-      this.#ports.dropped('malformed')
-    } else if (kind === 'edit') {
-      this.#applyUnlogged(content, 'edge')
-    } else {
-      this.presence.receive(number, content)
+    switch (kind) {
+      case 'joined':
+        return this.#joined(number, payload)
+      case 'left':
+        return this.#left(number)
+      case 'edit':
+        return this.#receiveEdit(payload)
+      case 'presence':
+        return this.#receivePresence(number, payload)
+      default:
+        return this.#ports.dropped('malformed')
     }
   }
 
-  async #joined(others: number): Promise<void> {
+  async #receiveEdit(sealed: Uint8Array): Promise<void> {
+    const update = await this.#decrypt((keys) => keys.openLive(sealed))
+    if (update === undefined) {
+      this.#ports.dropped('malformed')
+    } else {
+      this.#applyUnlogged(update, 'edge')
+    }
+  }
+
+  async #receivePresence(address: number, payload: Uint8Array): Promise<void> {
+    const relayed = decode(RELAYED_PRESENCE, payload)
+    const introduced = parseSender(relayed.sender)
+    if (introduced !== undefined) {
+      this.presenceSync.introduced(address, introduced)
+    }
+
+    const sender = this.presenceSync.senderAt(address)
+    if (sender === undefined) {
+      return this.#ports.dropped('malformed')
+    }
+
+    const state = await this.#decrypt((keys) => keys.open(presenceUse(sender.id), relayed.sealed))
+    if (state === undefined) {
+      this.#ports.dropped('malformed')
+    } else if (!this.#isClosing) {
+      this.presenceSync.receive(address, sender, state)
+    }
+  }
+
+  /** Tries again once the log is idle, because the sender may have a key that we have yet to read. */
+  async #decrypt(
+    open: (keys: EpochKeys) => Promise<Uint8Array | undefined>,
+  ): Promise<Uint8Array | undefined> {
+    const attempt = () => this.membership.keys && open(this.membership.keys)
+    return (await attempt()) ?? this.log.idle.then(attempt)
+  }
+
+  #left(address: number): void {
+    this.#appends.others = Math.max(0, this.others - 1)
+    this.presenceSync.routeClosed(address)
+  }
+
+  async #joined(others: number, payload: Uint8Array): Promise<void> {
     if (this.membership.keys === undefined) {
       await this.log.idle
     }
 
     this.#appends.others = others
     this.peers.setOffline(false)
-    this.presence.announce()
+
+    // Only the socket that has joined is told who it is.
+    const self = parseSender(payload)
+    if (self === undefined) {
+      this.presenceSync.announce()
+    } else {
+      this.presenceSync.welcomed(self)
+    }
 
     // Send the joining client the edits that are not in the log yet, because later live edits
     // depend on them.
     const pending =
       this.device.pending.size > 0 ? this.device.nextEdit(Number.POSITIVE_INFINITY) : undefined
     if (pending !== undefined) {
-      this.#sendLive('edit', [pending])
+      this.#sendLiveEdit([pending])
     }
 
     this.#sweepLater()
@@ -539,7 +584,7 @@ export class Replica {
 
   #lost(): void {
     this.#appends.others = 0
-    this.presence.remove((sender) => typeof sender === 'number')
+    this.presenceSync.edgeLost()
     this.peers.setOffline(true)
   }
 

@@ -1,7 +1,6 @@
 // An open document. The application reaches it through handles (document-handle.ts), while the
 // background sync uses it directly.
 
-import type { Awareness } from 'y-protocols/awareness'
 import { applyUpdate, Doc } from 'yjs'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue, withDeadline } from '../../protocol/core/base/promises.ts'
@@ -27,6 +26,7 @@ import type { DocumentMembers, DocumentVersion, Member, Role, SharedDocument } f
 import { formatUrl, parseUrl } from './document-url.ts'
 import type { RosterTask } from './log-sync.ts'
 import type { PublishedIdentity } from './membership.ts'
+import type { DocumentPresence } from './presence.ts'
 import { type DocumentProblem, problemError, unsavedEditsError } from './problems.ts'
 import type { Replica } from './replica.ts'
 import { restoringUpdate } from './restore.ts'
@@ -70,7 +70,7 @@ type Events = { status(): void; members(members: Member[]): void }
 export class SyncedDocument {
   readonly id: string
   readonly doc: Doc
-  readonly awareness: Awareness
+  readonly presence: DocumentPresence
   readonly url: string
   readonly members: DocumentMembers = {
     list: () => this.#list(),
@@ -109,7 +109,7 @@ export class SyncedDocument {
   constructor(host: FeatureHost, id: Uint8Array, replica: Replica, closed: () => void) {
     this.id = replica.id
     this.doc = replica.doc
-    this.awareness = replica.presence.awareness
+    this.presence = replica.presence
     this.url = formatUrl({ id, room: replica.room })
     this.#host = host
     this.#id = id

@@ -9,6 +9,7 @@ import type {
   JoinOptions,
   On,
   Peer,
+  PresenceScope,
   Room,
   RoomChannel,
   RoomHost,
@@ -84,25 +85,25 @@ export function useStatus<Selected = Omit<Status, 'report'>>(
 }
 
 /**
- * Returns your own presence, and a function that merges changes into it. Changes made while joining
- * are sent once the room is joined.
+ * Returns your own presence in a room or a document, and a function that merges changes into it.
+ * Changes made before it is open are sent afterwards.
  *
  * @example
  * const [presence, updatePresence] = usePresence(room)
  */
 export function usePresence<Presence extends object>(
-  room: Room<Presence> | undefined,
+  scope: PresenceScope<Presence> | undefined,
 ): [Partial<Presence>, (changes: Partial<Presence>) => void] {
   const early = useRef<Partial<Presence>>(undefined)
   const update = useCallback(
     (changes: Partial<Presence>) => {
-      if (room !== undefined && room.state !== 'closed') {
-        room.updatePresence(changes)
+      if (scope !== undefined && scope.state !== 'closed') {
+        scope.updatePresence(changes)
       } else {
         early.current = { ...early.current, ...changes }
       }
     },
-    [room],
+    [scope],
   )
 
   useEffect(() => {
@@ -114,7 +115,7 @@ export function usePresence<Presence extends object>(
     }
   }, [update])
 
-  return [useValue(room, 'presence', ({ presence }) => presence) ?? NOTHING, update]
+  return [useValue(scope, 'presence', ({ presence }) => presence) ?? NOTHING, update]
 }
 
 /**
@@ -131,36 +132,36 @@ export function useHost<Presence extends object>(
 }
 
 /**
- * Returns your own entry in the room, and re-renders when your presence changes. It is undefined
- * until the room is open.
+ * Returns your own entry in a room or a document, and re-renders when your presence changes. It is
+ * undefined until that is open.
  *
  * @example
  * const self = useSelf(room)
  * const players = [...(self ? [self] : []), ...usePeers(room)]
  */
 export function useSelf<Presence extends object>(
-  room: Room<Presence> | undefined,
+  scope: PresenceScope<Presence> | undefined,
 ): RoomSelf<Presence> | undefined {
-  return useValue(room, 'presence', ({ self }) => self)
+  return useValue(scope, 'presence', ({ self }) => self)
 }
 
 const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const
 
 /**
- * Returns everyone else in the room. With `select`, returns the selected value for each peer, and
- * the component re-renders only when one of these values changes.
+ * Returns everyone else in a room or a document. With `select`, returns the selected value for each
+ * peer, and the component re-renders only when one of these values changes.
  *
  * @example
  * const names = usePeers(room, (peer) => peer.presence.name)
  */
 export function usePeers<Presence extends object, Selected = Peer<Presence>>(
-  room: Room<Presence> | undefined,
+  scope: PresenceScope<Presence> | undefined,
   select?: (peer: Peer<Presence>) => Selected,
 ): Selected[] {
-  const watch = (room: Room<Presence>, changed: () => void) =>
-    PEER_EVENTS.map((event) => room.on(event, changed))
+  const watch = (scope: PresenceScope<Presence>, changed: () => void) =>
+    PEER_EVENTS.map((event) => scope.on(event, changed))
   return (
-    useSelected(room, watch, ({ peers }) =>
+    useSelected(scope, watch, ({ peers }) =>
       peers.map((peer) => (select ? select(peer) : (peer as Selected))),
     ) ?? NOBODY
   )

@@ -22,6 +22,7 @@ import {
   DOCUMENT_HEADERS,
   documentFrame,
   parseDocumentFrame,
+  type Sender,
 } from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_BYTES_MAX,
@@ -69,7 +70,7 @@ const DOCUMENT_RATE: Rate = { perSecond: 200, burst: 2_000 }
 const DOCUMENT_COST = { request: 4, append: 20, live: 1, perByte: 1 / (32 * KIB) } as const
 /**
  * When a client requests a sweep, sockets that have not pinged for this long are closed. The
- * remaining clients then remove the awareness states of the closed sockets.
+ * remaining clients then remove the presence of the closed sockets.
  */
 const DOCUMENT_SILENCE_MS = 30_000
 
@@ -387,7 +388,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       return
     }
 
-    const isLive = frame.kind === 'edit' || frame.kind === 'awareness'
+    const isLive = frame.kind === 'edit' || frame.kind === 'presence'
     const isAppend = frame.kind === 'append' || frame.kind === 'appendRun'
     const cost = DOCUMENT_COST[isLive ? 'live' : isAppend ? 'append' : 'request']
     if (
@@ -422,6 +423,7 @@ export class DocumentLog extends SocketObject<LogSettings> {
       record,
       payer,
       peer: () => fromBase64url(this.sockets.tagsOf(socket).peer ?? ''),
+      sender: () => this.#describeSender(socket),
       denied: () => this.sockets.leaseOf(socket)?.denied ?? 0,
       send: (frame) => void this.sockets.send(socket, frame),
       pay: (amount, options) =>
@@ -438,6 +440,15 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
     this.#server.clients.add(client)
     return client
+  }
+
+  /** Only the lease for a room's document has claims, because claims apply to a room. */
+  #describeSender(socket: WebSocket): Sender {
+    const peer = fromBase64url(this.sockets.tagsOf(socket).peer ?? '') ?? NO_BYTES
+    const lease = this.sockets.leaseOf(socket)
+    const { userId = lease?.grant?.userId, claims } = JSON.parse(lease?.user || '{}')
+
+    return { id: peerIdText(peer), userId, claims }
   }
 
   async #standingOf(key: Uint8Array, lease: Lease | undefined): Promise<KeyStanding> {

@@ -36,10 +36,13 @@ import {
   type DocumentFrame,
   documentFrame,
   ENTRY_LIST,
+  encodeSender,
   type LogPage,
   pageFrame,
   parseRead,
+  RELAYED_PRESENCE,
   RESULTS,
+  type Sender,
   type ReadRequest,
   type RequestResult,
   VERSION_PAGE,
@@ -108,6 +111,8 @@ export interface LogClient {
   payer?(): Payer
   /** The peer id that the socket's pass proves. */
   peer?(): Uint8Array | undefined
+  /** The peer and the user that the other members see. */
+  sender(): Sender
   /** Credits the storage budget with the bytes that a checkpoint or a removal has freed. */
   release?(bytes: number): void
 }
@@ -146,6 +151,8 @@ export class LogServer {
   readonly log: LogStore
   readonly #options: LogServerOptions
   readonly #requests = new SerialQueue()
+  /** The sockets whose Sender all others know. After hibernation, we simply send it again. */
+  readonly #introduced = new Set<LogClient>()
   /**
    * Edits are rejected until this time, so that a writer cannot block its own removal by appending
    * constantly.
@@ -166,7 +173,7 @@ export class LogServer {
    * Relays live frames immediately. Requests are queued, because verifying them is asynchronous.
    */
   receive(client: LogClient, frame: DocumentFrame): Promise<void> | undefined {
-    if (frame.kind === 'edit' || frame.kind === 'awareness') {
+    if (frame.kind === 'edit' || frame.kind === 'presence') {
       this.#relay(client, frame)
       return undefined
     }
@@ -188,6 +195,7 @@ export class LogServer {
 
   remove(client: LogClient): void {
     this.clients.delete(client)
+    this.#introduced.delete(client)
     uploads.delete(client)
     this.#endPresence(client)
   }
@@ -206,6 +214,8 @@ export class LogServer {
 
   /** Call this when a client's rights have changed. */
   reviewRole(client: LogClient): void {
+    this.#introduced.delete(client)
+
     const slot = this.#memberOf(client)
     if (slot !== undefined && hasWrongRole(client, slot)) {
       this.#deny(client, 'wrong-role')
@@ -336,13 +346,33 @@ export class LogServer {
       return client.close('too-large')
     }
 
+    const { address, isPresent } = client.record
+    if (!isPresent) {
+      return
+    }
+
     // A live edit requires write access, because the members who receive the edit may append it to
     // the log.
-    const isAllowed =
-      kind === 'edit' ? this.#mayWrite(client) : !(client.denied() & DENIED.presence)
-    if (isAllowed && client.record.isPresent) {
-      this.#broadcast(documentFrame(kind, client.record.address, payload), client)
+    if (kind === 'edit' && this.#mayWrite(client)) {
+      this.#broadcast(documentFrame(kind, address, payload), client)
     }
+
+    if (kind === 'presence' && !(client.denied() & DENIED.presence)) {
+      const sender = this.#introduced.has(client) ? NO_BYTES : encodeSender(client.sender())
+      const relayed = encode(RELAYED_PRESENCE, { sender, sealed: payload })
+      this.#introduced.add(client)
+      this.#broadcast(documentFrame(kind, address, relayed), client)
+    }
+  }
+
+  /** Everybody answers `joined` with their presence, which introduces them to the new socket. */
+  #beginPresence(client: LogClient): void {
+    const others = [...this.clients].filter(({ record }) => record.isPresent).length
+    client.record.isPresent = true
+    this.#introduced.clear()
+
+    client.send(documentFrame('joined', others, encodeSender(client.sender())))
+    this.#broadcast(documentFrame('joined', others), client)
   }
 
   async #read(client: LogClient, request: ReadRequest): Promise<void> {
@@ -375,9 +405,7 @@ export class LogServer {
     if (!isMember) {
       this.#endPresence(client)
     } else if (page.isLast && !record.isPresent) {
-      record.isPresent = true
-      const present = [...this.clients].filter((other) => other.record.isPresent)
-      this.#broadcast(documentFrame('joined', present.length - 1))
+      this.#beginPresence(client)
       this.#requestCheckpointIfDue(client)
     }
 

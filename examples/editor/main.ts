@@ -5,7 +5,7 @@ import Collaboration from '@tiptap/extension-collaboration'
 import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
 import { connect } from 'waypost'
-import { openDocument } from 'waypost/documents'
+import { getAwareness, openDocument } from 'waypost/documents'
 import {
   $,
   copyLink,
@@ -26,7 +26,8 @@ $('#invite').onclick = copyLink
 const connecting = connect('/edge', { identity: 'guest' })
 
 // After a reload, this resolves with the stored text while the client is still starting.
-const notes = await openDocument(connecting, 'notes', { password }).catch(fail)
+const name = guestName()
+const notes = await openDocument(connecting, 'notes', { password, presence: { name } }).catch(fail)
 
 const editor = new Editor({
   element: $('#editor'),
@@ -34,7 +35,7 @@ const editor = new Editor({
   extensions: [
     StarterKit.configure({ undoRedo: false }), // Collaboration has its own undo.
     Collaboration.configure({ document: notes.doc }),
-    Caret.configure({ provider: notes, user: lookOf(guestName()) }),
+    Caret.configure({ provider: { awareness: getAwareness(notes) }, user: lookOf(name) }),
   ],
 })
 
@@ -44,21 +45,22 @@ const FORMATS = {
   heading: () => editor.chain().focus().toggleHeading({ level: 2 }).run(),
   bulletList: () => editor.chain().focus().toggleBulletList().run(),
 }
-for (const [name, toggle] of Object.entries(FORMATS)) {
-  const button = $(`[name=${name}]`)
+for (const [format, toggle] of Object.entries(FORMATS)) {
+  const button = $(`[name=${format}]`)
   button.onclick = toggle
-  editor.on('transaction', () => button.setAttribute('aria-pressed', `${editor.isActive(name)}`))
+  editor.on('transaction', () => button.setAttribute('aria-pressed', `${editor.isActive(format)}`))
 }
 $<HTMLFieldSetElement>('fieldset').disabled = false
 
 function render() {
   showStatus(notes.state, notes.error)
-  showPeople([...notes.awareness.getStates().values()].map(({ user }) => user?.name))
+  showPeople([name, ...notes.peers.map((peer) => peer.presence.name)])
   $('#saved').textContent = SAVED[notes.saved]
 }
 notes.on('state', render)
 notes.on('status', render)
-notes.awareness.on('change', render)
+notes.on('join', render)
+notes.on('leave', render)
 render()
 
 // The browser asks before it closes a page that has the only copy of an edit.

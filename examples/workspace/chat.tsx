@@ -45,7 +45,7 @@ export function Chat({ waypost, room, team, me }: Props) {
       <Messages
         waypost={waypost}
         messages={messages}
-        empty={team.synced ? 'No messages yet. Say hello.' : 'Loading…'}
+        empty={team.state === 'connected' ? 'No messages yet. Say hello.' : 'Loading…'}
         isShared
       />
       <small className="typing">{typist && `${person(typist).name} is typing…`}</small>

@@ -6,7 +6,7 @@ import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
 import { useEffect, useRef } from 'react'
 import type { Waypost } from 'waypost'
-import type { Member, Role, SharedDocument } from 'waypost/documents'
+import { getAwareness, type Member, type Role, type SharedDocument } from 'waypost/documents'
 import { useDocument } from 'waypost/react'
 import { Avatar, Heading, Problem, useAction } from './components.tsx'
 import { person, TEAM } from './team.ts'
@@ -68,7 +68,7 @@ function TextEditor({
       extensions: [
         StarterKit.configure({ undoRedo: false }), // Collaboration has its own undo.
         Collaboration.configure({ document: page.doc }),
-        Caret.configure({ provider: page, user: { name, color } }),
+        Caret.configure({ provider: { awareness: getAwareness(page) }, user: { name, color } }),
       ],
     })
 

@@ -1,8 +1,10 @@
 // Defines the frames of a document's socket. Each consists of a 1-byte type, a 4-byte number and a
 // payload.
 
+import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
 import { NO_BYTES } from '../core/base/units.ts'
+import { unlessThrown } from '../core/base/unless-thrown.ts'
 import { SIZES } from '../core/crypto/suite.ts'
 
 /**
@@ -31,14 +33,14 @@ const TYPES = {
   readVersion: 0x87, // The last seq received, or 0; a date (8 bytes). The result has a VersionPage.
   // Sent in both directions.
   edit: 0x88, // The sender's address, or 0 when sent to the edge; an encrypted update.
-  awareness: 0x89, // Same layout as `edit`.
+  presence: 0x89, // The same number; an encrypted state. The edge relays it as a RELAYED_PRESENCE.
   // Edge to client.
   //
   // 0; a LogPage. After the last page, each new entry arrives in its own page with `isLast` set.
   page: 0x90,
   denied: 0x91, // The edge's roster version; one byte, which is an index into DENIALS.
   result: 0x92, // An index into RESULTS; the requested part, if the request was a download.
-  joined: 0x93, // The number of other sockets. The new socket receives this frame too.
+  joined: 0x93, // The number of other sockets; for the new socket itself, its own Sender.
   left: 0x94, // The address of the socket that closed.
   checkpointWanted: 0x95, // The seq of the checkpoint to replace, or 0.
   // 0; a Share. Sent only on a catalogue's socket: all shares before the first last page, and then
@@ -78,6 +80,32 @@ export function documentFrame(
 }
 
 export const parseDocumentFrame = (bytes: Uint8Array) => t.tryDecode(FRAME, bytes)
+
+/** Who is behind a socket: the peer that its pass proves, and the user that its token names. */
+export interface Sender {
+  readonly id: string
+  readonly userId?: string | undefined
+  readonly claims?: Record<string, unknown> | undefined
+}
+
+export const encodeSender = (sender: Sender) => utf8(JSON.stringify(sender))
+
+/** Returns undefined if the bytes are empty or malformed. */
+export function parseSender(bytes: Uint8Array): Sender | undefined {
+  if (bytes.length === 0) {
+    return undefined
+  }
+
+  const sender = unlessThrown(() => JSON.parse(new TextDecoder().decode(bytes)))
+  const hasValidUser = sender?.userId === undefined || typeof sender.userId === 'string'
+  return typeof sender?.id === 'string' && hasValidUser ? sender : undefined
+}
+
+export const RELAYED_PRESENCE = t.record({
+  /** An encoded Sender. It is empty if all receivers have had it before. */
+  sender: t.sized(t.rest, t.u16),
+  sealed: t.rest,
+})
 
 const hash = t.bytes(SIZES.hash)
 

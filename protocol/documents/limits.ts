@@ -44,11 +44,10 @@ export const BLOB_BYTES_MAX = 16 * MIB
  * chunk before a ping times out.
  */
 export const CHUNK_BYTES = 128 * KIB
-/**
- * Maximum size of a live frame. Larger updates are delivered only through the log, and larger
- * awareness states are not sent.
- */
+/** Maximum size of a live frame. Larger updates are delivered only through the log. */
 export const LIVE_BYTES_MAX = 64 * KIB
+/** Maximum size of a member's presence, which must fit into a live frame. */
+export const DOCUMENT_PRESENCE_BYTES_MAX = 60 * KIB
 
 /**
  * If another client's live edit does not appear in the log, a writer appends the edit on that
@@ -65,4 +64,4 @@ export const ADOPT_BATCH_MS = 300_000
 /** Delay before a client retries after the edge has refused it. */
 export const DOCUMENT_RETRY_MS = 30_000
 /** Minimum intervals between live frames. They keep a client within the `DOCUMENT_RATE` limit. */
-export const LIVE_PERIOD_MS = { edit: 10, awareness: 100 } as const
+export const LIVE_PERIOD_MS = { edit: 10, presence: 100 } as const

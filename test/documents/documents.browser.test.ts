@@ -39,7 +39,7 @@ async function openIn(page: Page, name = 'notes'): Promise<Page> {
 
 const stateOf = (page: Page) => page.evaluate('[text.toString(), notes.saved]')
 const usersOf = (page: Page) =>
-  page.evaluate('[...notes.awareness.getStates().values()].flatMap((s) => s.user ?? [])')
+  page.evaluate('notes.peers.flatMap((peer) => peer.presence.user ?? [])')
 const hasDirectLink = (page: Page) =>
   page.evaluate("waypost.status().report.links.some(({ via }) => via === 'direct')")
 
@@ -54,7 +54,7 @@ it('tabs and linked members sync in Chromium while the edge is down, and edits s
   }
 
   await edge.kill()
-  await ada.evaluate("text.insert(0, 'one'), notes.awareness.setLocalStateField('user', 'Ada')")
+  await ada.evaluate("text.insert(0, 'one'), notes.updatePresence({ user: 'Ada' })")
   await expect.poll(() => stateOf(bob), SOON).toEqual(['one', 'device'])
   await expect.poll(() => usersOf(bob)).toEqual(['Ada'])
   const second = await openIn(await browser.tabBeside(ada))

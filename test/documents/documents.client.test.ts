@@ -51,8 +51,7 @@ const client = (identity?: string, access = withAccess({})) =>
   })
 const open = async (identity?: string, options: DocumentOptions = {}) =>
   openDocument(await client(identity), name, options)
-const users = ({ awareness }: SharedDocument) =>
-  [...awareness.getStates().values()].flatMap(({ user }) => user ?? [])
+const users = ({ peers }: SharedDocument) => peers.flatMap(({ presence }) => presence.user ?? [])
 const raw = async (waypost: Waypost, link: string, ...messages: Uint8Array[]) =>
   rawSocket(edge.url, await accessOf(waypost, link), {
     messages,
@@ -80,14 +79,14 @@ it('an edit that an observer makes while the stored content loads is saved', asy
   expect((await openDocument(waypost, name)).doc.getMap('meta').get('isMigrated')).toBe(true)
 })
 
-it('edits and awareness are encrypted, both live and in the log', async () => {
+it('edits and presence are encrypted, both live and in the log', async () => {
   const waypost = await client()
   const ada = await openDocument(waypost, name)
-  ada.awareness.setLocalStateField('user', 'secret Ada')
+  ada.updatePresence({ user: 'secret Ada' })
   const bob = await openDocument(await client(), await ada.members.invite('write'))
   await expect.poll(() => users(bob)).toEqual(['secret Ada'])
   const spy = await raw(waypost, ada.url)
-  await expect.poll(() => spy.frames('awareness').length).toBeGreaterThan(0)
+  await expect.poll(() => spy.frames('presence').length).toBeGreaterThan(0)
   const places: string[] = []
   ada.on('status', (document) => places.push(document.saved))
   body(ada).insert(0, 'a secret plan')
@@ -189,7 +188,7 @@ it('a large edit survives an edge crash, and a member uploads it again if the ed
     rmSync(join(edge.objects, folder), { recursive: true })
   }
 
-  await expect.poll(() => bob.synced).toBe(false)
+  await expect.poll(() => bob.state === 'connected').toBe(false)
   await edge.up()
   await synced(bob)
   await shows(await openDocument(await client(), links[1]), long)
@@ -339,16 +338,16 @@ it('a closed edge enforces the rights in tokens, and closes sockets that do not 
   )
   body(eve).insert(0, 'e')
   await expect.poll(() => eve.error?.code).toBe('read-only')
-  eve.awareness.setLocalStateField('user', 'Eve')
+  eve.updatePresence({ user: 'Eve' })
   await expect.poll(() => users(ada)).toEqual(['Eve'])
 
   // The object closes the socket at its first event after the lease has ended.
   const framesAfterEvent = () => {
-    ada.awareness.setLocalStateField('at', Date.now())
+    ada.updatePresence({ at: Date.now() })
     return received.map((bytes) => tryDecode(bytes))
   }
   await expect
     .poll(framesAfterEvent, { interval: 250 })
     .toContainEqual(expect.objectContaining({ code: 'lease-ended' }))
-  expect([text(ada), ada.synced]).toEqual(['', true])
+  expect([text(ada), ada.state === 'connected']).toEqual(['', true])
 })

@@ -42,13 +42,13 @@ async function editDuringCheck() {
   await answerChecks('held')
   const suspect = await connect()
 
-  // Awareness is not held, so its arrival shows that the edits before it have been handled.
+  // Presence is not held, so its arrival shows that the edits before it have been handled.
   const marker = Uint8Array.of(3)
   suspect.socket.send(documentFrame('edit', 0, Uint8Array.of(1)).slice())
   suspect.socket.send(documentFrame('edit', 0, Uint8Array.of(2)).slice())
-  suspect.socket.send(documentFrame('awareness', 0, marker).slice())
+  suspect.socket.send(documentFrame('presence', 0, marker).slice())
   await expect
-    .poll(() => member.frames('awareness').map(({ payload }) => payload))
+    .poll(() => member.frames('presence').map(({ payload }) => payload.slice(-1)))
     .toContainEqual(marker)
 
   const relayedEdits = () => member.frames('edit').flatMap(({ payload }) => [...payload])

@@ -65,13 +65,12 @@ async function meeting(...peers: Waypost[]): Promise<void> {
   await vi.waitUntil(() => peers.every(seesAll), 20_000)
 }
 
-const users = ({ awareness }: SharedDocument) =>
-  [...awareness.getStates().values()].flatMap(({ user }) => user ?? [])
+const users = ({ peers }: SharedDocument) => peers.flatMap(({ presence }) => presence.user ?? [])
 
 async function loseEdge(proxy: FlakyProxy, ...documents: SharedDocument[]): Promise<void> {
   await Promise.all(documents.map(synced))
   proxy.refuse()
-  await expect.poll(() => documents.some((document) => document.synced)).toBe(false)
+  await expect.poll(() => documents.some((document) => document.state === 'connected')).toBe(false)
 }
 
 /**
@@ -89,7 +88,7 @@ async function takeTurns(first: SharedDocument, second: SharedDocument, watcher:
     .toBe(true)
 }
 
-it('peers ignore edits sent without the `send` right, and awareness sent without the `presence` right', async () => {
+it('peers ignore edits sent without the `send` right, and presence sent without the `presence` right', async () => {
   const { proxy, name, peers } = await classroom(
     edges.closed,
     withAccess({}),
@@ -107,13 +106,14 @@ it('peers ignore edits sent without the `send` right, and awareness sent without
   const [pupil, author] = await Promise.all([open(peers[1]), open(peers[2])])
   await met
   body(pupil).insert(0, 'before ')
-  author.awareness.setLocalStateField('user', 'author')
+  author.updatePresence({ user: 'author' })
   await loseEdge(proxy, teacher, pupil, author)
   body(pupil).insert(0, 'after ')
-  pupil.awareness.setLocalStateField('user', 'pupil')
+  pupil.updatePresence({ user: 'pupil' })
   await expect.poll(() => users(teacher)).toContain('pupil')
   await takeTurns(teacher, author, pupil)
   expect([text(teacher), text(author), users(teacher)]).toEqual(['12', '12', ['pupil']])
+  expect(teacher.peers).toMatchObject([{ id: peers[1].id, via: 'direct' }])
 })
 
 it('on a closed edge, peers ignore a writer that hides its token rights by not joining the room of the document', async () => {

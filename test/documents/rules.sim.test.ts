@@ -317,20 +317,34 @@ it('the client reports its internal exceptions as internal errors, rather than b
   const document = await create()
   const { edge, owner } = document
   const bob = await document.admit('bob', 'write')
-  const [bug, listener] = [new TypeError('a bug'), new Error('a listener')]
+  const [bug, presenceBug] = [new TypeError('a bug'), new TypeError('another bug')]
   const { keys } = replicaOf(bob).membership
   replicaOf(bob).log.send(
-    documentFrame('awareness', 0, await keys?.seal('awareness', Uint8Array.of(9))),
+    documentFrame('presence', 0, await keys?.seal('presence bob', Uint8Array.of(9))),
   )
   await document.pass(1_000)
-  replicaOf(owner).presence.awareness.once('change', () => {
-    throw listener
-  })
-  replicaOf(bob).presence.awareness.setLocalState({ name: 'Bob' })
+  replicaOf(owner).presence.receive = () => {
+    throw presenceBug
+  }
+  replicaOf(bob).presence.update({ name: 'Bob' })
   await document.pass(1_000)
   replicaOf(owner).membership.add = () => Promise.reject(bug)
   await type(document, bob, 'a')
-  expect([replicaOf(owner).log.problem, edge.errors]).toEqual(['internal', [listener, bug]])
+  expect([replicaOf(owner).log.problem, edge.errors]).toEqual(['internal', [presenceBug, bug]])
+})
+
+it("the edge cannot pass off one member's presence as another's", async () => {
+  const document = await create()
+  const { edge, owner } = document
+  const bob = await document.admit('bob', 'write')
+  const socket = [...edge.server.clients].at(-1) as LogClient
+  socket.sender = () => ({ id: 'carol' })
+  edge.hibernate()
+
+  replicaOf(bob).presence.update({ name: 'Bob' })
+  await document.pass(1_000)
+
+  expect(replicaOf(owner).presence.peers).toMatchObject([{ id: 'bob' }])
 })
 
 it('a document at its size limit requests a checkpoint, and then accepts the waiting edits', async () => {

@@ -33,7 +33,7 @@ it.each(['document', 'client'])(
     const { tab, feed, write, readEdge } = await start(TEMPORARY)
 
     await write('posted')
-    expect(feed.synced).toBe(false)
+    expect(feed.state).not.toBe('connected')
     await tab.run((waypost) => (what === 'client' ? waypost : feed).close())
 
     expect(await readEdge()).toBe('posted')

@@ -151,7 +151,7 @@ it('shows and stores edits without the core or a login handler, and syncs them l
   const release = await loadWithoutCore(page, visit)
   await shows(page, { text: 'one two', saved: 'device' })
   await type(page, ' three')
-  await page.evaluate("notes.awareness.setLocalStateField('user', 'Ada')")
+  await page.evaluate("notes.updatePresence({ user: 'Ada' })")
   const syncing = page.evaluate('notes.sync()')
   release()
   await syncing
@@ -161,7 +161,7 @@ it('shows and stores edits without the core or a login handler, and syncs them l
   await load(bob, visit)
   await shows(bob, { text: 'one two three' })
   await expect
-    .poll(() => bob.evaluate('[...notes.awareness.getStates().values()]'), SOON)
+    .poll(() => bob.evaluate('notes.peers.map((peer) => peer.presence)'), SOON)
     .toContainEqual({ user: 'Ada' })
   await type(bob, ' four')
   await shows(page, { text: 'one two three four' })

@@ -299,7 +299,7 @@ export class Workload {
       document: document && {
         state:
           document.error?.code ??
-          `${document.synced ? 'synced' : 'not synced'}, saved at ${document.saved}`,
+          `${document.state === 'connected' ? 'synced' : 'not synced'}, saved at ${document.saved}`,
         content: editsIn(document).toArray().join(),
       },
       agreement: this.#agreement?.error?.code ?? this.#agreement?.state,

@@ -38,9 +38,10 @@ function Notes({ edge, name }: Props) {
 function Board({ edge, name }: Props) {
   const [board, { role }] = hooks.useDocument(clientFor(edge), name)
   const text = hooks.useContent(board, (doc) => doc.getText().toString())
-  const [others, update] = hooks.useAwareness<{ x: number; y: number }>(board)
+  const others = hooks.usePeers(board)
+  const [, update] = hooks.usePresence(board)
 
-  return button(`${role} ${text} [${others.map(({ state }) => state.x)}]`, () => {
+  return button(`${role} ${text} [${others.map(({ presence }) => presence.x)}]`, () => {
     update({ x: 2 })
     update({ y: 3 })
     board?.doc.getText().insert(0, 'my ')

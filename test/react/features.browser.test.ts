@@ -88,20 +88,20 @@ describe('a component', () => {
   it("shares cursors only while it is a member, and gets a copy without a reader's edits when promoted", async () => {
     const { page, render, shows } = await open()
     const board = await openDocument(await openClient(edge.url), 'board')
-    const cursors = () => [...board.awareness.getStates().values()]
+    const cursors = () => board.peers.map(({ presence }) => presence)
     board.doc.getText().insert(0, 'plan')
-    board.awareness.setLocalState({ x: 1 })
+    board.updatePresence({ x: 1 })
     await render('Board', await board.members.invite('read'))
     await shows('read plan [1]')
     await page.click('button')
     await shows('read my plan [1]')
-    await expect.poll(cursors).toEqual([{ x: 1 }, { x: 2, y: 3 }])
+    await expect.poll(cursors).toEqual([{ x: 2, y: 3 }])
     const guest = board.members.list()[1]?.id as string
     await board.members.add(guest, 'write')
     await shows('write plan [1]')
     await board.members.remove(guest)
     await shows('undefined plan []')
-    await expect.poll(cursors).toEqual([{ x: 1 }])
+    await expect.poll(cursors).toEqual([])
   })
 
   it("opens a room's document by the room or by its name", async () => {

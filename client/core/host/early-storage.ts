@@ -4,7 +4,8 @@
 // It handles only the plain case of a returning user. Whenever `connect()` would have to create,
 // derive or refuse an identity, or hash a passphrase, the feature waits for the client instead.
 
-import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { WireError } from '../../../protocol/core/base/bytes.ts'
+import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
 import { DEFAULT_NETWORK } from '../../../protocol/core/base/names.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
@@ -24,6 +25,14 @@ import { identityNameOf } from '../identity/identity-name.ts'
 import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
 import { type Storage, storageBelow } from '../identity/storage.ts'
 
+/** The codes with which storage fails, is missing from the browser, or has been closed. */
+const STORAGE_FAILURES: readonly ErrorCode[] = [
+  'storage-failed',
+  'storage-evicted',
+  'unsupported',
+  'closed',
+]
+
 export interface EarlyStorage {
   readonly identityId: PeerId
   readonly network: string
@@ -38,8 +47,8 @@ export interface EarlyStorage {
 }
 
 /**
- * Resolves to undefined if the feature has to wait for the client. That includes every failure,
- * because `connect()` takes the same steps and reports it.
+ * Resolves to undefined if the feature has to wait for the client. That includes a failure of the
+ * storage, because `connect()` takes the same steps and reports it.
  */
 export async function openEarlyStorage(
   connecting: Promise<Waypost>,
@@ -50,18 +59,35 @@ export async function openEarlyStorage(
     return undefined
   }
 
-  const name = await expectedName(pending).catch(() => undefined)
+  const name = await expectedName(pending).catch(ignoreStorageFailure)
   if (name === undefined) {
     return undefined
   }
 
-  const database = await openExistingDatabase(name).catch(() => undefined)
-  const early = database && (await unlock(pending, name, database, feature).catch(() => undefined))
-  if (early === undefined) {
-    database?.close()
+  const database = await openExistingDatabase(name).catch(ignoreStorageFailure)
+  if (database === undefined) {
+    return undefined
   }
 
-  return early
+  let early: EarlyStorage | undefined
+  try {
+    early = await unlock(pending, name, database, feature).catch(ignoreStorageFailure)
+    return early
+  } finally {
+    if (early === undefined) {
+      database.close()
+    }
+  }
+}
+
+/** Returns undefined if the storage has failed or a row is damaged, and rethrows anything else. */
+export function ignoreStorageFailure(error: unknown): undefined {
+  const hasStorageFailed = error instanceof WaypostError && STORAGE_FAILURES.includes(error.code)
+  if (hasStorageFailed || error instanceof WireError) {
+    return undefined
+  }
+
+  throw error
 }
 
 /**
@@ -141,7 +167,7 @@ async function unlock(
     storage: storageBelow(whole, `${feature}/${network}/`),
     isAllowed: checks.then(
       (results) => results.every(Boolean) && !options.signal?.aborted,
-      () => false,
+      (error) => ignoreStorageFailure(error) ?? false,
     ),
     ended,
     close() {

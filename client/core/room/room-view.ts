@@ -32,6 +32,7 @@ import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import { checkOptions } from '../base/options.ts'
+import { mergePresence } from '../base/presence.ts'
 import { addressOf, belongsTo, contactOf, type Endpoint, isServerUser } from '../base/types.ts'
 import { Channels } from '../channels/channels.ts'
 import {
@@ -50,39 +51,9 @@ import { RoomRoles } from './room-roles.ts'
 import { openTraffic } from './room-traffic.ts'
 
 /**
- * Maximum size of a peer's presence data. The data is sent in full with each change, and must fit
- * into the room's roster.
- */
-const PRESENCE_BYTES_MAX = 960
-/**
  * Maximum size of a media stream's metadata, which is repeated in every offer and answer of a call.
  */
 const MEDIA_METADATA_BYTES_MAX = 3_000
-
-/**
- * Merges changes into our presence. Throws if they are not an object, or if the result is too
- * large.
- */
-export function mergePresence<Presence extends object>(
-  value: Partial<Presence>,
-  changes: Partial<Presence>,
-): Partial<Presence> {
-  if (typeof changes !== 'object' || changes === null) {
-    throw new TypeError('presence must be an object')
-  }
-
-  const merged = { ...value, ...changes }
-  const size = encodeCbor([merged], 'presence').length
-  if (size > PRESENCE_BYTES_MAX) {
-    throw new WaypostError(
-      'too-large',
-      `presence has ${size} bytes; at most ${PRESENCE_BYTES_MAX} are allowed`,
-      { hint: 'Send larger state on a channel.' },
-    )
-  }
-
-  return merged
-}
 
 export interface ViewServices extends FramesClient {
   readonly features: ClientFeatures | undefined

@@ -30,8 +30,9 @@ export class Notes {
     this.#author = author
 
     this.#text.observe(onChange)
-    shared.awareness.on('change', onChange)
-    shared.on('status', onChange)
+    for (const event of ['join', 'leave', 'update', 'presence', 'state', 'status'] as const) {
+      shared.on(event, onChange)
+    }
   }
 
   get text(): string {
@@ -45,21 +46,24 @@ export class Notes {
 
   /** The other users who have a caret in the notes. */
   get otherAuthors(): string[] {
-    const authors = [...this.shared.awareness.getStates().values()].map(({ author }) => author)
+    const authors = this.shared.peers.map(({ presence }) => presence.author)
     return [...new Set(authors)].filter(
-      (author) => typeof author === 'string' && author !== this.#author,
+      (author): author is string => typeof author === 'string' && author !== this.#author,
     )
   }
 
   findCaret(author: string): number | undefined {
-    const states = [...this.shared.awareness.getStates().values()]
+    const states = [this.shared.presence, ...this.shared.peers.map(({ presence }) => presence)]
     const caret = states.findLast((state) => state.author === author)?.caret
-    return caret && this.#resolve(Y.createRelativePositionFromJSON(caret))
+    return caret ? this.#resolve(Y.createRelativePositionFromJSON(caret)) : undefined
   }
 
   moveCaret(index: number): void {
-    const caret = Y.relativePositionToJSON(this.#anchor(index))
-    this.shared.awareness.setLocalState({ author: this.#author, caret })
+    // The JSON form of a position still contains class instances.
+    const caret = structuredClone(Y.relativePositionToJSON(this.#anchor(index)))
+    if (this.shared.state !== 'closed') {
+      this.shared.updatePresence({ author: this.#author, caret })
+    }
   }
 
   /** Moves the caret to the end of the line that begins with the author's name, or of the text. */

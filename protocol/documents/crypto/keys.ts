@@ -27,7 +27,10 @@ import type { DocumentRoster, RosterSlot } from '../roster.ts'
 const KEY_BYTES = SIZES.aeadKey
 
 /** Used as associated data, so that one kind of ciphertext cannot be passed off as another. */
-type Use = 'edit' | 'checkpoint' | 'live' | 'awareness' | 'peer' | 'previous key'
+type Use = 'edit' | 'checkpoint' | 'live' | 'peer' | 'previous key' | `presence ${string}`
+
+/** A presence is bound to its sender, so that it cannot be passed off as another peer's. */
+export const presenceUse = (senderId: string): Use => `presence ${senderId}`
 
 export function deriveDocumentKey(
   { hash }: Suite,

@@ -7,7 +7,7 @@ import Collaboration from '@tiptap/extension-collaboration'
 import Caret from '@tiptap/extension-collaboration-caret'
 import StarterKit from '@tiptap/starter-kit'
 import { yCollab } from 'y-codemirror.next'
-import { openDocument } from '../../../client/documents/index.ts'
+import { getAwareness, openDocument } from '../../../client/documents/index.ts'
 import { connect } from '../../support/connect.ts'
 
 /** Returns a function that reports what the two editors show. */
@@ -19,12 +19,13 @@ export async function open(edge: string, name: string) {
   // y-codemirror.next tells cursors apart by their colours.
   const user = { name, color: `#${code.doc.clientID.toString(16).padStart(6, '0').slice(-6)}` }
   const text = code.doc.getText()
-  code.awareness.setLocalStateField('user', user)
+  const awareness = getAwareness(code)
+  awareness.setLocalStateField('user', user)
 
   const codeMirror = new EditorView({
     parent: document.body,
     doc: text.toString(),
-    extensions: [yCollab(text, code.awareness)],
+    extensions: [yCollab(text, awareness)],
   })
 
   const tipTap = new Editor({
@@ -32,7 +33,7 @@ export async function open(edge: string, name: string) {
     extensions: [
       StarterKit.configure({ undoRedo: false }),
       Collaboration.configure({ document: notes.doc }),
-      Caret.configure({ provider: notes, user }),
+      Caret.configure({ provider: { awareness: getAwareness(notes) }, user }),
     ],
   })
 

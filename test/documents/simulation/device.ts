@@ -78,11 +78,13 @@ export class SimulatedDevice {
       failed: (error: unknown) =>
         tab.replica?.doc._transactionCleanups.length === 0 && edge.errors.push(error),
       dropped: () => {},
+      isHidden: () => false,
       dateMs: () => world.nowMs,
     }
 
     const doc = Object.assign(new Y.Doc({ guid: this.name }), { clientID: random.u32() })
     tab.replica = await Replica.open(ports, this.access, { doc, schema: this.schema })
+    tab.replica.presence.identify({ id: this.name, connectionId: String(doc.clientID) })
     tab.replica.onChange = () => this.#noteSaved(tab)
     tab.replica.log.connect()
 
@@ -196,6 +198,7 @@ export function link(
       name: isOneDevice ? '' : String(tab.replica.doc.clientID),
       id: tab.replica.membership.self.id,
       denied: () => 0,
+      contact: () => ({ id: tab.replica.doc.guid }),
       send: (message) =>
         line(() => isOpen && tab.replica.receiveFromPeer(peers[1 - side] as SyncPeer, message)),
     }

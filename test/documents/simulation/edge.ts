@@ -156,6 +156,7 @@ export class SimulatedEdge {
 
     const client: LogClient = {
       record: { id: this.#id, address: ++this.#addresses },
+      sender: () => ({ id: device }),
       denied: () => this.deniedTo(device),
       send: (frame) => down(() => deliver(this.#tell(frame), received)),
       save: () => {},

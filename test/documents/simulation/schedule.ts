@@ -422,9 +422,9 @@ class Schedule {
     for (const tab of tabs) {
       expectReleased(tab, ['alarms', 'sockets'])
 
-      // Yjs itself listens for `load` and `sync`, and y-protocols for `destroy`.
+      // Yjs itself listens for `load` and `sync`.
       const events = [...tab.replica.doc._observers.keys()].filter(
-        (event) => !['load', 'sync', 'destroy'].includes(event),
+        (event) => !['load', 'sync'].includes(event),
       )
       if (events.length > 0) {
         throw new Error(`a closed replica still listens for ${events}`)

@@ -59,13 +59,13 @@ const ACTIONS = {
     },
     async showCursor(user, other, name) {
       const [own, theirs] = await shareDocument(user, other, name)
-      own.awareness.setLocalStateField('name', 'Eve')
+      own.updatePresence({ name: 'Eve' })
 
       // The edge stores an edit 0.3 seconds after it was made, which is long after it has relayed
-      // the awareness update.
+      // the presence update.
       body(theirs).insert(0, 'later')
       await Promise.all([saved(theirs), shows(own, 'later')])
-      return theirs.awareness.getStates().get(own.doc.clientID)?.name === 'Eve'
+      return theirs.peers[0]?.presence.name === 'Eve'
     },
   },
   // Voting needs four members, so it is tested in test/agreement/closed-edge.client.test.ts.

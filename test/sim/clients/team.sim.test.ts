@@ -29,7 +29,7 @@ async function shareNotesWithAbsentUser() {
     return team.sdk.openDocument(waypost, url)
   })
 
-  await team.until(() => copy.synced)
+  await team.until(() => copy.state === 'connected')
 
   return { text: `${copy.doc.getText()}`, events: team.world.ran, bytes: team.edge.total('bytes') }
 }

@@ -97,7 +97,7 @@ let compiling: ReturnType<typeof compileProduct> | undefined
  * const team = await startTeam()
  * const ada = await team.device('ada').open()
  * const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))
- * await team.until(() => notes.synced)
+ * await team.until(() => notes.state === 'connected')
  */
 export async function startTeam(options: TeamOptions = {}): Promise<Team> {
   compiling ??= compileProduct(ENTRY, SIZES)

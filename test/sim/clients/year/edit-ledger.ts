@@ -62,11 +62,11 @@ export class EditLedger {
 
   /** Checks a copy at the end of an undisturbed session that began at `sinceMs`. */
   check(document: SharedDocument, reader: Installation, sinceMs: number): void {
-    const { id, synced, saved, error } = document
+    const { id, state, saved, error } = document
     const copy = `document ${id.slice(0, 6)} at ${reader.name}`
 
-    if (!synced || saved !== 'edge' || error !== undefined) {
-      this.#report('not in sync', `${copy}: synced ${synced}, saved ${saved}, error ${error}`)
+    if (state !== 'connected' || saved !== 'edge' || error !== undefined) {
+      this.#report('not in sync', `${copy}: ${state}, saved ${saved}, error ${error}`)
       return
     }
 

@@ -1,9 +1,8 @@
-// A document that a page has opened from its storage before the client has started. The copy stores
-// the user's edits as pending updates, until a replica takes over its Y.Doc and its device log.
+// An early document is one that a page has opened from its storage before the client has started.
+// It stores the user's edits, until a replica takes over its Y.Doc, its device log and its presence.
 //
 // Nothing is verified here, because the device stores only what it has verified.
 
-import type { Awareness } from 'y-protocols/awareness'
 import * as Y from 'yjs'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
@@ -11,7 +10,7 @@ import { type EarlyStorage, Listeners, OpenHandle, type Shared } from '../core/i
 import type { DocumentEvents, Role, SharedDocument } from './api.ts'
 import { DeviceLog, type DeviceLogOptions, TAB_ID_BYTES } from './device-log.ts'
 import { diverged, openDiscardChannel } from './divergence.ts'
-import { newAwareness } from './presence.ts'
+import { DocumentPresence } from './presence.ts'
 import { problemError, unsavedEditsError } from './problems.ts'
 import { applyUpdates } from './updates.ts'
 
@@ -44,45 +43,49 @@ export async function readContent(
   }
 
   const doc = new Y.Doc()
-  applyUpdates(doc, updates)
+  try {
+    applyUpdates(doc, updates)
+  } catch {
+    return undefined // A harmful update has damaged the Y.Doc. Only a replica can repair that.
+  }
+
   return { id, role, doc, device, roster }
 }
 
-export class StoredCopy {
+export class EarlyDocument {
   readonly id: string
   readonly role: Role
   readonly doc: Y.Doc
-  readonly awareness: Awareness
+  readonly presence = new DocumentPresence()
   readonly device: DeviceLog
   readonly roster: readonly Uint8Array[]
-  readonly events = new Listeners<{ change(): void }>('copy', ['change'])
-  /** Only an open copy stores edits. */
+  readonly events = new Listeners<{ change(): void }>('early document', ['change'])
+  /** Only an open one stores edits. */
   state: 'open' | 'handed-over' | 'ended' = 'open'
-  readonly #early: EarlyStorage
+  readonly #storage: EarlyStorage
   readonly #discards: BroadcastChannel | undefined
   #handles = 0
   #document: Shared<DocumentEvents> | undefined
   #placeholder: OpenHandle<DocumentEvents> | undefined
   #error: WaypostError | undefined
 
-  constructor(early: EarlyStorage, { id, role, doc, device, roster }: StoredContent) {
+  constructor(storage: EarlyStorage, { id, role, doc, device, roster }: StoredContent) {
     this.id = id
     this.role = role
     this.doc = doc
-    this.awareness = newAwareness(doc)
     this.device = device
     this.roster = roster
-    this.#early = early
+    this.#storage = storage
 
     doc.on('update', this.#store)
     device.onCommit = () => this.#changed()
-    void early.ended.then((error) => this.end(error))
-    this.#discards = openDiscardChannel(early.network, early.identityId, id)
+    void storage.ended.then((error) => this.end(error))
+    this.#discards = openDiscardChannel(storage.network, storage.identityId, id)
     this.#discards?.addEventListener('message', () => this.#discard())
   }
 
   get identityId(): string {
-    return this.#early.identityId
+    return this.#storage.identityId
   }
 
   get saved(): SharedDocument['saved'] {
@@ -101,12 +104,12 @@ export class StoredCopy {
     return this.#error
   }
 
-  /** Set if the document that has adopted this copy has closed by itself. */
+  /** Set if the client's document, which has adopted this one, has closed by itself. */
   get closedError(): WaypostError | undefined {
     return this.#document?.state === 'closed' ? this.#document.error : undefined
   }
 
-  /** True if the copy has been handed over to a document that stores no more edits. */
+  /** True if this has been handed over to a document that stores no more edits. */
   get isAbandoned(): boolean {
     return this.state === 'handed-over' && this.#document?.released !== undefined
   }
@@ -138,7 +141,7 @@ export class StoredCopy {
   }
 
   /**
-   * Keeps the document that is about to adopt this copy open for as long as the copy has handles.
+   * Keeps the client's document, which is about to adopt this one, open while this one has handles.
    * Another caller may open and close it before they have attached.
    */
   hold(document: Shared<DocumentEvents>): void {
@@ -149,7 +152,7 @@ export class StoredCopy {
   /** Stores further edits through the client, while the replica is being prepared. */
   async moveTo(client: Pick<DeviceLogOptions, 'storage' | 'freeStorage'>): Promise<void> {
     await this.device.moveTo(client)
-    await this.#early.close()
+    await this.#storage.close()
   }
 
   /** The replica must listen for edits from this very moment. */
@@ -166,10 +169,10 @@ export class StoredCopy {
     this.#error = error ?? this.#error
     this.#stop('ended')
     await this.device.commit()
-    await this.#early.close()
+    await this.#storage.close()
   }
 
-  #stop(state: StoredCopy['state']): void {
+  #stop(state: EarlyDocument['state']): void {
     this.doc.off('update', this.#store)
     this.#discards?.close()
 

@@ -1,0 +1,27 @@
+// The rules for changing one's own presence, which are the same in rooms and in documents.
+
+import { encodeCbor } from '../../../protocol/core/base/cbor.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+
+/** A room's presence is sent in full with each change, and must fit into the room's roster. */
+const ROOM_PRESENCE_BYTES_MAX = 960
+
+/** Merges changes into a presence. Throws if they are not an object, or the result is too large. */
+export function mergePresence<Value extends object>(
+  value: Partial<Value>,
+  changes: Partial<Value>,
+  bytesMax = ROOM_PRESENCE_BYTES_MAX,
+): Partial<Value> {
+  if (typeof changes !== 'object' || changes === null) {
+    throw new TypeError('presence must be an object')
+  }
+
+  const merged = { ...value, ...changes }
+  const size = encodeCbor([merged], 'presence').length
+  if (size > bytesMax) {
+    const problem = `presence has ${size} bytes; at most ${bytesMax} are allowed`
+    throw new WaypostError('too-large', problem, { hint: 'Send larger state on a channel.' })
+  }
+
+  return merged
+}

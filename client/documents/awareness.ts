@@ -1,0 +1,137 @@
+// The adapter between presence and the Yjs `Awareness` that editors expect.
+//
+// An editor's state is one field of the presence, so it needs no messages or access rules of its
+// own. The field holds JSON text, because that is how y-protocols copies a state.
+
+import { Awareness } from 'y-protocols/awareness'
+import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
+import { oncePer, type Peer } from '../core/index.ts'
+import type { SharedDocument } from './api.ts'
+
+const FIELD = '__yjs'
+
+/**
+ * Editors need a number for each peer. We choose these ourselves, so that no member can take over
+ * another's cursor. They start above the client ids of Yjs, which have 32 bits.
+ */
+const FIRST_CLIENT_ID = 2 ** 32
+
+type EditorState = Record<string, unknown>
+type Change = 'added' | 'updated' | 'removed'
+
+const adapterFor = oncePer((document: SharedDocument) => new AwarenessAdapter(document))
+
+/**
+ * Returns the document's presence as the Yjs `Awareness` that an editor's binding needs for its
+ * cursors. The editor's state is kept in the presence field `__yjs`, apart from your own fields.
+ *
+ * @example
+ * const awareness = getAwareness(notes)
+ * awareness.setLocalStateField('user', { name: 'Ada', color: '#6741d9' })
+ */
+export function getAwareness(document: SharedDocument): Awareness {
+  return adapterFor(document).awareness
+}
+
+class AwarenessAdapter {
+  readonly awareness: Awareness
+  readonly #document: SharedDocument
+  /** The peers that have an editor's state, with its text. */
+  readonly #shown = new Map<string, { readonly clientId: number; readonly text: unknown }>()
+  #nextClientId = FIRST_CLIENT_ID
+  #ownText: unknown
+
+  constructor(document: SharedDocument) {
+    this.#document = document
+    this.awareness = new Awareness(document.doc)
+
+    // Presence knows when a peer has gone, so states need not be renewed or time out.
+    clearInterval(this.awareness._checkInterval)
+
+    this.#readOwnState()
+    for (const peer of document.peers) {
+      this.#show(peer)
+    }
+
+    document.on('join', (peer) => this.#show(peer))
+    document.on('update', (peer) => this.#show(peer))
+    document.on('leave', (peer) => this.#hide(toKey(peer)))
+    document.on('presence', () => this.#readOwnState())
+    document.signal.addEventListener('abort', () => this.#hideAll())
+
+    this.awareness.on('update', (_changes: unknown, origin: unknown) => {
+      if (origin === 'local') {
+        this.#publishOwnState()
+      }
+    })
+  }
+
+  #publishOwnState(): void {
+    const text = JSON.stringify(this.awareness.getLocalState())
+
+    // An editor clears its cursor when it is removed, which may be after the document has closed.
+    if (text !== this.#ownText && !this.#document.signal.aborted) {
+      this.#ownText = text
+      this.#document.updatePresence({ [FIELD]: text })
+    }
+  }
+
+  /** All handles of a document share one presence, so another handle's editor may have set it. */
+  #readOwnState(): void {
+    const text = this.#document.presence[FIELD]
+    if (text !== this.#ownText) {
+      this.#ownText = text
+      this.awareness.setLocalState(parseState(text) ?? null)
+    }
+  }
+
+  #show(peer: Peer): void {
+    const key = toKey(peer)
+    const text = peer.presence[FIELD]
+    const known = this.#shown.get(key)
+    if (text === known?.text) {
+      return
+    }
+
+    const state = parseState(text)
+    if (state === undefined) {
+      this.#hide(key)
+      return
+    }
+
+    const clientId = known?.clientId ?? this.#nextClientId++
+    this.#shown.set(key, { clientId, text })
+    this.awareness.states.set(clientId, state)
+    this.#emit(known === undefined ? 'added' : 'updated', clientId)
+  }
+
+  #hide(key: string): void {
+    const known = this.#shown.get(key)
+    if (known !== undefined) {
+      this.#shown.delete(key)
+      this.awareness.states.delete(known.clientId)
+      this.#emit('removed', known.clientId)
+    }
+  }
+
+  #hideAll(): void {
+    for (const key of this.#shown.keys()) {
+      this.#hide(key)
+    }
+  }
+
+  #emit(change: Change, clientId: number): void {
+    const changes = { added: [], updated: [], removed: [], [change]: [clientId] }
+    this.awareness.emit('change', [changes, this])
+    this.awareness.emit('update', [changes, this])
+  }
+}
+
+function toKey({ id, connectionId }: Peer): string {
+  return `${id} ${connectionId}`
+}
+
+function parseState(text: unknown): EditorState | undefined {
+  const state: unknown = typeof text === 'string' && unlessThrown(() => JSON.parse(text))
+  return typeof state === 'object' && state !== null ? (state as EditorState) : undefined
+}

@@ -1,0 +1,134 @@
+// Keeps track of the documents that a page has opened before its client has started, so that all
+// handles of a document share one Y.Doc, whether they are opened before or afterwards.
+
+import { WaypostError } from '../../protocol/core/base/errors.ts'
+import {
+  type EarlyStorage,
+  ignoreStorageFailure,
+  oncePer,
+  openEarlyStorage,
+  runBeforeClient,
+  type Waypost,
+} from '../core/index.ts'
+import { openDiscardChannel } from './divergence.ts'
+import { readShortcut, type Shortcut } from './shortcuts.ts'
+import { readContent, type StoredContent, EarlyDocument } from './early-document.ts'
+
+interface EarlyDocuments {
+  readonly byId: Map<string, EarlyDocument>
+  /** The documents that the client has begun to open. It is too late to open them early. */
+  readonly claimed: Set<string>
+}
+
+const earlyDocumentsByClient = new WeakMap<Waypost, EarlyDocuments>()
+
+const getEarlyDocuments = oncePer((connecting: Promise<Waypost>) => {
+  const documents: EarlyDocuments = { byId: new Map(), claimed: new Set() }
+  // The callers of `openDocument()` get the error.
+  connecting.then((waypost) => earlyDocumentsByClient.set(waypost, documents)).catch(() => {})
+  return documents
+})
+
+/** The client calls this before it reads a document from storage, and must release the result. */
+export function claimEarlyDocument(waypost: Waypost, id: string): EarlyDocument | undefined {
+  const documents = earlyDocumentsByClient.get(waypost)
+  const early = documents?.byId.get(id)
+  documents?.claimed.add(id)
+
+  return early?.state === 'open' && early.identityId === waypost.id ? early.retain() : undefined
+}
+
+/** Resolves to undefined if the document has to wait for the client. */
+export async function openEarlyDocument(
+  connecting: Promise<Waypost>,
+  shortcut: Shortcut,
+): Promise<EarlyDocument | undefined> {
+  const { byId, claimed } = getEarlyDocuments(connecting)
+  const opening = openEarlyStorage(connecting, 'documents')
+
+  // The client reads the same entries, and then repairs the damage or reports the failure.
+  const reading = opening
+    .then((storage) => storage && findContent(storage, shortcut))
+    .catch(ignoreStorageFailure)
+  runBeforeClient(connecting, reading)
+
+  const content = await readIfAllowed(opening, reading)
+  const storage = await opening
+  if (storage === undefined || content === undefined || claimed.has(content.id)) {
+    void storage?.close()
+    return undefined
+  }
+
+  const shared = byId.get(content.id)
+  if (shared !== undefined) {
+    void storage.close()
+    return shared.retain()
+  }
+
+  const early = new EarlyDocument(storage, content)
+  byId.set(early.id, early)
+  early.events.add('change', () => {
+    if (early.state !== 'open' && byId.get(early.id) === early) {
+      byId.delete(early.id)
+    }
+  })
+
+  void endIfRefused(early, connecting)
+  return early.retain()
+}
+
+/** Resolves to the content if it may be shown. Closes the storage before it rejects. */
+async function readIfAllowed(
+  opening: Promise<EarlyStorage | undefined>,
+  reading: Promise<StoredContent | undefined>,
+): Promise<StoredContent | undefined> {
+  try {
+    const [storage, content] = await Promise.all([opening, reading])
+    return storage && content && (await mayShow(storage, content)) ? content : undefined
+  } catch (error) {
+    void (await opening)?.close()
+    throw error
+  }
+}
+
+/** While we wait for the login, another tab may discard edits that are part of this content. */
+async function mayShow(storage: EarlyStorage, { id }: StoredContent): Promise<boolean> {
+  let isDiscarded = false
+  const discards = openDiscardChannel(storage.network, storage.identityId, id)
+  discards?.addEventListener('message', () => {
+    isDiscarded = true
+  })
+
+  const isAllowed = await storage.isAllowed
+  discards?.close()
+  return isAllowed && !isDiscarded
+}
+
+async function findContent(
+  storage: EarlyStorage,
+  shortcut: Shortcut,
+): Promise<StoredContent | undefined> {
+  const id = await readShortcut(storage, shortcut)
+  return id === undefined ? undefined : readContent(storage, id)
+}
+
+/** Whoever is typing may not be the owner of the storage. A failed download is no such refusal. */
+async function endIfRefused(early: EarlyDocument, connecting: Promise<Waypost>): Promise<void> {
+  try {
+    const { id } = await connecting
+    if (id !== early.identityId) {
+      await early.end(otherIdentityError())
+    }
+  } catch (error) {
+    if (error instanceof WaypostError && error.code !== 'edge-unreachable') {
+      await early.end(error)
+    }
+  }
+}
+
+function otherIdentityError(): WaypostError {
+  const problem = 'the document was opened for an identity that is no longer the current one'
+  return new WaypostError('identity-replaced', problem, {
+    hint: 'Another user has logged in, or this one has a new identity. Open the document again.',
+  })
+}

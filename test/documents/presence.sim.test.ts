@@ -1,0 +1,111 @@
+// Tests a document's presence, and its adapter for editors, with whole clients in virtual time.
+
+import { expect, it } from 'vitest'
+import { getAwareness, type SharedDocument } from '../../client/documents/index.ts'
+import { SECOND, startTeam, type Tab, type TabOptions } from '../sim/clients/team.ts'
+
+const listPeers = ({ peers }: SharedDocument) =>
+  peers.map(({ userId, presence }) => ({ userId, ...presence }))
+
+/** Ada has her own document open, and has shared it with Bob, who may only read it. */
+async function shareWithReader(options?: TabOptions) {
+  const team = await startTeam()
+  const ada = await team.device('ada').open(options)
+  const bob = await team.device('bob').open(options)
+  await team.advance(5 * SECOND)
+
+  const open = (tab: Tab, name: string, presence = {}) =>
+    tab.run((waypost) => team.sdk.openDocument(waypost, name, { presence }))
+  const adas = await open(ada, 'notes', { name: 'Ada' })
+  await ada.run(() => adas.members.add({ userId: 'bob' }, 'read'))
+
+  const events: string[] = []
+  for (const event of ['join', 'update', 'leave'] as const) {
+    adas.on(event, ({ userId, presence }) => events.push(`${event} ${userId} ${presence.name}`))
+  }
+
+  const bobs = await open(bob, adas.url, { name: 'Bob' })
+  await team.advance(5 * SECOND)
+
+  return { team, ada, bob, adas, bobs, events, open }
+}
+
+it('lists who has the document open, with their verified users, until they close it', async () => {
+  const { team, bob, adas, bobs, events } = await shareWithReader()
+
+  expect(listPeers(bobs)).toEqual([{ userId: 'ada', name: 'Ada' }])
+  expect(adas.peers).toMatchObject([bobs.self])
+
+  await bob.run(() => bobs.updatePresence({ name: 'Ada' }))
+  await team.advance(SECOND)
+  await bob.run(() => bobs.close())
+  await team.advance(SECOND)
+
+  expect(events).toEqual(['join bob Bob', 'update bob Ada', 'leave bob Ada'])
+  expect([adas.peers, bobs.peers]).toEqual([[], []])
+})
+
+it('lists each tab once, and shares one presence between the handles of a tab', async () => {
+  const { team, ada, adas, bobs, open } = await shareWithReader()
+
+  await open(ada, 'notes', { x: 1 })
+  await open(await team.device('ada').open(), 'notes', { x: 2 })
+  await team.advance(5 * SECOND)
+
+  expect(listPeers(bobs)).toEqual([
+    { userId: 'ada', name: 'Ada', x: 1 },
+    { userId: 'ada', x: 2 },
+  ])
+  expect(adas.peers.map(({ userId }) => userId)).toEqual(['bob', 'ada'])
+})
+
+it('a removed member neither sees nor is seen', async () => {
+  const { team, ada, adas, bobs } = await shareWithReader({ relayOnly: false })
+
+  await ada.run(() => adas.members.remove({ userId: 'bob' }))
+  await ada.run(() => adas.updatePresence({ name: 'Secret' }))
+  await team.advance(5 * SECOND)
+
+  expect([adas.peers, bobs.peers]).toEqual([[], []])
+})
+
+it('a peer is listed again after an outage, with its latest presence', async () => {
+  const { team, bob, adas, bobs } = await shareWithReader()
+
+  bob.device.goOffline()
+  await bob.run(() => bobs.updatePresence({ name: 'Robert' }))
+  await team.until(() => adas.peers.length === 0 && bobs.peers.length === 0, 120 * SECOND)
+  bob.device.goOnline()
+  await team.until(() => adas.peers.length > 0 && bobs.peers.length > 0, 120 * SECOND)
+
+  expect(listPeers(adas)).toEqual([{ userId: 'bob', name: 'Robert' }])
+})
+
+it('refuses a presence that could not be sent', async () => {
+  const { adas } = await shareWithReader()
+
+  expect(() => adas.updatePresence({ text: 'x'.repeat(70_000) })).toThrow(/at most/)
+  expect(adas.presence).toEqual({ name: 'Ada' })
+})
+
+it("an editor's awareness follows the presence, and keeps apart from its other fields", async () => {
+  const { team, bob, adas, bobs } = await shareWithReader()
+  const awareness = getAwareness(adas)
+  const changes: string[] = []
+  awareness.on('change', (change: Record<string, number[]>) =>
+    changes.push(...Object.keys(change).filter((kind) => change[kind]?.length)),
+  )
+  const asBob = async (action: () => unknown) => {
+    await bob.run(action)
+    await team.advance(SECOND)
+  }
+
+  await asBob(() => getAwareness(bobs).setLocalStateField('cursor', 7))
+  await asBob(() => bobs.updatePresence({ cursor: { x: 1 } }))
+  expect([...awareness.getStates().values()]).toEqual([{}, { cursor: 7 }])
+  expect(adas.peers[0]?.presence.cursor).toEqual({ x: 1 })
+
+  await asBob(() => getAwareness(bobs).setLocalStateField('cursor', 8))
+  await asBob(() => bobs.updatePresence({ __yjs: 'not JSON' }))
+  expect(changes).toEqual(['added', 'updated', 'removed'])
+})
