@@ -37,6 +37,7 @@ import { Listeners } from './base/listeners.ts'
 import { oncePerMicrotask } from './base/machine-runner.ts'
 import { type FeatureName, importHint, missingFeatureError } from './base/missing-feature.ts'
 import { watchNetwork, watchPageHide } from './base/page-events.ts'
+import { mergePresence } from './base/presence.ts'
 import { addressOf, belongsTo, type ClientReport, type Endpoint } from './base/types.ts'
 import { Channels, loadStreams } from './channels/channels.ts'
 import {
@@ -58,7 +59,6 @@ import { ActiveRoom, type RoomRegistry, type StayOptions } from './room/active-r
 import { block } from './room/blocked-peers.ts'
 import type { RoomConnection } from './room/room-connection.ts'
 import { wrongPasswordError } from './room/room-connection.ts'
-import { mergePresence } from './base/presence.ts'
 import { RoomView } from './room/room-view.ts'
 import type { PeerStream } from './streams/stream.ts'
 

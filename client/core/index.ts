@@ -13,7 +13,12 @@ export { type Meeting, meet } from './host/meeting.ts'
 export { openStream } from './host/open-stream.ts'
 export { type ReportSource, reportSource } from './host/report-source.ts'
 export { accessOf, type ApplicationRoom } from './host/room-access.ts'
-export { type EarlyStorage, ignoreStorageFailure, openEarlyStorage, runBeforeClient } from './host/early-storage.ts'
+export {
+  type EarlyStorage,
+  ignoreStorageFailure,
+  openEarlyStorage,
+  runBeforeClient,
+} from './host/early-storage.ts'
 
 // Types that the host takes and returns.
 export type { Endpoint, FeatureStatus, WaypostStream } from './base/types.ts'

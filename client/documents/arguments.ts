@@ -33,7 +33,16 @@ export function targetOf(document: unknown): Target {
 export type Settings = ReturnType<typeof checkSettings>
 
 export function checkSettings(options: DocumentOptions, url?: DocumentUrl) {
-  const known = ['password', 'doc', 'initial', 'version', 'listed', 'presence', 'timeoutMs', 'signal']
+  const known = [
+    'password',
+    'doc',
+    'initial',
+    'version',
+    'listed',
+    'presence',
+    'timeoutMs',
+    'signal',
+  ]
   checkOptions('openDocument', options, known)
 
   const { password, doc = new Y.Doc(), initial, version: schema = 0, listed = true } = options

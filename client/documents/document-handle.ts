@@ -8,7 +8,13 @@
 import type { Transaction } from 'yjs'
 import type { OpenHandle, Resource } from '../core/index.ts'
 import type { DocumentEvents, SharedDocument } from './api.ts'
-import { type ClientDocument, createDocumentApi, type DocumentApi, type DocumentSource, documentsOfHandles } from './document-api.ts'
+import {
+  type ClientDocument,
+  createDocumentApi,
+  type DocumentApi,
+  type DocumentSource,
+  documentsOfHandles,
+} from './document-api.ts'
 import type { OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
 import type { SyncedDocument } from './synced-document.ts'
@@ -92,7 +98,10 @@ export function reportLossOnClose(
   return Object.assign(handle, { close, [Symbol.asyncDispose]: close })
 }
 
-export function createHandleApi(opened: ClientDocument, handle: OpenHandle<DocumentEvents>): DocumentApi {
+export function createHandleApi(
+  opened: ClientDocument,
+  handle: OpenHandle<DocumentEvents>,
+): DocumentApi {
   const { document } = opened
   const { id, doc, url, presence } = document
   const source: DocumentSource = {

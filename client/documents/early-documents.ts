@@ -11,8 +11,8 @@ import {
   type Waypost,
 } from '../core/index.ts'
 import { openDiscardChannel } from './divergence.ts'
+import { EarlyDocument, readContent, type StoredContent } from './early-document.ts'
 import { readShortcut, type Shortcut } from './shortcuts.ts'
-import { readContent, type StoredContent, EarlyDocument } from './early-document.ts'
 
 interface EarlyDocuments {
   readonly byId: Map<string, EarlyDocument>

@@ -9,13 +9,19 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { OpenHandle, Shared, type Waypost } from '../core/index.ts'
 import type { DocumentEvents, DocumentOptions, SharedDocument } from './api.ts'
 import { checkSettings, targetOf } from './arguments.ts'
-import { type ClientDocument, createDocumentApi, DOCUMENT_EVENTS, type DocumentSource, documentsOfHandles } from './document-api.ts'
+import {
+  type ClientDocument,
+  createDocumentApi,
+  DOCUMENT_EVENTS,
+  type DocumentSource,
+  documentsOfHandles,
+} from './document-api.ts'
 import { formatUrl } from './document-url.ts'
+import type { EarlyDocument } from './early-document.ts'
+import { openEarlyDocument } from './early-documents.ts'
 import { loadCalls, waitWithin } from './load.ts'
 import type { DocumentPresence } from './presence.ts'
 import { reportUncaught } from './problems.ts'
-import { openEarlyDocument } from './early-documents.ts'
-import type { EarlyDocument } from './early-document.ts'
 
 export async function openWhileConnecting(
   connecting: Promise<Waypost>,

@@ -10,11 +10,11 @@ import type { Settings } from './arguments.ts'
 import { loadCatalogue, syncInBackground } from './background-sync.ts'
 import { DOCUMENT_EVENTS, type DocumentApi } from './document-api.ts'
 import { createHandleApi, reportLossOnClose, reportTo } from './document-handle.ts'
+import type { EarlyDocument } from './early-document.ts'
+import { claimEarlyDocument } from './early-documents.ts'
 import type { DocumentAccess } from './membership.ts'
 import { type CatalogueNote, OpenDocuments } from './open-documents.ts'
 import { reportUncaught } from './problems.ts'
-import { claimEarlyDocument } from './early-documents.ts'
-import type { EarlyDocument } from './early-document.ts'
 import { limitsOf, type SyncedDocument } from './synced-document.ts'
 
 export interface FoundDocument {

@@ -9,7 +9,14 @@ import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
-import { type Contact, contactOf, type Endpoint, type FeatureHost, loadCode, openTabChannel } from '../core/index.ts'
+import {
+  type Contact,
+  contactOf,
+  type Endpoint,
+  type FeatureHost,
+  loadCode,
+  openTabChannel,
+} from '../core/index.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 

@@ -323,7 +323,11 @@ export class PeerSync {
    * Sends content along with the roster entries that the peer lacks, which may contain its next key
    * or a removal.
    */
-  async #send(peer: SyncPeer, kind: SealedMessage['kind'], seal: (keys: EpochKeys) => Promise<Uint8Array>): Promise<void> {
+  async #send(
+    peer: SyncPeer,
+    kind: SealedMessage['kind'],
+    seal: (keys: EpochKeys) => Promise<Uint8Array>,
+  ): Promise<void> {
     const { keys, roster } = this.#options.membership
     const { epoch } = roster
     const state = this.#peers.get(peer)

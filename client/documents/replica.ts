@@ -18,7 +18,12 @@ import type { Suite } from '../../protocol/core/crypto/suite.ts'
 import { AppendSchedule } from '../../protocol/documents/append-schedule.ts'
 import { type EpochKeys, presenceUse } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
-import { type DocumentFrame, documentFrame, parseSender, RELAYED_PRESENCE } from '../../protocol/documents/frames.ts'
+import {
+  type DocumentFrame,
+  documentFrame,
+  parseSender,
+  RELAYED_PRESENCE,
+} from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_RETRY_MS,
   LIVE_BYTES_MAX,
@@ -27,14 +32,14 @@ import {
 import { type Alarm, oncePerMicrotask, type Storage } from '../core/index.ts'
 import { DeviceLog, TAB_ID_BYTES } from './device-log.ts'
 import { diverged } from './divergence.ts'
+import type { EarlyDocument } from './early-document.ts'
 import { LogSync, type SyncPorts } from './log-sync.ts'
 import { type DocumentAccess, Membership } from './membership.ts'
 import { PeerSync, type SyncPeer } from './peer-sync.ts'
 import { DocumentPresence } from './presence.ts'
 import { type OwnState, type PresencePorts, PresenceSync } from './presence-sync.ts'
-import { throttle } from './throttle.ts'
 import { problemError } from './problems.ts'
-import type { EarlyDocument } from './early-document.ts'
+import { throttle } from './throttle.ts'
 import { applyUpdates, Coverage, isFormatCleanup, mergeInHalves } from './updates.ts'
 
 /** The average interval between sweep requests, across all clients of a document. */

@@ -214,6 +214,7 @@ function isInEffect(stage: Stage, experiment: Experiment): boolean {
 
 function isConnected({ ada, bob }: Stage): boolean {
   return [ada, bob].every(
-    ({ room, friend, notes }) => room.state === 'connected' && friend && notes.shared.state === 'connected',
+    ({ room, friend, notes }) =>
+      room.state === 'connected' && friend && notes.shared.state === 'connected',
   )
 }

@@ -42,9 +42,9 @@ import {
   parseRead,
   RELAYED_PRESENCE,
   RESULTS,
-  type Sender,
   type ReadRequest,
   type RequestResult,
+  type Sender,
   VERSION_PAGE,
 } from '../../protocol/documents/frames.ts'
 import {

@@ -273,7 +273,9 @@ it("syncs over the room's direct links while the edge is down", async () => {
   await expect.poll(() => writer.waypost.status().links.map(({ via }) => via)).toEqual(['direct'])
 
   proxy.refuse()
-  await expect.poll(() => writer.document.state === 'connected' || reader.document.state === 'connected').toBe(false)
+  await expect
+    .poll(() => writer.document.state === 'connected' || reader.document.state === 'connected')
+    .toBe(false)
   body(writer.document).insert(0, 'direct')
   await shows(reader.document, 'direct')
   await writer.document.discardUnsent() // Or closing would wait for the edge.
