@@ -1,4 +1,4 @@
-// Attachments: encrypted files that wait at the edge (docs/decisions/0088-attachments.md). This
+// Attachments: encrypted files that wait at the edge (docs/decisions/0014-documents.md). This
 // code is loaded by the first call of `attachments` or `document.attach()`.
 
 import { ChunkCipher, END_OF_CHAIN } from '../../protocol/attachments/crypto/chunks.ts'

@@ -1,6 +1,6 @@
 // Replaces a user's identity. The documents move first and the directory changes last, so the old
 // identity keeps working until the last step, and an interrupted replacement can simply be
-// repeated. See docs/decisions/0047-identity-secrets.md.
+// repeated. See docs/decisions/0012-users.md.
 //
 // An open edge has no directory, so there a replacement only moves the documents and changes this
 // device's key.

@@ -1,5 +1,5 @@
 // The hibernating WebSockets of one Durable Object. Every object that clients connect to keeps its
-// sockets here (decision 42).
+// sockets here (decision 2).
 //
 // A socket has two kinds of data, and both survive hibernation. Its *tags* never change: they
 // identify the client that the Worker admitted, and let us find one socket among thousands. Its

@@ -1,6 +1,6 @@
 // Limits the memory taken by data that clients have not read, per socket, per address and per
 // object. Closing a socket does not free its buffer (workerd 1.20261208.1), so closed sockets count
-// too. See decision 24.
+// too. See decision 3.
 
 import { KIB, MIB } from '../../protocol/core/base/units.ts'
 

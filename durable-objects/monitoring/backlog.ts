@@ -1,5 +1,5 @@
 // Bounds the rows that the metrics service writes, however many reports anonymous clients trigger
-// (docs/decisions/0044-one-metrics-system.md).
+// (docs/decisions/0023-metrics-and-backups.md).
 //
 // Each report names its payer, which is the client address that caused the report. The report goes
 // straight into the tables if that payer has some daily allowance left. Other reports wait in the

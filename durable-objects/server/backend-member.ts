@@ -1,5 +1,5 @@
 // The Durable Object that runs the ordinary client for the application's server. It lends that
-// client its storage and its alarm. Decision 86 explains the design.
+// client its storage and its alarm. Decision 16 explains the design.
 
 import { SERVER_USER_ID } from '../../protocol/core/access/server-user.ts'
 import { networkOfRoom } from '../../protocol/core/base/names.ts'

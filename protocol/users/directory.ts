@@ -1,5 +1,5 @@
 // The rules of a closed edge's user directory, which maps each user id to the peer id of the user's
-// identity, and back. Decision 46 explains the design.
+// identity, and back. Decision 12 explains the design.
 //
 // Invariants: a user has one identity at a time, an identity belongs to one user forever, and a
 // replaced identity never comes back.

@@ -1,5 +1,5 @@
 // Decides which of a user's logins have ended, and which version of the identity secret a login may
-// have. Decision 85 explains the design.
+// have. Decision 13 explains the design.
 //
 // A login is a session of the application, and is identified by the time at which it began.
 //

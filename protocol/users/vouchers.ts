@@ -1,5 +1,5 @@
 // The quota for vouchers, with which an established peer spares a newcomer the proof of work.
-// Decision 57 explains the design.
+// Decision 1 explains the design.
 //
 // Identities are cheap, so a quota per identity alone would let each vouched identity vouch for
 // more. Every voucher therefore also counts against the sponsor's address (or user, on a closed

@@ -3,7 +3,7 @@
 // V8 compiles each function on its first call, which makes an isolate's first join several times as
 // expensive as later ones. A request on the Free plan has only 10 ms of CPU, whereas startup has a
 // second. The rehearsal moves most of that work, and the self-test of the platform's cryptography,
-// into the startup (docs/decisions/0069-edge-cpu.md).
+// into the startup (docs/decisions/0024-the-worker.md).
 //
 // The rehearsal takes the path of a real request, but has its own settings and network, and
 // stand-ins for the objects. It skips the application's `authorize` hook, and its counts are erased

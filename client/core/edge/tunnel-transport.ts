@@ -1,7 +1,7 @@
 // Carries a client's sockets over HTTP for as long as its network blocks WebSockets.
 //
 // The sockets share a tunnel, because a browser has only six HTTP/1.1 connections to a host, and
-// each tunnel occupies one. See docs/decisions/0027-http-tunnels.md.
+// each tunnel occupies one. See docs/decisions/0008-transports.md.
 
 import { backoffMs } from '../../../protocol/core/base/backoff.ts'
 import { TUNNEL_SOCKETS_MAX } from '../../../protocol/core/edge/tunnel/events.ts'

@@ -41,7 +41,7 @@ const TYPE_UNIT = 2 ** 24
  * After a restart, Chromium 156 also tries Firefox's old port, where Firefox ESR 153 answers checks
  * but discards data (2026-12-26). If a check from the new port arrives before its candidate,
  * Chromium knows that port only as peer-reflexive. It would then prefer the old host candidate, and
- * never try the new one again. See decision 60.
+ * never try the new one again. See decision 7.
  */
 export function withLowHostPriority(text: string): string {
   if (!globalThis.navigator?.userAgent?.includes('Firefox/')) {

@@ -3,7 +3,7 @@
 // A join must not wait for a second object, so peers are checked against the isolate's copy of the
 // list, and the copy is refreshed in the background. Whenever the copy changes, the object closes
 // the sockets of all banned peers. There is no timer, which would keep the object awake: a refresh
-// happens only during a join or a message. docs/decisions/0017-blacklist.md lists the resulting
+// happens only during a join or a message. docs/decisions/0003-abuse.md lists the resulting
 // delays.
 
 import {

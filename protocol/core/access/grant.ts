@@ -1,5 +1,5 @@
 // A lease covers a token that expires. This file covers one that is revoked, which must close its
-// sockets long before their leases end. Decision 89 explains the design.
+// sockets long before their leases end. Decision 13 explains the design.
 
 /** The token with which a user's socket was admitted, reduced to what a revocation depends on. */
 export interface Grant {

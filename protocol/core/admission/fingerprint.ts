@@ -1,6 +1,6 @@
 // A short hash of everything that decides who may open a socket. Sockets outlive a deployment while
 // their object hibernates. Each socket is therefore tagged with the fingerprint of the settings
-// under which it was admitted, and is closed when the fingerprint changes (decision 42).
+// under which it was admitted, and is closed when the fingerprint changes (decision 2).
 
 import { sha256 } from '@noble/hashes/sha2.js'
 import { utf8 } from '../base/bytes.ts'

@@ -1,4 +1,4 @@
-// Decides which devices of an identity have a mailbox. Decision 78 explains the design.
+// Decides which devices of an identity have a mailbox. Decision 12 explains the design.
 //
 // A device can lose its slot in two ways. It is *replaced* when a new device needs the slot, and
 // may enrol again like any new device. It is *removed* by the user, and is refused until the user

@@ -1,4 +1,4 @@
-// Signs and verifies the publisher keys and messages of one topic. Decision record 26
+// Signs and verifies the publisher keys and messages of one topic. Decision record 17
 // (docs/decisions) explains why messages use Ed25519.
 
 import { concat, equalBytes, Reader, utf8, Writer } from '../../core/base/bytes.ts'

@@ -1,5 +1,5 @@
 // Tests that the edge stays available and enforces its cached bans while the blacklist cannot be
-// read (decision 17).
+// read (decision 3).
 
 import { env, exports } from 'cloudflare:workers'
 import { expect, it } from 'vitest'

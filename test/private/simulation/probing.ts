@@ -1,5 +1,5 @@
 // An attacker who knows a user's address finds out whether the user is sending messages to a third
-// peer. There is no defence against this attack; docs/decisions/0035-probing-by-address.md explains
+// peer. There is no defence against this attack; docs/decisions/0021-private-routes.md explains
 // why.
 
 import { SEND_TICKS } from '../../../protocol/private/limits.ts'

@@ -1,6 +1,6 @@
 // The blacklist feature and its admin routes. Peers are banned either automatically or by an
 // administrator. The Worker refuses banned peers using the isolate's copy of the list.
-// docs/decisions/0017-blacklist.md explains the design.
+// docs/decisions/0003-abuse.md explains the design.
 
 import { routePath } from 'hono/route'
 import {

@@ -1,6 +1,6 @@
 // Admits third-party clients such as PeerJS and y-websocket. They have no pass and cannot renew a
 // lease, so on a closed edge their sockets get a fixed expiry time. The blacklist identifies such a
-// client by its user id, or by its address if it has no user id (decision 24).
+// client by its user id, or by its address if it has no user id (decision 3).
 
 import { type Access, isReadOnly, TOKEN_LENGTH_MAX } from '../../../protocol/core/access/access.ts'
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'

@@ -65,7 +65,7 @@ const allowed = (names: string) =>
 
 /**
  * Two of Cloudflare's addresses that answer STUN without credentials. A client needs two to detect
- * its type of NAT (decision 59).
+ * its type of NAT (decision 7).
  */
 const STUN_URLS = ['stun:stun.cloudflare.com:3478', 'stun:turn.cloudflare.com:3478']
 

@@ -1,7 +1,7 @@
 // Tunnels carry any socket of the edge over HTTP, for clients behind a proxy that blocks
 // WebSockets. The Worker opens the socket through the same route that a WebSocket client would use.
 // The same checks and limits therefore apply, and Durable Objects are unaware of tunnels. See
-// docs/decisions/0027-http-tunnels.md.
+// docs/decisions/0008-transports.md.
 
 import { admissionFingerprint } from '../../../protocol/core/admission/fingerprint.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'

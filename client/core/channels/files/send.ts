@@ -1,5 +1,4 @@
-// Sends files, and resumes them after an interruption. offer.ts describes the wire format, and
-// decision 0051 the reasons.
+// Sends files, and resumes them after an interruption. offer.ts describes the wire format.
 //
 // Each recipient has its own `Upload`. When its stream is lost, the upload waits for the same
 // endpoint to return, and continues without involving either application. If a new endpoint of the

@@ -1,5 +1,5 @@
 // The ledger of the storage budgets, which put a ceiling on what clients can make the edge write
-// (docs/decisions/0040-budgets.md).
+// (docs/decisions/0003-abuse.md).
 //
 // Every write is paid for in advance by a payer, which is an address or, on a closed edge, a user.
 // The ledger counts the rows and bytes of each payer and of the whole deployment. Like Cloudflare's

@@ -13,7 +13,7 @@ export interface MemberAddress {
 }
 
 /**
- * A channel through a room. The binding includes both peers' session ids (decision 9), so the
+ * A channel through a room. The binding includes both peers' session ids (decision 5), so the
  * handshake fails if the room misreports either of them. It omits the edge's host name, because
  * peers may reach the same edge under different names.
  */

@@ -4,7 +4,7 @@
 // A member that sends to each peer of a large room by name starts a handshake with them all. These
 // handshakes wait for each other in that member's uplink, downlink and CPU, where retransmissions
 // would only lengthen the queue. The member itself can see that its other handshakes are advancing.
-// Its peers cannot, so they go by the size of the room. Decision 71 has the measurements.
+// Its peers cannot, so they go by the size of the room. Decision 5 explains why.
 
 import { SMALL_ROOM_PEERS_MAX } from '../../webrtc/negotiation/limits.ts'
 
