@@ -717,8 +717,8 @@ export interface PresenceScope<Presence extends object = Fields> extends Pick<Ha
    * })
    */
   updatePresence(changes: Partial<Presence>): void
-  /** Adds a listener, and returns a function that removes it. */
-  readonly on: On<PresenceEvents<Presence>>
+  /** Listens to a change of these members, and returns a function that removes the listener. */
+  readonly on: (event: keyof PresenceEvents, listener: () => void) => () => void
 }
 
 /** The events about presence, which rooms and shared documents have in common. */

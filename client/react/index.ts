@@ -84,6 +84,10 @@ export function useStatus<Selected = Omit<Status, 'report'>>(
   return [useSelected(client, watch, (client) => read(client.status())), { error }]
 }
 
+function watchOwnPresence(scope: Pick<PresenceScope, 'on'>, changed: () => void) {
+  return [scope.on('presence', changed)]
+}
+
 /**
  * Returns your own presence in a room or a document, and a function that merges changes into it.
  * Changes made before it is open are sent afterwards.
@@ -115,7 +119,7 @@ export function usePresence<Presence extends object>(
     }
   }, [update])
 
-  return [useValue(scope, 'presence', ({ presence }) => presence) ?? NOTHING, update]
+  return [useSelected(scope, watchOwnPresence, ({ presence }) => presence) ?? NOTHING, update]
 }
 
 /**
@@ -142,7 +146,7 @@ export function useHost<Presence extends object>(
 export function useSelf<Presence extends object>(
   scope: PresenceScope<Presence> | undefined,
 ): RoomSelf<Presence> | undefined {
-  return useValue(scope, 'presence', ({ self }) => self)
+  return useSelected(scope, watchOwnPresence, ({ self }) => self)
 }
 
 const PEER_EVENTS = ['join', 'leave', 'update', 'state'] as const
