@@ -438,7 +438,8 @@ it('a deleted document accepts no edits, and the edge erases its content after a
   const results: unknown[] = []
   const send = (frame: Uint8Array) => results.push(RESULTS[parseDocumentFrame(frame)?.number ?? 0])
   const record = { id: owner.access.id, address: 0, slot: 0 }
-  const client = { record, send, denied: () => 0, save() {}, close() {} }
+  const sender = () => ({ id: 'ada' })
+  const client = { record, send, sender, denied: () => 0, save() {}, close() {} }
   edge.server.clients.add(client)
 
   for (const kind of ['edit', 'checkpoint', 'delete'] as const) {
