@@ -1,6 +1,6 @@
 // `npx waypost doctor` diagnoses why peers cannot connect from this machine.
 
-import { hostOf } from '../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../client/core/host/feature-registry.ts'
 import { observeNat, stunServers } from '../client/core/webrtc/node-stun.ts'
 import { connect, type WaypostError } from '../client/index.ts'
 import type { NatType } from '../protocol/core/webrtc/paths/nat.ts'
@@ -214,7 +214,7 @@ export async function meet(
     await room.channel('hello').send('hello', { to: bob.id, timeoutMs: TIMEOUT_MS })
 
     const messageMs = Math.round(performance.now() - startedAtMs)
-    const response = await hostOf(alice, 'doctor').edge.fetch('v1/turn', { withPass: true })
+    const response = await getFeatureHost(alice, 'doctor').edge.fetch('v1/turn', { withPass: true })
     return { messageMs, turn: (await response.json()) as TurnAnswer }
   } catch (error) {
     const { code, message, hint } = error as WaypostError

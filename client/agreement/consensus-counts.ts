@@ -1,6 +1,7 @@
 // Counts this client's part in agreements, for its reports to the edge.
 
 import { type FeatureHost, oncePer } from '../core/index.ts'
+import { extendCore } from '../core/internals.ts'
 
 class ConsensusCounts {
   #counts = { ballots: 0, votes: 0, decisions: 0, decisionMs: 0 }
@@ -28,6 +29,6 @@ class ConsensusCounts {
 
 export const consensusCountsOf = oncePer((host: FeatureHost) => {
   const counts = new ConsensusCounts()
-  host.extend({ takeConsensusCounts: () => counts.take() })
+  extendCore(host, { takeConsensusCounts: () => counts.take() })
   return counts
 })

@@ -7,22 +7,8 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import { configure } from '../connections/index.ts'
-import {
-  type ApplicationRoom,
-  accessOf,
-  checkOptions,
-  type FeatureHost,
-  type Handle,
-  hostOf,
-  meet,
-  oncePer,
-  oncePerMicrotask,
-  openHandle,
-  openSuite,
-  type Room,
-  subtleFor,
-  type Waypost,
-} from '../core/index.ts'
+import { type ApplicationRoom, getApplicationRoom, checkOptions, type FeatureHost, type Handle, getFeatureHost, meet, oncePer, oncePerMicrotask, openHandle, type Room, type Waypost } from '../core/index.ts'
+import { openSuite, subtleFor, getEdges, getLinks } from '../core/internals.ts'
 import { accesses } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { checkMembership, checkVoterCount } from './members.ts'
@@ -59,8 +45,8 @@ export async function openAgreement<Value = unknown>(
   checkAgreementOptions(options as AgreementOptions)
   const isClient = typeof (of as Waypost | undefined)?.join === 'function'
   const room = isClient ? undefined : (of as AnyRoom)
-  const access = isClient ? undefined : accessOf(of as AnyRoom, 'openAgreement')
-  const host = hostOf(access?.waypost ?? of, 'agreement')
+  const access = isClient ? undefined : getApplicationRoom(of as AnyRoom, 'openAgreement')
+  const host = getFeatureHost(access?.waypost ?? of, 'agreement')
   const name = room?.name ?? NETWORK_ROOM
 
   return openHandle<AgreementEvents, OpenAgreement, Omit<Agreement, keyof Handle>>(host, {
@@ -177,11 +163,11 @@ function checkId(what: string, id: unknown): void {
 }
 
 async function tagOf(
-  { suite, network }: FeatureHost,
+  { suite, self }: FeatureHost,
   room: string,
   password: string,
 ): Promise<string> {
-  const key = await roomPasswordKey(subtleFor('agreement passwords'), password, network, room)
+  const key = await roomPasswordKey(subtleFor('agreement passwords'), password, self.network, room)
   return passwordTag(suite.hash, key)
 }
 
@@ -201,7 +187,7 @@ function roomScope(access: ApplicationRoom): Omit<Scope, 'tag'> {
 }
 
 function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
-  host.edges.forgetRefusal()
+  getEdges(host).forgetRefusal()
 
   // Joining needs no timeout of its own, because `openAgreement` has one.
   const room = meet(host, NETWORK_ROOM)
@@ -213,7 +199,7 @@ function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
       // valid list, `configure` can fail only if its code cannot be loaded.
       if (key === 'supernodes') {
         configure(host.waypost, { supernodes: isPeerList(value) ? value : [] }).catch(
-          host.reportFailure('applying the supernodes'),
+          host.report.failure('applying the supernodes'),
         )
       }
     },
@@ -225,8 +211,8 @@ function networkScope(host: FeatureHost): Omit<Scope, 'tag'> {
 const agreementsOf = oncePer((host: FeatureHost) => {
   const open = new Set<OpenAgreement>()
   const forEach = (act: (agreement: OpenAgreement) => void) => [...open].forEach(act)
-  host.onMessage((from, bytes) => forEach((agreement) => agreement.receive(from, bytes)))
-  host.links.onChange(oncePerMicrotask(() => forEach((agreement) => agreement.updateState())))
+  host.peers.onMessage((from, bytes) => forEach((agreement) => agreement.receive(from, bytes)))
+  getLinks(host).onChange(oncePerMicrotask(() => forEach((agreement) => agreement.updateState())))
 
   return open
 })

@@ -124,12 +124,12 @@ export class Member {
 
   receive(from: string, bytes: Uint8Array): void {
     if (from !== EDGE && bytes.length > AGREEMENT_FRAME_BYTES_MAX) {
-      return this.#host.dropped('too-large')
+      return this.#host.report.dropped('too-large')
     }
 
     const waiting = this.#unchecked.get(from) ?? 0
     if (from !== EDGE && waiting >= UNCHECKED_FRAMES_MAX) {
-      return this.#host.dropped('rate-limited')
+      return this.#host.report.dropped('rate-limited')
     }
 
     this.#unchecked.set(from, waiting + 1)
@@ -143,7 +143,7 @@ export class Member {
 
       const message = await checkMessage(this.#host.suite, this.machine.ledger, bytes)
       if (typeof message === 'string') {
-        return message === 'other-number' ? undefined : this.#host.dropped(message)
+        return message === 'other-number' ? undefined : this.#host.report.dropped(message)
       }
 
       await this.#dispatch({ kind: 'message', from, message })
@@ -288,7 +288,7 @@ export class Member {
   }
 
   async #saveDecision(certificate: Certificate): Promise<void> {
-    if (this.#host.isPersistent && certificate.number > this.#loaded) {
+    if (this.#host.self.isPersistent && certificate.number > this.#loaded) {
       await this.#storage.commit(
         new Map([[`decisions/${certificate.number}`, encodeMessage(certificate)]]),
       )

@@ -92,7 +92,7 @@ export async function areExactly(
  * that the directory saw last, or else the one that generated its identity.
  */
 export async function listOf(
-  { waypost, self, links }: FeatureHost,
+  { waypost, self, edge }: FeatureHost,
   { members, validators }: Membership,
   others: readonly Endpoint[],
   ledger?: Ledger,
@@ -101,7 +101,7 @@ export async function listOf(
     [...others, self].map(({ id, connectionId }) => [id, connectionId]),
   )
   const ofAbsent = async (peer: string) => {
-    const deviceId = links.isEdgeClosed ? await usersOf(waypost).lastDeviceOf(peer) : undefined
+    const deviceId = edge.checksAccess ? await usersOf(waypost).lastDeviceOf(peer) : undefined
     return deviceId === undefined ? ORIGINAL_DEVICE : nameOf(deviceId)
   }
   const sortedIds = async (list: MemberList) =>

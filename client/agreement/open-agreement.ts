@@ -21,17 +21,8 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED, FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import {
-  type CallOptions,
-  checkOptions,
-  type Endpoint,
-  type FeatureHost,
-  type FeatureSocket,
-  type Handle,
-  lockLostError,
-  type OpenHandle,
-  type Resource,
-} from '../core/index.ts'
+import { type CallOptions, checkOptions, type Endpoint, type FeatureHost, type FeatureSocket, type Handle, type OpenHandle, type Resource } from '../core/index.ts'
+import { lockLostError, getLinks } from '../core/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision, Proposal } from './api.ts'
 import { Member, type Report } from './member.ts'
 import { areExactly, checkMembership, isThisDevice, listOf } from './members.ts'
@@ -137,7 +128,7 @@ export class OpenAgreement {
 
     const { epoch } = member.machine.ledger
     const reached = this.#voters.filter(
-      (endpoint) => this.#isConnected || this.#host.links.of(endpoint)?.isReachable,
+      (endpoint) => this.#isConnected || getLinks(this.#host).find(endpoint)?.isReachable,
     )
     const present = new Set<string>(
       [...reached, ...(member.canVote ? [this.#host.self] : [])].map(({ id }) => id),
@@ -227,7 +218,8 @@ export class OpenAgreement {
   }
 
   async #welcomed(welcome: Welcome): Promise<void> {
-    const { suite, network, self } = this.#host
+    const { suite, self } = this.#host
+    const { network } = this.#host.self
     const room = await roomHash(
       suite.hash,
       agreementObjectName(network, this.#scope.name, this.#scope.tag),
@@ -317,7 +309,7 @@ export class OpenAgreement {
         // A failed send is harmless, because the machine resends whatever gets lost.
         else {
           this.#host
-            .send(to, concat([prefix, bytes]), {
+            .peers.send(to, concat([prefix, bytes]), {
               priority: 'high',
               share: 'consensus',
               mayHandshake: true,

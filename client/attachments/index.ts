@@ -20,7 +20,7 @@ import {
   checkDuration,
   checkOptions,
   type FeatureHost,
-  hostOf,
+  getFeatureHost,
   type Waypost,
   within,
 } from '../core/index.ts'
@@ -65,7 +65,7 @@ export async function upload(
   checkDuration(`${what}: ttlMs`, options.ttlMs, ATTACHMENT_TTL_MAX_MS)
   checkFile(what, file)
 
-  const host = hostOf(waypost, 'attachments')
+  const host = getFeatureHost(waypost, 'attachments')
   const { size } = file
   const key = host.suite.random(SIZES.aeadKey)
   const address = {
@@ -126,11 +126,11 @@ export async function download(
     })
   }
 
-  const host = hostOf(waypost, 'attachments')
+  const host = getFeatureHost(waypost, 'attachments')
   return withinLimits(host, 'download', options, async (signal) => {
     const reader = await ChunkReader.open(host, reference, onProgress)
     reader.usesCache =
-      options.cache === true && host.isPersistent && reference.size <= CACHED_FILE_BYTES_MAX
+      options.cache === true && host.self.isPersistent && reference.size <= CACHED_FILE_BYTES_MAX
 
     const parts: Blob[] = []
     while (!reader.isDone) {
@@ -148,7 +148,7 @@ export async function stream(
   options: AttachmentTransferOptions = {},
 ): Promise<ReadableStream<Uint8Array>> {
   checkOptions('stream', options, TRANSFER_OPTIONS)
-  const host = hostOf(waypost, 'attachments')
+  const host = getFeatureHost(waypost, 'attachments')
   const reader = await ChunkReader.open(host, checkedReference(attachment), options.onProgress)
 
   const cancelled = new AbortController()
@@ -176,7 +176,7 @@ export async function remove(
   checkOptions(what, options, CALL_OPTIONS)
 
   const address = addressWithin(what, attachment, document)
-  const host = hostOf(waypost, 'attachments')
+  const host = getFeatureHost(waypost, 'attachments')
   await withinLimits(host, what, options, (signal) =>
     change(host, { method: 'DELETE', address, signal }, document),
   )
@@ -196,7 +196,7 @@ export async function restore(
   }
 
   const address = addressWithin('attach', attachment, document)
-  const host = hostOf(waypost, 'attachments')
+  const host = getFeatureHost(waypost, 'attachments')
   await withinLimits(host, 'attach', options, (signal) =>
     change(host, { method: 'PUT', address, signal }, document),
   )
@@ -260,7 +260,7 @@ class ChunkReader {
 
     // A cache that fails must not fail the download.
     const { storage } = this.#host
-    const report = this.#host.reportFailure('caching an attachment')
+    const report = this.#host.report.failure('caching an attachment')
     const cached = this.usesCache ? await cachedChunk(storage, this.#hash).catch(report) : undefined
 
     const sealed = cached ?? (await request(this.#host, { method: 'GET', address, chunk, signal }))

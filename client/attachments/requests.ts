@@ -13,14 +13,8 @@ import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import {
-  edgeErrorOf,
-  type FeatureHost,
-  nowMs,
-  oncePer,
-  refusalError,
-  responseError,
-} from '../core/index.ts'
+import { type EdgeAccess, type FeatureHost, nowMs, oncePer, refusalError, responseError } from '../core/index.ts'
+import { edgeErrorOf, getEdges } from '../core/internals.ts'
 
 const RETRY_BASE_MS = 250
 const RETRY_MAX_MS = 10_000
@@ -126,8 +120,8 @@ async function send(host: FeatureHost, details: AttachmentRequest): Promise<Answ
 }
 
 /** Like documents, attachments stay at the first edge, because no other would have them. */
-export function edgeOf(host: FeatureHost): FeatureHost['edge'] {
-  return host.edges.configured[0] ?? host.edge
+export function edgeOf(host: FeatureHost): EdgeAccess {
+  return getEdges(host).configured[0] ?? host.edge
 }
 
 function pathOf({ address, chunk, query }: AttachmentRequest): string {

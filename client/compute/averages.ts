@@ -113,7 +113,7 @@ export class Averages {
     }
 
     if (effect.kind === 'drop') {
-      return this.#host.dropped(effect.reason)
+      return this.#host.report.dropped(effect.reason)
     }
 
     if (effect.kind === 'hash') {

@@ -90,7 +90,7 @@ export class Checkpoints {
     // now.
     this.#list()
       .then(([first]) => first && this.#dht.providers(first[0]))
-      .catch(host.reportFailure('serving stored checkpoints'))
+      .catch(host.report.failure('serving stored checkpoints'))
   }
 
   async save(values: unknown, options: CallOptions = {}): Promise<string> {
@@ -238,7 +238,7 @@ export class Checkpoints {
       .then(
         () => answer(true),
         (error) => {
-          this.#host.reportFailure("storing a peer's checkpoint")(error)
+          this.#host.report.failure("storing a peer's checkpoint")(error)
           answer(false)
         },
       )

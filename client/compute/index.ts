@@ -4,10 +4,10 @@
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
 import { yieldToChat } from '../connections/index.ts'
 import {
-  accessOf,
+  getApplicationRoom,
   checkOptions,
   type Handle,
-  hostOf,
+  getFeatureHost,
   openHandle,
   type Resource,
   type Room,
@@ -45,7 +45,7 @@ export async function openCompute<Presence extends object>(
   room: Room<Presence>,
   options: ComputeOptions = {},
 ): Promise<Compute> {
-  const access = accessOf(room, 'openCompute')
+  const access = getApplicationRoom(room, 'openCompute')
   checkOptions('openCompute', options, ['worker', 'workers', 'clusters', 'timeoutMs', 'signal'])
 
   const cores = globalThis.navigator?.hardwareConcurrency ?? 2
@@ -67,7 +67,7 @@ export async function openCompute<Presence extends object>(
     throw new TypeError('openCompute: clusters must be true or false')
   }
 
-  const host = hostOf(access.waypost, 'compute')
+  const host = getFeatureHost(access.waypost, 'compute')
   const create = async (resource: Resource<ComputeEvents>) => {
     const peers = new Peers(host, access, worker === undefined ? 0 : workers)
     resource.onEnd = () => peers.close()

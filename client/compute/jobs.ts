@@ -156,7 +156,7 @@ export class Jobs {
       throw new TypeError('map: job must be a string')
     }
 
-    if (job !== undefined && !this.#host.isPersistent) {
+    if (job !== undefined && !this.#host.self.isPersistent) {
       throw new TypeError(
         "map: `job` needs a persistent identity to save its results; use connect(edge, { identity: 'me' })",
       )

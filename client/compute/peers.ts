@@ -18,16 +18,8 @@ import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type HeldLink, hold } from '../connections/index.ts'
-import {
-  type ApplicationRoom,
-  contactOf,
-  type Endpoint,
-  type FeatureHost,
-  nowMs,
-  oncePer,
-  openStream,
-  type WaypostStream,
-} from '../core/index.ts'
+import { type ApplicationRoom, type Endpoint, type FeatureHost, nowMs, oncePer, openStream, type WaypostStream } from '../core/index.ts'
+import { contactOf, getLinks } from '../core/internals.ts'
 import type { ComputePeer } from './api.ts'
 import { TaskTracer } from './task-spans.ts'
 
@@ -172,10 +164,10 @@ export class Peers {
   /** The open rooms of each client, by name. */
   static readonly #roomsOf = oncePer((host: FeatureHost): Map<string, Peers> => {
     const rooms = new Map<string, Peers>()
-    host.onMessage((from, bytes) => {
+    host.peers.onMessage((from, bytes) => {
       const frame = tryDecodeFrame(bytes)
       if (frame?.kind !== 'hello') {
-        return host.dropped('malformed')
+        return host.report.dropped('malformed')
       }
 
       const peers = rooms.get(frame.room)
@@ -184,7 +176,7 @@ export class Peers {
       }
     })
 
-    host.onStream(async (stream, from) => {
+    host.peers.onStream(async (stream, from) => {
       let peers: Peers | undefined
       const frames = readFrames(stream.readable, () => {
         if (peers !== undefined) {
@@ -239,7 +231,7 @@ export class Peers {
 
   linkTo(name: string): Link {
     const peer = this.#peers.get(name)
-    const link = peer && this.#host.links.of(peer.endpoint)
+    const link = peer && getLinks(this.#host).find(peer.endpoint)
     const kbps = Math.round(peer?.link?.rateKbps ?? 0)
 
     return {
@@ -328,7 +320,7 @@ export class Peers {
 
   #sendHello(endpoint: Endpoint, type: Frame<'hello'>['type']): void {
     this.#host
-      .send(endpoint, encodeFrame(this.#hello(type)))
+      .peers.send(endpoint, encodeFrame(this.#hello(type)))
       .catch(() => this.#greeted.delete(endpoint.connectionId))
   }
 
@@ -350,7 +342,7 @@ export class Peers {
     }
 
     if (endpoint === undefined) {
-      return this.#host.dropped('not-a-member')
+      return this.#host.report.dropped('not-a-member')
     }
 
     if (type === 'goodbye') {
@@ -358,7 +350,7 @@ export class Peers {
     }
 
     if (known === undefined && this.#peers.size + 1 >= PEERS_MAX) {
-      return this.#host.dropped('too-large')
+      return this.#host.report.dropped('too-large')
     }
 
     if (type === 'request') {
@@ -402,7 +394,7 @@ export class Peers {
     } catch (error) {
       this.#remove(peer)
       if (error instanceof WireError) {
-        this.#host.dropped('malformed')
+        this.#host.report.dropped('malformed')
       } else if (!(error instanceof WaypostError)) {
         throw error
       }
@@ -447,7 +439,7 @@ export class Peers {
     if (name === 'averages') {
       peer.held = hold(this.#access.waypost, peer.endpoint).then(
         (link) => (peer.link = link),
-        this.#host.reportFailure('holding a link'),
+        this.#host.report.failure('holding a link'),
       )
     }
 

@@ -2,7 +2,8 @@
 // runs the task has one from its arrival to its answer.
 
 import type { Frame } from '../../protocol/compute/frames.ts'
-import type { FeatureHost, SpanOutcome } from '../core/index.ts'
+import type { FeatureHost } from '../core/index.ts'
+import type { SpanOutcome } from '../core/internals.ts'
 
 /** A peer could send tasks that nobody answers, for example to a client without workers. */
 const OPEN_SPANS_MAX = 1_024
@@ -55,7 +56,7 @@ class TaskSpans {
 
   start(peer: string, { job, index, traceId: id, data }: Frame<'task'>): void {
     const span = { type: 'task', id, bytes: data.length, isSender: this.#isSender } as const
-    const end = this.#host.tracer?.start(span)
+    const end = this.#host.report.tracer?.start(span)
     if (end !== undefined && this.#open.size < OPEN_SPANS_MAX) {
       this.#open.set(`${peer}/${job}/${index}`, end)
     }

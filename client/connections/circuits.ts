@@ -23,7 +23,8 @@ import {
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { REGIONS } from '../../protocol/core/edge/regions.ts'
-import { type Endpoint, type FeatureHost, type LinkControl, nowMs } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, nowMs } from '../core/index.ts'
+import { type CircuitEnd, getRooms, getLinks, getLinkTuning } from '../core/internals.ts'
 import { signRequest, verifyRequest } from './circuit-requests.ts'
 import { Forwarder } from './forwarder.ts'
 import type { Traffic } from './traffic.ts'
@@ -34,7 +35,7 @@ const CIRCUITS_PER_NEIGHBOUR_MAX = 4
 interface OpenCircuit {
   readonly kind: RequestKind
   readonly route: CircuitRoute
-  readonly end: NonNullable<ReturnType<LinkControl['openCircuit']>>
+  readonly end: CircuitEnd
 }
 
 export class Circuits {
@@ -67,7 +68,7 @@ export class Circuits {
     this.#table = new RelayTable(keyOf(host.self), settings)
     this.#forwarder = new Forwarder(host, settings, traffic, (peer) => this.#isNeighbour(peer))
 
-    host.links.onChange((endpoint) => queueMicrotask(() => this.#linkChanged(keyOf(endpoint))))
+    getLinks(host).onChange((endpoint) => queueMicrotask(() => this.#linkChanged(keyOf(endpoint))))
     host.signal.addEventListener('abort', () => clearInterval(this.#timer))
   }
 
@@ -93,9 +94,9 @@ export class Circuits {
       }
     }
 
-    const { links } = this.#host
+    const links = getLinks(this.#host)
     const end = links.openCircuit(endpointOf(peer), send, kind === 'roomRequest')
-    const link = links.of(endpointOf(peer))
+    const link = links.find(endpointOf(peer))
     if (end === undefined || link === undefined) {
       return undefined
     }
@@ -118,7 +119,7 @@ export class Circuits {
   #request(peer: string, { route, kind }: OpenCircuit): void {
     const signing = signRequest(this.#host, kind, peer, route)
       .then((request) => this.#sendThrough(route.relay, peer, kind, request))
-      .catch(this.#host.reportFailure('requesting a circuit'))
+      .catch(this.#host.report.failure('requesting a circuit'))
     this.#signing.set(route, signing)
   }
 
@@ -128,7 +129,7 @@ export class Circuits {
 
   /** Sends a frame encrypted end to end. Resolves to true if the peer has acknowledged it. */
   #sendOverLink(peer: string, frame: Frame): Promise<boolean> {
-    return this.#host.send(endpointOf(peer), encodeFrame(frame), { mayHandshake: true }).then(
+    return this.#host.peers.send(endpointOf(peer), encodeFrame(frame), { mayHandshake: true }).then(
       () => true,
       () => false,
     )
@@ -161,15 +162,15 @@ export class Circuits {
 
     if (as === 'roomRequest' || as === 'overlayRequest') {
       if (!this.#mayRequest(as, relay, peer)) {
-        return this.#host.dropped('unexpected')
+        return this.#host.report.dropped('unexpected')
       }
 
       if (!this.#table.chargeRequest(as, relay, peer, nowMs())) {
-        return this.#host.dropped('rate-limited')
+        return this.#host.report.dropped('rate-limited')
       }
 
       const verifying = this.#verify(as, relay, peer, bytes)
-        .catch(this.#host.reportFailure('accepting a circuit'))
+        .catch(this.#host.report.failure('accepting a circuit'))
         .finally(() => this.#verifying.delete(pair))
       this.#verifying.set(pair, verifying)
       return
@@ -182,7 +183,7 @@ export class Circuits {
         this.#sendThrough(relay, peer, 'closed', NO_BYTES)
       }
 
-      this.#host.dropped('stale')
+      this.#host.report.dropped('stale')
     } else if (as === 'record') {
       circuit.end.receive('relay', bytes)
     } else {
@@ -204,7 +205,7 @@ export class Circuits {
   async #verify(kind: RequestKind, relay: string, peer: string, bytes: Uint8Array): Promise<void> {
     const number = await verifyRequest(this.#host, kind, peer, relay, bytes)
     if (number === undefined) {
-      return this.#host.dropped('malformed')
+      return this.#host.report.dropped('malformed')
     }
 
     if (this.#host.signal.aborted || !this.#mayRequest(kind, relay, peer)) {
@@ -214,7 +215,7 @@ export class Circuits {
     if (kind === 'roomRequest') {
       this.#table.requested(relay, peer, number)
     } else if (!this.#table.acceptIntroduction(peer, number)) {
-      this.#host.dropped('replayed')
+      this.#host.report.dropped('replayed')
     } else if (!this.#open.has(peer)) {
       this.#openEnd(peer, { relay, number }, kind)
     }
@@ -231,7 +232,7 @@ export class Circuits {
   }
 
   introducerOf(endpoint: Endpoint): string | undefined {
-    return this.#introducers.get(this.#host.links.of(endpoint)?.endpoint ?? endpoint)
+    return this.#introducers.get(getLinks(this.#host).find(endpoint)?.endpoint ?? endpoint)
   }
 
   closeIntroduced(peer: string): void {
@@ -254,7 +255,7 @@ export class Circuits {
         continue
       }
 
-      const isGone = this.#host.links.of(endpointOf(peer)) === undefined
+      const isGone = getLinks(this.#host).find(endpointOf(peer)) === undefined
       if (isGone || this.#isDirect(peer) || !this.#isDirect(route.relay)) {
         this.closeIntroduced(peer)
       }
@@ -267,7 +268,7 @@ export class Circuits {
   }
 
   #isDirect(peer: string): boolean {
-    return this.#host.links.of(endpointOf(peer))?.receivedAtMs !== undefined
+    return getLinks(this.#host).find(endpointOf(peer))?.receivedAtMs !== undefined
   }
 
   // ---- the members of the application's rooms ---------------------------------------------------
@@ -338,12 +339,14 @@ export class Circuits {
   }
 
   #members(): Map<string, RoomMember> {
-    const { rooms, links } = this.#host
+    const rooms = getRooms(this.#host)
+    const links = getLinks(this.#host)
+    const tuning = getLinkTuning(this.#host)
     const members = new Map<string, RoomMember>()
 
     for (const room of this.#settings.roomRelays === 'on' ? rooms.all : []) {
       for (const member of room.members) {
-        const { roundTripMs, receivedAtMs = Number.NEGATIVE_INFINITY } = links.of(member) ?? {}
+        const { roundTripMs, receivedAtMs = Number.NEGATIVE_INFINITY } = links.find(member) ?? {}
         const { rooms: others = [], isCutOff = true } = members.get(keyOf(member)) ?? {}
         const directMs = nowMs() - receivedAtMs < this.#settings.suspectMs ? roundTripMs : undefined
 
@@ -351,7 +354,7 @@ export class Circuits {
           rooms: [...others, room.name],
           isCutOff: isCutOff && room.isCutOff(member),
           directMs,
-          ...links.qualityOf(member),
+          ...tuning.qualityOf(member),
         })
       }
     }

@@ -24,6 +24,7 @@ import {
   nowMs,
   setAlarm,
 } from '../core/index.ts'
+import { getLinks, getLinkTuning, extendCore } from '../core/internals.ts'
 import { Circuits } from './circuits.ts'
 import { Pool } from './pool.ts'
 import { Traffic } from './traffic.ts'
@@ -134,7 +135,7 @@ function holdLink(
 
       // The pool applies a backoff before the next attempt. If the client has forgotten the
       // endpoint, we release the link instead of retrying.
-      if (host.links.of(peer) === undefined) {
+      if (getLinks(host).find(peer) === undefined) {
         release()
       } else {
         // The retry is deferred, so that other events are handled first.
@@ -151,7 +152,7 @@ function holdLink(
       return host.signal.aborted ? 'released' : state
     },
     get roundTripMs() {
-      return host.links.of(peer)?.roundTripMs
+      return getLinks(host).find(peer)?.roundTripMs
     },
     get rateKbps() {
       return traffic.measuredKbps(peer)
@@ -192,9 +193,9 @@ export class Connections {
       this.pool.isHeld(peer),
     )
     this.pool = new Pool(host, this.settings, this.traffic, this.circuits)
-    host.extend({ streamShaper: this.traffic })
-    host.showStatus(() => ({
-      held: host.links.all.filter((link) => this.pool.isHeld(keyOf(link.endpoint))).length,
+    extendCore(host, { streamShaper: this.traffic })
+    host.report.status(() => ({
+      held: getLinks(host).all.filter((link) => this.pool.isHeld(keyOf(link.endpoint))).length,
       circuits: this.circuits.size,
       relays: this.circuits.roomRelays,
       isLive: this.traffic.isLive,
@@ -207,7 +208,7 @@ export class Connections {
     Object.assign(this.settings, changedSettings(this.settings, changes))
     this.#configureLinks()
 
-    for (const { endpoint } of this.host.links.all) {
+    for (const { endpoint } of getLinks(this.host).all) {
       this.traffic.announceLimit(endpoint)
     }
 
@@ -224,7 +225,7 @@ export class Connections {
     const isSlow = Math.min(uploadKbps, peerUploadKbps) < SLOW_KBPS
 
     this.#areLinksConfigured = true
-    this.host.links.configure({
+    getLinkTuning(this.host).configure({
       ...this.settings,
       redundancy: isSlow ? 'off' : redundancy,
       repeater: errorCorrection === 'on' && !isSlow ? createRepeater : undefined,
@@ -240,7 +241,7 @@ export class Connections {
       throw new TypeError('hold: the second argument must be a peer or its id')
     }
 
-    const link = this.host.links.of(
+    const link = getLinks(this.host).find(
       typeof peer !== 'string' && 'connectionId' in peer ? (peer as Endpoint) : (id as PeerId),
     )
     if (link === undefined) {
@@ -257,7 +258,7 @@ export class Connections {
 
     const frame = tryDecodeFrame(bytes)
     if (frame === undefined) {
-      return this.host.dropped('malformed')
+      return this.host.report.dropped('malformed')
     }
 
     switch (frame.kind) {
@@ -294,7 +295,7 @@ export class Connections {
     if (frame.kind === 'topology' && frame.message.kind === 'graft') {
       void this.traffic.sendNow(from, { ...frame, message: { kind: 'prune' } })
     } else {
-      this.host.dropped('stale')
+      this.host.report.dropped('stale')
     }
   }
 }

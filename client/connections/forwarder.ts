@@ -80,11 +80,11 @@ export class Forwarder {
         void this.#traffic.sendNow(endpointOf(from), refusal)
       }
 
-      return this.#host.dropped('unknown-peer')
+      return this.#host.report.dropped('unknown-peer')
     }
 
     if (!this.#queue.push({ from, to, as, bytes })) {
-      this.#host.dropped('over-window')
+      this.#host.report.dropped('over-window')
     }
 
     if (this.#drainTimer === undefined) {

@@ -16,17 +16,8 @@ import {
   ORIGIN_BYTES,
   readOrigin,
 } from '../../protocol/core/room/origin.ts'
-import {
-  type Alarm,
-  type Endpoint,
-  type FeatureHost,
-  isServer,
-  type Meeting,
-  meet,
-  nowMs,
-  oncePerMicrotask,
-  setAlarm,
-} from '../core/index.ts'
+import { type Alarm, type Endpoint, type FeatureHost, type Meeting, meet, nowMs, oncePerMicrotask, setAlarm } from '../core/index.ts'
+import { isServer, getConnectivity } from '../core/internals.ts'
 import { isRelayPeer } from './device.ts'
 
 type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer' | 'placement'>
@@ -197,7 +188,7 @@ export class Groups {
   get traits(): Traits {
     return {
       isRelayPeer: isRelayPeer(this.#settings),
-      isReachable: this.#host.links.isReachable,
+      isReachable: getConnectivity(this.#host).isReachable,
       isServer: isServer(),
       placement: this.#placement,
     }
@@ -214,7 +205,7 @@ export class Groups {
       }
     }
 
-    if (!this.#host.links.canConnect) {
+    if (!getConnectivity(this.#host).canConnect) {
       return
     }
 

@@ -4,18 +4,8 @@
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
-import {
-  type Contact,
-  type Feature,
-  type FeatureHost,
-  hostOf,
-  loadCode,
-  nowMs,
-  oncePer,
-  type PeerId,
-  type StreamShaper,
-  type Waypost,
-} from '../core/index.ts'
+import { type Contact, type Feature, type FeatureHost, getFeatureHost, loadCode, nowMs, oncePer, type PeerId, type Waypost } from '../core/index.ts'
+import { type StreamShaper, getLinkTuning, extendCore } from '../core/internals.ts'
 import type {
   ConnectionsStatus,
   HeldLink,
@@ -145,7 +135,7 @@ export const connections: Feature = {
   load: async () => ({ open: openConnections }),
 }
 
-const loaderOf = oncePer((waypost: Waypost) => new Loader(hostOf(waypost, 'connections')))
+const loaderOf = oncePer((waypost: Waypost) => new Loader(getFeatureHost(waypost, 'connections')))
 
 /**
  * Loads the implementation when a peer sends us a frame, or when a stream transfers data during a
@@ -159,7 +149,7 @@ class Loader {
     loadCode(() => import('./connections.ts')).then(
       ({ Connections }) => new Connections(this.#host, () => this.#isLive()),
       (error) => {
-        this.#host.reportFailure('loading')(error)
+        this.#host.report.failure('loading')(error)
         throw error
       },
     ),
@@ -167,7 +157,7 @@ class Loader {
 
   constructor(host: FeatureHost) {
     this.#host = host
-    host.onMessage(
+    host.peers.onMessage(
       (from, bytes) => void this.load().then((loaded) => loaded.receive(from, bytes), ignore),
     )
 
@@ -189,7 +179,7 @@ class Loader {
       },
     }
 
-    host.extend({ streamShaper })
+    extendCore(host, { streamShaper })
   }
 
   #isNeeded(): boolean {
@@ -197,7 +187,7 @@ class Loader {
   }
 
   #isLive(): boolean {
-    const { messageAtMs, datagramAtMs, isRealtime } = this.#host.links.activity
+    const { messageAtMs, datagramAtMs, isRealtime } = getLinkTuning(this.#host).activity
     const isChatting = this.chatRequests > 0 && nowMs() < messageAtMs + CHAT_MS
     return isChatting || isRealtime || nowMs() < datagramAtMs + LIVE_MS
   }

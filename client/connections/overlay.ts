@@ -16,6 +16,7 @@ import { hash } from '../../protocol/core/base/rendezvous-hash.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { DATAGRAM_BYTES_MAX } from '../../protocol/core/webrtc/negotiation/limits.ts'
 import { type Endpoint, MachineRunner, nowMs } from '../core/index.ts'
+import { getLinks } from '../core/internals.ts'
 import type { Connections, JoinedOverlay } from './connections.ts'
 import { Groups } from './groups.ts'
 import type {
@@ -87,7 +88,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       },
       random: Math.random,
       settings,
-      roundTripOf: (peer) => host.links.of(endpointOf(peer))?.roundTripMs,
+      roundTripOf: (peer) => getLinks(host).find(endpointOf(peer))?.roundTripMs,
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
@@ -202,7 +203,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     const peer = keyOf(from)
     const neighbour = this.#neighbours.get(peer)
     if (neighbour !== undefined && !this.#admits(neighbour)) {
-      return host.dropped('rate-limited')
+      return host.report.dropped('rate-limited')
     }
 
     if (frame.kind === 'topology') {
@@ -211,7 +212,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
     }
 
     if (neighbour === undefined) {
-      return host.dropped('unknown-peer')
+      return host.report.dropped('unknown-peer')
     }
 
     this.#suspect(neighbour, false)
@@ -259,7 +260,7 @@ export class ManagedOverlay implements Overlay, JoinedOverlay {
       kind: 'link',
       peer,
       state,
-      roundTripMs: this.#connections.host.links.of(endpoint)?.roundTripMs,
+      roundTripMs: getLinks(this.#connections.host).find(endpoint)?.roundTripMs,
     })
   }
 

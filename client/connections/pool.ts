@@ -9,14 +9,8 @@ import {
   type ManagerInput,
 } from '../../protocol/connections/manager/machine.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import {
-  type Endpoint,
-  type FeatureHost,
-  isServer,
-  MachineRunner,
-  nowMs,
-  oncePerMicrotask,
-} from '../core/index.ts'
+import { type Endpoint, type FeatureHost, MachineRunner, nowMs, oncePerMicrotask } from '../core/index.ts'
+import { isServer, getLinks, extendCore } from '../core/internals.ts'
 import type { Circuits } from './circuits.ts'
 import type { Traffic } from './traffic.ts'
 import type { Holder, HolderListener } from './types.ts'
@@ -58,8 +52,8 @@ export class Pool {
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    host.links.holdWhile((endpoint) => this.#machine.keeps(keyOf(endpoint)))
-    host.links.onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
+    getLinks(host).holdWhile((endpoint) => this.#machine.keeps(keyOf(endpoint)))
+    getLinks(host).onChange(oncePerMicrotask(() => this.#runner.dispatch({ kind: 'wake' })))
     host.signal.addEventListener('abort', () => this.#runner.stop(), { once: true })
 
     if (host.signal.aborted) {
@@ -74,7 +68,7 @@ export class Pool {
    * for connections that are still opening.
    */
   configured(): void {
-    this.#host.extend({ featureLinksMax: this.#machine.linksMax + CONNECTING_MAX })
+    extendCore(this.#host, { featureLinksMax: this.#machine.linksMax + CONNECTING_MAX })
     this.#runner.dispatch({ kind: 'wake' })
   }
 
@@ -125,7 +119,7 @@ export class Pool {
    * it is closed when the other end is lost.
    */
   *#reports(): Iterable<LinkReport> {
-    for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of this.#host.links
+    for (const { endpoint, isReachable, isConnecting, isUsed, receivedAtMs } of getLinks(this.#host)
       .all) {
       const peer = keyOf(endpoint)
       const isCircuit = this.#circuits.has(peer)
@@ -147,11 +141,11 @@ export class Pool {
         for (const { peers } of this.#holdings.values()) {
           peers.get(peer)?.()
         }
-        return this.#host.links.connect(endpoint)
+        return getLinks(this.#host).connect(endpoint)
 
       case 'close':
         this.#circuits.closeIntroduced(peer)
-        this.#host.links.close(endpoint)
+        getLinks(this.#host).close(endpoint)
         return
 
       case 'announce':

@@ -12,13 +12,8 @@ import { encodeFrame, endpointOf, type Frame, keyOf } from '../../protocol/conne
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
-import {
-  type Endpoint,
-  type FeatureHost,
-  MachineRunner,
-  nowMs,
-  type StreamShaper,
-} from '../core/index.ts'
+import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../core/index.ts'
+import { type StreamShaper, getLinks } from '../core/internals.ts'
 import type { OverlaySendOptions } from './types.ts'
 
 /**
@@ -53,12 +48,12 @@ export class Traffic implements StreamShaper {
     this.#machine = new Bandwidth({
       settings,
       isLive: () => this.isLive,
-      roundTripOf: (peer) => host.links.of(endpointOf(peer))?.roundTripMs,
+      roundTripOf: (peer) => getLinks(host).find(endpointOf(peer))?.roundTripMs,
     })
 
     this.#runner = new MachineRunner(this.#machine, (effect) => this.#perform(effect))
-    host.links.onChange((endpoint) => {
-      const hasEnded = host.links.of(endpoint) === undefined
+    getLinks(host).onChange((endpoint) => {
+      const hasEnded = getLinks(host).find(endpoint) === undefined
       this.#runner.dispatch({ kind: 'linkChanged', peer: keyOf(endpoint), hasEnded })
       this.announceLimit(endpoint)
     })
@@ -82,7 +77,7 @@ export class Traffic implements StreamShaper {
     const { priority = 'normal', share = 'live', forOthers = false, reliable = true } = options
     const bytes = encodeFrame(frame)
 
-    if (this.#host.signal.aborted || this.#host.links.of(to) === undefined) {
+    if (this.#host.signal.aborted || getLinks(this.#host).find(to) === undefined) {
       return Promise.resolve(false)
     }
 
@@ -111,7 +106,7 @@ export class Traffic implements StreamShaper {
   mayForward(peer: string): boolean {
     // The machine must not recreate its state for a link that has ended. A record to such a peer is
     // refused by `send`.
-    if (this.#host.links.of(endpointOf(peer)) === undefined) {
+    if (getLinks(this.#host).find(endpointOf(peer)) === undefined) {
       return true
     }
 
@@ -127,7 +122,7 @@ export class Traffic implements StreamShaper {
   gateOf(
     link: Endpoint & { wake(): void },
     lane: string,
-    options: Parameters<FeatureHost['send']>[2] = {},
+    options: Parameters<FeatureHost['peers']['send']>[2] = {},
   ) {
     const isOfChannel = lane === 'control' || lane === 'replies'
     const { priority = 'normal', share = isOfChannel ? 'live' : 'exempt' } = options
@@ -221,7 +216,7 @@ export class Traffic implements StreamShaper {
 
   /** Tells a peer our download limit, unless that would take a handshake. */
   announceLimit(to: Endpoint): void {
-    if (this.#machine.limitsDownload && this.#host.links.of(to)?.isReachable) {
+    if (this.#machine.limitsDownload && getLinks(this.#host).find(to)?.isReachable) {
       this.#runner.dispatch({ kind: 'reachable', peer: keyOf(to) })
     }
   }
@@ -244,7 +239,7 @@ export class Traffic implements StreamShaper {
   }
 
   #transmit(to: Endpoint, bytes: Uint8Array, options: OverlaySendOptions): Promise<boolean> {
-    return this.#host.send(to, bytes, { ...options, share: 'exempt' }).then(
+    return this.#host.peers.send(to, bytes, { ...options, share: 'exempt' }).then(
       () => true,
       () => false,
     )

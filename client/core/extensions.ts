@@ -1,6 +1,6 @@
 // The points at which the core calls into features. The core declares a few things in its public
 // API that it does not implement itself, such as messages to offline peers and `room.addMedia`. A
-// feature supplies them with `host.extend()`.
+// feature supplies them with `extendCore()`.
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
@@ -106,7 +106,7 @@ export const ROUTER_OPTIONS: readonly (keyof MailOptions)[] = [
 ]
 
 export interface MessageRouter {
-  /** Called by `host.extend()`, to give the router access to the client's channels. */
+  /** Called by `extendCore()`, to give the router access to the client's channels. */
   install(port: RouterPort): void
   /**
    * Number of undelivered messages that no call of `send()` is waiting for. `status().unsent`
@@ -151,7 +151,7 @@ export interface RouterPort {
   channelsWithListener(event: 'message' | 'receipt'): string[]
   emitReceipt(receipt: MailReceipt, channel: string): void
   /**
-   * Like `host.isBlocked`, but reads the storage, so it also covers peers that were blocked in
+   * Like `peers.isBlocked`, but reads the storage, so it also covers peers that were blocked in
    * other tabs. False if the read fails.
    */
   isBlocked(peer: PeerId): Promise<boolean>

@@ -12,17 +12,8 @@ import {
   type TopologyChange,
 } from '../../protocol/dag/network-state.ts'
 import { type Agreement, agreementAccessOf, verifyDecision } from '../agreement/index.ts'
-import {
-  type CallOptions,
-  checkDuration,
-  checkOptions,
-  type FeatureHost,
-  type Handle,
-  hostOf,
-  oncePer,
-  openHandle,
-  openSuite,
-} from '../core/index.ts'
+import { type CallOptions, checkDuration, checkOptions, type FeatureHost, type Handle, getFeatureHost, oncePer, openHandle } from '../core/index.ts'
+import { openSuite, getLinks } from '../core/internals.ts'
 import type {
   Dag,
   DagEvents,
@@ -79,7 +70,7 @@ export async function openDag<Value = unknown, Entry = unknown>(
     throw new TypeError('openDag: validate and apply must be functions')
   }
 
-  const host = hostOf(access.waypost, 'dag')
+  const host = getFeatureHost(access.waypost, 'dag')
   return openHandle<DagEvents, OpenDag, Omit<Dag, keyof Handle>>(host, {
     title: `the DAG '${name}'`,
     key: `${agreement.id}/${name}`,
@@ -191,7 +182,9 @@ export async function openNetworkState(
   checkOptions('openNetworkState', options, ['capabilities', 'timeoutMs', 'signal'])
 
   const { capabilities = [], ...limits } = options
-  const { self, links, isBlocked, reportFailure } = hostOf(access.waypost, 'dag')
+  const host = getFeatureHost(access.waypost, 'dag')
+  const { self, peers, report } = host
+  const links = getLinks(host)
   const joined = { type: 'node-joined', peer: self.id, capabilities } as const
   if (!isValidChange({ author: self.id, value: joined })) {
     throw new TypeError(
@@ -207,10 +200,10 @@ export async function openNetworkState(
     // A peer that we have blocked, or cannot see without the edge, may well still be there for the
     // others.
     if (endpoints.length === 0) {
-      return dag.state === 'connected' && !isBlocked(peer as PeerId) ? 'absent' : 'unreachable'
+      return dag.state === 'connected' && !peers.isBlocked(peer as PeerId) ? 'absent' : 'unreachable'
     }
 
-    const link = endpoints.map((endpoint) => links.of(endpoint)).find((each) => each?.isReachable)
+    const link = endpoints.map((endpoint) => links.find(endpoint)).find((each) => each?.isReachable)
     return link === undefined ? 'unreachable' : link.roundTripMs
   }
 
@@ -231,7 +224,7 @@ export async function openNetworkState(
     const failed = (error: WaypostError) =>
       error.code === 'declined' ||
       dag.signal.aborted ||
-      reportFailure('reporting the topology')(error)
+      report.failure('reporting the topology')(error)
     isReporting = isAnnounced = true
     await Promise.all(changes.map((change) => dag.append(change).catch(failed)))
     isReporting = false
@@ -253,6 +246,6 @@ export async function openNetworkState(
 /** The open DAGs of each client. */
 const dagsOf = oncePer((host: FeatureHost) => {
   const open = new Set<OpenDag>()
-  host.onMessage((from, bytes) => open.forEach((dag) => void dag.receive(from, bytes)))
+  host.peers.onMessage((from, bytes) => open.forEach((dag) => void dag.receive(from, bytes)))
   return open
 })

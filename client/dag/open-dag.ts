@@ -104,7 +104,7 @@ export class OpenDag {
       try {
         return check()
       } catch (error) {
-        return host.reportFailure('checking a vertex')(error) ?? false
+        return host.report.failure('checking a vertex')(error) ?? false
       }
     }
 
@@ -166,13 +166,13 @@ export class OpenDag {
     }
 
     if (!this.#agreement.peers().some(({ id }) => id === from.id)) {
-      return this.#host.dropped('not-a-member')
+      return this.#host.report.dropped('not-a-member')
     }
 
     const inbox = this.#inboxes.get(from.id) ?? { bytes: 0, queue: new SerialQueue() }
     const cost = bytes.length + KIB
     if (inbox.bytes + cost > uncheckedBytesMax(from.id, this.#agreement)) {
-      return this.#host.dropped('rate-limited')
+      return this.#host.report.dropped('rate-limited')
     }
 
     this.#inboxes.set(from.id, inbox)
@@ -190,7 +190,7 @@ export class OpenDag {
       }
 
       if (message === undefined) {
-        this.#host.dropped('malformed')
+        this.#host.report.dropped('malformed')
       } else {
         this.runner.dispatch({ ...message, from })
       }
@@ -304,7 +304,7 @@ export class OpenDag {
         return
 
       case 'dropped':
-        return this.#host.dropped(effect.reason)
+        return this.#host.report.dropped(effect.reason)
 
       case 'checkpoint':
         return this.#advanced(effect.checkpoint, effect.batch)
@@ -320,7 +320,7 @@ export class OpenDag {
             return
           }
 
-          this.#host.reportFailure('proposing tips')(error)
+          this.#host.report.failure('proposing tips')(error)
           this.runner.dispatch({ kind: 'proposalFailed' })
         })
         return
@@ -352,7 +352,7 @@ export class OpenDag {
 
     // A failed send is harmless, because members request whatever they lack.
     const done = () => isLarge && this.#downloading.delete(to.id)
-    this.#host.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(done, done)
+    this.#host.peers.send(to, bytes, { share: 'consensus', mayHandshake: true }).then(done, done)
   }
 
   #advanced(checkpoint: wire.Checkpoint, batch: Batch | undefined): void {

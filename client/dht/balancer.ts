@@ -12,17 +12,8 @@ import {
   LoadBalancer,
 } from '../../protocol/dht/balancer.ts'
 import { isCapability } from '../../protocol/dht/records/announcement.ts'
-import {
-  type ApplicationRoom,
-  checkChoice,
-  checkDuration,
-  checkOptions,
-  type FeatureHost,
-  nowMs,
-  type Room,
-  TIMER_MAX_MS,
-  within,
-} from '../core/index.ts'
+import { type ApplicationRoom, checkChoice, checkDuration, checkOptions, type FeatureHost, nowMs, type Room, within } from '../core/index.ts'
+import { TIMER_MAX_MS } from '../core/internals.ts'
 import type { BalancerRequestOptions, DhtCalls, FoundPeer } from './api.ts'
 
 /** A request renews the list of capable members once it is this old. */
@@ -160,7 +151,7 @@ export class RoomBalancer {
     if (isEmpty) {
       await this.refresh()
     } else if (this.#refreshing === undefined) {
-      this.refresh().catch(this.#setup.host.reportFailure('finding capable peers'))
+      this.refresh().catch(this.#setup.host.report.failure('finding capable peers'))
     }
   }
 

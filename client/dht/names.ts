@@ -87,14 +87,14 @@ export class Names {
       const terms = {
         ...fields,
         sequence,
-        createdMs: this.#host.clock.dateMs(),
+        createdMs: this.#host.edge.clock.dateMs(),
         ttlSeconds: Math.ceil(ttlMs / 1_000),
       }
 
       const record = await signRecord(this.#host.suite, this.#identity, terms)
       const stored = await this.#queries.put(key, record.bytes, signal)
       if (stored !== 'stale') {
-        this.#seen.newest(record, this.#host.clock.dateMs())
+        this.#seen.newest(record, this.#host.edge.clock.dateMs())
         return { sequence, expiresAt: Math.min(stored, expiryOf(record)), record }
       }
 
@@ -129,14 +129,14 @@ export class Names {
       throw new WaypostError('not-found', `the peer has no such ${kind} in the DHT`, { hint })
     }
 
-    const record = this.#seen.newest(found.record, this.#host.clock.dateMs())
+    const record = this.#seen.newest(found.record, this.#host.edge.clock.dateMs())
     if (record !== found.record && !equalBytes(record.bytes, found.record.bytes)) {
-      this.#host.dropped('stale')
+      this.#host.report.dropped('stale')
     }
 
     const seen = await this.#seen.sequence('seen', key)
     if (seen !== undefined && seen > record.sequence) {
-      this.#host.dropped('stale')
+      this.#host.report.dropped('stale')
       throw new WaypostError('unverified', 'the record is older than one seen before', {
         cause: 'stale',
       })
@@ -159,7 +159,7 @@ export class Names {
     signal: AbortSignal,
     isThorough = false,
   ): Promise<(FoundRecord & Pick<PublishedRecord, 'record'>) | undefined> {
-    const last = kind === 'name' ? this.#seen.last(key, this.#host.clock.dateMs()) : undefined
+    const last = kind === 'name' ? this.#seen.last(key, this.#host.edge.clock.dateMs()) : undefined
     const known = last && { record: last, expiresAtMs: expiryOf(last) }
     const found = await this.#queries.record(key, 'signed', signal, isThorough, known)
     if (found === undefined) {
@@ -171,7 +171,7 @@ export class Names {
       return { record: record as Verified<SignedRecord>, expiresAtMs }
     }
 
-    this.#host.dropped('wrong-key')
+    this.#host.report.dropped('wrong-key')
     throw new WaypostError(
       'unverified',
       `expected a record of kind '${kind}' under this key, but found '${record.kind}'`,

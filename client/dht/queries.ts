@@ -20,7 +20,7 @@ import {
   type StoredRecord,
   type Verified,
 } from '../../protocol/dht/types.ts'
-import type { FeatureHost } from '../core/index.ts'
+import type { EdgeAccess, FeatureHost } from '../core/index.ts'
 import type { Provider } from './api.ts'
 
 /**
@@ -84,7 +84,10 @@ const EXPIRED_HINT =
 
 const NOTHING = { kind: 'nothing' } as const
 
-export type DhtHost = Pick<FeatureHost, 'suite' | 'clock'> & { dropped(reason: DhtDrop): void }
+export interface DhtHost extends Pick<FeatureHost, 'suite'> {
+  readonly edge: Pick<EdgeAccess, 'clock'>
+  readonly report: { dropped(reason: DhtDrop): void }
+}
 
 export class DhtQueries {
   readonly #edge: DhtSource
@@ -117,7 +120,7 @@ export class DhtQueries {
         this.#host.suite,
         answer.bytes,
         key,
-        this.#host.clock.dateMs(),
+        this.#host.edge.clock.dateMs(),
       )
 
       if (typeof record === 'string') {
@@ -179,7 +182,7 @@ export class DhtQueries {
       return this.#unexpected()
     }
 
-    const nowMs = this.#host.clock.dateMs()
+    const nowMs = this.#host.edge.clock.dateMs()
     const heads = await Promise.all(
       answer.heads
         .slice(0, limit)
@@ -309,12 +312,12 @@ export class DhtQueries {
     }
 
     if (compareRecords(theirs.value.record, ours.value.record) > 0) {
-      this.#host.dropped('disagreement')
+      this.#host.report.dropped('disagreement')
     }
   }
 
   #unexpected(): Verdict<never> {
-    this.#host.dropped('unexpected')
+    this.#host.report.dropped('unexpected')
     return {
       kind: 'invalid',
       error: new WaypostError('unverified', 'the answer does not match the request'),
@@ -322,7 +325,7 @@ export class DhtQueries {
   }
 
   #invalid(why: DhtRefusal): Verdict<never> {
-    this.#host.dropped(dropOf(why))
+    this.#host.report.dropped(dropOf(why))
     const options = { cause: why, ...(why === 'expired' && { hint: EXPIRED_HINT }) }
     return {
       kind: 'invalid',

@@ -7,7 +7,8 @@ import {
   BackgroundSchedule,
   type RoundOutcome,
 } from '../../protocol/documents/background-sync.ts'
-import { leaseClockMs, loadCode, oncePer } from '../core/index.ts'
+import { loadCode, oncePer } from '../core/index.ts'
+import { leaseClockMs, getEdges, extendCore } from '../core/internals.ts'
 import type { OpenDocuments } from './open-documents.ts'
 
 export const loadCatalogue = () => loadCode(() => import('./catalogue.ts'))
@@ -17,7 +18,7 @@ const TIMER_MAX_MS = 300_000
 
 /** Starts the background sync of a persistent identity, unless it is already running. */
 export function syncInBackground(documents: OpenDocuments): void {
-  if (documents.host.isPersistent) {
+  if (documents.host.self.isPersistent) {
     backgroundSyncFor(documents).dispatch({ kind: 'used' })
   }
 }
@@ -35,14 +36,14 @@ class BackgroundSync {
 
     documents.noteListeners.add(() => this.dispatch({ kind: 'catalogueChanged' }))
     documents.onClosedWithUnsentEdits = () => this.dispatch({ kind: 'closedWithUnsentEdits' })
-    host.edges.on('online', (isOnline, hadFailed) => {
+    getEdges(host).on('online', (isOnline, hadFailed) => {
       if (isOnline && hadFailed) {
         this.dispatch({ kind: 'online' })
       }
     })
 
     host.signal.addEventListener('abort', () => clearTimeout(this.#timer))
-    host.extend({
+    extendCore(host, {
       flush: () => Promise.all([documents.sendNow(), this.#runRound({ isRefresh: false })]),
     })
   }
@@ -73,7 +74,7 @@ class BackgroundSync {
       const { syncClosedDocuments } = await loadCatalogue()
       return await syncClosedDocuments(this.#documents, round)
     } catch (error) {
-      this.#documents.host.reportFailure('syncing in the background')(error)
+      this.#documents.host.report.failure('syncing in the background')(error)
       return error instanceof WaypostError && error.code === 'not-allowed' ? 'refused' : 'failed'
     }
   }

@@ -4,18 +4,8 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import {
-  accessOf,
-  type CallOptions,
-  checkOptions,
-  type FeatureHost,
-  hostOf,
-  isServer,
-  loadCode,
-  type Room,
-  type Waypost,
-  within,
-} from '../core/index.ts'
+import { getApplicationRoom, type CallOptions, checkOptions, type FeatureHost, getFeatureHost, loadCode, type Room, type Waypost, within } from '../core/index.ts'
+import { isServer, missingFeatureError, getEdges, getReplacement, getExtensions, hasFeature } from '../core/internals.ts'
 import type { DocumentMover } from '../users/index.ts'
 import type {
   DocumentOptions,
@@ -48,14 +38,14 @@ export async function openDocument(
   const target = targetOf(document)
   const settings = checkSettings(options, target.url)
   const { password } = settings
-  const host = hostOf(waypost, 'documents')
-  host.edges.forgetRefusal()
+  const host = getFeatureHost(waypost, 'documents')
+  getEdges(host).forgetRefusal()
 
   const finding = findAccess(host, target, password).then((found) => {
-    if (host.isPersistent && !isServer()) {
+    if (host.self.isPersistent && !isServer()) {
       const owner = { storage: host.storage, suite: host.suite, identityId: host.self.id }
       saveShortcut(owner, { ...target, password }, toBase64url(found.access.id)).catch(
-        host.reportFailure("storing a document's shortcut"),
+        host.report.failure("storing a document's shortcut"),
       )
     }
 
@@ -73,7 +63,7 @@ export function openJoinedRoom(room: Room, options: DocumentOptions): Promise<Sh
   }
 
   // A closed room has forgotten its password, so we would open another document.
-  const { waypost, name, password } = accessOf(room, 'openDocument')
+  const { waypost, name, password } = getApplicationRoom(room, 'openDocument')
   if (room.state === 'closed') {
     throw new WaypostError('closed', `the room '${name}' is closed`)
   }
@@ -124,9 +114,10 @@ async function findAccess(
 
 async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
   const { host } = documents
+  const hasPredecessor = getReplacement(host).former.length > 0 || getExtensions(host).hasPredecessor?.()
   const [own, isSuccessor] = await Promise.all([
     privateAccess(host, `name ${name}`),
-    host.client.hasPredecessor() || host.storage.get(SUCCESSOR + host.self.id),
+    hasPredecessor || host.storage.get(SUCCESSOR + host.self.id),
   ])
 
   if (!isSuccessor) {
@@ -142,9 +133,9 @@ export async function listDocuments(
   options: ListOptions,
 ): Promise<ListedDocument[]> {
   checkOptions('listDocuments', options, ['deleted', 'timeoutMs', 'signal'])
-  const host = hostOf(waypost, 'documents')
+  const host = getFeatureHost(waypost, 'documents')
   const documents = OpenDocuments.of(host)
-  host.edges.forgetRefusal()
+  getEdges(host).forgetRefusal()
   syncInBackground(documents)
 
   const edgeWaitMs = Math.min(LIST_WAIT_MS, (options.timeoutMs ?? DEFAULT_TIMEOUT_MS) / 2)
@@ -158,9 +149,9 @@ export async function watchDocuments(
   listener: ListListener,
   stopped: AbortSignal,
 ): Promise<void> {
-  const host = hostOf(waypost, 'documents')
+  const host = getFeatureHost(waypost, 'documents')
   const documents = OpenDocuments.of(host)
-  host.edges.forgetRefusal()
+  getEdges(host).forgetRefusal()
   syncInBackground(documents)
 
   const { watchCatalogue } = await loadCatalogue()
@@ -179,7 +170,7 @@ export async function dismissDocument(
     throw new TypeError('dismissDocument: expected the `url` of a listed document')
   }
 
-  const host = hostOf(waypost, 'documents')
+  const host = getFeatureHost(waypost, 'documents')
   await within('dismissDocument', { ...options, closed: host.signal }, async () =>
     (await loadCatalogue()).dismissShare(OpenDocuments.of(host), toBase64url(id)),
   )
@@ -196,8 +187,8 @@ export async function undeleteDocument(
     throw new TypeError('undeleteDocument: expected a name or a URL, as a non-empty string')
   }
 
-  const host = hostOf(waypost, 'documents')
-  host.edges.forgetRefusal()
+  const host = getFeatureHost(waypost, 'documents')
+  getEdges(host).forgetRefusal()
 
   await within('undeleteDocument', { ...options, closed: host.signal }, async (signal) => {
     const { undelete } = await loadCode(() => import('./undelete.ts'))
@@ -212,7 +203,9 @@ export async function openMailHistory<Content = unknown>(
   options: MailHistoryOptions<Content>,
 ): Promise<MailHistory<Content>> {
   checkOptions('openMailHistory', options, ['schema', 'timeoutMs', 'signal'])
-  hostOf(waypost, 'documents').client.requireFeature('mail', 'openMailHistory')
+  if (!hasFeature(getFeatureHost(waypost, 'documents'), 'mail')) {
+    throw missingFeatureError('openMailHistory', 'mail')
+  }
 
   const { schema, ...limits } = options
   const channel = waypost.channel<Content>(name, schema && { schema })

@@ -224,7 +224,7 @@ export function syncClosedDocuments(
       }
 
       const result = await syncDocument(documents, id, items.get(id)).catch(
-        documents.host.reportFailure('syncing in the background'),
+        documents.host.report.failure('syncing in the background'),
       )
       if (result !== 'done') {
         outcome = 'failed'
@@ -306,7 +306,7 @@ export async function readCatalogue(
   const { access, replica } = catalogue
   await catalogue.mergeNotes()
 
-  if (!documents.host.isPersistent || timeoutMs === 0) {
+  if (!documents.host.self.isPersistent || timeoutMs === 0) {
     return catalogue.read().finally(() => replica.close())
   }
 
@@ -417,7 +417,7 @@ class Catalogue {
       // fails, the next sync tries again.
       else if (document?.synced && document.saved === 'edge' && !this.#deleted.has(id + atMs)) {
         this.#deleted.add(id + atMs)
-        deleteShare(this.#documents, id).catch(host.reportFailure('deleting a share'))
+        deleteShare(this.#documents, id).catch(host.report.failure('deleting a share'))
       }
     }
 
@@ -567,7 +567,7 @@ async function runSync<Result>(
     } while (!isDone())
   } catch (error) {
     // The next background sync tries again.
-    documents.host.reportFailure('syncing in the background')(error)
+    documents.host.report.failure('syncing in the background')(error)
   }
 
   return finish(document).finally(() => document?.close())

@@ -3,7 +3,7 @@
 // still receives edits, but nothing in it is ever stored or sent again.
 
 import type { Doc } from 'yjs'
-import { openTabChannel } from '../core/index.ts'
+import { openTabChannel } from '../core/internals.ts'
 
 /**
  * Divergence belongs to the Y.Doc, because an application can pass its own Y.Doc to `openDocument`

@@ -9,7 +9,8 @@ import {
   passwordSeed,
 } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
-import { type FeatureHost, type Identity, loadCode, subtleFor } from '../core/index.ts'
+import { type FeatureHost, loadCode } from '../core/index.ts'
+import { type Identity, subtleFor, getReplacement } from '../core/internals.ts'
 import type { DocumentUrl } from './document-url.ts'
 import type { DocumentAccess } from './membership.ts'
 
@@ -18,7 +19,7 @@ import type { DocumentAccess } from './membership.ts'
  * result, even offline.
  */
 export async function privateAccess(host: FeatureHost, label: string): Promise<DocumentAccess> {
-  const salt = label === 'catalogue' ? CATALOGUE_SALT : await host.secret(label)
+  const salt = label === 'catalogue' ? CATALOGUE_SALT : await host.self.secret(label)
   const id = await documentId(host.suite.hash, host.self.bytes, salt)
   return { ...(await urlAccess(host, { id })), creation: { salt, role: 'admin' } }
 }
@@ -28,7 +29,7 @@ export async function urlAccess(
   { id, seed }: DocumentUrl,
 ): Promise<DocumentAccess> {
   const former = await Promise.all(
-    host.client.former.map((identity) => memberOf(host, id, identity)),
+    getReplacement(host).former.map((identity) => memberOf(host, id, identity)),
   )
   return {
     id,
@@ -40,8 +41,8 @@ export async function urlAccess(
 
 /** Derives the keys that an identity has in a document. The default is this client's identity. */
 export async function memberOf(host: FeatureHost, id: Uint8Array, identity?: Identity) {
-  const { self, secret } = identity ? host.client.keysOf(identity, 'documents') : host
-  return memberKeys(host.suite, await secret(`member ${toBase64url(id)}`), {
+  const self = identity ? getReplacement(host).selfAs(identity) : host.self
+  return memberKeys(host.suite, await self.secret(`member ${toBase64url(id)}`), {
     id: self.bytes,
     key: self.key,
     published: async () =>
@@ -74,7 +75,8 @@ export async function seedOfPassword(
   name: PasswordScope,
   password: string,
 ): Promise<Uint8Array> {
-  const { storage, suite, network } = host
+  const { storage, suite } = host
+  const { network } = host.self
   const key = `passwords/${toBase64url(await suite.hash.sha256(utf8(JSON.stringify([name, password]))))}`
   const stored = await storage.get(key)
   if (stored !== undefined) {
@@ -82,6 +84,6 @@ export async function seedOfPassword(
   }
 
   const seed = await passwordSeed(subtleFor('document passwords'), network, name, password)
-  storage.commit(new Map([[key, seed]])).catch(host.reportFailure('caching the key of a password'))
+  storage.commit(new Map([[key, seed]])).catch(host.report.failure('caching the key of a password'))
   return seed
 }

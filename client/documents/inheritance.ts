@@ -2,6 +2,7 @@
 // because its copy of an old catalogue may list documents that no other device knows.
 
 import * as Y from 'yjs'
+import { getReplacement } from '../core/internals.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { SUCCESSOR } from './device-log.ts'
 import { memberOf } from './document-access.ts'
@@ -25,12 +26,12 @@ export async function inherit(documents: OpenDocuments, { doc, device }: Replica
   }
 
   const doneKey = `inherited/${host.self.id}`
-  if (host.client.former.length === 0 || (await host.storage.get(doneKey))) {
+  if (getReplacement(host).former.length === 0 || (await host.storage.get(doneKey))) {
     return
   }
 
   const [items, origins] = [doc.getMap<Partial<CatalogueNote>>('documents'), doc.getMap('origins')]
-  for (const identity of host.client.former) {
+  for (const identity of getReplacement(host).former) {
     const id = await documentId(host.suite.hash, identity.bytes, CATALOGUE_SALT)
     const old = await documents.load(
       { id, self: await memberOf(host, id, identity) },

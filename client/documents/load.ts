@@ -1,6 +1,7 @@
 // Loads the parts of `waypost/documents` that a page does not need to show a stored document.
 
-import { awaitCode, type CallOptions, loadCode, nowMs, within } from '../core/index.ts'
+import { type CallOptions, loadCode, nowMs, within } from '../core/index.ts'
+import { awaitCode } from '../core/internals.ts'
 
 /** Time for a page to show its stored documents, with which the download would compete. */
 const PRELOAD_DELAY_MS = 500

@@ -24,7 +24,8 @@ import {
   readFrame,
 } from '../../protocol/documents/frames.ts'
 import { CHUNK_BYTES, DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
-import type { Alarm, Time } from '../core/index.ts'
+import type { Alarm } from '../core/index.ts'
+import type { Time } from '../core/internals.ts'
 import type { DeviceLog } from './device-log.ts'
 import {
   type InTurn,

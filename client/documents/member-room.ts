@@ -17,6 +17,7 @@ import {
   nowMs,
   setAlarm,
 } from '../core/index.ts'
+import { getLinks } from '../core/internals.ts'
 import type { Replica } from './replica.ts'
 
 /**
@@ -32,13 +33,14 @@ export async function joinMemberRoom(
   name: string,
   changed: (endpoint: Endpoint, isMember: boolean) => void,
 ): Promise<() => void> {
-  const { waypost, links } = host
+  const { waypost } = host
+  const links = getLinks(host)
   const members = new Map<string, Endpoint>()
   const departed = new Map<string, Endpoint>()
   let isInterrupted = false
   const forgetDeparted = () => {
     for (const endpoint of departed.values()) {
-      if (links.of(endpoint)?.isReachable && (isInterrupted || endpoint.access === undefined)) {
+      if (links.find(endpoint)?.isReachable && (isInterrupted || endpoint.access === undefined)) {
         continue
       }
 

@@ -10,16 +10,8 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
-import {
-  type CallOptions,
-  type Changes,
-  type EdgeAccess,
-  type Endpoint,
-  type FeatureHost,
-  oncePer,
-  REAL_TIME,
-  wallClockMs,
-} from '../core/index.ts'
+import { type CallOptions, type EdgeAccess, type Endpoint, type FeatureHost, oncePer, wallClockMs } from '../core/index.ts'
+import { type Changes, REAL_TIME, getRooms, getEdges } from '../core/internals.ts'
 import { FOLDERS } from './device-log.ts'
 import { openDiscardChannel } from './divergence.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
@@ -125,20 +117,20 @@ export class OpenDocuments {
 
   private constructor(host: FeatureHost) {
     this.host = host
-    host.onPeer((endpoint, isConnected) => {
+    host.peers.onChange((endpoint, isConnected) => {
       this.#connected[isConnected ? 'add' : 'delete'](endpoint)
       for (const { links } of this.#open.values()) {
         links?.peerChanged(endpoint, isConnected)
       }
     })
 
-    host.onMessage((from, bytes) => {
+    host.peers.onMessage((from, bytes) => {
       for (const { links } of this.#open.values()) {
         links?.receive(from, bytes)
       }
     })
 
-    host.rooms.onMembersChange(() => {
+    getRooms(host).onMembersChange(() => {
       for (const { links } of this.#open.values()) {
         links?.roomMembersChanged()
       }
@@ -156,7 +148,7 @@ export class OpenDocuments {
    * fail over.
    */
   get edge(): EdgeAccess {
-    return this.host.edges.configured[0] as EdgeAccess
+    return getEdges(this.host).configured[0] as EdgeAccess
   }
 
   /** Frees a Y.Doc that the application passes in again after its document has closed by itself. */
@@ -208,7 +200,7 @@ export class OpenDocuments {
       rows.set(FOLDERS.seed + idText, note.seed)
     }
 
-    this.#commitWithNotes(new Map()).catch(this.host.reportFailure('listing a document'))
+    this.#commitWithNotes(new Map()).catch(this.host.report.failure('listing a document'))
   }
 
   /**
@@ -278,7 +270,8 @@ export class OpenDocuments {
   }
 
   #discardsOf(name: string): BroadcastChannel | undefined {
-    const { isPersistent, network, self } = this.host
+    const { self } = this.host
+    const { isPersistent, network } = this.host.self
     return isPersistent ? openDiscardChannel(network, self.id, name) : undefined
   }
 
@@ -321,7 +314,7 @@ export class OpenDocuments {
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
         this.note(access, { isDeleted: true, deletedAtMs: wallClockMs() })
       })
-      .catch(this.host.reportFailure('erasing a deleted document'))
+      .catch(this.host.report.failure('erasing a deleted document'))
 
     return true
   }
@@ -345,7 +338,8 @@ export class OpenDocuments {
     options: ReplicaOptions,
     intercept = (listener: SocketListener) => listener,
   ): Promise<Replica> {
-    const { suite, storage, dropped } = this.host
+    const { suite, storage } = this.host
+    const { dropped } = this.host.report
     const name = toBase64url(access.id)
     const room = access.room?.name
     const isCatalogue = access.creation?.salt === CATALOGUE_SALT
@@ -390,7 +384,7 @@ export class OpenDocuments {
 
     this.#open.set(document, opened)
 
-    if (!this.host.isPersistent && replica.hasUnsentEdits) {
+    if (!this.host.self.isPersistent && replica.hasUnsentEdits) {
       // The client's memory has kept the edits, so they get another chance.
       this.unreportedLosses.delete(document.id)
     }

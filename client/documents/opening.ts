@@ -72,7 +72,7 @@ export async function openFound(
       void documents.syncWithPeers(document)
       note()
 
-      if (host.isPersistent) {
+      if (host.self.isPersistent) {
         syncInBackground(documents)
         persistAfterFirstEdit(document.doc)
       }

@@ -9,7 +9,8 @@ import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
-import { type Endpoint, type FeatureHost, loadCode, openTabChannel } from '../core/index.ts'
+import { type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
+import { openTabChannel, getRooms, getConnectivity } from '../core/internals.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 
@@ -48,7 +49,7 @@ export class PeerLinks {
     this.#replica = replica
     this.#tag = tag
 
-    if (!host.isPersistent) {
+    if (!host.self.isPersistent) {
       return
     }
 
@@ -84,7 +85,7 @@ export class PeerLinks {
     // A failed send is harmless: the log gets every edit too, and peers compare their states when
     // they reconnect.
     const send = (message: Uint8Array) =>
-      void this.#host.send(endpoint, concat([this.#tag, message])).catch(() => {})
+      void this.#host.peers.send(endpoint, concat([this.#tag, message])).catch(() => {})
     const peer = {
       name: endpoint.connectionId,
       id: parsePeerId(endpoint.id),
@@ -120,7 +121,7 @@ export class PeerLinks {
   /** Members who do not know the document's password could use our messages to test guesses. */
   get #roomMembers(): readonly Endpoint[] {
     const { room } = this.#replica.membership
-    const joined = room && this.#host.rooms.get(room.name)
+    const joined = room && getRooms(this.#host).get(room.name)
     return joined !== undefined && joined.password === room?.password ? joined.members : []
   }
 
@@ -138,7 +139,7 @@ export class PeerLinks {
     // Send nothing to peers outside the members' room, because any message would let them test
     // password guesses. On an open edge, a document without a password is protected by its roster
     // alone.
-    return this.#replica.membership.hasPassword || this.#host.links.isEdgeClosed ? undefined : 0
+    return this.#replica.membership.hasPassword || this.#host.edge.checksAccess ? undefined : 0
   }
 
   /**
@@ -172,7 +173,7 @@ export class PeerLinks {
   /** Joins the members' room once another client has the document open. */
   joinRoomIfShared(): void {
     const { others, membership } = this.#replica
-    if (others === 0 || membership.room !== undefined || !this.#host.links.canConnect) {
+    if (others === 0 || membership.room !== undefined || !getConnectivity(this.#host).canConnect) {
       return
     }
 
@@ -189,7 +190,7 @@ export class PeerLinks {
       // the import.
       .catch((error) => {
         this.#leaveRoom = undefined
-        return this.#host.reportFailure("joining the members' room")(error)
+        return this.#host.report.failure("joining the members' room")(error)
       })
   }
 

@@ -12,7 +12,7 @@ import type { Doc } from 'yjs'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
 import { LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import type { Time } from '../core/index.ts'
+import type { Time } from '../core/internals.ts'
 
 type AwarenessChanges = Readonly<Record<'added' | 'updated' | 'removed', number[]>>
 /** The address of a socket at the edge, or the connection id of a linked peer. */

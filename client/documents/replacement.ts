@@ -8,7 +8,8 @@ import * as Y from 'yjs'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { hostOf, type OpenIdentity, type Waypost, wallClockMs, within } from '../core/index.ts'
+import { getFeatureHost, type Waypost, wallClockMs, within } from '../core/index.ts'
+import { type OpenIdentity } from '../core/internals.ts'
 import { usersOf } from '../users/index.ts'
 import { readCatalogue } from './catalogue.ts'
 import { memberOf, urlAccess } from './document-access.ts'
@@ -28,7 +29,7 @@ const notSynced = (cause?: WaypostError) =>
   cause ?? new WaypostError('edge-unreachable', "the user's list of documents could not be synced")
 
 export async function moveAll(waypost: Waypost, next: OpenIdentity) {
-  const documents = OpenDocuments.of(hostOf(waypost, 'documents'))
+  const documents = OpenDocuments.of(getFeatureHost(waypost, 'documents'))
   const { items, deleted, recentlyDeleted, unopened, sync } = await readCatalogue(
     documents,
     STEP_TIMEOUT_MS,
@@ -95,7 +96,7 @@ export async function moveAll(waypost: Waypost, next: OpenIdentity) {
   }
 
   const finish = async (successor: Waypost) => {
-    const inheriting = OpenDocuments.of(hostOf(successor, 'documents'))
+    const inheriting = OpenDocuments.of(getFeatureHost(successor, 'documents'))
     await readCatalogue(inheriting, STEP_TIMEOUT_MS)
 
     const { sync, isInherited } = await readCatalogue(inheriting, STEP_TIMEOUT_MS)

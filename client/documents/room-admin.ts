@@ -12,7 +12,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import type { GroupRole } from '../../protocol/documents/entry.ts'
 import type { DocumentRoster } from '../../protocol/documents/roster.ts'
-import { type FeatureHost, hostOf, type Waypost } from '../core/index.ts'
+import { type FeatureHost, getFeatureHost, type Waypost } from '../core/index.ts'
 import { FOLDERS } from './device-log.ts'
 import { privateAccess } from './document-access.ts'
 import type { DocumentAccess } from './membership.ts'
@@ -50,7 +50,7 @@ interface CurrentDocument {
 
 /** Opens the log of a room's document as its admin, and creates it if necessary. */
 export async function openRoomLog(waypost: Waypost, room: string): Promise<RoomLog> {
-  const host = hostOf(waypost, 'documents')
+  const host = getFeatureHost(waypost, 'documents')
   const { replica, document, isSuccessor } = await connectCurrent(host, room, {
     isRosterOnly: false,
   })
@@ -67,7 +67,7 @@ export async function withRoomRoster<Result>(
   room: string,
   work: (roster: RoomRoster) => Promise<Result>,
 ): Promise<Result> {
-  const host = hostOf(waypost, 'documents')
+  const host = getFeatureHost(waypost, 'documents')
   const { replica, document } = await connectCurrent(host, room, { isRosterOnly: true })
   const { membership, log } = replica
 
@@ -96,7 +96,7 @@ export async function withRoomRoster<Result>(
 }
 
 export async function undeleteRoomDocument(waypost: Waypost, room: string): Promise<void> {
-  const host = hostOf(waypost, 'documents')
+  const host = getFeatureHost(waypost, 'documents')
   const { access, document } = await connectCurrent(host, room, { isRosterOnly: true })
   await document.close()
   await OpenDocuments.of(host).erased
@@ -108,7 +108,7 @@ export function groupSeed(
   { generation }: RoomEpoch,
   role: GroupRole,
 ): Promise<Uint8Array> {
-  return hostOf(waypost, 'documents').secret(`group ${role} ${generation}`)
+  return getFeatureHost(waypost, 'documents').self.secret(`group ${role} ${generation}`)
 }
 
 /**

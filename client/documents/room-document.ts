@@ -13,7 +13,8 @@ import {
   type RoomKey,
   type RoomKeyRequest,
 } from '../../protocol/documents/room-key.ts'
-import { edgeErrorOf, responseError } from '../core/index.ts'
+import { responseError } from '../core/index.ts'
+import { edgeErrorOf } from '../core/internals.ts'
 import { FOLDERS } from './device-log.ts'
 import { sharedAccess } from './document-access.ts'
 import type { DocumentAccess, GroupAccess } from './membership.ts'
@@ -119,7 +120,7 @@ async function fetchKey(
   // Without the stored key, the next page load has to ask again.
   await host.storage
     .commit(new Map([[keyRow(room), utf8(text)]]))
-    .catch(host.reportFailure("storing a room's key"))
+    .catch(host.report.failure("storing a room's key"))
   return key
 }
 

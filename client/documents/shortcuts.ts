@@ -3,7 +3,7 @@
 
 import { equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
-import type { EarlyStorage } from '../core/index.ts'
+import type { EarlyStorage } from '../core/internals.ts'
 import type { Target } from './arguments.ts'
 import { FOLDERS } from './device-log.ts'
 

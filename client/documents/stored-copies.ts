@@ -2,13 +2,8 @@
 // handles of a document share one Y.Doc, whether they are opened before or afterwards.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
-import {
-  type EarlyStorage,
-  oncePer,
-  openEarlyStorage,
-  runBeforeClient,
-  type Waypost,
-} from '../core/index.ts'
+import { oncePer, type Waypost } from '../core/index.ts'
+import { type EarlyStorage, openEarlyStorage, runBeforeClient } from '../core/internals.ts'
 import { openDiscardChannel } from './divergence.ts'
 import { readShortcut, type Shortcut } from './shortcuts.ts'
 import { readContent, type StoredContent, StoredCopy } from './stored-copy.ts'

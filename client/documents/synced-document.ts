@@ -12,17 +12,8 @@ import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { ROLES } from '../../protocol/documents/entry.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
-import {
-  type CallOptions,
-  checkChoice,
-  checkOptions,
-  type FeatureHost,
-  Listeners,
-  type On,
-  REAL_TIME,
-  wallClockMs,
-  within,
-} from '../core/index.ts'
+import { type CallOptions, checkChoice, checkOptions, type FeatureHost, Listeners, type On, wallClockMs, within } from '../core/index.ts'
+import { REAL_TIME, getExtensions } from '../core/internals.ts'
 import type { DocumentMembers, DocumentVersion, Member, Role, SharedDocument } from './api.ts'
 import { formatUrl, parseUrl } from './document-url.ts'
 import type { RosterTask } from './log-sync.ts'
@@ -158,7 +149,7 @@ export class SyncedDocument {
       return 'edge'
     }
 
-    return this.#host.isPersistent && device.isStored ? 'device' : 'memory'
+    return this.#host.self.isPersistent && device.isStored ? 'device' : 'memory'
   }
 
   get problem(): DocumentProblem | undefined {
@@ -287,7 +278,7 @@ export class SyncedDocument {
       return false
     }
 
-    const isOnDevice = this.#host.isPersistent && device.isStored && !this.#eviction
+    const isOnDevice = this.#host.self.isPersistent && device.isStored && !this.#eviction
     return hasUnsavableEdits || (hasUnsentEdits && !isOnDevice)
   }
 
@@ -483,7 +474,7 @@ export class SyncedDocument {
     return (hasPassword || room || this.#hasLostAccess ? [] : roster.members).map(
       ({ id, role }) => ({
         id: peerIdText(id),
-        userId: this.#host.client.userOfKey(peerIdText(id)),
+        userId: getExtensions(this.#host).userOfKey?.(peerIdText(id)),
         role,
       }),
     )
@@ -491,7 +482,7 @@ export class SyncedDocument {
 
   /** The directory, if this client's edge can have one. */
   get #directory(): Promise<Sharing> | undefined {
-    return this.#host.links.isEdgeClosed || this.#host.waypost.userId !== undefined
+    return this.#host.edge.checksAccess || this.#host.waypost.userId !== undefined
       ? this.#sharing?.()
       : undefined
   }
@@ -516,7 +507,7 @@ export class SyncedDocument {
       }
     }
 
-    this.#lookups.run(identify).catch(this.#host.reportFailure('looking up members'))
+    this.#lookups.run(identify).catch(this.#host.report.failure('looking up members'))
   }
 
   async #find(who: Person): Promise<UserRecord | undefined> {
@@ -644,7 +635,7 @@ export class SyncedDocument {
 
     await this.#directory
       ?.then((sharing) => sharing.withdraw(peerIdText(id)))
-      .catch(this.#host.reportFailure('withdrawing a share'))
+      .catch(this.#host.report.failure('withdrawing a share'))
   }
 
   #requireMemberList(what: string): void {

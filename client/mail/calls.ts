@@ -13,15 +13,8 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_MESSAGE_BYTES_MAX, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { Failure } from '../../protocol/mail/outbox/types.ts'
-import {
-  addressOf,
-  type Endpoint,
-  nowMs,
-  type RoutedMessage,
-  setAlarm,
-  type Via,
-  within,
-} from '../core/index.ts'
+import { type Endpoint, nowMs, setAlarm, type Via, within } from '../core/index.ts'
+import { addressOf, type RoutedMessage, getAccount } from '../core/internals.ts'
 import type { ChannelReceipt, Deliveries, TabContext } from './deliveries.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import { ownCopyOf } from './own-copy.ts'
@@ -212,7 +205,7 @@ export class Calls {
     const { priority = 'normal', ttlMs = MAIL_TTL_MS, signal } = options
 
     // An edge that holds the users' secrets gains nothing by claiming that a user has no device.
-    const keepForNextLogin = options.keepForNextLogin ?? host.client.login?.hasServerSecret ?? false
+    const keepForNextLogin = options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
     const { id: peer, userId } = addressOf(routed.to)
     const recipient =
       peer === undefined
@@ -397,7 +390,7 @@ export class Calls {
     copy.result.promise.catch((error: WaypostError) => {
       const hasOtherDevices = error.code !== 'peer-unreachable'
       if (hasOtherDevices) {
-        host.reportFailure('copying mail')(error)
+        host.report.failure('copying mail')(error)
       }
     })
 

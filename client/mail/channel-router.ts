@@ -6,19 +6,8 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
-import {
-  addressOf,
-  checkDuration,
-  type FeatureHost,
-  type Handling,
-  type LinkedMessage,
-  type MessageRouter,
-  nowMs,
-  type RoutedMessage,
-  type RouterPort,
-  type Via,
-  within,
-} from '../core/index.ts'
+import { checkDuration, type FeatureHost, nowMs, type Via, within } from '../core/index.ts'
+import { addressOf, type Handling, type LinkedMessage, type MessageRouter, type RoutedMessage, type RouterPort, getEdges, extendCore } from '../core/internals.ts'
 import type { Mail } from './mail.ts'
 
 /** Mail gets at least this long to load, so that a message with a short timeout is still sent. */
@@ -27,7 +16,7 @@ const LOAD_WAIT_MIN_MS = 1_000
 /** `ready` resolves when mail has opened, or has failed to. */
 export function installRouter(host: FeatureHost, ready: () => Promise<void>): ChannelRouter {
   const messageRouter = new ChannelRouter(host, ready)
-  host.extend({ messageRouter })
+  extendCore(host, { messageRouter })
   return messageRouter
 }
 
@@ -65,7 +54,7 @@ class ChannelRouter implements MessageRouter {
     // The user may have signed in since `token()` refused, and looking up the recipient needs it.
     const { problem } = this.#host.edge
     if (problem instanceof WaypostError && problem.code === 'not-allowed') {
-      this.#host.edges.forgetRefusal()
+      getEdges(this.#host).forgetRefusal()
     }
 
     // If mail has failed to load, this tries again.

@@ -92,7 +92,6 @@ export class DeviceLinks {
   }
 
   get hasLogins(): boolean {
-    const { client, links } = this.#context.host
-    return client.hasToken || links.isEdgeClosed
+    return this.#context.host.edge.checksAccess
   }
 }

@@ -10,7 +10,7 @@ import {
   MAIL_PEERS_MAX,
 } from '../../protocol/mail/limits.ts'
 import type { DeviceList } from '../../protocol/mail/mailbox/devices.ts'
-import { leaseClockMs } from '../core/index.ts'
+import { leaseClockMs } from '../core/internals.ts'
 import type { MailServers } from './mailboxes.ts'
 
 interface Lookup {

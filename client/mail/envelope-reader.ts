@@ -55,7 +55,7 @@ export class EnvelopeReader {
   readFromLink(incoming: Incoming): void {
     const bytes = this.#linked.reduce((sum, { part }) => sum + part.bytes.length, 0)
     if (this.#linked.length >= LINKED_PARTS_MAX || bytes >= LINKED_BYTES_MAX) {
-      this.#context.host.dropped('too-much-held')
+      this.#context.host.report.dropped('too-much-held')
       return
     }
 
@@ -154,7 +154,7 @@ export class EnvelopeReader {
       // A replay usually means that the mailbox has missed a deletion. We report it nevertheless,
       // because new mail from a sender that was restored from a backup looks the same.
       if (opened.reason !== 'replayed') {
-        host.dropped(opened.reason)
+        host.report.dropped(opened.reason)
       }
 
       return 'unreadable'
@@ -165,11 +165,11 @@ export class EnvelopeReader {
     const address = deviceAddress(from, device)
     const content = tryDecodeContent(opened.content)
     if (content === undefined) {
-      host.dropped('malformed')
+      host.report.dropped('malformed')
     }
 
     if (!state.has(address) && !this.#admitDevice(from, device, changes)) {
-      host.dropped('too-much-held')
+      host.report.dropped('too-much-held')
       return undefined
     }
 

@@ -34,13 +34,13 @@ export class Inbox {
   /** `onSpace` is called when a message has left the inbox without reaching a tab. */
   constructor(context: LeaderContext, stored: StoredInbox, onSpace: () => void) {
     this.#context = context
-    this.machine = new InboxMachine(stored, context.host.clock.dateMs)
+    this.machine = new InboxMachine(stored, context.host.edge.clock.dateMs)
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
     this.#senders = new SenderCheck(context, {
       admit: (message, userId) => this.#offer(message, userId),
       hold: (message) => this.dispatch({ kind: 'unheard', message }),
       refuse: (message) => {
-        context.host.dropped('stranger')
+        context.host.report.dropped('stranger')
         this.dispatch({ kind: 'handled', message, fate: 'refused' })
         context.state.journal.afterCommit(onSpace)
       },
@@ -122,7 +122,7 @@ export class Inbox {
         return start(() => this.#mailAck(effect))
 
       case 'dropped':
-        return host.dropped(effect.reason)
+        return host.report.dropped(effect.reason)
     }
   }
 

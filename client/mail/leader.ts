@@ -41,7 +41,7 @@ async function load({ host, account, device, storage }: LeaderOptions) {
   const me = { id: host.self.bytes, key: host.self.key }
 
   return {
-    state: await MailState.open(host.suite, me, storage, parsePeerId(device), host.clock.dateMs),
+    state: await MailState.open(host.suite, me, storage, parsePeerId(device), host.edge.clock.dateMs),
     deviceCredentials: await account.deviceCredentials(),
     receipts: await RECEIPTS.read(storage),
     unaddressed: await UNADDRESSED.read(storage),
@@ -70,7 +70,7 @@ export class Leader {
   readonly #work = new Set<Promise<unknown>>()
 
   static async open(options: LeaderOptions): Promise<Leader> {
-    const [stored] = await Promise.all([load(options), options.host.clock.ready()])
+    const [stored] = await Promise.all([load(options), options.host.edge.clock.ready()])
     return new Leader(options, stored)
   }
 
@@ -90,7 +90,7 @@ export class Leader {
     const servers = () => this.mailboxes.servers
     const directory = new DeviceDirectory(servers)
     this.directory = directory
-    this.#access = new MailboxAccess(state, host.network, servers)
+    this.#access = new MailboxAccess(state, host.self.network, servers)
     this.#context = {
       host,
       users,
@@ -224,7 +224,7 @@ export class Leader {
 
   #track(work: Promise<unknown>): void {
     const tracked = work
-      .catch(this.#context.host.reportFailure('sending'))
+      .catch(this.#context.host.report.failure('sending'))
       .finally(() => this.#work.delete(tracked))
     this.#work.add(tracked)
   }

@@ -26,7 +26,8 @@ import {
   MAIL_PEERS_MAX,
 } from '../../protocol/mail/limits.ts'
 import { type DeviceAddress, splitAddress } from '../../protocol/mail/mailbox/devices.ts'
-import { nowMs, solveChallenge } from '../core/index.ts'
+import { nowMs } from '../core/index.ts'
+import { solveChallenge } from '../core/internals.ts'
 import type { HashedPut, MailboxApi, PrekeysAnswer, PutAnswer } from './mailbox-api.ts'
 import type { MailServers } from './mailboxes.ts'
 import type { MailState } from './state.ts'

@@ -29,7 +29,8 @@ import {
   type DeviceList,
   splitAddress,
 } from '../../protocol/mail/mailbox/devices.ts'
-import { type EdgeAccess, type EdgeRequest, edgeErrorOf, refusalError } from '../core/index.ts'
+import { type EdgeAccess, type EdgeRequest, refusalError } from '../core/index.ts'
+import { edgeErrorOf } from '../core/internals.ts'
 
 /**
  * Maximum size of an HTTP response. The largest valid one, a prekey bundle, is 11 KiB. A larger

@@ -21,17 +21,8 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { type DeviceReplacedFrame, mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import { MailboxClient, type ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
-import {
-  type Alarm,
-  type EdgeAccess,
-  type FeatureHost,
-  type FeatureSocket,
-  leaseClockMs,
-  nowMs,
-  setAlarm,
-  setLeaseAlarm,
-  watchNetwork,
-} from '../core/index.ts'
+import { type Alarm, type EdgeAccess, type FeatureHost, type FeatureSocket, nowMs, setAlarm } from '../core/index.ts'
+import { type EdgeDirectory, leaseClockMs, setLeaseAlarm, watchNetwork, getEdges } from '../core/internals.ts'
 import type { DeviceReplacement } from '../users/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'
@@ -81,7 +72,7 @@ export interface MailServers {
 }
 
 export function serversOf(
-  { working, configured }: FeatureHost['edges'],
+  { working, configured }: EdgeDirectory,
   apiOf: (edge: EdgeAccess) => MailboxApi,
 ): MailServers {
   return { apis: working.map(apiOf), areAll: configured.every((edge) => working.includes(edge)) }
@@ -150,7 +141,7 @@ export class Mailboxes {
   }
 
   get servers(): MailServers {
-    return serversOf(this.#host.edges, (edge) => this.#at(edge).api)
+    return serversOf(getEdges(this.#host), (edge) => this.#at(edge).api)
   }
 
   start(): void {
@@ -165,7 +156,7 @@ export class Mailboxes {
     this.#stopWatching.push(
       // The user may have signed in elsewhere before returning to this tab.
       watchNetwork(() => this.#reopenRefused()),
-      this.#host.edges.on('online', (isOnline) => {
+      getEdges(this.#host).on('online', (isOnline) => {
         if (isOnline) {
           // A room that has been accepted clears the client's refusals right after this event.
           queueMicrotask(() => this.#reopenRefused())
@@ -177,7 +168,7 @@ export class Mailboxes {
   /** Call this when the application sends mail, because the user may have signed in again. */
   retryRefused(): void {
     if (this.#current.refusal !== undefined) {
-      this.#host.edges.forgetRefusal()
+      getEdges(this.#host).forgetRefusal()
       this.#reopenRefused()
     }
   }
@@ -239,7 +230,7 @@ export class Mailboxes {
    */
   #refresh(): void {
     this.#nextRefresh = setLeaseAlarm(leaseClockMs() + DAY_MS, () => this.#refresh())
-    this.#mailState.eraseExpiredKeys().catch(this.#host.reportFailure('erasing expired keys'))
+    this.#mailState.eraseExpiredKeys().catch(this.#host.report.failure('erasing expired keys'))
 
     for (const mailbox of this.#mailboxes.values()) {
       mailbox.prekeys.isAccessKeyDue = true
@@ -250,7 +241,7 @@ export class Mailboxes {
   }
 
   get #current(): Mailbox {
-    const { working, configured } = this.#host.edges
+    const { working, configured } = getEdges(this.#host)
     return this.#at((working[0] ?? configured[0]) as EdgeAccess)
   }
 
@@ -259,7 +250,7 @@ export class Mailboxes {
    * stays open after the client has left that edge.
    */
   #addMissing(): void {
-    const { working, configured } = this.#host.edges
+    const { working, configured } = getEdges(this.#host)
     for (const edge of [...configured, ...working]) {
       this.#at(edge)
     }
@@ -272,11 +263,11 @@ export class Mailboxes {
     }
 
     const denied = (error: WaypostError) =>
-      edge === this.#host.edges.working[0] && this.#listener.denied(error)
+      edge === getEdges(this.#host).working[0] && this.#listener.denied(error)
     const api = new MailboxApi(edge, denied, this.#device)
     const restorePush = () =>
       restoreSubscription(this.#host, edge, this.#device).catch(
-        this.#host.reportFailure('restoring the push subscription'),
+        this.#host.report.failure('restoring the push subscription'),
       )
     const mailbox: Mailbox = {
       edge,
@@ -347,9 +338,9 @@ export class Mailboxes {
       deviceReplaced: (frame) => {
         this.#mailState
           .exclusively(() => this.#announceOnce(mailbox.edge, frame))
-          .catch(this.#host.reportFailure('announcing a replaced device'))
+          .catch(this.#host.report.failure('announcing a replaced device'))
       },
-      dropped: (reason) => this.#host.dropped(reason),
+      dropped: (reason) => this.#host.report.dropped(reason),
     })
 
     mailbox.connection = { socket, client }
@@ -397,7 +388,7 @@ export class Mailboxes {
 
     if (nowMs() >= this.#refusalStandsUntilMs) {
       this.#refusalStandsUntilMs = nowMs() + REFUSAL_STANDS_MS
-      this.#host.edges.forgetRefusal()
+      getEdges(this.#host).forgetRefusal()
     }
 
     this.#connect(mailbox)
@@ -408,7 +399,7 @@ export class Mailboxes {
     const key = ANNOUNCED + toBase64url(utf8(edge.url.href))
     const announced = await storage.get(key)
     const isKnown = announced !== undefined && atMs <= t.decode(t.u48, announced)
-    if (isKnown || !this.#host.edges.configured.includes(edge)) {
+    if (isKnown || !getEdges(this.#host).configured.includes(edge)) {
       return
     }
 

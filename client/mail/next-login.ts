@@ -41,5 +41,5 @@ export async function openWithSealingKey(host: FeatureHost, envelope: Uint8Array
   ]
   const me = { id: host.self.bytes, prekeys: { ...NO_PREKEYS, signed }, sessionRecords: [] }
 
-  return openEnvelope(host.suite, me, envelope, host.clock.dateMs())
+  return openEnvelope(host.suite, me, envelope, host.edge.clock.dateMs())
 }

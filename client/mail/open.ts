@@ -2,7 +2,8 @@
 
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
-import { hostOf, loadCode, type Waypost } from '../core/index.ts'
+import { getFeatureHost, loadCode, type Waypost } from '../core/index.ts'
+import { getEdges, extendCore } from '../core/internals.ts'
 import { usersOf } from '../users/index.ts'
 import { installRouter } from './channel-router.ts'
 
@@ -13,8 +14,8 @@ const loadMail = () => loadCode(() => import('./mail.ts'))
  * The mailbox is opened right away, because messages may be waiting in it.
  */
 export function open(waypost: Waypost): void {
-  const host = hostOf(waypost, 'mail')
-  if (!host.isPersistent) {
+  const host = getFeatureHost(waypost, 'mail')
+  if (!host.self.isPersistent) {
     return
   }
 
@@ -33,7 +34,7 @@ export function open(waypost: Waypost): void {
 
     const mail = new Mail(host, router.port, users, device)
     router.mail = mail
-    host.showStatus(() => mail.status)
+    host.report.status(() => mail.status)
     host.onClose(() => mail.close())
   })
 
@@ -43,11 +44,11 @@ export function open(waypost: Waypost): void {
       await start()
     } catch (error) {
       router.problem = error
-      host.reportFailure('opening')(error)
+      host.report.failure('opening')(error)
     }
   }
 
-  host.extend({
+  extendCore(host, {
     async flushReceipts() {
       await ready()
       await router.mail?.flush()
@@ -59,6 +60,6 @@ export function open(waypost: Waypost): void {
     },
   })
 
-  host.edges.on('online', (isOnline) => isOnline && ready())
+  getEdges(host).on('online', (isOnline) => isOnline && ready())
   void ready()
 }

@@ -42,7 +42,7 @@ export class Outbox {
     this.machine = new OutboxMachine(stored, {
       random: Math.random,
       newSecret: (bytes) => toBase64url(host.suite.random(bytes)),
-      dateMs: host.clock.dateMs,
+      dateMs: host.edge.clock.dateMs,
     })
 
     this.#runner = new MachineRunner(this.machine, (effect) => this.#perform(effect))
@@ -96,7 +96,7 @@ export class Outbox {
     state.journal.set(PLAINTEXT + id, data)
     state.journal.afterCommit(() => this.#unsaved.delete(id))
 
-    const expiresAtMs = Math.ceil(host.clock.latestDateMs() + ttlMs)
+    const expiresAtMs = Math.ceil(host.edge.clock.latestDateMs() + ttlMs)
     this.dispatch({ kind: 'add', message: { ...fields, expiresAtMs, bytes: data.length } })
     this.#failIfKeyChanged(to)
   }
@@ -189,13 +189,13 @@ export class Outbox {
 
   async #list({ stream, to, userId }: Extract<OutboxEffect, { kind: 'list' }>): Promise<void> {
     const { host, users } = this.#context
-    const listing = await this.listDevices(to).catch(host.reportFailure('listing devices'))
+    const listing = await this.listDevices(to).catch(host.report.failure('listing devices'))
 
     // The user may have replaced the identity that we remember, which removes all its devices.
     if (userId !== undefined && listing?.devices.length === 0) {
       const user = await users
         .find(userId, { isFresh: true })
-        .catch(host.reportFailure('looking up a user'))
+        .catch(host.report.failure('looking up a user'))
       if (user !== undefined && user.id !== to) {
         this.dispatch({ kind: 'replaced', userId, former: to, to: user.id as PeerId })
       }

@@ -4,6 +4,7 @@
 import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { type EdgeAccess, type FeatureHost, responseError } from '../core/index.ts'
+import { getEdges } from '../core/internals.ts'
 
 const PUSH_ENDPOINT = 'push endpoint'
 
@@ -19,7 +20,7 @@ export async function restoreSubscription(
   device: DeviceCredentials,
 ) {
   const stored = await host.storage.get(PUSH_ENDPOINT)
-  if (stored === undefined || !host.edges.configured.includes(edge)) {
+  if (stored === undefined || !getEdges(host).configured.includes(edge)) {
     return
   }
 

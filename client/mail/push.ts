@@ -5,15 +5,8 @@ import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import {
-  type EdgeAccess,
-  type EdgeRequest,
-  hostOf,
-  readEdgeError,
-  refusalError,
-  responseError,
-  type Waypost,
-} from '../core/index.ts'
+import { type EdgeAccess, type EdgeRequest, getFeatureHost, refusalError, responseError, type Waypost } from '../core/index.ts'
+import { readEdgeError, missingFeatureError, getEdges, hasFeature } from '../core/internals.ts'
 import { usersOf } from '../users/index.ts'
 import { rememberSubscription } from './push-subscription.ts'
 
@@ -93,7 +86,7 @@ export async function enablePush(
     ),
   )
 
-  await rememberSubscription(hostOf(waypost, 'mail'), endpoint)
+  await rememberSubscription(getFeatureHost(waypost, 'mail'), endpoint)
 }
 
 /**
@@ -104,7 +97,7 @@ export async function enablePush(
  */
 export async function disablePush(waypost: Waypost): Promise<void> {
   const { edges, path, headers } = await mailboxOf(waypost, 'disablePush')
-  await rememberSubscription(hostOf(waypost, 'mail'), undefined)
+  await rememberSubscription(getFeatureHost(waypost, 'mail'), undefined)
   await Promise.all(edges.map((edge) => request(edge, path, { method: 'DELETE', headers })))
 }
 
@@ -124,16 +117,18 @@ async function activated({
 }
 
 async function mailboxOf(waypost: Waypost, caller: string) {
-  const host = hostOf(waypost, 'push')
-  if (!host.isPersistent) {
+  const host = getFeatureHost(waypost, 'push')
+  if (!host.self.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` can receive mail`)
   }
 
-  host.client.requireFeature('mail', caller)
+  if (!hasFeature(host, 'mail')) {
+    throw missingFeatureError(caller, 'mail')
+  }
 
   const device = await usersOf(waypost).deviceCredentials()
   return {
-    edges: host.edges.configured,
+    edges: getEdges(host).configured,
     path: `v1/mailboxes/${host.self.id}/push?device=${device.id}`,
     headers: deviceHeaders(device),
   }

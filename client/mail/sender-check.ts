@@ -96,7 +96,7 @@ export class SenderCheck {
     try {
       return await users.senderOf(from)
     } catch (error) {
-      host.reportFailure("looking up a peer's user")(error)
+      host.report.failure("looking up a peer's user")(error)
       return undefined
     }
   }

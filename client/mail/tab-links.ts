@@ -8,7 +8,8 @@ import {
   type LinkFrame,
   tryDecodeLinkFrame,
 } from '../../protocol/mail/envelope-content.ts'
-import type { Endpoint, FeatureHost, RouterPort } from '../core/index.ts'
+import type { Endpoint, FeatureHost } from '../core/index.ts'
+import { type RouterPort, getLinks } from '../core/internals.ts'
 import type { MailLink, ToLeader } from './tab-messages.ts'
 
 /**
@@ -45,9 +46,9 @@ export class TabLinks {
   }
 
   start(): void {
-    this.#host.requireRight('mail')
-    this.#host.onMessage((from, bytes) => this.#receive(from, bytes))
-    this.#host.onPeer((endpoint, isConnected) => {
+    this.#host.peers.requireRight('mail')
+    this.#host.peers.onMessage((from, bytes) => this.#receive(from, bytes))
+    this.#host.peers.onChange((endpoint, isConnected) => {
       if (isConnected) {
         this.#listener.toLeader({ kind: 'peerConnected', peer: endpoint.id })
       } else {
@@ -81,7 +82,7 @@ export class TabLinks {
       }
     }
 
-    for (const { endpoint } of this.#host.links.all) {
+    for (const { endpoint } of getLinks(this.#host).all) {
       this.#listener.toLeader({ kind: 'peerConnected', peer: endpoint.id })
     }
   }
@@ -109,7 +110,7 @@ export class TabLinks {
       return
     }
 
-    this.#host.links.connect(endpoint)
+    getLinks(this.#host).connect(endpoint)
 
     for (const frame of frames) {
       this.send(endpoint, frame)
@@ -122,7 +123,7 @@ export class TabLinks {
   send(endpoint: Endpoint, frame: LinkFrame): void {
     const priority = frame.kind === 'content' ? (frame.part?.heading.priority ?? 'low') : 'critical'
     this.#host
-      .send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true })
+      .peers.send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true })
       .catch(() => this.#forget(endpoint.connectionId))
   }
 
@@ -140,15 +141,15 @@ export class TabLinks {
     const link = this.#greeted.get(from.connectionId)?.link
 
     if (frame === undefined) {
-      this.#host.dropped('malformed')
+      this.#host.report.dropped('malformed')
     } else if (frame.kind === 'hello') {
       this.#receiveHello(from, frame)
     } else if (frame.kind === 'handled') {
       this.#listener.handled(from.id, frame.id)
     } else if (!this.#isVisible(from)) {
-      this.#host.dropped('stranger')
+      this.#host.report.dropped('stranger')
     } else if (link !== undefined) {
-      const via = this.#host.links.of(from)?.receivedAtMs === undefined ? 'relay' : 'direct'
+      const via = getLinks(this.#host).find(from)?.receivedAtMs === undefined ? 'relay' : 'direct'
       this.#listener.toLeader({ kind: 'linkReceived', link, via, frame })
     } else if (!this.#greeted.has(from.connectionId)) {
       // We have forgotten this endpoint. A greeting makes it start again.
@@ -165,7 +166,7 @@ export class TabLinks {
     const isImpostor =
       device === from.id || (greeted.link !== undefined && greeted.link.device !== device)
     if (isImpostor) {
-      this.#host.dropped('malformed')
+      this.#host.report.dropped('malformed')
       return
     }
 

@@ -16,15 +16,8 @@
 //    rejects the commits of earlier leaders. Mail always commits before it sends or acknowledges an
 //    envelope, so a former leader can do no harm.
 
-import {
-  type Alarm,
-  type FeatureHost,
-  loadCode,
-  nowMs,
-  openTabChannel,
-  type Storage,
-  setAlarm,
-} from '../core/index.ts'
+import { type Alarm, type FeatureHost, loadCode, nowMs, type Storage, setAlarm } from '../core/index.ts'
+import { openTabChannel } from '../core/internals.ts'
 import type { TabMessage } from './tab-messages.ts'
 
 export interface MailTabs {
@@ -43,14 +36,15 @@ export function connectTabs(
   device: Promise<string>,
   receive: (message: TabMessage) => void,
 ): MailTabs {
-  const { self, network, storage } = host
+  const { self, storage } = host
+  const { network } = host.self
   if (storage.processes === undefined) {
     return connectByBroadcast(`${self.id} ${network}`, device, receive)
   }
 
   let isClosed = false
   const local = connectByBroadcast(`${self.id} ${network} ${PROCESS_ID}`, device, receive)
-  const failed = host.reportFailure('reaching other processes')
+  const failed = host.report.failure('reaching other processes')
   const remote = loadCode(() => import('./processes.ts'))
     .then(
       ({ ProcessChannel }) =>

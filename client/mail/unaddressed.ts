@@ -58,7 +58,7 @@ export class Unaddressed {
       return
     }
 
-    const expiresAtMs = Math.ceil(host.clock.latestDateMs() + ttlMs)
+    const expiresAtMs = Math.ceil(host.edge.clock.latestDateMs() + ttlMs)
     const message = { ...fields, expiresAtMs, order: ++this.#lastOrder }
     const bytes = this.#bytes + message.data.length
     if (this.#messages.size >= OUTBOX_MESSAGES_MAX || bytes > OUTBOX_BYTES_MAX) {
@@ -177,7 +177,7 @@ export class Unaddressed {
       if (error instanceof WaypostError) {
         this.#fail(userId, { code: error.code, message: error.message, hint: error.hint })
       } else {
-        host.reportFailure('looking up a user')(error)
+        host.report.failure('looking up a user')(error)
       }
     }
   }
@@ -188,7 +188,7 @@ export class Unaddressed {
     this.#dropExpired(this.#byUser.get(userId) ?? [])
 
     for (const { order: _, expiresAtMs, copyToSelf, ...fields } of this.#take(userId)) {
-      const ttlMs = expiresAtMs - host.clock.dateMs()
+      const ttlMs = expiresAtMs - host.edge.clock.dateMs()
       const message = { ...fields, to, formerIds, ttlMs }
       const isRepeated = this.#outbox.machine.find(message.id) !== undefined
 
@@ -208,7 +208,7 @@ export class Unaddressed {
   }
 
   #dropExpired(messages: Iterable<StoredUnaddressed>): void {
-    const dateMs = this.#context.host.clock.dateMs()
+    const dateMs = this.#context.host.edge.clock.dateMs()
 
     for (const message of messages) {
       if (message.expiresAtMs <= dateMs) {

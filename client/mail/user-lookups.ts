@@ -55,7 +55,7 @@ export class UserLookups {
     return shared(this.#recipients, peer, () => {
       const lookup = this.#users
         .userIdOf(peer)
-        .catch(this.#host.reportFailure("looking up a peer's user"))
+        .catch(this.#host.report.failure("looking up a peer's user"))
       return withDeadline(lookup, RECEIPT_WAIT_MS, () => undefined)
     })
   }

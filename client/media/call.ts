@@ -12,15 +12,8 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import {
-  type ApplicationRoom,
-  type Endpoint,
-  type FeatureHost,
-  type MediaBlockedReason,
-  type To,
-  withCurrentRole,
-  withLowHostPriority,
-} from '../core/index.ts'
+import { type ApplicationRoom, type Endpoint, type FeatureHost, type MediaBlockedReason, type To } from '../core/index.ts'
+import { withCurrentRole, withLowHostPriority, getRooms, getConnectivity } from '../core/internals.ts'
 import { type Blockage, BlockageWatch, diagnose } from './blockage.ts'
 
 /**
@@ -107,11 +100,11 @@ export class Call {
     this.#endpoint = endpoint
     this.#host = host
     this.#isPolite = host.self.connectionId < endpoint.connectionId
-    this.#work = this.#open().catch(host.reportFailure('starting a call'))
+    this.#work = this.#open().catch(host.report.failure('starting a call'))
   }
 
   async #open(): Promise<void> {
-    const configuration = await this.#host.links.rtcConfiguration()
+    const configuration = await getConnectivity(this.#host).rtcConfiguration()
     if (!this.#isOver) {
       this.#create(configuration)
     }
@@ -192,7 +185,7 @@ export class Call {
   }
 
   #findBlockedReason(): MediaBlockedReason {
-    const expectsTurn = this.#host.links.usesEdgeTurn
+    const expectsTurn = getConnectivity(this.#host).usesEdgeTurn
     return this.#pc === undefined ? 'no-answer' : diagnose(this.#pc, expectsTurn)
   }
 
@@ -207,7 +200,7 @@ export class Call {
     this.#announcedBlockages.set(blockage, announced)
 
     for (const { room: name } of [...this.#ourStreams, ...this.#theirStreams]) {
-      const room = this.#host.rooms.get(name)
+      const room = getRooms(this.#host).get(name)
       if (!announced.has(name) && this.#isMember(room)) {
         announced.add(name)
         room?.emitAbout(this.#endpoint, (listeners, peer) =>
@@ -225,7 +218,7 @@ export class Call {
   get hasLeft(): boolean {
     return (
       this.#allRooms.size > 0 &&
-      ![...this.#allRooms].some((name) => this.#isMember(this.#host.rooms.get(name)))
+      ![...this.#allRooms].some((name) => this.#isMember(getRooms(this.#host).get(name)))
     )
   }
 
@@ -277,7 +270,7 @@ export class Call {
       this.#describe(pc)
     } catch (error) {
       if (pc.signalingState !== 'closed') {
-        this.#host.reportFailure('making an offer')(error)
+        this.#host.report.failure('making an offer')(error)
       }
     } finally {
       this.#isOffering = false
@@ -296,14 +289,14 @@ export class Call {
     const signal: Signal = { ...content, from: this.#number, to: this.#theirNumber }
     const bytes = utf8(withLowHostPriority(JSON.stringify(signal)))
     // `linkReturned` repeats a pending offer.
-    this.#host.send(this.#endpoint, bytes).catch(() => {})
+    this.#host.peers.send(this.#endpoint, bytes).catch(() => {})
   }
 
   /** Returns `superseded` if the endpoint has begun a new call, which needs a new one of ours. */
   receive(bytes: Uint8Array): 'handled' | 'superseded' {
     const signal = decodeSignal(bytes)
     if (signal === undefined) {
-      this.#host.dropped('malformed')
+      this.#host.report.dropped('malformed')
       return 'handled'
     }
 
@@ -369,7 +362,7 @@ export class Call {
           await this.#scaleVideos()
         }
       },
-      () => this.#host.dropped('malformed'),
+      () => this.#host.report.dropped('malformed'),
     )
   }
 
@@ -396,7 +389,7 @@ export class Call {
   announce(): void {
     for (const remote of this.#remote.values()) {
       const details = this.#theirStreams.find(({ id }) => id === remote.stream.id)
-      const room = this.#host.rooms.get(details?.room ?? '')
+      const room = getRooms(this.#host).get(details?.room ?? '')
       if (remote.isAnnounced || room === undefined || !this.#isMember(room)) {
         continue
       }
@@ -436,7 +429,7 @@ export class Call {
    * Chromium can keep decoding video without passing it to the track. So only one side offers.
    */
   async #restartIce(pc: RTCPeerConnection): Promise<void> {
-    pc.setConfiguration(await this.#host.links.rtcConfiguration())
+    pc.setConfiguration(await getConnectivity(this.#host).rtcConfiguration())
     if (this.#isPolite) {
       this.#signal({ needsIceRestart: true })
     } else {
@@ -472,7 +465,7 @@ export class Call {
   /** Runs the step after all earlier ones have finished. */
   #do(
     step: (pc: RTCPeerConnection) => Promise<unknown>,
-    failed: (error: unknown) => void = this.#host.reportFailure('updating a call'),
+    failed: (error: unknown) => void = this.#host.report.failure('updating a call'),
   ): void {
     this.#work = this.#work
       .then(async () => {

@@ -5,15 +5,8 @@ import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { FULL, take } from '../../protocol/core/base/token-bucket.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
-import {
-  addressOf,
-  belongsTo,
-  type Endpoint,
-  type FeatureHost,
-  nowMs,
-  type To,
-  watchNetwork,
-} from '../core/index.ts'
+import { type Endpoint, type FeatureHost, nowMs, type To } from '../core/index.ts'
+import { addressOf, belongsTo, watchNetwork, getRooms } from '../core/internals.ts'
 import { Call, type SharedStream } from './call.ts'
 
 /**
@@ -53,10 +46,10 @@ export class Calls {
       }
     })
 
-    host.showStatus(() => [...this.#calls.values()].map(({ status }) => status))
+    host.report.status(() => [...this.#calls.values()].map(({ status }) => status))
 
     // Signals that we sent while the link was interrupted are lost.
-    host.onPeer(({ connectionId }, isConnected) => {
+    host.peers.onChange(({ connectionId }, isConnected) => {
       if (isConnected) {
         this.#calls.get(connectionId)?.linkReturned()
       }
@@ -104,7 +97,7 @@ export class Calls {
       bytes.length,
     )
     if (size > EARLY_BYTES_MAX) {
-      this.#host.dropped('not-allowed')
+      this.#host.report.dropped('not-allowed')
     } else {
       this.#early.push({ from, bytes, atMs: performance.now() })
     }
@@ -118,7 +111,7 @@ export class Calls {
 
     const allowance = take(this.#restartsPaidUntilMs.get(from.id) ?? FULL, RESTART_RATE, 1, nowMs())
     if (!allowance.ok) {
-      return this.#host.dropped('rate-limited')
+      return this.#host.report.dropped('rate-limited')
     }
 
     this.#restartsPaidUntilMs.set(from.id, allowance.paidUntilMs)
@@ -142,7 +135,7 @@ export class Calls {
 
   /** Returns the endpoint as each of the application's rooms that it is in describes it. */
   #memberships(connectionId: string): Endpoint[] {
-    return this.#host.rooms.all.flatMap(({ members }) =>
+    return getRooms(this.#host).all.flatMap(({ members }) =>
       members.filter((member) => member.connectionId === connectionId),
     )
   }

@@ -1,7 +1,8 @@
 // The chunk of the feature `calls`, which carries the audio and video that applications share.
 
 import { openConnections } from '../connections/index.ts'
-import { accessOf, hostOf, type Waypost } from '../core/index.ts'
+import { getApplicationRoom, getFeatureHost, type Waypost } from '../core/index.ts'
+import { getRooms, extendCore } from '../core/internals.ts'
 import { Calls } from './calls.ts'
 
 /** Does nothing on platforms without WebRTC. */
@@ -12,20 +13,20 @@ export function open(waypost: Waypost): void {
 
   openConnections(waypost) // It makes streams yield to calls.
 
-  const host = hostOf(waypost, 'media')
+  const host = getFeatureHost(waypost, 'media')
   let calls: Calls | undefined
   const start = () => {
     calls ??= new Calls(host)
     return calls
   }
 
-  host.extend({
+  extendCore(host, {
     addMedia: async (room, stream, to, metadata) =>
-      start().share({ room: accessOf(room, 'addMedia'), stream, to, metadata }),
+      start().share({ room: getApplicationRoom(room, 'addMedia'), stream, to, metadata }),
     hasRealtimeTraffic: () => calls?.isActive === true,
   })
 
-  host.rooms.onMembersChange(() => calls?.membersChanged())
-  host.onMessage((from, bytes) => start().receive(from, bytes))
+  getRooms(host).onMembersChange(() => calls?.membersChanged())
+  host.peers.onMessage((from, bytes) => start().receive(from, bytes))
   host.signal.addEventListener('abort', () => calls?.close(), { once: true })
 }

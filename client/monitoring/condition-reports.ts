@@ -10,7 +10,8 @@ import {
   EMPTY_QUEUES,
   totalDepth,
 } from '../../protocol/monitoring/condition.ts'
-import { type Alarm, nowMs, type ReportSource, setAlarm } from '../core/index.ts'
+import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
+import { type ReportSource } from '../core/internals.ts'
 
 /** Long enough for an ordinary burst of messages to have left. */
 const CHECK_DELAY_MS = 2_000

@@ -23,13 +23,8 @@ import {
   REPORT_SILENT_PERIODS,
   ROUND_TRIP_HEALTHY_MS,
 } from '../../protocol/monitoring/limits.ts'
-import {
-  loadCode,
-  type ReportSource,
-  type RoomLink,
-  reportSource,
-  type Waypost,
-} from '../core/index.ts'
+import { loadCode, type Waypost } from '../core/index.ts'
+import { type ReportSource, type RoomLink, reportSource } from '../core/internals.ts'
 import type { ReportSettings, TelemetryCollector } from './telemetry.ts'
 
 /**

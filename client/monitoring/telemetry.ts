@@ -7,7 +7,7 @@ import { GROUP_PREFIX } from '../../protocol/core/room/origin.ts'
 import { pairRank } from '../../protocol/monitoring/client-report.ts'
 import { REPORT_LINKS_MAX } from '../../protocol/monitoring/limits.ts'
 import { encodeTelemetry, type ReportedOutsideLink } from '../../protocol/monitoring/telemetry.ts'
-import type { ReportSource } from '../core/index.ts'
+import type { ReportSource } from '../core/internals.ts'
 import { ConditionReports, type MessageCounts } from './condition-reports.ts'
 import { Traces } from './traces.ts'
 

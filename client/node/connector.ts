@@ -4,7 +4,8 @@
 import { type Address, abilitiesIn, addressText } from '../../protocol/node/addresses.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
 import { type Abilities, transportsBetween } from '../../protocol/node/transports.ts'
-import type { Connector, DirectPathListener, FeatureHost, IceServers } from '../core/index.ts'
+import type { FeatureHost } from '../core/index.ts'
+import { type Connector, type DirectPathListener, type IceServers, extendCore } from '../core/internals.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
 import { interfaceHosts, PublicHost } from './local-addresses.ts'
 import { NatProbe } from './nat-probe.ts'
@@ -36,7 +37,7 @@ export class NodeConnector implements Connector {
     this.host = host
     this.options = options
     this.publicHost = new PublicHost(host)
-    host.showStatus(() => this.status)
+    host.report.status(() => this.status)
     host.onClose(async () => {
       this.listener?.close()
       await this.#mapping?.close()
@@ -56,7 +57,7 @@ export class NodeConnector implements Connector {
     }
 
     if (tcp) {
-      connector.listener = new TcpListener(host.dropped)
+      connector.listener = new TcpListener(host.report.dropped)
       await connector.listener.listen(port)
 
       const gateway = typeof portMapping === 'object' ? portMapping.gateway : undefined
@@ -66,7 +67,7 @@ export class NodeConnector implements Connector {
     }
 
     if (tcp || connector.rtcLibrary) {
-      host.extend({ connector })
+      extendCore(host, { connector })
     }
 
     return connector

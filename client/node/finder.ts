@@ -12,18 +12,8 @@ import {
   SOURCE_PERIOD_MS,
   VERIFY_MS,
 } from '../../protocol/node/limits.ts'
-import {
-  checkOptions,
-  type Endpoint,
-  type FeatureHost,
-  Listeners,
-  leaseClockMs,
-  type Meeting,
-  meet,
-  nowMs,
-  oncePer,
-  type Waypost,
-} from '../core/index.ts'
+import { checkOptions, type Endpoint, type FeatureHost, Listeners, type Meeting, meet, nowMs, oncePer, type Waypost } from '../core/index.ts'
+import { leaseClockMs, getLinks } from '../core/internals.ts'
 import { dhtOf } from '../dht/index.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
@@ -287,7 +277,7 @@ export class Finder {
     host.signal.throwIfAborted()
     this.#host = host
     this.#options = options
-    this.#key = new GroupKey(host.network, name)
+    this.#key = new GroupKey(host.self.network, name)
 
     const { tag, tagText } = this.#key
     const open = Finder.#allOf(host)
@@ -340,16 +330,16 @@ export class Finder {
   /** The open finders of each client, by their tags. */
   static readonly #allOf = oncePer((host: FeatureHost): Map<string, Finder> => {
     const open = new Map<string, Finder>()
-    host.onMessage((from, bytes) => {
+    host.peers.onMessage((from, bytes) => {
       for (const finder of open.values()) {
         finder.#receive(from, bytes)
       }
     })
 
-    host.links.holdWhile((endpoint) =>
+    getLinks(host).holdWhile((endpoint) =>
       [...open.values()].some((finder) => finder.#isFound(endpoint)),
     )
-    host.links.onChange((endpoint) => {
+    getLinks(host).onChange((endpoint) => {
       for (const finder of open.values()) {
         queueMicrotask(() => finder.#linkChanged(endpoint))
       }
@@ -445,7 +435,8 @@ export class Finder {
   // ---- proofs -----------------------------------------------------------------------------------
 
   #accepts(id: string): boolean {
-    const { self, isBlocked } = this.#host
+    const { self } = this.#host
+    const { isBlocked } = this.#host.peers
     if (id === self.id || isBlocked(id as Endpoint['id']) || this.#found.size >= FOUND_PEERS_MAX) {
       return false
     }
@@ -476,7 +467,7 @@ export class Finder {
       known.isProofSent = false
     }
 
-    this.#host.links.connect(endpoint)
+    getLinks(this.#host).connect(endpoint)
     this.#linkChanged(endpoint)
   }
 
@@ -487,7 +478,7 @@ export class Finder {
       return
     }
 
-    const isReachable = this.#host.links.of(endpoint)?.isReachable === true
+    const isReachable = getLinks(this.#host).find(endpoint)?.isReachable === true
     if (isReachable && candidate?.isProofSent === false) {
       this.#sendProof(endpoint, REQUEST)
     }
@@ -511,7 +502,7 @@ export class Finder {
       this.#key.proof(this.#host.self, to),
     ])
 
-    this.#host.send(to, message).catch(() => {}) // The link has ended.
+    this.#host.peers.send(to, message).catch(() => {}) // The link has ended.
   }
 
   #receive(from: Endpoint, message: Uint8Array): void {
@@ -521,14 +512,14 @@ export class Finder {
 
     const isProof = this.#key.isProof(message.subarray(KEY_BYTES + 1), from, this.#host.self)
     if (!isProof || !(this.#isFound(from) || this.#accepts(from.id))) {
-      return this.#host.dropped('not-a-member')
+      return this.#host.report.dropped('not-a-member')
     }
 
     if (message[KEY_BYTES] === REQUEST) {
       this.#sendProof(from, REPLY)
     }
 
-    if (this.#isFound(from) || !this.#host.links.of(from)?.isReachable) {
+    if (this.#isFound(from) || !getLinks(this.#host).find(from)?.isReachable) {
       return
     }
 
@@ -541,8 +532,8 @@ export class Finder {
 
     this.#found.set(connectionId, peer)
     this.#introductions.verified(peer)
-    this.#host.links.reveal(peer)
-    this.#host.links.connect(peer)
+    getLinks(this.#host).reveal(peer)
+    getLinks(this.#host).connect(peer)
     this.#listeners.emit('join', peer)
   }
 

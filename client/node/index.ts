@@ -5,7 +5,7 @@ import { isIPv4 } from 'node:net'
 import { parseAddress } from '../../protocol/node/addresses.ts'
 import { CONNECT_OPTIONS, connect as connectClient } from '../connect.ts'
 import { connections } from '../connections/index.ts'
-import { type ConnectOptions, checkOptions, hostOf, type Waypost } from '../core/index.ts'
+import { type ConnectOptions, checkOptions, getFeatureHost, type Waypost } from '../core/index.ts'
 import { failover } from '../failover.ts'
 import { mail } from '../mail/index.ts'
 import { peerExchange } from '../peer-exchange/index.ts'
@@ -66,7 +66,7 @@ export async function connect(
   } as ConnectOptions)
 
   try {
-    connectors.set(waypost, await NodeConnector.open(hostOf(waypost, 'node'), options))
+    connectors.set(waypost, await NodeConnector.open(getFeatureHost(waypost, 'node'), options))
   } catch (error) {
     await waypost.close()
     throw error

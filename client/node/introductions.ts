@@ -9,7 +9,8 @@ import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/iden
 import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { VERIFY_MS } from '../../protocol/node/limits.ts'
-import { type Endpoint, HandshakeLimit, nowMs } from '../core/index.ts'
+import { type Endpoint, nowMs } from '../core/index.ts'
+import { HandshakeLimit, getLinks } from '../core/internals.ts'
 import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
@@ -125,7 +126,7 @@ export class Introductions {
       !(isSelf || this.#owner.accepts(endpoint.id)) ||
       !this.#limit.admits(socket.socket.remoteAddress ?? '')
     ) {
-      this.#connector.host.dropped('stranger')
+      this.#connector.host.report.dropped('stranger')
       return socket.close()
     }
 
@@ -179,8 +180,8 @@ export class Introductions {
     // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked
     // until the handshake is complete.
     const passes = (kind: string) =>
-      kind === 'relay' || host.links.of(endpoint)?.isReachable === true
-    const circuit = host.links.openCircuit(
+      kind === 'relay' || getLinks(host).find(endpoint)?.isReachable === true
+    const circuit = getLinks(host).openCircuit(
       endpoint,
       (kind, bytes) => passes(kind) && socket.send(kind, bytes),
     )
@@ -196,7 +197,7 @@ export class Introductions {
         dialled.delete(connectionId)
         socket.close()
         circuit.close()
-        host.links.close(endpoint)
+        getLinks(host).close(endpoint)
       }
 
       this.#linkSockets.set(connectionId, { socket, isOurs, end })

@@ -99,7 +99,7 @@ export class PublicHost {
       this.#validUntilMs = nowMs() + ADDRESS_VALID_MS
       const waited = new Promise<void>((resolve) => setTimeout(resolve, ADDRESS_AWAITED_MS).unref())
       this.#request = Promise.race([
-        this.#fetch().catch(this.#host.reportFailure('requesting our public address')),
+        this.#fetch().catch(this.#host.report.failure('requesting our public address')),
         waited,
       ])
     }

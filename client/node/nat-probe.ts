@@ -4,7 +4,7 @@
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { NatType } from '../../protocol/core/webrtc/paths/nat.ts'
 import { portStepOf, predictedCandidates } from '../../protocol/node/port-prediction.ts'
-import { type NatObservation, observeNat } from '../core/index.ts'
+import { type NatObservation, observeNat } from '../core/internals.ts'
 
 /**
  * ICE waits at most this long for a prediction, which leaves time to repeat a lost STUN request

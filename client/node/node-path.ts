@@ -15,7 +15,7 @@ import {
   type Transport,
   transportsBetween,
 } from '../../protocol/node/transports.ts'
-import type { DirectPath, DirectPathListener, IceServers } from '../core/index.ts'
+import type { DirectPath, DirectPathListener, IceServers } from '../core/internals.ts'
 import type { NodeOptions } from './api.ts'
 import type { FrameSocket } from './frame-socket.ts'
 import type { PublicHost } from './local-addresses.ts'

@@ -21,7 +21,8 @@ import {
   PCP,
   PCP_NONCE_BYTES,
 } from '../../protocol/node/port-mapping.ts'
-import { type Alarm, leaseClockMs, setLeaseAlarm } from '../core/index.ts'
+import { type Alarm } from '../core/index.ts'
+import { leaseClockMs, setLeaseAlarm } from '../core/internals.ts'
 import type { MappingStatus } from './api.ts'
 
 // ---- individual requests to the router, each of which rejects with the reason if no mapping is

@@ -8,7 +8,7 @@ import type { IceServer } from '../../protocol/core/edge/bootstrap.ts'
 import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
 import { PREDICTED_PORTS } from '../../protocol/node/port-prediction.ts'
-import { DATA_CHANNELS } from '../core/index.ts'
+import { DATA_CHANNELS } from '../core/internals.ts'
 import { mayDial } from './local-addresses.ts'
 
 /** Maximum number of ICE candidates accepted from a peer in one attempt. The rest are ignored. */

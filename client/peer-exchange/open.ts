@@ -2,7 +2,8 @@
 // that they know.
 
 import { lazy } from '../../protocol/core/base/promises.ts'
-import { hostOf, type Waypost } from '../core/index.ts'
+import { getFeatureHost, type Waypost } from '../core/index.ts'
+import { getEdges } from '../core/internals.ts'
 import { extendDht, ownAnnouncement } from '../dht/index.ts'
 import { PeerExchange } from './peer-exchange.ts'
 import { rankReferredEdges, readReferredEdges } from './referred-edges.ts'
@@ -14,14 +15,14 @@ import { rankReferredEdges, readReferredEdges } from './referred-edges.ts'
 const START_AFTER_MS = 5_000
 
 export function open(waypost: Waypost): void {
-  const host = hostOf(waypost, 'peer-exchange')
-  host.requireRight('dht')
+  const host = getFeatureHost(waypost, 'peer-exchange')
+  host.peers.requireRight('dht')
 
   // If the configured edge is down from the start, the edges from earlier sessions are the only
   // ones that the client can fail over to.
-  if (host.isPersistent) {
+  if (host.self.isPersistent) {
     void readReferredEdges(host).then((edges) =>
-      host.edges.recommend(rankReferredEdges(edges, host.network)),
+      getEdges(host).recommend(rankReferredEdges(edges, host.self.network)),
     )
   }
 
@@ -29,23 +30,23 @@ export function open(waypost: Waypost): void {
     try {
       return await PeerExchange.open(host, () => ownAnnouncement(waypost))
     } catch (error) {
-      host.reportFailure('starting')(error)
+      host.report.failure('starting')(error)
       throw error
     }
   })
 
   let timer: ReturnType<typeof setTimeout> | undefined
-  host.onPeer(() => {
+  host.peers.onChange(() => {
     if (!host.signal.aborted) {
       timer ??= setTimeout(() => void start().catch(ignore), START_AFTER_MS)
     }
   })
 
   host.signal.addEventListener('abort', () => clearTimeout(timer), { once: true })
-  host.onMessage(
+  host.peers.onMessage(
     (from, bytes) => void start().then((exchange) => exchange.onMessage(from.id, bytes), ignore),
   )
-  host.edges.on('outage', () => void start().then((exchange) => exchange.queryPeers(), ignore))
+  getEdges(host).on('outage', () => void start().then((exchange) => exchange.queryPeers(), ignore))
   extendDht(waypost, { findPeers: async (limit, signal) => (await start()).peers(limit, signal) })
 }
 

@@ -9,7 +9,8 @@ import {
   REFERRED_EDGE_RETENTION_MS,
   REFERRED_EDGES_STORED_MAX,
 } from '../../protocol/core/failover/limits.ts'
-import { edgeUrl, type FeatureHost, wallClockMs } from '../core/index.ts'
+import { type FeatureHost, wallClockMs } from '../core/index.ts'
+import { edgeUrl, getEdges } from '../core/internals.ts'
 
 const STORAGE_KEY = 'referred edges'
 
@@ -29,7 +30,7 @@ export async function readReferredEdges(
   const stored: unknown = await host.storage
     .get(STORAGE_KEY)
     .then((bytes) => bytes && JSON.parse(new TextDecoder().decode(bytes)))
-    .catch(host.reportFailure('reading recommended edges'))
+    .catch(host.report.failure('reading recommended edges'))
 
   return (Array.isArray(stored) ? stored : [])
     .slice(0, REFERRED_EDGES_STORED_MAX)
@@ -55,13 +56,13 @@ export async function readReferredEdges(
  * parties.
  */
 export function saveReferredEdges(host: FeatureHost, edges: readonly ReferredEdge[]): void {
-  if (!host.edges.recommend(rankReferredEdges(edges, host.network))) {
+  if (!getEdges(host).recommend(rankReferredEdges(edges, host.self.network))) {
     return
   }
 
   host.storage
     .commit(new Map([[STORAGE_KEY, utf8(JSON.stringify(edges))]]))
-    .catch(host.reportFailure('storing recommended edges'))
+    .catch(host.report.failure('storing recommended edges'))
 }
 
 /**

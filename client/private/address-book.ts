@@ -174,6 +174,6 @@ export class AddressBook {
   #store(id: PeerId, bytes: Uint8Array | undefined): void {
     this.#host.storage
       .commit(new Map([[CONTACT + id, bytes]]))
-      .catch(this.#host.reportFailure('storing a contact'))
+      .catch(this.#host.report.failure('storing a contact'))
   }
 }

@@ -8,18 +8,8 @@ import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { BODY_ID_BYTES, type EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
 import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TICKS } from '../../protocol/private/limits.ts'
-import {
-  type ChannelOptions,
-  Channels,
-  type Contact,
-  checkOptions,
-  type Endpoint,
-  type OpenHandle,
-  refuseUnknown,
-  type SendOptions,
-  type To,
-  type Via,
-} from '../core/index.ts'
+import { type ChannelOptions, type Contact, checkOptions, type Endpoint, type OpenHandle, type SendOptions, type To, type Via } from '../core/index.ts'
+import { Channels, refuseUnknown } from '../core/internals.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'
 import type { RunningUser } from './user.ts'
@@ -54,7 +44,7 @@ export class PrivateChannels {
       endpointOf: (to) => recipientOf(this.#addressOf(to), false),
       checkRight: () => {},
       openStream: () => Promise.reject(new TypeError('private routes have no streams')),
-      dropped: context.host.dropped,
+      dropped: context.host.report.dropped,
     })
 
     context.closed.addEventListener('abort', () => this.#channels.close(context.closed.reason))
@@ -102,7 +92,7 @@ export class PrivateChannels {
   receive({ from, data }: EnvelopeBody, via: Via): Promise<unknown> | undefined {
     const decoded = decodeMessage(data)
     if (decoded === undefined) {
-      this.#context.host.dropped('malformed')
+      this.#context.host.report.dropped('malformed')
       return
     }
 

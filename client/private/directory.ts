@@ -9,14 +9,8 @@ import { isPeerId, type PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type HopKey, readHopRecord } from '../../protocol/private/crypto/hop-record.ts'
 import { type HopList, hopsIn, LAYERS, type ListedHop } from '../../protocol/private/directory.ts'
 import { LAYER_HOPS_MAX, POLL_TICKS, WARM_UP_TICKS } from '../../protocol/private/limits.ts'
-import {
-  type FeatureHost,
-  nowMs,
-  refusalError,
-  setAlarm,
-  type Time,
-  watchClock,
-} from '../core/index.ts'
+import { type FeatureHost, nowMs, refusalError, setAlarm } from '../core/index.ts'
+import { type Time, watchClock } from '../core/internals.ts'
 
 export interface KeyedHop extends ListedHop {
   readonly keys: readonly HopKey[]
@@ -84,7 +78,7 @@ export class Directory {
     // Read the edge's time again, because the monotonic clock may have stopped while the device
     // slept. If this read fails, the next poll corrects the clock.
     const stopWatching = watchClock(
-      () => void directory.#read().catch(host.reportFailure('reading the directory')),
+      () => void directory.#read().catch(host.report.failure('reading the directory')),
     )
 
     if (closed.aborted) {
@@ -122,7 +116,7 @@ export class Directory {
       }
 
       isBusy = true
-      await work()?.catch(this.#host.reportFailure('periodic work'))
+      await work()?.catch(this.#host.report.failure('periodic work'))
       isBusy = false
     }
 

@@ -5,6 +5,7 @@
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { encodeRouteFrame, type RouteFrame } from '../../protocol/private/frames.ts'
 import { type Endpoint, type FeatureHost, type Meeting, meet } from '../core/index.ts'
+import { getLinks } from '../core/internals.ts'
 
 interface HopRoom {
   readonly room: Meeting
@@ -30,7 +31,7 @@ export class HopLinks {
     closed.addEventListener('abort', () => this.#leaveOthers([]))
 
     // Without the edge, a hop cannot tell who its users are, so it leaves it to them to end a link.
-    const release = host.links.holdWhile(
+    const release = getLinks(host).holdWhile(
       ({ id }) => this.#rooms.has(id) || this.#rooms.has(host.self.id),
     )
     closed.addEventListener('abort', release)
@@ -55,7 +56,7 @@ export class HopLinks {
 
   reaches(hop: PeerId): boolean {
     const endpoint = this.#rooms.get(hop)?.endpoint
-    return endpoint !== undefined && this.#host.links.of(endpoint)?.isReachable === true
+    return endpoint !== undefined && getLinks(this.#host).find(endpoint)?.isReachable === true
   }
 
   isInterrupted(hop: PeerId): boolean {
@@ -70,7 +71,7 @@ export class HopLinks {
 
     const endpoint =
       this.#rooms.get(to)?.endpoint ?? this.#rooms.get(this.#host.self.id)?.room.endpointOf(to)
-    this.#host.send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' }).catch(() => {})
+    this.#host.peers.send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' }).catch(() => {})
   }
 
   #connect({ room, endpoint }: HopRoom): void {
@@ -80,7 +81,7 @@ export class HopLinks {
   }
 
   #leaveOthers(wanted: readonly PeerId[]): void {
-    const { links } = this.#host
+    const links = getLinks(this.#host)
     for (const [hop, { room, endpoint }] of this.#rooms) {
       if (wanted.includes(hop)) {
         continue

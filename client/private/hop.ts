@@ -12,7 +12,8 @@ import { hopsIn, LAYERS, type Layer } from '../../protocol/private/directory.ts'
 import type { RouteFrame } from '../../protocol/private/frames.ts'
 import { type HopEffect, type HopInput, HopMachine } from '../../protocol/private/hop/machine.ts'
 import { HOP_USERS_MAX, OLD_KEY_TICKS, POLL_TICKS } from '../../protocol/private/limits.ts'
-import { isServer, MachineRunner } from '../core/index.ts'
+import { MachineRunner } from '../core/index.ts'
+import { isServer } from '../core/internals.ts'
 import { type RoutesContext, secureRandom } from './context.ts'
 import { requestEdge } from './directory.ts'
 
@@ -157,12 +158,12 @@ export class RunningHop {
         // A failure can be ignored, because the sender tries another hop if the directory does not
         // confirm that the envelope was stored.
         requestEdge(host, `mailboxes/${effect.mailbox}`, closed, effect.put).catch(
-          host.reportFailure('storing an envelope'),
+          host.report.failure('storing an envelope'),
         )
         return
 
       case 'drop':
-        return host.dropped(effect.reason)
+        return host.report.dropped(effect.reason)
     }
   }
 }

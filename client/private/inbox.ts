@@ -61,7 +61,8 @@ export class Inbox {
   }
 
   async open(envelope: Uint8Array): Promise<EnvelopeBody | undefined> {
-    const { suite, self, dropped } = this.#context.host
+    const { suite, self } = this.#context.host
+    const { dropped } = this.#context.host.report
     const body = await openPrivateEnvelope(suite, self.id, this.#context.book.prekeys, envelope)
     if (body === undefined) {
       dropped('unopened')
@@ -79,15 +80,15 @@ export class Inbox {
     closed.throwIfAborted()
 
     if (body.kind === 'loop') {
-      return host.dropped('unexpected')
+      return host.report.dropped('unexpected')
     }
 
-    if (host.isBlocked(body.from.id)) {
-      return host.dropped('stranger')
+    if (host.peers.isBlocked(body.from.id)) {
+      return host.report.dropped('stranger')
     }
 
     if (Math.abs(directory.time.nowMs() - body.sentAtMs) > AGE_MAX_MS) {
-      return host.dropped('stale')
+      return host.report.dropped('stale')
     }
 
     this.#context.book.remember(body.from)
@@ -102,7 +103,7 @@ export class Inbox {
     // Do not send a receipt for a replayed envelope, because the hop that replayed it could watch
     // where the receipts go.
     if (seenAtMs !== undefined && seenAtMs >= body.sentAtMs) {
-      host.dropped('replayed')
+      host.report.dropped('replayed')
     } else {
       this.#seen.set(key, body.sentAtMs)
       this.#listener.owesReceipt(body)
@@ -149,7 +150,7 @@ export class Inbox {
       Promise.resolve(body && this.receive(body, 'mailbox')).then(
         () => this.#handled.push(id),
         // The envelope stays in the mailbox, so the next session reads it again.
-        host.reportFailure('receiving an envelope'),
+        host.report.failure('receiving an envelope'),
       )
     }
   }

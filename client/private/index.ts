@@ -19,20 +19,8 @@ import {
   tryDecodeRouteFrame,
 } from '../../protocol/private/frames.ts'
 import { POLL_TICKS, SEND_TICKS } from '../../protocol/private/limits.ts'
-import {
-  checkChoice,
-  checkOptions,
-  type Endpoint,
-  type HandleEvents,
-  hostOf,
-  isServer,
-  loadCode,
-  lockLostError,
-  openHandle,
-  type Resource,
-  type Waypost,
-  within,
-} from '../core/index.ts'
+import { checkChoice, checkOptions, type Endpoint, type HandleEvents, getFeatureHost, loadCode, openHandle, type Resource, type Waypost, within } from '../core/index.ts'
+import { isServer, lockLostError, getEdges, listRoomLinks } from '../core/internals.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { PrivateChannels } from './channels.ts'
@@ -91,8 +79,8 @@ class Routes {
       },
     })
 
-    host.onMessage((from, bytes) => closed.aborted || this.#receive(from, bytes))
-    host.edges.on('moved', () => this.#inbox.edgeMoved())
+    host.peers.onMessage((from, bytes) => closed.aborted || this.#receive(from, bytes))
+    getEdges(host).on('moved', () => this.#inbox.edgeMoved())
     directory.every(POLL_TICKS, () => this.#inbox.syncMailbox())
     directory.every(1, () => this.#updateAddress())
   }
@@ -128,7 +116,7 @@ class Routes {
   #receive(endpoint: Endpoint, bytes: Uint8Array): void {
     const [from, frame] = [endpoint.id, tryDecodeRouteFrame(bytes)]
     if (frame === undefined) {
-      return this.#context.host.dropped('malformed')
+      return this.#context.host.report.dropped('malformed')
     }
 
     if (frame.kind === 'address') {
@@ -147,7 +135,7 @@ class Routes {
       frame.next === undefined &&
       from === this.#user.machine.hopAt('delivery')
     ) {
-      this.#delivered(from, frame).catch(this.#context.host.reportFailure('receiving a cell'))
+      this.#delivered(from, frame).catch(this.#context.host.report.failure('receiving a cell'))
       return
     }
 
@@ -191,8 +179,9 @@ class Routes {
       return []
     }
 
-    const { links, isBlocked } = this.#context.host
-    const all = links.rooms.flatMap((room) => (isReservedName(room.name) ? [] : room.links))
+    const { isBlocked } = this.#context.host.peers
+    const rooms = listRoomLinks(this.#context.host)
+    const all = rooms.flatMap((room) => (isReservedName(room.name) ? [] : room.links))
     return all
       .filter(({ peer, via }) => via !== undefined && !isBlocked(peer))
       .map(({ peer }) => peer)
@@ -202,7 +191,7 @@ class Routes {
     const { host, book } = this.#context
     const address = tryDecodeAddress(bytes)
     if (address?.id !== from || !this.#roomMembers().includes(from)) {
-      return host.dropped('unexpected')
+      return host.report.dropped('unexpected')
     }
 
     // Resend our address, because the peer may have opened its routes after we first sent it. We do
@@ -219,7 +208,7 @@ class Routes {
   async #updateAddress(): Promise<void> {
     const { host, directory, links, book } = this.#context
     const { machine } = this.#user
-    const blocked = [...book.contacts.keys()].filter(host.isBlocked)
+    const blocked = [...book.contacts.keys()].filter(host.peers.isBlocked)
     const changes = {
       delivery: machine.hopAt('delivery'),
       ranking: machine.choice.ranking,
@@ -306,9 +295,9 @@ export async function openPrivateRoutes(
     checkPeerId(id)
   }
 
-  const host = hostOf(waypost, 'private')
-  host.requireRight('mail')
-  host.edges.forgetRefusal()
+  const host = getFeatureHost(waypost, 'private')
+  host.peers.requireRight('mail')
+  getEdges(host).forgetRefusal()
 
   const create = async (resource: Resource<HandleEvents>) => {
     const { closed } = resource

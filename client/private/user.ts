@@ -129,7 +129,7 @@ export class RunningUser {
   sendReceipt(to: PrivateAddress, id: Uint8Array = new Uint8Array(BODY_ID_BYTES)): void {
     const { host, directory } = this.#context
     if (this.#receipts.size >= PRIVATE_OUTBOX_MAX) {
-      return host.dropped('too-much-held')
+      return host.report.dropped('too-much-held')
     }
 
     const deadlineMs = directory.time.nowMs() + 2 * RETRY_TICKS * directory.tickMs
@@ -231,7 +231,7 @@ export class RunningUser {
     // Send a cover cell instead if the address has an invalid prekey, because an observer would
     // notice a skipped tick.
     const payload = (await this.#payloadOf(order).catch(
-      host.reportFailure('sealing a message'),
+      host.report.failure('sealing a message'),
     )) ?? {
       kind: 'cover',
     }

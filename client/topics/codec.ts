@@ -27,7 +27,8 @@ import {
   partsOf,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
-import { type Contact, compress, decompress, type FeatureHost, type Schema } from '../core/index.ts'
+import { type Contact, type FeatureHost, type Schema } from '../core/index.ts'
+import { compress, decompress } from '../core/internals.ts'
 
 /** A publisher key is replaced this long before it expires. */
 const RENEWAL_MS = 60_000
@@ -63,7 +64,7 @@ export class TopicCodec {
     this.#host = host
     this.#cipher = cipher
     this.#schema = schema
-    const topic = { network: host.network, name, tag: cipher.tag }
+    const topic = { network: host.self.network, name, tag: cipher.tag }
     this.#signatures = new TopicSignatures(host.suite, topic)
   }
 

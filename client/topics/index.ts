@@ -3,14 +3,8 @@
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import {
-  checkOptions,
-  type Handle,
-  hostOf,
-  openHandle,
-  subtleFor,
-  type Waypost,
-} from '../core/index.ts'
+import { checkOptions, type Handle, getFeatureHost, openHandle, type Waypost } from '../core/index.ts'
+import { subtleFor } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicOptions } from './api.ts'
 import { Subscription } from './subscription.ts'
 
@@ -38,8 +32,9 @@ export async function openTopic<Message = unknown>(
 ): Promise<Topic<Message>> {
   checkArguments(name, options)
   const { password, schema = null, gossip, compress } = options
-  const host = hostOf(waypost, 'topics')
-  const { network, suite } = host
+  const host = getFeatureHost(waypost, 'topics')
+  const { suite } = host
+  const { network } = host.self
   const cipher =
     password === undefined
       ? Promise.resolve(PUBLIC)

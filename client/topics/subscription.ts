@@ -15,18 +15,8 @@ import {
 } from '../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS, TOPIC_SWEEPERS } from '../../protocol/topics/limits.ts'
 import { timeOf } from '../../protocol/topics/message.ts'
-import {
-  type FeatureHost,
-  type FeatureSocket,
-  type FeatureSocketOptions,
-  type Handle,
-  MachineRunner,
-  nowMs,
-  type OpenHandle,
-  oncePer,
-  type Resource,
-  wallClockMs,
-} from '../core/index.ts'
+import { type FeatureHost, type FeatureSocket, type Handle, MachineRunner, nowMs, type OpenHandle, oncePer, type Resource, wallClockMs } from '../core/index.ts'
+import { type FeatureSocketOptions, getExtensions, getEdges } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 import { type Checked, NO_VALUE, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'
@@ -252,7 +242,7 @@ export class Subscription {
       closed: closing.signal,
       dispatch: (input) => this.#runner.dispatch(input),
       requestGroups: () => this.#relay.send([{ kind: 'wantGroups' }]),
-      dropped: host.dropped,
+      dropped: host.report.dropped,
     })
 
     reportLinks(host, this.#neighbours, closing.signal)
@@ -260,7 +250,7 @@ export class Subscription {
       name,
       trace: (message, sent) => traceMessage(host, message, sent),
       codec: this.#codec,
-      dropped: host.dropped,
+      dropped: host.report.dropped,
       closed: closing.signal,
       edgeTime: async () => {
         await this.#relay.checkTime()
@@ -271,7 +261,7 @@ export class Subscription {
       dispatch: (input) => this.#runner.dispatch(input),
     })
 
-    const stopWatching = host.edges.on('moved', () => {
+    const stopWatching = getEdges(host).on('moved', () => {
       this.#hasMoved = true
       this.#runner.dispatch({ kind: 'moved' })
     })
@@ -368,13 +358,14 @@ export class Subscription {
         return
 
       case 'deliver': {
-        if (effect.value === NO_VALUE || this.#host.isBlocked(effect.publisherKey.peer)) {
+        if (effect.value === NO_VALUE || this.#host.peers.isBlocked(effect.publisherKey.peer)) {
           return
         }
 
         const from = this.#codec.contactOf(effect.publisherKey)
-        if (this.#host.client.isImpostor(from.userId, from.id)) {
-          return this.#host.dropped('wrong-peer')
+        const { isImpostor } = getExtensions(this.#host)
+        if (from.userId !== undefined && isImpostor?.(from.userId, from.id)) {
+          return this.#host.report.dropped('wrong-peer')
         }
 
         const sentAt = new Date(timeOf(effect.message.id, this.#gossip.edgeTime(nowMs())))
@@ -396,7 +387,7 @@ export class Subscription {
         return this.#publisher.dateAgain(effect.id)
 
       case 'drop':
-        return this.#host.dropped(effect.reason)
+        return this.#host.report.dropped(effect.reason)
 
       case 'reconnect':
         return this.#relay.reconnectForTime()

@@ -2,6 +2,7 @@
 
 import { type TopicMessage, traceIdOf } from '../../protocol/topics/message.ts'
 import { type Endpoint, type FeatureHost, oncePer } from '../core/index.ts'
+import { getLinks, extendCore } from '../core/internals.ts'
 
 interface Neighbours {
   readonly endpoints: readonly Endpoint[]
@@ -13,13 +14,13 @@ const openTopicsOf = oncePer((host: FeatureHost) => {
   const topicLinks = () =>
     [...topics]
       .flatMap(({ endpoints }) => endpoints)
-      .flatMap((endpoint) => host.links.of(endpoint) ?? [])
+      .flatMap((endpoint) => getLinks(host).find(endpoint) ?? [])
       .filter(({ isReachable }) => isReachable)
       .map(({ endpoint, receivedAtMs, roundTripMs }) => {
         return { peer: endpoint.id, direct: receivedAtMs !== undefined, roundTripMs }
       })
 
-  host.extend({ topicLinks })
+  extendCore(host, { topicLinks })
   return topics
 })
 
@@ -31,13 +32,13 @@ export function reportLinks(host: FeatureHost, neighbours: Neighbours, closed: A
 
 /** `outcome` is the result of publishing the message, or the route by which it has arrived. */
 export function traceMessage(
-  { tracer }: FeatureHost,
+  { report }: FeatureHost,
   message: TopicMessage,
   outcome: Promise<void> | 'direct' | 'relay',
 ): void {
   const isSender = typeof outcome !== 'string'
   const bytes = message.bytes.length
-  const end = tracer?.start({ type: 'topic message', id: traceIdOf(message), bytes, isSender })
+  const end = report.tracer?.start({ type: 'topic message', id: traceIdOf(message), bytes, isSender })
   if (end === undefined) {
     return
   }

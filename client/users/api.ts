@@ -6,7 +6,8 @@ import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { safetyNumber } from '../../protocol/users/directory.ts'
 import { newestOf, type Pin } from '../../protocol/users/pins.ts'
-import { type ConnectOptions, hostOf, type PeerId, type Waypost } from '../core/index.ts'
+import { type ConnectOptions, getFeatureHost, type PeerId, type Waypost } from '../core/index.ts'
+import { getAccount } from '../core/internals.ts'
 import { signOutWithoutClient } from '../sign-out-everywhere.ts'
 import { type DeviceReplacement, usersOf } from './index.ts'
 import { request } from './requests.ts'
@@ -207,9 +208,9 @@ export function onDeviceReplaced(
  *   if (!isCurrent) await removeDevice(waypost, id)
  */
 export async function removeDevice(waypost: Waypost, deviceId: string): Promise<void> {
-  const { client } = persistentHost(waypost, 'removeDevice')
+  const { login } = getAccount(persistentHost(waypost, 'removeDevice'))
   parsePeerId(deviceId) // Throws if the id is malformed.
-  await client.login?.requireRevocable('removing a device')
+  await login?.requireRevocable('removing a device')
 
   const users = usersOf(waypost)
   const wasListed = await users.removeDevice(deviceId)
@@ -242,7 +243,7 @@ export async function signOutEverywhere(
     return signOutWithoutClient(waypost.auth)
   }
 
-  const { login } = persistentHost(waypost, 'signOutEverywhere').client
+  const { login } = getAccount(persistentHost(waypost, 'signOutEverywhere'))
   if (login === undefined) {
     throw new TypeError('signOutEverywhere: only a client with `auth` can end logins')
   }
@@ -276,12 +277,12 @@ export async function vouchFor(waypost: Waypost, peer: string): Promise<string> 
  * await redeemVoucher(waypost, voucher)
  */
 export async function redeemVoucher(waypost: Waypost, voucher: string): Promise<void> {
-  await hostOf(waypost, 'users').edge.redeem(voucher)
+  await getAccount(getFeatureHost(waypost, 'users')).redeemVoucher(voucher)
 }
 
 function persistentHost(waypost: Waypost, caller: string) {
-  const host = hostOf(waypost, 'users')
-  if (!host.isPersistent) {
+  const host = getFeatureHost(waypost, 'users')
+  if (!host.self.isPersistent) {
     throw new TypeError(`${caller}: only a client with an \`identity\` has devices`)
   }
 

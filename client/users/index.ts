@@ -1,12 +1,7 @@
 // The users feature as other features see it. api.ts has the functions for applications.
 
-import {
-  type FeatureHost,
-  hostOf,
-  type OpenIdentity,
-  oncePer,
-  type Waypost,
-} from '../core/index.ts'
+import { type FeatureHost, getFeatureHost, oncePer, type Waypost } from '../core/index.ts'
+import { type OpenIdentity } from '../core/internals.ts'
 import { type DeviceReplacement, Users } from './users.ts'
 
 export type { DeviceReplacement, Users }
@@ -32,7 +27,7 @@ const usersOfHost = oncePer((host: FeatureHost) => new Users(host))
  * open edges, where it finds nobody.
  */
 export function usersOf(waypost: Waypost): Users {
-  return usersOfHost(hostOf(waypost, 'users'))
+  return usersOfHost(getFeatureHost(waypost, 'users'))
 }
 
 export type { Sender } from './lookups.ts'

@@ -7,7 +7,8 @@ import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import type { Pin } from '../../protocol/users/pins.ts'
-import { type FeatureHost, leaseClockMs } from '../core/index.ts'
+import { type FeatureHost } from '../core/index.ts'
+import { leaseClockMs, getAccount, getEdges } from '../core/internals.ts'
 import type { Pins } from './pins.ts'
 import { request } from './requests.ts'
 
@@ -115,7 +116,7 @@ export class Lookups {
     this.#checkedKeys.set(key, true)
     this.byUser(userId, { isFresh: true }).catch((error) => {
       this.#checkedKeys.delete(key)
-      this.#host.reportFailure("checking a user's key")(error)
+      this.#host.report.failure("checking a user's key")(error)
     })
   }
 
@@ -170,7 +171,8 @@ export class Lookups {
 
   /** Asks the edges in turn, because a user may have enrolled at only one of them so far. */
   async #ask(query: Query): Promise<Answer> {
-    const { edge, edges, signal } = this.#host
+    const { edge, signal } = this.#host
+    const edges = getEdges(this.#host)
     signal.throwIfAborted()
 
     if (await this.#lacksDirectory(query)) {
@@ -203,8 +205,8 @@ export class Lookups {
 
   /** A client without a token does not wait for an edge that is probably open. */
   async #lacksDirectory(query: Query): Promise<boolean> {
-    const { client, edge, waypost } = this.#host
-    if (client.hasToken || waypost.userId !== undefined) {
+    const { edge, waypost } = this.#host
+    if (getAccount(this.#host).hasToken || waypost.userId !== undefined) {
       return false
     }
 

@@ -9,14 +9,8 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import { type Pin, PinTable } from '../../protocol/users/pins.ts'
-import {
-  addressOf,
-  type FeatureHost,
-  Listeners,
-  openTabChannel,
-  type To,
-  withLock,
-} from '../core/index.ts'
+import { type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
+import { addressOf, openTabChannel, getAccount } from '../core/internals.ts'
 
 const FOLDER = 'pins/'
 
@@ -46,7 +40,8 @@ export class Pins {
 
   /** Reads the stored pins, and from then on follows the changes that other tabs make. */
   async open(): Promise<void> {
-    const { storage, signal, self, network } = this.#host
+    const { storage, signal, self } = this.#host
+    const { network } = this.#host.self
     signal.throwIfAborted()
 
     if (storage.processes !== undefined) {
@@ -69,7 +64,7 @@ export class Pins {
 
   /** Catches up with the other tabs. If the storage fails, the pins in memory still apply. */
   async refresh(): Promise<void> {
-    await this.#queue.run(() => this.#readNewRows()).catch(this.#host.reportFailure('reading pins'))
+    await this.#queue.run(() => this.#readNewRows()).catch(this.#host.report.failure('reading pins'))
   }
 
   setOwnUser(user: Omit<UserRecord, 'id'>): void {
@@ -93,7 +88,7 @@ export class Pins {
     try {
       await this.#update(() => this.table.observe(record))
     } catch (problem) {
-      this.#host.reportFailure('storing a pin')(problem)
+      this.#host.report.failure('storing a pin')(problem)
 
       const pin = this.table.observe(record)
       if (pin !== undefined) {
@@ -164,7 +159,7 @@ export class Pins {
   #set(pin: Pin): void {
     const { keyChange, evicted } = this.table.set(pin)
     if (keyChange !== undefined) {
-      this.#host.client.emit('keychange', keyChange)
+      getAccount(this.#host).emitKeyChange(keyChange)
     }
 
     const evictedRow = evicted === undefined ? undefined : this.#rows.get(evicted)
@@ -175,7 +170,7 @@ export class Pins {
   }
 
   #changed(): void {
-    this.#host.client.checkUsers()
+    getAccount(this.#host).checkUsers()
     this.events.emit('change')
   }
 }

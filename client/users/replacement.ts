@@ -10,11 +10,12 @@ import { orAborted } from '../../protocol/core/base/promises.ts'
 import {
   checkOptions,
   type EdgeAccess,
-  hostOf,
+  getFeatureHost,
   type IdentitySecret,
   type PeerId,
   type Waypost,
 } from '../core/index.ts'
+import { getAccount, getReplacement } from '../core/internals.ts'
 import { type DocumentMover, request, usersOf } from './index.ts'
 
 /** The options of `replaceIdentity()`. */
@@ -48,8 +49,12 @@ export async function runReplacement(
   loadMover: () => Promise<DocumentMover | false>,
 ): Promise<ReplaceResult> {
   checkOptions('replaceIdentity', options, ['secret', 'documents'])
-  const { client, edge, signal, onClose } = hostOf(waypost, 'users')
-  const isFromServer = options.secret === undefined && client.login !== undefined
+  const host = getFeatureHost(waypost, 'users')
+  const { edge, signal } = host
+  const account = getAccount(host)
+  const { replaceIdentity, connectAs } = getReplacement(host)
+
+  const isFromServer = options.secret === undefined && account.login !== undefined
   if (!isFromServer && typeof options.secret !== 'function') {
     throw new TypeError('replaceIdentity: secret must be a function')
   }
@@ -61,30 +66,30 @@ export async function runReplacement(
 
   signal.throwIfAborted()
 
-  if (client.replaceIdentity === undefined) {
+  if (replaceIdentity === undefined) {
     throw new WaypostError('not-allowed', 'only a persistent identity can be replaced')
   }
 
-  const issued = await client.login?.beginReplacement({ wantsSecret: isFromServer })
+  const issued = await account.login?.beginReplacement({ wantsSecret: isFromServer })
   const secret = options.secret ?? (issued?.secret as IdentitySecret)
 
   // A thief may have kept this device from enrolling, by using up the reserve that is now refilled.
   const users = usersOf(waypost)
-  if (client.hasToken) {
+  if (account.hasToken) {
     await users.requireEnrolment()
   }
 
   const isUser = (await users.enrolment()) !== undefined
   await (isUser ? checkToken(edge) : checkOpen(edge))
 
-  const replacing = client.replaceIdentity(
+  const replacing = replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),
     async (next) => {
       const moved = documents ? await documents(waypost, next) : undefined
 
       // The note tells the user's new devices to wait for the list of the moved documents.
       const note = moved && { note: Uint8Array.of(1) }
-      const successor = await client.connectAs(
+      const successor = await connectAs(
         next,
         isUser ? { identity: true, ...note } : undefined,
       )
@@ -97,9 +102,9 @@ export async function runReplacement(
 
   // The edge closes this client during the last step. The application must not hear of that, and
   // leave the page, before we have finished.
-  onClose(() => Promise.allSettled([replacing]))
+  host.onClose(() => Promise.allSettled([replacing]))
   const result = await replacing
-  void client.close(new WaypostError('identity-replaced', 'this identity has been replaced'))
+  void account.close(new WaypostError('identity-replaced', 'this identity has been replaced'))
 
   return result
 }

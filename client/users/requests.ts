@@ -3,7 +3,8 @@
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import { IDENTITY_HINTS } from '../../protocol/core/base/identity-errors.ts'
-import { type EdgeAccess, type EdgeRequest, readEdgeError, responseError } from '../core/index.ts'
+import { type EdgeAccess, type EdgeRequest, responseError } from '../core/index.ts'
+import { readEdgeError } from '../core/internals.ts'
 
 const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string]>> = {
   'identity-conflict': [

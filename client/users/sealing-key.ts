@@ -15,16 +15,19 @@ import {
   SEALING_KEY_CONTEXT,
   type UserRecord,
 } from '../../protocol/users/directory.ts'
-import { type EdgeAccess, type FeatureHost, hostOf, type Identity } from '../core/index.ts'
+import { type EdgeAccess, type FeatureHost, getFeatureHost } from '../core/index.ts'
+import { type Identity, getReplacement } from '../core/internals.ts'
 import { request } from './requests.ts'
 
 export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>
 
 export const SEALING_SEED_USE = 'sealing'
 
-export function sealingSeedOf({ waypost, client }: FeatureHost, identity?: Identity) {
-  const { secret } = identity ? client.keysOf(identity, 'users') : hostOf(waypost, 'users')
-  return secret(SEALING_SEED_USE)
+export function sealingSeedOf({ waypost }: FeatureHost, identity?: Identity) {
+  const host = getFeatureHost(waypost, 'users')
+  const self = identity ? getReplacement(host).selfAs(identity) : host.self
+
+  return self.secret(SEALING_SEED_USE)
 }
 
 export async function sealingKeysOf(host: FeatureHost, identity?: Identity) {

@@ -22,6 +22,7 @@ import {
   type To,
   withLock,
 } from '../core/index.ts'
+import { getAccount, getEdges, extendCore, hasFeature } from '../core/internals.ts'
 import { Lookups, type Sender } from './lookups.ts'
 import { keyChangedError, Pins } from './pins.ts'
 import { request } from './requests.ts'
@@ -82,9 +83,9 @@ export class Users {
     this.#host = host
     this.pins = new Pins(host)
     this.#lookups = new Lookups(host, this.pins)
-    this.ready = host.isPersistent ? this.#start() : Promise.resolve()
+    this.ready = host.self.isPersistent ? this.#start() : Promise.resolve()
     this.ready.catch(() => {}) // `connect()` reports the error.
-    host.extend({
+    extendCore(host, {
       ready: this.ready,
       hasPredecessor: () => Boolean(this.#user?.previousIds.length),
       isImpostor: (userId, id) => {
@@ -158,7 +159,7 @@ export class Users {
     this.#isRemovingSelf ||= isSelf
 
     const init = { method: 'DELETE', withNewToken: true }
-    const removals = this.#host.edges.configured.map((edge) =>
+    const removals = getEdges(this.#host).configured.map((edge) =>
       request<{ wasListed: boolean }>(edge, `v1/devices/${id}${isSelf ? '?isSelf=1' : ''}`, init),
     )
     await Promise.allSettled(removals)
@@ -188,10 +189,10 @@ export class Users {
    */
   close(error: WaypostError): Promise<void> {
     if (error.code === 'device-removed') {
-      this.#write({ removed: true }).catch(this.#host.reportFailure('storing the removal'))
+      this.#write({ removed: true }).catch(this.#host.report.failure('storing the removal'))
     }
 
-    return this.#host.client.close(error)
+    return getAccount(this.#host).close(error)
   }
 
   /**
@@ -223,7 +224,7 @@ export class Users {
 
   /** A server that derives its users' keys can publish them before a user's first login. */
   async #addUser(userId: string): Promise<Pin | undefined> {
-    const { login } = this.#host.client
+    const { login } = getAccount(this.#host)
     if (!login?.hasServerSecret) {
       return undefined
     }
@@ -260,8 +261,9 @@ export class Users {
   // ---- enrolment --------------------------------------------------------------------------------
 
   async #start(): Promise<void> {
-    const { client, edges } = this.#host
-    checkOptions('connect: replace', client.replace, ['identity', 'note'])
+    const account = getAccount(this.#host)
+    const edges = getEdges(this.#host)
+    checkOptions('connect: replace', account.replace, ['identity', 'note'])
 
     const [isRemoved, stored] = await Promise.all([
       this.#read('removed'),
@@ -269,12 +271,12 @@ export class Users {
       this.pins.open(),
     ])
 
-    if (isRemoved && client.login === undefined) {
+    if (isRemoved && account.login === undefined) {
       throw identityError('device-removed', 'this device has been removed')
     }
 
-    if (client.login !== undefined) {
-      this.pins.setOwnUser({ userId: client.login.userId, previousIds: [] })
+    if (account.login !== undefined) {
+      this.pins.setOwnUser({ userId: account.login.userId, previousIds: [] })
     }
 
     this.#adopt(stored?.user)
@@ -288,11 +290,11 @@ export class Users {
       }
     })
 
-    if (!client.hasFeature('mail')) {
+    if (!hasFeature(this.#host, 'mail')) {
       edges.on('accessInDoubt', () => this.#confirmAgain())
     }
 
-    if (client.replace === undefined && (stored !== undefined || !client.hasToken)) {
+    if (account.replace === undefined && (stored !== undefined || !account.hasToken)) {
       return
     }
 
@@ -304,14 +306,14 @@ export class Users {
 
     // A replacement must not seem to have succeeded when it has not. Any other failure is retried
     // once the client is online.
-    const refusal = await (client.replace
+    const refusal = await (account.replace
       ? first.catch(() => attempts[0])
       : withDeadline(first.catch(ignore), ENROL_WAIT_MS, ignore))
     if (refusal) {
       throw refusal
     }
 
-    if (client.replace && this.#user === undefined) {
+    if (account.replace && this.#user === undefined) {
       throw new WaypostError(
         'not-allowed',
         '`replace` needs a closed edge, and a token with a `userId`',
@@ -334,14 +336,15 @@ export class Users {
       return
     }
 
-    for (const edge of this.#host.edges.configured) {
+    for (const edge of getEdges(this.#host).configured) {
       this.#enrolments.delete(edge)
       this.#confirm(edge)
     }
   }
 
   #confirm(edge: EdgeAccess, failures = 0): void {
-    const { signal, reportFailure } = this.#host
+    const { signal } = this.#host
+    const { failure: reportFailure } = this.#host.report
     this.#enrol(edge, failures > 0).catch((error) => {
       this.closeIfFatal(error)
       reportFailure('enrolling')(error)
@@ -376,7 +379,7 @@ export class Users {
    * edge has told us whom it replaced.
    */
   async #catchUp(edge: EdgeAccess, error: WaypostError): Promise<void> {
-    const others = this.#host.edges.configured.filter((each) => each !== edge)
+    const others = getEdges(this.#host).configured.filter((each) => each !== edge)
     if (error.cause !== 'identity-conflict' || others.length === 0) {
       throw error
     }
@@ -386,10 +389,10 @@ export class Users {
   }
 
   async #enrolAt(edge: EdgeAccess, withNewToken: boolean): Promise<void> {
-    const { hasToken } = this.#host.client
+    const { hasToken } = getAccount(this.#host)
 
     // Replacing again could undo a later replacement by another device.
-    const replace = this.#enrolledAt.has(edge) ? undefined : this.#host.client.replace
+    const replace = this.#enrolledAt.has(edge) ? undefined : getAccount(this.#host).replace
     if (!hasToken && (await edge.info())?.isClosed === false) {
       return
     }
@@ -419,7 +422,7 @@ export class Users {
 
   /** By renaming our user, an edge could unpin it, or hide the pin of a verified user. */
   #checkOwnUser(userId: string): void {
-    const expected = this.userId ?? this.#host.client.login?.userId
+    const expected = this.userId ?? getAccount(this.#host).login?.userId
     const isPossible =
       expected === undefined ? !this.pins.table.get(userId)?.isVerified : expected === userId
     if (!isPossible) {
@@ -431,7 +434,7 @@ export class Users {
 
   #adopt(user: Enrolment['user']): void {
     this.#user = user
-    this.#host.client.setUserId(user?.userId)
+    getAccount(this.#host).setUserId(user?.userId)
 
     if (user !== undefined) {
       this.pins.setOwnUser(user)

@@ -12,7 +12,7 @@ import {
   verifyDecision,
 } from '../../client/agreement/index.ts'
 import { configure } from '../../client/connections/index.ts'
-import { hostOf } from '../../client/core/index.ts'
+import { getFeatureHost } from '../../client/core/index.ts'
 import type { Room, Waypost } from '../../client/index.ts'
 import { Bandwidth } from '../../protocol/connections/bandwidth/machine.ts'
 import { peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -194,7 +194,7 @@ it('sends no vote from a tab that has lost the voting lock without noticing, and
   await stale.propose('first', 1)
 
   // This is what another tab does when it takes over the voting.
-  const { storage } = hostOf(bob, 'agreement')
+  const { storage } = getFeatureHost(bob, 'agreement')
   await storage.fence(`${agreement.id}/voting`, () => {})
   const record = await storage.get(`${agreement.id}/record`)
   const aborting = new AbortController()

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import type { Waypost } from '../../client/index.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
@@ -30,7 +30,7 @@ const start = (secret: Uint8Array, directory = newDirectory()) =>
 /** Records the decision numbers for which the client signs a vote. */
 function votesOf(client: Waypost): Set<number> {
   const numbers = new Set<number>()
-  const { key } = hostOf(client, 'agreement').self
+  const { key } = getFeatureHost(client, 'agreement').self
   const { sign } = key
   key.sign = (context, message) => {
     if (Buffer.from(context).toString() === 'waypost/1 vote') {

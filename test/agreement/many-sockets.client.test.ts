@@ -3,7 +3,7 @@
 
 import { expect, it, onTestFinished } from 'vitest'
 import type { FeatureSocket } from '../../client/core/edge/feature-socket.ts'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { roomHash, signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { EDGE_FRAME, encodeMessage, sortPeers } from '../../protocol/agreement/crypto/wire.ts'
 import { Epoch } from '../../protocol/agreement/ledger.ts'
@@ -37,7 +37,7 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
 
   const seen = { edgeKey: '', welcomes: 0, bytes: 0, lost: 0 }
   const open = async () => {
-    const host = hostOf(await openClient(edge.url), 'agreement')
+    const host = getFeatureHost(await openClient(edge.url), 'agreement')
     for (let tab = 0; tab < PEER_SOCKETS_MAX; tab++) {
       const socket = host.edge.createSocket({
         path: 'v1/agreements/hall',

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
-import { accessOf } from '../../client/core/host/room-access.ts'
+import { getApplicationRoom } from '../../client/core/host/room-access.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 
@@ -50,7 +50,7 @@ it('shares one agreement among all peers that know the password, and hides a ban
   const [founded, opened] = [await openAgreement(ada), await openAgreement(bob)]
   expect(opened.id).toBe(founded.id)
   await expect.poll(() => bob.peers.length).toBe(2)
-  await founded.propose(`ban/${accessOf(troll, 'test').waypost.id}`, true)
+  await founded.propose(`ban/${getApplicationRoom(troll, 'test').waypost.id}`, true)
   await expect.poll(() => [ada.peers.length, bob.peers.length]).toEqual([1, 1])
 })
 

@@ -5,7 +5,7 @@ import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { type Compute, openCompute } from '../../client/compute/index.ts'
 import type { PeerId } from '../../client/core/base/types.ts'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { openStream } from '../../client/core/host/open-stream.ts'
 import { openDht } from '../../client/dht/index.ts'
 import { encodeFrame } from '../../protocol/compute/frames.ts'
@@ -176,7 +176,7 @@ it('ignores a peer from another room, and survives a member that sends garbage',
   await attacker.join(lobby)
   const attack = async () => {
     const hello = encodeFrame({ kind: 'hello', room: name, type: 'response', workers: 1 })
-    const stream = openStream(hostOf(attacker, 'compute'), victim!.id as PeerId)
+    const stream = openStream(getFeatureHost(attacker, 'compute'), victim!.id as PeerId)
     const writer = stream.writable.getWriter()
     await writer.write(new Writer().u32(hello.length).bytes(hello).u32(1).u8(200).done())
     expect(await codeOf(writer.closed)).toBe('reset')

@@ -9,7 +9,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import { signRequest, verifyRequest } from '../../client/connections/circuit-requests.ts'
 import { configure, hold, rankEdges } from '../../client/connections/index.ts'
 import type { ConnectionsStatus } from '../../client/connections/types.ts'
-import { hostOf } from '../../client/core/index.ts'
+import { getFeatureHost } from '../../client/core/index.ts'
 import type { Peer, Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
 import {
@@ -52,9 +52,9 @@ const directLinks = ({ waypost }: { waypost: Waypost }) =>
 
 /** Replaces each record that the client forwards with the records that `change` returns. */
 function tamper(relay: Waypost, change: (record: Uint8Array) => readonly Uint8Array[]): void {
-  const host = hostOf(relay, 'connections')
-  const { send } = host
-  host.send = async (to, bytes, options) => {
+  const host = getFeatureHost(relay, 'connections')
+  const { send } = host.peers
+  host.peers.send = async (to, bytes, options) => {
     const frame = tryDecodeFrame(bytes)
     if (frame?.kind !== 'forwarded') {
       return send(to, bytes, options)
@@ -164,13 +164,13 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
   await expect.poll(() => [laptop, phone, relay].map(directLinks), patiently).toEqual([1, 1, 2])
   const flood = encodeFrame({
     kind: 'forward',
-    peer: keyOf(hostOf(phone.waypost, 'test').self),
+    peer: keyOf(getFeatureHost(phone.waypost, 'test').self),
     as: 'record',
     bytes: new Uint8Array(60_000),
   })
 
   const floodAndCount = async (reason: string) => {
-    await hostOf(laptop.waypost, 'connections').send(hostOf(relay.waypost, 'test').self.id, flood)
+    await getFeatureHost(laptop.waypost, 'connections').peers.send(getFeatureHost(relay.waypost, 'test').self.id, flood)
     return reportOf(relay.waypost).drops[reason] ?? 0
   }
 
@@ -185,10 +185,10 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
   await expect.poll(() => phone.received).toEqual(['hello'])
 
   // From now on, the phone seems never to acknowledge what the relay forwards.
-  const host = hostOf(relay.waypost, 'connections')
-  const { send } = host
+  const host = getFeatureHost(relay.waypost, 'connections')
+  const { send } = host.peers
   let heldBytes = 0
-  host.send = (to, bytes, options) => {
+  host.peers.send = (to, bytes, options) => {
     if (bytes.length < flood.length) {
       return send(to, bytes, options)
     }
@@ -204,7 +204,7 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
 
 it('accepts a request for a circuit only from its signer, through its relay, at its receiver', async () => {
   const edge = await startEdge()
-  const open = async () => hostOf((await member(edge)).waypost, 'connections')
+  const open = async () => getFeatureHost((await member(edge)).waypost, 'connections')
   const [ada, bob, mallory] = [await open(), await open(), await open()]
   const [from, to] = [keyOf(ada.self), keyOf(bob.self)]
   const circuit = { relay: 'relay', number: 7 }
@@ -233,9 +233,9 @@ it('lets a neighbour introduce a peer only with a new request that this peer has
   const link = await hold(bob.waypost, mallory.id)
   await expect.poll(() => link.state, patiently).toBe('up')
 
-  const ada = hostOf(stranger, 'connections')
-  const relay = hostOf(mallory.waypost, 'connections')
-  const receiver = hostOf(bob.waypost, 'connections').self
+  const ada = getFeatureHost(stranger, 'connections')
+  const relay = getFeatureHost(mallory.waypost, 'connections')
+  const receiver = getFeatureHost(bob.waypost, 'connections').self
   const route = { relay: keyOf(relay.self), number: 1 }
   const forward = (as: CircuitFrame['as'], bytes: Uint8Array = new Uint8Array()) =>
     relay.send(receiver, encodeFrame({ kind: 'forwarded', as, peer: keyOf(ada.self), bytes }))

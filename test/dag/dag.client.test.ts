@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { agreementAccessOf } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
-import { hostOf } from '../../client/core/index.ts'
+import { getFeatureHost } from '../../client/core/index.ts'
 import { verifyVertex } from '../../client/dag/index.ts'
 import { signVertex } from '../../protocol/agreement/crypto/signatures.ts'
 import { concat, utf8 } from '../../protocol/core/base/bytes.ts'
@@ -63,7 +63,7 @@ it('settles a conflict in the same way for all members, with proofs that verify 
 it('ignores the forged and invalid vertices of a member, and its proposals of junk', async () => {
   const { clients, agreements } = await agree(4, edge.url)
   const dags = await openAll(agreements.slice(0, 3))
-  const host = hostOf(clients[3], 'dag')
+  const host = getFeatureHost(clients[3], 'dag')
   const scope = scopeOf(agreements[3].id, 'seats')
   const sign = (seat: string, agreement = scope) => {
     const value = encode(CONTENT, { parents: [], value: encodeCbor([seat], 'value') })
@@ -94,7 +94,7 @@ it('ignores the forged and invalid vertices of a member, and its proposals of ju
   }
 
   for (const vertex of vertices) {
-    await host.send(
+    await host.peers.send(
       clients[0].id as PeerId,
       concat([utf8(scope), encode(MESSAGE, { kind: 'vertices', vertices: [vertex.bytes] })]),
     )

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { agreementAccessOf } from '../../client/agreement/access.ts'
 import { type Agreement, openAgreement } from '../../client/agreement/index.ts'
 import { Member } from '../../client/agreement/member.ts'
-import { hostOf } from '../../client/core/index.ts'
+import { getFeatureHost } from '../../client/core/index.ts'
 import { openDag, openNetworkState } from '../../client/dag/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
@@ -72,7 +72,7 @@ it('stores a batch once, however often a member proposes it', async () => {
   // first turn.
   const first = clients.findIndex(({ id }) => clients.every((other) => id <= other.id))
   const [evil, voter] = [first, (first + 1) % 4].map((at) => agreements[at]) as Four<Agreement>
-  const { storage, signal } = hostOf(clients[(first + 1) % 4] as Waypost, 'dag')
+  const { storage, signal } = getFeatureHost(clients[(first + 1) % 4] as Waypost, 'dag')
   const commit = vi.spyOn(storage, 'commit')
   const dag = await openDag(voter, 'seats', { batchMs: 3_600_000 })
   const access = agreementAccessOf(evil, 'test')

@@ -7,6 +7,7 @@ import { announcementOf } from '../../client/dht/dht.ts'
 import { ownEdges } from '../../client/dht/index.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
+import { stubInternals } from '../support/stub-internals.ts'
 
 const SAID = { addresses: [], capabilities: [], rooms: [], mailbox: false, region: '' }
 const OURS = {
@@ -54,11 +55,10 @@ describe("the client's announcement", () => {
 describe('edges in an announcement', () => {
   it('include the current edge and the configured ones, except for URLs with a path', () => {
     const at = (url: string) => ({ url: new URL(url) })
-    const of = (used: string, ...configured: string[]) =>
-      ownEdges({
-        edge: at(used),
-        edges: { configured: configured.map(at) },
-      } as unknown as FeatureHost)
+    const of = (used: string, ...configured: string[]) => {
+      stubInternals({ getEdges: { configured: configured.map(at) } })
+      return ownEdges({ edge: at(used) } as unknown as FeatureHost)
+    }
 
     expect(of('https://used/', 'https://named/', 'https://x/below/')).toEqual([
       'https://used/',

@@ -1,7 +1,7 @@
 // A peer that provides content, and answers requests for its blocks with any bytes that a test
 // chooses.
 
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { ByteStream } from '../../client/index.ts'
 import { encodeBlockHead, wantReader } from '../../protocol/dht/block-exchange/frames.ts'
 import { type DhtPeer, openPeer } from './clients.ts'
@@ -17,8 +17,8 @@ export interface Liar extends DhtPeer {
 export async function liar(url: string, room: string, cid: string, lie: Lie): Promise<Liar> {
   let asked = 0
   const peer = await openPeer(url)
-  const host = hostOf(peer.waypost, 'dht')
-  const { onStream } = host
+  const host = getFeatureHost(peer.waypost, 'dht')
+  const { onStream } = host.peers
   const serve = async ({ readable, writable }: ByteStream) => {
     const [wants, writer] = [wantReader(), writable.getWriter()]
     for await (const bytes of readable) {

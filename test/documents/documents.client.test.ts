@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
 import * as Y from 'yjs'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { identitiesIn } from '../../client/core/identity/identity-manager.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import {
@@ -232,7 +232,7 @@ it('background sync uploads the edits of closed documents, and downloads them to
   await first.close()
   await edge.up()
   const sync = (waypost: Waypost) =>
-    syncClosedDocuments(OpenDocuments.of(hostOf(waypost, 'documents')))
+    syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')))
   await sync(await client('ada'))
   const identities = identitiesIn(directory)
   await identities.import(
@@ -265,7 +265,7 @@ it('a device that is out of space deletes fully synced closed documents, but nev
   body(closed).insert(0, 'at the edge')
   await saved(closed)
   await closed.close()
-  const { storage } = hostOf(waypost, 'documents')
+  const { storage } = getFeatureHost(waypost, 'documents')
   const commit = storage.commit
   let isAlwaysFull = false
   storage.commit = async (changes) => {

@@ -2,7 +2,7 @@
 // with a real closed edge.
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import {
   listDocuments,
@@ -53,7 +53,7 @@ async function moveAway(
   waypost: Waypost,
   { id, self: former }: DocumentAccess,
 ): Promise<DocumentAccess> {
-  const host = hostOf(waypost, 'documents')
+  const host = getFeatureHost(waypost, 'documents')
   const access = { id, self: await memberKeys(host.suite, host.suite.random(32)), former: [former] }
   const replica = await OpenDocuments.of(host).load(access, { doc: new Y.Doc(), schema: 0 })
   replica.log.connect()
@@ -168,7 +168,7 @@ it('a share that has moved to a new identity is not synced until the user opens 
   await saved(spec)
   await replace(mallory)
   const phone = await open(who.userId, 2, { version: 2 })
-  const host = hostOf(phone, 'documents')
+  const host = getFeatureHost(phone, 'documents')
   await syncClosedDocuments(OpenDocuments.of(host))
   expect(await host.storage.list(`roster/${spec.id}/`)).toEqual([])
   expect(await listDocuments(phone)).toMatchObject([{ id: spec.id, openedAt: undefined }])

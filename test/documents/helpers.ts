@@ -1,7 +1,7 @@
 // Helpers for the document tests that use a real edge.
 
 import { expect } from 'vitest'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { urlAccess } from '../../client/documents/document-access.ts'
 import { type DocumentUrl, parseUrl } from '../../client/documents/document-url.ts'
 import type { SharedDocument } from '../../client/documents/index.ts'
@@ -30,7 +30,7 @@ export const shows = (document: SharedDocument, content: string) =>
 
 /** Resolves to the keys that a client uses to open the document at the given URL. */
 export function accessOf(waypost: Waypost, link: string): Promise<DocumentAccess> {
-  return urlAccess(hostOf(waypost, 'documents'), parseUrl(link) as DocumentUrl)
+  return urlAccess(getFeatureHost(waypost, 'documents'), parseUrl(link) as DocumentUrl)
 }
 
 /**

@@ -14,7 +14,7 @@ beforeEach(async () => {
 
 const open = (userId: string, device?: string) => team.device(userId, device).open()
 const internals = (waypost: Waypost) =>
-  team.sdk.OpenDocuments.of(team.sdk.hostOf(waypost, 'documents'))
+  team.sdk.OpenDocuments.of(team.sdk.getFeatureHost(waypost, 'documents'))
 const syncClosed = (tab: Tab) =>
   tab.run((waypost) => team.sdk.syncClosedDocuments(internals(waypost)))
 
@@ -26,7 +26,7 @@ function claimDeletion(tab: Tab, { url }: DocumentCopy) {
 
 async function storedKeys(tab: Tab, { document }: DocumentCopy) {
   await team.advance(SETTLE_MS)
-  const entries = await tab.run((waypost) => team.sdk.hostOf(waypost, 'documents').storage.list(''))
+  const entries = await tab.run((waypost) => team.sdk.getFeatureHost(waypost, 'documents').storage.list(''))
   return entries
     .map(([key]) => key)
     .filter((key) => key.includes(document.id) && !/^(deleted|opened)/.test(key))

@@ -2,7 +2,7 @@
 // correctly.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { parseUrl } from '../../client/documents/document-url.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -58,7 +58,7 @@ it('the log server verifies entries against the document id even if the id is pe
   const { socket, frames, firstPage } = await rawSocket(edge.url, access, { path })
   const fields = { kind: 'leave', schema: 0, version: 1, signer: 0, body: NO_BYTES } as const
   const signatures = new EntrySignatures(
-    hostOf(waypost, 'documents').suite,
+    getFeatureHost(waypost, 'documents').suite,
     NO_BYTES,
     new DocumentRoster(),
   )

@@ -2,8 +2,9 @@
 // direct links, and reach the edge through a proxy that the tests switch off.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
+import { getConnectivity } from '../../client/core/internals.ts'
 import { clientOf } from '../../client/core/client.ts'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'
@@ -125,10 +126,10 @@ it('on a closed edge, peers ignore a writer that hides its token rights by not j
   )
 
   const met = meeting(peers[0], peers[1])
-  const host = hostOf(peers[2], 'documents')
-  vi.spyOn(host.links, 'canConnect', 'get').mockReturnValue(false)
-  vi.spyOn(host.links, 'isEdgeClosed', 'get').mockReturnValue(false)
-  const sent = vi.spyOn(host, 'send')
+  const host = getFeatureHost(peers[2], 'documents')
+  vi.spyOn(getConnectivity(host), 'canConnect', 'get').mockReturnValue(false)
+  vi.spyOn(host.edge, 'checksAccess', 'get').mockReturnValue(false)
+  const sent = vi.spyOn(host.peers, 'send')
   const teacher = await openDocument(peers[0], name)
   const author = await openDocument(peers[1], await teacher.members.invite('write'))
   const pupil = await openDocument(peers[2], await teacher.members.invite('write'))
@@ -185,7 +186,7 @@ it('a password-protected document syncs between its members, and sends nothing t
   const { proxy, name, peers } = await classroom(edges.open, {}, {}, {})
   const met = meeting(peers[0], peers[1])
   const overheard = vi.fn()
-  hostOf(peers[2], 'documents').onMessage(overheard)
+  getFeatureHost(peers[2], 'documents').peers.onMessage(overheard)
   const ada = await openDocument(peers[0], name, { password })
   const bob = await openDocument(peers[1], name, { password })
   await met

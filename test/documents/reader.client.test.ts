@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
-import { hostOf } from '../../client/core/index.ts'
+import { getFeatureHost } from '../../client/core/index.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import { LogContent } from '../../client/documents/log-content.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
@@ -112,7 +112,7 @@ it('the independent reader follows a writer who has replaced its key', async () 
     ...(await accessOf(next, ada.url)),
     former: [(await accessOf(old, ada.url)).self],
   }
-  const documents = OpenDocuments.of(hostOf(next, 'documents'))
+  const documents = OpenDocuments.of(getFeatureHost(next, 'documents'))
   const moved = await documents.connect(
     access,
     await documents.load(access, { doc: new Y.Doc(), schema: 0 }),

@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { DOCUMENT_RETRY_MS } from '../../protocol/documents/limits.ts'
 import { codeOf, openClient } from '../support/clients.ts'
@@ -51,7 +51,7 @@ it('a document reports a refusal from token() once, and only retries when it is 
   expect(endpoint.requests).toBe(1)
 
   // A document has a token of its own, so the client's other requests ask once more.
-  const turn = () => codeOf(hostOf(waypost, 'test').edge.fetch('v1/turn', { withPass: true }))
+  const turn = () => codeOf(getFeatureHost(waypost, 'test').edge.fetch('v1/turn', { withPass: true }))
   expect([await turn(), await turn(), endpoint.requests]).toEqual(['not-allowed', 'not-allowed', 2])
   await document.close()
   endpoint.status = 200
@@ -84,7 +84,7 @@ it('a document retries importing its code after a failed load', async () => {
 
 it('openDocument and listDocuments honour timeoutMs and signal while storage hangs', async () => {
   const waypost = await openClient(edge.url, withAccess({}))
-  hostOf(waypost, 'test') // Creates the storage.
+  getFeatureHost(waypost, 'test') // Creates the storage.
   vi.spyOn(clientOf(waypost).parts.storage!, 'list').mockReturnValue(new Promise(() => {}))
   const calls = [{ timeoutMs: 50 }, { signal: AbortSignal.timeout(50) }].flatMap((limits) => [
     codeOf(openDocument(waypost, 'notes', limits)),

@@ -2,7 +2,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import type { Doc } from 'yjs'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import {
   dismissDocument,
@@ -35,7 +35,7 @@ const roles = ({ members }: SharedDocument) =>
   members.list().map(({ userId, role }) => [userId, role])
 const summary = (list: ListedDocument[]) => list.map(({ name, sharedBy }) => [name, sharedBy])
 const backgroundSync = (waypost: Waypost) =>
-  syncClosedDocuments(OpenDocuments.of(hostOf(waypost, 'documents')))
+  syncClosedDocuments(OpenDocuments.of(getFeatureHost(waypost, 'documents')))
 const initial = (doc: Doc) => body({ doc }).insert(0, 'plan')
 
 function watched(waypost: Waypost) {
@@ -73,7 +73,7 @@ it('a user who was offline opens a shared document on a new device, after a key 
   })
 
   expect(listedOwn).toMatchObject({ id: own.id, name: 'spec', sharedBy: undefined })
-  expect(await hostOf(phone, 'documents').storage.list(`roster/${spec.id}`)).toEqual([])
+  expect(await getFeatureHost(phone, 'documents').storage.list(`roster/${spec.id}`)).toEqual([])
   const copy = await openDocument(phone, spec.url)
   await shows(copy, 'new plan')
   await expect
@@ -89,7 +89,7 @@ it('a user who was offline opens a shared document on a new device, after a key 
 
   // The share is deleted once the catalogue has the document, and its name and sender survive that.
   const stored = () =>
-    listDocuments(phone).then(() => hostOf(phone, 'documents').storage.get('shares'))
+    listDocuments(phone).then(() => getFeatureHost(phone, 'documents').storage.get('shares'))
   await expect.poll(async () => (await stored())?.length).toBeLessThan(4)
   const tablet = await open(bob.userId, 3)
   expect(summary(await listDocuments(tablet))).toEqual([
@@ -197,7 +197,7 @@ it("the edge takes a share only from an admin and for a member, and lets nobody 
   const send = async (method: string, { id }: SharedDocument) => {
     const init = { method, body: method === 'PUT' ? new Uint8Array(1_200) : null }
     return (
-      await hostOf(eve.client, 'documents').edge.fetch(
+      await getFeatureHost(eve.client, 'documents').edge.fetch(
         `v1/documents/${id}/shares/${bob.client.id}`,
         init,
       )

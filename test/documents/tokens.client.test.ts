@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import * as Y from 'yjs'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { privateAccess } from '../../client/documents/document-access.ts'
 import { openDocument } from '../../client/documents/index.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
@@ -72,7 +72,7 @@ it('lets the server grant one document, make it read-only and revoke it while an
 
 it("admits a restricted user to their own catalogue, but not to another user's", async () => {
   const restricted = withAccess({ documents: [], readOnly: ['*'] })
-  const host = hostOf(await client(restricted), 'documents')
+  const host = getFeatureHost(await client(restricted), 'documents')
   const documents = OpenDocuments.of(host)
   const access = await privateAccess(host, 'catalogue')
   const catalogue = await documents.connect(

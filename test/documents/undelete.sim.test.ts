@@ -89,7 +89,7 @@ it("the edge refuses to delete a user's list of documents", async () => {
   await listNames(ada)
 
   const url = await ada.run(async (waypost) => {
-    const host = team.sdk.hostOf(waypost, 'documents')
+    const host = team.sdk.getFeatureHost(waypost, 'documents')
     const { id } = await team.sdk.privateAccess(host, 'catalogue')
     return team.sdk.formatUrl({ id })
   })

@@ -238,22 +238,22 @@ describe('a call', () => {
     const [hidden, room] = [newRoom(), newRoom()]
     const [eve, bob] = [await join('Eve', newRoom()), await join('Bob', room)]
     await bob.evaluate(
-      (name) => void sdk.meet(sdk.hostOf(globalThis.call.waypost, 'probe'), name),
+      (name) => void sdk.meet(sdk.getFeatureHost(globalThis.call.waypost, 'probe'), name),
       hidden,
     )
     await eve.evaluate(async (name) => {
-      const host = sdk.hostOf(globalThis.call.waypost, 'media')
-      const linked = new Promise<Endpoint>((resolve) => host.onPeer(resolve))
+      const host = sdk.getFeatureHost(globalThis.call.waypost, 'media')
+      const linked = new Promise<Endpoint>((resolve) => host.peers.onChange(resolve))
       await sdk.meet(host, name).wait()
 
-      for (const { endpoint } of host.links.all) {
-        host.links.connect(endpoint)
+      for (const { endpoint } of sdk.getLinks(host).all) {
+        sdk.getLinks(host).connect(endpoint)
       }
 
       const pc = new RTCPeerConnection()
       pc.addTransceiver('audio')
       const offer = JSON.stringify({ from: 1, description: await pc.createOffer() })
-      await host.send(await linked, new TextEncoder().encode(offer))
+      await host.peers.send(await linked, new TextEncoder().encode(offer))
     }, hidden)
 
     // The status exists as soon as the code for calls has loaded and received the offer.

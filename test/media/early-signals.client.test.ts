@@ -5,9 +5,11 @@ import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Endpoint, FeatureHost } from '../../client/core/index.ts'
 import { Call } from '../../client/media/call.ts'
 import { Calls } from '../../client/media/calls.ts'
+import { stubInternals } from '../support/stub-internals.ts'
 
 it('does not compare all held signals with each other when a signal arrives or the members change', () => {
-  const host = { showStatus: vi.fn(), onPeer: vi.fn(), dropped: vi.fn(), rooms: { all: [] } }
+  const host = { peers: { onChange: vi.fn() }, report: { status: vi.fn(), dropped: vi.fn() } }
+  stubInternals({ getRooms: { all: [] } })
   const calls = new Calls(host as unknown as FeatureHost)
   const now = vi.spyOn(performance, 'now')
   onTestFinished(() => {
@@ -23,7 +25,7 @@ it('does not compare all held signals with each other when a signal arrives or t
   }
 
   calls.membersChanged()
-  expect(host.dropped).not.toHaveBeenCalled()
+  expect(host.report.dropped).not.toHaveBeenCalled()
 
   // Each check of a signal's age reads the clock.
   expect(now.mock.calls.length).toBeLessThan(5 * signals)
@@ -35,14 +37,14 @@ it("does not treat a stranger's signals as those of a member whose connection id
     Endpoint,
   ]
   const members: Endpoint[] = []
+  stubInternals({
+    getConnectivity: { rtcConfiguration: () => new Promise(() => {}) },
+    getRooms: { all: [{ members }] },
+  })
   const calls = new Calls({
-    showStatus: vi.fn(),
-    onPeer: vi.fn(),
-    dropped: vi.fn(),
-    reportFailure: () => vi.fn(),
+    peers: { onChange: vi.fn() },
+    report: { status: vi.fn(), dropped: vi.fn(), failure: () => vi.fn() },
     self: { connectionId: 'ada' },
-    links: { rtcConfiguration: () => new Promise(() => {}) },
-    rooms: { all: [{ members }] },
   } as unknown as FeatureHost)
 
   const receive = vi.spyOn(Call.prototype, 'receive')

@@ -6,20 +6,21 @@ import type { Endpoint, FeatureHost } from '../../client/core/index.ts'
 import { Call } from '../../client/media/call.ts'
 import { Calls } from '../../client/media/calls.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
+import { stubInternals } from '../support/stub-internals.ts'
 
 function callWithBob() {
   const bob = { id: 'bob', connectionId: 'bob' } as Endpoint
   const sent: unknown[] = []
+  const send = async (_: Endpoint, bytes: Uint8Array) =>
+    sent.push(JSON.parse(new TextDecoder().decode(bytes)))
+  stubInternals({
+    getConnectivity: { rtcConfiguration: () => new Promise(() => {}) },
+    getRooms: { all: [{ members: [bob] }] },
+  })
   const calls = new Calls({
-    showStatus: vi.fn(),
-    onPeer: vi.fn(),
-    dropped: vi.fn(),
-    reportFailure: () => vi.fn(),
-    send: async (_: Endpoint, bytes: Uint8Array) =>
-      sent.push(JSON.parse(new TextDecoder().decode(bytes))),
+    peers: { onChange: vi.fn(), send },
+    report: { status: vi.fn(), dropped: vi.fn(), failure: () => vi.fn() },
     self: { connectionId: 'ada' },
-    links: { rtcConfiguration: () => new Promise(() => {}) },
-    rooms: { all: [{ members: [bob] }] },
   } as unknown as FeatureHost)
 
   const close = vi.spyOn(Call.prototype, 'close')

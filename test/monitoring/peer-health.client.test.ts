@@ -15,7 +15,7 @@ import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openAgreement } from '../../client/agreement/index.ts'
 import { openCompute } from '../../client/compute/index.ts'
 import { configure, joinOverlay } from '../../client/connections/index.ts'
-import { type Endpoint, hostOf } from '../../client/core/index.ts'
+import { type Endpoint, getFeatureHost } from '../../client/core/index.ts'
 import { connect } from '../../client/node.ts'
 import { openTopic } from '../../client/topics/index.ts'
 import { reportLinks } from '../../client/topics/telemetry.ts'
@@ -169,7 +169,7 @@ it('shows a link between two groups', async () => {
       neighbour: (endpoint) => endpoints.push(endpoint),
       message: () => {},
     })
-    const host = hostOf(waypost, 'topics')
+    const host = getFeatureHost(waypost, 'topics')
     reportLinks(host, { endpoints }, host.signal)
     overlay.setGroups(home, temporary)
     overlay.setSize(200)

@@ -1,6 +1,7 @@
 // Tests `findPeers` with each kind of source, mostly without an edge.
 
 import { randomUUID } from 'node:crypto'
+import { getLinks } from '../../client/core/internals.ts'
 import dns from 'node:dns/promises'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
@@ -8,7 +9,7 @@ import type { AddressInfo } from 'node:net'
 import makeDnsSocket from 'multicast-dns'
 import { expect, it, onTestFinished } from 'vitest'
 import type { Endpoint } from '../../client/core/base/types.ts'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import type { Waypost } from '../../client/index.ts'
 import { GroupKey } from '../../client/node/finder.ts'
 import { Introductions } from '../../client/node/introductions.ts'
@@ -193,13 +194,13 @@ it('refuses a peer whose id differs from the one in its address, and ids that `a
  * attacker claims that peer's id.
  */
 async function intrude(victim: Waypost, name: string, claimed?: Waypost) {
-  const host = hostOf(await openNode(NO_EDGE, { webrtc: false }), 'node')
-  const { bytes } = hostOf(claimed ?? victim, 'node').self
+  const host = getFeatureHost(await openNode(NO_EDGE, { webrtc: false }), 'node')
+  const { bytes } = getFeatureHost(claimed ?? victim, 'node').self
   const liar = Object.create(host, claimed ? { self: { value: { ...host.self, bytes } } } : {})
   const owner = {
     accepts: () => true,
     isFound: () => true,
-    introduced: (tab: Endpoint) => host.links.connect(tab),
+    introduced: (tab: Endpoint) => getLinks(host).connect(tab),
   }
 
   const key = new GroupKey('default', name)
@@ -223,10 +224,10 @@ it("does not report a peer that knows the group's tag but not its name, or that 
   const alice = await member(name)
   const { host, tab, key } = await intrude(alice.waypost, name)
   const proof = await new Promise<Uint8Array>((resolve) =>
-    host.onMessage((_, bytes) => resolve(bytes)),
+    host.peers.onMessage((_, bytes) => resolve(bytes)),
   )
-  await host.send(tab, proof)
-  await host.send(tab, Buffer.concat([key.tag, Buffer.alloc(33)]))
+  await host.peers.send(tab, proof)
+  await host.peers.send(tab, Buffer.concat([key.tag, Buffer.alloc(33)]))
   await expect.poll(() => reportOf(alice.waypost).drops['not-a-member']).toBe(2)
   expect(alice.events).toEqual([])
 })

@@ -6,7 +6,8 @@ import { once } from 'node:events'
 import { connect as connectTcp, Server, type Socket } from 'node:net'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { configure } from '../../client/connections/index.ts'
-import { hostOf, nowMs } from '../../client/core/index.ts'
+import { getFeatureHost, nowMs } from '../../client/core/index.ts'
+import { getLinks } from '../../client/core/internals.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions, nodeStatus } from '../../client/node.ts'
 import { frameHeader } from '../../protocol/node/frames.ts'
@@ -75,7 +76,7 @@ it('keeps a held link quiet for pingIntervalMs, and applies a shorter interval a
     await configure(waypost, settings)
   }
 
-  const { links } = hostOf(ada, 'test')
+  const links = getLinks(getFeatureHost(ada, 'test'))
   links.holdWhile(() => true)
   const silentMs = () => nowMs() - (links.all[0]?.receivedAtMs ?? Number.NaN)
   await expect.poll(silentMs).toBeGreaterThan(5_000)

@@ -1,7 +1,7 @@
 // Tests private routes on a closed edge, with real encryption.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { requestEdge } from '../../client/private/directory.ts'
 import { openPrivateRoutes } from '../../client/private/index.ts'
 import { createToken } from '../../client/server/index.ts'
@@ -29,7 +29,7 @@ it('stops requesting tokens in the background once the edge rejects them, until 
   let secret = 'x'.repeat(32)
   const token = vi.fn(() => createToken(secret, {}))
   const waypost = await openClient(edge.url, { token })
-  const host = hostOf(waypost, 'private')
+  const host = getFeatureHost(waypost, 'private')
   const poll = async (round: number) => [
     await codeOf(requestEdge(host, `hops?since=${round}`, host.signal)),
     await codeOf(requestEdge(host, 'mailbox', host.signal, {})),

@@ -12,7 +12,7 @@ import { pageScript } from '../support/page-script.ts'
  * encrypts the result for the next link.
  */
 const HOP_WORK = `
-import { openSuite } from './client/core/index.ts'
+import { openSuite } from './client/core/internals.ts'
 import { pureAead } from './protocol/core/crypto/noble.ts'
 import { pureHash, pureKem } from './protocol/core/crypto/noble-classical.ts'
 import { peerIdText } from './protocol/core/identity/peer-id.ts'

@@ -3,7 +3,7 @@
 
 import { hash, randomBytes } from 'node:crypto'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { hostOf } from '../../client/core/index.ts'
+import { getFeatureHost } from '../../client/core/index.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { usersOf } from '../../client/users/index.ts'
@@ -50,14 +50,14 @@ it("does not let a device put its login on another one's record", async () => {
   ]
   const body = JSON.stringify({ device: await usersOf(owner).deviceId(), replaces: [] })
 
-  const enrolment = request(hostOf(thief, 'users').edge, 'v1/users/me', { method: 'PUT', body })
+  const enrolment = request(getFeatureHost(thief, 'users').edge, 'v1/users/me', { method: 'PUT', body })
 
   expect(await codeOf(enrolment)).toBe('not-allowed')
 })
 
 /** Enrols made-up devices until both the user's budget and its reserve are used up. */
 async function drainReserve(thief: Waypost): Promise<void> {
-  const host = hostOf(thief, 'users')
+  const host = getFeatureHost(thief, 'users')
   let withNewToken = true
 
   await expect(async () => {

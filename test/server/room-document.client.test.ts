@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import * as Y from 'yjs'
 import { download } from '../../client/attachments/index.ts'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { LogContent } from '../../client/documents/log-content.ts'
@@ -43,7 +43,7 @@ const visitor = (access: Access) => openClient(edge.url, withAccess(access))
 
 /** Resolves to the key that this client has for the room's document. */
 const keyOf = (waypost: Waypost, name: string) =>
-  roomAccess(OpenDocuments.of(hostOf(waypost, 'documents')), { name }, {})
+  roomAccess(OpenDocuments.of(getFeatureHost(waypost, 'documents')), { name }, {})
 
 /** Tries an access key with a token that may enter every room. */
 async function answerTo(key: Awaited<ReturnType<typeof keyOf>>, room: string, at = edge) {
@@ -154,7 +154,7 @@ it('reports no error if the client closes while it asks for the next key', async
 
   await backend().revoke(userId)
   await asked.promise
-  const otherRequest = codeOf(hostOf(waypost, 'documents').edge.fetch('v1/rooms/other/document'))
+  const otherRequest = codeOf(getFeatureHost(waypost, 'documents').edge.fetch('v1/rooms/other/document'))
   await waypost.close()
   await sleep(0)
 
@@ -250,7 +250,7 @@ it('reopens offline, asks for no key on a reload, and sends old edits in the bac
   }
 
   const back = await openUser(edge.url, ada)
-  await syncClosedDocuments(OpenDocuments.of(hostOf(back, 'documents')))
+  await syncClosedDocuments(OpenDocuments.of(getFeatureHost(back, 'documents')))
   await shows(await openDocument(await visitor({}), { room }), 'offline, online')
 })
 
@@ -412,7 +412,7 @@ it("rotates the key without applying a writer's content, which can take minutes"
   const mallory = await visitor({ userId })
   const key = await keyOf(mallory, room)
 
-  const documents = OpenDocuments.of(hostOf(mallory, 'documents'))
+  const documents = OpenDocuments.of(getFeatureHost(mallory, 'documents'))
   const replica = await documents.load(key, { doc: new Y.Doc(), schema: 0 })
   const document = await documents.connect(key, replica)
 

@@ -1,7 +1,8 @@
 // The global `sdk` of test pages: the public API. A feature adds to it in
 // test/<feature>/page-sdk.ts.
 
-export { hostOf } from '../../client/core/host/feature-registry.ts'
+export { getFeatureHost } from '../../client/core/host/feature-registry.ts'
+export { getLinks } from '../../client/core/host/link-control.ts'
 export { meet } from '../../client/core/host/meeting.ts'
 export { identities, WaypostError } from '../../client/index.ts'
 export { connect } from './connect.ts'

@@ -2,7 +2,7 @@
 // frames.
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { TopicCodec } from '../../client/topics/codec.ts'
 import { RelaySocket } from '../../client/topics/subscription.ts'
@@ -27,7 +27,7 @@ afterAll(() => edge.stop())
 const as = (access: Access) => ({ token: () => createToken(TOKEN_SECRET, access) })
 
 async function attacker(name: string, access: Access) {
-  const host = hostOf(await openClient(edge.url, as(access)), 'topics')
+  const host = getFeatureHost(await openClient(edge.url, as(access)), 'topics')
   const frames: TopicFrame[] = []
   const state = { losses: 0 }
   const relay = new RelaySocket(host, name, '', {
@@ -124,7 +124,7 @@ it('renews the lease at a child relay object, and closes the topic when access e
 })
 
 it('refuses a tag that would redirect a subscription from an allowed topic to a different topic', async () => {
-  const host = hostOf(await openClient(edge.url, as({ rooms: ['chat'] })), 'topics')
+  const host = getFeatureHost(await openClient(edge.url, as({ rooms: ['chat'] })), 'topics')
   const seen: string[] = []
   const relay = new RelaySocket(
     host,

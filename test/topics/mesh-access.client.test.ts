@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import type { FeatureStatus } from '../../client/core/base/types.ts'
-import { hostOf } from '../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { connect } from '../../client/node.ts'
 import type { Access } from '../../client/server/index.ts'
 import { openTopic } from '../../client/topics/index.ts'
@@ -41,9 +41,9 @@ it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but
     .poll(() => eve.status().links.find(({ peer }) => peer === ada.id)?.via)
     .toBe('direct')
 
-  const host = hostOf(eve, 'connections')
+  const host = getFeatureHost(eve, 'connections')
   const answers: string[] = []
-  host.onMessage((_, bytes) => {
+  host.peers.onMessage((_, bytes) => {
     const frame = tryDecodeFrame(bytes)
     if (frame?.kind === 'topology') {
       answers.push(frame.message.kind)
@@ -58,8 +58,8 @@ it('refuses a peer as a mesh neighbour if it shares a room with a subscriber but
     ) >>> 0
 
   const message = { kind: 'graft', slot: 'random', isUnderconnected: true } as const
-  await host.send(
-    hostOf(ada, 'connections').self.id,
+  await host.peers.send(
+    getFeatureHost(ada, 'connections').self.id,
     encodeFrame({ kind: 'topology', overlay, message }),
   )
   await expect.poll(() => answers[0]).toBeDefined()

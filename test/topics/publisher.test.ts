@@ -16,7 +16,7 @@ const TOPIC = { network: 'default', name: 'news', tag: '' }
 
 async function publisherOf() {
   const { identity } = await newIdentity(suite)
-  const host = { network: TOPIC.network, suite, self: identity } as unknown as FeatureHost
+  const host = { suite, self: { ...identity, network: TOPIC.network } } as unknown as FeatureHost
   const codec = new TopicCodec(host, TOPIC.name, PUBLIC, undefined)
   const closing = new AbortController()
   onTestFinished(() => closing.abort())

@@ -4,7 +4,7 @@
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'
 import { meet } from '../../client/core/host/meeting.ts'
-import { hostOf } from '../../client/core/index.ts'
+import { getFeatureHost } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
 import { usersOf } from '../../client/users/index.ts'
@@ -171,7 +171,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
   // An honest edge names no users in the rooms of features, so we play one that does.
   const group = `waypost/group/${name}`
   const seen = Promise.withResolvers<unknown>()
-  meet(hostOf(ada, 'test'), group, {
+  meet(getFeatureHost(ada, 'test'), group, {
     accept: async ({ id, access }) => {
       if (id === fake.id) {
         seen.resolve(access)
@@ -186,7 +186,7 @@ it('binds a verified user to the pinned key, whatever the edge says in a room', 
   const setAccess = roster.setAccess.bind(roster)
   roster.setAccess = (frame) => setAccess({ ...frame, user: JSON.stringify(to) })
 
-  meet(hostOf(fake, 'test'), group)
+  meet(getFeatureHost(fake, 'test'), group)
   expect(await seen.promise).toEqual({
     denied: 255,
     user: '',

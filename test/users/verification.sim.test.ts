@@ -67,7 +67,7 @@ function lie(tab: Tab, query: string, user: object | undefined): () => void {
 }
 
 function intercept(tab: Tab, query: string, answer: () => Promise<Response>): () => void {
-  const edge = team.sdk.hostOf(tab.waypost, 'users').edges.configured[0]!
+  const edge = team.sdk.getEdges(team.sdk.getFeatureHost(tab.waypost, 'users')).configured[0]!
   const honestFetch = edge.fetch
   edge.fetch = (path, init) =>
     path.startsWith('v1/users') && path.includes(query) ? answer() : honestFetch(path, init)
@@ -251,7 +251,7 @@ describe('mail from a key that was replaced while the recipient was offline', ()
    * function can make it from any other tab, as a thief with the old key would.
    */
   async function prepareTheft(tab: Tab, text: string): Promise<(from: Tab) => Promise<void>> {
-    const edgeOf = ({ waypost }: Tab) => team.sdk.hostOf(waypost, 'mail').edges.configured[0]!
+    const edgeOf = ({ waypost }: Tab) => team.sdk.getEdges(team.sdk.getFeatureHost(waypost, 'mail')).configured[0]!
     const edge = edgeOf(tab)
     const honestFetch = edge.fetch
     const puts: Parameters<typeof honestFetch>[] = []

@@ -2,7 +2,7 @@
 // for every pass.
 
 import { afterAll, beforeAll, beforeEach, expect, it } from 'vitest'
-import { hostOf } from '../../client/core/index.ts'
+import { getFeatureHost } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { listDevices, redeemVoucher, vouchFor } from '../../client/users/api.ts'
 import { CHALLENGE_BYTES, PROOF_OF_WORK_BYTES } from '../../protocol/core/admission/limits.ts'
@@ -66,7 +66,7 @@ it('admits only the named newcomer without work, within a quota that more identi
   // up the voucher.
   const body = new Uint8Array(EPHEMERAL_PASS_REQUEST_BYTES)
   body.set(fromBase64url(voucher) as Uint8Array)
-  body.set(hostOf(newcomer, 'test').self.key.preimage, CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
+  body.set(getFeatureHost(newcomer, 'test').self.key.preimage, CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
   const headers = { 'Content-Type': 'application/octet-stream', 'CF-Connecting-IP': '203.0.113.9' }
   const steal = async () =>
     (await fetch(`${edge.url}/v1/passes`, { method: 'POST', body, headers })).status

@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { clientOf } from '../../../client/core/client.ts'
 import type { Edge } from '../../../client/core/edge/edge.ts'
 import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { connect, type Waypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { accessMac, dayOf } from '../../../protocol/mail/crypto/put-proof.ts'
@@ -80,7 +80,7 @@ class DrillData {
       const client = await connect(this.#edge.href, options)
       this.#clients.push(client)
 
-      const host = hostOf(client, 'drill')
+      const host = getFeatureHost(client, 'drill')
       const key = randomBytes(32)
       const body = JSON.stringify({ keys: [key.toString('base64url')], strangers: false })
       const headers = { 'Content-Type': 'application/json' }

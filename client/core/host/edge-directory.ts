@@ -1,50 +1,13 @@
-// The client's edges as features see them: which edges there are, and how to send requests and open
-// sockets to each.
+// All of a client's edges, for features that use several, or that decide which one the client uses.
 
 import type { On } from '../api.ts'
 import { oncePer } from '../base/once-per.ts'
+import { clientOf } from '../client.ts'
 import type { Edge } from '../edge/edge.ts'
-import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
-import { type EdgeInfo, mayUseDiscoveredEdges } from '../edge/edge-info.ts'
+import { mayUseDiscoveredEdges } from '../edge/edge-info.ts'
 import type { EdgeEvents, Edges } from '../edge/edges.ts'
-import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
-import { redeemVoucher } from '../edge/pass-request.ts'
-
-export interface EdgeAccess {
-  readonly url: URL
-  /** The reason why requests to this edge currently fail, if it is known. */
-  readonly problem: Error | undefined
-  /**
-   * Resolves to the edge's description of itself, which is cached. Resolves to undefined if the
-   * request fails, and `problem` then says why.
-   */
-  info(): Promise<EdgeInfo | undefined>
-  /**
-   * Sends a request to the given path, scoped to this client's network. By default, only writes
-   * carry the pass. Rejects if the edge does not respond.
-   */
-  fetch(path: string, init?: EdgeRequest): Promise<Response>
-  /**
-   * Gets a pass in exchange for a voucher. Rejects with `not-allowed` if the edge refuses the
-   * voucher.
-   */
-  redeem(voucher: string): Promise<void>
-  /**
-   * Returns a WebSocket that reconnects by itself. Call its `start()` to connect, and its `close()`
-   * when done.
-   *
-   * @example
-   * const socket = host.edge.createSocket({
-   *   path: `v1/polls/${name}`,
-   *   room: name,
-   *   received: (bytes) => (isWelcome(bytes) ? socket.accepted(PING_MS) : poll.receive(bytes)),
-   *   lost: () => poll.setState('reconnecting'),
-   *   ended: (error) => poll.close(error),
-   * })
-   * socket.start()
-   */
-  createSocket(options: FeatureSocketOptions): FeatureSocket
-}
+import { createEdgeAccess, type EdgeAccess } from './edge-access.ts'
+import type { FeatureHost } from './feature-host.ts'
 
 export interface EdgeDirectory {
   /** The edges that the application passed to `connect()`. */
@@ -65,8 +28,13 @@ export interface EdgeDirectory {
   recommend(urls: readonly string[]): boolean
 }
 
-export function edgeDirectory(edges: Edges): EdgeDirectory {
-  const accessTo = oncePer((edge: Edge) => edgeAccess(edges, edge))
+/** An edge is always represented by the same object, so a feature can use it as a key. */
+export const getEdges = /* @__PURE__ */ oncePer((host: FeatureHost): EdgeDirectory => {
+  const { parts, links } = clientOf(host.waypost)
+  const { edges } = parts
+  const context = { edges, links, clock: host.edge.clock }
+  const accessTo = oncePer((edge: Edge) => createEdgeAccess(context, edge))
+
   return {
     get configured() {
       return edges.configured.map(accessTo)
@@ -82,11 +50,11 @@ export function edgeDirectory(edges: Edges): EdgeDirectory {
       return edges.events.add(event, listener)
     },
     forgetRefusal: () => edges.forgetRefusal(),
-    recommend: (urls) => recommend(edges, urls),
+    recommend: (urls) => recommendEdges(edges, urls),
   }
-}
+})
 
-function recommend(edges: Edges, urls: readonly string[]): boolean {
+export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
   // Clients of a closed edge ignore recommendations, because a third party's edge would admit users
   // whom the closed edge refuses.
   if (!mayUseDiscoveredEdges(edges.client) || edges.configured.some(({ info }) => info?.isClosed)) {
@@ -116,38 +84,3 @@ function recommend(edges: Edges, urls: readonly string[]): boolean {
   return true
 }
 
-/**
- * Returns access to the `pinned` edge. Without `pinned`, each call goes to the edge that is in use
- * at that time.
- */
-export function edgeAccess(edges: Edges, pinned?: Edge): EdgeAccess {
-  const edge = () => pinned ?? edges.current
-  return {
-    get url() {
-      return edge().url
-    },
-    get problem() {
-      return edges.client.tokens?.problem() ?? edge().problem ?? edge().lastFailure
-    },
-    info: () =>
-      edge()
-        .fetchInfo()
-        .catch(() => undefined), // `problem` reports the error.
-    fetch: async (path, init) => {
-      let isAnswered = false
-      try {
-        const response = await fetchFromEdge(edge(), path, init)
-        isAnswered = response.status < 500
-        return response
-      } finally {
-        // A feature that addresses particular edges relies on `working`, so we must report this
-        // edge's failure to failover.
-        if (pinned && !isAnswered && !init?.signal?.aborted) {
-          edges.socketEvent(pinned, 'refused')
-        }
-      }
-    },
-    redeem: async (voucher) => redeemVoucher(edge(), voucher),
-    createSocket: (options) => new FeatureSocket(edges, pinned, options),
-  }
-}

@@ -1,10 +1,7 @@
 // Connects features to one client: creates the `FeatureHost` of each, and routes messages by
 // feature name.
 
-import { equalBytes } from '../../../protocol/core/base/bytes.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
-import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
-import { LINK_OVERHEAD_BYTES, STRANGER_WAITS_MS } from '../../../protocol/core/link/limits.ts'
 import {
   type KnownMember,
   lacks,
@@ -16,93 +13,24 @@ import {
 } from '../../../protocol/core/wire/feature-message.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
 import type { Via, Waypost } from '../api.ts'
+import type { FeatureName } from '../base/missing-feature.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
-import { reject } from '../channels/messages.ts'
-import { clientOf, isForClientChannel, type WaypostClient } from '../client.ts'
+import { clientOf, type WaypostClient } from '../client.ts'
 import { EdgeClock } from '../edge/edge-clock.ts'
-import type { ClientFeatures, Extensions, RouterPort } from '../extensions.ts'
-import { featureSecret } from '../identity/feature-secret.ts'
-import type { Identity } from '../identity/identity.ts'
+import type { ClientFeatures, Extensions } from '../extensions.ts'
 import { memoryStorage } from '../identity/memory-storage.ts'
 import { storageBelow } from '../identity/storage.ts'
 import type { Handling, PeerLink } from '../link/peer-link.ts'
 import type { Relay } from '../link/relay-path.ts'
-import { BLOCKED } from '../room/blocked-peers.ts'
-import { edgeAccess, edgeDirectory } from './edge-directory.ts'
-import type { ApplicationRooms, FeatureHost } from './feature-host.ts'
-import { linkControl } from './link-control.ts'
+import { EarlyMessages } from './early-messages.ts'
+import { createEdgeAccess } from './edge-access.ts'
+import type { FeatureHost, FeaturePeers } from './feature-host.ts'
 import { attachMeter } from './link-measurements.ts'
-import { roomAccess } from './room-access.ts'
-
-/** Maximum size of the messages that wait for their sender to join one of our rooms. */
-const STRANGER_BYTES_MAX = 65_536
+import { toOwnIdentity } from './own-identity.ts'
+import { createRouterPort } from './router-port.ts'
 
 /** Replaces the access of an impostor, so that its link carries nothing for the application. */
 const IMPOSTOR: MemberAccess = { denied: 255, user: '', isImpostor: true }
-
-interface HeldMessages {
-  readonly messages: [Uint8Array, Via, Handling][]
-  readonly timer: ReturnType<typeof setTimeout>
-  bytes: number
-}
-
-/**
- * Holds messages from endpoints that the application cannot see yet. A sender may learn that we are
- * in the same room before we learn it.
- */
-class EarlyMessages {
-  readonly #client: WaypostClient
-  readonly #held = new Map<PeerLink, HeldMessages>()
-
-  constructor(client: WaypostClient) {
-    this.#client = client
-  }
-
-  hold(from: PeerLink, bytes: Uint8Array, via: Via, handling: Handling): void {
-    const held: HeldMessages = this.#held.get(from) ?? {
-      messages: [],
-      timer: setTimeout(() => this.release(from), STRANGER_WAITS_MS),
-      bytes: 0,
-    }
-
-    this.#held.set(from, held)
-    held.bytes += bytes.length + LINK_OVERHEAD_BYTES
-
-    if (held.bytes > STRANGER_BYTES_MAX) {
-      reject(this.#client, { handling }, 'unwanted')
-    } else {
-      held.messages.push([bytes.slice(), via, handling])
-    }
-  }
-
-  /**
-   * Delivers the held messages if the endpoint has appeared in one of the application's rooms, and
-   * rejects them otherwise.
-   */
-  release(from: PeerLink): void {
-    const held = this.#held.get(from)
-    if (held === undefined) {
-      return
-    }
-
-    this.#held.delete(from)
-    clearTimeout(held.timer)
-
-    for (const [bytes, via, handling] of held.messages) {
-      if (from.isVisible) {
-        this.#client.receive(from, bytes, via, handling)
-      } else {
-        reject(this.#client, { handling }, 'unwanted')
-      }
-    }
-  }
-
-  close(): void {
-    for (const link of this.#held.keys()) {
-      this.release(link)
-    }
-  }
-}
 
 interface Feature {
   readonly peerHandlers: ((endpoint: Endpoint, isConnected: boolean) => void)[]
@@ -111,48 +39,58 @@ interface Feature {
   right?: keyof typeof DENIED
 }
 
+const featureNames = new WeakMap<FeatureHost, string>()
+
 /**
  * Returns the host through which the named feature uses this client. Later calls return the same
  * host.
  *
  * @example
- * const host = hostOf(waypost, 'echo')
- * host.onMessage((from, bytes) => void host.send(from, bytes).catch(host.reportFailure('echoing')))
+ * const { peers } = getFeatureHost(waypost, 'greeter')
+ * peers.onMessage((from, bytes) => console.log(`${from.id} sent ${bytes.length} bytes`))
  */
-export function hostOf(waypost: object, feature: string): FeatureHost {
-  const client = clientOf(waypost)
-  const registry =
-    client.features instanceof FeatureRegistry ? client.features : new FeatureRegistry(client)
-  client.features = registry
+export function getFeatureHost(waypost: object, feature: string): FeatureHost {
+  return getRegistry(clientOf(waypost)).getHost(feature)
+}
 
-  return registry.hostOf(feature)
+export function getFeatureName(host: FeatureHost): string {
+  return featureNames.get(host) as string
 }
 
 /**
- * Adapts a handler for `onPeer` so that it is called only when a peer's first endpoint connects,
- * and when its last one disconnects.
+ * Plugs a feature into extension points of the core. Throws if another feature already uses one of
+ * them.
  */
-export function perPeer(
-  handler: (peer: PeerId, isConnected: boolean) => void,
-): (endpoint: Endpoint, isConnected: boolean) => void {
-  const endpoints = new Map<PeerId, number>()
-  return ({ id }, isConnected) => {
-    const before = endpoints.get(id) ?? 0
-    const now = before + (isConnected ? 1 : -1)
-    if (now === 0) {
-      endpoints.delete(id)
-    } else {
-      endpoints.set(id, now)
-    }
+export function extendCore(host: FeatureHost, extensions: Extensions): void {
+  getRegistry(clientOf(host.waypost)).extend(getFeatureName(host), extensions)
+}
 
-    if (before === 0 || now === 0) {
-      handler(id, isConnected)
-    }
+/** Returns what the client's features have passed to `extendCore` so far. */
+export function getExtensions(host: FeatureHost): Readonly<Extensions> {
+  return getRegistry(clientOf(host.waypost)).extensions
+}
+
+/** Returns true if the application has passed the feature to `connect()`. */
+export function hasFeature(host: FeatureHost, feature: FeatureName): boolean {
+  return clientOf(host.waypost).hasFeature(feature)
+}
+
+/** A client gets its registry when the first feature opens. */
+export function getRegistry(client: WaypostClient): FeatureRegistry {
+  if (client.features instanceof FeatureRegistry) {
+    return client.features
   }
+
+  const registry = new FeatureRegistry(client)
+  client.features = registry
+
+  return registry
 }
 
 class FeatureRegistry implements ClientFeatures {
   readonly extensions: Extensions = {}
+  readonly linkHandlers: ((endpoint: Endpoint) => void)[] = []
+  readonly memberHandlers: (() => void)[] = []
   /** For each extension, the name of the feature that supplies it. */
   readonly #suppliers = new Map<string, string>()
   readonly #client: WaypostClient
@@ -162,8 +100,6 @@ class FeatureRegistry implements ClientFeatures {
   /** For the access of each impostor, the access that the edge has stated. */
   readonly #statedAccess = new WeakMap<MemberAccess, MemberAccess>()
   readonly #connected = new Set<PeerLink>()
-  readonly #linkHandlers: ((endpoint: Endpoint) => void)[] = []
-  readonly #memberHandlers: (() => void)[] = []
   readonly #closeHandlers: (() => Promise<unknown>)[] = []
   readonly #closing = new AbortController()
   readonly #clock: EdgeClock
@@ -177,9 +113,7 @@ class FeatureRegistry implements ClientFeatures {
       if (isForFeatures(link)) {
         this.#connected.add(link)
       }
-    }
 
-    for (const link of client.links.all.values()) {
       attachMeter(link, client)
     }
 
@@ -188,13 +122,15 @@ class FeatureRegistry implements ClientFeatures {
     }
   }
 
-  hostOf(name: string): FeatureHost {
-    const host = this.#hosts.get(name) ?? this.#open(name)
+  getHost(name: string): FeatureHost {
+    const host = this.#hosts.get(name) ?? this.#createHost(name)
     this.#hosts.set(name, host)
+    featureNames.set(host, name)
+
     return host
   }
 
-  #open(name: string): FeatureHost {
+  #createHost(name: string): FeatureHost {
     const feature: Feature = { peerHandlers: [], messageHandlers: [], readStatus: () => undefined }
     this.#features.set(name, feature)
 
@@ -203,16 +139,34 @@ class FeatureRegistry implements ClientFeatures {
     parts.storage ??= memoryStorage()
 
     return {
-      name,
       waypost: client.api,
-      ...featureKeys(client, parts.identity, name),
-      isPersistent: parts.isPersistent,
-      network: parts.network,
+      self: toOwnIdentity(parts, parts.identity, name),
       suite: parts.suite,
-      clock: this.#clock,
+      peers: this.#createPeers(name, feature),
+      storage: storageBelow(parts.storage, `${name}/${parts.network}/`),
+      edge: createEdgeAccess({ edges: parts.edges, links, clock: this.#clock }),
+      report: {
+        dropped: client.dropped,
+        failure: (activity) => parts.failures.reporter(`${name}: ${activity}`),
+        status: (read) => {
+          feature.readStatus = read
+        },
+        get tracer() {
+          return client.roomTracer
+        },
+      },
       signal: this.#closing.signal,
-      onClose: (save) => void this.#closeHandlers.push(save),
-      onPeer: (handler) => {
+      onClose: (save) => {
+        this.#closeHandlers.push(save)
+      },
+    }
+  }
+
+  #createPeers(name: string, feature: Feature): FeaturePeers {
+    const client = this.#client
+
+    return {
+      onChange: (handler) => {
         feature.peerHandlers.push(handler)
         for (const link of this.#connected) {
           handler(link, true)
@@ -220,7 +174,8 @@ class FeatureRegistry implements ClientFeatures {
       },
       send: async (to, bytes, { reliable = true, mayHandshake = false, ...options } = {}) => {
         const link = linkTo(client, to, name)
-        if (!link?.isReachable && !(mayHandshake && link?.via)) {
+        const canHandshake = mayHandshake && link?.via !== undefined
+        if (link === undefined || !(link.isReachable || canHandshake)) {
           throw unreachable(to)
         }
 
@@ -231,30 +186,18 @@ class FeatureRegistry implements ClientFeatures {
           link.sendDatagram(message)
         }
       },
-      onMessage: (handler) => void feature.messageHandlers.push(handler),
-      onStream: (handler) =>
-        void client.streamHandlers.set(streamLabel(name), (stream, from) =>
+      onMessage: (handler) => {
+        feature.messageHandlers.push(handler)
+      },
+      onStream: (handler) => {
+        client.streamHandlers.set(streamLabel(name), (stream, from) =>
           this.#allows(feature, from) ? handler(stream, from) : stream.reset(),
-        ),
+        )
+      },
       requireRight: (right) => {
         feature.right = right
       },
-      isBlocked: (peer) => links.blocked.has(peer),
-      storage: storageBelow(parts.storage, `${name}/${parts.network}/`),
-      edge: edgeAccess(parts.edges),
-      dropped: client.dropped,
-      reportFailure: (activity) => parts.failures.reporter(`${name}: ${activity}`),
-      showStatus: (read) => {
-        feature.readStatus = read
-      },
-      get tracer() {
-        return client.roomTracer
-      },
-      extend: (extensions) => this.#extend(name, extensions),
-      client: clientControl(client),
-      rooms: roomControl(client, (handler) => void this.#memberHandlers.push(handler)),
-      edges: edgeDirectory(parts.edges),
-      links: linkControl(client, name, (handler) => void this.#linkHandlers.push(handler)),
+      isBlocked: (peer) => client.links.blocked.has(peer),
     }
   }
 
@@ -279,7 +222,7 @@ class FeatureRegistry implements ClientFeatures {
     return isAllowed
   }
 
-  #extend(feature: string, extensions: Extensions): void {
+  extend(feature: string, extensions: Extensions): void {
     for (const part of Object.keys(extensions)) {
       const supplier = this.#suppliers.get(part) ?? feature
       if (supplier !== feature) {
@@ -298,7 +241,7 @@ class FeatureRegistry implements ClientFeatures {
 
     const router = extensions.messageRouter
     if (router !== undefined) {
-      router.install(routerPort(this.#client))
+      router.install(createRouterPort(this.#client))
       this.#client.channels.onListen = (event) => router.listenerAdded(event)
     }
   }
@@ -319,7 +262,7 @@ class FeatureRegistry implements ClientFeatures {
       this.#early.release(link)
     }
 
-    for (const handler of this.#linkHandlers) {
+    for (const handler of this.linkHandlers) {
       handler(link)
     }
 
@@ -393,7 +336,7 @@ class FeatureRegistry implements ClientFeatures {
   }
 
   membersChanged(): void {
-    for (const handler of this.#memberHandlers) {
+    for (const handler of this.memberHandlers) {
       handler()
     }
   }
@@ -411,113 +354,12 @@ class FeatureRegistry implements ClientFeatures {
   }
 }
 
-function routerPort(client: WaypostClient): RouterPort {
-  return {
-    deliver: (parties, data, via, handling) => {
-      const id = parties.from.id as PeerId
-      const message = client.decode({ id, connectionId: id }, data, via, handling)
-      if (message === undefined) {
-        return
-      }
-
-      if (isForClientChannel(message)) {
-        client.channels.receive({ ...message, ...parties })
-      } else {
-        reject(client, message, 'invalid')
-      }
-    },
-    endpointOf: (to, what) => client.linkTo(to, what),
-    sendByLink: (to, data, options) => client.send(data, { ...options, to }),
-    channelsWithListener: (event) =>
-      [...client.channels.byName]
-        .filter(([, { listeners }]) => listeners.has(event))
-        .map(([name]) => name),
-    emitReceipt: (receipt, channel) =>
-      client.channels.byName.get(channel)?.listeners.emit('receipt', receipt),
-    isBlocked: async (peer) =>
-      client.parts.isPersistent
-        ? (await client.parts.storage?.get(BLOCKED + peer).catch(() => {})) !== undefined
-        : client.links.blocked.has(peer),
-  }
-}
-
-function clientControl(client: WaypostClient): FeatureHost['client'] {
-  return {
-    hasToken: client.parts.tokens !== undefined,
-    login: client.parts.login,
-    replace: client.parts.replace,
-    former: client.parts.former ?? [],
-    hasPredecessor: () =>
-      Boolean(client.parts.former?.length || client.features?.extensions.hasPredecessor?.()),
-    replaceIdentity: client.parts.lifecycle?.replace,
-    keysOf: (identity, feature) => featureKeys(client, identity, feature),
-    connectAs: (identity, replace) =>
-      client.parts.reconnect?.({ identity, replace, signal: undefined }) as Promise<Waypost>,
-    isImpostor: (userId, id) =>
-      userId !== undefined && client.features?.extensions.isImpostor?.(userId, id) === true,
-    userOfKey: (id) => client.features?.extensions.userOfKey?.(id),
-    checkUsers: () => client.checkUsers(),
-    hasFeature: (feature) => client.hasFeature(feature),
-    requireFeature: (feature, what) => client.requireFeature(feature, what),
-    setUserId: (userId) => void Object.assign(client.api, { userId }),
-    emit: (event, change) => void client.listeners.emit(event, change),
-    close: (error) => client.close(error),
-  }
-}
-
-function roomControl(
-  client: WaypostClient,
-  onMembersChange: ApplicationRooms['onMembersChange'],
-): ApplicationRooms {
-  return {
-    get: (name) => (client.views.has(name) ? roomAccess(client, name) : undefined),
-    get all() {
-      return [...client.views.keys()].map((name) => roomAccess(client, name))
-    },
-    onMembersChange,
-  }
-}
-
 /**
  * If the application cannot see an endpoint, features may use its link only while it is direct, so
  * that features cause no relay costs at the edge.
  */
 function isForFeatures({ isReachable, isVisible, via }: PeerLink): boolean {
   return isReachable && (isVisible || via === 'direct')
-}
-
-function featureKeys({ parts }: WaypostClient, identity: Identity, feature: string) {
-  const key = identity.featureKey ?? parts.suite.random(32)
-  const secret = (use: string) =>
-    featureSecret(parts.suite, key, { feature, network: parts.network, use })
-  return { self: restrictedIdentity(identity), secret }
-}
-
-function restrictedIdentity({
-  sessionSecret,
-  featureKey,
-  key,
-  ...rest
-}: Identity): FeatureHost['self'] {
-  return {
-    ...rest,
-    key: {
-      publicKey: key.publicKey,
-      preimage: key.preimage,
-      sign: async (context, message) => key.sign(unreserved(context), message),
-      signCompact: async (context, message) => key.signCompact(unreserved(context), message),
-    },
-  }
-}
-
-function unreserved(context: Uint8Array): Uint8Array {
-  if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context))) {
-    throw new RangeError(
-      'sign: this context is reserved for the core; define a separate context for the feature',
-    )
-  }
-
-  return context
 }
 
 export const streamLabel = (feature: string) => `waypost/${feature}`

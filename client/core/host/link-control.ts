@@ -1,21 +1,120 @@
-// Implements `LinkControl`, through which features inspect and manage a client's links.
+// A client's links, for features that decide which peers it connects to.
 
-import type { WaypostClient } from '../client.ts'
-import { Circuit } from '../link/circuit.ts'
+import { oncePer } from '../base/once-per.ts'
+import type { Endpoint, PeerId } from '../base/types.ts'
+import { clientOf, type WaypostClient } from '../client.ts'
+import { Circuit, type Forward } from '../link/circuit.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { ActiveRoom } from '../room/active-room.ts'
-import type { LinkControl, LinkView } from './feature-host.ts'
-import { joinedRooms, qualityOf } from './link-measurements.ts'
+import type { FeatureHost } from './feature-host.ts'
+import { getRegistry } from './feature-registry.ts'
+
+export interface LinkControl {
+  readonly all: readonly LinkView[]
+  /** Returns the link to an endpoint, or to the peer's latest endpoint. */
+  find(endpoint: Endpoint | PeerId): LinkView | undefined
+  /** Calls the handler when a link has changed its path, or has ended. */
+  onChange(handler: (endpoint: Endpoint) => void): void
+  /** Opens a direct connection to an endpoint that is reachable through a room or a circuit. */
+  connect(endpoint: Endpoint): void
+  /** Lets the application exchange messages with the endpoint, as if they shared a room. */
+  reveal(endpoint: Endpoint): void
+  /**
+   * Holds the links for which `needs` returns true. A held link outlives its last room for as long
+   * as its direct connection works, and is always pinged at the short interval. Returns a function
+   * that ends this.
+   */
+  holdWhile(needs: (endpoint: Endpoint) => boolean): () => void
+  /** Ends the link, unless it is still needed (see `LinkView.isUsed`). */
+  close(endpoint: Endpoint): void
+  /**
+   * Opens a link that is relayed through a third peer. Returns undefined if the endpoint is
+   * blocked, or can already be reached in another way. Pass `isCutOff` if you have established that
+   * the link's other paths do not work.
+   */
+  openCircuit(endpoint: Endpoint, forward: Forward, isCutOff?: boolean): CircuitEnd | undefined
+}
+
+export type CircuitEnd = Pick<Circuit, 'receive' | 'confirm' | 'close'>
+
+export interface LinkView {
+  readonly endpoint: Endpoint
+  readonly isReachable: boolean
+  /** True if a direct connection exists or is being made. */
+  readonly isConnecting: boolean
+  /**
+   * When something last arrived on the direct connection. Undefined unless that connection is open.
+   * An idle link is rarely pinged, and counts as receiving all the time until a ping fails.
+   */
+  readonly receivedAtMs: number | undefined
+  readonly roundTripMs: number | undefined
+  /**
+   * True if the link is needed: the application can see the endpoint, a room depends on the link,
+   * or a stream is open.
+   */
+  readonly isUsed: boolean
+}
+
+/** Which direct connections this client can make. */
+export interface Connectivity {
+  /** False if the platform or the application allows no direct connections. */
+  readonly canConnect: boolean
+  /** False if this client is behind a NAT or a firewall that most peers cannot traverse. */
+  readonly isReachable: boolean
+  /** Resolves to the configuration for an `RTCPeerConnection`, with current TURN credentials. */
+  rtcConfiguration(): Promise<RTCConfiguration>
+  /** True if that configuration should contain TURN servers with credentials from the edge. */
+  readonly usesEdgeTurn: boolean
+}
 
 /** The rooms in which being a member does not make a link count as used. */
 export const roomsWithoutHold = new WeakSet<ActiveRoom>()
 
-export function linkControl(
-  client: WaypostClient,
-  feature: string,
-  onChange: LinkControl['onChange'],
-): LinkControl {
-  const { parts, links } = client
+export const getLinks = /* @__PURE__ */ oncePer((host: FeatureHost): LinkControl => {
+  const client = clientOf(host.waypost)
+  const { links } = client
+
+  return {
+    get all() {
+      return [...links.all.values()].map((link) => toLinkView(link, client))
+    },
+    find: (endpoint) => {
+      const link = typeof endpoint === 'string' ? links.of(endpoint) : links.to(endpoint)
+      return link && toLinkView(link, client)
+    },
+    onChange: (handler) => {
+      getRegistry(client).linkHandlers.push(handler)
+    },
+    connect: (endpoint) => links.to(endpoint)?.connect(),
+    reveal: (endpoint) => {
+      if (links.to(endpoint) !== undefined) {
+        links.reveal(endpoint)
+      }
+    },
+    holdWhile: (needs) => {
+      links.holders.add(needs)
+      return () => links.holders.delete(needs)
+    },
+    close: (endpoint) => {
+      const link = links.to(endpoint)
+      if (link !== undefined && !toLinkView(link, client).isUsed) {
+        links.end(link)
+      }
+    },
+    openCircuit: (endpoint, forward, isCutOff = false) => {
+      if (!mayOpenCircuit(client, endpoint, isCutOff)) {
+        return undefined
+      }
+
+      const onChange = (link: PeerLink) => client.directChanged(link)
+      return new Circuit(endpoint, forward, client.parts, links, onChange)
+    },
+  }
+})
+
+export const getConnectivity = /* @__PURE__ */ oncePer((host: FeatureHost): Connectivity => {
+  const { parts, links } = clientOf(host.waypost)
+
   return {
     get canConnect() {
       return parts.notDirect === undefined
@@ -23,78 +122,36 @@ export function linkControl(
     get isReachable() {
       return links.direct?.nat !== 'symmetric' && links.direct?.nat !== 'udp-blocked'
     },
-    get isEdgeClosed() {
-      return links.hasSeenRights || parts.edges.client.tokens !== undefined
-    },
-    get all() {
-      return [...links.all.values()].map((link) => viewOf(link, client))
-    },
-    of: (endpoint) => {
-      const link = typeof endpoint === 'string' ? links.of(endpoint) : links.to(endpoint)
-      return link && viewOf(link, client)
-    },
-    qualityOf: (endpoint) => qualityOf(links.to(endpoint)),
-    onChange,
-    configure: (settings) => {
-      Object.assign(links.settings, settings)
-      for (const link of links.all.values()) {
-        link.wake()
-      }
-    },
-    connect: (endpoint) => links.to(endpoint)?.connect(),
-    reveal: (endpoint) => links.to(endpoint) && links.reveal(endpoint),
-    holdWhile: (needs) => {
-      links.holders.add(needs)
-      return () => links.holders.delete(needs)
-    },
-    close: (endpoint) => {
-      const link = links.to(endpoint)
-      if (link !== undefined && !viewOf(link, client).isUsed) {
-        links.end(link)
-      }
-    },
-    openCircuit: (endpoint, forward, isCutOff = false) => {
-      // A relay peer can forge signals and drop records, so we open no circuit to a peer that is
-      // already reachable.
-      const known = links.all.get(endpoint.connectionId)
-      const isTaken =
-        known !== undefined && (known.id !== endpoint.id || (!!known.via && !isCutOff))
-      if (
-        isTaken ||
-        links.blocked.has(endpoint.id) ||
-        endpoint.connectionId === parts.identity.connectionId
-      ) {
-        return undefined
-      }
+    async rtcConfiguration() {
+      const direct = await links.loadDirect()
 
-      return new Circuit(endpoint, forward, parts, links, (link) => client.directChanged(link))
+      // If the WebRTC code fails to load, allow only relayed candidates, so that a call cannot
+      // reveal the address of a `relayOnly` client.
+      return direct?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' }
     },
-    get activity() {
-      return activityOf(client)
-    },
-    // If the WebRTC code fails to load, allow only relayed candidates, so that a call cannot reveal
-    // the address of a `relayOnly` client.
-    rtcConfiguration: async () =>
-      (await links.loadDirect())?.rtcConfiguration() ?? { iceTransportPolicy: 'relay' },
     get usesEdgeTurn() {
       return links.direct?.turn !== undefined
     },
-    get rooms() {
-      return joinedRooms(client, feature)
-    },
   }
+})
+
+function mayOpenCircuit({ links, parts }: WaypostClient, endpoint: Endpoint, isCutOff: boolean): boolean {
+  const isSelf = endpoint.connectionId === parts.identity.connectionId
+  if (isSelf || links.blocked.has(endpoint.id)) {
+    return false
+  }
+
+  const existing = links.all.get(endpoint.connectionId)
+  if (existing === undefined) {
+    return true
+  }
+
+  // A relay peer can forge signals and drop records, so we open no circuit to a peer that is
+  // already reachable.
+  return existing.id === endpoint.id && (existing.via === undefined || isCutOff)
 }
 
-function activityOf({ links, features }: WaypostClient): LinkControl['activity'] {
-  return {
-    ...links.counts,
-    datagramAtMs: Math.max(0, ...[...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)),
-    messageAtMs: links.messageAtMs,
-    isRealtime: features?.extensions.hasRealtimeTraffic?.() === true,
-  }
-}
-
-function viewOf(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
+function toLinkView(link: PeerLink, { links, allRooms, streams }: WaypostClient): LinkView {
   const { isReachable, isConnecting, roundTripMs, connectionId } = link
   const isInRoom = [...allRooms].some(
     (room) => !roomsWithoutHold.has(room) && room.connection.machine.roster.of(connectionId),

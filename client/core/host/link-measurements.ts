@@ -3,11 +3,31 @@
 import { LinkMeter, type LinkQuality } from '../../../protocol/core/link/link-meter.ts'
 import { GROUP_PREFIX } from '../../../protocol/core/room/origin.ts'
 import { encodeFeatureMessage } from '../../../protocol/core/wire/feature-message.ts'
+import type { Via } from '../api.ts'
+import type { PeerId } from '../base/types.ts'
 import { nowMs } from '../base/clock.ts'
 import type { WaypostClient } from '../client.ts'
 import type { PeerLink } from '../link/peer-link.ts'
 import type { RoomConnection } from '../room/room-connection.ts'
-import type { RoomLinks } from './feature-host.ts'
+
+export interface RoomLinks {
+  readonly name: string
+  readonly links: readonly RoomLink[]
+  /**
+   * Sends bytes to this feature's handler in the room's Durable Object, batched with the other
+   * frames of this event loop turn.
+   */
+  sendToEdge(bytes: Uint8Array): void
+}
+
+export interface RoomLink extends LinkQuality {
+  readonly peer: PeerId
+  /** The number by which the edge identifies the peer within this room. */
+  readonly address: number
+  /** Undefined while the link cannot carry messages. */
+  readonly via: Via | undefined
+  readonly roundTripMs: number | undefined
+}
 
 /**
  * The errors that count against a link's reliability. One with a `cause` is a rejection by the

@@ -6,11 +6,11 @@ import type { Endpoint, PeerId, WaypostStream } from '../base/types.ts'
 import { Streams } from '../channels/stream-router.ts'
 import { clientOf } from '../client.ts'
 import type { FeatureHost } from './feature-host.ts'
-import { linkTo, streamLabel, unreachable } from './feature-registry.ts'
+import { getFeatureName, linkTo, streamLabel, unreachable } from './feature-registry.ts'
 
 /**
- * Opens a stream to the same feature on a peer, which receives it in `host.onStream`. Throws if the
- * peer is unreachable.
+ * Opens a stream to the same feature on a peer, which receives it in `peers.onStream`. Throws if
+ * the peer is unreachable.
  *
  * @example
  * await file.stream().pipeTo(openStream(host, peer).writable)
@@ -21,11 +21,12 @@ export function openStream(
   share: Share = 'bulk',
 ): WaypostStream {
   const client = clientOf(host.waypost)
-  const link = linkTo(client, to, host.name)
+  const feature = getFeatureName(host)
+  const link = linkTo(client, to, feature)
   if (link === undefined) {
     throw unreachable(to)
   }
 
   client.streams ??= new Streams(client)
-  return Object.assign(client.streams.open(streamLabel(host.name), link), { share })
+  return Object.assign(client.streams.open(streamLabel(feature), link), { share })
 }

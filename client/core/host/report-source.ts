@@ -8,8 +8,7 @@ import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { EdgeEvents } from '../edge/edges.ts'
 import type { Extensions, Monitor, Tracer } from '../extensions.ts'
 import type { DeliveryCounts, PeerLink } from '../link/peer-link.ts'
-import type { RoomLinks } from './feature-host.ts'
-import { attachMeter, joinedRooms } from './link-measurements.ts'
+import { attachMeter, joinedRooms, type RoomLinks } from './link-measurements.ts'
 
 export interface ReportSource {
   /** The bytes of this client's id. */

@@ -41,10 +41,11 @@ export interface ApplicationRoom {
  * the error message names the function `caller`.
  *
  * @example
- * const { waypost, members } = accessOf(room, 'openPoll')
- * for (const member of members) void hostOf(waypost, 'poll').send(member, question)
+ * const { waypost, members } = getApplicationRoom(room, 'openPoll')
+ * const { peers } = getFeatureHost(waypost, 'poll')
+ * await Promise.all(members.map((member) => peers.send(member, question)))
  */
-export function accessOf(room: Pick<Room, 'name' | 'state'>, caller: string): ApplicationRoom {
+export function getApplicationRoom(room: Pick<Room, 'name' | 'state'>, caller: string): ApplicationRoom {
   if (typeof room?.name !== 'string' || typeof room.state !== 'string') {
     throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
   }

@@ -35,7 +35,8 @@ import {
   type Verified,
 } from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
-import { type FeatureHost, hostOf, MachineRunner, perPeer, type Waypost } from '../../core/index.ts'
+import { type FeatureHost, getFeatureHost, MachineRunner, perPeer, type Waypost } from '../../core/index.ts'
+import { getConnectivity } from '../../core/internals.ts'
 import type { DhtSource, SourceRequest } from '../queries.ts'
 import { HELLO, type LocalNode, localNode } from './node-id.ts'
 import { PeerDiscovery } from './peer-discovery.ts'
@@ -122,10 +123,10 @@ function secureRandom(): number {
  * from those of the block exchange.
  */
 export function openMesh(waypost: Waypost): Mesh {
-  const host = hostOf(waypost, 'mesh')
-  host.requireRight('dht')
+  const host = getFeatureHost(waypost, 'mesh')
+  host.peers.requireRight('dht')
   const mesh = new Mesh(host, (listener) => openHolder(waypost, listener))
-  mesh.begin().catch(host.reportFailure('joining the mesh'))
+  mesh.begin().catch(host.report.failure('joining the mesh'))
 
   return mesh
 }
@@ -149,9 +150,9 @@ export class Mesh implements DhtSource {
   constructor(host: FeatureHost, openHolder: (listener: HolderListener) => Promise<Holder>) {
     this.#host = host
     this.#openHolder = openHolder
-    host.onPeer(perPeer((peer, isConnected) => this.peerChanged(peer, isConnected)))
-    host.onMessage((from, bytes) => this.onMessage(from.id, bytes))
-    host.showStatus(() => this.status)
+    host.peers.onChange(perPeer((peer, isConnected) => this.peerChanged(peer, isConnected)))
+    host.peers.onMessage((from, bytes) => this.onMessage(from.id, bytes))
+    host.report.status(() => this.status)
     host.signal.addEventListener('abort', () => this.#close(), { once: true })
   }
 
@@ -162,14 +163,16 @@ export class Mesh implements DhtSource {
   }
 
   async #begin(): Promise<void> {
-    const { suite, clock, self, storage, links, signal } = this.#host
+    const { suite, self, storage, signal } = this.#host
+    const { clock } = this.#host.edge
     const node = await localNode(
       { hash: suite.hash, peer: self.bytes, storage },
       clock.dateMs(),
       signal,
     )
 
-    const discovery = links.canConnect ? new PeerDiscovery(this.#host, node) : undefined
+    const { canConnect } = getConnectivity(this.#host)
+    const discovery = canConnect ? new PeerDiscovery(this.#host, node) : undefined
     const holder = discovery && (await this.#openHolder(discovery))
 
     if (signal.aborted) {
@@ -238,7 +241,7 @@ export class Mesh implements DhtSource {
 
     const neighbour = this.#numbers.get(peer)
     if (neighbour === undefined) {
-      return this.#host.dropped('unknown-peer')
+      return this.#host.report.dropped('unknown-peer')
     }
 
     this.#runner?.dispatch({ kind: 'message', neighbour, bytes })
@@ -267,14 +270,14 @@ export class Mesh implements DhtSource {
    */
   #send(peer: PeerId, bytes: Uint8Array): void {
     // The machine times out a request that gets no answer.
-    this.#host.send(peer, bytes).catch(() => {})
+    this.#host.peers.send(peer, bytes).catch(() => {})
   }
 
   /** Makes the peer a neighbour if the proof of work for its node id is valid. */
   async #greeted(peer: PeerId, bytes: Uint8Array): Promise<void> {
     const hello = t.tryDecode(HELLO, bytes)
     if (hello === undefined) {
-      return this.#host.dropped('malformed')
+      return this.#host.report.dropped('malformed')
     }
 
     const { suite, signal } = this.#host
@@ -282,11 +285,11 @@ export class Mesh implements DhtSource {
       suite.hash,
       parsePeerId(peer),
       hello.claim,
-      this.#host.clock.dateMs(),
+      this.#host.edge.clock.dateMs(),
     )
 
     if (node === undefined) {
-      return this.#host.dropped('unverified')
+      return this.#host.report.dropped('unverified')
     }
 
     if (this.#runner === undefined || signal.aborted) {
@@ -296,7 +299,7 @@ export class Mesh implements DhtSource {
     // The peer may have disconnected while its node id was being checked. It will send a new hello
     // when it reconnects.
     if (!this.#connected.has(peer)) {
-      return this.#host.dropped('unknown-peer')
+      return this.#host.report.dropped('unknown-peer')
     }
 
     if (hello.wantsAnswer) {
@@ -372,7 +375,7 @@ export class Mesh implements DhtSource {
    * Stores the record at other nodes now, and republishes it until it expires or the client closes.
    */
   async #put(key: Uint8Array, bytes: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
-    const dateMs = this.#host.clock.dateMs()
+    const dateMs = this.#host.edge.clock.dateMs()
     const record = await verifyRecord(this.#host.suite, bytes, key, dateMs)
     if (typeof record === 'string') {
       return refusal(record)
@@ -391,7 +394,7 @@ export class Mesh implements DhtSource {
    * refused here and stored only at the edge.
    */
   async #provide(announcement: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
-    const list = await verifyProvided(this.#host.suite, announcement, this.#host.clock.dateMs())
+    const list = await verifyProvided(this.#host.suite, announcement, this.#host.edge.clock.dateMs())
     if (typeof list === 'string') {
       return refusal(list)
     }
@@ -460,7 +463,7 @@ export class Mesh implements DhtSource {
         return settle?.(effect.result)
       }
       case 'drop':
-        return this.#host.dropped(effect.reason)
+        return this.#host.report.dropped(effect.reason)
       case 'wanted':
         return this.#discovery?.wanted(effect.buckets)
       case 'spare': {
@@ -478,7 +481,7 @@ export class Mesh implements DhtSource {
     key,
     bytes,
   }: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
-    const item = await verifyItem(this.#host.suite, itemKind, key, bytes, this.#host.clock.dateMs())
+    const item = await verifyItem(this.#host.suite, itemKind, key, bytes, this.#host.edge.clock.dateMs())
     this.#runner?.dispatch({ kind: 'verified', task, item })
   }
 }

@@ -22,6 +22,7 @@ import {
   nowMs,
   setAlarm,
 } from '../../core/index.ts'
+import { getLinks } from '../../core/internals.ts'
 import { type LocalNode, PRESENCE } from './node-id.ts'
 
 /** A new link is released if the peer has not sent its mesh hello within this time. */
@@ -72,7 +73,7 @@ export class PeerDiscovery implements HolderListener {
    * connection or is establishing one.
    */
   linked(peer: PeerId, node: Uint8Array): void {
-    const link = this.#host.links.of(this.#held.get(peer)?.endpoint ?? peer)
+    const link = getLinks(this.#host).find(this.#held.get(peer)?.endpoint ?? peer)
     if (link?.isConnecting === true) {
       this.#held.set(peer, { endpoint: link.endpoint, isGreeted: true })
       this.#holder?.hold(link.endpoint)
@@ -185,7 +186,9 @@ export class PeerDiscovery implements HolderListener {
    * room.
    */
   async #accept(bits: Bits, room: Meeting, member: KnownMember): Promise<boolean> {
-    const { suite, clock, dropped } = this.#host
+    const { suite } = this.#host
+    const { clock } = this.#host.edge
+    const { dropped } = this.#host.report
     const presence = t.tryDecode(PRESENCE, member.metadata)
     const node =
       presence &&

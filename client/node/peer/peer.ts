@@ -5,7 +5,7 @@ import { isReservedName, isRoomName } from '../../../protocol/core/base/names.ts
 import { isPeerId } from '../../../protocol/core/identity/peer-id.ts'
 import { LAYERS } from '../../../protocol/private/directory.ts'
 import { configure } from '../../connections/index.ts'
-import { checkChoice, hostOf, meet, type Waypost } from '../../core/index.ts'
+import { checkChoice, getFeatureHost, meet, type Waypost } from '../../core/index.ts'
 import { dhtOf } from '../../dht/index.ts'
 import { openPrivateRoutes } from '../../private/index.ts'
 import { openTopic } from '../../topics/index.ts'
@@ -50,7 +50,7 @@ export async function openPeer(
     }
 
     await configure(waypost, { mode: 'full', relay: relay ? 'on' : 'off', ...limits })
-    const host = hostOf(waypost, 'peer')
+    const host = getFeatureHost(waypost, 'peer')
     const tasks = new Tasks(log, host.signal)
     const storageTasks = new StorageTasks(waypost, host, tasks, diskMb * MB)
     const secret = password === undefined ? {} : { password }
@@ -165,7 +165,7 @@ function hopTask(
 function downloadRoom(waypost: Waypost): Task {
   const name = `downloads ${waypost.id.slice(-16)}`
   const start = async () => {
-    const room = meet(hostOf(waypost, 'peer'), name)
+    const room = meet(getFeatureHost(waypost, 'peer'), name)
     await room.wait()
     await dhtOf(waypost).announce({ rooms: [name], mailbox: true })
 

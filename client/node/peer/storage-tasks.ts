@@ -5,7 +5,8 @@ import { CID } from 'multiformats/cid'
 import { encodeStateAsUpdate } from 'yjs'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SerialQueue } from '../../../protocol/core/base/promises.ts'
-import { type FeatureHost, hostOf, leaseClockMs, type Waypost } from '../../core/index.ts'
+import { type FeatureHost, getFeatureHost, type Waypost } from '../../core/index.ts'
+import { leaseClockMs } from '../../core/internals.ts'
 import { dhtOf, extendDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
 import type { KeepRequest } from './api.ts'
@@ -114,7 +115,7 @@ export class StorageTasks {
 
     // This peer makes no edits. Any that a full disk has left unsaved are copies of the members'.
     const close = () =>
-      document.close().catch(hostOf(this.#waypost, 'documents').reportFailure('closing a document'))
+      document.close().catch(getFeatureHost(this.#waypost, 'documents').report.failure('closing a document'))
 
     if (document.error?.code === 'removed') {
       await close()

@@ -8,7 +8,7 @@ import { fromBase64url, toBase64url } from '../../../protocol/core/base/encoding
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
 import type { MemberHost } from '../../../protocol/server/member.ts'
-import { openSuite } from '../../core/index.ts'
+import { openSuite } from '../../core/internals.ts'
 
 const SECRET_KEY = 'secret'
 

@@ -4,7 +4,7 @@
 
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import type { MemberStore } from '../../../protocol/server/member.ts'
-import { type Changes, subtleFor } from '../../core/index.ts'
+import { type Changes, subtleFor } from '../../core/internals.ts'
 import {
   attempt,
   type Database,

@@ -4,7 +4,7 @@ import { LOCAL_ORIGIN } from '../../../protocol/core/access/server.ts'
 import { sleep } from '../../../protocol/core/base/promises.ts'
 import type { MemberHost } from '../../../protocol/server/member.ts'
 import type { Backlog } from '../../../protocol/server/schedule.ts'
-import { hostOf, nowMs, type Room, type Storage, type Waypost } from '../../core/index.ts'
+import { getFeatureHost, nowMs, type Room, type Storage, type Waypost } from '../../core/index.ts'
 import { openRoomLog, type RoomLog } from '../../documents/room-admin.ts'
 import { connectHosted } from '../../hosted.ts'
 import { type MailStatus, mail } from '../../mail/index.ts'
@@ -46,7 +46,7 @@ export class Session {
   }
 
   private constructor(host: MemberHost, waypost: Waypost) {
-    const { storage, reportFailure } = hostOf(waypost, 'server')
+    const { storage, report } = getFeatureHost(waypost, 'server')
     this.host = host
     this.waypost = waypost
     this.storage = storage
@@ -56,7 +56,7 @@ export class Session {
       open: (name) => waypost.join(name),
       isUsable: (room) => room.state !== 'closed',
       close: (room) => room.close(),
-      onCloseFailed: reportFailure('leaving a room'),
+      onCloseFailed: report.failure('leaving a room'),
     })
 
     this.documents = new IdlePool<RoomLog>({
@@ -64,7 +64,7 @@ export class Session {
       open: (room) => openRoomLog(waypost, room),
       isUsable: (log) => !log.hasEnded,
       close: (log) => log.close(),
-      onCloseFailed: reportFailure('closing a document'),
+      onCloseFailed: report.failure('closing a document'),
     })
 
     waypost.on('close', () => {

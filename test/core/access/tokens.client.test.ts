@@ -5,7 +5,7 @@ import type { AddressInfo } from 'node:net'
 import { exportJWK, generateKeyPair, type JWTPayload, SignJWT, UnsecuredJWT } from 'jose'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meeting.ts'
 import { type Access, createToken } from '../../../client/create-token.ts'
 import { WaypostError } from '../../../client/index.ts'
@@ -168,7 +168,7 @@ it('createToken rejects a short secret, a misspelt field and oversized claims', 
 
 it('a request for TURN credentials needs a token in addition to the pass', async () => {
   const statusFor = async (options = {}) =>
-    (await hostOf(await openClient(edge.url, options), 'test').edge.fetch('v1/turn')).status
+    (await getFeatureHost(await openClient(edge.url, options), 'test').edge.fetch('v1/turn')).status
   expect([await statusFor(), await statusFor(withAccess({}))]).toEqual([403, 200])
 })
 
@@ -177,7 +177,7 @@ it('tokens signed with unknown keys cause at most one key download every five se
     new SignJWT({ exp })
       .setProtectedHeader({ alg: 'ES256', kid: 'unknown' })
       .sign(keys.ES256.privateKey)
-  const host = hostOf(await openClient(edge.url, { token }), 'test')
+  const host = getFeatureHost(await openClient(edge.url, { token }), 'test')
   const [before, startMs] = [downloads, Date.now()]
   const answers = await Promise.all(
     Array.from({ length: 20 }, () => host.edge.fetch('v1/turn', { withPass: true })),
@@ -260,7 +260,7 @@ it('a peer that has left the room cannot message the application through a share
     await openClient(edge.url, withAccess({})),
   ]
   for (const client of [ada, eve]) {
-    await meet(hostOf(client, 'test'), 'waypost/test').wait()
+    await meet(getFeatureHost(client, 'test'), 'waypost/test').wait()
   }
 
   const received: unknown[] = []

@@ -4,7 +4,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { clientOf } from '../../../client/core/client.ts'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { UNACKNOWLEDGED } from '../../../client/core/link/peer-link.ts'
 import type { Room, Waypost } from '../../../client/index.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
@@ -72,7 +72,7 @@ it("sends nothing to a peer that has been given the recipient's former connectio
   const calls = [
     channel.send('secret', { to }),
     channel.request('secret', { to }),
-    hostOf(ada, 'test').send(to, utf8('secret')),
+    getFeatureHost(ada, 'test').peers.send(to, utf8('secret')),
   ]
 
   expect([await Promise.all(calls.map(codeOf)), stolen]).toEqual([

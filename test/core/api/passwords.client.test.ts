@@ -2,8 +2,9 @@
 // linked to the client but are not in any room that the application has joined.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
+import { getLinks } from '../../../client/core/internals.ts'
 import { clientOf } from '../../../client/core/client.ts'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meeting.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
@@ -255,7 +256,7 @@ it('a peer that is linked only by a feature cannot deliver messages or streams t
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
   ada.channel('chat').on('stream', () => void inbox.push('stream'))
-  await meet(hostOf(ada, 'test'), name).wait()
+  await meet(getFeatureHost(ada, 'test'), name).wait()
   await eve.join(name)
   expect(await codeOf(eve.channel('chat').send('hello', { to: ada.id }))).toBe('declined')
   await drops(ada, 'stranger').toBe(1)
@@ -266,7 +267,7 @@ it('a peer that is linked only by a feature cannot deliver messages or streams t
 it("a feature's guest in an application's room is not waited for, and is never the host", async () => {
   const name = newRoom()
   const [guest, ada] = [await openClient(edge.url), await openClient(edge.url)]
-  await meet(hostOf(guest, 'test'), name).wait()
+  await meet(getFeatureHost(guest, 'test'), name).wait()
 
   const room = await ada.join(name)
   expect(room.host.isSelf).toBe(true)
@@ -281,7 +282,7 @@ it('a meeting leaves its room only when neither the application nor another meet
   const [shared, hidden] = [newRoom(), newRoom()]
   const ada = await openClient(edge.url)
   await ada.join(shared)
-  const host = hostOf(ada, 'test')
+  const host = getFeatureHost(ada, 'test')
   const [guest, first, second] = [meet(host, shared), meet(host, hidden), meet(host, hidden)]
   await second.wait()
 
@@ -299,9 +300,9 @@ it("a member that claims a password cannot lock a feature's room", async () => {
   const [ada, eve] = [await openClient(edge.url), await openClient(edge.url)]
   const { connection } = clientOf(eve).makeRoom(name)
   connection.dispatch({ kind: 'identify', credentials: new Uint8Array(113), audience: 0 })
-  await meet(hostOf(eve, 'test'), name).wait()
+  await meet(getFeatureHost(eve, 'test'), name).wait()
 
-  const meeting = meet(hostOf(ada, 'test'), name)
+  const meeting = meet(getFeatureHost(ada, 'test'), name)
   await meeting.wait()
   expect(meeting.members.map(({ id }) => id)).toEqual([eve.id])
 })
@@ -310,7 +311,7 @@ it('a message that arrives just before its sender appears in a room is delivered
   const name = newRoom()
   const [ada, bob] = [await openClient(edge.url), await openClient(edge.url)]
   const inbox = inboxOf(ada)
-  await meet(hostOf(ada, 'test'), name).wait()
+  await meet(getFeatureHost(ada, 'test'), name).wait()
   await bob.join(name)
   const send = (text: string) => bob.channel('chat').send(text, { to: ada.id })
   const sending = [codeOf(send('early')), codeOf(send('x'.repeat(70_000)))]
@@ -335,7 +336,7 @@ it.each([{}, { password }])(
     await bob.join(name, options)
     const { connectionId } = clientOf(bob).parts.identity
     expect(
-      hostOf(ada, 'test').links.openCircuit(
+      getLinks(getFeatureHost(ada, 'test')).openCircuit(
         { id: clientOf(eve).parts.identity.id, connectionId },
         () => {},
       ),

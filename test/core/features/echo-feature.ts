@@ -1,8 +1,11 @@
 // Answers each message from a peer with the same bytes.
 
-import { hostOf, type Waypost } from '../../../client/core/index.ts'
+import { getFeatureHost, type Waypost } from '../../../client/core/index.ts'
 
 export function openEcho(waypost: Waypost): void {
-  const host = hostOf(waypost, 'echo')
-  host.onMessage((from, bytes) => void host.send(from, bytes).catch(host.reportFailure('echoing')))
+  const { peers, report } = getFeatureHost(waypost, 'echo')
+
+  peers.onMessage((from, bytes) => {
+    peers.send(from, bytes).catch(report.failure('echoing'))
+  })
 }

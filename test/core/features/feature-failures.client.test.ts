@@ -2,13 +2,13 @@
 // status report.
 
 import { expect, it } from 'vitest'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { openClient } from '../../support/clients.ts'
 import { reportOf } from '../../support/report.ts'
 
 it('counts the background failures of a feature, except those caused by closing the client', async () => {
   const waypost = await openClient('http://127.0.0.1:1')
-  const report = hostOf(waypost, 'test').reportFailure('saving')
+  const report = getFeatureHost(waypost, 'test').report.failure('saving')
   report(new Error('first'))
   report(new Error('the disk is full'))
   await waypost.close()

@@ -2,7 +2,7 @@
 // no list of features.
 
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import type { Waypost } from '../../../client/index.ts'
 import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { codeOf, openClient, openRoom } from '../../support/clients.ts'
@@ -20,8 +20,8 @@ describe('a feature', () => {
   it('receives only the messages that are addressed to it by name', async () => {
     const [alice, bob] = (await openRoom(edge.url, [{}, {}])).clients as [Waypost, Waypost]
     openEcho(bob)
-    const [echo, other] = [hostOf(alice, 'echo'), hostOf(alice, 'other')]
-    const { id } = hostOf(bob, 'echo').self
+    const [echo, other] = [getFeatureHost(alice, 'echo'), getFeatureHost(alice, 'other')]
+    const { id } = getFeatureHost(bob, 'echo').self
     const received: string[] = []
     echo.onMessage((from, bytes) => void received.push(`echo ${from.id === id} ${bytes}`))
     other.onMessage(() => void received.push('other'))
@@ -33,15 +33,15 @@ describe('a feature', () => {
   })
 
   it('cannot sign a request for a pass', async () => {
-    const { self } = hostOf(await openClient(edge.url), 'echo')
+    const { self } = getFeatureHost(await openClient(edge.url), 'echo')
     await expect(self.key.sign(CONTEXTS.pass, Uint8Array.of(1))).rejects.toThrow(RangeError)
     expect(self).not.toHaveProperty('sessionSecret')
   })
 
   it('has one host per client, which is shut down when the client closes', async () => {
     const waypost = await openClient(edge.url)
-    const { signal } = hostOf(waypost, 'echo')
-    expect(hostOf(waypost, 'echo').signal).toBe(signal)
+    const { signal } = getFeatureHost(waypost, 'echo')
+    expect(getFeatureHost(waypost, 'echo').signal).toBe(signal)
     expect(signal.aborted).toBe(false)
     await waypost.close()
     expect(await codeOf(Promise.reject(signal.reason))).toBe('closed')

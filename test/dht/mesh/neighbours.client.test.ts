@@ -10,6 +10,7 @@ import { HELLO, localNode } from '../../../client/dht/mesh/node-id.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
 import { deviceClock } from '../../support/device-clock.ts'
+import { stubInternals } from '../../support/stub-internals.ts'
 
 /** Returns a client's mesh, along with functions that act as another peer. */
 async function neighbour() {
@@ -21,21 +22,18 @@ async function neighbour() {
     said.push(word)
     heard()
   }
-  const host: Partial<FeatureHost> = {
+  const host = {
     self: identity,
     suite,
-    clock: deviceClock(),
+    edge: { clock: deviceClock() },
     storage: memoryStorage(),
     signal: noEnd(),
-    onPeer: () => {},
-    onMessage: () => {},
-    send: async () => note('greeted'),
-    dropped: note,
-    showStatus: () => {},
-    links: { canConnect: false } as FeatureHost['links'],
+    peers: { onChange: () => {}, onMessage: () => {}, send: async () => note('greeted') },
+    report: { dropped: note, status: () => {} },
   }
+  stubInternals({ getConnectivity: { canConnect: false } })
 
-  const mesh = new Mesh(host as FeatureHost, () =>
+  const mesh = new Mesh(host as unknown as FeatureHost, () =>
     Promise.reject(new Error('this host makes no links')),
   )
   await mesh.begin()

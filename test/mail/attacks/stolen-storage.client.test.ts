@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { StatementSync } from 'node:sqlite'
 import { afterAll, beforeAll, expect, it, vi } from 'vitest'
-import { hostOf } from '../../../client/core/index.ts'
+import { getFeatureHost } from '../../../client/core/index.ts'
 import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
 import { MailState } from '../../../client/mail/state.ts'
 import { PLAINTEXT } from '../../../client/mail/storage.ts'
@@ -80,7 +80,7 @@ it("a thief of the sender's files reads none of its expired, unanswered mail, fr
   expect(await state.storage.list(PLAINTEXT)).toHaveLength(texts.length)
 
   // The edge's clock cannot correct a jump of three days, so the mail expires at the sender.
-  const { clock } = hostOf(leader.waypost, 'mail')
+  const { clock } = getFeatureHost(leader.waypost, 'mail').edge
   const realNow = Date.now
   const jump = vi.spyOn(Date, 'now').mockImplementation(() => realNow() + 3 * DAY_MS)
   await clock.synchronize()

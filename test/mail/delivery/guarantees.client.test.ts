@@ -3,7 +3,7 @@
 // prekeys.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { PeerLink } from '../../../client/core/link/peer-link.ts'
 import { EnvelopeReader } from '../../../client/mail/envelope-reader.ts'
 import { Journal } from '../../../client/mail/journal.ts'
@@ -167,7 +167,7 @@ describe('mail and links', () => {
     await alice.mail.send('hello', { to: bob.id })
     expect(await counted.promise).toBe(1)
     await expect.poll(() => bob.status()?.inbox, { interval: 1 }).toBe(0)
-    expect(await hostOf(bob.waypost, 'mail').storage.list('in/')).toEqual([])
+    expect(await getFeatureHost(bob.waypost, 'mail').storage.list('in/')).toEqual([])
   })
 
   it("mail that violates its channel's schema gets a `failed` receipt", async () => {
@@ -216,7 +216,7 @@ describe('wrong clocks', () => {
     await hasMailbox(bob)
     await bob.waypost.close()
     const correctClock = shiftClock(3 * DAY_MS)
-    await hostOf(alice.waypost, 'mail').clock.synchronize()
+    await getFeatureHost(alice.waypost, 'mail').edge.clock.synchronize()
     await alice.mail.send('from the future', { to: bob.id })
     correctClock()
     await expect
@@ -249,7 +249,7 @@ describe('a tab that was replaced as the leader without noticing', () => {
   it('leaves an envelope that it cannot decrypt in the mailbox', async () => {
     const bob = await opens()
     const { ownerSocket } = bob.box
-    await hostOf(bob.waypost, 'mail').storage.fence('tab', () => {})
+    await getFeatureHost(bob.waypost, 'mail').storage.fence('tab', () => {})
     ownerSocket?.envelopes([
       { id: new Uint8Array(16), priority: 'normal', envelope: new Uint8Array(4_096) },
     ])
@@ -263,7 +263,7 @@ describe('a tab that was replaced as the leader without noticing', () => {
 
     // send() resolves before the outbox has deleted its entry. Fencing the storage any earlier
     // would leave the entry behind, and the reloaded outbox would rightly send it again.
-    const { storage } = hostOf(alice.waypost, 'mail')
+    const { storage } = getFeatureHost(alice.waypost, 'mail')
     await expect.poll(() => storage.list('out/')).toEqual([])
 
     const { ownerSocket } = alice.box

@@ -4,7 +4,7 @@
 import { afterAll, afterEach, beforeAll, describe, expect, it } from 'vitest'
 import { Failures } from '../../../client/core/base/failures.ts'
 import { Edges } from '../../../client/core/edge/edges.ts'
-import { type EdgeAccess, edgeDirectory } from '../../../client/core/host/edge-directory.ts'
+import { createEdgeAccess } from '../../../client/core/host/edge-access.ts'
 import { openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import type { FeatureSocket } from '../../../client/core/index.ts'
@@ -12,6 +12,7 @@ import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import { encodePutBatch, mailSubprotocols } from '../../../protocol/mail/frames.ts'
 import type { ReceivedEnvelope } from '../../../protocol/mail/mailbox-client.ts'
 import { MailboxClient } from '../../../protocol/mail/mailbox-client.ts'
+import { deviceClock } from '../../support/device-clock.ts'
 import { LocalEdge } from '../../support/local-edge.ts'
 import { contactPut, type MailOwner, newEnvelope, newOwner } from '../support/participants.ts'
 
@@ -49,8 +50,8 @@ class Owner {
     })
 
     const record = (what: string) => void this.events.push(what)
-    const { configured } = edgeDirectory(this.edges)
-    this.socket = (configured[0] as EdgeAccess).createSocket({
+    const context = { edges: this.edges, links: { hasSeenRights: false }, clock: deviceClock() }
+    this.socket = createEdgeAccess(context, this.edges.configured[0]).createSocket({
       path: `v1/mailboxes/${id}`,
       subprotocols: (pass) => mailSubprotocols(this.client.connecting(), pass),
       received: (bytes) => this.client.receive(bytes),

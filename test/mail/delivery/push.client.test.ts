@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { jwtVerify } from 'jose'
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { disablePush, enablePush } from '../../../client/mail/push.ts'
 import { parsePeerId } from '../../../protocol/core/identity/peer-id-codec.ts'
 import { isPushService } from '../../../protocol/mail/push.ts'
@@ -122,7 +122,7 @@ it('enablePush() refuses an unlisted push service, the mailbox of another peer, 
 
   const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }
   expect(
-    (await hostOf(mallory.waypost, 'test').edge.fetch(`v1/mailboxes/${bob.id}/push`, init)).status,
+    (await getFeatureHost(mallory.waypost, 'test').edge.fetch(`v1/mailboxes/${bob.id}/push`, init)).status,
   ).toBe(403)
   await expect(enablePush(await openClient(edge.url), registration(''))).rejects.toThrow(
     '`identity`',

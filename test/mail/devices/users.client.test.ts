@@ -2,7 +2,7 @@
 // in another tab and on another device.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { hostOf } from '../../../client/core/index.ts'
+import { getFeatureHost } from '../../../client/core/index.ts'
 import type { Contact, MailReceipt, MessageInfo, Room, Waypost } from '../../../client/index.ts'
 import { MailboxApi } from '../../../client/mail/mailbox-api.ts'
 import { openWithSealingKey } from '../../../client/mail/next-login.ts'
@@ -117,13 +117,13 @@ it('an offline reply is queued for a user whose message came through a room', as
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
   await meet(ada, bob)
   expect((await ada.dm.send('Hi', { to: bob.user })).via).toBe('relay')
-  await expect.poll(() => hostOf(bob.waypost, 'users').storage.list('pins/')).toHaveLength(1)
+  await expect.poll(() => getFeatureHost(bob.waypost, 'users').storage.list('pins/')).toHaveLength(1)
   await bob.waypost.close()
   const offline = await openUser(edge.url, bob.user.userId, 1, withOutage)
   const sending = offline.channel('dm').send('Hello', { to: ada.user, timeoutMs: 500 })
   const { id } = sending
   await expect(sending).rejects.toMatchObject({ code: 'timeout', messageId: id })
-  await expect.poll(() => hostOf(offline, 'mail').storage.list('out/')).not.toEqual([])
+  await expect.poll(() => getFeatureHost(offline, 'mail').storage.list('out/')).not.toEqual([])
   await offline.close()
   const again = await open(bob.user.userId)
   await expect.poll(() => ada.received).toMatchObject([{ text: 'Hello', id }])
@@ -387,7 +387,7 @@ describe('when a user signs out', () => {
     const offline = await openUser(edge.url, ada.user.userId, 1, withOutage)
     const sending = offline.channel('dm').send('Hi', { to: bob.waypost.id, keepForNextLogin: true })
     const outcome = codeOf(sending)
-    await expect.poll(() => hostOf(offline, 'mail').storage.list('out/')).not.toEqual([])
+    await expect.poll(() => getFeatureHost(offline, 'mail').storage.list('out/')).not.toEqual([])
     await offline.close()
     expect(await outcome).toBe('closed')
     const again = await open(ada.user.userId)
@@ -411,7 +411,7 @@ describe('when a user signs out', () => {
     await expect.poll(() => [ada.texts(), bob.texts()]).toEqual([['reply'], ['weak', 'strong']])
     const envelopes = put.mock.calls.flatMap(([, puts]) => puts.map(({ envelope }) => envelope))
     const opened = await Promise.all(
-      envelopes.map((each) => openWithSealingKey(hostOf(bob.waypost, 'mail'), each)),
+      envelopes.map((each) => openWithSealingKey(getFeatureHost(bob.waypost, 'mail'), each)),
     )
     expect(opened.map(({ kind }) => kind)).toEqual(
       envelopes.map((_, i) => (i === 0 ? 'opened' : 'drop')),
@@ -423,7 +423,7 @@ describe('when a user signs out', () => {
     )
 
     for (const { waypost } of [ada, bob]) {
-      for (const [, bytes] of await hostOf(waypost, 'mail').storage.list('peer/')) {
+      for (const [, bytes] of await getFeatureHost(waypost, 'mail').storage.list('peer/')) {
         expect(Buffer.from(bytes).includes(Buffer.from(weak!.id))).toBe(false)
       }
     }

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { hold } from '../../../client/connections/index.ts'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { openDht } from '../../../client/dht/index.ts'
 import { openDocument } from '../../../client/documents/index.ts'
 import { type KeepRequest, startPeer } from '../../../client/node/peer/index.ts'
@@ -142,7 +142,7 @@ it.each([
         .toContain(each.id)
       const link = await hold(peer.waypost, each.id)
       await expect.poll(() => link.state).toBe('up')
-      hostOf(each, 'connections').onMessage((_, bytes) => {
+      getFeatureHost(each, 'connections').peers.onMessage((_, bytes) => {
         const frame = tryDecodeFrame(bytes)
         if (frame?.kind === 'forwarded') {
           outcomes.push(frame.as)
@@ -150,9 +150,9 @@ it.each([
       })
     }
 
-    const to = keyOf(hostOf(bob, 'connections').self)
+    const to = keyOf(getFeatureHost(bob, 'connections').self)
     const frame = encodeFrame({ kind: 'forward', as: 'record', peer: to, bytes: Uint8Array.of(1) })
-    await hostOf(alice, 'connections').send(hostOf(peer.waypost, 'connections').self, frame)
+    await getFeatureHost(alice, 'connections').peers.send(getFeatureHost(peer.waypost, 'connections').self, frame)
     await expect.poll(() => outcomes).toEqual([outcome])
   },
 )

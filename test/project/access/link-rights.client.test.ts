@@ -2,7 +2,7 @@
 // these features must ignore peers that lack the required right.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meeting.ts'
 import { openStream } from '../../../client/core/host/open-stream.ts'
 import { openDht } from '../../../client/dht/index.ts'
@@ -30,7 +30,7 @@ it.each([
   [
     'a hidden room',
     (waypost: Waypost, name: string) =>
-      meet(hostOf(waypost, 'test'), `waypost/group/${name}`).wait(),
+      meet(getFeatureHost(waypost, 'test'), `waypost/group/${name}`).wait(),
   ],
 ])(
   'features ignore the messages and streams of a peer that lacks the required right and is linked through %s',
@@ -50,13 +50,13 @@ it.each([
 
     for (const [feature, right] of Object.entries(RIGHT_OF_FEATURE)) {
       const received = new Set<string>()
-      hostOf(victim, feature).onMessage((from) => received.add(`message of ${from.id}`))
-      hostOf(victim, feature).onStream((_, from) => received.add(`stream of ${from.id}`))
+      getFeatureHost(victim, feature).peers.onMessage((from) => received.add(`message of ${from.id}`))
+      getFeatureHost(victim, feature).peers.onStream((_, from) => received.add(`stream of ${from.id}`))
 
       for (const sender of [senders[right === 'dht' ? 'mail' : 'dht'], senders[right]]) {
-        const host = hostOf(sender, feature)
-        await host.send(hostOf(victim, feature).self.id, Uint8Array.of(255), { mayHandshake: true })
-        openStream(host, hostOf(victim, feature).self.id)
+        const host = getFeatureHost(sender, feature)
+        await host.peers.send(getFeatureHost(victim, feature).self.id, Uint8Array.of(255), { mayHandshake: true })
+        openStream(host, getFeatureHost(victim, feature).self.id)
           .writable.getWriter()
           .write(Uint8Array.of(255))
           .catch(() => {})

@@ -178,7 +178,7 @@ it('refuses roster changes at once, while the owner can make them', async () => 
 async function signRemoval(url: string) {
   const { sdk } = team
   return thief.run(async (waypost) => {
-    const host = sdk.hostOf(waypost, 'documents')
+    const host = sdk.getFeatureHost(waypost, 'documents')
     const access = await sdk.urlAccess(host, sdk.parseUrl(url) as never)
     const replica = await sdk.OpenDocuments.of(host).load(access, {
       doc: new sdk.Y.Doc(),
@@ -199,7 +199,7 @@ it("does not let the thief use the owner's keys from an account of its own", asy
 
   const mallory = await team.device('mallory').open()
   const replica = await mallory.run(async (waypost) => {
-    const documents = team.sdk.OpenDocuments.of(team.sdk.hostOf(waypost, 'documents'))
+    const documents = team.sdk.OpenDocuments.of(team.sdk.getFeatureHost(waypost, 'documents'))
     const loaded = await documents.load(access, { doc: new team.sdk.Y.Doc(), schema: 0 })
     loaded.log.connect()
 
@@ -212,7 +212,7 @@ it("does not let the thief use the owner's keys from an account of its own", asy
   // A member's client uploads an entry that it took from a peer while it was offline.
   await copy.close()
   await bob.run(async (waypost) => {
-    const host = team.sdk.hostOf(waypost, 'documents')
+    const host = team.sdk.getFeatureHost(waypost, 'documents')
     const own = await team.sdk.urlAccess(host, team.sdk.parseUrl(board.url) as never)
     const relay = await team.sdk.OpenDocuments.of(host).load(own, {
       doc: new team.sdk.Y.Doc(),
@@ -235,7 +235,7 @@ it("does not let the thief keep a socket by renewing it with another account's t
   const token = () => team.token({ userId })
   const throwaway = await thief.device.open({ identity: undefined, token })
   const replica = await throwaway.run(async (waypost) => {
-    const documents = sdk.OpenDocuments.of(sdk.hostOf(waypost, 'documents'))
+    const documents = sdk.OpenDocuments.of(sdk.getFeatureHost(waypost, 'documents'))
     const loaded = await documents.load(access, { doc: new sdk.Y.Doc(), schema: 0 })
     loaded.log.connect()
 
@@ -257,7 +257,7 @@ it('lets the owner recover after the thief has had the identity banned for flood
   await stealPhone({ RATE_ADDRESS_PER_SECOND: 0 })
   await shareBoard()
   const flood = (waypost: Waypost) => {
-    const { edge } = team.sdk.hostOf(waypost, 'users')
+    const { edge } = team.sdk.getFeatureHost(waypost, 'users')
     const requests = Array.from({ length: 300 }, () => edge.fetch('v1/users?userId=bob'))
     return Promise.all(requests)
   }

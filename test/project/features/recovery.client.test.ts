@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
 import { openAgreement } from '../../../client/agreement/index.ts'
-import { hostOf } from '../../../client/core/host/feature-registry.ts'
+import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meeting.ts'
 import { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
 import { OpenDocuments } from '../../../client/documents/open-documents.ts'
@@ -84,7 +84,7 @@ it('stops requesting tokens in the background when the edge rejects them, and re
   const token = vi.fn(() => createToken(secret, {}))
   const waypost = await openClient(edge.url, { token, identity: 'carol', directory })
   await expect.poll(() => reportOf(waypost).mail?.state).toMatch(/closed|refused|ended|failed/)
-  const host = hostOf(waypost, 'documents')
+  const host = getFeatureHost(waypost, 'documents')
 
   /**
    * Triggers each kind of background work once, as its timer would. Resolves to the number of
@@ -128,7 +128,7 @@ it.each(['websocket', 'http'])(
     onTestFinished(() => proxy.close())
     const source = `import { once } from 'node:events'
     import { openAgreement } from './client/agreement/index.ts'
-    import { hostOf } from './client/core/index.ts'
+    import { getFeatureHost } from './client/core/index.ts'
     import { openDocument } from './client/documents/index.ts'
     import { openTopic } from './client/topics/index.ts'
     import { connect } from './test/support/relay-client.ts'
@@ -142,7 +142,7 @@ it.each(['websocket', 'http'])(
     await notes.members.invite('read')
     console.log(waypost.status().transport)
     await once(process.stdin.resume(), 'end')
-    const pending = [hostOf(waypost, 'test').edge.fetch('v1/bootstrap'), waypost.join(name)]
+    const pending = [getFeatureHost(waypost, 'test').edge.fetch('v1/bootstrap'), waypost.join(name)]
     for (const call of pending) call.catch(() => {})
     await new Promise((resolve) => setTimeout(resolve, 300))
     endpoint.status = 'hangs'

@@ -227,10 +227,10 @@ function featureProblem(path: string, target: string): string | undefined {
 }
 
 const CLIENT_CORE = 'client/core/'
+const CORE_ENTRIES = ['client/core/index.ts', 'client/core/internals.ts']
 
 /**
- * A client feature may import only one file from the core. That file documents what features may
- * use.
+ * A client feature may import only two files from the core. They document what features may use.
  */
 export const coreEntry: Rule = (sources) =>
   sources
@@ -241,7 +241,7 @@ export const coreEntry: Rule = (sources) =>
     .flatMap((source) =>
       importsOf(source).flatMap(({ specifier, line }) => {
         const target = targetOf(source, specifier)
-        if (!target?.startsWith(CLIENT_CORE) || target === CLIENT_CORE + PUBLIC_ENTRY) {
+        if (!target?.startsWith(CLIENT_CORE) || CORE_ENTRIES.includes(target)) {
           return []
         }
 
@@ -249,7 +249,7 @@ export const coreEntry: Rule = (sources) =>
           violation(
             source.path,
             line,
-            `features may import only ${CLIENT_CORE}${PUBLIC_ENTRY}, not ${target}`,
+            `features may import only ${CORE_ENTRIES.join(' and ')}, not ${target}`,
           ),
         ]
       }),
@@ -275,6 +275,7 @@ const CORE_LAYERS = [
   'debug-log.ts',
   'host',
   'index.ts',
+  'internals.ts',
 ]
 
 /**

@@ -9,7 +9,8 @@
 // Set SIM_TRACE=1 to print every request and socket.
 
 import type * as Y from 'yjs'
-import type { hostOf } from '../../../client/core/index.ts'
+import type { getFeatureHost } from '../../../client/core/index.ts'
+import type { getEdges } from '../../../client/core/internals.ts'
 import type * as Tokens from '../../../client/create-token.ts'
 import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
 import type * as DocumentAccess from '../../../client/documents/document-access.ts'
@@ -50,7 +51,8 @@ const ENTRY = `
   export * from './client/documents/index.ts'
   export * from './client/create-token.ts'
   export * from './client/users.ts'
-  export { hostOf } from './client/core/index.ts'
+  export { getFeatureHost } from './client/core/index.ts'
+  export { getEdges } from './client/core/internals.ts'
   export { usersOf } from './client/users/index.ts'
   export { OpenDocuments } from './client/documents/open-documents.ts'
   export { syncClosedDocuments } from './client/documents/catalogue.ts'
@@ -68,7 +70,8 @@ const ENTRY = `
 /** For scenarios that must inspect a client, or make it misbehave. */
 interface Internals {
   readonly Y: typeof Y
-  readonly hostOf: typeof hostOf
+  readonly getFeatureHost: typeof getFeatureHost
+  readonly getEdges: typeof getEdges
   readonly usersOf: typeof usersOf
   readonly OpenDocuments: typeof OpenDocuments
   readonly syncClosedDocuments: typeof syncClosedDocuments

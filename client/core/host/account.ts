@@ -1,0 +1,75 @@
+// The client's user and the replacement of its identity. The feature `users` manages both.
+
+import type { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { ClientEvents, ConnectOptions, Waypost } from '../api.ts'
+import { clientOf } from '../client.ts'
+import { redeemVoucher } from '../edge/pass-request.ts'
+import type { Identity, IdentityLifecycle, OpenIdentity } from '../identity/identity.ts'
+import type { Login } from '../identity/login.ts'
+import type { FeatureHost, OwnIdentity } from './feature-host.ts'
+import { getFeatureName } from './feature-registry.ts'
+import { toOwnIdentity } from './own-identity.ts'
+
+export interface Account {
+  /** True if the application has passed `token` or `auth` to `connect()`. */
+  readonly hasToken: boolean
+  /** Set if the application has passed `auth` to `connect()`. */
+  readonly login: Login | undefined
+  /** The option `replace` of `connect()`. */
+  readonly replace: ConnectOptions['replace']
+  /**
+   * Gets a pass in exchange for a voucher. Rejects with `not-allowed` if the edge refuses the
+   * voucher.
+   */
+  redeemVoucher(voucher: string): Promise<void>
+  /** Sets `waypost.userId`. */
+  setUserId(userId: string | undefined): void
+  /** Applies the extension `isImpostor` to the members of all rooms again. */
+  checkUsers(): void
+  emitKeyChange(change: Parameters<ClientEvents['keychange']>[0]): void
+  /** Closes the client, and passes the error to the application's `close` listeners. */
+  close(error?: WaypostError): Promise<void>
+}
+
+export interface IdentityReplacement {
+  /** The identities that this client's identity has replaced on this device. */
+  readonly former: readonly Identity[]
+  /** Returns what `host.self` would be with a former identity, or with the next one. */
+  selfAs(identity: Identity): OwnIdentity
+  /** Undefined unless the identity is persistent. */
+  readonly replaceIdentity: IdentityLifecycle['replace'] | undefined
+  /** Connects a second client with the identity that is about to replace this one. */
+  connectAs(next: OpenIdentity, replace: ConnectOptions['replace']): Promise<Waypost>
+}
+
+export function getAccount(host: FeatureHost): Account {
+  const client = clientOf(host.waypost)
+  const { parts } = client
+
+  return {
+    hasToken: parts.tokens !== undefined,
+    login: parts.login,
+    replace: parts.replace,
+    redeemVoucher: async (voucher) => redeemVoucher(parts.edges.current, voucher),
+    setUserId: (userId) => {
+      Object.assign(client.api, { userId })
+    },
+    checkUsers: () => client.checkUsers(),
+    emitKeyChange: (change) => {
+      client.listeners.emit('keychange', change)
+    },
+    close: (error) => client.close(error),
+  }
+}
+
+export function getReplacement(host: FeatureHost): IdentityReplacement {
+  const { parts } = clientOf(host.waypost)
+
+  return {
+    former: parts.former ?? [],
+    selfAs: (identity) => toOwnIdentity(parts, identity, getFeatureName(host)),
+    replaceIdentity: parts.lifecycle?.replace,
+    connectAs: (identity, replace) =>
+      parts.reconnect?.({ identity, replace, signal: undefined }) as Promise<Waypost>,
+  }
+}

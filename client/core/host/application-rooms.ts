@@ -1,0 +1,41 @@
+// All of the application's rooms, for features that follow them without being handed one.
+
+import { clientOf } from '../client.ts'
+import type { FeatureHost } from './feature-host.ts'
+import { getFeatureName, getRegistry } from './feature-registry.ts'
+import { joinedRooms, type RoomLinks } from './link-measurements.ts'
+import { type ApplicationRoom, roomAccess } from './room-access.ts'
+
+export interface ApplicationRooms {
+  /** Returns the room with this name, or undefined if the application has not joined it. */
+  get(name: string): ApplicationRoom | undefined
+  /** The rooms that the application has joined. */
+  readonly all: readonly ApplicationRoom[]
+  /**
+   * Calls the handler when a member arrives in or departs from any of the application's rooms, or
+   * when such a room closes.
+   */
+  onMembersChange(handler: () => void): void
+}
+
+export function getRooms(host: FeatureHost): ApplicationRooms {
+  const client = clientOf(host.waypost)
+
+  return {
+    get: (name) => (client.views.has(name) ? roomAccess(client, name) : undefined),
+    get all() {
+      return [...client.views.keys()].map((name) => roomAccess(client, name))
+    },
+    onMembersChange: (handler) => {
+      getRegistry(client).memberHandlers.push(handler)
+    },
+  }
+}
+
+/**
+ * Returns this client's links by room. Unlike `getRooms`, this includes the rooms in which features
+ * meet, and the groups of topic meshes.
+ */
+export function listRoomLinks(host: FeatureHost): RoomLinks[] {
+  return joinedRooms(clientOf(host.waypost), getFeatureName(host))
+}

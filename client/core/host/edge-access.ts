@@ -1,0 +1,96 @@
+// An edge as features see it: how to send requests and open sockets to it.
+
+import type { Edge } from '../edge/edge.ts'
+import type { EdgeClock } from '../edge/edge-clock.ts'
+import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
+import type { EdgeInfo } from '../edge/edge-info.ts'
+import type { Edges } from '../edge/edges.ts'
+import type { Links } from '../link/links.ts'
+import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
+
+export interface EdgeAccess {
+  readonly url: URL
+  /** The reason why requests to this edge currently fail, if it is known. */
+  readonly problem: Error | undefined
+  /**
+   * True if the client's edges are closed, which means that they check access. In that case, assume
+   * that a peer has no rights until a room has reported them.
+   */
+  readonly checksAccess: boolean
+  /**
+   * The clock for timestamping signed records and checking their expiry. All of the client's edges
+   * share it.
+   */
+  readonly clock: EdgeClock
+  /**
+   * Resolves to the edge's description of itself, which is cached. Resolves to undefined if the
+   * request fails, and `problem` then says why.
+   */
+  info(): Promise<EdgeInfo | undefined>
+  /**
+   * Sends a request to the given path, scoped to this client's network. By default, only writes
+   * carry the pass. Rejects if the edge does not respond.
+   */
+  fetch(path: string, init?: EdgeRequest): Promise<Response>
+  /**
+   * Returns a WebSocket that reconnects by itself. Call its `start()` to connect, and its `close()`
+   * when done.
+   *
+   * @example
+   * const socket = host.edge.createSocket({
+   *   path: `v1/polls/${name}`,
+   *   room: name,
+   *   received: (bytes) => (isWelcome(bytes) ? socket.accepted(PING_MS) : poll.receive(bytes)),
+   *   lost: () => poll.setState('reconnecting'),
+   *   ended: (error) => poll.close(error),
+   * })
+   * socket.start()
+   */
+  createSocket(options: FeatureSocketOptions): FeatureSocket
+}
+
+interface EdgeContext {
+  readonly edges: Edges
+  readonly links: Pick<Links, 'hasSeenRights'>
+  readonly clock: EdgeClock
+}
+
+/**
+ * Returns access to the `pinned` edge. Without `pinned`, each call goes to the edge that is in use
+ * at that time.
+ */
+export function createEdgeAccess({ edges, links, clock }: EdgeContext, pinned?: Edge): EdgeAccess {
+  const edge = () => pinned ?? edges.current
+
+  return {
+    get url() {
+      return edge().url
+    },
+    get problem() {
+      return edges.client.tokens?.problem() ?? edge().problem ?? edge().lastFailure
+    },
+    get checksAccess() {
+      return links.hasSeenRights || edges.client.tokens !== undefined
+    },
+    clock,
+    info: () =>
+      edge()
+        .fetchInfo()
+        .catch(() => undefined), // `problem` reports the error.
+    fetch: async (path, init) => {
+      let isAnswered = false
+      try {
+        const response = await fetchFromEdge(edge(), path, init)
+        isAnswered = response.status < 500
+        return response
+      } finally {
+        // A feature that addresses particular edges relies on `working`, so we must report this
+        // edge's failure to failover.
+        if (pinned && !isAnswered && !init?.signal?.aborted) {
+          edges.socketEvent(pinned, 'refused')
+        }
+      }
+    },
+    createSocket: (options) => new FeatureSocket(edges, pinned, options),
+  }
+}

@@ -1,0 +1,52 @@
+// The settings and measurements of a client's links. The feature `connections` uses them to share
+// out bandwidth and to choose relay peers.
+
+import type { LinkQuality } from '../../../protocol/core/link/link-meter.ts'
+import type { Endpoint } from '../base/types.ts'
+import { clientOf } from '../client.ts'
+import type { PeerLinkSettings } from '../link/peer-link.ts'
+import type { FeatureHost } from './feature-host.ts'
+import { qualityOf } from './link-measurements.ts'
+
+export interface LinkTuning {
+  /** Applies validated settings to all current and future links. */
+  configure(settings: PeerLinkSettings): void
+  /**
+   * Returns what has been measured on the link's current path. The relay has no jitter or loss,
+   * because it is not pinged.
+   */
+  qualityOf(endpoint: Endpoint): LinkQuality
+  readonly activity: LinkActivity
+}
+
+/** A snapshot of how the client uses its links. Times are readings of `nowMs`. */
+interface LinkActivity {
+  /** When this client last sent an unreliable message. */
+  readonly datagramAtMs: number
+  /** When the application last sent a message in a room. */
+  readonly messageAtMs: number
+  /** True while a feature has latency-sensitive traffic of its own, such as a call. */
+  readonly isRealtime: boolean
+}
+
+export function getLinkTuning(host: FeatureHost): LinkTuning {
+  const { links, features } = clientOf(host.waypost)
+
+  return {
+    configure: (settings) => {
+      Object.assign(links.settings, settings)
+      for (const link of links.all.values()) {
+        link.wake()
+      }
+    },
+    qualityOf: (endpoint) => qualityOf(links.to(endpoint)),
+    get activity() {
+      const datagramTimes = [...links.all.values()].map(({ datagramAtMs }) => datagramAtMs)
+      return {
+        datagramAtMs: Math.max(0, ...datagramTimes),
+        messageAtMs: links.messageAtMs,
+        isRealtime: features?.extensions.hasRealtimeTraffic?.() === true,
+      }
+    },
+  }
+}

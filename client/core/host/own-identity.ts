@@ -1,0 +1,43 @@
+// Gives a feature an identity without the secrets and signatures that are reserved for the core.
+
+import { equalBytes } from '../../../protocol/core/base/bytes.ts'
+import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
+import type { WaypostClient } from '../client.ts'
+import { featureSecret } from '../identity/feature-secret.ts'
+import type { Identity } from '../identity/identity.ts'
+import type { OwnIdentity } from './feature-host.ts'
+
+export function toOwnIdentity(
+  { suite, network, isPersistent }: WaypostClient['parts'],
+  identity: Identity,
+  feature: string,
+): OwnIdentity {
+  const { sessionSecret, featureKey, key, ...publicFields } = identity
+
+  // An ephemeral identity has no feature key, and its secrets need not outlive the client.
+  const rootSecret = featureKey ?? suite.random(32)
+
+  return {
+    ...publicFields,
+    network,
+    isPersistent,
+    key: {
+      publicKey: key.publicKey,
+      preimage: key.preimage,
+      sign: async (context, message) => key.sign(checkContext(context), message),
+      signCompact: async (context, message) => key.signCompact(checkContext(context), message),
+    },
+    secret: (use) => featureSecret(suite, rootSecret, { feature, network, use }),
+  }
+}
+
+function checkContext(context: Uint8Array): Uint8Array {
+  if (Object.values(CONTEXTS).some((reserved) => equalBytes(reserved, context))) {
+    throw new RangeError(
+      'sign: this context is reserved for the core; define a separate context for the feature',
+    )
+  }
+
+  return context
+}
+

@@ -1,0 +1,43 @@
+// Gives a message router access to the client's own channels.
+
+import type { PeerId } from '../base/types.ts'
+import { reject } from '../channels/messages.ts'
+import { isForClientChannel, type WaypostClient } from '../client.ts'
+import type { RouterPort } from '../extensions.ts'
+import { BLOCKED } from '../room/blocked-peers.ts'
+
+export function createRouterPort(client: WaypostClient): RouterPort {
+  return {
+    deliver: (parties, data, via, handling) => {
+      const id = parties.from.id as PeerId
+      const message = client.decode({ id, connectionId: id }, data, via, handling)
+      if (message === undefined) {
+        return
+      }
+
+      if (isForClientChannel(message)) {
+        client.channels.receive({ ...message, ...parties })
+      } else {
+        reject(client, message, 'invalid')
+      }
+    },
+    endpointOf: (to, what) => client.linkTo(to, what),
+    sendByLink: (to, data, options) => client.send(data, { ...options, to }),
+    channelsWithListener: (event) =>
+      [...client.channels.byName]
+        .filter(([, { listeners }]) => listeners.has(event))
+        .map(([name]) => name),
+    emitReceipt: (receipt, channel) =>
+      client.channels.byName.get(channel)?.listeners.emit('receipt', receipt),
+    isBlocked: async (peer) => {
+      const { isPersistent, storage } = client.parts
+      if (!isPersistent) {
+        return client.links.blocked.has(peer)
+      }
+
+      const mark = await storage?.get(BLOCKED + peer).catch(() => undefined)
+      return mark !== undefined
+    },
+  }
+}
+

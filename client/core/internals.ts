@@ -1,0 +1,62 @@
+// The inner workings of the core, for features that change how the client itself behaves, or that
+// repeat one of its jobs over another transport. An ordinary feature needs only index.ts.
+
+// biome-ignore-start assist/source/organizeImports: the exports are grouped by purpose
+
+// The parts of a running client. Each of these functions takes the feature's host.
+export { getAccount, getReplacement } from './host/account.ts'
+export { getRooms, listRoomLinks } from './host/application-rooms.ts'
+export { type EdgeDirectory, getEdges } from './host/edge-directory.ts'
+export { type CircuitEnd, getConnectivity, getLinks } from './host/link-control.ts'
+export { getLinkTuning } from './host/link-tuning.ts'
+
+// The extension points, through which the core calls features.
+export { extendCore, getExtensions, hasFeature } from './host/feature-registry.ts'
+export type * from './extensions.ts'
+export { missingFeatureError } from './base/missing-feature.ts'
+
+// Reports to the edge, which work without a host.
+export { type ReportSource, reportSource } from './host/report-source.ts'
+export type { RoomLink } from './host/link-measurements.ts'
+
+// Showing stored data before the client exists.
+export { type EarlyStorage, openEarlyStorage, runBeforeClient } from './host/early-storage.ts'
+export { Shared } from './base/handles.ts'
+export { awaitCode } from './base/lazy-code.ts'
+
+// Identities, and what the tabs of one identity share.
+export { type Identity, type OpenIdentity, openSuite } from './identity/identity.ts'
+export type { Changes, Entry, Processes } from './identity/storage.ts'
+export { isServer, lockLostError, openTabChannel, subtleFor } from './base/platform.ts'
+
+// Clocks that keep running while the device sleeps, and changes of the network.
+export { leaseClockMs, REAL_TIME, TIMER_MAX_MS, type Time, watchClock } from './base/clock.ts'
+export { setLeaseAlarm } from './base/lease-alarm.ts'
+export { watchNetwork } from './base/page-events.ts'
+
+// Carrying the application's messages over another transport.
+export { Channels } from './channels/channels.ts'
+export { compress, decompress } from './base/deflate.ts'
+export { refuseUnknown } from './base/options.ts'
+export { addressOf, belongsTo, contactOf } from './base/types.ts'
+export { type Handling, UNACKNOWLEDGED } from './link/peer-link.ts'
+
+// The details of talking to an edge.
+export type { EdgeClock } from './edge/edge-clock.ts'
+export { edgeErrorOf, edgeUrl, readEdgeError } from './edge/edge-info.ts'
+export type { FeatureSocketOptions } from './edge/feature-socket.ts'
+export { solve, solveChallenge } from './edge/proof-of-work.ts'
+
+// Direct connections other than the core's own, such as TCP in Node and calls.
+export { HandshakeLimit } from './link/handshake-tasks.ts'
+export {
+  type Connector,
+  DATA_CHANNELS,
+  type DirectPath,
+  type DirectPathListener,
+} from './webrtc/direct-path.ts'
+export { withCurrentRole, withLowHostPriority } from './webrtc/ice-restarts.ts'
+export type { IceServers } from './webrtc/ice-servers.ts'
+export { type NatObservation, observeNat } from './webrtc/node-stun.ts'
+
+// biome-ignore-end assist/source/organizeImports: see above
