@@ -343,11 +343,10 @@ export class Users {
   }
 
   #confirm(edge: EdgeAccess, failures = 0): void {
-    const { signal } = this.#host
-    const { failure: reportFailure } = this.#host.report
+    const { signal, report } = this.#host
     this.#enrol(edge, failures > 0).catch((error) => {
       this.closeIfFatal(error)
-      reportFailure('enrolling')(error)
+      report.failure('enrolling')(error)
 
       if (signal.aborted || error.code === 'not-allowed') {
         return

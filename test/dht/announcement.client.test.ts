@@ -1,13 +1,14 @@
 // Tests that the client adds its node id and its edge URLs to the application's announcement if
 // they fit within the size limit.
 
-import { describe, expect, it } from 'vitest'
-import type { FeatureHost } from '../../client/core/index.ts'
+import { describe, expect, it, vi } from 'vitest'
+import type { EdgeAccess } from '../../client/core/index.ts'
+import { getEdges } from '../../client/core/internals.ts'
 import { announcementOf } from '../../client/dht/dht.ts'
 import { ownEdges } from '../../client/dht/index.ts'
 import { DHT_ANNOUNCEMENT_BYTES_MAX } from '../../protocol/dht/limits.ts'
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
-import { stubInternals } from '../support/stub-internals.ts'
+import { stubHost } from '../support/stub-host.ts'
 
 const SAID = { addresses: [], capabilities: [], rooms: [], mailbox: false, region: '' }
 const OURS = {
@@ -53,17 +54,18 @@ describe("the client's announcement", () => {
 })
 
 describe('edges in an announcement', () => {
-  it('include the current edge and the configured ones, except for URLs with a path', () => {
-    const at = (url: string) => ({ url: new URL(url) })
-    const of = (used: string, ...configured: string[]) => {
-      stubInternals({ getEdges: { configured: configured.map(at) } })
-      return ownEdges({ edge: at(used) } as unknown as FeatureHost)
+  it('include the current edge and the configured ones, except for URLs with a path', async () => {
+    const at = (url: string) => ({ url: new URL(url) }) as EdgeAccess
+    const of = async (used: string, ...configured: string[]) => {
+      const host = await stubHost({ edge: at(used) })
+      vi.spyOn(getEdges(host), 'configured', 'get').mockReturnValue(configured.map(at))
+      return ownEdges(host)
     }
 
-    expect(of('https://used/', 'https://named/', 'https://x/below/')).toEqual([
+    expect(await of('https://used/', 'https://named/', 'https://x/below/')).toEqual([
       'https://used/',
       'https://named/',
     ])
-    expect(of('https://used/below/')).toEqual([])
+    expect(await of('https://used/below/')).toEqual([])
   })
 })

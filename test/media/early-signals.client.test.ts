@@ -2,15 +2,12 @@
 // to freeze the page or enter a call with them.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { Endpoint, FeatureHost } from '../../client/core/index.ts'
+import type { Endpoint } from '../../client/core/index.ts'
 import { Call } from '../../client/media/call.ts'
-import { Calls } from '../../client/media/calls.ts'
-import { stubInternals } from '../support/stub-internals.ts'
+import { stubCalls } from './stub-calls.ts'
 
-it('does not compare all held signals with each other when a signal arrives or the members change', () => {
-  const host = { peers: { onChange: vi.fn() }, report: { status: vi.fn(), dropped: vi.fn() } }
-  stubInternals({ getRooms: { all: [] } })
-  const calls = new Calls(host as unknown as FeatureHost)
+it('does not compare all held signals with each other when a signal arrives or the members change', async () => {
+  const { calls, dropped } = await stubCalls([])
   const now = vi.spyOn(performance, 'now')
   onTestFinished(() => {
     now.mockRestore()
@@ -25,27 +22,19 @@ it('does not compare all held signals with each other when a signal arrives or t
   }
 
   calls.membersChanged()
-  expect(host.report.dropped).not.toHaveBeenCalled()
+  expect(dropped).not.toHaveBeenCalled()
 
   // Each check of a signal's age reads the clock.
   expect(now.mock.calls.length).toBeLessThan(5 * signals)
 })
 
-it("does not treat a stranger's signals as those of a member whose connection id it has claimed", () => {
+it("does not treat a stranger's signals as those of a member whose connection id it has claimed", async () => {
   const [bob, eve] = ['bob', 'eve'].map((id) => ({ id, connectionId: 'shared' })) as [
     Endpoint,
     Endpoint,
   ]
   const members: Endpoint[] = []
-  stubInternals({
-    getConnectivity: { rtcConfiguration: () => new Promise(() => {}) },
-    getRooms: { all: [{ members }] },
-  })
-  const calls = new Calls({
-    peers: { onChange: vi.fn() },
-    report: { status: vi.fn(), dropped: vi.fn(), failure: () => vi.fn() },
-    self: { connectionId: 'ada' },
-  } as unknown as FeatureHost)
+  const { calls } = await stubCalls(members)
 
   const receive = vi.spyOn(Call.prototype, 'receive')
   onTestFinished(() => {

@@ -2,26 +2,14 @@
 // ended.
 
 import { expect, it, onTestFinished, vi } from 'vitest'
-import type { Endpoint, FeatureHost } from '../../client/core/index.ts'
+import type { Endpoint } from '../../client/core/index.ts'
 import { Call } from '../../client/media/call.ts'
-import { Calls } from '../../client/media/calls.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
-import { stubInternals } from '../support/stub-internals.ts'
+import { stubCalls } from './stub-calls.ts'
 
-function callWithBob() {
+async function callWithBob() {
   const bob = { id: 'bob', connectionId: 'bob' } as Endpoint
-  const sent: unknown[] = []
-  const send = async (_: Endpoint, bytes: Uint8Array) =>
-    sent.push(JSON.parse(new TextDecoder().decode(bytes)))
-  stubInternals({
-    getConnectivity: { rtcConfiguration: () => new Promise(() => {}) },
-    getRooms: { all: [{ members: [bob] }] },
-  })
-  const calls = new Calls({
-    peers: { onChange: vi.fn(), send },
-    report: { status: vi.fn(), dropped: vi.fn(), failure: () => vi.fn() },
-    self: { connectionId: 'ada' },
-  } as unknown as FeatureHost)
+  const { calls, sent } = await stubCalls([bob])
 
   const close = vi.spyOn(Call.prototype, 'close')
   onTestFinished(() => {
@@ -33,8 +21,8 @@ function callWithBob() {
   return { sent, close, receive }
 }
 
-it('begins a new call when the peer has begun one', () => {
-  const { close, receive } = callWithBob()
+it('begins a new call when the peer has begun one', async () => {
+  const { close, receive } = await callWithBob()
   for (const from of [1, 1, 2, 2]) {
     receive({ from })
   }
@@ -42,15 +30,15 @@ it('begins a new call when the peer has begun one', () => {
   expect(close).toHaveBeenCalledTimes(1)
 })
 
-it('tells a peer that still talks to an ended call about the new one', () => {
-  const { sent, receive } = callWithBob()
+it('tells a peer that still talks to an ended call about the new one', async () => {
+  const { sent, receive } = await callWithBob()
   receive({ from: 1, to: 0 })
 
   expect(sent).toEqual([{ from: expect.any(Number) }])
 })
 
-it('limits how often a peer can begin again', () => {
-  const { close, receive } = callWithBob()
+it('limits how often a peer can begin again', async () => {
+  const { close, receive } = await callWithBob()
   for (let from = 1; from <= 100; from++) {
     receive({ from })
   }

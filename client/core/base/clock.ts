@@ -7,7 +7,7 @@
 //   clock, such as TURN credentials.
 // - `wallClockMs` is the device's system time. Use it for timestamps that are stored. It may be
 //   wrong, and it may jump in either direction. Features that sign or verify dates use
-//   `host.clock`, which is corrected by the edge (edge/edge-clock.ts).
+//   `host.edge.clock`, which is corrected by the edge (edge/edge-clock.ts).
 //
 // Never compare readings of different clocks. `watchClock` reports when the device has slept or its
 // date was changed.

@@ -1,5 +1,6 @@
 // All of the application's rooms, for features that follow them without being handed one.
 
+import { oncePer } from '../base/once-per.ts'
 import { clientOf } from '../client.ts'
 import type { FeatureHost } from './feature-host.ts'
 import { getFeatureName, getRegistry } from './feature-registry.ts'
@@ -18,7 +19,7 @@ export interface ApplicationRooms {
   onMembersChange(handler: () => void): void
 }
 
-export function getRooms(host: FeatureHost): ApplicationRooms {
+export const getRooms = /* @__PURE__ */ oncePer((host: FeatureHost): ApplicationRooms => {
   const client = clientOf(host.waypost)
 
   return {
@@ -30,7 +31,7 @@ export function getRooms(host: FeatureHost): ApplicationRooms {
       getRegistry(client).memberHandlers.push(handler)
     },
   }
-}
+})
 
 /**
  * Returns this client's links by room. Unlike `getRooms`, this includes the rooms in which features

@@ -23,12 +23,12 @@ describe('a feature', () => {
     const [echo, other] = [getFeatureHost(alice, 'echo'), getFeatureHost(alice, 'other')]
     const { id } = getFeatureHost(bob, 'echo').self
     const received: string[] = []
-    echo.onMessage((from, bytes) => void received.push(`echo ${from.id === id} ${bytes}`))
-    other.onMessage(() => void received.push('other'))
-    const connected = new Promise((resolve) => echo.onPeer(resolve))
+    echo.peers.onMessage((from, bytes) => void received.push(`echo ${from.id === id} ${bytes}`))
+    other.peers.onMessage(() => void received.push('other'))
+    const connected = new Promise((resolve) => echo.peers.onChange(resolve))
     expect(await connected).toMatchObject({ id })
-    await other.send(id, Uint8Array.of(1)) // Bob does not have this feature, so nothing happens.
-    await echo.send(id, Uint8Array.of(2, 3))
+    await other.peers.send(id, Uint8Array.of(1)) // Bob does not have this feature, so nothing happens.
+    await echo.peers.send(id, Uint8Array.of(2, 3))
     await expect.poll(() => received).toEqual(['echo true 2,3'])
   })
 

@@ -1,8 +1,8 @@
 // Tests which peers the client accepts as mesh neighbours. A neighbour needs a link and a node id
 // with a valid proof of work.
 
-import { describe, expect, it } from 'vitest'
-import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
+import { describe, expect, it, vi } from 'vitest'
+import { getConnectivity } from '../../../client/core/internals.ts'
 import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
@@ -10,7 +10,7 @@ import { HELLO, localNode } from '../../../client/dht/mesh/node-id.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
 import { deviceClock } from '../../support/device-clock.ts'
-import { stubInternals } from '../../support/stub-internals.ts'
+import { stubHost } from '../../support/stub-host.ts'
 
 /** Returns a client's mesh, along with functions that act as another peer. */
 async function neighbour() {
@@ -22,7 +22,7 @@ async function neighbour() {
     said.push(word)
     heard()
   }
-  const host = {
+  const host = await stubHost({
     self: identity,
     suite,
     edge: { clock: deviceClock() },
@@ -30,10 +30,10 @@ async function neighbour() {
     signal: noEnd(),
     peers: { onChange: () => {}, onMessage: () => {}, send: async () => note('greeted') },
     report: { dropped: note, status: () => {} },
-  }
-  stubInternals({ getConnectivity: { canConnect: false } })
+  })
+  vi.spyOn(getConnectivity(host), 'canConnect', 'get').mockReturnValue(false)
 
-  const mesh = new Mesh(host as unknown as FeatureHost, () =>
+  const mesh = new Mesh(host, () =>
     Promise.reject(new Error('this host makes no links')),
   )
   await mesh.begin()
