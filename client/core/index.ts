@@ -3,8 +3,31 @@
 
 // biome-ignore-start assist/source/organizeImports: the exports are grouped by purpose
 
-// The types of the public API.
-export type * from './api.ts'
+// The types of the public API that features use.
+export type {
+  CallOptions,
+  Channel,
+  ChannelEvents,
+  ChannelOptions,
+  Closable,
+  ConnectOptions,
+  Contact,
+  Feature,
+  Handle,
+  HandleEvents,
+  IdentitySecret,
+  MediaBlockedReason,
+  On,
+  PeerId,
+  Receipt,
+  Room,
+  Schema,
+  SendOptions,
+  To,
+  Transfer,
+  Via,
+  Waypost,
+} from './api.ts'
 
 // A feature's host, and the types that it takes and returns.
 export { getFeatureHost } from './host/feature-registry.ts'

@@ -12,7 +12,16 @@ export { getLinkTuning } from './host/link-tuning.ts'
 
 // The extension points, through which the core calls features.
 export { extendCore, getExtensions, hasFeature } from './host/feature-registry.ts'
-export type * from './extensions.ts'
+export type {
+  LinkedMessage,
+  MessageRouter,
+  RoutedMessage,
+  RouterPort,
+  SpanOutcome,
+  SpanStart,
+  StreamShaper,
+  Tracer,
+} from './extensions.ts'
 export { missingFeatureError } from './base/missing-feature.ts'
 
 // Reports to the edge, which work without a host.

@@ -25,7 +25,7 @@ function openDuringOutage() {
     throw new WaypostError('edge-unreachable', 'the directory is down')
   })
   const clock = { dateMs: Date.now, latestDateMs: Date.now }
-  const host = { clock, signal: new AbortController().signal }
+  const host = { edge: { clock }, signal: new AbortController().signal }
   const context = { host, state: {}, users: { find } } as unknown as LeaderContext
   const outbox = { add: vi.fn(), machine: { find: () => undefined } }
   const receipts = { add: vi.fn() }
