@@ -7,8 +7,21 @@ import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import { roomPasswordKey } from '../../protocol/core/crypto/room-password.ts'
 import { configure } from '../connections/index.ts'
-import { type ApplicationRoom, getApplicationRoom, checkOptions, type FeatureHost, type Handle, getFeatureHost, meet, oncePer, oncePerMicrotask, openHandle, type Room, type Waypost } from '../core/index.ts'
-import { openSuite, subtleFor, getEdges, getLinks } from '../core/internals.ts'
+import {
+  type ApplicationRoom,
+  checkOptions,
+  type FeatureHost,
+  getApplicationRoom,
+  getFeatureHost,
+  type Handle,
+  meet,
+  oncePer,
+  oncePerMicrotask,
+  openHandle,
+  type Room,
+  type Waypost,
+} from '../core/index.ts'
+import { getEdges, getLinks, openSuite, subtleFor } from '../core/internals.ts'
 import { accesses } from './access.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, VerifiedDecision } from './api.ts'
 import { checkMembership, checkVoterCount } from './members.ts'

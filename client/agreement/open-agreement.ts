@@ -21,8 +21,17 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED, FRAME, REFUSAL } from '../../protocol/core/wire/frame-registry.ts'
-import { type CallOptions, checkOptions, type Endpoint, type FeatureHost, type FeatureSocket, type Handle, type OpenHandle, type Resource } from '../core/index.ts'
-import { lockLostError, getLinks } from '../core/internals.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type Endpoint,
+  type FeatureHost,
+  type FeatureSocket,
+  type Handle,
+  type OpenHandle,
+  type Resource,
+} from '../core/index.ts'
+import { getLinks, lockLostError } from '../core/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision, Proposal } from './api.ts'
 import { Member, type Report } from './member.ts'
 import { areExactly, checkMembership, isThisDevice, listOf } from './members.ts'
@@ -308,8 +317,8 @@ export class OpenAgreement {
         }
         // A failed send is harmless, because the machine resends whatever gets lost.
         else {
-          this.#host
-            .peers.send(to, concat([prefix, bytes]), {
+          this.#host.peers
+            .send(to, concat([prefix, bytes]), {
               priority: 'high',
               share: 'consensus',
               mayHandshake: true,

@@ -13,7 +13,14 @@ import { parseJsonFields } from '../../protocol/core/base/json.ts'
 import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { readStream } from '../../protocol/core/base/read-stream.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { type EdgeAccess, type FeatureHost, nowMs, oncePer, refusalError, responseError } from '../core/index.ts'
+import {
+  type EdgeAccess,
+  type FeatureHost,
+  nowMs,
+  oncePer,
+  refusalError,
+  responseError,
+} from '../core/index.ts'
 import { edgeErrorOf, getEdges } from '../core/internals.ts'
 
 const RETRY_BASE_MS = 250

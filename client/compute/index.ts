@@ -4,10 +4,10 @@
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
 import { yieldToChat } from '../connections/index.ts'
 import {
-  getApplicationRoom,
   checkOptions,
-  type Handle,
+  getApplicationRoom,
   getFeatureHost,
+  type Handle,
   openHandle,
   type Resource,
   type Room,

@@ -18,7 +18,15 @@ import { KIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { lacks } from '../../protocol/core/room/client/roster.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { type HeldLink, hold } from '../connections/index.ts'
-import { type ApplicationRoom, type Endpoint, type FeatureHost, nowMs, oncePer, openStream, type WaypostStream } from '../core/index.ts'
+import {
+  type ApplicationRoom,
+  type Endpoint,
+  type FeatureHost,
+  nowMs,
+  oncePer,
+  openStream,
+  type WaypostStream,
+} from '../core/index.ts'
 import { contactOf, getLinks } from '../core/internals.ts'
 import type { ComputePeer } from './api.ts'
 import { TaskTracer } from './task-spans.ts'
@@ -319,8 +327,8 @@ export class Peers {
   }
 
   #sendHello(endpoint: Endpoint, type: Frame<'hello'>['type']): void {
-    this.#host
-      .peers.send(endpoint, encodeFrame(this.#hello(type)))
+    this.#host.peers
+      .send(endpoint, encodeFrame(this.#hello(type)))
       .catch(() => this.#greeted.delete(endpoint.connectionId))
   }
 

@@ -24,7 +24,7 @@ import {
   nowMs,
   setAlarm,
 } from '../core/index.ts'
-import { getLinks, getLinkTuning, extendCore } from '../core/internals.ts'
+import { extendCore, getLinks, getLinkTuning } from '../core/internals.ts'
 import { Circuits } from './circuits.ts'
 import { Pool } from './pool.ts'
 import { Traffic } from './traffic.ts'

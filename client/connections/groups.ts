@@ -16,8 +16,17 @@ import {
   ORIGIN_BYTES,
   readOrigin,
 } from '../../protocol/core/room/origin.ts'
-import { type Alarm, type Endpoint, type FeatureHost, type Meeting, meet, nowMs, oncePerMicrotask, setAlarm } from '../core/index.ts'
-import { isServer, getConnectivity } from '../core/internals.ts'
+import {
+  type Alarm,
+  type Endpoint,
+  type FeatureHost,
+  type Meeting,
+  meet,
+  nowMs,
+  oncePerMicrotask,
+  setAlarm,
+} from '../core/index.ts'
+import { getConnectivity, isServer } from '../core/internals.ts'
 import { isRelayPeer } from './device.ts'
 
 type Traits = Pick<Member, 'isRelayPeer' | 'isReachable' | 'isServer' | 'placement'>

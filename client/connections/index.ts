@@ -4,8 +4,18 @@
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import { lazy } from '../../protocol/core/base/promises.ts'
-import { type Contact, type Feature, type FeatureHost, getFeatureHost, loadCode, nowMs, oncePer, type PeerId, type Waypost } from '../core/index.ts'
-import { type StreamShaper, getLinkTuning, extendCore } from '../core/internals.ts'
+import {
+  type Contact,
+  type Feature,
+  type FeatureHost,
+  getFeatureHost,
+  loadCode,
+  nowMs,
+  oncePer,
+  type PeerId,
+  type Waypost,
+} from '../core/index.ts'
+import { extendCore, getLinkTuning, type StreamShaper } from '../core/internals.ts'
 import type {
   ConnectionsStatus,
   HeldLink,

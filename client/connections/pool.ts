@@ -9,8 +9,14 @@ import {
   type ManagerInput,
 } from '../../protocol/connections/manager/machine.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
-import { type Endpoint, type FeatureHost, MachineRunner, nowMs, oncePerMicrotask } from '../core/index.ts'
-import { isServer, getLinks, extendCore } from '../core/internals.ts'
+import {
+  type Endpoint,
+  type FeatureHost,
+  MachineRunner,
+  nowMs,
+  oncePerMicrotask,
+} from '../core/index.ts'
+import { extendCore, getLinks, isServer } from '../core/internals.ts'
 import type { Circuits } from './circuits.ts'
 import type { Traffic } from './traffic.ts'
 import type { Holder, HolderListener } from './types.ts'

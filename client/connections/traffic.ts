@@ -13,7 +13,7 @@ import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import { type Endpoint, type FeatureHost, MachineRunner, nowMs } from '../core/index.ts'
-import { type StreamShaper, getLinks } from '../core/internals.ts'
+import { getLinks, type StreamShaper } from '../core/internals.ts'
 import type { OverlaySendOptions } from './types.ts'
 
 /**

@@ -12,8 +12,17 @@ import {
   type TopologyChange,
 } from '../../protocol/dag/network-state.ts'
 import { type Agreement, agreementAccessOf, verifyDecision } from '../agreement/index.ts'
-import { type CallOptions, checkDuration, checkOptions, type FeatureHost, type Handle, getFeatureHost, oncePer, openHandle } from '../core/index.ts'
-import { openSuite, getLinks } from '../core/internals.ts'
+import {
+  type CallOptions,
+  checkDuration,
+  checkOptions,
+  type FeatureHost,
+  getFeatureHost,
+  type Handle,
+  oncePer,
+  openHandle,
+} from '../core/index.ts'
+import { getLinks, openSuite } from '../core/internals.ts'
 import type {
   Dag,
   DagEvents,
@@ -183,7 +192,7 @@ export async function openNetworkState(
 
   const { capabilities = [], ...limits } = options
   const host = getFeatureHost(access.waypost, 'dag')
-  const { self, peers, report } = host
+  const { self, peers } = host
   const links = getLinks(host)
   const joined = { type: 'node-joined', peer: self.id, capabilities } as const
   if (!isValidChange({ author: self.id, value: joined })) {
@@ -200,7 +209,9 @@ export async function openNetworkState(
     // A peer that we have blocked, or cannot see without the edge, may well still be there for the
     // others.
     if (endpoints.length === 0) {
-      return dag.state === 'connected' && !peers.isBlocked(peer as PeerId) ? 'absent' : 'unreachable'
+      return dag.state === 'connected' && !peers.isBlocked(peer as PeerId)
+        ? 'absent'
+        : 'unreachable'
     }
 
     const link = endpoints.map((endpoint) => links.find(endpoint)).find((each) => each?.isReachable)
@@ -224,7 +235,7 @@ export async function openNetworkState(
     const failed = (error: WaypostError) =>
       error.code === 'declined' ||
       dag.signal.aborted ||
-      report.failure('reporting the topology')(error)
+      host.report.failure('reporting the topology')(error)
     isReporting = isAnnounced = true
     await Promise.all(changes.map((change) => dag.append(change).catch(failed)))
     isReporting = false

@@ -12,7 +12,16 @@ import {
   LoadBalancer,
 } from '../../protocol/dht/balancer.ts'
 import { isCapability } from '../../protocol/dht/records/announcement.ts'
-import { type ApplicationRoom, checkChoice, checkDuration, checkOptions, type FeatureHost, nowMs, type Room, within } from '../core/index.ts'
+import {
+  type ApplicationRoom,
+  checkChoice,
+  checkDuration,
+  checkOptions,
+  type FeatureHost,
+  nowMs,
+  type Room,
+  within,
+} from '../core/index.ts'
 import { TIMER_MAX_MS } from '../core/internals.ts'
 import type { BalancerRequestOptions, DhtCalls, FoundPeer } from './api.ts'
 

@@ -1,7 +1,7 @@
 // The edges that a client lists in its announcement, and recommends to its peers.
 
 import { OWN_EDGES_MAX } from '../../protocol/core/failover/limits.ts'
-import { type FeatureHost } from '../core/index.ts'
+import type { FeatureHost } from '../core/index.ts'
 import { edgeUrl, getEdges } from '../core/internals.ts'
 
 /**

@@ -2,7 +2,7 @@
 // milliseconds since 1970, according to the edge's clock.
 
 import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
-import { type EdgeClock } from '../core/internals.ts'
+import type { EdgeClock } from '../core/internals.ts'
 
 /**
  * Delay before a failed renewal is retried. Renewals start with a quarter of the lifetime left,

@@ -8,7 +8,7 @@ import {
   type RoundOutcome,
 } from '../../protocol/documents/background-sync.ts'
 import { loadCode, oncePer } from '../core/index.ts'
-import { leaseClockMs, getEdges, extendCore } from '../core/internals.ts'
+import { extendCore, getEdges, leaseClockMs } from '../core/internals.ts'
 import type { OpenDocuments } from './open-documents.ts'
 
 export const loadCatalogue = () => loadCode(() => import('./catalogue.ts'))

@@ -4,8 +4,25 @@
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
-import { getApplicationRoom, type CallOptions, checkOptions, type FeatureHost, getFeatureHost, loadCode, type Room, type Waypost, within } from '../core/index.ts'
-import { isServer, missingFeatureError, getEdges, getReplacement, getExtensions, hasFeature } from '../core/internals.ts'
+import {
+  type CallOptions,
+  checkOptions,
+  type FeatureHost,
+  getApplicationRoom,
+  getFeatureHost,
+  loadCode,
+  type Room,
+  type Waypost,
+  within,
+} from '../core/index.ts'
+import {
+  getEdges,
+  getExtensions,
+  getReplacement,
+  hasFeature,
+  isServer,
+  missingFeatureError,
+} from '../core/internals.ts'
 import type { DocumentMover } from '../users/index.ts'
 import type {
   DocumentOptions,
@@ -114,7 +131,8 @@ async function findAccess(
 
 async function ownAccess(documents: OpenDocuments, name: string): Promise<DocumentAccess> {
   const { host } = documents
-  const hasPredecessor = getReplacement(host).former.length > 0 || getExtensions(host).hasPredecessor?.()
+  const hasPredecessor =
+    getReplacement(host).former.length > 0 || getExtensions(host).hasPredecessor?.()
   const [own, isSuccessor] = await Promise.all([
     privateAccess(host, `name ${name}`),
     hasPredecessor || host.storage.get(SUCCESSOR + host.self.id),

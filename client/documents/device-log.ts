@@ -18,7 +18,7 @@ import type { WaitingEdit } from '../../protocol/documents/append-schedule.ts'
 import { LOG_START, type LogEntry, type LogPosition } from '../../protocol/documents/entry.ts'
 import { BLOB_BYTES_MAX, LIVE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import { oncePerMicrotask, type Storage } from '../core/index.ts'
-import { type Entry } from '../core/internals.ts'
+import type { Entry } from '../core/internals.ts'
 import type { Role } from './api.ts'
 import { Coverage, harmfulUpdates, mergeInHalves } from './updates.ts'
 

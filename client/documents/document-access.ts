@@ -10,7 +10,7 @@ import {
 } from '../../protocol/documents/crypto/keys.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { type FeatureHost, loadCode } from '../core/index.ts'
-import { type Identity, subtleFor, getReplacement } from '../core/internals.ts'
+import { getReplacement, type Identity, subtleFor } from '../core/internals.ts'
 import type { DocumentUrl } from './document-url.ts'
 import type { DocumentAccess } from './membership.ts'
 

@@ -2,8 +2,8 @@
 // because its copy of an old catalogue may list documents that no other device knows.
 
 import * as Y from 'yjs'
-import { getReplacement } from '../core/internals.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
+import { getReplacement } from '../core/internals.ts'
 import { SUCCESSOR } from './device-log.ts'
 import { memberOf } from './document-access.ts'
 import type { CatalogueNote, OpenDocuments } from './open-documents.ts'

@@ -10,8 +10,15 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { PASS_SUBPROTOCOL_PREFIX, SUBPROTOCOL } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
-import { type CallOptions, type EdgeAccess, type Endpoint, type FeatureHost, oncePer, wallClockMs } from '../core/index.ts'
-import { type Changes, REAL_TIME, getRooms, getEdges } from '../core/internals.ts'
+import {
+  type CallOptions,
+  type EdgeAccess,
+  type Endpoint,
+  type FeatureHost,
+  oncePer,
+  wallClockMs,
+} from '../core/index.ts'
+import { type Changes, getEdges, getRooms, REAL_TIME } from '../core/internals.ts'
 import { FOLDERS } from './device-log.ts'
 import { openDiscardChannel } from './divergence.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'

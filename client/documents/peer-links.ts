@@ -10,7 +10,7 @@ import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
 import { type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
-import { openTabChannel, getRooms, getConnectivity } from '../core/internals.ts'
+import { getConnectivity, getRooms, openTabChannel } from '../core/internals.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 

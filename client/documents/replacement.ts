@@ -9,7 +9,7 @@ import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { getFeatureHost, type Waypost, wallClockMs, within } from '../core/index.ts'
-import { type OpenIdentity } from '../core/internals.ts'
+import type { OpenIdentity } from '../core/internals.ts'
 import { usersOf } from '../users/index.ts'
 import { readCatalogue } from './catalogue.ts'
 import { memberOf, urlAccess } from './document-access.ts'

@@ -12,8 +12,17 @@ import { memberKeys } from '../../protocol/documents/crypto/keys.ts'
 import { ROLES } from '../../protocol/documents/entry.ts'
 import type { RosterSlot } from '../../protocol/documents/roster.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
-import { type CallOptions, checkChoice, checkOptions, type FeatureHost, Listeners, type On, wallClockMs, within } from '../core/index.ts'
-import { REAL_TIME, getExtensions } from '../core/internals.ts'
+import {
+  type CallOptions,
+  checkChoice,
+  checkOptions,
+  type FeatureHost,
+  Listeners,
+  type On,
+  wallClockMs,
+  within,
+} from '../core/index.ts'
+import { getExtensions, REAL_TIME } from '../core/internals.ts'
 import type { DocumentMembers, DocumentVersion, Member, Role, SharedDocument } from './api.ts'
 import { formatUrl, parseUrl } from './document-url.ts'
 import type { RosterTask } from './log-sync.ts'

@@ -14,7 +14,7 @@ import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_MESSAGE_BYTES_MAX, MAIL_TTL_MS } from '../../protocol/mail/limits.ts'
 import type { Failure } from '../../protocol/mail/outbox/types.ts'
 import { type Endpoint, nowMs, setAlarm, type Via, within } from '../core/index.ts'
-import { addressOf, type RoutedMessage, getAccount } from '../core/internals.ts'
+import { addressOf, getAccount, type RoutedMessage } from '../core/internals.ts'
 import type { ChannelReceipt, Deliveries, TabContext } from './deliveries.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import { ownCopyOf } from './own-copy.ts'
@@ -205,7 +205,8 @@ export class Calls {
     const { priority = 'normal', ttlMs = MAIL_TTL_MS, signal } = options
 
     // An edge that holds the users' secrets gains nothing by claiming that a user has no device.
-    const keepForNextLogin = options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
+    const keepForNextLogin =
+      options.keepForNextLogin ?? getAccount(host).login?.hasServerSecret ?? false
     const { id: peer, userId } = addressOf(routed.to)
     const recipient =
       peer === undefined

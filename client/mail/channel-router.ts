@@ -7,7 +7,16 @@ import { DEFAULT_TIMEOUT_MS } from '../../protocol/core/base/timeouts.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { MAIL_TTL_MAX_MS } from '../../protocol/mail/limits.ts'
 import { checkDuration, type FeatureHost, nowMs, type Via, within } from '../core/index.ts'
-import { addressOf, type Handling, type LinkedMessage, type MessageRouter, type RoutedMessage, type RouterPort, getEdges, extendCore } from '../core/internals.ts'
+import {
+  addressOf,
+  extendCore,
+  getEdges,
+  type Handling,
+  type LinkedMessage,
+  type MessageRouter,
+  type RoutedMessage,
+  type RouterPort,
+} from '../core/internals.ts'
 import type { Mail } from './mail.ts'
 
 /** Mail gets at least this long to load, so that a message with a short timeout is still sent. */

@@ -10,8 +10,13 @@ import { SerialQueue, sleep } from '../../protocol/core/base/promises.ts'
 import { readFlags } from '../../protocol/core/channels/messages.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { OWN_COPY } from '../../protocol/mail/envelope-content.ts'
-import { type FeatureHost } from '../core/index.ts'
-import { type Handling, type LinkedMessage, type RouterPort, UNACKNOWLEDGED } from '../core/internals.ts'
+import type { FeatureHost } from '../core/index.ts'
+import {
+  type Handling,
+  type LinkedMessage,
+  type RouterPort,
+  UNACKNOWLEDGED,
+} from '../core/internals.ts'
 import { OrderedTasks } from './ordered-tasks.ts'
 import type { StoredReceipt } from './storage.ts'
 import type { TabLinks } from './tab-links.ts'

@@ -41,7 +41,13 @@ async function load({ host, account, device, storage }: LeaderOptions) {
   const me = { id: host.self.bytes, key: host.self.key }
 
   return {
-    state: await MailState.open(host.suite, me, storage, parsePeerId(device), host.edge.clock.dateMs),
+    state: await MailState.open(
+      host.suite,
+      me,
+      storage,
+      parsePeerId(device),
+      host.edge.clock.dateMs,
+    ),
     deviceCredentials: await account.deviceCredentials(),
     receipts: await RECEIPTS.read(storage),
     unaddressed: await UNADDRESSED.read(storage),

@@ -21,8 +21,21 @@ import type { SocketEnd } from '../../protocol/core/reconnecting-socket/reconnec
 import { type DeviceReplacedFrame, mailSubprotocols } from '../../protocol/mail/frames.ts'
 import { MAIL_RETRY_BASE_MS, MAIL_RETRY_MAX_MS } from '../../protocol/mail/limits.ts'
 import { MailboxClient, type ReceivedEnvelope } from '../../protocol/mail/mailbox-client.ts'
-import { type Alarm, type EdgeAccess, type FeatureHost, type FeatureSocket, nowMs, setAlarm } from '../core/index.ts'
-import { type EdgeDirectory, leaseClockMs, setLeaseAlarm, watchNetwork, getEdges } from '../core/internals.ts'
+import {
+  type Alarm,
+  type EdgeAccess,
+  type FeatureHost,
+  type FeatureSocket,
+  nowMs,
+  setAlarm,
+} from '../core/index.ts'
+import {
+  type EdgeDirectory,
+  getEdges,
+  leaseClockMs,
+  setLeaseAlarm,
+  watchNetwork,
+} from '../core/internals.ts'
 import type { DeviceReplacement } from '../users/index.ts'
 import { MailboxApi } from './mailbox-api.ts'
 import { PrekeyPublisher } from './prekeys.ts'

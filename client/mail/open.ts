@@ -3,7 +3,7 @@
 import { lazy } from '../../protocol/core/base/promises.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import { getFeatureHost, loadCode, type Waypost } from '../core/index.ts'
-import { getEdges, extendCore } from '../core/internals.ts'
+import { extendCore, getEdges } from '../core/internals.ts'
 import { usersOf } from '../users/index.ts'
 import { installRouter } from './channel-router.ts'
 

@@ -9,7 +9,7 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import { type Storage, storageBelow } from '../core/index.ts'
-import { type Processes } from '../core/internals.ts'
+import type { Processes } from '../core/internals.ts'
 
 /** Maps each member's number to the id of its process. */
 const MEMBERS = 'members/'

@@ -5,8 +5,15 @@ import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { sleep } from '../../protocol/core/base/promises.ts'
-import { type EdgeAccess, type EdgeRequest, getFeatureHost, refusalError, responseError, type Waypost } from '../core/index.ts'
-import { readEdgeError, missingFeatureError, getEdges, hasFeature } from '../core/internals.ts'
+import {
+  type EdgeAccess,
+  type EdgeRequest,
+  getFeatureHost,
+  refusalError,
+  responseError,
+  type Waypost,
+} from '../core/index.ts'
+import { getEdges, hasFeature, missingFeatureError, readEdgeError } from '../core/internals.ts'
 import { usersOf } from '../users/index.ts'
 import { rememberSubscription } from './push-subscription.ts'
 

@@ -9,7 +9,7 @@ import {
   tryDecodeLinkFrame,
 } from '../../protocol/mail/envelope-content.ts'
 import type { Endpoint, FeatureHost } from '../core/index.ts'
-import { type RouterPort, getLinks } from '../core/internals.ts'
+import { getLinks, type RouterPort } from '../core/internals.ts'
 import type { MailLink, ToLeader } from './tab-messages.ts'
 
 /**
@@ -122,8 +122,8 @@ export class TabLinks {
    */
   send(endpoint: Endpoint, frame: LinkFrame): void {
     const priority = frame.kind === 'content' ? (frame.part?.heading.priority ?? 'low') : 'critical'
-    this.#host
-      .peers.send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true })
+    this.#host.peers
+      .send(endpoint, encodeLinkFrame(frame), { priority, mayHandshake: true })
       .catch(() => this.#forget(endpoint.connectionId))
   }
 

@@ -16,7 +16,14 @@
 //    rejects the commits of earlier leaders. Mail always commits before it sends or acknowledges an
 //    envelope, so a former leader can do no harm.
 
-import { type Alarm, type FeatureHost, loadCode, nowMs, type Storage, setAlarm } from '../core/index.ts'
+import {
+  type Alarm,
+  type FeatureHost,
+  loadCode,
+  nowMs,
+  type Storage,
+  setAlarm,
+} from '../core/index.ts'
 import { openTabChannel } from '../core/internals.ts'
 import type { TabMessage } from './tab-messages.ts'
 

@@ -12,8 +12,19 @@
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { decodeCbor } from '../../protocol/core/base/cbor.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import { type ApplicationRoom, type Endpoint, type FeatureHost, type MediaBlockedReason, type To } from '../core/index.ts'
-import { withCurrentRole, withLowHostPriority, getRooms, getConnectivity } from '../core/internals.ts'
+import type {
+  ApplicationRoom,
+  Endpoint,
+  FeatureHost,
+  MediaBlockedReason,
+  To,
+} from '../core/index.ts'
+import {
+  getConnectivity,
+  getRooms,
+  withCurrentRole,
+  withLowHostPriority,
+} from '../core/internals.ts'
 import { type Blockage, BlockageWatch, diagnose } from './blockage.ts'
 
 /**

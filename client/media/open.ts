@@ -2,7 +2,7 @@
 
 import { openConnections } from '../connections/index.ts'
 import { getApplicationRoom, getFeatureHost, type Waypost } from '../core/index.ts'
-import { getRooms, extendCore } from '../core/internals.ts'
+import { extendCore, getRooms } from '../core/internals.ts'
 import { Calls } from './calls.ts'
 
 /** Does nothing on platforms without WebRTC. */

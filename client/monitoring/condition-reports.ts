@@ -11,7 +11,7 @@ import {
   totalDepth,
 } from '../../protocol/monitoring/condition.ts'
 import { type Alarm, nowMs, setAlarm } from '../core/index.ts'
-import { type ReportSource } from '../core/internals.ts'
+import type { ReportSource } from '../core/internals.ts'
 
 /** Long enough for an ordinary burst of messages to have left. */
 const CHECK_DELAY_MS = 2_000

@@ -10,7 +10,7 @@ import { isReservedName } from '../../protocol/core/base/names.ts'
 import { REPORT_SPANS_MAX } from '../../protocol/monitoring/limits.ts'
 import type { ReportedSpan } from '../../protocol/monitoring/telemetry.ts'
 import { nowMs } from '../core/index.ts'
-import { type SpanOutcome, type SpanStart, type Tracer } from '../core/internals.ts'
+import type { SpanOutcome, SpanStart, Tracer } from '../core/internals.ts'
 
 /** Maps an id to a number from 0 to 1. The first byte is skipped, because it may contain flags. */
 const rankOf = (id: Uint8Array) => new DataView(id.buffer, id.byteOffset).getUint32(1) / 2 ** 32

@@ -5,7 +5,12 @@ import { type Address, abilitiesIn, addressText } from '../../protocol/node/addr
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
 import { type Abilities, transportsBetween } from '../../protocol/node/transports.ts'
 import type { FeatureHost } from '../core/index.ts'
-import { type Connector, type DirectPathListener, type IceServers, extendCore } from '../core/internals.ts'
+import {
+  type Connector,
+  type DirectPathListener,
+  extendCore,
+  type IceServers,
+} from '../core/internals.ts'
 import type { NodeOptions, NodeStatus } from './api.ts'
 import { interfaceHosts, PublicHost } from './local-addresses.ts'
 import { NatProbe } from './nat-probe.ts'

@@ -12,8 +12,18 @@ import {
   SOURCE_PERIOD_MS,
   VERIFY_MS,
 } from '../../protocol/node/limits.ts'
-import { checkOptions, type Endpoint, type FeatureHost, Listeners, type Meeting, meet, nowMs, oncePer, type Waypost } from '../core/index.ts'
-import { leaseClockMs, getLinks } from '../core/internals.ts'
+import {
+  checkOptions,
+  type Endpoint,
+  type FeatureHost,
+  Listeners,
+  type Meeting,
+  meet,
+  nowMs,
+  oncePer,
+  type Waypost,
+} from '../core/index.ts'
+import { getLinks, leaseClockMs } from '../core/internals.ts'
 import { dhtOf } from '../dht/index.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'

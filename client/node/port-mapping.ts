@@ -21,7 +21,7 @@ import {
   PCP,
   PCP_NONCE_BYTES,
 } from '../../protocol/node/port-mapping.ts'
-import { type Alarm } from '../core/index.ts'
+import type { Alarm } from '../core/index.ts'
 import { leaseClockMs, setLeaseAlarm } from '../core/internals.ts'
 import type { MappingStatus } from './api.ts'
 

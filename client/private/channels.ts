@@ -8,7 +8,16 @@ import { isPeerId } from '../../protocol/core/identity/peer-id.ts'
 import { type PrivateAddress, tryDecodeAddress } from '../../protocol/private/address.ts'
 import { BODY_ID_BYTES, type EnvelopeBody } from '../../protocol/private/crypto/envelope.ts'
 import { PRIVATE_MESSAGE_BYTES_MAX, SEND_TICKS } from '../../protocol/private/limits.ts'
-import { type ChannelOptions, type Contact, checkOptions, type Endpoint, type OpenHandle, type SendOptions, type To, type Via } from '../core/index.ts'
+import {
+  type ChannelOptions,
+  type Contact,
+  checkOptions,
+  type Endpoint,
+  type OpenHandle,
+  type SendOptions,
+  type To,
+  type Via,
+} from '../core/index.ts'
 import { Channels, refuseUnknown } from '../core/internals.ts'
 import type { PrivateChannel, PrivateSendOptions } from './api.ts'
 import type { RoutesContext } from './context.ts'

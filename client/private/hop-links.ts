@@ -71,7 +71,9 @@ export class HopLinks {
 
     const endpoint =
       this.#rooms.get(to)?.endpoint ?? this.#rooms.get(this.#host.self.id)?.room.endpointOf(to)
-    this.#host.peers.send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' }).catch(() => {})
+    this.#host.peers
+      .send(endpoint ?? to, encodeRouteFrame(frame), { priority: 'high' })
+      .catch(() => {})
   }
 
   #connect({ room, endpoint }: HopRoom): void {

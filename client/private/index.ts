@@ -19,8 +19,19 @@ import {
   tryDecodeRouteFrame,
 } from '../../protocol/private/frames.ts'
 import { POLL_TICKS, SEND_TICKS } from '../../protocol/private/limits.ts'
-import { checkChoice, checkOptions, type Endpoint, type HandleEvents, getFeatureHost, loadCode, openHandle, type Resource, type Waypost, within } from '../core/index.ts'
-import { isServer, lockLostError, getEdges, listRoomLinks } from '../core/internals.ts'
+import {
+  checkChoice,
+  checkOptions,
+  type Endpoint,
+  getFeatureHost,
+  type HandleEvents,
+  loadCode,
+  openHandle,
+  type Resource,
+  type Waypost,
+  within,
+} from '../core/index.ts'
+import { getEdges, isServer, listRoomLinks, lockLostError } from '../core/internals.ts'
 import { AddressBook } from './address-book.ts'
 import type { PrivateRoutes, PrivateRoutesOptions } from './api.ts'
 import { PrivateChannels } from './channels.ts'

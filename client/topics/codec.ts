@@ -27,7 +27,7 @@ import {
   partsOf,
   type TopicMessage,
 } from '../../protocol/topics/message.ts'
-import { type Contact, type FeatureHost, type Schema } from '../core/index.ts'
+import type { Contact, FeatureHost, Schema } from '../core/index.ts'
 import { compress, decompress } from '../core/internals.ts'
 
 /** A publisher key is replaced this long before it expires. */

@@ -3,7 +3,13 @@
 import { isReservedName, isRoomName, NAME_LENGTH_MAX } from '../../protocol/core/base/names.ts'
 import { PUBLIC, topicCipher } from '../../protocol/topics/crypto/password.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
-import { checkOptions, type Handle, getFeatureHost, openHandle, type Waypost } from '../core/index.ts'
+import {
+  checkOptions,
+  getFeatureHost,
+  type Handle,
+  openHandle,
+  type Waypost,
+} from '../core/index.ts'
 import { subtleFor } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicOptions } from './api.ts'
 import { Subscription } from './subscription.ts'

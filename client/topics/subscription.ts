@@ -15,8 +15,18 @@ import {
 } from '../../protocol/topics/gossip/types.ts'
 import { TOPIC_PING_MS, TOPIC_SWEEPERS } from '../../protocol/topics/limits.ts'
 import { timeOf } from '../../protocol/topics/message.ts'
-import { type FeatureHost, type FeatureSocket, type Handle, MachineRunner, nowMs, type OpenHandle, oncePer, type Resource, wallClockMs } from '../core/index.ts'
-import { type FeatureSocketOptions, getExtensions, getEdges } from '../core/internals.ts'
+import {
+  type FeatureHost,
+  type FeatureSocket,
+  type Handle,
+  MachineRunner,
+  nowMs,
+  type OpenHandle,
+  oncePer,
+  type Resource,
+  wallClockMs,
+} from '../core/index.ts'
+import { type FeatureSocketOptions, getEdges, getExtensions } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 import { type Checked, NO_VALUE, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'

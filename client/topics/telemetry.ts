@@ -2,7 +2,7 @@
 
 import { type TopicMessage, traceIdOf } from '../../protocol/topics/message.ts'
 import { type Endpoint, type FeatureHost, oncePer } from '../core/index.ts'
-import { getLinks, extendCore } from '../core/internals.ts'
+import { extendCore, getLinks } from '../core/internals.ts'
 
 interface Neighbours {
   readonly endpoints: readonly Endpoint[]
@@ -38,7 +38,12 @@ export function traceMessage(
 ): void {
   const isSender = typeof outcome !== 'string'
   const bytes = message.bytes.length
-  const end = report.tracer?.start({ type: 'topic message', id: traceIdOf(message), bytes, isSender })
+  const end = report.tracer?.start({
+    type: 'topic message',
+    id: traceIdOf(message),
+    bytes,
+    isSender,
+  })
   if (end === undefined) {
     return
   }

@@ -10,7 +10,7 @@ import { SerialQueue } from '../../protocol/core/base/promises.ts'
 import type { UserRecord } from '../../protocol/users/directory.ts'
 import { type Pin, PinTable } from '../../protocol/users/pins.ts'
 import { type FeatureHost, Listeners, type To, withLock } from '../core/index.ts'
-import { addressOf, openTabChannel, getAccount } from '../core/internals.ts'
+import { addressOf, getAccount, openTabChannel } from '../core/internals.ts'
 
 const FOLDER = 'pins/'
 
@@ -64,7 +64,9 @@ export class Pins {
 
   /** Catches up with the other tabs. If the storage fails, the pins in memory still apply. */
   async refresh(): Promise<void> {
-    await this.#queue.run(() => this.#readNewRows()).catch(this.#host.report.failure('reading pins'))
+    await this.#queue
+      .run(() => this.#readNewRows())
+      .catch(this.#host.report.failure('reading pins'))
   }
 
   setOwnUser(user: Omit<UserRecord, 'id'>): void {

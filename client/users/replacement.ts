@@ -89,10 +89,7 @@ export async function runReplacement(
 
       // The note tells the user's new devices to wait for the list of the moved documents.
       const note = moved && { note: Uint8Array.of(1) }
-      const successor = await connectAs(
-        next,
-        isUser ? { identity: true, ...note } : undefined,
-      )
+      const successor = await connectAs(next, isUser ? { identity: true, ...note } : undefined)
       await Promise.resolve(moved?.finish(successor)).finally(() => successor.close())
 
       return { id: next.identity.id, lost: moved?.lost ?? [], unrotated: moved?.unrotated ?? [] }

@@ -16,7 +16,7 @@ import {
   type UserRecord,
 } from '../../protocol/users/directory.ts'
 import { type EdgeAccess, type FeatureHost, getFeatureHost } from '../core/index.ts'
-import { type Identity, getReplacement } from '../core/internals.ts'
+import { getReplacement, type Identity } from '../core/internals.ts'
 import { request } from './requests.ts'
 
 export type UserKeys = UserRecord & t.Infer<typeof PUBLISHED_KEYS>

@@ -22,7 +22,7 @@ import {
   type To,
   withLock,
 } from '../core/index.ts'
-import { getAccount, getEdges, extendCore, hasFeature } from '../core/internals.ts'
+import { extendCore, getAccount, getEdges, hasFeature } from '../core/internals.ts'
 import { Lookups, type Sender } from './lookups.ts'
 import { keyChangedError, Pins } from './pins.ts'
 import { request } from './requests.ts'

@@ -1,12 +1,12 @@
 // Tests a network-wide agreement with real clients and an edge in workerd.
 
 import { mkdtempSync, rmSync } from 'node:fs'
-import { getLinks } from '../../client/core/internals.ts'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, it, onTestFinished } from 'vitest'
 import { type AgreementOptions, openAgreement } from '../../client/agreement/index.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
+import { getLinks } from '../../client/core/internals.ts'
 import { CHECKPOINT_PAGE } from '../../protocol/agreement/limits.ts'
 import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -47,7 +47,10 @@ it('lets the edge choose the members of a network-wide agreement, and lets those
   // Shortly afterwards, the members open links in their hidden room to compare their latest
   // decision numbers.
   await expect
-    .poll(() => getLinks(getFeatureHost(first, 'agreement')).all.some(({ isReachable }) => isReachable), SLOWLY)
+    .poll(
+      () => getLinks(getFeatureHost(first, 'agreement')).all.some(({ isReachable }) => isReachable),
+      SLOWLY,
+    )
     .toBe(true)
 })
 

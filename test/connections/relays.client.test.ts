@@ -170,7 +170,10 @@ it("relays between a user's two devices on a closed edge, and bounds what it hol
   })
 
   const floodAndCount = async (reason: string) => {
-    await getFeatureHost(laptop.waypost, 'connections').peers.send(getFeatureHost(relay.waypost, 'test').self.id, flood)
+    await getFeatureHost(laptop.waypost, 'connections').peers.send(
+      getFeatureHost(relay.waypost, 'test').self.id,
+      flood,
+    )
     return reportOf(relay.waypost).drops[reason] ?? 0
   }
 
@@ -238,7 +241,7 @@ it('lets a neighbour introduce a peer only with a new request that this peer has
   const receiver = getFeatureHost(bob.waypost, 'connections').self
   const route = { relay: keyOf(relay.self), number: 1 }
   const forward = (as: CircuitFrame['as'], bytes: Uint8Array = new Uint8Array()) =>
-    relay.send(receiver, encodeFrame({ kind: 'forwarded', as, peer: keyOf(ada.self), bytes }))
+    relay.peers.send(receiver, encodeFrame({ kind: 'forwarded', as, peer: keyOf(ada.self), bytes }))
   const expectAtBob = (circuits: number, drops = {}) =>
     expect
       .poll(() => reportOf(bob.waypost), patiently)

@@ -26,7 +26,9 @@ function claimDeletion(tab: Tab, { url }: DocumentCopy) {
 
 async function storedKeys(tab: Tab, { document }: DocumentCopy) {
   await team.advance(SETTLE_MS)
-  const entries = await tab.run((waypost) => team.sdk.getFeatureHost(waypost, 'documents').storage.list(''))
+  const entries = await tab.run((waypost) =>
+    team.sdk.getFeatureHost(waypost, 'documents').storage.list(''),
+  )
   return entries
     .map(([key]) => key)
     .filter((key) => key.includes(document.id) && !/^(deleted|opened)/.test(key))

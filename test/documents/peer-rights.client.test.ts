@@ -2,9 +2,9 @@
 // direct links, and reach the edge through a proxy that the tests switch off.
 
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { getConnectivity } from '../../client/core/internals.ts'
 import { clientOf } from '../../client/core/client.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
+import { getConnectivity } from '../../client/core/internals.ts'
 import { openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { connect, type NodeOptions } from '../../client/node.ts'

@@ -51,7 +51,8 @@ it('a document reports a refusal from token() once, and only retries when it is 
   expect(endpoint.requests).toBe(1)
 
   // A document has a token of its own, so the client's other requests ask once more.
-  const turn = () => codeOf(getFeatureHost(waypost, 'test').edge.fetch('v1/turn', { withPass: true }))
+  const turn = () =>
+    codeOf(getFeatureHost(waypost, 'test').edge.fetch('v1/turn', { withPass: true }))
   expect([await turn(), await turn(), endpoint.requests]).toEqual(['not-allowed', 'not-allowed', 2])
   await document.close()
   endpoint.status = 200

@@ -1,7 +1,6 @@
 // Tests `findPeers` with each kind of source, mostly without an edge.
 
 import { randomUUID } from 'node:crypto'
-import { getLinks } from '../../client/core/internals.ts'
 import dns from 'node:dns/promises'
 import { once } from 'node:events'
 import { createServer } from 'node:http'
@@ -10,6 +9,7 @@ import makeDnsSocket from 'multicast-dns'
 import { expect, it, onTestFinished } from 'vitest'
 import type { Endpoint } from '../../client/core/base/types.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
+import { getLinks } from '../../client/core/internals.ts'
 import type { Waypost } from '../../client/index.ts'
 import { GroupKey } from '../../client/node/finder.ts'
 import { Introductions } from '../../client/node/introductions.ts'

@@ -50,7 +50,10 @@ it("does not let a device put its login on another one's record", async () => {
   ]
   const body = JSON.stringify({ device: await usersOf(owner).deviceId(), replaces: [] })
 
-  const enrolment = request(getFeatureHost(thief, 'users').edge, 'v1/users/me', { method: 'PUT', body })
+  const enrolment = request(getFeatureHost(thief, 'users').edge, 'v1/users/me', {
+    method: 'PUT',
+    body,
+  })
 
   expect(await codeOf(enrolment)).toBe('not-allowed')
 })

@@ -154,7 +154,9 @@ it('reports no error if the client closes while it asks for the next key', async
 
   await backend().revoke(userId)
   await asked.promise
-  const otherRequest = codeOf(getFeatureHost(waypost, 'documents').edge.fetch('v1/rooms/other/document'))
+  const otherRequest = codeOf(
+    getFeatureHost(waypost, 'documents').edge.fetch('v1/rooms/other/document'),
+  )
   await waypost.close()
   await sleep(0)
 

@@ -11,7 +11,9 @@ const NO_EDGE = 'http://127.0.0.1:1'
  * Returns a host that has only the given members. It belongs to an idle client, so `getLinks(host)`
  * and its like work, and a test can spy on what they return.
  */
-export async function stubHost(members: Partial<Record<keyof FeatureHost, object>>): Promise<FeatureHost> {
+export async function stubHost(
+  members: Partial<Record<keyof FeatureHost, object>>,
+): Promise<FeatureHost> {
   const waypost = await connect(NO_EDGE)
   onTestFinished(() => waypost.close())
 

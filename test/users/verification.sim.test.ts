@@ -251,7 +251,8 @@ describe('mail from a key that was replaced while the recipient was offline', ()
    * function can make it from any other tab, as a thief with the old key would.
    */
   async function prepareTheft(tab: Tab, text: string): Promise<(from: Tab) => Promise<void>> {
-    const edgeOf = ({ waypost }: Tab) => team.sdk.getEdges(team.sdk.getFeatureHost(waypost, 'mail')).configured[0]!
+    const edgeOf = ({ waypost }: Tab) =>
+      team.sdk.getEdges(team.sdk.getFeatureHost(waypost, 'mail')).configured[0]!
     const edge = edgeOf(tab)
     const honestFetch = edge.fetch
     const puts: Parameters<typeof honestFetch>[] = []

@@ -66,7 +66,10 @@ it('admits only the named newcomer without work, within a quota that more identi
   // up the voucher.
   const body = new Uint8Array(EPHEMERAL_PASS_REQUEST_BYTES)
   body.set(fromBase64url(voucher) as Uint8Array)
-  body.set(getFeatureHost(newcomer, 'test').self.key.preimage, CHALLENGE_BYTES + PROOF_OF_WORK_BYTES)
+  body.set(
+    getFeatureHost(newcomer, 'test').self.key.preimage,
+    CHALLENGE_BYTES + PROOF_OF_WORK_BYTES,
+  )
   const headers = { 'Content-Type': 'application/octet-stream', 'CF-Connecting-IP': '203.0.113.9' }
   const steal = async () =>
     (await fetch(`${edge.url}/v1/passes`, { method: 'POST', body, headers })).status

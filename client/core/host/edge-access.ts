@@ -5,8 +5,8 @@ import type { EdgeClock } from '../edge/edge-clock.ts'
 import { type EdgeRequest, fetchFromEdge } from '../edge/edge-fetch.ts'
 import type { EdgeInfo } from '../edge/edge-info.ts'
 import type { Edges } from '../edge/edges.ts'
-import type { Links } from '../link/links.ts'
 import { FeatureSocket, type FeatureSocketOptions } from '../edge/feature-socket.ts'
+import type { Links } from '../link/links.ts'
 
 export interface EdgeAccess {
   readonly url: URL

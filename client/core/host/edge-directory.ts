@@ -83,4 +83,3 @@ export function recommendEdges(edges: Edges, urls: readonly string[]): boolean {
 
   return true
 }
-

@@ -12,7 +12,7 @@ import {
   tryDecodeFeatureMessage,
 } from '../../../protocol/core/wire/feature-message.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Via, Waypost } from '../api.ts'
+import type { Via } from '../api.ts'
 import type { FeatureName } from '../base/missing-feature.ts'
 import type { Endpoint, FeatureStatus, PeerId } from '../base/types.ts'
 import { clientOf, type WaypostClient } from '../client.ts'

@@ -135,7 +135,11 @@ export const getConnectivity = /* @__PURE__ */ oncePer((host: FeatureHost): Conn
   }
 })
 
-function mayOpenCircuit({ links, parts }: WaypostClient, endpoint: Endpoint, isCutOff: boolean): boolean {
+function mayOpenCircuit(
+  { links, parts }: WaypostClient,
+  endpoint: Endpoint,
+  isCutOff: boolean,
+): boolean {
   const isSelf = endpoint.connectionId === parts.identity.connectionId
   if (isSelf || links.blocked.has(endpoint.id)) {
     return false

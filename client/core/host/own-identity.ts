@@ -40,4 +40,3 @@ function checkContext(context: Uint8Array): Uint8Array {
 
   return context
 }
-

@@ -45,7 +45,10 @@ export interface ApplicationRoom {
  * const { peers } = getFeatureHost(waypost, 'poll')
  * await Promise.all(members.map((member) => peers.send(member, question)))
  */
-export function getApplicationRoom(room: Pick<Room, 'name' | 'state'>, caller: string): ApplicationRoom {
+export function getApplicationRoom(
+  room: Pick<Room, 'name' | 'state'>,
+  caller: string,
+): ApplicationRoom {
   if (typeof room?.name !== 'string' || typeof room.state !== 'string') {
     throw new TypeError(`${caller}: the first argument must be a room, from await waypost.join()`)
   }

@@ -40,4 +40,3 @@ export function createRouterPort(client: WaypostClient): RouterPort {
     },
   }
 }
-

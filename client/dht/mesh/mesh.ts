@@ -35,7 +35,13 @@ import {
   type Verified,
 } from '../../../protocol/dht/types.ts'
 import { type Holder, type HolderListener, openHolder } from '../../connections/index.ts'
-import { type FeatureHost, getFeatureHost, MachineRunner, perPeer, type Waypost } from '../../core/index.ts'
+import {
+  type FeatureHost,
+  getFeatureHost,
+  MachineRunner,
+  perPeer,
+  type Waypost,
+} from '../../core/index.ts'
 import { getConnectivity } from '../../core/internals.ts'
 import type { DhtSource, SourceRequest } from '../queries.ts'
 import { HELLO, type LocalNode, localNode } from './node-id.ts'
@@ -394,7 +400,11 @@ export class Mesh implements DhtSource {
    * refused here and stored only at the edge.
    */
   async #provide(announcement: Uint8Array, signal: AbortSignal): Promise<DhtAnswer> {
-    const list = await verifyProvided(this.#host.suite, announcement, this.#host.edge.clock.dateMs())
+    const list = await verifyProvided(
+      this.#host.suite,
+      announcement,
+      this.#host.edge.clock.dateMs(),
+    )
     if (typeof list === 'string') {
       return refusal(list)
     }
@@ -481,7 +491,13 @@ export class Mesh implements DhtSource {
     key,
     bytes,
   }: Extract<MeshEffect, { kind: 'verify' }>): Promise<void> {
-    const item = await verifyItem(this.#host.suite, itemKind, key, bytes, this.#host.edge.clock.dateMs())
+    const item = await verifyItem(
+      this.#host.suite,
+      itemKind,
+      key,
+      bytes,
+      this.#host.edge.clock.dateMs(),
+    )
     this.#runner?.dispatch({ kind: 'verified', task, item })
   }
 }

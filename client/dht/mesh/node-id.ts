@@ -9,7 +9,7 @@ import {
   NODE_PROOF_OF_WORK_BYTES,
   type NodeClaim,
 } from '../../../protocol/dht/records/announcement.ts'
-import { type Storage } from '../../core/index.ts'
+import type { Storage } from '../../core/index.ts'
 import { solve } from '../../core/internals.ts'
 
 const STORED_AS = 'claim'

@@ -115,7 +115,9 @@ export class StorageTasks {
 
     // This peer makes no edits. Any that a full disk has left unsaved are copies of the members'.
     const close = () =>
-      document.close().catch(getFeatureHost(this.#waypost, 'documents').report.failure('closing a document'))
+      document
+        .close()
+        .catch(getFeatureHost(this.#waypost, 'documents').report.failure('closing a document'))
 
     if (document.error?.code === 'removed') {
       await close()

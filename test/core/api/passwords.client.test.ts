@@ -2,10 +2,10 @@
 // linked to the client but are not in any room that the application has joined.
 
 import { afterAll, afterEach, beforeAll, describe, expect, it, onTestFinished, vi } from 'vitest'
-import { getLinks } from '../../../client/core/internals.ts'
 import { clientOf } from '../../../client/core/client.ts'
 import { getFeatureHost } from '../../../client/core/host/feature-registry.ts'
 import { meet } from '../../../client/core/host/meeting.ts'
+import { getLinks } from '../../../client/core/internals.ts'
 import type { Channel, Room, Waypost } from '../../../client/index.ts'
 import { SMALL_ROOM_PEERS_MAX } from '../../../protocol/core/webrtc/negotiation/limits.ts'
 import { codeOf, newRoom, openClient, openRoom } from '../../support/clients.ts'

@@ -144,7 +144,11 @@ describe('DHT search without a result', () => {
       } satisfies DhtSource,
     }
 
-    const host = { suite: await openSuite(), edge: { clock: deviceClock() }, report: { dropped: () => {} } }
+    const host = {
+      suite: await openSuite(),
+      edge: { clock: deviceClock() },
+      report: { dropped: () => {} },
+    }
     const queries = new DhtQueries(host, sources.edge, sources.mesh)
     await queries
       .record(new Uint8Array(32), 'signed', new AbortController().signal, isThorough)

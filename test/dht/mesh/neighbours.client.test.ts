@@ -2,9 +2,9 @@
 // with a valid proof of work.
 
 import { describe, expect, it, vi } from 'vitest'
-import { getConnectivity } from '../../../client/core/internals.ts'
 import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { getConnectivity } from '../../../client/core/internals.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
 import { HELLO, localNode } from '../../../client/dht/mesh/node-id.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
@@ -33,9 +33,7 @@ async function neighbour() {
   })
   vi.spyOn(getConnectivity(host), 'canConnect', 'get').mockReturnValue(false)
 
-  const mesh = new Mesh(host, () =>
-    Promise.reject(new Error('this host makes no links')),
-  )
+  const mesh = new Mesh(host, () => Promise.reject(new Error('this host makes no links')))
   await mesh.begin()
   const { claim } = await localNode(
     { hash: suite.hash, peer: peer.bytes, storage: memoryStorage() },

@@ -122,7 +122,8 @@ it('enablePush() refuses an unlisted push service, the mailbox of another peer, 
 
   const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }
   expect(
-    (await getFeatureHost(mallory.waypost, 'test').edge.fetch(`v1/mailboxes/${bob.id}/push`, init)).status,
+    (await getFeatureHost(mallory.waypost, 'test').edge.fetch(`v1/mailboxes/${bob.id}/push`, init))
+      .status,
   ).toBe(403)
   await expect(enablePush(await openClient(edge.url), registration(''))).rejects.toThrow(
     '`identity`',

@@ -117,7 +117,9 @@ it('an offline reply is queued for a user whose message came through a room', as
   const [ada, bob] = await Promise.all([open(newUser('ada')), open(newUser('bob'))])
   await meet(ada, bob)
   expect((await ada.dm.send('Hi', { to: bob.user })).via).toBe('relay')
-  await expect.poll(() => getFeatureHost(bob.waypost, 'users').storage.list('pins/')).toHaveLength(1)
+  await expect
+    .poll(() => getFeatureHost(bob.waypost, 'users').storage.list('pins/'))
+    .toHaveLength(1)
   await bob.waypost.close()
   const offline = await openUser(edge.url, bob.user.userId, 1, withOutage)
   const sending = offline.channel('dm').send('Hello', { to: ada.user, timeoutMs: 500 })

@@ -152,7 +152,10 @@ it.each([
 
     const to = keyOf(getFeatureHost(bob, 'connections').self)
     const frame = encodeFrame({ kind: 'forward', as: 'record', peer: to, bytes: Uint8Array.of(1) })
-    await getFeatureHost(alice, 'connections').peers.send(getFeatureHost(peer.waypost, 'connections').self, frame)
+    await getFeatureHost(alice, 'connections').peers.send(
+      getFeatureHost(peer.waypost, 'connections').self,
+      frame,
+    )
     await expect.poll(() => outcomes).toEqual([outcome])
   },
 )

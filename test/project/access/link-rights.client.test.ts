@@ -50,12 +50,18 @@ it.each([
 
     for (const [feature, right] of Object.entries(RIGHT_OF_FEATURE)) {
       const received = new Set<string>()
-      getFeatureHost(victim, feature).peers.onMessage((from) => received.add(`message of ${from.id}`))
-      getFeatureHost(victim, feature).peers.onStream((_, from) => received.add(`stream of ${from.id}`))
+      getFeatureHost(victim, feature).peers.onMessage((from) =>
+        received.add(`message of ${from.id}`),
+      )
+      getFeatureHost(victim, feature).peers.onStream((_, from) =>
+        received.add(`stream of ${from.id}`),
+      )
 
       for (const sender of [senders[right === 'dht' ? 'mail' : 'dht'], senders[right]]) {
         const host = getFeatureHost(sender, feature)
-        await host.peers.send(getFeatureHost(victim, feature).self.id, Uint8Array.of(255), { mayHandshake: true })
+        await host.peers.send(getFeatureHost(victim, feature).self.id, Uint8Array.of(255), {
+          mayHandshake: true,
+        })
         openStream(host, getFeatureHost(victim, feature).self.id)
           .writable.getWriter()
           .write(Uint8Array.of(255))
