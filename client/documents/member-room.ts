@@ -33,14 +33,13 @@ export async function joinMemberRoom(
   name: string,
   changed: (endpoint: Endpoint, isMember: boolean) => void,
 ): Promise<() => void> {
-  const { waypost } = host
-  const links = getLinks(host)
   const members = new Map<string, Endpoint>()
   const departed = new Map<string, Endpoint>()
   let isInterrupted = false
   const forgetDeparted = () => {
     for (const endpoint of departed.values()) {
-      if (links.find(endpoint)?.isReachable && (isInterrupted || endpoint.access === undefined)) {
+      const link = getLinks(host).find(endpoint)
+      if (link?.isReachable && (isInterrupted || endpoint.access === undefined)) {
         continue
       }
 
@@ -50,7 +49,7 @@ export async function joinMemberRoom(
   }
 
   const hold = (endpoint: Endpoint): unknown => holder.hold(endpoint, () => room.connect(endpoint))
-  const holder = await openHolder(waypost, {
+  const holder = await openHolder(host.waypost, {
     changed: (endpoint, state) => {
       // Use a timer rather than a microtask, so that frames already on their way can revive the
       // link first.

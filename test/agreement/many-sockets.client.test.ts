@@ -69,7 +69,8 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
     return host
   }
 
-  const { suite, self, network } = await open()
+  const { suite, self } = await open()
+  const { network } = self
   while (sockets.length < SOCKETS) {
     await open()
   }
