@@ -3,7 +3,8 @@
 import * as Y from 'yjs'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
-import { checkOptions, mergePresence } from '../core/index.ts'
+import { checkOptions } from '../core/index.ts'
+import { mergePresence } from '../core/internals.ts'
 import type { DocumentOptions } from './api.ts'
 import { type DocumentUrl, parseUrl } from './document-url.ts'
 

@@ -2,14 +2,13 @@
 // handles of a document share one Y.Doc, whether they are opened before or afterwards.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { oncePer, type Waypost } from '../core/index.ts'
 import {
   type EarlyStorage,
   ignoreStorageFailure,
-  oncePer,
   openEarlyStorage,
   runBeforeClient,
-  type Waypost,
-} from '../core/index.ts'
+} from '../core/internals.ts'
 import { openDiscardChannel } from './divergence.ts'
 import { EarlyDocument, readContent, type StoredContent } from './early-document.ts'
 import { readShortcut, type Shortcut } from './shortcuts.ts'

@@ -13,15 +13,14 @@ import { CATALOGUE_SALT } from '../../protocol/documents/crypto/signatures.ts'
 import { parseDocumentFrame, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import {
   type CallOptions,
-  type Changes,
   type Contact,
   type EdgeAccess,
   type Endpoint,
   type FeatureHost,
   oncePer,
-  REAL_TIME,
   wallClockMs,
 } from '../core/index.ts'
+import { type Changes, getEdges, getExtensions, getRooms, REAL_TIME } from '../core/internals.ts'
 import { FOLDERS } from './device-log.ts'
 import { openDiscardChannel } from './divergence.ts'
 import type { LogSocket, SocketListener } from './log-sync.ts'
@@ -127,20 +126,20 @@ export class OpenDocuments {
 
   private constructor(host: FeatureHost) {
     this.host = host
-    host.onPeer((endpoint, isConnected) => {
+    host.peers.onChange((endpoint, isConnected) => {
       this.#connected[isConnected ? 'add' : 'delete'](endpoint)
       for (const { links } of this.#open.values()) {
         links?.peerChanged(endpoint, isConnected)
       }
     })
 
-    host.onMessage((from, bytes) => {
+    host.peers.onMessage((from, bytes) => {
       for (const { links } of this.#open.values()) {
         links?.receive(from, bytes)
       }
     })
 
-    host.rooms.onMembersChange(() => {
+    getRooms(host).onMembersChange(() => {
       for (const { links } of this.#open.values()) {
         links?.roomMembersChanged()
       }
@@ -158,7 +157,7 @@ export class OpenDocuments {
    * fail over.
    */
   get edge(): EdgeAccess {
-    return this.host.edges.configured[0] as EdgeAccess
+    return getEdges(this.host).configured[0] as EdgeAccess
   }
 
   /** Frees a Y.Doc that the application passes in again after its document has closed by itself. */
@@ -210,7 +209,7 @@ export class OpenDocuments {
       rows.set(FOLDERS.seed + idText, note.seed)
     }
 
-    this.#commitWithNotes(new Map()).catch(this.host.reportFailure('listing a document'))
+    this.#commitWithNotes(new Map()).catch(this.host.report.failure('listing a document'))
   }
 
   /**
@@ -280,7 +279,8 @@ export class OpenDocuments {
   }
 
   #discardsOf(name: string): BroadcastChannel | undefined {
-    const { isPersistent, network, self } = this.host
+    const { self } = this.host
+    const { isPersistent, network } = this.host.self
     return isPersistent ? openDiscardChannel(network, self.id, name) : undefined
   }
 
@@ -323,7 +323,7 @@ export class OpenDocuments {
         await this.host.storage.commit(changes.set(FOLDERS.deleted + name, Uint8Array.of(1)))
         this.note(access, { isDeleted: true, deletedAtMs: wallClockMs() })
       })
-      .catch(this.host.reportFailure('erasing a deleted document'))
+      .catch(this.host.report.failure('erasing a deleted document'))
 
     return true
   }
@@ -347,7 +347,8 @@ export class OpenDocuments {
     options: ReplicaOptions,
     intercept = (listener: SocketListener) => listener,
   ): Promise<Replica> {
-    const { suite, storage, dropped } = this.host
+    const { suite, storage } = this.host
+    const { dropped } = this.host.report
     const name = toBase64url(access.id)
     const room = access.room?.name
     const isCatalogue = access.creation?.salt === CATALOGUE_SALT
@@ -364,8 +365,7 @@ export class OpenDocuments {
       connect: (listener: SocketListener) =>
         openLogSocket(this.edge, `v1/documents/${name}${query}`, scope, intercept(listener)),
       failed: reportUncaught,
-      isHidden: ({ id, userId }: Contact) =>
-        this.host.isBlocked(id as PeerId) || this.host.client.isImpostor(userId, id),
+      isHidden: (contact: Contact) => this.#isHidden(contact),
     }
 
     return Replica.open(ports, access, options)
@@ -394,7 +394,7 @@ export class OpenDocuments {
 
     this.#open.set(document, opened)
 
-    if (!this.host.isPersistent && replica.hasUnsentEdits) {
+    if (!this.host.self.isPersistent && replica.hasUnsentEdits) {
       // The client's memory has kept the edits, so they get another chance.
       this.unreportedLosses.delete(document.id)
     }
@@ -444,6 +444,11 @@ export class OpenDocuments {
     }
 
     return document
+  }
+
+  #isHidden({ id, userId }: Contact): boolean {
+    const isImpostor = userId !== undefined && getExtensions(this.host).isImpostor?.(userId, id)
+    return isImpostor || this.host.peers.isBlocked(id as PeerId)
   }
 
   /** Starts syncing an open document with other tabs and with peers. */

@@ -9,14 +9,14 @@ import { concat, equalBytes, utf8 } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { deriveDocumentKey } from '../../protocol/documents/crypto/keys.ts'
+import { type Contact, type Endpoint, type FeatureHost, loadCode } from '../core/index.ts'
 import {
-  type Contact,
   contactOf,
-  type Endpoint,
-  type FeatureHost,
-  loadCode,
+  getConnectivity,
+  getExtensions,
+  getRooms,
   openTabChannel,
-} from '../core/index.ts'
+} from '../core/internals.ts'
 import type { SyncPeer } from './peer-sync.ts'
 import type { Replica } from './replica.ts'
 
@@ -55,7 +55,7 @@ export class PeerLinks {
     this.#replica = replica
     this.#tag = tag
 
-    if (!host.isPersistent) {
+    if (!host.self.isPersistent) {
       return
     }
 
@@ -91,7 +91,7 @@ export class PeerLinks {
     // A failed send is harmless: the log gets every edit too, and peers compare their states when
     // they reconnect.
     const send = (message: Uint8Array) =>
-      void this.#host.send(endpoint, concat([this.#tag, message])).catch(() => {})
+      void this.#host.peers.send(endpoint, concat([this.#tag, message])).catch(() => {})
     const peer = {
       name: endpoint.connectionId,
       id: parsePeerId(endpoint.id),
@@ -128,14 +128,16 @@ export class PeerLinks {
   /** Members who do not know the document's password could use our messages to test guesses. */
   get #roomMembers(): readonly Endpoint[] {
     const { room } = this.#replica.membership
-    const joined = room && this.#host.rooms.get(room.name)
+    const joined = room && getRooms(this.#host).get(room.name)
     return joined !== undefined && joined.password === room?.password ? joined.members : []
   }
 
   /** The members' room does not name users, but this device may have looked the peer up. */
   #describe({ id, connectionId }: Endpoint): Contact {
     const member = this.#roomMembers.find((other) => other.connectionId === connectionId)
-    return member?.id === id ? contactOf(member) : { id, userId: this.#host.client.userOfKey(id) }
+    return member?.id === id
+      ? contactOf(member)
+      : { id, userId: getExtensions(this.#host).userOfKey?.(id) }
   }
 
   #deniedTo({ id, connectionId }: Endpoint): number | undefined {
@@ -152,7 +154,7 @@ export class PeerLinks {
     // Send nothing to peers outside the members' room, because any message would let them test
     // password guesses. On an open edge, a document without a password is protected by its roster
     // alone.
-    return this.#replica.membership.hasPassword || this.#host.links.isEdgeClosed ? undefined : 0
+    return this.#replica.membership.hasPassword || this.#host.edge.checksAccess ? undefined : 0
   }
 
   /**
@@ -186,7 +188,7 @@ export class PeerLinks {
   /** Joins the members' room once another client has the document open. */
   joinRoomIfShared(): void {
     const { others, membership } = this.#replica
-    if (others === 0 || membership.room !== undefined || !this.#host.links.canConnect) {
+    if (others === 0 || membership.room !== undefined || !getConnectivity(this.#host).canConnect) {
       return
     }
 
@@ -203,7 +205,7 @@ export class PeerLinks {
       // the import.
       .catch((error) => {
         this.#leaveRoom = undefined
-        return this.#host.reportFailure("joining the members' room")(error)
+        return this.#host.report.failure("joining the members' room")(error)
       })
   }
 

@@ -6,7 +6,8 @@
 
 import { BoundedMap } from '../../protocol/core/base/bounded-map.ts'
 import { DOCUMENT_MEMBERS_MAX, LIVE_PERIOD_MS } from '../../protocol/documents/limits.ts'
-import type { Contact, Time } from '../core/index.ts'
+import type { Contact } from '../core/index.ts'
+import type { Time } from '../core/internals.ts'
 import type { DocumentPresence, Route } from './presence.ts'
 import { throttle } from './throttle.ts'
 

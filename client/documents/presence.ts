@@ -12,11 +12,11 @@ import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import {
   type Contact,
   Listeners,
-  mergePresence,
   type Peer,
   type PresenceEvents,
   type RoomSelf,
 } from '../core/index.ts'
+import { mergePresence } from '../core/internals.ts'
 
 export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
 

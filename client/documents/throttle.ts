@@ -1,6 +1,6 @@
 // Limits how often a document sends its live edits and its presence.
 
-import type { Time } from '../core/index.ts'
+import type { Time } from '../core/internals.ts'
 
 /**
  * Runs the first call immediately, and combines further calls within the period into a single call
