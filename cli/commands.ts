@@ -220,7 +220,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
   peer: {
     summary: 'Run an always-on peer',
     async run(_, args) {
-      process.exitCode = await (await importFeature('../client/node/peer/index')).runPeerCommand(
+      process.exitCode = await (await importFeature('./node/index')).runPeerCommand(
         args,
       )
 

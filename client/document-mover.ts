@@ -1,3 +1,3 @@
 // The chunk that moves the user's documents during `replaceIdentity()`.
 
-export { moveDocuments } from './documents/index.ts'
+export { moveDocuments } from './documents/calls.ts'

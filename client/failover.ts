@@ -1,4 +1,4 @@
-// The entry point of `waypost/failover`.
+// The feature `failover`, which `waypost` exports.
 
 import type { Feature } from './core/api.ts'
 

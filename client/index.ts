@@ -52,6 +52,7 @@ export type {
   Via,
   Waypost,
 } from './core/api.ts'
+export { failover } from './failover.ts'
 
 const loadIdentities = () => loadCode(() => import('./core/identity/identity-manager.ts'))
 const load = async () => (await loadIdentities()).identitiesIn()

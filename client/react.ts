@@ -6,7 +6,6 @@
 
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
-import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
 import type { Connecting, ConnectOptions, LoggedInWaypost, Room, Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { oncePer } from './core/base/once-per.ts'
@@ -400,41 +399,4 @@ export function useTopic<Message = unknown>(
   options?: TopicOptions<Message>,
 ): [Topic<Message> | undefined, HandleStatus & Partial<Pick<Topic, 'size'>>] {
   return useHandle(TOPICS, waypost, name, options) as ReturnType<typeof useTopic<Message>>
-}
-
-/**
- * What `useAgreement` accepts: a room for that room's agreement, or the client for the network-wide
- * one.
- */
-export type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
-
-/** The details of an agreement that `useAgreement` returns beside it. */
-export type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
-
-const AGREEMENTS: Kind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> = {
-  open: async (scope, _, options) =>
-    (await loadCode(() => import('./agreement/index.ts'))).openAgreement(scope, options),
-  watch: (agreement, changed) => [
-    agreement.on('state', changed),
-    agreement.on('decision', changed),
-  ],
-  read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
-  isReadableWhenClosed: true,
-}
-
-/**
- * Opens the agreement of a room, or that of the network, while the component is mounted. Read its
- * decisions with `useValue`.
- *
- * @example
- * const [agreement, { members }] = useAgreement<string>(room)
- * const owner = useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
- */
-export function useAgreement<Value = unknown>(
-  scope: Pending<AgreementScope>,
-  options?: AgreementOptions<Value>,
-): [Agreement<Value> | undefined, HandleStatus & Partial<AgreementDetails>] {
-  return useHandle(AGREEMENTS, scope, true, options as AgreementOptions) as ReturnType<
-    typeof useAgreement<Value>
-  >
 }

@@ -19,12 +19,10 @@ export {
   type ReplaceOptions,
   type ReplaceResult,
   recoveryPhraseSecret,
-  redeemVoucher,
   removeDevice,
   signOutEverywhere,
   type User,
   verifyUser,
-  vouchFor,
 } from './users/api.ts'
 
 /**
@@ -49,9 +47,9 @@ export function replaceIdentity(
 }
 
 /** The chunk is empty if the documents feature has been deleted from the repository. */
-async function loadMover(): Promise<DocumentMover | false> {
+async function loadMover(): Promise<DocumentMover | undefined> {
   const chunk: { moveDocuments?: DocumentMover } = await loadCode(
     () => import('./document-mover.ts'),
   )
-  return chunk.moveDocuments ?? false
+  return chunk.moveDocuments
 }

@@ -104,7 +104,7 @@ const runtimePreload: Plugin = {
 }
 
 /** `waypost.js` exports these entry points of the package, because a page imports only one URL. */
-const PAGE_EXPORTS = ['.', './attachments', './calls', './failover', './mail', './peer-exchange']
+const PAGE_EXPORTS = ['.', './attachments', './calls', './mail']
 const PAGE_ENTRY = '\0waypost'
 
 const pageEntry: Plugin = {

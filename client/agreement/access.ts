@@ -4,14 +4,12 @@
 
 import type { OpenAgreement } from './open-agreement.ts'
 
-/** @hidden */
 export type AgreementAccess = ReturnType<OpenAgreement['access']>
 
 export const accesses = new WeakMap<object, AgreementAccess>()
 
 /**
  * For features only. `caller` names the public function in the error message.
- * @hidden
  */
 export function agreementAccessOf(agreement: object, caller: string): AgreementAccess {
   const access = accesses.get(agreement)

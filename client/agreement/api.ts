@@ -1,4 +1,4 @@
-// The public types of `waypost/agreement`.
+// The public types of `waypost/experimental/agreement`.
 
 import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../core/index.ts'

@@ -1,5 +1,4 @@
-// `waypost/agreement`: lets the members of a room or network make final decisions, whose proofs can
-// be verified offline.
+// Lets the members of a room or network make final decisions, whose proofs can be verified offline.
 
 import { checkProof, passwordTag } from '../../protocol/agreement/crypto/signatures.ts'
 import { NETWORK_ROOM } from '../../protocol/agreement/settings.ts'

@@ -1,4 +1,4 @@
-// The types of `waypost/compute`.
+// The types of `waypost/experimental/compute`.
 
 import type { CallOptions, Contact, Handle, HandleEvents, On, Transfer } from '../core/index.ts'
 

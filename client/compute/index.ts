@@ -1,5 +1,5 @@
-// `waypost/compute`: lets the peers in a room average vectors, distribute tasks and store
-// checkpoints.
+// `waypost/experimental/compute`: lets the peers in a room average vectors, distribute tasks and
+// store checkpoints.
 
 import { WORKERS_MAX } from '../../protocol/compute/limits.ts'
 import { yieldToChat } from '../connections/index.ts'

@@ -1,5 +1,5 @@
-// `waypost/compute/worker`: runs tasks inside a Web Worker or a Node worker thread. Peers name a
-// task and send its input, never code.
+// `waypost/experimental/compute/worker`: runs tasks inside a Web Worker or a Node worker thread.
+// Peers name a task and send its input, never code.
 
 import { DATA_BYTES_MAX } from '../../protocol/compute/limits.ts'
 import { decodeCbor, encodeCbor } from '../../protocol/core/base/cbor.ts'

@@ -1,5 +1,5 @@
-// `waypost/connections` manages a client's direct links and divides its bandwidth. The
-// implementation is loaded on demand.
+// Manages a client's direct links and divides its bandwidth. The implementation is loaded on
+// demand.
 
 import { LIVE_MS } from '../../protocol/connections/limits.ts'
 import type { ConnectionSettings } from '../../protocol/connections/settings.ts'
@@ -81,8 +81,7 @@ export async function hold(waypost: Waypost, peer: Contact | PeerId): Promise<He
 }
 
 /**
- * Joins an overlay, which is a mesh of direct links among all peers that pass the same name. This
- * function is meant for feature authors.
+ * Joins an overlay, which is a mesh of direct links among all peers that pass the same name.
  *
  * @example
  * const overlay = await joinOverlay(waypost, 'news', {
@@ -108,7 +107,6 @@ export async function joinOverlay(
 /**
  * Lets a feature keep links open to peers of its own choice. The connection pool opens the links,
  * monitors them and limits their number.
- * @hidden
  */
 export async function openHolder(waypost: Waypost, listener: HolderListener): Promise<Holder> {
   return (await loaderOf(waypost).load()).pool.holder(listener)
@@ -117,7 +115,6 @@ export async function openHolder(waypost: Waypost, listener: HolderListener): Pr
 /**
  * Makes bulk streams also yield to the application's reliable messages, until the signal is
  * aborted. Features that stream continuously call this.
- * @hidden
  */
 export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
   const loader = loaderOf(waypost)
@@ -125,10 +122,7 @@ export function yieldToChat(waypost: Waypost, signal: AbortSignal): void {
   signal.addEventListener('abort', () => loader.chatRequests--, { once: true })
 }
 
-/**
- * Installs the feature.
- * @hidden
- */
+/** Installs the feature. */
 export function openConnections(waypost: Waypost): void {
   loaderOf(waypost)
 }

@@ -1,4 +1,4 @@
-// The public types of `waypost/connections`.
+// The public types of `waypost/experimental/network`.
 
 import type { LinkState } from '../../protocol/connections/manager/machine.ts'
 import type { Conduct, Role, Shape } from '../../protocol/connections/topology/types.ts'

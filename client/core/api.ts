@@ -112,8 +112,8 @@ export interface Feature {
 export interface ConnectOptions extends Pick<CallOptions, 'signal'> {
   /**
    * The features that this client runs: `mail`, `calls`, `failover`, `peerExchange` and
-   * `connections`. Each is imported from its own entry point. The checks of users, keys and logins
-   * are not among them, because they always run.
+   * `connections`. The checks of users, keys and logins are not among them, because they always
+   * run.
    *
    * @example
    * import { connect } from 'waypost'
@@ -534,11 +534,6 @@ export interface Room<Presence extends object = Fields> extends Handle {
    * const round = { endsAt: room.now() + 10_000 }
    */
   now(): number
-  /**
-   * Your own claims in this room, which the other peers see as `peer.claims`. Undefined if your
-   * server has set none.
-   */
-  readonly claims: Readonly<Claims> | undefined
   /**
    * Your own presence, which all other peers see. Each field is optional, because it may not have
    * been set yet.

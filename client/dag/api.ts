@@ -1,4 +1,4 @@
-// The public types of `waypost/dag`.
+// The public types of `waypost/experimental/dag`.
 
 import type { NetworkNode, TopologyChange } from '../../protocol/dag/network-state.ts'
 import type { CallOptions, Handle, HandleEvents, On, PeerId } from '../core/index.ts'

@@ -1,5 +1,5 @@
-// `waypost/dag`: lets the members of an agreement append signed vertices without waiting for a
-// vote, and makes them final in one order.
+// `waypost/experimental/dag`: lets the members of an agreement append signed vertices without
+// waiting for a vote, and makes them final in one order.
 
 import * as t from '../../protocol/core/base/codec.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'

@@ -6,7 +6,6 @@ import { edgeUrl, type FeatureHost } from '../core/index.ts'
 /**
  * Returns the edges at which other peers can reach this client. An edge whose URL has a path is
  * omitted, because peers exchange only origins.
- * @hidden
  */
 export function ownEdges({ edge, edges }: Pick<FeatureHost, 'edge' | 'edges'>): readonly string[] {
   return [...new Set([edge, ...edges.configured].map(({ url }) => url.href))]

@@ -4,7 +4,6 @@
 // the core.
 
 import type { CallOptions, Room, Waypost } from '../core/index.ts'
-import type { DocumentMover } from '../users/index.ts'
 import type {
   DocumentOptions,
   ListedDocument,
@@ -204,13 +203,3 @@ export async function openMailHistory<Content = unknown>(
   const { result: calls, rest } = await waitWithin('openMailHistory', options, loadCalls)
   return calls.openMailHistory(waypost, name, rest)
 }
-
-/**
- * Moves the user's documents to a new identity. `replaceIdentity` does this by default, so do not
- * call it yourself.
- *
- * @example
- * await replaceIdentity(waypost, { secret, documents: moveDocuments })
- */
-export const moveDocuments: DocumentMover = async (waypost, next) =>
-  (await loadCalls()).moveDocuments(waypost, next)

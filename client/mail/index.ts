@@ -1,6 +1,6 @@
-// The entry point of `waypost/mail`.
+// The feature `mail`, and the calls for Web Push. Their code is loaded on demand.
 
-import type { Feature } from '../core/index.ts'
+import { type Feature, loadCode, type Waypost } from '../core/index.ts'
 import type { MailStatus } from './mail.ts'
 
 export type { MailStatus }
@@ -21,3 +21,38 @@ declare module '../core/index.ts' {
  * await waypost.channel('notes').send('See you tomorrow', { to: { userId: 'bob' } })
  */
 export const mail: Feature = { name: 'mail', load: () => import('./open.ts') }
+
+const loadPush = () => loadCode(() => import('./push.ts'))
+
+/**
+ * Subscribes this device to Web Push. Your service worker then receives a `push` event without data
+ * when mail arrives while no page is open.
+ *
+ * Call it on every start, once the user has allowed notifications. The client needs a persistent
+ * `identity`.
+ *
+ * @throws {WaypostError} `not-allowed` if permission is missing or the edge has push disabled, or
+ * `unsupported` if the browser cannot subscribe.
+ * @example
+ * const registration = await navigator.serviceWorker.register('/sw.js')
+ * if ((await Notification.requestPermission()) === 'granted')
+ *   await enablePush(waypost, registration)
+ */
+export async function enablePush(
+  waypost: Waypost,
+  registration: ServiceWorkerRegistration,
+): Promise<void> {
+  const push = await loadPush()
+  return push.enablePush(waypost, registration)
+}
+
+/**
+ * Stops pushes to this device for this identity.
+ *
+ * @example
+ * await disablePush(waypost)
+ */
+export async function disablePush(waypost: Waypost): Promise<void> {
+  const push = await loadPush()
+  return push.disablePush(waypost)
+}

@@ -1,5 +1,5 @@
-// `waypost/push`: asks the edge to wake this device by Web Push when mail arrives while none of the
-// application's pages is open.
+// Asks the edge to wake this device by Web Push when mail arrives while none of the application's
+// pages is open. index.ts documents the two calls.
 
 import { deviceHeaders } from '../../protocol/core/access/device-key.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'
@@ -21,20 +21,6 @@ import { rememberSubscription } from './push-subscription.ts'
 const OPENING_TRIES = 30
 const OPENING_WAIT_MS = 500
 
-/**
- * Subscribes this device to Web Push. Your service worker then receives a `push` event without data
- * when mail arrives while no page is open.
- *
- * Call it on every start, once the user has allowed notifications. The client needs a persistent
- * `identity`.
- *
- * @throws {WaypostError} `not-allowed` if permission is missing or the edge has push disabled, or
- * `unsupported` if the browser cannot subscribe.
- * @example
- * const registration = await navigator.serviceWorker.register('/sw.js')
- * if ((await Notification.requestPermission()) === 'granted')
- *   await enablePush(waypost, registration)
- */
 export async function enablePush(
   waypost: Waypost,
   registration: ServiceWorkerRegistration,
@@ -96,12 +82,6 @@ export async function enablePush(
   await rememberSubscription(hostOf(waypost, 'mail'), endpoint)
 }
 
-/**
- * Stops pushes to this device for this identity.
- *
- * @example
- * await disablePush(waypost)
- */
 export async function disablePush(waypost: Waypost): Promise<void> {
   const { edges, path, headers } = await mailboxOf(waypost, 'disablePush')
   await rememberSubscription(hostOf(waypost, 'mail'), undefined)

@@ -23,7 +23,6 @@ export type {
   PeerFinder,
   PeerSource,
 } from './api.ts'
-export { contractSource } from './contract-source.ts'
 
 declare module '../core/index.ts' {
   interface FeatureStatus {

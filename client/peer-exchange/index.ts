@@ -1,4 +1,4 @@
-// The entry point of `waypost/peer-exchange`.
+// The feature that applications import from `waypost/experimental/network`.
 
 import type { Feature } from '../core/index.ts'
 

@@ -1,4 +1,4 @@
-// The types of `waypost/private`.
+// The types of `waypost/experimental/private`.
 
 import type {
   CallOptions,

@@ -1,5 +1,5 @@
-// `waypost/private`: sends messages through three other peers, so that observers cannot tell who
-// writes to whom.
+// `waypost/experimental/private`: sends messages through three other peers, so that observers
+// cannot tell who writes to whom.
 
 import { equalBytes } from '../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../protocol/core/base/encoding.ts'

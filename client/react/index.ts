@@ -233,7 +233,7 @@ export function useListener<Events, Name extends keyof Events>(
  * re-renders only if the value's content has changed.
  *
  * @example
- * const owner = useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
+ * const count = useValue(room, 'unapproved', ({ unapproved }) => unapproved.length)
  */
 export function useValue<Events, Source, Value>(
   source: Pending<Source & { readonly on: On<Events> }>,

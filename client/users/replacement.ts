@@ -24,8 +24,6 @@ export interface ReplaceOptions {
    * default is the next secret from your server.
    */
   readonly secret?: IdentitySecret
-  /** Pass `false` to leave the user's documents behind. Default: `moveDocuments`. */
-  readonly documents?: DocumentMover | false
 }
 
 /** What `replaceIdentity()` resolves to. */
@@ -41,24 +39,20 @@ export interface ReplaceResult {
   readonly unrotated: string[]
 }
 
-/** Implements `replaceIdentity()`, which passes the default of the option `documents`. */
+/** Implements `replaceIdentity()`, which passes the code that moves the documents. */
 export async function runReplacement(
   waypost: Waypost,
   options: ReplaceOptions,
-  loadMover: () => Promise<DocumentMover | false>,
+  loadMover: () => Promise<DocumentMover | undefined>,
 ): Promise<ReplaceResult> {
-  checkOptions('replaceIdentity', options, ['secret', 'documents'])
+  checkOptions('replaceIdentity', options, ['secret'])
   const { client, edge, signal, onClose } = hostOf(waypost, 'users')
   const isFromServer = options.secret === undefined && client.login !== undefined
   if (!isFromServer && typeof options.secret !== 'function') {
     throw new TypeError('replaceIdentity: secret must be a function')
   }
 
-  const { documents = await loadMover() } = options
-  if (typeof documents !== 'function' && documents !== false) {
-    throw new TypeError('replaceIdentity: documents must be `moveDocuments` or false')
-  }
-
+  const moveDocuments = await loadMover()
   signal.throwIfAborted()
 
   if (client.replaceIdentity === undefined) {
@@ -80,7 +74,7 @@ export async function runReplacement(
   const replacing = client.replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),
     async (next) => {
-      const moved = documents ? await documents(waypost, next) : undefined
+      const moved = await moveDocuments?.(waypost, next)
 
       // The note tells the user's new devices to wait for the list of the moved documents.
       const note = moved && { note: Uint8Array.of(1) }

@@ -1,5 +1,5 @@
-// Tests `waypost/compute` in Node against a real edge: arguments, exact means, checkpoints and
-// malicious members.
+// Tests `waypost/experimental/compute` in Node against a real edge: arguments, exact means,
+// checkpoints and malicious members.
 
 import { Worker } from 'node:worker_threads'
 import { afterAll, beforeAll, expect, it } from 'vitest'

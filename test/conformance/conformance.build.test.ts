@@ -196,7 +196,7 @@ for (const { platform, partner } of PAIRS) {
       }
     })
 
-    it('waypost/connections holds a direct link, where there can be one', async () => {
+    it('waypost/experimental/network holds a direct link, where there can be one', async () => {
       await meet()
       await both((peer, other) => peer.hold(idOf(other)))
       const state = (await both((peer) => peer.hasWebrtc())).every(Boolean) ? 'up' : 'connecting'
@@ -224,7 +224,7 @@ for (const { platform, partner } of PAIRS) {
       )
     })
 
-    it('waypost/dht resolves names, and fetches content from the edge and from the peer', async () => {
+    it('waypost/experimental/dht resolves names, and fetches content from the edge and from the peer', async () => {
       await meet()
 
       // The sizes differ, so that neither side already has the other's content.
@@ -236,14 +236,14 @@ for (const { platform, partner } of PAIRS) {
       }
     })
 
-    it('waypost/compute runs the tasks of a peer in a worker', async () => {
+    it('waypost/experimental/compute runs the tasks of a peer in a worker', async () => {
       await meet()
       await both((peer) => peer.openCompute(peer === ada))
       expect(await bob.square([1, 2, 3])).toEqual([1, 4, 9])
       await both((peer) => peer.closeCompute())
     })
 
-    it('waypost/agreement and waypost/dag make proofs that the other side verifies', async () => {
+    it('agreements and DAGs make proofs that the other side verifies', async () => {
       await meet()
 
       for (const peer of [ada, bob]) {
@@ -262,7 +262,7 @@ for (const { platform, partner } of PAIRS) {
 
     // A message needs nine hops and twenty users, so it is sent in
     // `npm run test:long -- conformance --private`.
-    it('waypost/private lists this peer as a hop, and the other side reads the list', async () => {
+    it('waypost/experimental/private lists this peer as a hop, and the other side reads the list', async () => {
       await ada.openRoutes(true)
       await expect
         .poll(() => ada.routes())
@@ -278,7 +278,7 @@ for (const { platform, partner } of PAIRS) {
     })
 
     // No push service can be reached from a test, and no user can grant the permission.
-    it('waypost/push says why it cannot subscribe, and unsubscribes', async () => {
+    it('waypost/mail says why it cannot subscribe, and unsubscribes', async () => {
       expect(await ada.enablePush()).toMatch(
         isBrowser(platform) ? /^(not-allowed|unsupported)$/ : /^unsupported$/,
       )
@@ -441,7 +441,7 @@ for (const { platform, partner } of PAIRS) {
           expect(await process().renderToString('lobby')).toBe('<p>Joining</p>')
         })
 
-        it('waypost/peer stays in a room and a topic', async () => {
+        it('waypost/experimental/peer stays in a room and a topic', async () => {
           const name = unique('kept')
           const id = await process().startPeer(edge, name)
           await expect.poll(() => process().peerTasks()).toEqual(['room active', 'topic active'])

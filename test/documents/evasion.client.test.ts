@@ -6,7 +6,6 @@ import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
 import {
   listDocuments,
-  moveDocuments,
   openDocument,
   type SharedDocument,
 } from '../../client/documents/index.ts'
@@ -35,7 +34,6 @@ const roles = ({ members }: SharedDocument) => members.list().map(({ role }) => 
 const replace = (waypost: Waypost, version = 2) =>
   replaceIdentity(waypost, {
     secret: () => secretOf(waypost.userId ?? '', version),
-    documents: moveDocuments,
   })
 const { append } = LogConnection.prototype
 

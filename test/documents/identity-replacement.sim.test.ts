@@ -14,9 +14,9 @@ beforeEach(async () => {
 
 const open = (device: string, version = 1) => team.device('ada', device).open({ version })
 
-function replace(tab: Tab, version = 2, documents = team.sdk.moveDocuments) {
+function replace(tab: Tab, version = 2, mover = team.sdk.moveDocuments) {
   const secret = () => team.secret('ada', version)
-  return tab.run((waypost) => team.sdk.replaceIdentity(waypost, { secret, documents }))
+  return tab.run((waypost) => team.sdk.runReplacement(waypost, { secret }, async () => mover))
 }
 
 /** Moves the documents to a new key, but never enrols that key. */
@@ -176,7 +176,6 @@ it('reports a document that a thief has moved first, and frees its name', async 
 it('refuses the old secret, and lets a user who has lost it start afresh only explicitly', async () => {
   const { url } = await write(laptop, 'spec')
   expect(await errorCode(replace(laptop, 1))).toBe('secret-failed')
-  await expect(replace(laptop, 2, null as never)).rejects.toThrow('moveDocuments')
   expect(await errorCode(open('phone', 2))).toBe('identity-conflict')
 
   const fresh = await team.device('ada', 'phone').open({ version: 2, replace: { identity: true } })

@@ -1,7 +1,7 @@
 // Tests how a member recovers from a stolen key on an open edge, where there are no logins and no
 // user directory.
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { listDocuments, moveDocuments, openDocument } from '../../client/documents/index.ts'
+import { listDocuments, openDocument } from '../../client/documents/index.ts'
 import { replaceIdentity } from '../../client/users.ts'
 import { openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
@@ -19,7 +19,7 @@ const openAda = (device: number, version: number) =>
     identity: { name: 'ada', secret: () => secretOf('ada', version) },
     directory: deviceDirectory(device),
   })
-const replacement = { secret: () => secretOf('ada', 2), documents: moveDocuments }
+const replacement = { secret: () => secretOf('ada', 2) }
 
 it('locks the old key out, and keeps the names, the roles and the unsent edits of another device', async () => {
   const [laptop, phone] = [await openAda(1, 1), await openAda(2, 1)]

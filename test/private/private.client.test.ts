@@ -1,6 +1,6 @@
-// Tests `waypost/private` in Node against a real edge, with nine hops that are also users, and
-// thirteen more users. The tests share this network and run concurrently, because each one waits
-// for many ticks.
+// Tests `waypost/experimental/private` in Node against a real edge, with nine hops that are also
+// users, and thirteen more users. The tests share this network and run concurrently, because each
+// one waits for many ticks.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'

@@ -5,6 +5,7 @@ import { createElement as h, StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import type { Waypost } from '../../client/index.ts'
 import { mail } from '../../client/mail/index.ts'
+import { useAgreement } from '../../client/react/experimental.ts'
 import * as hooks from '../../client/react.ts'
 import { connect } from '../support/connect.ts'
 
@@ -69,7 +70,7 @@ function News({ edge, name }: Props) {
 
 function Owner({ edge, name }: Props) {
   const [room] = hooks.useRoom(clientFor(edge), name)
-  const [agreement, { members }] = hooks.useAgreement<string>(room)
+  const [agreement, { members }] = useAgreement<string>(room)
   const owner = hooks.useValue(agreement, 'decision', (agreement) => agreement.get('winner')?.value)
 
   return button(`${members?.length} ${owner}`, () => agreement?.propose('winner', 'ada'))
@@ -84,7 +85,7 @@ function Failing() {
     hooks.useRoom(shared, 'lobby'),
     hooks.useDocument(shared, 'notes'),
     hooks.useTopic(shared, 'news'),
-    hooks.useAgreement(shared),
+    useAgreement(shared),
     hooks.useChannel(shared, 'mail'),
     hooks.useStatus(shared),
     hooks.useDocuments(shared),

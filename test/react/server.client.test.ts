@@ -7,6 +7,7 @@ import { createElement } from 'react'
 import { renderToString } from 'react-dom/server'
 import { expect, it, onTestFinished, vi } from 'vitest'
 import type { Waypost } from '../../client/index.ts'
+import { useAgreement } from '../../client/react/experimental.ts'
 import * as hooks from '../../client/react.ts'
 import { createIdentitySecret } from '../../client/server/index.ts'
 import { connect } from '../support/connect.ts'
@@ -22,7 +23,7 @@ function App({
 }) {
   const [room, roomStatus] = hooks.useRoom(waypost, 'lobby')
   const [notes, notesStatus] = hooks.useDocument(waypost, 'notes')
-  const [agreement, agreementStatus] = hooks.useAgreement(waypost)
+  const [agreement, agreementStatus] = useAgreement(waypost)
   const [mail] = hooks.useChannel(waypost, 'mail')
   hooks.useListener(waypost, 'status', () => {})
   const statuses = [

@@ -23,7 +23,11 @@ const compilerOptions = {
   noUnusedLocals: true,
   erasableSyntaxOnly: true,
   verbatimModuleSyntax: true,
-  paths: { waypost: ['../types/client/index.d.ts'], 'waypost/*': ['../types/client/*/index.d.ts'] },
+  paths: {
+waypost: ['../types/client/index.d.ts'],
+'waypost/*': ['../types/client/*/index.d.ts'],
+'waypost/experimental/*': ['../types/client/*/index.d.ts', '../types/client/*.d.ts'],
+},
 }
 
 export default function setup(): void {

@@ -7,7 +7,7 @@ import { pathToFileURL } from 'node:url'
 import { svelte } from '@sveltejs/vite-plugin-svelte'
 import vue from '@vitejs/plugin-vue'
 import { build, createServer, type InlineConfig, preview } from 'vite'
-import { root } from '../../scripts/paths.ts'
+import { packageSources } from '../../scripts/package-sources.ts'
 import { freePort } from '../support/local-edge.ts'
 import { GENERATED } from './setup.ts'
 
@@ -15,13 +15,9 @@ const configOf = (recipe: string): InlineConfig => ({
   root: join(GENERATED, recipe),
   configFile: false,
   logLevel: 'error',
-  resolve: {
-    alias: [
-      { find: 'waypost/compute/worker', replacement: join(root, 'client', 'compute', 'worker.ts') },
-      { find: /^waypost(\/\w+)?$/, replacement: join(root, 'client$1', 'index.ts') },
-    ],
-  },
+  worker: { plugins: () => [packageSources] },
   plugins: [
+    packageSources,
     vue(),
     recipe === 'svelte' && svelte({ configFile: false }),
     {

@@ -2,7 +2,9 @@
 // has a device with its cookie, and can call the handler without a client.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { moveDocuments, openDocument, undeleteDocument } from '../../client/documents/index.ts'
+import { moveDocuments } from '../../client/document-mover.ts'
+import { runReplacement } from '../../client/users/api.ts'
+import { openDocument, undeleteDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
 
@@ -187,11 +189,9 @@ it.each(['the same', 'another'])(
     const ada = await laptop.connect()
     await writeNotes(ada)
 
-    const interrupted = replaceIdentity(ada, {
-      async documents(...clients) {
-        await moveDocuments(...clients)
-        throw new Error('the battery is empty')
-      },
+    const interrupted = runReplacement(ada, {}, async () => async (...clients) => {
+      await moveDocuments(...clients)
+      throw new Error('the battery is empty')
     })
 
     await expect(interrupted).rejects.toThrow('battery')
@@ -210,7 +210,7 @@ it('takes the account back from a thief who has replaced the identity with a key
   const [laptop, stolen] = [await loggedIn(adaId), await loggedIn(adaId)]
   await (await laptop.connect()).close()
   const secret = () => crypto.getRandomValues(new Uint8Array(32))
-  await replaceIdentity(await stolen.connect(), { secret, documents: false })
+  await runReplacement(await stolen.connect(), { secret }, async () => undefined)
   await laptop.logIn(adaId)
   expect(await codeOf(laptop.connect())).toBe('identity-conflict')
 

@@ -5,9 +5,9 @@ import { WaypostError } from '../../../protocol/core/base/errors.ts'
 /** The entry point of each feature that the core's API can need. */
 const ENTRY_POINTS = {
   calls: 'waypost/calls',
-  failover: 'waypost/failover',
+  failover: 'waypost',
   mail: 'waypost/mail',
-  peerExchange: 'waypost/peer-exchange',
+  peerExchange: 'waypost/experimental/network',
 }
 
 export type FeatureName = keyof typeof ENTRY_POINTS

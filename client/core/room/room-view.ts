@@ -212,11 +212,6 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
         return view.#roles.host
       },
       now: () => this.#active.connection.machine.edgeTimeMs(nowMs()),
-      get claims() {
-        return view.#active.connection.machine.roster.access.get(
-          view.#client.parts.identity.connectionId,
-        )?.claims
-      },
       get presence() {
         return view.#presence
       },

@@ -1,4 +1,4 @@
-// The types of `waypost/peer`.
+// The types of `waypost/experimental/peer`.
 
 import type { Closable, PeerId, Waypost } from '../../core/index.ts'
 import type { PrivateRoutesOptions } from '../../private/index.ts'

@@ -1,11 +1,11 @@
-// The entry point of `waypost/peer`, a peer that stays online on behalf of others.
+// The entry point of `waypost/experimental/peer`, a peer that stays online on behalf of others.
 // `npx waypost peer` runs one.
 
 import type { AlwaysOnPeer, PeerOptions } from './api.ts'
 import { openPeer } from './peer.ts'
 
+export { contractSource } from '../contract-source.ts'
 export type { AlwaysOnPeer, KeepRequest, PeerOptions, TaskStatus } from './api.ts'
-export { runPeerCommand } from './command.ts'
 
 /**
  * Starts a peer that stays online to keep topics, documents and content available. Resolves without

@@ -5,12 +5,12 @@
 // checks them. installed-app.ts replaces those imports with `waypost/…`, so what runs is the packed
 // package.
 
-import { type Agreement, openAgreement, verifyDecision } from '../../../client/agreement/index.ts'
+import { type Agreement, openAgreement, verifyDecision } from '../../../client/agreement.ts'
 import { type Attachment, attachments } from '../../../client/attachments.ts'
 import { type Compute, openCompute } from '../../../client/compute/index.ts'
-import { configure, type HeldLink, hold } from '../../../client/connections/index.ts'
+import { configure, type HeldLink, hold } from '../../../client/network.ts'
 import { type Dag, openDag, verifyVertex } from '../../../client/dag/index.ts'
-import { openDht } from '../../../client/dht/index.ts'
+import { openDht } from '../../../client/dht.ts'
 import { openDocument, type SharedDocument } from '../../../client/documents/index.ts'
 import {
   type ConnectOptions,
@@ -20,7 +20,7 @@ import {
   type Waypost,
   WaypostError,
 } from '../../../client/index.ts'
-import { disablePush, enablePush } from '../../../client/mail/push.ts'
+import { disablePush, enablePush } from '../../../client/mail.ts'
 import { openPrivateRoutes, type PrivateRoutes } from '../../../client/private/index.ts'
 import { createIdentitySecret, createToken } from '../../../client/server/index.ts'
 import { openTopic, type Topic } from '../../../client/topics/index.ts'

@@ -1,11 +1,9 @@
 // `connect()` from `waypost`, with every feature that an application can pass to it.
 
 import { calls } from '../../../client/calls.ts'
-import { connections } from '../../../client/connections/index.ts'
-import { failover } from '../../../client/failover.ts'
-import { type ConnectOptions, connect as connectClient } from '../../../client/index.ts'
-import { mail } from '../../../client/mail/index.ts'
-import { peerExchange } from '../../../client/peer-exchange/index.ts'
+import { type ConnectOptions, connect as connectClient, failover } from '../../../client/index.ts'
+import { mail } from '../../../client/mail.ts'
+import { connections, peerExchange } from '../../../client/network.ts'
 
 const features = [calls, connections, failover, mail, peerExchange]
 

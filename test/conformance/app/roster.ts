@@ -2,10 +2,12 @@
 
 import { createElement } from 'react'
 import type { Waypost } from '../../../client/index.ts'
+import { useAgreement } from '../../../client/react/experimental.ts'
 import { usePeers, useRoom } from '../../../client/react.ts'
 
 export function Roster({ waypost, roomName }: { waypost: Waypost; roomName: string }) {
   const [room] = useRoom(waypost, roomName, { presence: { name: 'React' } })
+  useAgreement(undefined) // This opens nothing, but shows that the hook can share our React.
   const names = usePeers(room, (peer) => peer.presence.name)
   return createElement('p', null, room ? `With ${names.join(', ')}` : 'Joining')
 }

@@ -193,7 +193,7 @@ it('members see each other’s user id and claims', async () => {
     await openClient(edge.url, withAccess({ userId: 'bob' })),
   ]
   const first = await zoe.join(newRoom())
-  expect(first.claims).toEqual(user.claims)
+  expect(first.self.claims).toEqual(user.claims)
   expect(await bob.join(first.name)).toMatchObject({ claims: undefined, peers: [user] })
   await expect.poll(() => first.peers).toMatchObject([{ userId: 'bob' }])
   bob.channel('who').on('message', (_, { from }) => from)

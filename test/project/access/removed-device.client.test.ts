@@ -3,7 +3,7 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import type { TestEdge } from '../../../cli/test-edge.ts'
-import { moveDocuments, openDocument } from '../../../client/documents/index.ts'
+import { openDocument } from '../../../client/documents/index.ts'
 import type { Waypost } from '../../../client/index.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { openTopic } from '../../../client/topics/index.ts'
@@ -94,7 +94,7 @@ it('replaces an identity whose budget the thief has used up', async () => {
   await removePhone()
   await notes.members.remove({ userId: bobId })
   const secret = () => secretOf(userId, 2)
-  const { lost, unrotated } = await replaceIdentity(laptop, { secret, documents: moveDocuments })
+  const { lost, unrotated } = await replaceIdentity(laptop, { secret })
 
   expect([lost, unrotated]).toEqual([[], []])
   await shows(

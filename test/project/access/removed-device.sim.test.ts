@@ -272,7 +272,7 @@ it('lets the owner recover after the thief has had the identity banned for flood
   const secret = () => team.secret('ada', 2)
   const replace = () =>
     laptop.run((waypost) =>
-      team.sdk.replaceIdentity(waypost, { secret, documents: team.sdk.moveDocuments }),
+      team.sdk.replaceIdentity(waypost, { secret }),
     )
   expect(await errorCode(replace())).toBe('not-allowed')
 
@@ -322,7 +322,7 @@ it('recovers although the thief fights back at each step', async () => {
 
   const secret = () => team.secret('ada', 2)
   const { lost, unrotated } = await laptop.run((waypost) =>
-    sdk.replaceIdentity(waypost, { secret, documents: sdk.moveDocuments }),
+    sdk.replaceIdentity(waypost, { secret }),
   )
   expect([lost, unrotated]).toEqual([[], []])
 

@@ -280,10 +280,14 @@ export function exportsOf(entryPoint: string): ReadonlyMap<string, Declaration> 
       throw new Error(`${entryPoint} exports ${name}, which was not found`)
     }
 
+    if (isHidden(declaration.comment)) {
+      throw new Error(`${entryPoint} exports ${name}, which is internal`)
+    }
+
     return [name, declaration] as const
   })
 
-  return new Map(found.filter(([, { comment }]) => !isHidden(comment)))
+  return new Map(found)
 }
 
 /**

@@ -42,8 +42,8 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
     first: 'openTopic Topic',
   },
   'waypost/mail': {
-    intro: `Messages to peers that are offline. ${guide('mail')}`,
-    first: 'mail',
+    intro: `Messages to peers that are offline, and push notifications about them. ${guide('mail')}`,
+    first: 'mail enablePush',
   },
   'waypost/attachments': {
     intro: `Encrypted files that wait at the edge. ${guide('files')}`,
@@ -52,22 +52,6 @@ export const PAGES: Readonly<Record<string, { intro: string; first: string }>> =
   'waypost/calls': {
     intro: `Audio and video in rooms. ${guide('calls')}`,
     first: 'calls',
-  },
-  'waypost/failover': {
-    intro: `Switching between several edges. ${guide('failover')}`,
-    first: 'failover',
-  },
-  'waypost/peer-exchange': {
-    intro: `Finding peers and edges through connected peers. ${guide('dht')}`,
-    first: 'peerExchange',
-  },
-  'waypost/push': {
-    intro: `Web Push notifications for mail that arrives while your app is closed. ${guide('push')}`,
-    first: 'enablePush',
-  },
-  'waypost/dht': {
-    intro: `A public distributed hash table for content, signed names and peer announcements. ${guide('dht')}`,
-    first: 'openDht Dht DhtCalls openBalancer Balancer',
   },
   'waypost/server': {
     intro: `Lets your own server log users in, send messages and edit documents. ${guide('server')}`,
@@ -94,38 +78,49 @@ Two more kinds of entry point belong to it. You do not call anything in them, bu
     intro: `The client for Node, with direct links over TCP and WebRTC, and peer discovery. ${guide('node')}`,
     first: 'connect findPeers',
   },
-  'waypost/peer': {
+  'waypost/experimental/dht': {
+    intro: `A public distributed hash table for content, signed names and peer announcements. ${guide('dht')}`,
+    first: 'openDht Dht DhtCalls openBalancer Balancer',
+  },
+  'waypost/experimental/peer': {
     intro: `A Node peer that keeps topics, documents and content available. ${guide('always-on')}`,
     first: 'startPeer AlwaysOnPeer',
   },
-  'waypost/connections': {
-    intro: `Controls bandwidth limits and direct links. ${guide('bandwidth')}`,
+  'waypost/experimental/network': {
+    intro: `Tunes bandwidth and direct links, and how peers find and admit each other. ${guide('bandwidth')}`,
     first: 'configure ConnectionSettings hold HeldLink rankEdges',
   },
-  'waypost/agreement': {
+  'waypost/experimental/agreement': {
     intro: `Final group decisions, with proofs that verify offline. ${guide('agreement')}`,
     first: 'openAgreement Agreement verifyDecision',
   },
-  'waypost/dag': {
+  'waypost/experimental/dag': {
     intro: `Puts many signed changes into one final order. ${guide('dag')}`,
     first: 'openDag Dag verifyVertex',
   },
-  'waypost/private': {
+  'waypost/experimental/private': {
     intro: `Routes messages through other peers, to hide who writes to whom. ${guide('private')}`,
     first: 'openPrivateRoutes PrivateRoutes PrivateChannel',
   },
-  'waypost/compute': {
+  'waypost/experimental/compute': {
     intro: `Distributes tasks among the peers of a room, and averages their vectors. ${guide('compute')}`,
     first: 'openCompute Compute',
   },
-  'waypost/compute/worker': {
-    intro: 'Defines the tasks that a worker of [`waypost/compute`](compute.md) can run.',
+  'waypost/experimental/compute/worker': {
+    intro: 'Defines the tasks that a worker of [`waypost/experimental/compute`](compute.md) can run.',
     first: 'serve',
+  },
+  'waypost/experimental/react': {
+    intro: 'React hooks for the experimental features.',
+    first: 'useAgreement',
   },
 }
 
-export const fileOf = (entryPoint: string) =>
-  `${entryPoint.replace('waypost/', '').replace('/', '-')}.md`
+export function fileOf(entryPoint: string): string {
+  // Only `react` exists both with and without the prefix.
+  const prefix = entryPoint.endsWith('/react') ? 'waypost/' : /waypost\/(?:experimental\/)?/
+  return `${entryPoint.replace(prefix, '').replace('/', '-')}.md`
+}
 
 interface Place {
   readonly entryPoint: string

@@ -40,7 +40,7 @@ describe('a call that needs a feature', () => {
     expect(await hintOf(() => room.on('media', () => {}))).toContain(calls)
 
     const edges = ['https://one.example/edge', 'https://two.example/edge']
-    expect(await hintOf(() => team.sdk.connect(edges, BARE))).toContain("'waypost/failover'")
+    expect(await hintOf(() => team.sdk.connect(edges, BARE))).toContain("{ failover } from 'waypost'")
   })
 })
 

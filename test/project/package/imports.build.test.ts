@@ -38,13 +38,14 @@ it("a chat's build contains no feature that it does not import", async () => {
 })
 
 it.each([
-  { name: 'mail', entry: 'mail', adds: ['mail'] },
-  { name: 'calls', entry: 'calls', adds: ['connections', 'media'] },
-  { name: 'failover', entry: 'failover', adds: ['failover'] },
+  { name: 'mail', entry: 'waypost/mail', adds: ['mail'] },
+  { name: 'calls', entry: 'waypost/calls', adds: ['connections', 'media'] },
+  { name: 'failover', entry: 'waypost', adds: ['failover'] },
+  { name: 'connections', entry: 'waypost/experimental/network', adds: ['connections'] },
 ])('importing $name adds only $adds', async ({ name, entry, adds }) => {
   const { features } = await contentsOf(`
     import { connect } from 'waypost'
-    import { ${name} } from 'waypost/${entry}'
+    import { ${name} } from '${entry}'
     await connect('/edge', { features: [${name}] })`)
 
   expect(features).toEqual([...ALWAYS, ...adds].sort())
@@ -79,9 +80,8 @@ it.each([
   'react',
   'attachments',
   'calls',
-  'failover',
-  'mail/index',
-  'peer-exchange/index',
+  'mail',
+  'react/experimental',
 ])("client/%s.js leaves the core out of a page's first script", async (name) => {
   expect(await loadedBy(`client/${name}.js`)).not.toContain('chunks/core.js')
 })

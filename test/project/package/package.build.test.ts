@@ -151,12 +151,12 @@ describe('the package', () => {
     onTestFinished(() => app.remove())
     app.write(
       'tasks.ts',
-      `import { serve } from 'waypost/compute/worker'\nserve({ double: (n) => 2 * n })`,
+      `import { serve } from 'waypost/experimental/compute/worker'\nserve({ double: (n) => 2 * n })`,
     )
     app.write(
       'main.ts',
       `import { connect } from 'waypost'
-      import { openCompute } from 'waypost/compute'
+      import { openCompute } from 'waypost/experimental/compute'
       const worker = () => new Worker(new URL('./tasks.ts', import.meta.url), { type: 'module' })
       await openCompute(await (await connect('/edge')).join('tasks'), { worker })`,
     )

@@ -221,6 +221,10 @@ function featureProblem(path: string, target: string): string | undefined {
     return undefined
   }
 
+  if (path === 'client/document-mover.ts' && target === 'client/documents/calls.ts') {
+    return undefined
+  }
+
   const isPublic =
     to.layer === 'protocol' ? from.part !== undefined : posix.basename(to.rest) === PUBLIC_ENTRY
   return isPublic ? undefined : `only ${to.part}/${PUBLIC_ENTRY} may be imported, not ${target}`

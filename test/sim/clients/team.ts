@@ -23,6 +23,8 @@ import type {
   Waypost,
   WaypostError,
 } from '../../../client/index.ts'
+import type { moveDocuments } from '../../../client/document-mover.ts'
+import type { runReplacement } from '../../../client/users/api.ts'
 import type { usersOf } from '../../../client/users/index.ts'
 import type * as Users from '../../../client/users.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
@@ -50,6 +52,8 @@ const ENTRY = `
   export * from './client/documents/index.ts'
   export * from './client/create-token.ts'
   export * from './client/users.ts'
+  export { moveDocuments } from './client/document-mover.ts'
+  export { runReplacement } from './client/users/api.ts'
   export { hostOf } from './client/core/index.ts'
   export { usersOf } from './client/users/index.ts'
   export { OpenDocuments } from './client/documents/open-documents.ts'
@@ -70,6 +74,8 @@ interface Internals {
   readonly Y: typeof Y
   readonly hostOf: typeof hostOf
   readonly usersOf: typeof usersOf
+  readonly moveDocuments: typeof moveDocuments
+  readonly runReplacement: typeof runReplacement
   readonly OpenDocuments: typeof OpenDocuments
   readonly syncClosedDocuments: typeof syncClosedDocuments
 }

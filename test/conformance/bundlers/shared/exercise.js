@@ -2,8 +2,8 @@
 // dependency on Yjs, and a Web Worker. This folder is copied into each application.
 
 import { connect } from 'waypost'
-import { openCompute } from 'waypost/compute'
-import { openDht } from 'waypost/dht'
+import { openCompute } from 'waypost/experimental/compute'
+import { openDht } from 'waypost/experimental/dht'
 import { openDocument } from 'waypost/documents'
 
 export async function exercise(edge) {

@@ -1,0 +1,3 @@
+// The command `waypost peer`, which runs an always-on peer.
+
+export { runPeerCommand } from '../../client/node/peer/command.ts'

@@ -1,0 +1,14 @@
+// The entry point of `waypost/experimental/agreement`.
+
+export type {
+  Agreement,
+  AgreementEvents,
+  AgreementOptions,
+  Decision,
+  MemberList,
+  OpenProposal,
+  Proposal,
+  UpdateMembersOptions,
+  VerifiedDecision,
+} from './agreement/index.ts'
+export { openAgreement, verifyDecision } from './agreement/index.ts'

@@ -1,0 +1,44 @@
+// `waypost/experimental/react`: the hooks of the experimental features. Each one imports its
+// feature when it is first used.
+
+import type { Agreement, AgreementOptions, openAgreement } from '../agreement/index.ts'
+import { loadCode, type Waypost } from '../core/index.ts'
+import type { HandleStatus, Pending } from './types.ts'
+import { type Kind, useHandle } from './use-handle.ts'
+
+/**
+ * What `useAgreement` accepts: a room for that room's agreement, or the client for the network-wide
+ * one.
+ */
+type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
+
+/** The details of an agreement that `useAgreement` returns beside it. */
+type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
+
+const AGREEMENTS: Kind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> = {
+  open: async (scope, _, options) =>
+    (await loadCode(() => import('../agreement/index.ts'))).openAgreement(scope, options),
+  watch: (agreement, changed) => [
+    agreement.on('state', changed),
+    agreement.on('decision', changed),
+  ],
+  read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
+  isReadableWhenClosed: true,
+}
+
+/**
+ * Opens the agreement of a room, or that of the network, while the component is mounted. Read its
+ * decisions with `useValue`.
+ *
+ * @example
+ * const [agreement, { members }] = useAgreement<string>(room)
+ * const owner = useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
+ */
+export function useAgreement<Value = unknown>(
+  scope: Pending<AgreementScope>,
+  options?: AgreementOptions<Value>,
+): [Agreement<Value> | undefined, HandleStatus & Partial<AgreementDetails>] {
+  return useHandle(AGREEMENTS, scope, true, options as AgreementOptions) as ReturnType<
+    typeof useAgreement<Value>
+  >
+}
