@@ -4,6 +4,7 @@ import type { Identities } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 
 export { SERVER_USER_ID } from '../protocol/core/access/server-user.ts'
+export type { Channels, Claims, Fields, Presence } from '../protocol/core/base/declarations.ts'
 export { type ErrorCode, WaypostError } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
 export { connect } from './connect.ts'
@@ -11,12 +12,10 @@ export type {
   ByteStream,
   Channel,
   ChannelOptions,
-  Claims,
   Connecting,
   ConnectOptions,
   Contact,
   Feature,
-  Fields,
   FileOptions,
   FileResult,
   Handle,

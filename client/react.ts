@@ -7,6 +7,7 @@
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Connecting, ConnectOptions, LoggedInWaypost, Room, Waypost } from './core/api.ts'
+import type { ChannelName, DeclaredMessage, NameArgument } from '../protocol/core/base/declarations.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { oncePer } from './core/base/once-per.ts'
 import type {
@@ -303,7 +304,7 @@ const HISTORIES: Kind<
   Pick<MailHistory, 'messages'>
 > = {
   open: async (waypost, name, options) =>
-    (await loadDocuments()).openMailHistory(waypost, name, options),
+    (await loadDocuments()).openMailHistory<unknown>(waypost, name, options),
   watch: (history, changed) => [history.on('change', changed)],
   read: ({ state, error, messages }) => ({ state, error, messages }),
   isReadableWhenClosed: true,
@@ -317,15 +318,15 @@ const HISTORIES: Kind<
  * const [history, { messages = [] }] = useMailHistory<string>(waypost, 'dm')
  * const greet = () => history?.send('Hi', { to: { userId: 'bob' } })
  */
-export function useMailHistory<Content = unknown>(
+export function useMailHistory<Content = unknown, Name extends ChannelName = never>(
   waypost: Pending<Waypost>,
-  name: string | null | undefined,
-  options?: MailHistoryOptions<Content>,
+  name: NameArgument<Name> | null | undefined,
+  options?: MailHistoryOptions<DeclaredMessage<Name, Content>>,
 ): [
-  MailHistory<Content> | undefined,
-  HandleStatus & Partial<Pick<MailHistory<Content>, 'messages'>>,
+  MailHistory<DeclaredMessage<Name, Content>> | undefined,
+  HandleStatus & Partial<Pick<MailHistory<DeclaredMessage<Name, Content>>, 'messages'>>,
 ] {
-  return useHandle(HISTORIES, waypost, name, options) as ReturnType<typeof useMailHistory<Content>>
+  return useHandle(HISTORIES, waypost, name, options) as ReturnType<typeof useMailHistory<Content, Name>>
 }
 
 const followDocuments: Follow<Waypost, ListedDocument> = async (waypost, show, signal) => {

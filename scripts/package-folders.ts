@@ -18,7 +18,7 @@ export const PACKAGE_FOLDERS: readonly PackageFolder[] = [
   },
   {
     folder: 'examples',
-    tsconfigs: ['examples/tsconfig.editors.json'],
+    tsconfigs: ['examples/tsconfig.editor.json', 'examples/tsconfig.workspace.json'],
     tests: [
       'test/examples/examples.browser.test.ts',
       'test/examples/types.build.test.ts',

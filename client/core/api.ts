@@ -2,11 +2,12 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
+import type { ChannelName, Claims, DeclaredMessage, DeclaredPresence, DeclaredReply, Fields, InitialPresence, NameArgument } from '../../protocol/core/base/declarations.ts'
 import type { ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
 
-export type { ErrorCode, Priority, WaypostError }
+export type { DeclaredPresence, ErrorCode, Fields, Priority, WaypostError }
 
 /**
  * A client's public id. It is the hash of the client's public key, so no other client can claim it.
@@ -15,12 +16,6 @@ export type PeerId = string
 
 /** How a message travelled: directly to the peer, through the edge, or into the peer's mailbox. */
 export type Via = 'direct' | 'relay' | 'mailbox'
-
-/**
- * An object with arbitrary fields. It is the type of a presence unless you pass your own type to
- * `join()`.
- */
-export type Fields = Record<string, unknown>
 
 /** Options that every long-running call accepts. */
 export interface CallOptions {
@@ -257,21 +252,21 @@ export interface Waypost extends Closable {
    * const room = await waypost.join('lobby', { presence: { name: 'Ada' } })
    * room.on('join', (peer) => console.log(`${peer.presence.name} joined`))
    */
-  join<Presence extends object = Fields>(
+  join<Presence extends object = DeclaredPresence>(
     room: string,
-    options?: JoinOptions<Presence>,
+    ...options: JoinArguments<Presence>
   ): Promise<Room<Presence>>
   /**
    * Returns a channel for messages to any peer, addressed by id. With a persistent identity,
    * messages also reach peers that are offline. The same name returns the same channel.
    *
    * @example
-   * await waypost.channel<string>('mail').send('See you tomorrow', { to: bobId })
+   * await waypost.channel('mail').send('See you tomorrow', { to: bobId })
    */
-  channel<Message = unknown, Reply = unknown>(
-    name: string,
-    options?: ChannelOptions<Message>,
-  ): Channel<Message, Reply>
+  channel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
+    name: NameArgument<Name>,
+    options?: ChannelOptions<DeclaredMessage<Name, Message>>,
+  ): Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>>
   /**
    * Blocks a peer. It disappears from all of your rooms, and its messages are dropped. A persistent
    * identity remembers its blocked peers.
@@ -340,9 +335,9 @@ export interface Connecting<Client extends Waypost = Waypost> extends Promise<Cl
    * const room = await connecting.join('lobby')
    * const waypost = await connecting
    */
-  join<Presence extends object = Fields>(
+  join<Presence extends object = DeclaredPresence>(
     room: string,
-    options?: JoinOptions<Presence>,
+    ...options: JoinArguments<Presence>
   ): Promise<Room<Presence>>
 }
 
@@ -488,7 +483,7 @@ export interface Identities {
 /** The options of `waypost.join()`. */
 export interface JoinOptions<Presence> extends CallOptions {
   /** Your initial presence, which the other peers see as `peer.presence`. */
-  readonly presence?: Partial<Presence>
+  readonly presence?: InitialPresence<Presence>
   /**
    * The first peer in an empty room sets the password. If a later peer has a different one, or
    * none, `join` rejects with `wrong-password`. Generate it with `crypto.randomUUID()`, because the
@@ -497,11 +492,16 @@ export interface JoinOptions<Presence> extends CallOptions {
   readonly password?: string | undefined
 }
 
+/** The options of `waypost.join()`, which must have a `presence` if that has required fields. */
+export type JoinArguments<Presence> = Partial<Presence> extends Presence
+  ? [options?: JoinOptions<Presence>]
+  : [options: JoinOptions<Presence> & { readonly presence: object }]
+
 /**
  * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,
  * and has channels for talking to them.
  */
-export interface Room<Presence extends object = Fields> extends Handle {
+export interface Room<Presence extends object = DeclaredPresence> extends Handle {
   readonly name: string
   /** All other peers in the room, with their presence. Each change produces a new array. */
   readonly peers: readonly Peer<Presence>[]
@@ -534,11 +534,8 @@ export interface Room<Presence extends object = Fields> extends Handle {
    * const round = { endsAt: room.now() + 10_000 }
    */
   now(): number
-  /**
-   * Your own presence, which all other peers see. Each field is optional, because it may not have
-   * been set yet.
-   */
-  readonly presence: Partial<Presence>
+  /** Your own presence, which all other peers see. */
+  readonly presence: Presence
   /**
    * Merges the changes into your presence. Updates are throttled, so you can call this as often as
    * you like.
@@ -554,16 +551,16 @@ export interface Room<Presence extends object = Fields> extends Handle {
    * channel.
    *
    * @example
-   * const chat = room.channel<string>('chat')
+   * const chat = room.channel('chat')
    * chat.on('message', (text, { from }) => console.log(from.id, text))
    */
-  channel<Message = unknown, Reply = unknown>(
-    name: string,
-    options?: ChannelOptions<Message>,
-  ): RoomChannel<Message, Reply, Peer<Presence>>
+  channel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
+    name: NameArgument<Name>,
+    options?: ChannelOptions<DeclaredMessage<Name, Message>>,
+  ): RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, Peer<Presence>>
   /**
-   * Shares a media stream with one peer or with the whole room, including peers who join later.
-   * Returns a function that stops sharing. The stream's tracks keep running after that.
+   * Shares a media stream with the peers in `to`, or with the whole room, including peers who join
+   * later. Returns a function that stops sharing. The stream's tracks keep running after that.
    *
    * The call follows the stream, so use its `addTrack` and `removeTrack` to switch cameras or to
    * add video. `metadata` can be anything that a message can hold, up to 3 kB, and receivers get it
@@ -577,7 +574,7 @@ export interface Room<Presence extends object = Fields> extends Handle {
    */
   addMedia(
     stream: MediaStream,
-    options?: { readonly to?: To; readonly metadata?: unknown },
+    options?: { readonly to?: To | readonly To[]; readonly metadata?: unknown },
   ): () => void
   /**
    * Adds a listener, and returns a function that removes it.
@@ -590,9 +587,9 @@ export interface Room<Presence extends object = Fields> extends Handle {
 }
 
 /** Your own entry in a room. */
-export interface RoomSelf<Presence extends object = Fields> extends Contact {
+export interface RoomSelf<Presence extends object = DeclaredPresence> extends Contact {
   readonly connectionId: string
-  readonly presence: Partial<Presence>
+  readonly presence: Presence
 }
 
 /** The host of a room. Pass it as `to` in order to address the host. */
@@ -627,7 +624,7 @@ export interface RoomEvents<Presence extends object> extends HandleEvents {
   /** `room.unapproved` has changed. */
   unapproved(): void
   /** Your own presence changed, through this handle or another one. */
-  presence(presence: Partial<Presence>): void
+  presence(presence: Presence): void
   /**
    * The room has another host or a new term, because the host left or lost its connection, or the
    * edge restarted. A host that was replaced while it was offline gets this event when it is back.
@@ -711,19 +708,6 @@ export interface Contact {
 }
 
 /**
- * The claims that your server puts into tokens. Declare your own fields to type `peer.claims`
- * everywhere.
- *
- * @example
- * declare module 'waypost' {
- *   interface Claims { role: 'teacher' | 'student' }
- * }
- */
-export interface Claims {
-  [name: string]: unknown
-}
-
-/**
  * `reconnecting` means that the peer is currently unreachable, both through the edge and directly.
  * Messages to it are queued.
  */
@@ -732,7 +716,7 @@ export type PeerState = 'connected' | 'reconnecting'
 /**
  * A snapshot of one peer in a room. A peer with several tabs in the room appears once for each tab.
  */
-export interface Peer<Presence extends object = Fields> extends Contact {
+export interface Peer<Presence extends object = DeclaredPresence> extends Contact {
   /** Unique for each tab. Use it as the React key. */
   readonly connectionId: string
   /** Whether the peer can be reached at the moment. */
@@ -741,7 +725,7 @@ export interface Peer<Presence extends object = Fields> extends Contact {
    * The state that the peer shares with the room, such as its name or cursor. The peer chooses it,
    * so do not trust it.
    */
-  readonly presence: Partial<Presence>
+  readonly presence: Presence
   /**
    * Undefined while the peer cannot be reached. `waypost.status().links` has the current round-trip
    * time.
@@ -755,6 +739,9 @@ export interface Peer<Presence extends object = Fields> extends Contact {
  * A recipient. A `Peer` addresses that one tab. A peer id or a `userId` addresses all of the
  * recipient's tabs and devices: on a room's channel those in the room, and on `waypost.channel()`
  * also those that are offline. Requests, streams and files go to one connected tab.
+ *
+ * `send()`, `sendFile()` and `addMedia()` also take a list. An empty list means nobody. A recipient
+ * that is listed twice, or is a `Peer` whose id or user is listed too, counts once.
  */
 export type To = Contact | PeerId | { readonly userId: string }
 
@@ -968,6 +955,16 @@ export interface IncomingFile {
  */
 export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   /**
+   * Sends the message to each recipient in a list, and resolves with their receipts once all of
+   * them have it. A recipient that fails does not stop the others.
+   *
+   * @throws {WaypostError} of the first recipient that has failed, once all outcomes are known. Its
+   * `failures` lists everyone who has failed.
+   * @example
+   * await dm.send('Lunch?', { to: [{ userId: 'bob' }, { userId: 'cy' }] })
+   */
+  send(message: Message, options: MailOptions & { readonly to: readonly To[] }): Promise<(Receipt & { readonly to: To })[]>
+  /**
    * Resolves when the peer, or its mailbox, has the message. The promise has the message's `id` at
    * once, even offline, so you can show the message as pending and match it with its `receipt`
    * events.
@@ -1005,7 +1002,8 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
   open(options: StreamOptions & { readonly to: To }): Promise<ByteStream>
   /**
    * Offers a file, and resolves when the peer has all of it. The transfer resumes after an outage,
-   * and after the receiver has reloaded.
+   * and after the receiver has reloaded. With a list, every recipient must get the file, or else
+   * the error's `failures` says who did not.
    *
    * @throws {WaypostError} `declined` if the peer declines the file, and `timeout` if it does not
    * answer or the transfer stalls.
@@ -1013,7 +1011,7 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
    * // A person has two minutes to accept.
    * await channel.sendFile(file, { to: peer, offerTimeoutMs: 120_000 })
    */
-  sendFile(file: Blob, options: FileOptions & { readonly to: To }): Promise<void>
+  sendFile(file: Blob, options: FileOptions & { readonly to: To | readonly To[] }): Promise<void>
   /**
    * Adds a listener, and returns a function that removes it. Messages wait for the channel's first
    * listener.
@@ -1030,6 +1028,14 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
  */
 export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
   extends Omit<Channel<Message, Reply, From>, 'send' | 'sendFile'> {
+  /**
+   * Sends the message to each recipient in a list, and resolves with their receipts once all of
+   * them have it. If some fail, the error's `failures` lists them, and the others have the message.
+   *
+   * @example
+   * await chat.send('Psst', { to: room.peers.filter(({ claims }) => claims?.role === 'teacher') })
+   */
+  send(message: Message, options: SendOptions & { readonly to: readonly To[] }): Promise<(Receipt & { readonly to: To })[]>
   /**
    * Without `to`, sends the message to everyone in the room. Resolves as soon as one member or the
    * relay has it, or immediately if nobody else is in the room. While the client is disconnected,
@@ -1051,12 +1057,13 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
    */
   sendFile(file: Blob, options?: RoomFileOptions & { readonly to?: never }): Promise<FileResult[]>
   /**
-   * Offers a file to one peer, and resolves when the peer has all of it.
+   * Offers a file to one peer or to a list, and resolves when each of them has all of it. If some
+   * in a list fail, the error's `failures` lists them, and the others have the file.
    *
    * @example
    * await files.sendFile(file, { to: peer, onProgress: (fraction) => console.log(fraction) })
    */
-  sendFile(file: Blob, options: FileOptions & { readonly to: To }): Promise<void>
+  sendFile(file: Blob, options: FileOptions & { readonly to: To | readonly To[] }): Promise<void>
 }
 
 /** The second argument of a `message` listener, which describes the sender and the delivery. */

@@ -108,7 +108,7 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
   readonly extraSendOptions = ROUTER_OPTIONS
   readonly wantsReceipts: boolean
   updateCounter = 0
-  readonly views = new Map<string, RoomView<Fields>>()
+  readonly views = new Map<string, RoomView>()
   readonly channels = new Channels<Contact>(this)
   readonly listeners = new Listeners<ClientEvents>('waypost', ['status', 'keychange', 'close'])
   readonly #leaving = new Map<ActiveRoom, Promise<void>>()
@@ -156,10 +156,10 @@ export class WaypostClient implements ChannelOwner, RoomRegistry, LinksListener 
       id: parts.identity.id,
       userId: undefined,
       connectionId: parts.identity.connectionId,
-      join: (name, options) => this.#join(name, options),
+      join: (name: string, options?: JoinOptions<Fields>) => this.#join(name, options),
       // `open` is typed for rooms. Without a handle in between, `send()` also has the message's id
       // at once.
-      channel: (name, options?: ChannelOptions<never>) =>
+      channel: (name: string, options?: ChannelOptions<never>) =>
         this.channels.open(name, options) as never,
       block: (peer, isBlocked = true) => block(this, peer, isBlocked),
       signOut: (options) =>

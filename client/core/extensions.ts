@@ -4,7 +4,7 @@
 
 import type { Share } from '../../protocol/core/base/traffic.ts'
 import type { KnownMember } from '../../protocol/core/room/client/roster.ts'
-import type { Contact, MailOptions, MailReceipt, Room, To, Via } from './api.ts'
+import type { Contact, Fields, MailOptions, MailReceipt, Room, To, Via } from './api.ts'
 import type { Endpoint, FeatureStatus, PeerId } from './base/types.ts'
 import type { SignOutHooks } from './identity/identity.ts'
 import type { Handling, PeerLink } from './link/peer-link.ts'
@@ -47,9 +47,9 @@ export interface Extensions extends DirectExtensions, SignOutHooks {
    * stops sharing the stream.
    */
   addMedia?(
-    room: Room,
+    room: Room<Fields>,
     stream: MediaStream,
-    to: To | undefined,
+    to: readonly To[] | undefined,
     metadata: Uint8Array,
   ): Promise<() => void>
   /**

@@ -71,6 +71,7 @@ export type {
   Handle,
   HandleEvents,
   IdentitySecret,
+  JoinArguments,
   MailReceipt,
   MediaBlockedReason,
   On,
@@ -84,6 +85,7 @@ export type {
   Via,
   Waypost,
 } from './api.ts'
+export type { ChannelName, DeclaredMessage, DeclaredPresence, DeclaredReply, Fields, NameArgument } from '../../protocol/core/base/declarations.ts'
 export { OpenHandle, Shared } from './base/handles.ts'
 export { openHandle, type Resource } from './host/open-handle.ts'
 export { compress, decompress } from './base/deflate.ts'

@@ -112,7 +112,7 @@ export class RoomBalancer {
     return within('request', { timeoutMs, signal, closed }, async (ended) => {
       await this.#refreshIfStale()
 
-      const channel = room.channel(capability)
+      const channel = room.channel<unknown>(capability)
       const send = (to: PeerId) =>
         channel.request(message, { to, timeoutMs: attemptMs, signal: ended })
       return this.#tryPeers({ ...request, region: this.#ownRegion }, send, ended)

@@ -3,7 +3,7 @@
 // A page shows its stored documents with this file's static imports alone, so they must not include
 // the core.
 
-import type { CallOptions, Room, Waypost } from '../core/index.ts'
+import type { CallOptions, ChannelName, DeclaredMessage, NameArgument, Room, Waypost } from '../core/index.ts'
 import type {
   DocumentOptions,
   ListedDocument,
@@ -195,11 +195,11 @@ export async function undeleteDocument(
  * history.on('change', () => console.log(history.messages))
  * await history.send('Lunch?', { to: { userId: 'bob' } })
  */
-export async function openMailHistory<Content = unknown>(
+export async function openMailHistory<Content = unknown, Name extends ChannelName = never>(
   waypost: Waypost,
-  name: string,
-  options: MailHistoryOptions<Content> = {},
-): Promise<MailHistory<Content>> {
+  name: NameArgument<Name>,
+  options: MailHistoryOptions<DeclaredMessage<Name, Content>> = {},
+): Promise<MailHistory<DeclaredMessage<Name, Content>>> {
   const { result: calls, rest } = await waitWithin('openMailHistory', options, loadCalls)
   return calls.openMailHistory(waypost, name, rest)
 }

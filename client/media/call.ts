@@ -43,7 +43,7 @@ export interface CallStatus {
 export interface SharedStream {
   readonly room: ApplicationRoom
   readonly stream: MediaStream
-  readonly to: To | undefined
+  readonly to: readonly To[] | undefined
   /** The application's metadata, encoded as CBOR. */
   readonly metadata: Uint8Array
 }

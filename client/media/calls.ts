@@ -160,7 +160,7 @@ export class Calls {
     for (const shared of this.#shared) {
       const { room, stream, to } = shared
       for (const endpoint of room.members) {
-        if (to !== undefined && !isTo(endpoint, to)) {
+        if (to !== undefined && !to.some((recipient) => isTo(endpoint, recipient))) {
           continue
         }
 

@@ -2,10 +2,10 @@
 // hooks of the optional features.
 
 import { useCallback, useEffect, useRef } from 'react'
+import type { ChannelName, DeclaredMessage, DeclaredPresence, DeclaredReply, Fields, JoinArguments, NameArgument } from '../core/index.ts'
 import type {
   Channel,
   ChannelOptions,
-  Fields,
   JoinOptions,
   On,
   Peer,
@@ -35,12 +35,12 @@ const MEASURE_MS = 1_000
 const NOBODY: never[] = []
 const NOTHING = {}
 
-const ROOMS: Kind<Pick<Waypost, 'join'>, string, JoinOptions<Fields>, Room, unknown> = {
-  open: (waypost, name, options) => waypost.join(name, options),
+const ROOMS: Kind<Pick<Waypost, 'join'>, string, JoinOptions<Fields>, Room<Fields>, unknown> = {
+  open: (waypost, name, options) => waypost.join<Fields>(name, options),
   async openEarly(connecting, name, options) {
     // The promise from `connect()` can join while most of the client is still downloading.
     const waypost = 'join' in connecting ? (connecting as Pick<Waypost, 'join'>) : await connecting
-    return waypost.join(name, options)
+    return waypost.join<Fields>(name, options)
   },
   watch: (room, changed) => [room.on('state', changed)],
   read: ({ state, error }) => ({ state, error }),
@@ -54,12 +54,17 @@ const ROOMS: Kind<Pick<Waypost, 'join'>, string, JoinOptions<Fields>, Room, unkn
  * const [room, { state, error }] = useRoom(waypost, 'lobby', { presence: { name: 'Ada' } })
  * if (room === undefined) return <p>{error?.message ?? 'Joining …'}</p>
  */
-export function useRoom<Presence extends object = Fields>(
+export function useRoom<Presence extends object = DeclaredPresence>(
   waypost: Pending<Waypost>,
   name: string | null | undefined,
-  options?: JoinOptions<Presence>,
-): [Room<Presence> | undefined, HandleStatus] {
-  return useHandle(ROOMS, waypost, name, options) as [Room<Presence> | undefined, HandleStatus]
+  ...options: JoinArguments<Presence>
+): [Room<Presence> | undefined, HandleStatus]
+export function useRoom(
+  waypost: Pending<Waypost>,
+  name: string | null | undefined,
+  options?: JoinOptions<Fields>,
+): [unknown, HandleStatus] {
+  return useHandle(ROOMS, waypost, name, options)
 }
 
 /**
@@ -171,21 +176,21 @@ export function usePeers<Presence extends object, Selected = Peer<Presence>>(
  * `useListener` to receive its messages.
  *
  * @example
- * const [mail] = useChannel<string>(waypost, 'mail')
+ * const [mail] = useChannel(waypost, 'mail')
  * useListener(mail, 'message', (text, { from }) => console.log(from.userId, text))
  */
-export function useChannel<Message = unknown, Reply = unknown>(
+export function useChannel<Message = unknown, Reply = unknown, Name extends ChannelName = never>(
   owner: Pending<Waypost>,
-  name: string | null | undefined,
-  options?: ChannelOptions<Message>,
-): [Channel<Message, Reply> | undefined, { readonly error: HookError | undefined }]
+  name: NameArgument<Name> | null | undefined,
+  options?: ChannelOptions<DeclaredMessage<Name, Message>>,
+): [Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>> | undefined, { readonly error: HookError | undefined }]
 
-export function useChannel<Message = unknown, Reply = unknown, Presence extends object = Fields>(
+export function useChannel<Message = unknown, Reply = unknown, Presence extends object = DeclaredPresence, Name extends ChannelName = never>(
   owner: Room<Presence> | undefined,
-  name: string | null | undefined,
-  options?: ChannelOptions<Message>,
+  name: NameArgument<Name> | null | undefined,
+  options?: ChannelOptions<DeclaredMessage<Name, Message>>,
 ): [
-  RoomChannel<Message, Reply, Peer<Presence>> | undefined,
+  RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, Peer<Presence>> | undefined,
   { readonly error: HookError | undefined },
 ]
 

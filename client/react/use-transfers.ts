@@ -15,7 +15,7 @@ export interface FileTransfer {
   /** The sender. Undefined for a file that you send. */
   readonly from?: Contact
   /** The recipient of a file that you send. Undefined if it goes to the whole room. */
-  readonly to?: To | undefined
+  readonly to?: To | readonly To[] | undefined
   /**
    * `offered` lasts until the recipient accepts. An outage only pauses a transfer, which stays
    * `active`.
@@ -45,7 +45,7 @@ interface FileChannel {
   ): () => void
 }
 
-type Options = Omit<FileOptions, 'signal' | 'onProgress'> & { readonly to?: To | undefined }
+type Options = Omit<FileOptions, 'signal' | 'onProgress'> & { readonly to?: To | readonly To[] | undefined }
 type Run = (options: { signal: AbortSignal; onProgress(fraction: number): void }) => Promise<object>
 
 /**

@@ -6,6 +6,18 @@ import { useListener, usePeers, usePresence, useRoom } from 'waypost/react'
 import { Avatar, Header } from '../shared/header.tsx'
 import { $, guestName, lookOf } from '../shared/ui.ts'
 
+// Declared once, these types flow through the room, its messages and the hooks.
+declare module 'waypost' {
+  interface Presence {
+    name: string
+    isTyping: boolean
+  }
+
+  interface Channels {
+    chat: string
+  }
+}
+
 interface Message {
   id: string
   name: string
@@ -24,7 +36,7 @@ function Chat() {
 
   const [messages, setMessages] = useState<Message[]>([])
   const add = (message: Message) => setMessages((messages) => [...messages, message])
-  const chat = room?.channel<string>('chat')
+  const chat = room?.channel('chat')
   useListener(chat, 'message', (text, { id, from }) =>
     add({ id: from.id + id, name: lookOf(from.presence.name).name, text: String(text) }),
   )

@@ -6,13 +6,13 @@ import type { SharedDocument } from 'waypost/documents'
 import { useContent, usePeers, usePresence } from 'waypost/react'
 import { Heading } from './components.tsx'
 import { Composer, type Message, Messages } from './posts.tsx'
-import { type Presence, person } from './team.ts'
+import { person } from './team.ts'
 
 const MESSAGES_MAX = 500
 
 interface Props {
   waypost: Waypost
-  room: Room<Presence> | undefined
+  room: Room | undefined
   /** The room's document. */
   team: SharedDocument
   me: string

@@ -5,9 +5,9 @@ import { useEffect } from 'react'
 import { createPortal } from 'react-dom'
 import type { Room } from 'waypost'
 import { usePeers, usePresence } from 'waypost/react'
-import { type Presence, person } from './team.ts'
+import { person } from './team.ts'
 
-export function Cursors({ room }: { room: Room<Presence> | undefined }) {
+export function Cursors({ room }: { room: Room | undefined }) {
   const [, updatePresence] = usePresence(room)
 
   useEffect(() => {

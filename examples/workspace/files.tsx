@@ -4,10 +4,10 @@ import { useEffect, useState } from 'react'
 import type { Contact, Room } from 'waypost'
 import { type FileTransfer, usePeers } from 'waypost/react'
 import { Empty, Heading, Icon, Problem } from './components.tsx'
-import { type Presence, person } from './team.ts'
+import { person } from './team.ts'
 
 interface Props {
-  room: Room<Presence> | undefined
+  room: Room | undefined
   transfers: readonly FileTransfer[]
   sendFile(file: File, options: { to: Contact; offerTimeoutMs: number }): void
 }

@@ -12,11 +12,6 @@ import { Composer, Messages } from './posts.tsx'
 import { person } from './team.ts'
 import { Verification } from './verification.tsx'
 
-interface Mail {
-  readonly text: string
-  readonly photo?: Attachment | undefined
-}
-
 const NOTES: Partial<Record<HistoryMessage['state'], string>> = {
   pending: 'Not delivered yet',
   delivered: 'Delivered',
@@ -27,7 +22,7 @@ const NOTES: Partial<Record<HistoryMessage['state'], string>> = {
 export type DirectMessages = ReturnType<typeof useDirectMessages>
 
 export function useDirectMessages(waypost: Waypost | undefined) {
-  const [history, { messages, error }] = useMailHistory<Mail>(waypost, 'direct-messages')
+  const [history, { messages, error }] = useMailHistory(waypost, 'direct-messages')
 
   // A colleague's client can send anything.
   const all = messages?.filter(({ content }) => typeof content?.text === 'string')

@@ -5,14 +5,14 @@ import { useDocuments, usePeers, useStatus, useValue } from 'waypost/react'
 import { STATUS } from '../shared/ui.ts'
 import { Avatar, hrefOf, Icon, Problem, useAction, useRoute } from './components.tsx'
 import type { DirectMessages } from './messages.tsx'
-import { type Presence, person, TEAM } from './team.ts'
+import { person, TEAM } from './team.ts'
 
 type View = 'board' | 'chat' | 'files' | 'devices' | 'document' | 'messages'
 
 interface Props {
   waypost: Waypost
   me: string
-  room: Room<Presence> | undefined
+  room: Room | undefined
   state: HandleState
   documents: ReturnType<typeof usePages>
   unread: DirectMessages['unread']
@@ -107,7 +107,7 @@ function ConnectionStatus({ waypost, state }: { waypost: Waypost; state: HandleS
   )
 }
 
-function People({ room, me }: { room: Room<Presence> | undefined; me: string }) {
+function People({ room, me }: { room: Room | undefined; me: string }) {
   const userIds = [...new Set([me, ...usePeers(room, (peer) => peer.userId)])]
   return (
     <div className="people">
@@ -120,14 +120,14 @@ function People({ room, me }: { room: Room<Presence> | undefined; me: string }) 
 }
 
 /** Somebody whose new key we have not approved is not a peer, but can still read the board. */
-function Unapproved({ room }: { room: Room<Presence> | undefined }) {
+function Unapproved({ room }: { room: Room | undefined }) {
   const names = useValue(room, 'unapproved', ({ unapproved }) =>
     [...new Set(unapproved.map(({ userId = '' }) => person(userId).name))].join(', '),
   )
   return names ? <small role="status">Here with an unapproved key: {names}</small> : null
 }
 
-function Teammate({ room, userId }: { room: Room<Presence> | undefined; userId: string }) {
+function Teammate({ room, userId }: { room: Room | undefined; userId: string }) {
   const isOnline = usePeers(
     room,
     (peer) => peer.userId === userId && peer.state === 'connected',

@@ -27,13 +27,3 @@ export interface Card {
   readonly createdAt: number
   readonly photo?: Attachment | undefined
 }
-
-/**
- * What each tab shows to the others in the team's room. Who the user is comes from the server
- * instead, so a peer cannot fake it.
- */
-export interface Presence {
-  readonly device: string
-  readonly isTyping: boolean
-  readonly cursor: { readonly anchor: string; readonly x: number; readonly y: number } | null
-}

@@ -12,7 +12,7 @@ import { DocumentView } from './document.tsx'
 import { Files } from './files.tsx'
 import { Conversation, useDirectMessages } from './messages.tsx'
 import { Navigation, usePages } from './navigation.tsx'
-import { type Presence, ROOM } from './team.ts'
+import { ROOM } from './team.ts'
 
 const device = matchMedia('(pointer: coarse)').matches ? 'phone' : 'computer'
 
@@ -28,7 +28,7 @@ interface Props {
 
 export function Workspace({ waypost, team, teamStatus, notice, onNotice }: Props) {
   const { view, target } = useRoute()
-  const [room, roomStatus] = useRoom<Presence>(waypost, ROOM, { presence: { device } })
+  const [room, roomStatus] = useRoom(waypost, ROOM, { presence: { device } })
   const isTeamView = view === 'board' || view === 'chat'
 
   const documents = usePages(waypost)

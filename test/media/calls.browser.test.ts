@@ -89,7 +89,7 @@ const share = (page: Page, to?: string) =>
       video: { width: 160, height: 120 },
     })
     const peer = room.peers.find(({ presence }) => presence.name === name)
-    globalThis.call.end = room.addMedia(stream, peer && { to: peer })
+    globalThis.call.end = room.addMedia(stream, peer && { to: [peer] })
   }, to)
 
 const receivedBy = (page: Page) =>

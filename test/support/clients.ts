@@ -45,7 +45,7 @@ export async function openRoom<Presence extends object = Fields>(
   for (const presence of presences) {
     const waypost = await openClient(edge)
     clients.push(waypost)
-    rooms.push(await waypost.join<Presence>(name, { presence }))
+    rooms.push((await waypost.join<Fields>(name, { presence })) as unknown as Room<Presence>)
   }
 
   for (const room of rooms) {

@@ -44,6 +44,7 @@ import { checkChoice, checkOptions } from '../base/options.ts'
 import type { Endpoint } from '../base/types.ts'
 import type { Handling } from '../link/peer-link.ts'
 import { type ChannelMessage, type ChannelOwner, type ReceivedMessage, reject } from './messages.ts'
+import { isList, sendToEach } from './recipients.ts'
 
 /** A listener may throw to decline a request, but an uncaught error would end Node. */
 function reportDeclined(error: unknown): typeof FAILED {
@@ -443,7 +444,8 @@ export class Channels<From extends Contact> {
     }
 
     const calls: ChannelCalls<From> = {
-      send: (message, options) => this.#send(name, message, options),
+      send: (message: unknown, options?: AddressedOptions<To | readonly To[]>) =>
+        this.#send(name, message, options) as never,
       request: (message, options) => this.#request(name, message, options),
       open: async (options) => (await loadStreams()).openStream(this.#owner, name, options),
       sendFile: async (file: Blob, options?: object) =>
@@ -484,11 +486,22 @@ export class Channels<From extends Contact> {
     return true
   }
 
+  #send(channel: string, message: unknown, options?: AddressedOptions<To | readonly To[]>) {
+    if (!isList(options?.to)) {
+      return this.#sendOne(channel, message, options as AddressedOptions<To>)
+    }
+
+    return sendToEach(options.to, async (to) => {
+      const receipt = await this.#sendOne(channel, message, { ...options, to })
+      return { ...receipt, to }
+    })
+  }
+
   /**
    * The id is made first, so that the caller has it at once. Invalid options, even null, must
    * reject the promise instead of throwing.
    */
-  #send(channel: string, message: unknown, options: SendOptions & { readonly to?: To } = {}) {
+  #sendOne(channel: string, message: unknown, options: AddressedOptions<To> = {}) {
     const isCounted = options?.reliable !== false
     const counted = isCounted ? 1 : 0
     const id = newMessageId({
@@ -567,6 +580,8 @@ export class Channels<From extends Contact> {
       : this.#owner.send(...args)
   }
 }
+
+type AddressedOptions<Recipients> = SendOptions & { readonly to?: Recipients }
 
 type ChannelCalls<From> = Omit<RoomChannel<unknown, unknown, From>, 'on'>
 

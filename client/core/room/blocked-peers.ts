@@ -13,7 +13,7 @@ export const BLOCKED = 'blocked/'
 interface BlockingClient {
   readonly parts: ClientParts
   readonly links: Links
-  readonly views: ReadonlyMap<string, RoomView<Fields>>
+  readonly views: ReadonlyMap<string, RoomView>
 }
 
 export async function block(

@@ -3,19 +3,19 @@
 
 import type { KnownMember } from '../../../protocol/core/room/client/roster.ts'
 import { type ElectionInput, HostElection } from '../../../protocol/core/room/host-election.ts'
-import type { RoomHost, RoomSelf } from '../api.ts'
+import type { Fields, RoomHost, RoomSelf } from '../api.ts'
 import { isServerUser } from '../base/types.ts'
 import type { Identity } from '../identity/identity.ts'
 import type { RoomConnection } from './room-connection.ts'
 
-export class RoomRoles<Presence extends object> {
+export class RoomRoles {
   /** Until we have entered the room, which is before `join()` resolves, this is a placeholder. */
   host: RoomHost
   readonly #connection: RoomConnection
   readonly #identity: Identity
   readonly #onHost: (host: RoomHost) => void
   readonly #election = new HostElection()
-  #self: RoomSelf<Presence> | undefined
+  #self: RoomSelf<Fields> | undefined
 
   constructor(connection: RoomConnection, identity: Identity, onHost: (host: RoomHost) => void) {
     this.#connection = connection
@@ -24,7 +24,7 @@ export class RoomRoles<Presence extends object> {
     this.host = { id: identity.id, connectionId: identity.connectionId, term: 0, isSelf: true }
   }
 
-  self(presence: Partial<Presence>): RoomSelf<Presence> {
+  self(presence: Fields): RoomSelf<Fields> {
     const { id, connectionId } = this.#identity
     const { userId, claims } = this.#connection.machine.roster.access.get(connectionId) ?? {}
     const known = this.#self

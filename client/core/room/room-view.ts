@@ -26,7 +26,7 @@ import {
   MembershipMachine,
 } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
+import type { Fields, Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'
@@ -41,6 +41,7 @@ import {
   type ReceivedMessage,
   reject,
 } from '../channels/messages.ts'
+import { distinctRecipients } from '../channels/recipients.ts'
 import type { ClientFeatures, Tracer } from '../extensions.ts'
 import type { PeerStream } from '../streams/stream.ts'
 import type { ActiveRoom, ApplicationView } from './active-room.ts'
@@ -63,10 +64,7 @@ const MEDIA_METADATA_BYTES_MAX = 3_000
  * Merges changes into our presence. Throws if they are not an object, or if the result is too
  * large.
  */
-export function mergePresence<Presence extends object>(
-  value: Partial<Presence>,
-  changes: Partial<Presence>,
-): Partial<Presence> {
+export function mergePresence(value: Fields, changes: Fields): Fields {
   if (typeof changes !== 'object' || changes === null) {
     throw new TypeError('presence must be an object')
   }
@@ -91,13 +89,13 @@ export interface ViewServices extends FramesClient {
   openStream(endpoint: Endpoint): Promise<PeerStream>
 }
 
-interface Member<Presence extends object> {
+interface Member {
   readonly endpoint: KnownMember
   /**
    * The snapshot that the application sees. Each change creates a new object, so that React detects
    * it.
    */
-  peer: Peer<Presence>
+  peer: Peer<Fields>
   /** The member's user and rights when the snapshot was made. */
   access?: Endpoint['access']
   /** True between the member's `join` and `leave` events. */
@@ -105,7 +103,7 @@ interface Member<Presence extends object> {
   receivedAtMs: number
 }
 
-export class RoomView<Presence extends object> implements ChannelOwner, ApplicationView {
+export class RoomView implements ChannelOwner, ApplicationView {
   readonly room: string
   readonly delivery: RoomDelivery
   readonly frames: RoomFrames
@@ -114,7 +112,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   readonly #ready = Promise.withResolvers<void>()
   readonly #active: ActiveRoom
   readonly #client: ViewServices
-  readonly #roles: RoomRoles<Presence>
+  readonly #roles: RoomRoles
   readonly #machine = new MembershipMachine<Arrival>()
   readonly #runner = new MachineRunner<MembershipInput<Arrival>, MembershipEffect<Arrival>>(
     this.#machine,
@@ -122,13 +120,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   )
   readonly #endTurn = oncePerMicrotask(() => this.#runner.dispatch({ kind: 'endOfTurn' }))
   /** All members that the membership machine tracks, in any state. */
-  readonly #members = new Map<string, Member<Presence>>()
-  #peers: readonly Peer<Presence>[] | undefined
+  readonly #members = new Map<string, Member>()
+  #peers: readonly Peer<Fields>[] | undefined
   #unapproved: Room['unapproved'] = []
   readonly #listUnapprovedSoon = oncePerMicrotask(() => this.#listUnapproved())
-  readonly shared: Shared<RoomEvents<Presence>>
-  readonly channels = new Channels<Peer<Presence>>(this)
-  #presence: Partial<Presence> = {}
+  readonly shared: Shared<RoomEvents<Fields>>
+  readonly channels = new Channels<Peer<Fields>>(this)
+  #presence: Fields = {}
   #version = 0
   #isBanned: ((endpoint: Endpoint) => boolean) | undefined
   #hasMissedUnknownSender = false
@@ -138,7 +136,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
    */
   #state: HandleState = 'connecting'
 
-  constructor(active: ActiveRoom, client: ViewServices, presence: Partial<Presence>) {
+  constructor(active: ActiveRoom, client: ViewServices, presence: Fields) {
     this.room = active.name
     this.#active = active
     this.#client = client
@@ -176,7 +174,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
       'unapproved',
     ] as const
 
-    this.shared = new Shared<RoomEvents<Presence>>(`the room '${this.room}'`, events, () =>
+    this.shared = new Shared<RoomEvents<Fields>>(`the room '${this.room}'`, events, () =>
       this.close(),
     )
   }
@@ -187,13 +185,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
   }
 
   /** Returns a new handle for `join()`. */
-  open(): Room<Presence> {
+  open(): Room<Fields> {
     const view = this
     const handle = new OpenHandle(this.shared)
     handle.onListener = () => this.#hasMissedUnknownSender && this.#missed()
 
     const none: never[] = []
-    const room: Room<Presence> = handle.expose<Omit<Room<Presence>, keyof Handle>>({
+    const room: Room<Fields> = handle.expose<Omit<Room<Fields>, keyof Handle>>({
       name: this.room,
       get peers() {
         view.#peers ??= view.#listed(false)
@@ -236,9 +234,9 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
           throw new WaypostError('unsupported', 'this runtime has no RTCPeerConnection')
         }
 
-        const { to } = options
+        const recipients = options.to === undefined ? undefined : distinctRecipients(options.to)
         const { extensions } = this.#client.features ?? {}
-        const sharing = extensions?.addMedia?.(room as Room, stream, to, metadata)
+        const sharing = extensions?.addMedia?.(room, stream, recipients, metadata)
 
         return handle.own(() => void sharing?.then((end) => end()))
       },
@@ -256,7 +254,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     return Object.assign(room, { on: checkedOn })
   }
 
-  #listed(areServers: boolean): Peer<Presence>[] {
+  #listed(areServers: boolean): Peer<Fields>[] {
     return [...this.#members.values()]
       .filter(({ isListed, peer }) => isListed && isServerUser(peer) === areServers)
       .map(({ peer }) => peer)
@@ -405,9 +403,10 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     }
   }
 
-  #snapshot(endpoint: Endpoint, state: PeerState, presence: Partial<Presence>): Peer<Presence> {
+  #snapshot(endpoint: Endpoint, state: PeerState, presence: Fields): Peer<Fields> {
     const { connectionId } = endpoint
-    return { ...contactOf(endpoint), connectionId, state, presence, via: this.#viaOf(connectionId) }
+    const via = this.#viaOf(connectionId)
+    return { ...contactOf(endpoint), connectionId, state, presence, via }
   }
 
   #viaOf(connectionId: string): Via | undefined {
@@ -503,7 +502,7 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     switch (effect.kind) {
       case 'join':
       case 'update': {
-        const presence = lacks(endpoint, DENIED.presence) ? {} : effect.presence
+        const presence = lacks(endpoint, DENIED.presence) ? {} : (effect.presence as Fields)
         member.peer = this.#snapshot(endpoint, effect.state, presence)
         member.access = endpoint.access
 
@@ -534,13 +533,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
     }
   }
 
-  #announce(change: 'join' | 'update' | 'leave', peer: Peer<Presence>): void {
+  #announce(change: 'join' | 'update' | 'leave', peer: Peer<Fields>): void {
     this.#peers = undefined
     this.shared.emit(isServerUser(peer) ? 'server' : change, peer)
   }
 
   /** Calls `next` when a departed member's last frames have been opened, unless it is back. */
-  #afterFrames(member: Member<Presence>, next: () => void): void {
+  #afterFrames(member: Member, next: () => void): void {
     const { connectionId } = member.endpoint
     this.frames.afterFrames(connectionId, () => {
       if (this.#members.get(connectionId) === member) {
@@ -599,13 +598,13 @@ export class RoomView<Presence extends object> implements ChannelOwner, Applicat
 
   // ---- presence ---------------------------------------------------------------------------------
 
-  updatePresence(changes: Partial<Presence>): void {
+  updatePresence(changes: Fields): void {
     this.#setPresence(changes)
     this.#dispatch({ kind: 'ownPresenceChanged', otherSenders: this.#otherSenders })
     this.shared.emit('presence', this.#presence)
   }
 
-  #setPresence(changes: Partial<Presence>): void {
+  #setPresence(changes: Fields): void {
     this.#presence = mergePresence(this.#presence, changes)
     this.#version = ++this.#client.updateCounter
   }

@@ -11,7 +11,7 @@ export function sendToUser(
   return member.withSession(async ({ waypost }) => {
     try {
       const mailOptions = { ...options, to: { userId }, keepForNextLogin: true }
-      const { id } = await waypost.channel(channel).send(message, mailOptions)
+      const { id } = await waypost.channel<unknown>(channel).send(message, mailOptions)
       return id
     } catch (error) {
       if (error instanceof WaypostError && error.code === 'timeout') {
@@ -30,7 +30,7 @@ export function sendToRoom(
 ): Promise<string> {
   return member.withSession(({ rooms }) =>
     rooms.use(room, async (joined) => {
-      const { id } = await joined.channel(channel).send(message, options)
+      const { id } = await joined.channel<unknown>(channel).send(message, options)
       return id
     }),
   )

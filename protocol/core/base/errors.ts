@@ -98,6 +98,14 @@ export class WaypostError extends Error {
   /** Set when sending mail times out. Later `receipt` events for that message carry this `id`. */
   declare readonly messageId?: string
   /**
+   * Set when a call with a list in `to` fails. It has the recipients that failed, as you named
+   * them, each with its own error. The call has succeeded for all others.
+   */
+  declare readonly failures?: readonly {
+    readonly to: string | { readonly id: string } | { readonly userId: string }
+    readonly error: WaypostError
+  }[]
+  /**
    * Set when a proposal in an agreement is `rejected` or times out. It lists the members who
    * approved, refused, or have not answered.
    */

@@ -194,7 +194,7 @@ it('members see each other’s user id and claims', async () => {
   ]
   const first = await zoe.join(newRoom())
   expect(first.self.claims).toEqual(user.claims)
-  expect(await bob.join(first.name)).toMatchObject({ claims: undefined, peers: [user] })
+  expect(await bob.join(first.name)).toMatchObject({ self: { claims: undefined }, peers: [user] })
   await expect.poll(() => first.peers).toMatchObject([{ userId: 'bob' }])
   bob.channel('who').on('message', (_, { from }) => from)
 

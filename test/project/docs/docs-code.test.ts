@@ -185,15 +185,27 @@ function problemsIn(
   }
 }
 
+/** An application's declarations apply to a whole program, so a block with any is checked alone. */
+function problemsApart(
+  blocks: readonly [name: string, code: string][],
+  known: readonly string[],
+): string[] {
+  const declares = ([, code]: [string, string]) => code.includes("declare module 'waypost'")
+  const others = blocks.filter((block) => !declares(block))
+  const programs = [others, ...blocks.filter(declares).map((block) => [block])]
+
+  return programs.flatMap((program) => problemsIn(program, known))
+}
+
 it('type-checks every code example in the documentation against the client', () => {
   // package.build.test.ts checks a Worker like the one in docs/guides/own-worker.md.
   const blocks = pages.flatMap(codeOf).filter(([, code]) => !code.includes("from 'waypost/edge"))
   expect(blocks.length).toBeGreaterThan(25)
-  expect(problemsIn(withFilesAssembled(blocks), [KNOWN])).toEqual([])
+  expect(problemsApart(withFilesAssembled(blocks), [KNOWN])).toEqual([])
 })
 
 it('type-checks every example in the doc comments of the public API', () => {
   const blocks = examples()
   expect(blocks.length).toBeGreaterThan(100)
-  expect(problemsIn(blocks, [KNOWN, KNOWN_TO_EXAMPLES])).toEqual([])
+  expect(problemsApart(blocks, [KNOWN, KNOWN_TO_EXAMPLES])).toEqual([])
 })

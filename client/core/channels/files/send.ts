@@ -9,7 +9,7 @@
 import { concat } from '../../../../protocol/core/base/bytes.ts'
 import { toHex } from '../../../../protocol/core/base/encoding.ts'
 import { WaypostError } from '../../../../protocol/core/base/errors.ts'
-import { sleep } from '../../../../protocol/core/base/promises.ts'
+import { lazy, sleep } from '../../../../protocol/core/base/promises.ts'
 import { readStream } from '../../../../protocol/core/base/read-stream.ts'
 import { RECONNECT_GRACE_MS } from '../../../../protocol/core/base/timeouts.ts'
 import type { FileResult, RoomFileOptions, To } from '../../api.ts'
@@ -20,6 +20,7 @@ import { contactOf, type Endpoint } from '../../base/types.ts'
 import { openSuite } from '../../identity/identity.ts'
 import { type PeerStream, TIMED_OUT } from '../../streams/stream.ts'
 import { tryDecodeCbor } from '../messages.ts'
+import { isList, sendToEach } from '../recipients.ts'
 import { begin, checkSignal, endpointOf, type Owner } from '../transfers.ts'
 import { DECLINED, type FileOffer, isOffset, PART_BYTES } from './offer.ts'
 import { explainReset, leftError, patiently, stalledError, TICK_MS } from './patience.ts'
@@ -61,14 +62,14 @@ interface Call {
 }
 
 /**
- * Sends a file to one peer, or to everyone in the room. In the second case, it resolves with a
- * result for each of them.
+ * Sends a file to one peer, to a list of them, or to everyone in the room. In the last case, it
+ * resolves with a result for each peer.
  */
 export async function sendFile(
   owner: Owner,
   channel: string,
   file: Blob,
-  options: RoomFileOptions & { readonly to?: To } = {},
+  options: RoomFileOptions & { readonly to?: To | readonly To[] } = {},
 ): Promise<FileResult[] | undefined> {
   checkOptions('sendFile', options, OPTIONS)
   checkDuration('sendFile: offerTimeoutMs', options.offerTimeoutMs, TIMER_MAX_MS)
@@ -77,27 +78,62 @@ export async function sendFile(
     throw new TypeError('sendFile: the file must be a File or a Blob')
   }
 
-  const { to, metadata, signal, onProgress, onResult } = options
-  const endpoints = to === undefined ? owner.audience?.() : [endpointOf(owner, to)]
-  if (endpoints === undefined) {
-    if (owner.audience === undefined) {
-      throw new TypeError('sendFile: `to` is missing; name a peer')
-    }
+  const { to } = options
+  if (to === undefined) {
+    const endpoints = wholeRoom(owner)
+    owner.checkRight(endpoints[0])
+    const upload = await prepareUploads(owner, channel, file, options)
+    return Promise.all(endpoints.map(upload))
+  }
 
+  // The file is hashed once, and only if a recipient can be reached.
+  const prepare = lazy(() => prepareUploads(owner, channel, file, options))
+  const sendTo = async (recipient: To) => {
+    const endpoint = endpointOf(owner, recipient)
+    owner.checkRight(endpoint)
+
+    const upload = await prepare()
+    const { error } = await upload(endpoint)
+    if (error !== undefined) {
+      throw error
+    }
+  }
+
+  await (isList(to) ? sendToEach(to, sendTo) : sendTo(to))
+  return undefined
+}
+
+function wholeRoom(owner: Owner): readonly Endpoint[] {
+  if (owner.audience === undefined) {
+    throw new TypeError('sendFile: `to` is missing; name a peer')
+  }
+
+  const endpoints = owner.audience()
+  if (endpoints === undefined) {
     const problem = `the room '${owner.room}' is reconnecting, so we do not know who is in it`
     throw new WaypostError('edge-unreachable', problem, {
       hint: "Send it again when `room.state` is 'connected'.",
     })
   }
 
-  owner.checkRight(endpoints[0])
+  return endpoints
+}
+
+/** Hashes the file, and resolves to a function that uploads it to an endpoint. */
+async function prepareUploads(
+  owner: Owner,
+  channel: string,
+  file: Blob,
+  options: RoomFileOptions,
+): Promise<(endpoint: Endpoint) => Promise<FileResult>> {
+  const { metadata, signal, onProgress, onResult } = options
   const { name = 'file', type, size } = file as File
   const offer = { name, type, size, metadata, call: ++calls, hash: await hashOf(file, signal) }
   const call: Call = { owner, channel, file, offer, options, known: new Set() }
 
   /** The progress of each recipient that has accepted the file and has not failed. */
   const fractions = new Map<Endpoint, number>()
-  const sendTo = async (endpoint: Endpoint): Promise<FileResult> => {
+  return async (endpoint: Endpoint): Promise<FileResult> => {
     const upload = new Upload(call, endpoint, (fraction) => {
       fractions.set(endpoint, fraction)
       onProgress?.([...fractions.values()].reduce((sum, each) => sum + each, 0) / fractions.size)
@@ -117,17 +153,6 @@ export async function sendFile(
     Promise.resolve(result).then(onResult).catch(report)
     return result
   }
-
-  const results = await Promise.all(endpoints.map(sendTo))
-  if (to === undefined) {
-    return results
-  }
-
-  if (results[0]?.error) {
-    throw results[0].error
-  }
-
-  return undefined
 }
 
 class Upload {

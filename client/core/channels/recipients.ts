@@ -1,0 +1,60 @@
+// Calls whose `to` is a list of recipients.
+
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import type { To } from '../api.ts'
+import { addressOf } from '../base/types.ts'
+
+export function isList(to: To | readonly To[] | undefined): to is readonly To[] {
+  return Array.isArray(to)
+}
+
+/** Returns the names of a recipient's tab, peer and user, as far as it has them, in that order. */
+function namesFor(to: To): string[] {
+  const { connectionId, id, userId } = addressOf(to)
+  const names = [connectionId, id, userId && `user ${userId}`]
+  return names.filter((name) => name !== undefined)
+}
+
+/**
+ * Leaves out each recipient that an earlier one repeats, or that a broader one includes, as a user
+ * includes all of their tabs.
+ */
+export function distinctRecipients(to: To | readonly To[]): To[] {
+  const recipients = isList(to) ? to : [to]
+  const listed = new Set(recipients.map((each) => namesFor(each)[0]))
+  const kept = new Set<string | undefined>()
+
+  return recipients.filter((each) => {
+    const [name, ...broaderNames] = namesFor(each)
+    const isRepeated = kept.has(name)
+    kept.add(name)
+
+    return !isRepeated && !broaderNames.some((broader) => listed.has(broader))
+  })
+}
+
+/**
+ * Starts `send` for all distinct recipients at once, and waits for every outcome. If any of them
+ * has failed, it rejects with an error that lists them.
+ */
+export async function sendToEach<Result>(
+  list: readonly To[],
+  send: (to: To) => Promise<Result>,
+): Promise<Result[]> {
+  const recipients = distinctRecipients(list)
+  const sendings = recipients.map(send)
+  const outcomes = await Promise.allSettled(sendings)
+
+  const failures = outcomes.flatMap((outcome, index) =>
+    outcome.status === 'rejected' ? { to: recipients[index], error: outcome.reason } : [],
+  )
+  const cause = failures[0]?.error
+  if (!(cause instanceof WaypostError)) {
+    // Nothing has failed, or an argument was invalid.
+    return Promise.all(sendings)
+  }
+
+  const problem = `${failures.length} of ${recipients.length} recipients failed: ${cause.message}`
+  const error = new WaypostError(cause.code, problem, { cause, hint: cause.hint })
+  throw Object.assign(error, { failures })
+}

@@ -1,0 +1,83 @@
+// The interfaces in which an application declares its own types, and what the API derives from
+// them. They are here because a server needs them too, and has none of the browser's types.
+
+/**
+ * The claims that your server puts into tokens. Declare your own fields to type `peer.claims`
+ * everywhere.
+ *
+ * @example
+ * declare module 'waypost' {
+ *   interface Claims { role: 'teacher' | 'student' }
+ * }
+ */
+export interface Claims {
+  [name: string]: unknown
+}
+
+/**
+ * What each peer shows to the others. Declare its fields once, and they are known wherever a
+ * presence appears. `join()` then needs an initial value for each required field. A room of another
+ * kind can have its own type, as in `join<Player>('game', { presence })`.
+ *
+ * Types do not check what arrives. A peer can send anything, and the presence is empty if the peer
+ * is your server, lacks the right to have one, or has not sent it in time.
+ *
+ * @example
+ * declare module 'waypost' {
+ *   interface Presence { name: string; cursor?: { x: number; y: number } }
+ * }
+ */
+// biome-ignore lint/suspicious/noEmptyInterface: applications add the fields
+export interface Presence {}
+
+/**
+ * Your channels by name, each with the type of its messages. Declare a channel for requests as a
+ * function from the request to the reply. The names apply to rooms, mail and your server alike.
+ *
+ * Once you have declared a channel, any other name is a compile error. A library can still open a
+ * channel of its own by giving the type, as in `room.channel<Move>('chess')`. To check what
+ * arrives, pass a `schema` as well.
+ *
+ * @example
+ * declare module 'waypost' {
+ *   interface Channels {
+ *     chat: string
+ *     sum: (numbers: number[]) => number
+ *   }
+ * }
+ */
+// biome-ignore lint/suspicious/noEmptyInterface: applications add the fields
+export interface Channels {}
+
+/** An object with arbitrary fields. */
+export type Fields = Record<string, unknown>
+
+/** Your `Presence`, or any fields if you have declared none. */
+export type DeclaredPresence = keyof Presence extends never ? Fields : Presence
+
+/** The presence that you join with. It decides the room's type only if you have declared none. */
+export type InitialPresence<Value> = keyof Presence extends never ? Value : NoInfer<Value>
+
+/** A name in your `Channels`, or any string if you have declared none. */
+export type ChannelName = keyof Channels extends never ? string : keyof Channels & string
+
+/** The name of a channel. `Name` is `never` if the call gives the message's type itself. */
+export type NameArgument<Name> = [Name] extends [never] ? string : Name
+
+/** The type of the messages on the named channel, or `Otherwise` if it is not declared. */
+export type DeclaredMessage<Name, Otherwise = unknown> = [Name] extends [never]
+  ? Otherwise
+  : Name extends keyof Channels
+    ? Channels[Name] extends (request: infer Request) => unknown
+      ? Request
+      : Channels[Name]
+    : Otherwise
+
+/** The type of the replies on the named channel, or `Otherwise` if it is not declared. */
+export type DeclaredReply<Name, Otherwise = unknown> = [Name] extends [never]
+  ? Otherwise
+  : Name extends keyof Channels
+    ? Channels[Name] extends (request: never) => infer Reply
+      ? Awaited<Reply>
+      : unknown
+    : Otherwise

@@ -1,0 +1,104 @@
+// Checks that the types which an application declares flow through the client, the hooks and the
+// server. `npm run typecheck` compiles this file, and nothing runs it.
+
+import { expectTypeOf } from 'vitest'
+import type { Connecting, Peer, Presence, Room, Waypost } from 'waypost'
+import { openMailHistory } from 'waypost/documents'
+import { useChannel, useListener, useMailHistory, usePeers, useRoom, useSelf } from 'waypost/react'
+import type { Backend } from 'waypost/server'
+
+declare module 'waypost' {
+  interface Claims {
+    role: 'teacher' | 'student'
+  }
+
+  interface Presence {
+    name: string
+    cursor?: { x: number; y: number }
+  }
+
+  interface Channels {
+    chat: string
+    sum: (numbers: number[]) => Promise<number>
+    [name: `moves/${string}`]: { square: number }
+  }
+}
+
+type DeclaredName = 'chat' | 'sum' | `moves/${string}`
+
+export async function presence(waypost: Waypost, connecting: Connecting): Promise<void> {
+  const room = await connecting.join('lobby', { presence: { name: 'Ada' } })
+  expectTypeOf(room).toEqualTypeOf<Room<Presence>>()
+  expectTypeOf(room.self.presence.name).toBeString()
+  room.on('join', (peer) => expectTypeOf(peer.presence).toEqualTypeOf<Presence>())
+  room.updatePresence({ cursor: { x: 1, y: 2 } })
+
+  type Arguments = Parameters<typeof waypost.join<Presence>>
+  expectTypeOf<['lobby', { presence: { name: 'Ada' } }]>().toExtend<Arguments>()
+  expectTypeOf<['lobby']>().not.toExtend<Arguments>()
+  expectTypeOf<['lobby', { password: 'secret' }]>().not.toExtend<Arguments>()
+  expectTypeOf<['lobby', { presence: { nmae: 'Ada' } }]>().not.toExtend<Arguments>()
+}
+
+export async function anotherKindOfRoom(waypost: Waypost): Promise<void> {
+  const game = await waypost.join<{ score: number }>('game', { presence: { score: 0 } })
+  game.channel('chat').on('message', (_, { from }) => {
+    expectTypeOf(from.presence).toEqualTypeOf<{ score: number }>()
+  })
+
+  await waypost.join<object>('without presence')
+}
+
+export async function channels(waypost: Waypost, room: Room, peer: Peer): Promise<void> {
+  room.channel('chat').on('message', (text, { from }) => {
+    expectTypeOf(text).toBeString()
+    expectTypeOf(from.presence.name).toBeString()
+  })
+
+  const sum = room.channel('sum')
+  sum.on('message', (numbers) => numbers.length)
+  expectTypeOf(sum.request).parameter(0).toEqualTypeOf<number[]>()
+  expectTypeOf(await sum.request([1, 2], { to: peer })).toBeNumber()
+
+  const moves = room.channel(`moves/${peer.id}`)
+  expectTypeOf(moves.request).parameter(0).toEqualTypeOf<{ square: number }>()
+
+  expectTypeOf(waypost.channel('chat').request).parameter(0).toBeString()
+  expectTypeOf((await openMailHistory(waypost, 'chat')).send).parameter(0).toBeString()
+
+  // The compiler uses the constraint of `Name` here, which is what a call is checked against.
+  expectTypeOf(room.channel).parameter(0).toEqualTypeOf<DeclaredName>()
+}
+
+export function library(room: Room<object>): void {
+  const own = room.channel<{ move: string }, boolean>('chess')
+  expectTypeOf(own.request).parameter(0).toEqualTypeOf<{ move: string }>()
+  expectTypeOf(own.request).returns.resolves.toBeBoolean()
+}
+
+export function useHooks(waypost: Waypost): void {
+  const [room] = useRoom(waypost, 'lobby', { presence: { name: 'Ada' } })
+  expectTypeOf(usePeers(room, (peer) => peer.presence.name)).toEqualTypeOf<string[]>()
+  expectTypeOf(useSelf(room)?.presence).toEqualTypeOf<Presence | undefined>()
+
+  const [chat] = useChannel(room, 'chat')
+  useListener(chat, 'message', (text, { from }) => {
+    expectTypeOf(text).toBeString()
+    expectTypeOf(from.presence.name).toBeString()
+  })
+
+  const [mail] = useChannel(waypost, 'sum')
+  useListener(mail, 'message', (numbers) => numbers.length)
+
+  const [, { messages }] = useMailHistory(waypost, 'chat')
+  expectTypeOf(messages?.[0]?.content).toEqualTypeOf<string | undefined>()
+}
+
+export async function server(backend: Backend): Promise<void> {
+  await backend.send('chat', 'Hello', { to: { room: 'lobby' } })
+  expectTypeOf(backend.send<unknown, 'chat'>).parameter(1).toBeString()
+  expectTypeOf(backend.send).parameter(0).toEqualTypeOf<DeclaredName>()
+
+  const [user] = await backend.online('lobby')
+  expectTypeOf(user?.claims?.role).toEqualTypeOf<'teacher' | 'student' | undefined>()
+}
