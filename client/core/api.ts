@@ -492,10 +492,12 @@ export interface JoinOptions<Presence> extends CallOptions {
   readonly password?: string | undefined
 }
 
-/** The options of `waypost.join()`, which must have a `presence` if that has required fields. */
-export type JoinArguments<Presence> = Partial<Presence> extends Presence
+/** The options of `join()`, which need a `presence` if you have declared required fields. */
+export type JoinArguments<Presence> = Partial<DeclaredPresence> extends DeclaredPresence
   ? [options?: JoinOptions<Presence>]
-  : [options: JoinOptions<Presence> & { readonly presence: object }]
+  : Partial<Presence> extends Presence
+    ? [options?: JoinOptions<Presence>]
+    : [options: JoinOptions<Presence> & { readonly presence: object }]
 
 /**
  * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,

@@ -45,7 +45,7 @@ export async function openRoom<Presence extends object = Fields>(
   for (const presence of presences) {
     const waypost = await openClient(edge)
     clients.push(waypost)
-    rooms.push((await waypost.join<Fields>(name, { presence })) as unknown as Room<Presence>)
+    rooms.push(await waypost.join(name, { presence: presence as Presence }))
   }
 
   for (const room of rooms) {
