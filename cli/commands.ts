@@ -220,9 +220,7 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
   peer: {
     summary: 'Run an always-on peer',
     async run(_, args) {
-      process.exitCode = await (await importFeature('./node/index')).runPeerCommand(
-        args,
-      )
+      process.exitCode = await (await importFeature('./node/index')).runPeerCommand(args)
 
       // The process normally exits by itself. The timer ends it if a socket is still waiting for an
       // unresponsive edge.

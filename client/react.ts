@@ -4,10 +4,14 @@
 // This file adds the hooks of the optional features to those of the core. Each one imports its
 // feature when it is first used, so a page downloads only the features that it needs.
 
+import type {
+  ChannelName,
+  DeclaredMessage,
+  NameArgument,
+} from '../protocol/core/base/declarations.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
 import type { Connecting, ConnectOptions, LoggedInWaypost, Room, Waypost } from './core/api.ts'
-import type { ChannelName, DeclaredMessage, NameArgument } from '../protocol/core/base/declarations.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { oncePer } from './core/base/once-per.ts'
 import type {
@@ -326,7 +330,9 @@ export function useMailHistory<Content = unknown, Name extends ChannelName = nev
   MailHistory<DeclaredMessage<Name, Content>> | undefined,
   HandleStatus & Partial<Pick<MailHistory<DeclaredMessage<Name, Content>>, 'messages'>>,
 ] {
-  return useHandle(HISTORIES, waypost, name, options) as ReturnType<typeof useMailHistory<Content, Name>>
+  return useHandle(HISTORIES, waypost, name, options) as ReturnType<
+    typeof useMailHistory<Content, Name>
+  >
 }
 
 const followDocuments: Follow<Waypost, ListedDocument> = async (waypost, show, signal) => {

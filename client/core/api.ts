@@ -2,7 +2,16 @@
 
 /// <reference lib="esnext.disposable" preserve="true" />
 
-import type { ChannelName, Claims, DeclaredMessage, DeclaredPresence, DeclaredReply, Fields, InitialPresence, NameArgument } from '../../protocol/core/base/declarations.ts'
+import type {
+  ChannelName,
+  Claims,
+  DeclaredMessage,
+  DeclaredPresence,
+  DeclaredReply,
+  Fields,
+  InitialPresence,
+  NameArgument,
+} from '../../protocol/core/base/declarations.ts'
 import type { ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
 import type { Priority } from '../../protocol/core/base/priority-queue.ts'
 import type { Share } from '../../protocol/core/base/traffic.ts'
@@ -493,11 +502,12 @@ export interface JoinOptions<Presence> extends CallOptions {
 }
 
 /** The options of `join()`, which need a `presence` if you have declared required fields. */
-export type JoinArguments<Presence> = Partial<DeclaredPresence> extends DeclaredPresence
-  ? [options?: JoinOptions<Presence>]
-  : Partial<Presence> extends Presence
+export type JoinArguments<Presence> =
+  Partial<DeclaredPresence> extends DeclaredPresence
     ? [options?: JoinOptions<Presence>]
-    : [options: JoinOptions<Presence> & { readonly presence: object }]
+    : Partial<Presence> extends Presence
+      ? [options?: JoinOptions<Presence>]
+      : [options: JoinOptions<Presence> & { readonly presence: object }]
 
 /**
  * A room that you have joined with `waypost.join()`. It lists the other peers with their presence,
@@ -965,7 +975,10 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
    * @example
    * await dm.send('Lunch?', { to: [{ userId: 'bob' }, { userId: 'cy' }] })
    */
-  send(message: Message, options: MailOptions & { readonly to: readonly To[] }): Promise<(Receipt & { readonly to: To })[]>
+  send(
+    message: Message,
+    options: MailOptions & { readonly to: readonly To[] },
+  ): Promise<(Receipt & { readonly to: To })[]>
   /**
    * Resolves when the peer, or its mailbox, has the message. The promise has the message's `id` at
    * once, even offline, so you can show the message as pending and match it with its `receipt`
@@ -1037,7 +1050,10 @@ export interface RoomChannel<Message = unknown, Reply = unknown, From = Contact>
    * @example
    * await chat.send('Psst', { to: room.peers.filter(({ claims }) => claims?.role === 'teacher') })
    */
-  send(message: Message, options: SendOptions & { readonly to: readonly To[] }): Promise<(Receipt & { readonly to: To })[]>
+  send(
+    message: Message,
+    options: SendOptions & { readonly to: readonly To[] },
+  ): Promise<(Receipt & { readonly to: To })[]>
   /**
    * Without `to`, sends the message to everyone in the room. Resolves as soon as one member or the
    * relay has it, or immediately if nobody else is in the room. While the client is disconnected,

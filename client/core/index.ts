@@ -85,7 +85,14 @@ export type {
   Via,
   Waypost,
 } from './api.ts'
-export type { ChannelName, DeclaredMessage, DeclaredPresence, DeclaredReply, Fields, NameArgument } from '../../protocol/core/base/declarations.ts'
+export type {
+  ChannelName,
+  DeclaredMessage,
+  DeclaredPresence,
+  DeclaredReply,
+  Fields,
+  NameArgument,
+} from '../../protocol/core/base/declarations.ts'
 export { OpenHandle, Shared } from './base/handles.ts'
 export { openHandle, type Resource } from './host/open-handle.ts'
 export { compress, decompress } from './base/deflate.ts'

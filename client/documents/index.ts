@@ -3,7 +3,14 @@
 // A page shows its stored documents with this file's static imports alone, so they must not include
 // the core.
 
-import type { CallOptions, ChannelName, DeclaredMessage, NameArgument, Room, Waypost } from '../core/index.ts'
+import type {
+  CallOptions,
+  ChannelName,
+  DeclaredMessage,
+  NameArgument,
+  Room,
+  Waypost,
+} from '../core/index.ts'
 import type {
   DocumentOptions,
   ListedDocument,

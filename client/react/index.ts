@@ -2,7 +2,15 @@
 // hooks of the optional features.
 
 import { useCallback, useEffect, useRef } from 'react'
-import type { ChannelName, DeclaredMessage, DeclaredPresence, DeclaredReply, Fields, JoinArguments, NameArgument } from '../core/index.ts'
+import type {
+  ChannelName,
+  DeclaredMessage,
+  DeclaredPresence,
+  DeclaredReply,
+  Fields,
+  JoinArguments,
+  NameArgument,
+} from '../core/index.ts'
 import type {
   Channel,
   ChannelOptions,
@@ -183,14 +191,25 @@ export function useChannel<Message = unknown, Reply = unknown, Name extends Chan
   owner: Pending<Waypost>,
   name: NameArgument<Name> | null | undefined,
   options?: ChannelOptions<DeclaredMessage<Name, Message>>,
-): [Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>> | undefined, { readonly error: HookError | undefined }]
+): [
+  Channel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>> | undefined,
+  { readonly error: HookError | undefined },
+]
 
-export function useChannel<Message = unknown, Reply = unknown, Presence extends object = DeclaredPresence, Name extends ChannelName = never>(
+export function useChannel<
+  Message = unknown,
+  Reply = unknown,
+  Presence extends object = DeclaredPresence,
+  Name extends ChannelName = never,
+>(
   owner: Room<Presence> | undefined,
   name: NameArgument<Name> | null | undefined,
   options?: ChannelOptions<DeclaredMessage<Name, Message>>,
 ): [
-  RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, Peer<Presence>> | undefined,
+  (
+    | RoomChannel<DeclaredMessage<Name, Message>, DeclaredReply<Name, Reply>, Peer<Presence>>
+    | undefined
+  ),
   { readonly error: HookError | undefined },
 ]
 

@@ -45,7 +45,9 @@ interface FileChannel {
   ): () => void
 }
 
-type Options = Omit<FileOptions, 'signal' | 'onProgress'> & { readonly to?: To | readonly To[] | undefined }
+type Options = Omit<FileOptions, 'signal' | 'onProgress'> & {
+  readonly to?: To | readonly To[] | undefined
+}
 type Run = (options: { signal: AbortSignal; onProgress(fraction: number): void }) => Promise<object>
 
 /**

@@ -3,7 +3,12 @@
 
 import type { Doc } from 'yjs'
 import { accessProblem } from '../../protocol/core/access/access.ts'
-import type { ChannelName, Claims, DeclaredMessage, NameArgument } from '../../protocol/core/base/declarations.ts'
+import type {
+  ChannelName,
+  Claims,
+  DeclaredMessage,
+  NameArgument,
+} from '../../protocol/core/base/declarations.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { isReservedName, isRoomName } from '../../protocol/core/base/names.ts'
 import { type JobInput, USERS_PER_JOB_MAX } from '../../protocol/server/jobs.ts'
@@ -57,7 +62,11 @@ export interface MemberCalls {
    * await backend.send('alerts', { text: 'The build failed' }, { to: { userId: 'bob' } })
    * await backend.send('toasts', 'Deployed', { to: { room: 'acme/board' } })
    */
-  send<Message = unknown, Name extends ChannelName = never>(channel: NameArgument<Name>, message: NoInfer<DeclaredMessage<Name, Message>>, options: BackendSendOptions): Promise<{ id: string }>
+  send<Message = unknown, Name extends ChannelName = never>(
+    channel: NameArgument<Name>,
+    message: NoInfer<DeclaredMessage<Name, Message>>,
+    options: BackendSendOptions,
+  ): Promise<{ id: string }>
   /**
    * Resolves to a copy of a room's document, with all edits that the edge has stored, or of an
    * earlier version. Changing the copy has no effect.

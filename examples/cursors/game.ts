@@ -8,7 +8,7 @@ import { useHost, useListener } from 'waypost/react'
 
 export interface Presence {
   name: string
-  cursor: { x: number; y: number } | null
+  cursor?: { x: number; y: number } | null
 }
 
 export interface Game {

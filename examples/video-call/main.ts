@@ -17,8 +17,8 @@ import {
 
 interface Presence {
   name: string
-  isMuted: boolean
-  isHidden: boolean
+  isMuted?: boolean
+  isHidden?: boolean
 }
 
 // The edge sees the room's name, but never the whole password.

@@ -4,11 +4,7 @@ import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
-import {
-  listDocuments,
-  openDocument,
-  type SharedDocument,
-} from '../../client/documents/index.ts'
+import { listDocuments, openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import { LogConnection } from '../../client/documents/log-content.ts'
 import type { DocumentAccess } from '../../client/documents/membership.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'

@@ -13,13 +13,8 @@ import type { Waypost } from '../../client/index.ts'
 import { GroupKey } from '../../client/node/finder.ts'
 import { Introductions } from '../../client/node/introductions.ts'
 import { Mdns } from '../../client/node/mdns.ts'
-import {
-  type FindPeersOptions,
-  findPeers,
-  nodeStatus,
-  type PeerFinder,
-} from '../../client/node.ts'
 import { contractSource } from '../../client/node/peer/index.ts'
+import { type FindPeersOptions, findPeers, nodeStatus, type PeerFinder } from '../../client/node.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { addressOf, areDirect, NO_EDGE, openNode, viaBetween } from './peers.ts'

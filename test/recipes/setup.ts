@@ -24,10 +24,10 @@ const compilerOptions = {
   erasableSyntaxOnly: true,
   verbatimModuleSyntax: true,
   paths: {
-waypost: ['../types/client/index.d.ts'],
-'waypost/*': ['../types/client/*/index.d.ts'],
-'waypost/experimental/*': ['../types/client/*/index.d.ts', '../types/client/*.d.ts'],
-},
+    waypost: ['../types/client/index.d.ts'],
+    'waypost/*': ['../types/client/*/index.d.ts'],
+    'waypost/experimental/*': ['../types/client/*/index.d.ts', '../types/client/*.d.ts'],
+  },
 }
 
 export default function setup(): void {

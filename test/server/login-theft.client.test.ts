@@ -3,10 +3,10 @@
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
 import { moveDocuments } from '../../client/document-mover.ts'
-import { runReplacement } from '../../client/users/api.ts'
 import { openDocument, undeleteDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
+import { runReplacement } from '../../client/users/api.ts'
 
 import { usersOf } from '../../client/users/index.ts'
 import {

@@ -31,7 +31,11 @@ export function isServerUser(user: Pick<Contact, 'userId'> | undefined): boolean
 }
 
 export function contactOf({ id, access }: Endpoint): Contact {
-  return access === undefined ? { id } : { id, userId: access.userId, claims: access.claims }
+  if (access === undefined) {
+    return { id }
+  }
+
+  return { id, userId: access.userId, claims: access.claims as Contact['claims'] }
 }
 
 /**

@@ -30,7 +30,7 @@ export interface ApplicationRoom {
    */
   emitFrom(
     member: Endpoint,
-    emit: (listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>, from: Peer) => void,
+    emit: (listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>, from: Peer<Fields>) => void,
   ): void
   /** Like `emitFrom`, but for our own news about a member, which needs no right to send. */
   emitAbout: ApplicationRoom['emitFrom']

@@ -2,7 +2,6 @@
 // stored and survives a reload.
 
 import { checkPeerId } from '../../../protocol/core/identity/peer-id.ts'
-import type { Fields } from '../api.ts'
 import type { ClientParts } from '../client-parts.ts'
 import type { Links } from '../link/links.ts'
 import type { RoomView } from './room-view.ts'

@@ -32,7 +32,7 @@ export class RoomRoles {
       return known
     }
 
-    this.#self = { id, connectionId, userId, claims, presence }
+    this.#self = { id, connectionId, userId, claims: claims as RoomSelf['claims'], presence }
     return this.#self
   }
 

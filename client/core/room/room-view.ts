@@ -26,7 +26,17 @@ import {
   MembershipMachine,
 } from '../../../protocol/core/room/membership/machine.ts'
 import { DENIED } from '../../../protocol/core/wire/frame-registry.ts'
-import type { Fields, Handle, HandleState, Peer, PeerState, Room, RoomEvents, To, Via } from '../api.ts'
+import type {
+  Fields,
+  Handle,
+  HandleState,
+  Peer,
+  PeerState,
+  Room,
+  RoomEvents,
+  To,
+  Via,
+} from '../api.ts'
 import { nowMs } from '../base/clock.ts'
 import { OpenHandle, Shared } from '../base/handles.ts'
 import { MachineRunner, oncePerMicrotask } from '../base/machine-runner.ts'

@@ -17,7 +17,7 @@ export interface Point {
 
 interface Presence {
   name: string
-  pointer: Point | null
+  pointer?: Point | null
 }
 
 export interface ChatMessage {

@@ -8,7 +8,6 @@
 import { type Agreement, openAgreement, verifyDecision } from '../../../client/agreement.ts'
 import { type Attachment, attachments } from '../../../client/attachments.ts'
 import { type Compute, openCompute } from '../../../client/compute/index.ts'
-import { configure, type HeldLink, hold } from '../../../client/network.ts'
 import { type Dag, openDag, verifyVertex } from '../../../client/dag/index.ts'
 import { openDht } from '../../../client/dht.ts'
 import { openDocument, type SharedDocument } from '../../../client/documents/index.ts'
@@ -21,6 +20,7 @@ import {
   WaypostError,
 } from '../../../client/index.ts'
 import { disablePush, enablePush } from '../../../client/mail.ts'
+import { configure, type HeldLink, hold } from '../../../client/network.ts'
 import { openPrivateRoutes, type PrivateRoutes } from '../../../client/private/index.ts'
 import { createIdentitySecret, createToken } from '../../../client/server/index.ts'
 import { openTopic, type Topic } from '../../../client/topics/index.ts'

@@ -270,10 +270,7 @@ it('lets the owner recover after the thief has had the identity banned for flood
   expect(await errorCode(join(laptop))).toBe('not-allowed')
 
   const secret = () => team.secret('ada', 2)
-  const replace = () =>
-    laptop.run((waypost) =>
-      team.sdk.replaceIdentity(waypost, { secret }),
-    )
+  const replace = () => laptop.run((waypost) => team.sdk.replaceIdentity(waypost, { secret }))
   expect(await errorCode(replace())).toBe('not-allowed')
 
   await thief.run(flood)

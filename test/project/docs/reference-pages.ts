@@ -107,7 +107,8 @@ Two more kinds of entry point belong to it. You do not call anything in them, bu
     first: 'openCompute Compute',
   },
   'waypost/experimental/compute/worker': {
-    intro: 'Defines the tasks that a worker of [`waypost/experimental/compute`](compute.md) can run.',
+    intro:
+      'Defines the tasks that a worker of [`waypost/experimental/compute`](compute.md) can run.',
     first: 'serve',
   },
   'waypost/experimental/react': {

@@ -40,7 +40,9 @@ describe('a call that needs a feature', () => {
     expect(await hintOf(() => room.on('media', () => {}))).toContain(calls)
 
     const edges = ['https://one.example/edge', 'https://two.example/edge']
-    expect(await hintOf(() => team.sdk.connect(edges, BARE))).toContain("{ failover } from 'waypost'")
+    expect(await hintOf(() => team.sdk.connect(edges, BARE))).toContain(
+      "{ failover } from 'waypost'",
+    )
   })
 })
 

@@ -124,7 +124,9 @@ it('mails each user in a list, and names one who is unknown', async () => {
 
   const ada = await team.device('ada').open()
   const to = [BOB, NOBODY, CY, BOB]
-  const { failures } = await failureOf(ada.run((waypost) => waypost.channel('dm').send('hi', { to })))
+  const { failures } = await failureOf(
+    ada.run((waypost) => waypost.channel('dm').send('hi', { to })),
+  )
   expect(failures?.map(([recipient]) => recipient)).toEqual([NOBODY])
 
   for (const { userId } of [BOB, CY]) {

@@ -64,7 +64,9 @@ export async function channels(waypost: Waypost, room: Room, peer: Peer): Promis
   expectTypeOf(moves.request).parameter(0).toEqualTypeOf<{ square: number }>()
 
   expectTypeOf(waypost.channel('chat').request).parameter(0).toBeString()
-  expectTypeOf((await openMailHistory(waypost, 'chat')).send).parameter(0).toBeString()
+  expectTypeOf((await openMailHistory(waypost, 'chat')).send)
+    .parameter(0)
+    .toBeString()
 
   // The compiler uses the constraint of `Name` here, which is what a call is checked against.
   expectTypeOf(room.channel).parameter(0).toEqualTypeOf<DeclaredName>()
@@ -96,7 +98,9 @@ export function useHooks(waypost: Waypost): void {
 
 export async function server(backend: Backend): Promise<void> {
   await backend.send('chat', 'Hello', { to: { room: 'lobby' } })
-  expectTypeOf(backend.send<unknown, 'chat'>).parameter(1).toBeString()
+  expectTypeOf(backend.send<unknown, 'chat'>)
+    .parameter(1)
+    .toBeString()
   expectTypeOf(backend.send).parameter(0).toEqualTypeOf<DeclaredName>()
 
   const [user] = await backend.online('lobby')

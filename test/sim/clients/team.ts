@@ -11,6 +11,7 @@
 import type * as Y from 'yjs'
 import type { hostOf } from '../../../client/core/index.ts'
 import type * as Tokens from '../../../client/create-token.ts'
+import type { moveDocuments } from '../../../client/document-mover.ts'
 import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
 import type * as DocumentAccess from '../../../client/documents/document-access.ts'
 import type * as DocumentUrls from '../../../client/documents/document-url.ts'
@@ -23,7 +24,6 @@ import type {
   Waypost,
   WaypostError,
 } from '../../../client/index.ts'
-import type { moveDocuments } from '../../../client/document-mover.ts'
 import type { runReplacement } from '../../../client/users/api.ts'
 import type { usersOf } from '../../../client/users/index.ts'
 import type * as Users from '../../../client/users.ts'
