@@ -25,7 +25,7 @@ interface Client {
 }
 
 interface Member extends Client {
-  readonly room: Room<{ name: string; x: number }>
+  readonly room: Room<{ name: string; x?: number }>
   readonly chat: RoomChannel
   readonly received: unknown[]
   /** The room's events about peers, such as `leave`. */

@@ -231,7 +231,9 @@ export class Workload {
   async probe(): Promise<void> {
     const { name, activities } = this.#options
     const joinSideRoom = async (): Promise<undefined> => {
-      this.#sideRoom = await this.#waypost.join<Presence>('side', { presence: { name } })
+      this.#sideRoom = await this.#waypost.join<Presence>('side', {
+        presence: { name, version: 0 },
+      })
     }
     await Promise.all([
       ...activities

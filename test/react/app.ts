@@ -13,7 +13,7 @@ import { connect } from '../support/connect.ts'
 
 interface Cursor {
   readonly name: string
-  readonly x: number
+  readonly x?: number
 }
 
 /** How often each component has rendered. */

@@ -7,6 +7,7 @@ import { meet } from '../../client/core/host/meeting.ts'
 import { hostOf } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
+import { runReplacement } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
 import {
@@ -111,11 +112,11 @@ it('lets a restricted token replace an identity only if it says so', async () =>
     expect(await codeOf(replace(access))).toBe('not-allowed')
   }
 
-  const documents = vi.fn()
-  expect(await codeOf(replaceIdentity(bob, { secret: () => secretOf(bobId, 2), documents }))).toBe(
-    'not-allowed',
-  )
-  expect(documents).not.toHaveBeenCalled()
+  const moveDocuments = vi.fn()
+  const secret = () => secretOf(bobId, 2)
+  const replacing = runReplacement(bob, { secret }, async () => moveDocuments)
+  expect(await codeOf(replacing)).toBe('not-allowed')
+  expect(moveDocuments).not.toHaveBeenCalled()
   expect((await replace({ rooms: ['lobby'], mayReplaceIdentity: true })).userId).toBe(bobId)
 })
 

@@ -81,7 +81,7 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
         from: member,
         bytes: 0,
         followsJoin: true,
-        proceed: ({ peer }) => emit(view.shared, peer as Peer),
+        proceed: ({ peer }) => emit(view.shared, peer as Peer<Fields>),
         refuse: () => {}, // The application does not see this member.
       }),
   }
