@@ -10,13 +10,7 @@ import { type Access, createToken } from '../../client/server/index.ts'
 import { runReplacement } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
-import {
-  findUser,
-  listDevices,
-  removeDevice,
-  replaceIdentity,
-  verifyUser,
-} from '../../client/users.ts'
+import { findUser, listDevices, removeDevice, verifyUser } from '../../client/users.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
