@@ -18,7 +18,6 @@ import { timeOf } from '../../protocol/topics/message.ts'
 import {
   type FeatureHost,
   type FeatureSocket,
-  type FeatureSocketOptions,
   type Handle,
   MachineRunner,
   nowMs,
@@ -27,6 +26,7 @@ import {
   type Resource,
   wallClockMs,
 } from '../core/index.ts'
+import { type FeatureSocketOptions, getEdges, getExtensions } from '../core/internals.ts'
 import type { Topic, TopicEvents, TopicMessageInfo, TopicOptions, TopicSendOptions } from './api.ts'
 import { type Checked, NO_VALUE, TopicCodec } from './codec.ts'
 import { Neighbours } from './neighbours.ts'
@@ -252,7 +252,7 @@ export class Subscription {
       closed: closing.signal,
       dispatch: (input) => this.#runner.dispatch(input),
       requestGroups: () => this.#relay.send([{ kind: 'wantGroups' }]),
-      dropped: host.dropped,
+      dropped: host.report.dropped,
     })
 
     reportLinks(host, this.#neighbours, closing.signal)
@@ -260,7 +260,7 @@ export class Subscription {
       name,
       trace: (message, sent) => traceMessage(host, message, sent),
       codec: this.#codec,
-      dropped: host.dropped,
+      dropped: host.report.dropped,
       closed: closing.signal,
       edgeTime: async () => {
         await this.#relay.checkTime()
@@ -271,7 +271,7 @@ export class Subscription {
       dispatch: (input) => this.#runner.dispatch(input),
     })
 
-    const stopWatching = host.edges.on('moved', () => {
+    const stopWatching = getEdges(host).on('moved', () => {
       this.#hasMoved = true
       this.#runner.dispatch({ kind: 'moved' })
     })
@@ -368,13 +368,14 @@ export class Subscription {
         return
 
       case 'deliver': {
-        if (effect.value === NO_VALUE || this.#host.isBlocked(effect.publisherKey.peer)) {
+        if (effect.value === NO_VALUE || this.#host.peers.isBlocked(effect.publisherKey.peer)) {
           return
         }
 
         const from = this.#codec.contactOf(effect.publisherKey)
-        if (this.#host.client.isImpostor(from.userId, from.id)) {
-          return this.#host.dropped('wrong-peer')
+        const { isImpostor } = getExtensions(this.#host)
+        if (from.userId !== undefined && isImpostor?.(from.userId, from.id)) {
+          return this.#host.report.dropped('wrong-peer')
         }
 
         const sentAt = new Date(timeOf(effect.message.id, this.#gossip.edgeTime(nowMs())))
@@ -396,7 +397,7 @@ export class Subscription {
         return this.#publisher.dateAgain(effect.id)
 
       case 'drop':
-        return this.#host.dropped(effect.reason)
+        return this.#host.report.dropped(effect.reason)
 
       case 'reconnect':
         return this.#relay.reconnectForTime()
