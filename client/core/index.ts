@@ -29,7 +29,14 @@ export type {
   Via,
   Waypost,
 } from './api.ts'
-export type { ChannelName, DeclaredMessage, DeclaredPresence, DeclaredReply, Fields, NameArgument } from '../../protocol/core/base/declarations.ts'
+export type {
+  ChannelName,
+  DeclaredMessage,
+  DeclaredPresence,
+  DeclaredReply,
+  Fields,
+  NameArgument,
+} from '../../protocol/core/base/declarations.ts'
 
 // A feature's host, and the types that it takes and returns.
 export { getFeatureHost } from './host/feature-registry.ts'
