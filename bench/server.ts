@@ -46,7 +46,7 @@ const config = sourceConfig()
  * runs.
  */
 const unlimitedEdge = async (): Promise<Worker> => ({
-  script: await bundle({ entryPoints: ['workers/index.ts'] }),
+  script: await bundle({ entryPoints: ['test/support/edge/worker-with-overrides.ts'] }),
   classes: Object.fromEntries(
     config.durable_objects.bindings.map(({ name, class_name }) => [name, class_name]),
   ),
@@ -56,7 +56,7 @@ const unlimitedEdge = async (): Promise<Worker> => ({
     ROOM_TOKENS_PER_SECOND: '1000000',
     ROOM_BYTES_PER_SECOND: '1073741824',
     PRESENCE_TIMEOUT_MS: '600000',
-    TOPIC_SOCKETS_MAX: '30000',
+    TEST_TOPIC_SOCKETS_MAX: '30000',
     PASS_SECRET: TEST_SECRET,
     FREE_PASSES_PER_HOUR: '1000000',
   },

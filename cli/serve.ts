@@ -385,9 +385,7 @@ export default selfHosted(worker, ${JSON.stringify(proxy)})
     ? ownWorkerAssets(project, own, site, work)
     : { ...config.assets, directory: join(work, 'site') }
 
-  // Loopback addresses are limited too. Otherwise an undeclared proxy on this machine would switch
-  // off all limits.
-  const vars: Vars = { RATE_LIMIT_LOCAL: 'on', ...config.vars, ...overrides, SELF_HOSTED: 'true' }
+  const vars: Vars = { ...config.vars, ...overrides, SELF_HOSTED: 'true' }
   return {
     ...Object.fromEntries(Object.entries(config).filter(([key]) => !CLOUDFLARE_ONLY.test(key))),
     name: WORKER_NAME,

@@ -28,6 +28,8 @@ export interface TurnSetup {
   /** The names of the secrets that the Worker already has. */
   readonly secrets: readonly string[]
   readonly allowsOpenEdge: boolean
+  /** Where to request credentials, if not from Cloudflare's TURN service. */
+  readonly turnApiBase?: string | undefined
   readonly env: Readonly<Record<string, string | undefined>>
 }
 
@@ -77,7 +79,7 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnResult> {
   }
 
   const key = supplied ?? (await createKey(setup))
-  const { text, isRefused } = await checkTurn(await requestCredentials(key, vars))
+  const { text, isRefused } = await checkTurn(await requestCredentials(key, setup.turnApiBase))
 
   // A server that does not answer is only reported, because this network may block UDP.
   if (isRefused) {
@@ -165,8 +167,7 @@ async function createKey({ env, accountId, workerName }: TurnSetup): Promise<Tur
 }
 
 /** Asks for credentials as the edge will. A closed edge would not give us any without a token. */
-async function requestCredentials(key: TurnKey, vars: TurnSetup['vars']): Promise<TurnAnswer> {
-  const base = String(vars.TURN_API_BASE || TURN_API_BASE).replace(/\/+$/, '')
+async function requestCredentials(key: TurnKey, base = TURN_API_BASE): Promise<TurnAnswer> {
   const { ok, status, body } = await post<TurnAnswer>(turnCredentialsUrl(base, key.id), key.token, {
     ttl: TEST_CREDENTIALS_SECONDS,
     customIdentifier: 'waypost-deploy',

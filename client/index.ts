@@ -4,7 +4,7 @@ import type { Identities } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 
 export { SERVER_USER_ID } from '../protocol/core/access/server-user.ts'
-export { type ErrorCode, WaypostError } from '../protocol/core/base/errors.ts'
+export { type ErrorCode, type ErrorReason, WaypostError } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
 export { connect } from './connect.ts'
 export type {

@@ -91,7 +91,8 @@ export async function connectWithLogin(
 function checkOwnSecret({ issuesSecrets }: LoginGrant): void {
   if (issuesSecrets) {
     const problem = 'the page passes its own `secret`, but the server has an IDENTITY_SECRET'
-    throw new WaypostError('secret-failed', problem, {
+    throw new WaypostError('identity-locked', problem, {
+reason: 'secret-failed',
       hint: 'Use only one of them: leave out `secret`, or remove IDENTITY_SECRET from your server.',
     })
   }
@@ -173,9 +174,7 @@ function followLogin(client: WaypostClient, session: LoginSession, lastUser: Las
     stopWatching()
 
     // After a replacement, the device's other tabs may have connected again already.
-    const isReplaced =
-      error?.cause instanceof WaypostError && error.cause.code === 'identity-replaced'
-    if (error?.code === 'signed-out' && !isReplaced) {
+    if (error?.code === 'signed-out' && error.reason !== 'identity-replaced') {
       lastUser.forget(session.userId)
     }
   })

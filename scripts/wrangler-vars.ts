@@ -1,6 +1,11 @@
 // Checks that the [vars] section of a configuration file contains only valid settings and no
 // secrets.
 
+import { TOPIC_LIMITS } from '../protocol/topics/relay/limits.ts'
+import { MAILBOX_LIMITS } from '../protocol/mail/mailbox/config.ts'
+import { SHARD_LIMITS } from '../protocol/dht/shard/config.ts'
+import { REQUEST_LIMITS } from '../protocol/core/edge/rate-limit/limits.ts'
+import { AGREEMENT_LOG_LIMITS } from '../protocol/agreement/settings.ts'
 import {
   type AddressList,
   isAddressAllowed,
@@ -21,15 +26,14 @@ export const SETTINGS: SettingTable = Object.assign(
 /** Returns an error message for each problem. */
 export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonly string[] {
   const names = Object.keys(vars)
+  const unknown = names.filter((name) => !(name in SETTINGS))
   const secrets = names.filter((name) => SETTINGS[name]?.isSecret)
   const others = Object.entries(SETTINGS).filter(
     ([name, { isSecret }]) => name in vars && !isSecret,
   )
 
   return [
-    ...names
-      .filter((name) => !(name in SETTINGS))
-      .map((name) => `${name} is no setting of this edge`),
+    ...unknown.map((name) => mistakeIn(name) ?? `${name} is no setting of this edge`),
     ...secrets.map(
       (name) =>
         `${name} is a secret and must be in no file: \`npx wrangler secret put ${name}\` sets it`,
@@ -41,13 +45,50 @@ export function problemsInVars(vars: Readonly<Record<string, unknown>>): readonl
 }
 
 /**
- * Checks an application's settings. Unknown names are allowed, because its functions may have their
- * own vars.
+ * Checks an application's settings. Its functions may have their own vars, so an unknown name is
+ * allowed unless it looks like a setting.
  */
 export function invalidSettings(vars: Readonly<Record<string, unknown>>): readonly string[] {
-  return problemsInVars(
-    Object.fromEntries(Object.entries(vars).filter(([name]) => name in SETTINGS)),
+  const meantForEdge = Object.entries(vars).filter(
+    ([name]) => name in SETTINGS || mistakeIn(name) !== undefined,
   )
+
+  return problemsInVars(Object.fromEntries(meantForEdge))
+}
+
+/** Constants that an operator may take for settings. */
+const FIXED_LIMITS = [
+  ...[AGREEMENT_LOG_LIMITS, MAILBOX_LIMITS, REQUEST_LIMITS, SHARD_LIMITS, TOPIC_LIMITS].flatMap(Object.keys),
+  'DOCUMENT_CHECKPOINT_ENTRIES',
+  'PRIVATE_KEY_TICKS',
+  'PUSH_SERVICES',
+  'RATE_LIMIT_LOCAL',
+  'TURN_API_BASE',
+  'TURN_LIFETIME_MS',
+  'VOUCH_AFTER_MS',
+  'Y_WEBSOCKET_IDLE_DAYS',
+]
+
+/** Returns an error message if the name is not a setting, but was probably meant as one. */
+function mistakeIn(name: string): string | undefined {
+  if (name in SETTINGS) {
+    return undefined
+  }
+
+  if (FIXED_LIMITS.includes(name)) {
+    return `${name} is fixed, and cannot be set`
+  }
+
+  const similar = Object.keys(SETTINGS).find((setting) => isOneTypoApart(name.toUpperCase(), setting))
+  return similar && `${name} is no setting of this edge; write ${similar}, or give your own var a less similar name`
+}
+
+/** Finds a letter that is missing, extra, wrong, or swapped with its neighbour. */
+function isOneTypoApart(one: string, other: string): boolean {
+  const variants = (word: string) => [word, ...[...word].map((_, at) => word.slice(0, at) + word.slice(at + 1))]
+
+  const ofOther = new Set(variants(other))
+  return variants(one).some((variant) => ofOther.has(variant))
 }
 
 /** Returns the optional features that the setting FEATURES lists. */
@@ -55,7 +96,8 @@ export const enabledFeatures = (value: string | undefined) => FEATURES.read('FEA
 
 /** Checks all settings and secrets of `waypost serve`. */
 export function selfHostingProblems(vars: Readonly<Record<string, unknown>>): readonly string[] {
-  const invalid = problemsIn(SETTINGS, vars)
+  const mistakes = Object.keys(vars).flatMap((name) => mistakeIn(name) ?? [])
+  const invalid = [...mistakes, ...problemsIn(SETTINGS, vars)]
   if (invalid.length > 0) {
     return invalid.map(withoutWranglerAdvice)
   }

@@ -519,7 +519,7 @@ function haltedError({ missing, machine }: Member): WaypostError {
 
 function fullError(): WaypostError {
   const hint =
-    'Raise AGREEMENT_BYTES_MAX at the edge. Until then, the validators decide over their own links.'
+    'Continue in the agreement of a new room. Until then, the validators decide over their own links.'
   return new WaypostError(
     'too-large',
     'the edge has reached its storage limit for this agreement',

@@ -977,7 +977,7 @@ export interface Channel<Message = unknown, Reply = unknown, From = Contact> {
    * once, even offline, so you can show the message as pending and match it with its `receipt`
    * events.
    *
-   * @throws {WaypostError} `user-unknown` if `to` names a user who has never connected, and
+   * @throws {WaypostError} `not-found` if `to` names a user who has never connected, and
    * `edge-unreachable` if the user cannot be looked up. Nothing is sent in these cases. After a
    * `timeout` with a `messageId`, the client keeps trying.
    * @example

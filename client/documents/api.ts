@@ -216,7 +216,7 @@ export interface DocumentMembers {
    * `listDocuments()` on all of their devices, even if they are offline now. Only admins can do
    * this.
    *
-   * @throws {WaypostError} `user-unknown` if the user has never connected, or `mailbox-full` if too
+   * @throws {WaypostError} `not-found` if the user has never connected, or `mailbox-full` if too
    * many unopened documents are waiting.
    * @example
    * await notes.members.add({ userId: 'bob' }, 'write')

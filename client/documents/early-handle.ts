@@ -56,7 +56,8 @@ export async function openWhileConnecting(
 }
 
 function otherDocumentError(): WaypostError {
-  return new WaypostError('identity-replaced', 'this name now belongs to another document', {
+  return new WaypostError('identity-conflict', 'this name now belongs to another document', {
+reason: 'identity-replaced',
     hint: 'Open it again, and pass this `doc` to keep the content.',
   })
 }

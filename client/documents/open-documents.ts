@@ -239,7 +239,8 @@ export class OpenDocuments {
     const { cause } = this.host.signal.reason
     this.unreportedLosses.clear()
 
-    if (loss === undefined || cause?.code === 'signed-out') {
+    const hasUserSignedOut = cause?.code === 'signed-out' && cause.reason === undefined
+    if (loss === undefined || hasUserSignedOut) {
       return
     }
 

@@ -86,7 +86,7 @@ export class StoredCopy {
   }
 
   get saved(): SharedDocument['saved'] {
-    if (diverged.has(this.doc) || this.#error?.code === 'storage-evicted') {
+    if (diverged.has(this.doc) || this.#error?.reason === 'storage-evicted') {
       return 'memory'
     }
 
@@ -132,7 +132,8 @@ export class StoredCopy {
     await Promise.all([this.end(), this.#placeholder?.close()])
     await this.device.commit()
 
-    if (this.saved === 'memory' && !this.device.isFrozen && this.#error?.code !== 'signed-out') {
+    const hasUserSignedOut = this.#error?.code === 'signed-out' && this.#error.reason === undefined
+    if (this.saved === 'memory' && !this.device.isFrozen && !hasUserSignedOut) {
       throw unsavedEditsError(this.#error)
     }
   }

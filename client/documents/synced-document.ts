@@ -277,7 +277,7 @@ export class SyncedDocument {
   /** After an eviction even the edge's copy may be out of reach, because its keys were here. */
   get #eviction(): WaypostError | undefined {
     const cause = this.#host.signal.reason?.cause
-    return cause?.code === 'storage-evicted' ? cause : undefined
+    return cause?.reason === 'storage-evicted' ? cause : undefined
   }
 
   get #hasOnlyCopy(): boolean {
@@ -562,10 +562,9 @@ export class SyncedDocument {
       return
     }
 
-    throw new WaypostError(
-      'user-unknown',
-      'add: this peer is neither a member nor a logged-in user',
-      {
+    throw new WaypostError('not-found',
+      'add: this peer is neither a member nor a logged-in user', {
+reason: 'user-unknown',
         hint: 'Send it a URL from `members.invite()`.',
       },
     )

@@ -218,9 +218,13 @@ export class EnvelopeWriter {
     try {
       return await sealingBundle(this.#host, to)
     } catch (error) {
-      const finalCodes = ['user-unknown', 'unverified', 'not-allowed', 'quota']
+      if (error instanceof WaypostError && error.reason === 'user-unknown') {
+        return 'no-mailbox'
+      }
+
+      const finalCodes = ['unverified', 'not-allowed', 'quota']
       if (error instanceof WaypostError && finalCodes.includes(error.code)) {
-        return error.code === 'user-unknown' ? 'no-mailbox' : error
+        return error
       }
 
       throw error

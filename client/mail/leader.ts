@@ -78,8 +78,8 @@ export class Leader {
     const { host, users, account, announce, isBlocked, broken } = options
     const { state } = stored
     this.mailboxes = new Mailboxes(host, state, stored.deviceCredentials, {
-      denied: ({ code, message, hint }) =>
-        this.outbox.dispatch({ kind: 'denied', failure: { code, message, hint } }),
+      denied: ({ code, reason, message, hint }) =>
+        this.outbox.dispatch({ kind: 'denied', failure: { code, reason, message, hint } }),
       ended: (error) => account.closeIfFatal(error),
       deviceReplaced: (replacement) => announce({ kind: 'deviceReplaced', replacement }),
       opened: () => this.retryNow(),

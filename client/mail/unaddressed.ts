@@ -175,7 +175,8 @@ export class Unaddressed {
       }
 
       if (error instanceof WaypostError) {
-        this.#fail(userId, { code: error.code, message: error.message, hint: error.hint })
+        const { code, reason, message, hint } = error
+        this.#fail(userId, { code, reason, message, hint })
       } else {
         host.reportFailure('looking up a user')(error)
       }

@@ -10,7 +10,7 @@ export type Pending<Value> = Value | Promise<Value> | undefined
  * Usually a `WaypostError`. Invalid arguments are reported as a `TypeError` or `RangeError`, which
  * have no `code`.
  */
-export type HookError = Error & Partial<Pick<WaypostError, 'code' | 'hint'>>
+export type HookError = Error & Partial<Pick<WaypostError, 'code' | 'reason' | 'hint'>>
 
 /** The second result of every hook that opens something. */
 export interface HandleStatus {

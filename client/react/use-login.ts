@@ -7,10 +7,9 @@ import type { HandleStatus, HookError } from './types.ts'
 
 /** True if a client has closed although someone may still be logged in. */
 function mayReconnect(error: HookError | undefined): boolean {
-  const cause = error?.code === 'signed-out' ? error.cause : undefined
-  return (
-    cause instanceof WaypostError && ['identity-replaced', 'identity-conflict'].includes(cause.code)
-  )
+  // Only a client with `auth` reports the end of its login with another error as the cause.
+  const followsLogin = error?.code === 'signed-out' && error.cause instanceof WaypostError
+  return followsLogin && (error.reason === 'identity-replaced' || error.reason === 'identity-conflict')
 }
 
 /**

@@ -50,7 +50,7 @@ export interface MemberCalls {
    * `from.userId` is `SERVER_USER_ID`. The call resolves when the message is in the user's mailbox,
    * or has been delivered to the room.
    *
-   * @throws {WaypostError} `user-unknown` if the user has never logged in, and `env` has no
+   * @throws {WaypostError} `not-found` if the user has never logged in, and `env` has no
    * IDENTITY_SECRET. After a `timeout`, mail is still delivered, so do not send it again.
    * @example
    * await backend.send('alerts', { text: 'The build failed' }, { to: { userId: 'bob' } })
@@ -98,7 +98,7 @@ export interface MemberCalls {
    * Makes users known before their first login, for pages that connect with `token`. With `auth`,
    * pass `knownUsers` to `authorize` instead. Users who are known already are left as they are.
    *
-   * @throws {WaypostError} `user-unknown` if `env` has no IDENTITY_SECRET.
+   * @throws {WaypostError} `not-found` if `env` has no IDENTITY_SECRET.
    * @example
    * await backend.addUsers(['ada', 'bob'])
    */
@@ -152,7 +152,7 @@ async function sendToUser(server: Server, mail: JobInput<'sendToUser'>): Promise
   try {
     return await server.transport.run('sendToUser', mail)
   } catch (error) {
-    if (!(error instanceof WaypostError && error.code === 'user-unknown')) {
+    if (!(error instanceof WaypostError && error.reason === 'user-unknown')) {
       throw error
     }
   }
@@ -241,7 +241,8 @@ export async function addUsers(server: Server, userIds: readonly string[]): Prom
 async function enrol({ transport, identitySecret }: Server, userIds: string[]): Promise<void> {
   if (!identitySecret) {
     const problem = `the user '${userIds[0]}' has never logged in, and this server cannot derive their keys`
-    throw new WaypostError('user-unknown', problem, {
+    throw new WaypostError('not-found', problem, {
+reason: 'user-unknown',
       hint: "Set IDENTITY_SECRET on this server, or wait for the user's first login.",
     })
   }

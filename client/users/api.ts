@@ -65,7 +65,7 @@ export interface Device {
  * Looks up a user who has connected with a persistent identity. The answer may be a minute old.
  * While the edge is unreachable, it is the last answer that this device has seen.
  *
- * @throws {WaypostError} `user-unknown` if the user has never connected, or if the edge is open and
+ * @throws {WaypostError} `not-found` if the user has never connected, or if the edge is open and
  * so has no users.
  * @example
  * const { safetyNumber } = await findUser(waypost, 'bob')
@@ -192,7 +192,7 @@ export function onDeviceReplaced(
 
 /**
  * Removes a device. Its stored mail is deleted, it gets no more, and its client closes with
- * `device-removed`. A closed edge also stops accepting the tokens that the user had so far; the
+ * `signed-out`. A closed edge also stops accepting the tokens that the user had so far; the
  * user's other devices get new ones by themselves.
  *
  * The device's login ends too, so it comes back only if someone logs in there again. It still knows

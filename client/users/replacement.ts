@@ -5,6 +5,7 @@
 // An open edge has no directory, so there a replacement only moves the documents and changes this
 // device's key.
 
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import {
@@ -99,7 +100,7 @@ export async function runReplacement(
   // leave the page, before we have finished.
   onClose(() => Promise.allSettled([replacing]))
   const result = await replacing
-  void client.close(new WaypostError('identity-replaced', 'this identity has been replaced'))
+  void client.close(identityError('identity-replaced', 'this identity has been replaced'))
 
   return result
 }

@@ -2,7 +2,7 @@
 // the application.
 
 import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
-import { IDENTITY_HINTS } from '../../protocol/core/base/identity-errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { type EdgeAccess, type EdgeRequest, readEdgeError, responseError } from '../core/index.ts'
 
 const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string]>> = {
@@ -14,9 +14,7 @@ const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string
     'identity-conflict',
     "Name the identity after the user's id, and give each user another secret.",
   ],
-  'identity-replaced': ['identity-replaced'],
-  'device-removed': ['device-removed', IDENTITY_HINTS['device-removed']],
-  'too-many-devices': ['too-many-devices', IDENTITY_HINTS['too-many-devices']],
+  'too-many-devices': ['too-many-devices', 'Close the application on another device, or call `signOutEverywhere({ auth })`.'],
   'token-stale': [
     'not-allowed',
     "Return a new token from each call of `token()`, and check your server's clock.",
@@ -42,6 +40,10 @@ export async function request<Body>(
 
     const { code: cause = '', message = `status ${response.status}` } =
       await readEdgeError(response)
+    if (cause === 'identity-replaced' || cause === 'device-removed') {
+      throw identityError(cause, message, { cause })
+    }
+
     const [code, hint] = REFUSALS[cause] ?? []
     if (code === undefined && [403, 429].includes(response.status)) {
       throw responseError(edge.url, response.status, await response.text())

@@ -8,7 +8,7 @@ import { type DeviceCredentials, deviceHeaders } from '../../protocol/core/acces
 import { backoffMs } from '../../protocol/core/base/backoff.ts'
 import { utf8 } from '../../protocol/core/base/bytes.ts'
 import { fromBase64url, toBase64url } from '../../protocol/core/base/encoding.ts'
-import { type ErrorCode, WaypostError } from '../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
@@ -34,14 +34,6 @@ import { publishedKeys } from './sealing-key.ts'
 const ENROL_WAIT_MS = 10_000
 const RETRY_MS = 1_000
 const RETRY_MAX_MS = 60_000
-
-/** The refusals after which this client must not go on. */
-const FATAL: readonly ErrorCode[] = [
-  'identity-conflict',
-  'identity-replaced',
-  'device-removed',
-  'too-many-devices',
-]
 
 /**
  * The edge's answer to an enrolment. `user` is absent on an open edge, or if the token names no
@@ -187,7 +179,7 @@ export class Users {
    * back.
    */
   close(error: WaypostError): Promise<void> {
-    if (error.code === 'device-removed') {
+    if (error.reason === 'device-removed') {
       this.#write({ removed: true }).catch(this.#host.reportFailure('storing the removal'))
     }
 
@@ -451,8 +443,11 @@ export class Users {
   }
 }
 
-const isFatal = (error: unknown): error is WaypostError =>
-  error instanceof WaypostError && FATAL.includes(error.code)
+/** True for the refusals after which this client must not go on. */
+function isFatal(error: unknown): error is WaypostError {
+  const fatal = ['identity-conflict', 'identity-replaced', 'device-removed', 'too-many-devices']
+  return error instanceof WaypostError && fatal.includes(error.reason ?? error.code)
+}
 
 /** Returns a refusal that `connect()` must report, and rethrows a failure that may pass. */
 function returnIfFinal(error: WaypostError): WaypostError {

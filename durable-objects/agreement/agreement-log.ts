@@ -1,6 +1,7 @@
 // The Durable Object of one agreement. It manages the sockets on behalf of stored-log.ts, and
 // forwards bans to the room.
 
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
 import type { Entry } from '../../protocol/agreement/ledger.ts'
@@ -12,7 +13,8 @@ import {
 } from '../../protocol/agreement/limits.ts'
 import { nextMembers } from '../../protocol/agreement/network-members.ts'
 import {
-  AGREEMENT_SETTINGS,
+  AGREEMENT_LOG_LIMITS,
+  type AGREEMENT_SETTINGS,
   CALLER_HEADER,
   type Caller,
   NETWORK_ROOM,
@@ -25,7 +27,7 @@ import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
+import { type RawValuesOf } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'
@@ -68,7 +70,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   protected readonly className = 'AgreementLog'
   readonly #name = this.ctx.id.name ?? ''
   readonly #isOfNetwork = this.#name === roomObjectName(networkOfRoom(this.#name), NETWORK_ROOM)
-  readonly #settings = readSettings(AGREEMENT_SETTINGS, this.env)
+  readonly #limits = fixedLimits(AGREEMENT_LOG_LIMITS, this.env)
   readonly #alarm = new Alarm(this.ctx, true)
   protected readonly sockets = new LeasedSockets<Attachment>(this.ctx, this.env, {
     binding: 'AGREEMENT_LOGS',
@@ -224,7 +226,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
       kv: this.ctx.storage.kv,
       name: this.#name,
       budget: this.#budget,
-      bytesMax: this.#settings.AGREEMENT_BYTES_MAX,
+      bytesMax: this.#limits.AGREEMENT_BYTES_MAX,
       send: (frame) => this.#broadcasts.push(frame),
       decided: (vertex) => this.#decided(vertex),
     })
@@ -331,7 +333,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
   }
 
   get #reviewEveryMs(): number {
-    return Math.ceil(this.#settings.AGREEMENT_MEMBER_AGE_MS / 12)
+    return Math.ceil(this.#limits.AGREEMENT_MEMBER_AGE_MS / 12)
   }
 
   async #reviewMembers(): Promise<void> {
@@ -353,7 +355,7 @@ export class AgreementLog extends SocketObject<LogSettings> {
 
       const members =
         log.ledger === undefined || log.ledger.number === 1 ? [] : log.ledger.epoch.members
-      const next = nextMembers(members, connected, this.#settings.AGREEMENT_MEMBER_AGE_MS)
+      const next = nextMembers(members, connected, this.#limits.AGREEMENT_MEMBER_AGE_MS)
       if (next !== undefined) {
         await log.proposeMembers(next, connected)
       }

@@ -3,14 +3,13 @@
 // holds back responses until preceding writes are durable, so this class never has to await a
 // write.
 
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
-import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type ShardAddress, shardAddressOf, shardObjectName } from '../../protocol/dht/key-space.ts'
 import {
-  SHARD_SETTINGS,
+  SHARD_LIMITS,
   type ShardConfig,
-  type ShardSettings,
 } from '../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'
 import { ShardMonitor } from '../../protocol/dht/shard/monitor.ts'
@@ -40,7 +39,7 @@ interface Relative {
   childSplit(prefixes: readonly string[]): Promise<void>
 }
 
-interface Settings extends ShardSettings, MetricsEnv {
+interface Settings extends MetricsEnv {
   readonly SHARDS: { getByName(name: string): Relative }
 }
 
@@ -66,7 +65,7 @@ export class DhtShard extends EdgeObject<Settings> {
 
   constructor(ctx: DurableObjectState, env: Settings) {
     super(ctx, env)
-    this.#config = readSettings(SHARD_SETTINGS, env)
+    this.#config = fixedLimits(SHARD_LIMITS, env)
     this.#address = shardAddressOf(ctx.id.name)
     this.#store = new SqliteShardStore(ctx.storage)
     this.#alarm = new Alarm(ctx, this.#store.exists)

@@ -5,6 +5,7 @@
 // Cloudflare's output gate holds back messages until earlier writes are durable, so any entry that
 // a client receives has been stored.
 
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { encode } from '../../protocol/core/base/basic-codecs.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
@@ -76,7 +77,7 @@ const DOCUMENT_SILENCE_MS = 30_000
 /** If attachments cannot be deleted with their document, we try again after this time. */
 const ATTACHMENTS_RETRY_MS = HOUR_MS
 
-const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS }
+const SETTINGS = { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS }
 
 interface LogSettings extends SocketSettings, ServiceEnv, RawValuesOf<typeof SETTINGS> {}
 
@@ -306,11 +307,12 @@ export class DocumentLog extends SocketObject<LogSettings> {
 
   #load(): LogServer {
     const settings = readSettings(SETTINGS, this.env)
+    const limits = fixedLimits({ DOCUMENT_CHECKPOINT_ENTRIES }, this.env)
     return new LogServer({
       rows: this.ctx.storage.kv,
       suite,
       bytesMax: settings.DOCUMENT_BYTES_MAX,
-      checkpointEntries: settings.DOCUMENT_CHECKPOINT_ENTRIES,
+      checkpointEntries: limits.DOCUMENT_CHECKPOINT_ENTRIES,
       nowMs: () => Date.now(),
       welcome: (client) => {
         for (const share of this.#shares()) {

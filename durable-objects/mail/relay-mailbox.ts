@@ -8,6 +8,7 @@
 // Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed
 // put is on disk.
 
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
@@ -43,7 +44,7 @@ import {
   trySplitPutBatch,
 } from '../../protocol/mail/frames.ts'
 import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
-import { type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
+import { MAILBOX_LIMITS, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import type {
   Admission,
@@ -87,7 +88,7 @@ import { Pusher, type PushSettings } from './push.ts'
 import { mailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
 
 interface MailboxEnv
-  extends MailboxSettings,
+  extends
     PushSettings,
     MetricsEnv,
     PassSecrets,
@@ -557,7 +558,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     const store = new SqliteEnvelopeStore(this.#tables)
-    this.#loadedMachine = new MailboxMachine(store, mailboxConfig(this.env), randomIncarnation())
+    const config = mailboxConfig(fixedLimits(MAILBOX_LIMITS, this.env))
+    this.#loadedMachine = new MailboxMachine(store, config, randomIncarnation())
 
     for (const { state } of this.sockets.all.values()) {
       this.#receive({ kind: 'resumed', state })

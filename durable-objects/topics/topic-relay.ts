@@ -2,6 +2,7 @@
 // (protocol/topics/relay/machine.ts), and provides that machine with sockets, calls to other relay
 // objects, and signature verification.
 
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
@@ -9,7 +10,6 @@ import { lazy, SerialQueue, withDeadline } from '../../protocol/core/base/promis
 import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
-import { type RawValuesOf, readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
   parseRelayObjectName,
@@ -31,7 +31,7 @@ import type { PublisherKey } from '../../protocol/topics/message.ts'
 import {
   CRASH_CHECK_MS,
   RELAY_CALL_TIMEOUT_MS,
-  TOPIC_SETTINGS,
+  TOPIC_LIMITS,
 } from '../../protocol/topics/relay/limits.ts'
 import {
   type NewSubscriber,
@@ -141,8 +141,7 @@ class TopicReporter {
 }
 
 interface Settings
-  extends RawValuesOf<typeof TOPIC_SETTINGS>,
-    PassSecrets,
+  extends     PassSecrets,
     SocketSettings,
     MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
@@ -206,7 +205,7 @@ export class TopicRelay extends SocketObject<Settings> {
     this.#machine = new Relay({
       node,
       nowMs: Date.now(),
-      settings: readSettings(TOPIC_SETTINGS, env),
+      settings: fixedLimits(TOPIC_LIMITS, env),
       unreadBytes: (socket) => socket.bufferedAmount,
       subscribers: [...this.sockets.all],
       stored,

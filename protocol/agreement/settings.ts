@@ -2,8 +2,8 @@
 // Durable Object with each socket.
 
 import { isReservedName, isRoomName, roomObjectName } from '../core/base/names.ts'
-import { MIB } from '../core/base/units.ts'
-import { integer, text } from '../core/edge/settings/setting-types.ts'
+import { HOUR_MS, MIB } from '../core/base/units.ts'
+import { text } from '../core/edge/settings/setting-types.ts'
 
 /** The room that the members of a network's agreement join to connect to each other. */
 export const NETWORK_ROOM = 'waypost/agreement'
@@ -32,18 +32,16 @@ export const AGREEMENT_SETTINGS = {
   AGREEMENT_PASSWORD_ROOMS: roomList(
     'Rooms that may have both a password and an agreement. The edge does not enforce their bans. Takes precedence over `AGREEMENT_ROOMS`',
   ),
-  AGREEMENT_BYTES_MAX: integer(
-    'Maximum bytes of decisions that the edge stores for one agreement',
-    {
-      default: 256 * MIB,
-      min: 10_000,
-      max: 8_000 * MIB,
-    },
-  ),
-  AGREEMENT_MEMBER_AGE_MS: integer(
-    "Time in ms for which a peer must be connected to become a member of the network's agreement. The edge reviews the member list at intervals of one twelfth of this time",
-    { default: 3_600_000, min: 1_000, max: 604_800_000 },
-  ),
+}
+
+export const AGREEMENT_LOG_LIMITS = {
+  /** Bytes of decisions that the edge stores for one agreement. */
+  AGREEMENT_BYTES_MAX: 256 * MIB,
+  /**
+   * How long a peer must be connected to become a member of the network's agreement. The edge
+   * reviews the members twelve times in this period.
+   */
+  AGREEMENT_MEMBER_AGE_MS: HOUR_MS,
 }
 
 /**

@@ -4,13 +4,14 @@ import { DAY_MS, KIB, MIB } from '../core/base/units.ts'
 import { integer } from '../core/edge/settings/setting-types.ts'
 
 export const DOCUMENT_BYTES_MAX = /* @__PURE__ */ integer(
-  'Maximum size of a shared document in bytes, including its roster and checkpoint but not its two backups. Further edits stay on their devices with the problem `over-quota`. 0 disables document storage',
+  'Maximum size of a shared document in bytes, including its roster and checkpoint but not its two backups. Further edits stay on their devices with the error `too-large`. 0 disables document storage',
   { default: 64 * MIB, min: 0, max: 1024 * MIB },
 )
-export const DOCUMENT_CHECKPOINT_ENTRIES = /* @__PURE__ */ integer(
-  "Number of log entries after which the edge asks a writer for a checkpoint. It asks sooner if they take 64 KiB plus a quarter of the last checkpoint's size",
-  { default: 500, min: 2, max: 100_000 },
-)
+/**
+ * The number of log entries after which the edge asks a writer for a checkpoint. It asks sooner if
+ * they take 64 KiB plus a quarter of the last checkpoint's size.
+ */
+export const DOCUMENT_CHECKPOINT_ENTRIES = 500
 /**
  * A device that is in use checks each of its closed documents at least this often. The edge's
  * expiry is 180 days longer, so that a user can stay away for that long.

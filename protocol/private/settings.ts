@@ -3,6 +3,9 @@
 import { integer, type RawValuesOf, text } from '../core/edge/settings/setting-types.ts'
 import { isPeerId } from '../core/identity/peer-id.ts'
 
+/** The number of ticks after which hops rotate their keys. */
+export const PRIVATE_KEY_TICKS = 720
+
 export const PRIVATE_SETTINGS = {
   PRIVATE_TICK_MS: integer(
     'Interval in ms at which each user of private routes sends a cell. Shorter ticks lower latency but use more bandwidth. Open pages must reload after a change',
@@ -15,14 +18,6 @@ export const PRIVATE_SETTINGS = {
     (list) => {
       const ids = list.split(/[\s,]+/).filter(Boolean)
       return ids.every(isPeerId) ? ids : undefined
-    },
-  ),
-  PRIVATE_KEY_TICKS: integer(
-    'Number of ticks after which hops rotate their keys. Open pages must reload after a change',
-    {
-      default: 720,
-      min: 24,
-      max: 720,
     },
   ),
 }

@@ -2,7 +2,7 @@
 // encoded as CBOR, so the Worker passes them on without looking inside.
 
 import { decodeCbor, encodeCbor } from '../core/base/cbor.ts'
-import { type ErrorCode, WaypostError } from '../core/base/errors.ts'
+import { type ErrorCode, type ErrorReason, WaypostError } from '../core/base/errors.ts'
 import type { Priority } from '../core/base/priority-queue.ts'
 import { MIB } from '../core/base/units.ts'
 import type { RoomKey, RoomKeyRequest } from '../documents/room-key.ts'
@@ -82,6 +82,7 @@ type Outcome =
   | {
       readonly kind: 'failed'
       readonly code: ErrorCode
+      readonly reason: ErrorReason | undefined
       readonly message: string
       readonly hint: string
       readonly retryAfterMs: number | undefined
@@ -103,8 +104,8 @@ export function encodeResult(result: unknown): Uint8Array<ArrayBuffer> {
 /** Encodes an error that the caller can act on. Any other error is a bug, and is thrown again. */
 export function encodeFailure(error: unknown): Uint8Array<ArrayBuffer> {
   if (error instanceof WaypostError) {
-    const { code, message, hint, retryAfterMs } = error
-    return encodeOutcome({ kind: 'failed', code, message, hint, retryAfterMs })
+    const { code, reason, message, hint, retryAfterMs } = error
+    return encodeOutcome({ kind: 'failed', code, reason, message, hint, retryAfterMs })
   }
 
   if (error instanceof TypeError || error instanceof RangeError) {
@@ -130,8 +131,9 @@ export function resultOf<Name extends JobName>(bytes: Uint8Array): JobResult<Nam
       throw new TypeError(outcome.message)
 
     case 'failed': {
-      const { code, message, hint, retryAfterMs } = outcome
+      const { code, reason, message, hint, retryAfterMs } = outcome
       throw new WaypostError(code, message, {
+        reason,
         hint,
         ...(retryAfterMs !== undefined && { retryAfterMs }),
       })

@@ -14,17 +14,14 @@ import { integer } from '../core/edge/settings/setting-types.ts'
  */
 export const VOUCHERS_TOTAL_MAX = 1_000
 export const VOUCHER_COST = { rows: 2, bytes: 128, retentionDays: 1 }
+/** The minimum age of an identity that vouches. */
+export const VOUCH_AFTER_MS = DAY_MS
 
 export const VOUCHER_SETTINGS = {
   VOUCHERS_PER_DAY: integer(
     '[Vouchers](guides/access.md#vouch-for-a-newcomer) that one peer, and one address or user, can get per day. 0 disables vouching',
     { default: 0, min: 0, max: VOUCHERS_TOTAL_MAX },
   ),
-  VOUCH_AFTER_MS: integer('Minimum age of an identity that vouches', {
-    default: DAY_MS,
-    min: 0,
-    max: 1e10,
-  }),
 }
 
 /** A voucher that has been issued, with the accounts that it counts against. */

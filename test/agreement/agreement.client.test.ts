@@ -27,7 +27,7 @@ beforeAll(async () => {
   edge = await LocalEdge.start({
     vars: {
       AGREEMENT_ROOMS: 'room *',
-      AGREEMENT_BYTES_MAX: 120_000,
+      TEST_AGREEMENT_BYTES_MAX: 120_000,
       ADMIN_TOKEN,
     },
   })
@@ -241,7 +241,7 @@ it('explains how to fix invalid calls, a room that does not have agreements enab
     await agreement.propose('text', 'x'.repeat(16_000))
   }
 
-  expect(problems.join()).toContain('AGREEMENT_BYTES_MAX')
+  expect(problems.join()).toContain('agreement of a new room')
 })
 
 it('lifts all bans and emits a problem event for members when an administrator deletes the agreement', async () => {

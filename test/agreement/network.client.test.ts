@@ -17,7 +17,7 @@ let edge: LocalEdge
 let networks = 0
 beforeAll(async () => {
   edge = await LocalEdge.start({
-    vars: { AGREEMENT_ROOMS: 'waypost/agreement', AGREEMENT_MEMBER_AGE_MS: 1_200 },
+    vars: { AGREEMENT_ROOMS: 'waypost/agreement', TEST_AGREEMENT_MEMBER_AGE_MS: 1_200 },
   })
 })
 afterAll(() => edge.stop())

@@ -46,7 +46,7 @@ it('accepts an announcement only with the pass of the peer that signed it', asyn
 })
 
 it("charges an announcement to the quota of the sender's IP address, whichever pass the sender uses", () =>
-  deployedWith({ DHT_ADDRESS_RECORDS: 1 }, async () => {
+  deployedWith({ TEST_DHT_ADDRESS_RECORDS: 1 }, async () => {
     // With 17 peers and 16 shards, at least two peers share a shard.
     const peers = await Promise.all(Array.from({ length: 17 }, newPeer))
     const shards = peers.map(({ id }) => peers.filter((other) => rootOf(other.id) === rootOf(id)))

@@ -94,9 +94,9 @@ class Filling {
 
 export async function keepMany({ records, print }: FillTerms) {
   const settings = {
-    DHT_SPLIT_RECORDS: String(SPLIT_RECORDS),
-    DHT_SPLIT_PER_SECOND: '1000000',
-    DHT_REQUESTS_PER_SECOND: '1000000',
+    TEST_DHT_SPLIT_RECORDS: String(SPLIT_RECORDS),
+    TEST_DHT_SPLIT_PER_SECOND: '1000000',
+    TEST_DHT_REQUESTS_PER_SECOND: '1000000',
   }
 
   const edge = await LocalEdge.start({

@@ -13,7 +13,7 @@ import { askShard, shardObject } from './shard-objects.edge.ts'
 
 // Shards that are created from now on split at 16 records.
 beforeAll(() => {
-  Object.assign(env, { DHT_SPLIT_RECORDS: '16', DHT_REQUESTS_PER_SECOND: '1000000' })
+  Object.assign(env, { TEST_DHT_SPLIT_RECORDS: '16', TEST_DHT_REQUESTS_PER_SECOND: '1000000' })
 })
 
 class EdgeCaller {

@@ -6,8 +6,7 @@ import { getTableConfig } from 'drizzle-orm/sqlite-core'
 import { describe, expect, it } from 'vitest'
 import * as schema from '../../durable-objects/dht/schema.ts'
 import { SqliteShardStore } from '../../durable-objects/dht/sqlite-store.ts'
-import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
-import { SHARD_SETTINGS } from '../../protocol/dht/shard/config.ts'
+import { SHARD_LIMITS } from '../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'
 import { headOf, keyOf, peerOf, providedOf, signedOf, valueRecord } from './sample-records.ts'
 import { shardStoreCompliance } from './shard/store-compliance.ts'
@@ -52,7 +51,7 @@ describe('the shard store', () => {
       const machine = new ShardMachine<undefined, undefined>(
         '0000',
         new SqliteShardStore(storage),
-        readSettings(SHARD_SETTINGS, {}),
+        SHARD_LIMITS,
         Math.random,
       )
 

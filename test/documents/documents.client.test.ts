@@ -33,7 +33,7 @@ let name = ''
 
 beforeAll(async () => {
   edge = await LocalEdge.start({
-    vars: { ...CLOSED, DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES: 4 },
+    vars: { ...CLOSED, DOCUMENT_BYTES_MAX, TEST_DOCUMENT_CHECKPOINT_ENTRIES: 4 },
   })
 })
 beforeEach(() => {

@@ -7,7 +7,7 @@ import { type DocumentCopy, listNames, openCopy } from '../sim/clients/document-
 import { HOUR, MINUTE, SECOND, startTeam, type Tab, type Team } from '../sim/clients/team.ts'
 
 const TEMPORARY = { identity: undefined }
-const FREQUENT_CHECKPOINTS = { vars: { DOCUMENT_CHECKPOINT_ENTRIES: 2 } }
+const FREQUENT_CHECKPOINTS = { vars: { TEST_DOCUMENT_CHECKPOINT_ENTRIES: 2 } }
 
 const openFeed = (tab: Tab) => openCopy(tab, 'feed', { password: 'secret' })
 const sync = (copy: DocumentCopy) => copy.run((document) => document.sync())

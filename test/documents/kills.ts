@@ -179,7 +179,7 @@ export const kills: LongRun = {
     let started = 0
     const runLane = async (random: () => number) => {
       // Frequent checkpoints make some kills happen during compaction.
-      const vars = { DOCUMENT_CHECKPOINT_ENTRIES: 8 }
+      const vars = { TEST_DOCUMENT_CHECKPOINT_ENTRIES: 8 }
       const edge = stack.adopt(await LocalEdge.start({ vars }), (each) => each.stop())
       const line = stack.adopt(await FlakyProxy.before(edge.port), (each) => each.close())
 

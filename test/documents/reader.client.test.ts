@@ -21,7 +21,7 @@ const FOLDER = join(import.meta.dirname, 'reader')
 
 let edge: LocalEdge
 beforeAll(async () => {
-  edge = await LocalEdge.start({ vars: { DOCUMENT_CHECKPOINT_ENTRIES: 2 } })
+  edge = await LocalEdge.start({ vars: { TEST_DOCUMENT_CHECKPOINT_ENTRIES: 2 } })
 })
 afterAll(() => edge?.stop())
 

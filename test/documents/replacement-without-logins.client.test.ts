@@ -33,7 +33,7 @@ it('locks the old key out, and keeps the names, the roles and the unsent edits o
   const { id, lost } = await replaceIdentity(laptop, replacement)
   expect(lost).toEqual([])
   await expect.poll(() => bobs.members.list()[1]).toMatchObject({ id, role: 'write' })
-  await expect.poll(() => left.error?.code).toBe('identity-replaced')
+  await expect.poll(() => left.error?.reason).toBe('identity-replaced')
   body(bobs).insert(0, 'new')
   await saved(bobs)
   await shows(await openDocument(await openAda(1, 2), bobs.url), 'new')

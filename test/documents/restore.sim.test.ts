@@ -43,7 +43,7 @@ it.each(['edited', 'left out'])('restores nested and formatted content that was 
 })
 
 it('an admin previews and restores a version from before a writer erased it', async () => {
-  const team = await startTeam({ vars: { DOCUMENT_CHECKPOINT_ENTRIES: 2 } })
+  const team = await startTeam({ vars: { TEST_DOCUMENT_CHECKPOINT_ENTRIES: 2 } })
   const ada = await team.device('ada').open()
   const bob = await team.device('bob').open()
   const notes = await ada.run((waypost) => team.sdk.openDocument(waypost, 'notes'))

@@ -33,7 +33,7 @@ if (usesReact) {
   globalThis.connecting = connect(edge, settings)
 }
 if (!usesReact && document !== undefined) {
-  openDocument(connecting, document, options).then(show, ({ code }) => { globalThis.refusal = code })
+  openDocument(connecting, document, options).then(show, ({ code, reason }) => { globalThis.refusal = reason ?? code })
 }
 
 function render([{ createElement }, { createRoot }, { useDocument, useWaypost }]) {
@@ -112,7 +112,7 @@ async function loadWithoutCore(page: Page, visit: Visit): Promise<() => void> {
 function shows(page: Page, expected: object): Promise<void> {
   const read = `({
     refusal: globalThis.refusal, text: globalThis.text?.toString(), ...(globalThis.notes && {
-      state: notes.state, role: notes.role, saved: notes.saved, error: notes.error?.code,
+      state: notes.state, role: notes.role, saved: notes.saved, error: notes.error?.reason ?? notes.error?.code,
     }),
   })`
 
@@ -364,7 +364,7 @@ it("needs the identity's passphrase and the document's password", async () => {
   await shows(page, { saved: 'device' })
 
   await load(page, { ...visit, client: { identity: 'ada' } })
-  await shows(page, { refusal: 'identity-locked', text: undefined })
+  await shows(page, { refusal: 'passphrase-missing', text: undefined })
   await load(page, { ...visit, options: { password: 'wrong' } })
   await shows(page, { text: '' })
 

@@ -2,6 +2,7 @@
 // one server, or a cluster of nodes on an S3 bucket. This file plays the operator's other parts: a
 // load balancer, and a supervisor that restarts a node that exits by itself.
 
+import { ALLOW_LIMIT_OVERRIDES } from '../support/limit-overrides.ts'
 import { once } from 'node:events'
 import { appendFileSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
@@ -37,7 +38,7 @@ async function writeApplication(folder: string): Promise<void> {
   const contents = `export * from './workers/index.ts'\nexport { default } from './test/faults/worker.edge.ts'`
   const files = await bundled({
     ...workerBundle,
-    stdin: { contents, resolveDir: root },
+    stdin: { contents: contents + ALLOW_LIMIT_OVERRIDES, resolveDir: root },
     plugins: [cheapNodeIdsBundled],
   })
 
@@ -177,8 +178,8 @@ export class SelfHostedEdge {
     this.#bucket = bucket
 
     // All clients share the loopback address, which the other runs do not limit either.
-    const settings = { ...TEST_VARS, ADMIN_TOKEN, RATE_LIMIT_LOCAL: 'off', ...vars }
-    const env = { ...settings, ...bucket?.env, WORKERD_CLUSTER_KEY: 'k'.repeat(64) }
+    const settings = { ...TEST_VARS, ADMIN_TOKEN, TEST_RATE_LIMIT_LOCAL: 'false', ...vars }
+    const env = { ...settings, ...bucket?.env, WAYPOST_VARS: Object.keys(settings).join(), WORKERD_CLUSTER_KEY: 'k'.repeat(64) }
 
     for (let index = 0; index < count; index++) {
       const args = bucket

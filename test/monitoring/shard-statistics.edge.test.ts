@@ -106,7 +106,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
   }
 
   it('is blacklisted after thousands of refused writes, and not before', () =>
-    deployedWith({ DHT_PEER_RECORDS: 1 }, async () => {
+    deployedWith({ TEST_DHT_PEER_RECORDS: 1 }, async () => {
       const spared = await floods('dht-nearly', REFUSALS - 1)
       const listed = await floods('dht-flooded', 2 * REFUSALS)
       await eventually(async () =>
@@ -120,7 +120,7 @@ describe('a peer that keeps writing to a shard above its quota', () => {
     }))
 
   it("is blacklisted when it replays another peer's records, while the peer that signed them is not", () =>
-    deployedWith({ DHT_PEER_RECORDS: 1 }, async () => {
+    deployedWith({ TEST_DHT_PEER_RECORDS: 1 }, async () => {
       const [network, prefix] = ['dht-replayed', '0110']
       const [victim, attacker] = [peerOf('who signed'), peerOf('who puts what others signed')]
 

@@ -201,6 +201,7 @@ export class Lab {
     const vars = Object.entries({ FEATURES: '*', NETWORKS: '*', ...settings }).flatMap(
       ([name, value]) => ['--var', `${name}:${value}`],
     )
+    const entry = join(root, 'test', 'support', 'edge', 'worker-with-overrides.ts')
     const wrangler = join(root, 'node_modules', 'wrangler', 'bin', 'wrangler.js')
     const flags = ['--local', '--ip', SERVER, '--port', '8787', '--inspector-port', '0']
     const state = [
@@ -209,7 +210,7 @@ export class Lab {
       '--show-interactive-dev-session=false',
     ]
 
-    this.#inServer(process.execPath, wrangler, 'dev', ...flags, ...state, ...vars)
+    this.#inServer(process.execPath, wrangler, 'dev', entry, ...flags, ...state, ...vars)
     const untilMs = Date.now() + EDGE_START_MS_MAX
     const probe = `fetch('${EDGE}/health').then((r) => process.exit(r.ok ? 0 : 1), () => process.exit(1))`
     while (!(await this.#succeeds(process.execPath, '-e', probe))) {

@@ -17,7 +17,7 @@ const SERVER = '198.51.100.20'
 export const LAB_TURN = {
   TURN_URLS: `turn:${SERVER}:3478?transport=udp,turn:${SERVER}:443?transport=tcp`,
   TURN_SECRET: 'natlab',
-  TURN_LIFETIME_MS: String(LIFETIME_MS),
+  TEST_TURN_LIFETIME_MS: String(LIFETIME_MS),
 }
 
 const PAIRS = [

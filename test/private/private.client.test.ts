@@ -33,7 +33,7 @@ beforeAll(async () => {
 
   // The key lifetime is short, so that keys are rotated during the tests.
   edge = await LocalEdge.start({
-    vars: { PRIVATE_TICK_MS: 800, PRIVATE_KEY_TICKS: 30, NETWORK_VIEW: 'open' },
+    vars: { PRIVATE_TICK_MS: 800, TEST_PRIVATE_KEY_TICKS: 30, NETWORK_VIEW: 'open' },
   })
 
   for (let i = 0; i < 9; i++) {

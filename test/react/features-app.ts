@@ -102,7 +102,7 @@ function Account({ edge, name = '' }: Props) {
   const [, idle] = hooks.useWaypost(undefined, { identity: name })
   Object.assign(globalThis, { waypost, signOut, signOutWithoutEdge: idle.signOut })
 
-  return button(`${state} ${error?.code}`, () => waypost?.signOut())
+  return button(`${state} ${error?.reason ?? error?.code}`, () => waypost?.signOut())
 }
 
 /** A user of a closed edge. */
@@ -117,7 +117,7 @@ function Devices({ edge, name = '' }: Props) {
   const [devices, list] = hooks.useDevices(waypost)
   const text = waypost
     ? `${isOnline} ${list.error ? 'failed' : devices?.length}`
-    : `${state} ${error?.code}`
+    : `${state} ${error?.reason ?? error?.code}`
   Object.assign(globalThis, { signOut })
 
   return button(text, () => signOut({ discardUnsent: true }).then(retry))

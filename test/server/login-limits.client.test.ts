@@ -19,9 +19,9 @@ import { Browser } from './login-app.ts'
 const vars = {
   TOKEN_SECRET,
   BUDGET_SCALE: '0.1',
-  RATE_LIMIT_LOCAL: 'on',
+  TEST_RATE_LIMIT_LOCAL: 'true',
   RATE_ADDRESS_PER_SECOND: '0',
-  RATE_PEER_PER_SECOND: '0',
+  TEST_RATE_PEER_PER_SECOND: '0',
 }
 
 let edge: LocalEdge

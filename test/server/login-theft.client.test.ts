@@ -154,7 +154,7 @@ it('replaces the identity with restricted tokens, and gives the new secret only 
   const closed = Promise.all([thief, ada].map(closeCodeOf))
   const { id, lost } = await replaceIdentity(ada)
 
-  expect(await closed).toEqual(['signed-out', 'signed-out'])
+  expect(await closed).toEqual(['identity-replaced', 'identity-replaced'])
   expect(lost).toEqual([])
   expect(id).not.toBe(thief.id)
   expect((await laptop.connect()).id).toBe(id)

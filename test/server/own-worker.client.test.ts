@@ -46,8 +46,8 @@ it("the hook cannot give a user the server's id", async () => {
 
 it('cannot write to a user who has never logged in without IDENTITY_SECRET', async () => {
   const to = { userId: newUser() }
-  expect(await call('send', 'alerts', 'Hi', { to })).toMatchObject({ code: 'user-unknown' })
-  expect(await call('addUsers', [to.userId])).toMatchObject({ code: 'user-unknown' })
+  expect(await call('send', 'alerts', 'Hi', { to })).toMatchObject({ code: 'not-found', reason: 'user-unknown' })
+  expect(await call('addUsers', [to.userId])).toMatchObject({ code: 'not-found', reason: 'user-unknown' })
 })
 
 it("does no proof of work, and is not held to a stranger's share of a mailbox", async () => {
@@ -55,11 +55,11 @@ it("does no proof of work, and is not held to a stranger's share of a mailbox", 
   await hasMailbox(bob)
   await bob.close()
 
-  await edge.deploy({ vars: { PROOF_OF_WORK_BITS: 22, MAILBOX_MESSAGES_MAX: 100 } })
+  await edge.deploy({ vars: { PROOF_OF_WORK_BITS: 22, TEST_MAILBOX_MESSAGES_MAX: 100 } })
   const to = { userId: bob.userId }
   const sending = Array.from({ length: 60 }, (_, n) => call('send', 'alerts', n, { to }))
   const outcomes = await Promise.all(sending)
-  await edge.deploy({ vars: { PROOF_OF_WORK_BITS: 4, MAILBOX_MESSAGES_MAX: null } })
+  await edge.deploy({ vars: { PROOF_OF_WORK_BITS: 4, TEST_MAILBOX_MESSAGES_MAX: null } })
 
   expect(outcomes.find(({ code }) => code)).toBeUndefined()
 })

@@ -20,7 +20,7 @@ export default {
     const call: (...args: unknown[]) => Promise<unknown> = Reflect.get(createBackend(env), method)
     return call(...args).then(
       (result) => Response.json({ result }),
-      ({ code, message }) => Response.json({ code, message }),
+      ({ code, reason, message }) => Response.json({ code, reason, message }),
     )
   },
 }

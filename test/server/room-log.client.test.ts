@@ -19,7 +19,7 @@ import { TOKEN_SECRET, withAccess } from '../support/tokens.ts'
 let edge: LocalEdge
 
 beforeAll(async () => {
-  const limits = { DOCUMENT_CHECKPOINT_ENTRIES: 4, DOCUMENT_BYTES_MAX: 1_000 * KIB }
+  const limits = { TEST_DOCUMENT_CHECKPOINT_ENTRIES: 4, DOCUMENT_BYTES_MAX: 1_000 * KIB }
   edge = await LocalEdge.start({ vars: { TOKEN_SECRET, ...limits } })
 })
 afterAll(() => edge.stop())

@@ -1,5 +1,6 @@
 // Creates clients in the test process, and closes them when the test ends.
 
+import { type ErrorReason } from '../../protocol/core/base/errors.ts'
 import { afterEach, expect } from 'vitest'
 import {
   type ErrorCode,
@@ -55,14 +56,17 @@ export async function openRoom<Presence extends object = Fields>(
   return { name, clients, rooms }
 }
 
-/** Returns the code of the WaypostError that a promise rejects with. Other errors are thrown. */
-export async function codeOf(failing: Promise<unknown>): Promise<ErrorCode | 'none'> {
+/**
+ * Returns the code of the WaypostError that a promise rejects with, or its `reason` if it has one,
+ * because that is more specific. Other errors are thrown.
+ */
+export async function codeOf(failing: Promise<unknown>): Promise<ErrorCode | ErrorReason | 'none'> {
   try {
     await failing
     return 'none'
   } catch (error) {
     if (error instanceof WaypostError) {
-      return error.code
+      return error.reason ?? error.code
     }
 
     throw error

@@ -3,6 +3,7 @@
 // in a temporary folder. It starts in 0.2 seconds, so a test can kill it hundreds of times. To
 // serve the dashboard as well, use edge-with-dashboard.ts.
 
+import { ALLOW_LIMIT_OVERRIDES } from './limit-overrides.ts'
 import { randomInt } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -243,8 +244,9 @@ export async function buildFromSource(
     return files.get('stdin.js') ?? ''
   }
 
+  const edgeEntry = `export * from './${classes}'\nexport { default } from './${entry}'`
   const [edge, platform] = await Promise.all([
-    bundle(`export * from './${classes}'\nexport { default } from './${entry}'`, 'cjs'),
+    bundle(edgeEntry + ALLOW_LIMIT_OVERRIDES, 'cjs'),
     bundle(`export * from './workers/testing/platform.ts'`, 'esm'),
   ])
 
@@ -299,5 +301,6 @@ function entryOf(classes: readonly string[], entry = 'workers/index.ts'): string
   return `import * as own from ${JSON.stringify(`./${entry}`)}
 import * as all from './workers/index.ts'
 export const { ${classes} } = { ...all, ...own }
-export default own.default`
+export default own.default
+${ALLOW_LIMIT_OVERRIDES}`
 }

@@ -19,7 +19,7 @@ const TOKEN_SECRET = 'a-token-secret-of-tests-and-of-nothing-else'
 let edge: LocalEdge
 beforeAll(async () => {
   edge = await LocalEdge.start({
-    vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 4_000, TOPIC_SOCKETS_MAX: 2 },
+    vars: { TOKEN_SECRET, ACCESS_LEASE_MS: 4_000, TEST_TOPIC_SOCKETS_MAX: 2 },
   })
 })
 afterAll(() => edge.stop())

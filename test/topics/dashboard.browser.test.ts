@@ -7,7 +7,7 @@ import { TestBrowser } from '../support/browser.ts'
 import { subscribe } from './subscribers.ts'
 
 it('lists a topic with its size, rate and topology, and renders its name as plain text', async () => {
-  const vars = { NETWORK_VIEW: 'open', REPORT_EVERY_MS: 200, TOPIC_SOCKETS_MAX: 2 }
+  const vars = { NETWORK_VIEW: 'open', REPORT_EVERY_MS: 200, TEST_TOPIC_SOCKETS_MAX: 2 }
   const [edge, browser] = await Promise.all([startEdgeWithDashboard(vars), TestBrowser.launch()])
   onTestFinished(async () => void (await Promise.all([browser.close(), edge.stop()])))
   const name = '<b>news</b>'

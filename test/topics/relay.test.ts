@@ -1,11 +1,10 @@
 // Tests the relay machine against hostile and slow subscribers.
 
 import { expect, it } from 'vitest'
-import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { FairRate } from '../../protocol/topics/fair-rate.ts'
 import type { TopicFrame } from '../../protocol/topics/frames.ts'
 import { RELAYED_AGE_MAX_MS } from '../../protocol/topics/limits.ts'
-import { TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
+import { TOPIC_LIMITS } from '../../protocol/topics/relay/limits.ts'
 import { Relay, type RelayInput } from '../../protocol/topics/relay/machine.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
 import { type ToyOptions, toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
@@ -19,7 +18,7 @@ function relayOf(sockets: number) {
   const machine = new Relay<number>({
     node: '',
     nowMs: START_TIME_MS,
-    settings: readSettings(TOPIC_SETTINGS, {}),
+    settings: TOPIC_LIMITS,
     unreadBytes: (socket) => unread.get(socket) ?? 0,
   })
 
@@ -84,7 +83,7 @@ it('neither calls other objects nor writes to subscribers when a sweep wakes it 
   const machine = new Relay<number>({
     node: 'weur',
     nowMs: START_TIME_MS,
-    settings: readSettings(TOPIC_SETTINGS, {}),
+    settings: TOPIC_LIMITS,
     unreadBytes: () => 0,
     subscribers: [...relayOf(2).machine.subscribers],
   })

@@ -9,7 +9,7 @@ import { FlakyProxy } from '../support/flaky-proxy.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { subscribe } from './subscribers.ts'
 
-const VARS = { TOPIC_SOCKETS_MAX: 2, NETWORK_VIEW: 'open', REPORT_EVERY_MS: 60_000 }
+const VARS = { TEST_TOPIC_SOCKETS_MAX: 2, NETWORK_VIEW: 'open', REPORT_EVERY_MS: 60_000 }
 let edge: LocalEdge
 beforeAll(async () => {
   edge = await LocalEdge.start({ vars: VARS })

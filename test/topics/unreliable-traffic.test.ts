@@ -2,11 +2,10 @@
 
 import { expect, it } from 'vitest'
 import { NO_BYTES } from '../../protocol/core/base/units.ts'
-import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { GOSSIP_DEFAULTS } from '../../protocol/topics/gossip/limits.ts'
 import { Gossip } from '../../protocol/topics/gossip/machine.ts'
 import { type GossipInput, RELAY } from '../../protocol/topics/gossip/types.ts'
-import { TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
+import { TOPIC_LIMITS } from '../../protocol/topics/relay/limits.ts'
 import { Relay, type RelayInput } from '../../protocol/topics/relay/machine.ts'
 import { START_TIME_MS } from '../sim/simulator.ts'
 import { toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
@@ -14,7 +13,6 @@ import { toyMessage, toyPeer, toyPublisherKey } from './toy-messages.ts'
 const SUBSCRIBERS = 30
 /** Each subscriber moves its cursor once per round of this length. */
 const ROUND_MS = 33
-const SETTINGS = readSettings(TOPIC_SETTINGS, {})
 
 class BusyTopic {
   nowMs = START_TIME_MS
@@ -27,7 +25,7 @@ class BusyTopic {
   readonly #relay = new Relay<number>({
     node: '',
     nowMs: this.nowMs,
-    settings: SETTINGS,
+    settings: TOPIC_LIMITS,
     unreadBytes: () => 0,
   })
   readonly #subscribers = Array.from({ length: SUBSCRIBERS }, (_, socket) => ({
@@ -155,7 +153,7 @@ it('slows the cursors down to the rate limit, and shares it among them', () => {
   const seconds = 30
   topic.moveCursors(seconds * 1_000)
 
-  const limit = seconds * SETTINGS.TOPIC_MESSAGES_PER_SECOND
+  const limit = seconds * TOPIC_LIMITS.TOPIC_MESSAGES_PER_SECOND
   const counts = [...topic.delivered.cursors.values()]
   expect(topic.receivedByRelay).toBeLessThan(1.1 * limit)
   expect(counts.reduce((sum, count) => sum + count)).toBeGreaterThan(0.8 * limit)

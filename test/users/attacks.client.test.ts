@@ -1,6 +1,7 @@
 // Tests what a thief, a restricted token, a lying edge and a wrong secret cannot do to a user. Each
 // test reproduces an attack that worked.
 
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'
 import { meet } from '../../client/core/host/meeting.ts'
@@ -16,7 +17,6 @@ import {
   replaceIdentity,
   verifyUser,
 } from '../../client/users.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -259,7 +259,7 @@ it('keeps the outbox when secret() gives a wrong answer', async () => {
 
   // An edge can simply assert this.
   const closed = closeCodeOf(offline)
-  usersOf(offline).closeIfFatal(new WaypostError('identity-replaced', 'a lie'))
+  usersOf(offline).closeIfFatal(identityError('identity-replaced', 'a lie'))
   await closed
 
   for (const version of [7, 8]) {

@@ -91,7 +91,7 @@ it('closes all tabs of a removed device, keeps refusing it, and delivers mail to
 
   const closed = Promise.all([closing(phone), closing(tab)])
   await removeDevice(laptop, phoneId)
-  expect((await closed).map((error) => error?.code)).toEqual(['device-removed', 'device-removed'])
+  expect((await closed).map((error) => error?.reason)).toEqual(['device-removed', 'device-removed'])
   expect(await listDevices(laptop)).toMatchObject([{ isCurrent: true }])
   await bob.channel('dm').send('after', { to: laptop.id })
   await expect.poll(() => received).toEqual(['before', 'after'])
@@ -108,7 +108,7 @@ it('refuses a device that was away during its removal, which then stays closed w
   await phone.close()
   await removeDevice(laptop, phoneId)
   await withMailbox(adaId, 3) // This device takes over the slot.
-  expect((await closing(await openUser(edge.url, adaId, 1)))?.code).toBe('device-removed')
+  expect((await closing(await openUser(edge.url, adaId, 1)))?.reason).toBe('device-removed')
   expect(await codeOf(openUser(edge.url, adaId, 1, withOutage))).toBe('device-removed')
 })
 
@@ -205,7 +205,7 @@ it('resolves when a device removes itself, and closes its client', async () => {
   const ada = await withMailbox(newUser('ada'), 1)
   const closed = closing(ada)
   await removeDevice(ada, await deviceOf(ada))
-  expect((await closed)?.code).toBe('device-removed')
+  expect((await closed)?.reason).toBe('device-removed')
 })
 
 it('enrols at every edge, and repeats a replacement at an edge that has missed it', async () => {
@@ -253,7 +253,7 @@ it('lists and removes the devices of an identity on an open edge', async () => {
     await expect.poll(async () => (await listDevices(laptop)).length).toBe(2)
     const closed = closing(phone)
     await removeDevice(laptop, await deviceOf(phone))
-    expect((await closed)?.code).toBe('device-removed')
+    expect((await closed)?.reason).toBe('device-removed')
   } finally {
     await open.stop()
   }

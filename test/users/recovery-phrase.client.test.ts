@@ -9,7 +9,7 @@ const isAccepted = (text: string) => {
   try {
     return recoveryPhraseSecret(text).length === 32
   } catch (error) {
-    expect(error).toMatchObject({ code: 'wrong-passphrase' })
+    expect(error).toMatchObject({ code: 'identity-locked', reason: 'wrong-passphrase' })
     return false
   }
 }

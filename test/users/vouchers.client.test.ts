@@ -20,8 +20,8 @@ import { deviceDirectory, newUser, openUser } from '../support/users.ts'
 const VOUCHING = {
   FREE_PASSES_PER_HOUR: 0,
   VOUCHERS_PER_DAY: 2,
-  VOUCH_AFTER_MS: 0,
-  RATE_LIMIT_LOCAL: 'on',
+  TEST_VOUCH_AFTER_MS: 0,
+  TEST_RATE_LIMIT_LOCAL: 'true',
 }
 /** This takes far longer than the joins below may take. */
 const HARD_WORK = { PROOF_OF_WORK_BITS: 22 }

@@ -12,7 +12,6 @@ import {
 import { tryDecodeAnnouncement } from '../../protocol/dht/records/announcement.ts'
 import { readRecord } from '../../protocol/dht/records/record.ts'
 import { SITE_SETTINGS } from '../../protocol/dht/region-query.ts'
-import { SHARD_SETTINGS } from '../../protocol/dht/shard/config.ts'
 import type { ShardAnswer } from '../../protocol/dht/types.ts'
 import { accessMode } from '../core/access/authorization.ts'
 import type { EdgeContext, EdgeFeature } from '../core/feature.ts'
@@ -115,7 +114,7 @@ export function diverse(
 export const dht: EdgeFeature = {
   name: 'dht',
   objects: { SHARDS: 'DhtShard' },
-  settings: { ...SHARD_SETTINGS, ...SITE_SETTINGS },
+  settings: SITE_SETTINGS,
   routes: dhtRoutes,
   bootstrap: peerSample,
 }

@@ -14,7 +14,6 @@ import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/sign
 import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
 import {
   DOCUMENT_BYTES_MAX,
-  DOCUMENT_CHECKPOINT_ENTRIES,
   DOCUMENT_IDLE_MS,
 } from '../../protocol/documents/limits.ts'
 import { SHARE_BYTES_MAX, type Share } from '../../protocol/documents/shares.ts'
@@ -57,7 +56,7 @@ const share = {
 export const documents: EdgeFeature = {
   name: 'documents',
   objects: { DOCUMENT_LOGS: 'DocumentLog' },
-  settings: { DOCUMENT_BYTES_MAX, DOCUMENT_CHECKPOINT_ENTRIES, DOCUMENT_IDLE_MS },
+  settings: { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS },
   routes: {
     ...socketRoute('/v1/documents/:id', {
       summary: 'Open the socket of a shared document',

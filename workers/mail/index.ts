@@ -1,6 +1,5 @@
 // Mailboxes: messages for peers that are offline.
 
-import { MAILBOX_SETTINGS } from '../../protocol/mail/mailbox/config.ts'
 import { PUSH_SETTINGS } from '../../protocol/mail/push.ts'
 import type { EdgeFeature } from '../core/feature.ts'
 import { withDeviceCheck } from './admission.ts'
@@ -17,6 +16,6 @@ export const mail: EdgeFeature = {
   name: 'mail',
   objects: { MAILBOXES: 'RelayMailbox' },
   devices,
-  settings: { ...MAILBOX_SETTINGS, ...PUSH_SETTINGS },
+  settings: PUSH_SETTINGS,
   routes: Object.fromEntries(routes.map(([name, route]) => [name, withDeviceCheck(route)])),
 }

@@ -69,7 +69,7 @@ async function publicKey(c: EdgeContext): Promise<Response> {
 }
 
 async function subscribe(c: EdgeContext): Promise<Response> {
-  const { PUSH_SECRET: secret, PUSH_SERVICES: services } = settingsOf(c)
+  const { PUSH_SECRET: secret } = settingsOf(c)
   if (secret === undefined) {
     return refuseOff(c)
   }
@@ -84,12 +84,12 @@ async function subscribe(c: EdgeContext): Promise<Response> {
     )
   }
 
-  if (!isPushService(services, url.origin)) {
+  if (!isPushService(url.origin, c.env)) {
     return refuse(
       c,
       400,
       'malformed',
-      `${url.origin} is not a known push service; add it to PUSH_SERVICES`,
+      `${url.origin} is not the push service of Chrome, Firefox, Safari or Edge`,
     )
   }
 

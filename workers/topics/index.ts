@@ -15,7 +15,6 @@ import {
   TAG_PATTERN,
   type TopicAddress,
 } from '../../protocol/topics/address.ts'
-import { TOPIC_SETTINGS } from '../../protocol/topics/relay/limits.ts'
 import type { NewSubscriber, Redirect } from '../../protocol/topics/relay/machine.ts'
 import { TOPICS_LISTED_MAX } from '../../protocol/topics/summary.ts'
 import type { EdgeContext, EdgeFeature, Env, Namespace, RoomStub, Route } from '../core/feature.ts'
@@ -90,7 +89,6 @@ const query = {
 export const topics: EdgeFeature = {
   name: 'topics',
   objects: { TOPIC_RELAYS: 'TopicRelay' },
-  settings: TOPIC_SETTINGS,
   routes: {
     ...socketRoute('/v1/topics/:room', {
       summary: 'Subscribe to a topic over a WebSocket',

@@ -1,6 +1,8 @@
 // The routes of the user directory, and those with which an identity lists and removes its devices,
 // or vouches for a newcomer.
 
+import { VOUCH_AFTER_MS } from '../../protocol/users/vouchers.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
@@ -406,10 +408,8 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
 }
 
 async function vouch(c: EdgeContext): Promise<Response> {
-  const { VOUCHERS_PER_DAY: quota, VOUCH_AFTER_MS: afterMs } = readSettings(
-    VOUCHER_SETTINGS,
-    c.env as object,
-  )
+  const quota = readSettings(VOUCHER_SETTINGS, c.env as object).VOUCHERS_PER_DAY
+  const afterMs = fixedLimits({ VOUCH_AFTER_MS }, c.env).VOUCH_AFTER_MS
   if (quota === 0) {
     return refuse(c, 403, 'not-allowed', 'vouching is off, because VOUCHERS_PER_DAY is 0')
   }

@@ -10,7 +10,7 @@ import {
   type LoginRequest,
   NEEDS_LOGIN_TIME,
 } from '../../../protocol/core/access/login.ts'
-import { type ErrorCode, WaypostError } from '../../../protocol/core/base/errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
 import { isReservedName } from '../../../protocol/core/base/names.ts'
 import { MINUTE_MS } from '../../../protocol/core/base/units.ts'
 import { leaseClockMs } from '../base/clock.ts'
@@ -24,11 +24,9 @@ import { type TokenProvider, tokenSuffix } from './tokens.ts'
  */
 const SHARED_FOR_MS = 4 * MINUTE_MS
 
-/** The reasons for closing after which the user has to log in, or the client to connect, again. */
-const ENDINGS: readonly ErrorCode[] = ['device-removed', 'identity-replaced', 'identity-conflict']
-
 export function signedOutError(cause?: WaypostError): WaypostError {
   return new WaypostError('signed-out', cause?.message ?? 'nobody is logged in', {
+    reason: cause?.code === 'identity-conflict' ? cause.code : cause?.reason,
     ...(cause && { cause }),
     hint: 'Show your login page, and connect again once the user has logged in.',
   })
@@ -145,7 +143,12 @@ export class LoginSession implements Login, TokenProvider {
   }
 
   explain(error: WaypostError | undefined): WaypostError | undefined {
-    return error !== undefined && ENDINGS.includes(error.code) ? signedOutError(error) : error
+    // After these errors the user has to log in, or the client to connect, again.
+    const isEnding =
+      error?.code === 'identity-conflict' ||
+      error?.reason === 'device-removed' ||
+      error?.reason === 'identity-replaced'
+    return isEnding ? signedOutError(error) : error
   }
 
   async addUser(missingUserId: string): Promise<void> {
@@ -251,7 +254,8 @@ export class LoginSession implements Login, TokenProvider {
 
 export function secretIn({ secret }: LoginGrant): string {
   if (secret === undefined) {
-    throw new WaypostError('secret-failed', 'the login handler issues no identity secrets', {
+    throw new WaypostError('identity-locked', 'the login handler issues no identity secrets', {
+reason: 'secret-failed',
       hint: 'Set IDENTITY_SECRET on your server, or pass a passkey or a recovery phrase as `secret`.',
     })
   }

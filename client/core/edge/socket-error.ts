@@ -43,6 +43,10 @@ export function roomErrorOf(
     return foreignIdentityError()
   }
 
+  if (reason === 'identity-replaced') {
+    return new WaypostError('signed-out', 'this identity has been replaced', { reason, cause })
+  }
+
   const known = cause instanceof WaypostError ? cause : undefined
   const isTemporary = known?.code === 'edge-unreachable' || known?.code === 'quota'
   if (reason === 'unreachable' && isTemporary) {
@@ -86,7 +90,6 @@ export function roomErrorOf(
  */
 const ENDS: Partial<Record<EndReason, { readonly code: ErrorCode; readonly message: string }>> = {
   left: { code: 'closed', message: 'the room was left' },
-  'identity-replaced': { code: 'identity-replaced', message: 'this identity has been replaced' },
   'room-full': { code: 'room-full', message: 'the room is full' },
   'version-mismatch': {
     code: 'version-mismatch',

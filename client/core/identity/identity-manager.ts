@@ -2,8 +2,8 @@
 // device.
 
 import { equalBytes } from '../../../protocol/core/base/bytes.ts'
-import { type IdentityCode, WaypostError } from '../../../protocol/core/base/errors.ts'
-import { identityError } from '../../../protocol/core/base/identity-errors.ts'
+import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { type IdentityReason, identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { orAborted } from '../../../protocol/core/base/promises.ts'
 import { NO_BYTES } from '../../../protocol/core/base/units.ts'
 import type { SubtleKey } from '../../../protocol/core/crypto/subtle-crypto.ts'
@@ -198,12 +198,12 @@ export async function openPersistentIdentity(
     wipe(secrets)
 
     const { ended, stop } = watchEnd(place.device, database, name, id)
-    const release = async (reason?: WaypostError) => {
+    const release = async (error?: WaypostError) => {
       stop()
 
       // If the mark cannot be written, the edge refuses the next client too, which then tries
       // again.
-      if (reason?.code === 'identity-replaced' || reason?.code === 'identity-conflict') {
+      if (error?.reason === 'identity-replaced' || error?.code === 'identity-conflict') {
         await storage.commit(new Map([[OUTDATED + id, NO_BYTES]])).catch(() => {})
       }
 
@@ -383,7 +383,8 @@ function replace<Result>(
     const root = await rootFromSecret(place.cryptography.suite.hash, secret)
     const used = [old.secrets.root, ...(await rootsIn(storage, FORMER))]
     if (used.some((each) => equalBytes(each, root))) {
-      throw new WaypostError('secret-failed', 'the new secret has been used before', {
+      throw new WaypostError('identity-locked', 'the new secret has been used before', {
+reason: 'secret-failed',
         hint: 'Raise the `version` of `createIdentitySecret`, or create a new passkey or recovery phrase.',
       })
     }
@@ -522,7 +523,7 @@ async function exportBackup(
   return text
 }
 
-const BACKUP_CODES: Readonly<Record<BackupProblem, readonly [IdentityCode, string]>> = {
+const BACKUP_REASONS: Readonly<Record<BackupProblem, readonly [IdentityReason, string]>> = {
   damaged: ['backup-damaged', 'this text is not a complete backup; copy all of it'],
   newer: [
     'backup-damaged',
@@ -556,7 +557,7 @@ async function importBackup(
 
   const root = await openBackup(cryptography, backup, passphrase)
   if (typeof root === 'string') {
-    throw identityError(...BACKUP_CODES[root])
+    throw identityError(...BACKUP_REASONS[root])
   }
 
   const secrets = newSecrets(cryptography.suite.random, root)
@@ -649,9 +650,9 @@ async function add(
   return (await database.add({ id, locked, sealed, key }, overwrites)) ? id : undefined
 }
 
-const OPEN_CODES: Readonly<Record<OpenProblem, readonly [IdentityCode, string]>> = {
+const OPEN_REASONS: Readonly<Record<OpenProblem, readonly [IdentityReason, string]>> = {
   damaged: ['identity-damaged', 'is damaged; forget it and import a backup'],
-  locked: ['identity-locked', 'needs its passphrase'],
+  locked: ['passphrase-missing', 'needs its passphrase'],
   'wrong-passphrase': ['wrong-passphrase', 'cannot be opened with this passphrase'],
 }
 
@@ -660,8 +661,8 @@ async function secretsOf(
   stored: StoredIdentity | 'damaged' | undefined,
 ): Promise<Pick<Unlocked, 'secrets' | 'peer'>> {
   const failed = (problem: OpenProblem, more = '') => {
-    const [code, why] = OPEN_CODES[problem]
-    return identityError(code, `the identity '${name}' ${device.where} ${why}${more}`)
+    const [reason, why] = OPEN_REASONS[problem]
+    return identityError(reason, `the identity '${name}' ${device.where} ${why}${more}`)
   }
 
   if (stored === undefined) {

@@ -30,10 +30,6 @@ import {
 import { deleteEverything } from '../../core/storage-events.ts'
 import { StoredYDoc } from './stored-y-doc.ts'
 
-interface ExpirySettings {
-  readonly Y_WEBSOCKET_IDLE_DAYS?: string | number
-}
-
 /**
  * The storage key for the time of the document's last use, which is updated once a day. A document
  * without this key never expires.
@@ -46,22 +42,16 @@ const USED_AT = 'used-at'
  */
 class Expiry {
   readonly #storage: DurableObjectStorage
-  readonly #settings: ExpirySettings
 
-  constructor(storage: DurableObjectStorage, settings: ExpirySettings) {
+  constructor(storage: DurableObjectStorage) {
     this.#storage = storage
-    this.#settings = settings
   }
 
   /**
    * Returns the number of days for which the storage budget should count data that is written now.
    */
   retentionDays(expires: boolean): number {
-    return (expires && this.#idleDays) || RETENTION_DAYS_MAX
-  }
-
-  get #idleDays(): number {
-    return IDLE_DAYS.read('Y_WEBSOCKET_IDLE_DAYS', this.#settings.Y_WEBSOCKET_IDLE_DAYS)
+    return expires ? IDLE_DAYS : RETENTION_DAYS_MAX
   }
 
   start(): void {
@@ -74,19 +64,15 @@ class Expiry {
     this.#storage.kv.delete(USED_AT)
   }
 
-  /**
-   * Call this when the alarm fires. The `Y_WEBSOCKET_IDLE_DAYS` setting is read each time, so
-   * raising it also protects documents that are already stored.
-   */
+  /** Call this when the alarm fires. */
   hasExpired(hasClients: boolean): boolean {
     const usedAtMs = this.#storage.kv.get<number>(USED_AT)
-    const days = this.#idleDays
-    if (usedAtMs === undefined || days === 0) {
+    if (usedAtMs === undefined) {
       return false
     }
 
     // The last client may have left up to a day after the recorded use.
-    const dueAtMs = usedAtMs + (days + 1) * DAY_MS
+    const dueAtMs = usedAtMs + (IDLE_DAYS + 1) * DAY_MS
     if (hasClients) {
       this.#recordUse()
     } else if (dueAtMs > Date.now()) {
@@ -138,12 +124,12 @@ interface Waiting {
   hasLiveUpdate: boolean
 }
 
-type Settings = SocketSettings & ExpirySettings & ServiceEnv
+type Settings = SocketSettings & ServiceEnv
 
 export class YWebsocketRoom extends SocketObject<Settings> {
   protected readonly className = 'YWebsocketRoom'
   #document = new StoredYDoc(this.ctx.storage)
-  readonly #expiry = new Expiry(this.ctx.storage, this.env)
+  readonly #expiry = new Expiry(this.ctx.storage)
   readonly #budget = new Budget(this.env, Date.now)
   readonly #waiting = new Map<WebSocket, Waiting>()
   #waitingBytes = 0

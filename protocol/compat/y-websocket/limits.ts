@@ -2,7 +2,6 @@
 
 import { MIB } from '../../core/base/units.ts'
 import type { SocketLimits } from '../../core/edge/compat/limits.ts'
-import { integer } from '../../core/edge/settings/setting-types.ts'
 
 /**
  * Maximum estimated memory use of a document, in bytes
@@ -12,10 +11,8 @@ import { integer } from '../../core/edge/settings/setting-types.ts'
  */
 export const DOCUMENT_WEIGHT_MAX = 24 * MIB
 
-export const IDLE_DAYS = integer(
-  'Days without a client after which an open edge deletes a [y-websocket](compat/y-websocket.md) document. 0 keeps documents forever',
-  { default: 30, min: 0, max: 3_650 },
-)
+/** Days without a client after which an open edge deletes a document. */
+export const IDLE_DAYS = 30
 
 /** A socket that exceeds any of these limits is closed. */
 export const Y_WEBSOCKET_LIMITS: SocketLimits = {

@@ -5,7 +5,7 @@
 // invalid message from a peer is dropped and counted (drops.ts).
 
 /**
- * The default advice for each error code. The codes of identities have theirs in
+ * The default advice for each error code. Errors about identities have theirs in
  * identity-errors.ts.
  */
 export const HINTS = {
@@ -28,7 +28,7 @@ export const HINTS = {
   'storage-failed':
     'Check that the disk has space and that storage is permitted. `cause` has the details.',
   unverified: 'A peer sent data that failed verification. Ask another peer.',
-  'identity-replaced': 'Connect again, which calls `secret()` again.',
+  'signed-out': 'Connect again, once the user has logged in.',
 } as const
 
 /**
@@ -49,29 +49,33 @@ type LazyCode =
   | 'rejected'
   | 'checkpoint-mismatch'
   | 'mailbox-full'
-  | 'identity-conflict'
-  | 'key-changed'
   | 'not-found'
-type SignOutCode = 'signed-out' | 'unsent-work'
-
-export type IdentityCode =
-  | 'identity-unknown'
-  | 'identity-taken'
-  | 'identity-locked'
-  | 'identity-damaged'
-  | 'secret-failed'
-  | 'device-removed'
-  | 'too-many-devices'
-  | 'storage-evicted'
-  | 'user-unknown'
-  | 'wrong-passphrase'
-  | 'backup-damaged'
+  | 'unsent-work'
+type IdentityCode = 'identity-locked' | 'identity-conflict' | 'too-many-devices' | 'key-changed'
 
 /**
  * The `code` of a `WaypostError`, such as `timeout` or `room-full`. docs/reference/errors.md gives
  * the cause and remedy of each one.
  */
-export type ErrorCode = keyof typeof HINTS | IdentityCode | DocumentCode | LazyCode | SignOutCode
+export type ErrorCode = keyof typeof HINTS | IdentityCode | DocumentCode | LazyCode
+
+/**
+ * The `reason` of a `WaypostError` about an identity or a user. It tells apart causes that share a
+ * `code`, because most applications handle them in the same way.
+ */
+export type ErrorReason =
+  | 'device-removed'
+  | 'identity-replaced'
+  | 'identity-conflict'
+  | 'identity-taken'
+  | 'passphrase-missing'
+  | 'wrong-passphrase'
+  | 'secret-failed'
+  | 'identity-unknown'
+  | 'user-unknown'
+  | 'identity-damaged'
+  | 'backup-damaged'
+  | 'storage-evicted'
 
 /**
  * A failure that the application may want to handle. Branch on `code`, because the wording of the
@@ -91,6 +95,8 @@ export class WaypostError extends Error {
   override readonly name = 'WaypostError'
   /** Identifies the kind of failure. */
   readonly code: ErrorCode
+  /** The exact cause of an error about an identity or a user, such as `device-removed`. */
+  declare readonly reason: ErrorReason | undefined
   /** Advice for the developer. `message` only says what happened, so it can be shown to users. */
   readonly hint: string
   /** How long to wait before trying again, if the edge specified a delay. */
@@ -106,7 +112,7 @@ export class WaypostError extends Error {
   constructor(
     code: ErrorCode,
     problem: string,
-    options: { cause?: unknown; retryAfterMs?: number; hint?: string } = {},
+    options: { cause?: unknown; reason?: ErrorReason | undefined; retryAfterMs?: number; hint?: string } = {},
   ) {
     const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
     super(problem, options)
@@ -115,6 +121,7 @@ export class WaypostError extends Error {
     this.stack += `\nHint: ${hint}`
     WaypostError.onError?.(code)
     this.code = code
+    this.reason = options.reason
     this.hint = hint
     this.retryAfterMs = retryAfterMs
   }

@@ -1,29 +1,31 @@
 // The errors of persistent identities and users. Their hints are kept apart from errors.ts, so that
 // a page's first script omits them.
 
-import { type IdentityCode, WaypostError } from './errors.ts'
+import { type ErrorCode, type ErrorReason, WaypostError } from './errors.ts'
 
-/** The default advice for each of these error codes. */
-export const IDENTITY_HINTS: Readonly<Record<IdentityCode, string>> = {
-  'identity-unknown': 'See `identities.list()` for the names on this device.',
-  'identity-taken': 'Choose another name, or forget the old identity first.',
-  'identity-locked': 'Pass the passphrase: `identity: { name, passphrase }`.',
-  'identity-damaged': 'Restore a backup with `identities.import`.',
-  'secret-failed': 'Check `identity.secret`.',
-  'device-removed': 'Call `signOut()` or `identities.forget(name)`, and connect again.',
-  'too-many-devices':
-    'Close the application on another device, or call `signOutEverywhere({ auth })`.',
-  'storage-evicted': 'Tell the user, and connect again. Without a `secret`, import a backup first.',
-  'user-unknown': "The user must log in once, or be among your server's `knownUsers`.",
-  'wrong-passphrase': 'Ask the user for the passphrase again.',
-  'backup-damaged': 'Copy the whole backup, and import it with the same version of the package.',
-}
+/** The code and the default advice for each reason. The code says what an application should do. */
+export const IDENTITY_ERRORS = {
+  'device-removed': { code: 'signed-out', hint: 'Call `signOut()` or `identities.forget(name)`, and connect again.' },
+  'identity-replaced': { code: 'signed-out', hint: 'Connect again, which calls `secret()` again.' },
+  'identity-taken': { code: 'identity-conflict', hint: 'Choose another name, or forget the old identity first.' },
+  'passphrase-missing': { code: 'identity-locked', hint: 'Pass the passphrase: `identity: { name, passphrase }`.' },
+  'wrong-passphrase': { code: 'identity-locked', hint: 'Ask the user for the passphrase again.' },
+  'secret-failed': { code: 'identity-locked', hint: 'Check `identity.secret`.' },
+  'identity-unknown': { code: 'not-found', hint: 'See `identities.list()` for the names on this device.' },
+  'user-unknown': { code: 'not-found', hint: "The user must log in once, or be among your server's `knownUsers`." },
+  'identity-damaged': { code: 'damaged', hint: 'Restore a backup with `identities.import`.' },
+  'backup-damaged': { code: 'damaged', hint: 'Copy the whole backup, and import it with the same version of the package.' },
+  'storage-evicted': { code: 'storage-failed', hint: 'Tell the user, and connect again. Without a `secret`, import a backup first.' },
+} as const satisfies Partial<Record<ErrorReason, { code: ErrorCode; hint: string }>>
 
-/** Creates an error with the default hint for its code. */
+export type IdentityReason = keyof typeof IDENTITY_ERRORS
+
+/** Creates an error with the code for its reason. */
 export function identityError(
-  code: IdentityCode,
+  reason: IdentityReason,
   problem: string,
-  options?: { cause: unknown; retryAfterMs?: number },
+  options?: { cause?: unknown; retryAfterMs?: number; hint?: string },
 ): WaypostError {
-  return new WaypostError(code, problem, { ...options, hint: IDENTITY_HINTS[code] })
+  const { code, hint } = IDENTITY_ERRORS[reason]
+  return new WaypostError(code, problem, { reason, hint, ...options })
 }

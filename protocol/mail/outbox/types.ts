@@ -1,6 +1,6 @@
 // The stored records, inputs and effects of the outbox machine.
 
-import type { ErrorCode } from '../../core/base/errors.ts'
+import type { ErrorCode, ErrorReason } from '../../core/base/errors.ts'
 import type { DateOf, Random } from '../../core/base/machine-interface.ts'
 import type { Priority } from '../../core/base/priority-queue.ts'
 import type { PeerId } from '../../core/identity/peer-id.ts'
@@ -12,6 +12,7 @@ export type ReceiptState = 'delivered' | 'read' | 'failed' | 'expired'
 
 export interface Failure {
   readonly code: ErrorCode
+  readonly reason?: ErrorReason | undefined
   readonly message: string
   readonly hint?: string | undefined
 }

@@ -1,6 +1,4 @@
-// Limits of a relay object, and the settings that change them.
-
-import { integer, type ValuesOf } from '../../core/edge/settings/setting-types.ts'
+// Limits of a relay object.
 
 /**
  * The CPU time of one socket write, as measured in workerd by bench/topics.ts. The simulator and
@@ -8,35 +6,23 @@ import { integer, type ValuesOf } from '../../core/edge/settings/setting-types.t
  */
 export const WRITE_MS = 0.062
 
-export const TOPIC_SETTINGS = {
-  // An object writes to its sockets sequentially. With the default of 500, the last subscriber
-  // receives a message 31 ms after the first.
-  TOPIC_SOCKETS_MAX: integer(
-    'Maximum subscribers per relay object of a topic. Further subscribers are redirected to a child object',
-    {
-      default: 500,
-      min: 2,
-      max: 30_000,
-    },
-  ),
-  TOPIC_REGION_MIN: integer(
-    'Number of subscribers in one region at which a topic starts a relay object there',
-    {
-      default: 5,
-      min: 1,
-      max: 30_000,
-    },
-  ),
-  TOPIC_MESSAGES_PER_SECOND: integer(
-    'Maximum messages per second in one topic, counting each kilobyte as a message. The busiest IP addresses are limited first',
-    { default: 100, min: 1, max: 10_000 },
-  ),
-  TOPIC_PAUSE_MICROSECONDS: integer(
-    'How long a busy relay object collects messages before it writes them as a batch, per subscriber. The default leaves its CPU about half idle',
-    { default: Math.round(2 * WRITE_MS * 1_000), min: 0, max: 1_000 },
-  ),
+export const TOPIC_LIMITS = {
+  /**
+   * Subscribers of one relay object. Further ones are redirected to a child. An object writes to
+   * its sockets sequentially, so the last subscriber receives a message 31 ms after the first.
+   */
+  TOPIC_SOCKETS_MAX: 500,
+  /** The number of subscribers in one region at which a topic starts a relay object there. */
+  TOPIC_REGION_MIN: 5,
+  /** Each kilobyte counts as a message. The busiest IP addresses are limited first. */
+  TOPIC_MESSAGES_PER_SECOND: 100,
+  /**
+   * How long a busy object collects messages before it writes them as a batch, for each subscriber.
+   * This leaves its CPU about half idle.
+   */
+  TOPIC_PAUSE_MICROSECONDS: Math.round(2 * WRITE_MS * 1_000),
 }
-export type RelaySettings = ValuesOf<typeof TOPIC_SETTINGS>
+export type RelaySettings = Readonly<typeof TOPIC_LIMITS>
 
 /** The timeout of a call to another object. The call is retried once. */
 export const RELAY_CALL_TIMEOUT_MS = 2_000

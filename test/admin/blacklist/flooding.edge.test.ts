@@ -12,11 +12,11 @@ import { listingOf } from './listings.edge.ts'
 // Only the per-peer limit is enabled, because exceeding the per-address limit does not count as an
 // offence.
 const limits = {
-  RATE_PEER_PER_SECOND: 1,
+  TEST_RATE_PEER_PER_SECOND: 1,
   RATE_ADDRESS_PER_SECOND: 0,
-  RATE_NETWORK_PER_SECOND: 0,
+  TEST_RATE_NETWORK_PER_SECOND: 0,
   OVERLOAD_REQUESTS_PER_SECOND: 0,
-  RATE_LIMIT_LOCAL: 'on',
+  TEST_RATE_LIMIT_LOCAL: 'true',
   RATE_LIMITER: undefined,
 }
 

@@ -182,13 +182,6 @@ it('a document with a connected client does not expire', async () => {
   expect(await (await storeEdit('busy', true))(31)).toBe(true)
 })
 
-it('setting Y_WEBSOCKET_IDLE_DAYS to 0 preserves a document whose expiry alarm is already set', async () => {
-  const isStoredAfter = await storeEdit('kept')
-  await deployedWith({ Y_WEBSOCKET_IDLE_DAYS: '0' }, async () =>
-    expect(await isStoredAfter(31)).toBe(true),
-  )
-})
-
 it('a document does not expire after it was opened on a closed edge', async () => {
   const isStoredAfter = await storeEdit('closed')
   await deployedWith(CLOSED, async () => {

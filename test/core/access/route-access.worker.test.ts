@@ -186,7 +186,7 @@ describe('a route for peers', () => {
   it('applies the rate limit and the blacklist only to peers whom the application allows', async () => {
     const admit = vi.fn(async () => [403, 'blacklisted', ''] as const)
     const peer = crypto.getRandomValues(new Uint8Array(32))
-    const env = { ...CLOSED, RATE_LIMIT_LOCAL: 'on', RATE_PEER_PER_SECOND: 1 }
+    const env = { ...CLOSED, TEST_RATE_LIMIT_LOCAL: 'true', TEST_RATE_PEER_PER_SECOND: 1 }
     const variables = { features: [{ name: 'blacklist', admit }] }
     expect(await outcomeOf({}, { env, variables, bearer: await passFor(peer) })).toBe(
       '403 not-allowed',
@@ -268,7 +268,7 @@ describe('on a closed edge', () => {
 
   it('a refused peer cannot wake objects faster than its rate limit', async () => {
     const onDenied = vi.fn()
-    const env = { ...CLOSED, RATE_LIMIT_LOCAL: 'on', RATE_PEER_PER_SECOND: 1 }
+    const env = { ...CLOSED, TEST_RATE_LIMIT_LOCAL: 'true', TEST_RATE_PEER_PER_SECOND: 1 }
     const bearer = await credentials({ rooms: [] }, crypto.getRandomValues(new Uint8Array(32)))
 
     for (let request = 0; request < 100; request++) {
@@ -423,7 +423,7 @@ describe("a route for another library's clients", () => {
   it('applies the blacklist and the rate limit to the user', async () => {
     const userId = crypto.randomUUID()
     const admit = vi.fn(async (_c: unknown, _peer: Uint8Array) => [403, 'blacklisted', ''] as const)
-    const env = { ...CLOSED, RATE_LIMIT_LOCAL: 'on', RATE_PEER_PER_SECOND: 1 }
+    const env = { ...CLOSED, TEST_RATE_LIMIT_LOCAL: 'true', TEST_RATE_PEER_PER_SECOND: 1 }
     const how = {
       ...(await withToken({ userId })),
       env,

@@ -40,7 +40,7 @@ function connects(
         return waypost.id
       } catch (error) {
         if (error instanceof sdk.WaypostError) {
-          return error.code
+          return error.reason ?? error.code
         }
 
         throw error
@@ -68,7 +68,7 @@ function identitiesOf(page: Page, call: string, ...args: readonly unknown[]): Pr
         return await calls[call as string]?.(...(args as unknown[]))
       } catch (error) {
         if (error instanceof sdk.WaypostError) {
-          return error.code
+          return error.reason ?? error.code
         }
 
         throw error
@@ -247,7 +247,7 @@ describe('an identity in IndexedDB', () => {
     const page = await browser.page()
     const id = await connects(page, { name: 'alice', passphrase: 'correct horse' })
     await reloads(page)
-    expect(await connects(page, 'alice')).toBe('identity-locked')
+    expect(await connects(page, 'alice')).toBe('passphrase-missing')
     expect(await connects(page, { name: 'alice', passphrase: 'wrong' })).toBe('wrong-passphrase')
     expect(await connects(page, { name: 'alice', passphrase: 'correct horse' })).toBe(id)
   })

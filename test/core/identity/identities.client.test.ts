@@ -137,7 +137,7 @@ describe('a passphrase', () => {
   it('is required to open an identity that was created with it', async () => {
     const { id } = await create('alice', 'correct horse')
     expect(await here().list()).toEqual([{ name: 'alice', id, locked: true }])
-    expect(await codeOf(openClient(url, as('alice')))).toBe('identity-locked')
+    expect(await codeOf(openClient(url, as('alice')))).toBe('passphrase-missing')
     expect(await codeOf(openClient(url, as('alice', 'wrong')))).toBe('wrong-passphrase')
     expect((await openClient(url, as('alice', 'correct horse'))).id).toBe(id)
   })
@@ -145,7 +145,7 @@ describe('a passphrase', () => {
   it('locks an identity that is created with it, and is refused for an identity that is not locked', async () => {
     const waypost = await openClient(url, as('alice', 'correct horse'))
     await waypost.close()
-    expect(await codeOf(openClient(url, as('alice')))).toBe('identity-locked')
+    expect(await codeOf(openClient(url, as('alice')))).toBe('passphrase-missing')
     await create('bob')
     expect(await codeOf(openClient(url, as('bob', 'correct horse')))).toBe('wrong-passphrase')
   })
@@ -167,7 +167,7 @@ describe('a backup', () => {
 
   it('of a locked identity can be exported only with that identity’s passphrase', async () => {
     const { id } = await create('alice', 'of alice')
-    expect(await codeOf(here().export('alice', 'of the backup'))).toBe('identity-locked')
+    expect(await codeOf(here().export('alice', 'of the backup'))).toBe('passphrase-missing')
     expect(await codeOf(here().export('alice', 'p', { unlock: 'of the backup' }))).toBe(
       'wrong-passphrase',
     )

@@ -64,9 +64,9 @@ it.each<[string, () => unknown, string, string]>([
   ],
 ])(
   'stores nothing if secret() answers with %s, and asks again next time',
-  async (_, secret, code, cause) => {
+  async (_, secret, kind, cause) => {
     await expect(open(secret as IdentitySecret)).rejects.toMatchObject({
-      code,
+      ...(kind === 'secret-failed' ? { code: 'identity-locked', reason: kind } : { code: kind }),
       message: expect.stringContaining(cause),
     })
     expect(await here().list()).toEqual([])

@@ -64,7 +64,7 @@ const commits = (page: Page, changes: Record<string, number | null>, length = 10
       )
       return opened.storage.commit(new Map(bytes)).then(
         () => 'done',
-        (error: { code?: string }) => error.code ?? String(error),
+        (error: { code?: string; reason?: string }) => error.reason ?? error.code ?? String(error),
       )
     },
     [changes, length] as const,
@@ -175,7 +175,7 @@ describe('storage in IndexedDB', () => {
     const origin = new URL(browser.url).origin
 
     await session.send('Storage.clearDataForOrigin', { origin, storageTypes: 'all' })
-    const code = await tab.evaluate('opened.lifecycle.ended.then(({ code }) => code)')
+    const code = await tab.evaluate('opened.lifecycle.ended.then(({ reason }) => reason)')
     expect(code).toBe('storage-evicted')
     expect(await tab.evaluate('indexedDB.databases()')).toEqual([])
 

@@ -104,7 +104,7 @@ describe('storage in SQLite', () => {
     rmSync(path())
 
     expect(await codeOf(storage.commit(changesOf({ a: bytesOf(1, 9) })))).toBe('storage-evicted')
-    expect((await lifecycle?.ended)?.code).toBe('storage-evicted')
+    expect((await lifecycle?.ended)?.reason).toBe('storage-evicted')
     await release()
   })
 

@@ -68,8 +68,8 @@ describe('a client IP address', () => {
     ).toBe(counted)
   })
 
-  it('that is local or missing is rate-limited if RATE_LIMIT_LOCAL is on', () =>
-    deployedWith({ ...ONE, RATE_LIMIT_LOCAL: 'on' }, async () => {
+  it('that is local or missing is rate-limited on a self-hosted edge', () =>
+    deployedWith({ ...ONE, SELF_HOSTED: 'true' }, async () => {
       expect((await codes(() => ask('/v1/bootstrap'), 6)).at(-1)).toBe('rate-limited')
     }))
 
@@ -172,7 +172,7 @@ describe('a client IP address', () => {
 describe('per-network and per-peer limits', () => {
   it('a network has its own limit, so a busy one does not delay others', () =>
     deployedWith(
-      { RATE_NETWORK_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, RATE_LIMIT_LOCAL: 'on' },
+      { TEST_RATE_NETWORK_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, TEST_RATE_LIMIT_LOCAL: 'true' },
       async () => {
         const reads = () => ask('/v1/bootstrap?network=crowded')
         expect((await codes(reads, 6)).at(-1)).toBe('rate-limited')
@@ -183,7 +183,7 @@ describe('per-network and per-peer limits', () => {
 
   it('each peer has its own rate limit, regardless of its IP address', () =>
     deployedWith(
-      { RATE_PEER_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, RATE_LIMIT_LOCAL: 'on' },
+      { TEST_RATE_PEER_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, TEST_RATE_LIMIT_LOCAL: 'true' },
       async () => {
         const asks = async (peer: Uint8Array) => {
           const headers = { Authorization: `Bearer ${await passFor(peer)}` }

@@ -12,7 +12,7 @@ import { deployedWith } from '../signaling-room/rooms.edge.ts'
 /** Rate limits only slow this attack down, so the tests do without them. */
 const UNLIMITED = {
   RATE_ADDRESS_PER_SECOND: 0,
-  RATE_NETWORK_PER_SECOND: 0,
+  TEST_RATE_NETWORK_PER_SECOND: 0,
   OVERLOAD_REQUESTS_PER_SECOND: 0,
 }
 /** This fraction of the real limit takes fewer requests to fill. */

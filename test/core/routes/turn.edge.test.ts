@@ -73,7 +73,7 @@ describe('GET /v1/turn', () => {
   })
 
   it('returns valid coturn credentials that have the configured lifetime and do not reveal the peer id', async () => {
-    await deployedWith({ ...COTURN, TURN_LIFETIME_MS: '60000' }, async () => {
+    await deployedWith({ ...COTURN, TEST_TURN_LIFETIME_MS: '60000' }, async () => {
       const subject = someone()
       const beforeMs = Date.now()
       const { status, headers, body } = await ask(subject)
@@ -140,16 +140,9 @@ describe('GET /v1/turn', () => {
     [{ TURN_URLS: 'turn:turn.example' }, /TURN_SECRET is not/],
     [{ TURN_KEY_ID: 'key' }, /TURN_KEY_API_TOKEN is not/],
     [{ ...COTURN, TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: 'hush-hush' }, /both set/],
-    [
-      { TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: 'hush-hush', TURN_API_BASE: 'ftp://x' },
-      /TURN_API_BASE must/,
-    ],
     [{ TURN_URLS: 'stun:turn.example', TURN_SECRET: 'hush-hush' }, /TURN_URLS must.*not stun:/],
     [{ TURN_URLS: 'turn:a,,turn:b', TURN_SECRET: 'hush-hush' }, /TURN_URLS must/],
     [{ TURN_URLS: 'turn:a:65536', TURN_SECRET: 'hush-hush' }, /TURN_URLS must/],
-    [{ ...COTURN, TURN_LIFETIME_MS: '4999' }, /TURN_LIFETIME_MS must/],
-    [{ ...COTURN, TURN_LIFETIME_MS: 'long' }, /TURN_LIFETIME_MS must/],
-    [{ ...COTURN, TURN_LIFETIME_MS: '172800001' }, /TURN_LIFETIME_MS must/],
   ])(
     'explains what is wrong with the settings %j, without revealing a secret',
     async (settings, problem) => {

@@ -26,7 +26,6 @@ const WRONG: Readonly<Record<string, string>> = {
   ASNS: 'AS1',
   NETWORKS: 'team/a',
   NETWORK_VIEW: 'everybody',
-  RATE_LIMIT_LOCAL: 'yes',
   ICE_SERVERS: '{}',
   TURN_KEY_ID: 'my\nkey',
   TOKEN_AUDIENCE: 'my app',

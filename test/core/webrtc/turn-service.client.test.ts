@@ -81,12 +81,12 @@ function portOf(server: Server): number {
 }
 
 function vars(port: number) {
-  const TURN_API_BASE = `http://127.0.0.1:${port}/v1/`
+  const TEST_TURN_API_BASE = `http://127.0.0.1:${port}/v1`
   return {
     TURN_KEY_ID: 'a key/of ours',
     TURN_KEY_API_TOKEN: TOKEN,
-    TURN_API_BASE,
-    TURN_LIFETIME_MS: 600_000,
+    TEST_TURN_API_BASE,
+    TEST_TURN_LIFETIME_MS: 600_000,
   }
 }
 

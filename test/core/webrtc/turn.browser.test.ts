@@ -150,7 +150,7 @@ async function endCounting(alice: PageClient, bob: PageClient) {
 
 describe('with a real TURN server', needs('coturn'), () => {
   let turn: TurnServer
-  const vars = () => ({ TURN_URLS: turn.url, TURN_SECRET, TURN_LIFETIME_MS: LIFETIME_MS })
+  const vars = () => ({ TURN_URLS: turn.url, TURN_SECRET, TEST_TURN_LIFETIME_MS: LIFETIME_MS })
 
   beforeAll(async () => {
     turn = await TurnServer.start()
@@ -200,7 +200,7 @@ describe('with a real TURN server', needs('coturn'), () => {
   })
 
   it('a client requests credentials once, and not at all if the application has its own servers', async () => {
-    const first = await meet({ ...vars(), TURN_LIFETIME_MS: 600_000 })
+    const first = await meet({ ...vars(), TEST_TURN_LIFETIME_MS: 600_000 })
     await areLinked(first.alice, first.bob, 'direct')
     expect(first.asked()).toBe(2)
     const expiresAtMs = Date.now() + 600_000
@@ -303,11 +303,11 @@ describe('without TURN', () => {
   })
 
   it('if the TURN service is unreachable, the client retries its request and uses the relay meanwhile', async () => {
-    const TURN_API_BASE = `http://127.0.0.1:${await freePort()}/v1`
+    const TEST_TURN_API_BASE = `http://127.0.0.1:${await freePort()}/v1`
     const { alice, bob } = await meet({
       TURN_KEY_ID: 'key',
       TURN_KEY_API_TOKEN: 'token',
-      TURN_API_BASE,
+      TEST_TURN_API_BASE,
       // By default, links do not use a TURN service that costs money.
       PATH_CENTS_MAX: '5',
     })

@@ -38,7 +38,7 @@ async function newName(): Promise<(from: string, sequence?: bigint) => Promise<n
 it(
   "charges IPNS records to the sender's address, counting each name once",
   () =>
-    deployedWith({ DHT_PEER_RECORDS: 1, DHT_ADDRESS_RECORDS: 2 }, async () => {
+    deployedWith({ TEST_DHT_PEER_RECORDS: 1, TEST_DHT_ADDRESS_RECORDS: 2 }, async () => {
       const [attacker, victim] = [newAddress(), newAddress()]
       const statuses: number[] = []
 

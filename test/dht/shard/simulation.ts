@@ -5,8 +5,7 @@
 // chooses which call is delivered next, and so covers orderings that a time-ordered queue would
 // rarely produce.
 
-import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
-import { SHARD_SETTINGS, type ShardConfig } from '../../../protocol/dht/shard/config.ts'
+import { SHARD_LIMITS, type ShardConfig } from '../../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../../protocol/dht/shard/machine.ts'
 import type {
   ParentAnswer,
@@ -62,7 +61,7 @@ export class World {
 
   constructor(config: Partial<ShardConfig> = {}, disks = memoryDisks()) {
     const unlimited = { DHT_SPLIT_PER_SECOND: 1_000_000, DHT_REQUESTS_PER_SECOND: 1_000_000 }
-    this.config = { ...readSettings(SHARD_SETTINGS, {}), ...unlimited, ...config }
+    this.config = { ...SHARD_LIMITS, ...unlimited, ...config }
     this.#disks = disks
   }
 

@@ -31,7 +31,7 @@ it('sends a burst in batches, and fails only the messages that do not fit into t
   // Messages of normal priority can fill three quarters of a mailbox.
   const capacity = 120
   const { team, bob, sendAll } = await startPair({
-    vars: { MAILBOX_MESSAGES_MAX: capacity / 0.75 },
+    vars: { TEST_MAILBOX_MESSAGES_MAX: capacity / 0.75 },
   })
   await bob.tab.close()
 

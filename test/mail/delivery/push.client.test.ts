@@ -24,7 +24,7 @@ let applicationKey = ''
 beforeAll(async () => {
   service = await Webhook.start()
   edge = await LocalEdge.start({
-    vars: { PUSH_SECRET: 'A'.repeat(43), PUSH_SERVICES: service.url },
+    vars: { PUSH_SECRET: 'A'.repeat(43), TEST_PUSH_SERVICES: service.url },
   })
 })
 afterAll(async () => {
@@ -117,7 +117,7 @@ it('enablePush() refuses an unlisted push service, the mailbox of another peer, 
   await expect(
     enablePush(mallory.waypost, registration(`${edge.url}/health`)),
   ).rejects.toMatchObject({
-    hint: expect.stringContaining('PUSH_SERVICES'),
+    hint: expect.stringContaining('is not the push service of'),
   })
 
   const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }

@@ -62,7 +62,7 @@ async function getsOneTime(
 }
 
 it('senders at one IP address can fill only a share of a mailbox, even across hibernation, which leaves room for other senders', () =>
-  deployedWith({ PROOF_OF_WORK_BITS: '4', MAILBOX_MESSAGES_MAX: '64' }, async () => {
+  deployedWith({ PROOF_OF_WORK_BITS: '4', TEST_MAILBOX_MESSAGES_MAX: '64' }, async () => {
     const owner = await fixedOwner(1)
     await allows(owner)
     const send = async (host: number) => {

@@ -61,8 +61,8 @@ it('stores each envelope once and in order if a batch is repeated, extended or s
 it.for([
   { code: 'bad-access', accepted: 2, vars: {}, envelope: newEnvelope },
   { code: 'malformed', accepted: 2, vars: {}, envelope: () => newEnvelope(100) },
-  { code: 'over-quota', accepted: 4, vars: { MAILBOX_MESSAGES_MAX: '4' } },
-  { code: 'rate-limited', accepted: 2, vars: { MAILBOX_CONTACTS_BYTES_PER_SECOND: '1024' } },
+  { code: 'over-quota', accepted: 4, vars: { TEST_MAILBOX_MESSAGES_MAX: '4' } },
+  { code: 'rate-limited', accepted: 2, vars: { TEST_MAILBOX_CONTACTS_BYTES_PER_SECOND: '1024' } },
 ])(
   'ends a batch at an envelope that is refused as $code, and reports that when the rest is sent again',
   ({ code, accepted, vars, envelope }) =>
@@ -99,7 +99,7 @@ it('verifies only one proof of work per request, even if it is a replay', () =>
   }))
 
 it('draws exactly the cost of a batch from the budget, and refunds the envelopes that it does not store', () =>
-  deployedWith({ MAILBOX_MESSAGES_MAX: '4' }, async () => {
+  deployedWith({ TEST_MAILBOX_MESSAGES_MAX: '4' }, async () => {
     freezeClock()
     const ledger = serviceClient<BudgetService>(env as unknown as ServiceEnv, 'budget')
     const [first, second] = [await mailboxAndPuts(7), await mailboxAndPuts(3)]

@@ -89,29 +89,11 @@ describe('mailbox metrics', () => {
   })
 })
 
-describe('mailbox settings', () => {
-  it('use the documented defaults', () => {
-    const config = mailboxConfig({ MAILBOX_MESSAGES_MAX: '' })
-    expect(config).toEqual(DEFAULT_MAILBOX_CONFIG)
-    expect(config.envelopesMax).toBe(10_000)
-    expect(config.bytesMax).toBe(64 * 2 ** 20)
-    expect(config.rates.contact.envelopes.burst).toBe(1_000)
-    expect(config.rates.stranger.bytes.burst).toBe(2 * 2 ** 20)
-  })
-
-  it('scale the burst size with the configured rate', () => {
-    const config = mailboxConfig({ MAILBOX_MESSAGES_MAX: '500', MAILBOX_STRANGERS_PER_SECOND: 2 })
-    expect(config.envelopesMax).toBe(500)
-    expect(config.rates.stranger.envelopes).toEqual({ perSecond: 2, burst: 100 })
-    expect(config.rates.contact).toEqual(DEFAULT_MAILBOX_CONFIG.rates.contact)
-  })
-
-  it.each(['3', '100001', '1.5', 'many', '-1', '1e9'])(
-    'reject %s as the maximum number of envelopes',
-    (given) => {
-      expect(() => mailboxConfig({ MAILBOX_MESSAGES_MAX: given })).toThrow(
-        /^MAILBOX_MESSAGES_MAX must be/,
-      )
-    },
-  )
+it('has the documented limits', () => {
+  const config = mailboxConfig()
+  expect(config.envelopesMax).toBe(10_000)
+  expect(config.bytesMax).toBe(64 * 2 ** 20)
+  expect(config.rates.contact.envelopes.burst).toBe(1_000)
+  expect(config.rates.stranger.envelopes).toEqual({ perSecond: 1, burst: 50 })
+  expect(config.rates.stranger.bytes.burst).toBe(2 * 2 ** 20)
 })

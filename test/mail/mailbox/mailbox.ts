@@ -18,7 +18,7 @@ import type {
 } from '../../../protocol/mail/mailbox/types.ts'
 import { MemoryEnvelopeStore } from './memory-store.ts'
 
-export const DEFAULT_MAILBOX_CONFIG = mailboxConfig({})
+export const DEFAULT_MAILBOX_CONFIG = mailboxConfig()
 export const KIB = 1024
 export const HOUR_MS = 3_600_000
 export const DAY_MS = 24 * HOUR_MS

@@ -51,10 +51,10 @@ export const sleep = (ms: number) => new Promise<void>((resolve) => setTimeout(r
 
 /** Edge settings that lift the limits which many senders on one machine would hit. */
 export const CROWDED = {
-  MAILBOX_CONTACTS_PER_SECOND: 1_000_000,
-  MAILBOX_CONTACTS_BYTES_PER_SECOND: 2 ** 30,
-  MAILBOX_STRANGERS_PER_SECOND: 1_000_000,
-  MAILBOX_STRANGERS_BYTES_PER_SECOND: 2 ** 30,
+  TEST_MAILBOX_CONTACTS_PER_SECOND: 1_000_000,
+  TEST_MAILBOX_CONTACTS_BYTES_PER_SECOND: 2 ** 30,
+  TEST_MAILBOX_STRANGERS_PER_SECOND: 1_000_000,
+  TEST_MAILBOX_STRANGERS_BYTES_PER_SECOND: 2 ** 30,
   // A busy mailbox delays its metrics report by at most this interval, and cannot be evicted
   // meanwhile.
   REPORT_EVERY_MS: 1_000,

@@ -115,7 +115,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
   await stealPhone({
     SOCKETS_PER_ADDRESS_MAX: 0,
     RATE_ADDRESS_PER_SECOND: 0,
-    RATE_PEER_PER_SECOND: 0,
+    TEST_RATE_PEER_PER_SECOND: 0,
   })
 
   const rooms: Awaited<ReturnType<Waypost['join']>>[] = []

@@ -14,7 +14,8 @@ async function closedEdge(api: CloudflareApi): Promise<TurnSetup> {
   return {
     workerName: 'chat',
     accountId: 'a'.repeat(32),
-    vars: { TURN_API_BASE: env.CLOUDFLARE_API_BASE_URL },
+    vars: {},
+    turnApiBase: env.CLOUDFLARE_API_BASE_URL,
     secrets: ['TOKEN_SECRET'],
     allowsOpenEdge: false,
     env,

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
-import { problemsInVars } from '../../../scripts/wrangler-vars.ts'
+import { invalidSettings, problemsInVars, selfHostingProblems } from '../../../scripts/wrangler-vars.ts'
 import { read } from '../repository/repository-files.ts'
 
 describe('the vars of a configuration file', () => {
@@ -26,12 +26,25 @@ describe('the vars of a configuration file', () => {
         PASS_SECRET: 'x'.repeat(43),
       }),
     ).toEqual([
-      'ROOM_PEER_MAX is no setting of this edge',
+      expect.stringMatching(/^ROOM_PEER_MAX is no setting of this edge; write ROOM_PEERS_MAX/),
       'PASS_SECRET is a secret and must be in no file: `npx wrangler secret put PASS_SECRET` sets it',
       'ROOM_PEERS_MAX must be a whole number from 1 to 30000, not 0',
       'NETWORK_VIEW must be one of admin, open, not all',
     ])
   })
+
+  it.each([invalidSettings, selfHostingProblems])(
+    "tells an application's own vars from misspelt settings and fixed limits (%#)",
+    (check) => {
+      expect(check({ APP_ORIGIN: 'https://app.example', DATABASE_URL: 'db' })).toEqual([])
+      expect(check({ ORIGIN: '', ORIGNIS: '', origins: '', MAILBOX_BYTES_MAX: 1 })).toEqual([
+        expect.stringContaining('ORIGIN is no setting of this edge; write ORIGINS'),
+        expect.stringContaining('ORIGNIS is no setting of this edge; write ORIGINS'),
+        expect.stringContaining('origins is no setting of this edge; write ORIGINS'),
+        'MAILBOX_BYTES_MAX is fixed, and cannot be set',
+      ])
+    },
+  )
 
   it('accepts only one source of TURN credentials', () => {
     const coturn = { TURN_URLS: 'turn:turn.example' }

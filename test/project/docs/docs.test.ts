@@ -5,7 +5,7 @@ import { existsSync, globSync, readFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { HINTS } from '../../../protocol/core/base/errors.ts'
-import { IDENTITY_HINTS } from '../../../protocol/core/base/identity-errors.ts'
+import { IDENTITY_ERRORS } from '../../../protocol/core/base/identity-errors.ts'
 import { VERSION } from '../../../protocol/core/base/version.ts'
 import { mapLinks } from '../../../scripts/docs/markdown.ts'
 import { assembleSite } from '../../../scripts/docs/site.ts'
@@ -100,7 +100,8 @@ describe('documents', () => {
   })
 
   it('has a full-sentence hint for every error code', () => {
-    for (const hint of Object.values({ ...HINTS, ...IDENTITY_HINTS })) {
+    const identityHints = Object.values(IDENTITY_ERRORS).map(({ hint }) => hint)
+    for (const hint of [...Object.values(HINTS), ...identityHints]) {
       expect(hint).toMatch(/^[A-Z].+[.?]$/)
     }
   })

@@ -36,7 +36,7 @@ async function open(device: Device, options?: TabOptions) {
   await tab.run((waypost) => {
     waypost.channel('dm').on('message', (text) => visit.received.push(text))
     waypost.on('close', (error) => {
-      visit.closeCode = error?.code
+      visit.closeCode = error?.reason ?? error?.code
     })
     team.sdk.onDeviceReplaced(waypost, (replacement) => visit.replacements.push(replacement))
   })
@@ -252,7 +252,7 @@ describe('storage', () => {
       return notes.sync()
     })
 
-    await expect(syncing).rejects.toMatchObject({ code: 'storage-evicted' })
+    await expect(syncing).rejects.toMatchObject({ code: 'storage-failed', reason: 'storage-evicted' })
 
     await team.advance(10 * SECOND)
     expect([ada.closeCode, secondTab.closeCode]).toEqual(['storage-evicted', 'storage-evicted'])

@@ -110,7 +110,7 @@ describe('without any feature', () => {
     const laptop = await team.device('ada', 'laptop').open()
     const phone = await team.device('ada', 'phone').open(BARE)
     const closed: unknown[] = []
-    await phone.run((waypost) => waypost.on('close', (error) => closed.push(error?.code)))
+    await phone.run((waypost) => waypost.on('close', (error) => closed.push(error?.reason)))
     await join(phone)
 
     if (state === 'offline') {

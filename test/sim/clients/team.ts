@@ -8,6 +8,7 @@
 //
 // Set SIM_TRACE=1 to print every request and socket.
 
+import { ALLOW_LIMIT_OVERRIDES } from '../../support/limit-overrides.ts'
 import type * as Y from 'yjs'
 import type { hostOf } from '../../../client/core/index.ts'
 import type * as Tokens from '../../../client/create-token.ts'
@@ -58,6 +59,7 @@ const ENTRY = `
   export * from './client/documents/document-url.ts'
   export * as Y from 'yjs'
   export { worker }
+  ${ALLOW_LIMIT_OVERRIDES}
   export const objects = Object.fromEntries(
     withCore(features)
       .flatMap((feature) => Object.entries(feature.objects ?? {}))
@@ -319,7 +321,7 @@ export class Tab {
   /** Lets time pass until the client has closed, and resolves to the code of its error. */
   async closeCode(): Promise<string | undefined> {
     const error = await this.run(() => this.#closed)
-    return error?.code
+    return error?.reason ?? error?.code
   }
 
   /** Closes the client properly, and then the tab. */
@@ -343,7 +345,7 @@ export class Tab {
   }
 }
 
-/** Resolves to the code of the simulated product's error, or to 'none' if the call succeeds. */
+/** Resolves to the reason or else the code of the call's error, or to 'none' if it succeeds. */
 export async function errorCode(call: Promise<unknown>): Promise<string> {
   try {
     await call
@@ -353,7 +355,8 @@ export async function errorCode(call: Promise<unknown>): Promise<string> {
       throw error
     }
 
-    return (error as WaypostError).code
+    const { reason, code } = error as WaypostError
+    return reason ?? code
   }
 }
 

@@ -1,14 +1,13 @@
 // The relay objects of one simulated topic. Each runs the real machine and is located at the centre
 // of its region.
 
-import { readSettings } from '../../../protocol/core/edge/settings/setting-types.ts'
 import { ROOT, regionOfNode } from '../../../protocol/topics/address.ts'
 import type { TopicFrame } from '../../../protocol/topics/frames.ts'
 import {
   CRASH_CHECK_MS,
   RELAY_CALL_TIMEOUT_MS,
   type RelaySettings,
-  TOPIC_SETTINGS,
+  TOPIC_LIMITS,
   WRITE_MS,
 } from '../../../protocol/topics/relay/limits.ts'
 import {
@@ -45,7 +44,7 @@ export class RelayTree {
 
   constructor(wheel: TimeWheel, settings: Partial<RelaySettings> = {}) {
     this.wheel = wheel
-    this.settings = { ...readSettings(TOPIC_SETTINGS, {}), ...settings }
+    this.settings = { ...TOPIC_LIMITS, ...settings }
   }
 
   objectOf(node: string): RelayObject {

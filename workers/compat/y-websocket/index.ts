@@ -1,6 +1,5 @@
 // The route for unmodified y-websocket clients. See docs/compat/y-websocket.md.
 
-import { IDLE_DAYS } from '../../../protocol/compat/y-websocket/limits.ts'
 import type { EdgeFeature, Env } from '../../core/feature.ts'
 import {
   COMPAT_QUERY,
@@ -17,7 +16,6 @@ interface Bindings extends Env {
 export const yWebsocket: EdgeFeature = {
   name: 'y-websocket',
   objects: { Y_WEBSOCKET_ROOMS: 'YWebsocketRoom' },
-  settings: { Y_WEBSOCKET_IDLE_DAYS: IDLE_DAYS },
   routes: {
     'GET /compat/y-websocket/:room': {
       summary: 'Sync a Yjs document with a y-websocket client',

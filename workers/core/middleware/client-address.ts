@@ -2,6 +2,7 @@
 // which is typically assigned to one household. Durable Objects receive only a keyed hash of it, so
 // they can count sockets per address without learning the address.
 
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { passSecret } from '../../../protocol/core/admission/pass-secret.ts'
 import { utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
@@ -9,7 +10,6 @@ import type { Subtle } from '../../../protocol/core/crypto/subtle-crypto.ts'
 import { cachedHmacKeys, nativeHash } from '../../../protocol/core/crypto/webcrypto.ts'
 import { localAccessOf } from '../access/local-requests.ts'
 import type { Env } from '../feature.ts'
-import { settings } from '../settings/settings.ts'
 
 const TAG_BYTES = 12
 const subtle = crypto.subtle as unknown as Subtle
@@ -24,7 +24,13 @@ export function limitedAddress(request: Request, env: Env): string | undefined {
     return undefined
   }
 
-  return addressOf(request) ?? (settings(env).RATE_LIMIT_LOCAL === 'on' ? 'local' : undefined)
+  return addressOf(request) ?? (limitsLocalRequests(env) ? 'local' : undefined)
+}
+
+/** On a self-hosted edge, an undeclared proxy on the same machine would otherwise lift all limits. */
+function limitsLocalRequests(env: Env): boolean {
+  const isSelfHosted = 'SELF_HOSTED' in env
+  return fixedLimits({ RATE_LIMIT_LOCAL: isSelfHosted }, env).RATE_LIMIT_LOCAL
 }
 
 /**

@@ -2,6 +2,7 @@
 // counts separately. Exact limits are enforced in Durable Objects. If Cloudflare's rate limiting
 // binding is configured, it adds a limit across the whole data centre.
 
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Rate } from '../../../protocol/core/base/token-bucket.ts'
@@ -9,6 +10,7 @@ import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table
 import {
   extraWorkBits,
   RATE_BUCKETS_MAX,
+  REQUEST_LIMITS,
   REQUEST_REFUSALS_BURST,
 } from '../../../protocol/core/edge/rate-limit/limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
@@ -63,7 +65,8 @@ export function peerWaitMs(c: EdgeContext, peer: Uint8Array): WaitMs {
 
   const nowMs = Date.now()
   const name = `${c.get('network')}/${peerIdText(peer)}`
-  const wait = waitMs(peers, name, c.get('settings').RATE_PEER_PER_SECOND, c.get('priority'), nowMs)
+  const { RATE_PEER_PER_SECOND } = fixedLimits(REQUEST_LIMITS, c.env)
+  const wait = waitMs(peers, name, RATE_PEER_PER_SECOND, c.get('priority'), nowMs)
   if (
     wait > 0 &&
     !refusalBudget.take(name, REFUSAL_RATE, nowMs).ok &&
@@ -138,7 +141,8 @@ export function extraBits(
   network: string,
   nowMs: number,
 ): number {
-  const { RATE_ADDRESS_PER_SECOND: ofAddress, RATE_NETWORK_PER_SECOND: ofNetwork } = settings(env)
+  const ofAddress = settings(env).RATE_ADDRESS_PER_SECOND
+  const ofNetwork = fixedLimits(REQUEST_LIMITS, env).RATE_NETWORK_PER_SECOND
   const used = [
     address === undefined || ofAddress === 0
       ? 0
@@ -197,10 +201,11 @@ async function checkAddress(c: EdgeContext, address: string): Promise<Response |
   }
 
   const network = req.query('network') ?? DEFAULT_NETWORK
+  const { RATE_NETWORK_PER_SECOND } = fixedLimits(REQUEST_LIMITS, env)
 
   // An invalid network name is refused later, by the route's validation.
   const networkMs = isNetworkName(network)
-    ? waitMs(networks, network, settings(env).RATE_NETWORK_PER_SECOND, priority, Date.now())
+    ? waitMs(networks, network, RATE_NETWORK_PER_SECOND, priority, Date.now())
     : 0
   return networkMs > 0 ? refuseForNow(c, 'too many requests to this network', networkMs) : undefined
 }

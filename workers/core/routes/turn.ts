@@ -1,10 +1,12 @@
 // The route that returns the deployment's ICE servers, with short-lived credentials for any TURN
 // servers among them.
 
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
 import {
+  TURN_LIFETIME_MS,
   TURN_REQUESTS_BURST,
   TURN_REQUESTS_PER_SECOND,
   TURN_RETRY_MS,
@@ -88,7 +90,7 @@ async function turn(c: EdgeContext): Promise<Response> {
     })
   }
 
-  const lifetimeMs = settings.TURN_LIFETIME_MS
+  const lifetimeMs = fixedLimits({ TURN_LIFETIME_MS }, c.env).TURN_LIFETIME_MS
   const issued = await serversOf(c, nowMs + lifetimeMs)
   if (issued === 'turn-refused') {
     return refuse(
@@ -123,7 +125,7 @@ async function serversOf(
   const { subject } = c.get('pass')
 
   if (settings.TURN_URLS.length === 0) {
-    const iceServers = await cloudflareServers(settings, c.get('userId') ?? peerIdText(subject))
+    const iceServers = await cloudflareServers(c.env, c.get('userId') ?? peerIdText(subject))
     return typeof iceServers === 'string' ? iceServers : { iceServers }
   }
 

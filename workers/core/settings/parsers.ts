@@ -70,12 +70,6 @@ export function parseHeaders(name: string, text: string): Readonly<Record<string
   throw new RangeError(`${name} must be JSON: an object of header names and their values`)
 }
 
-/** Returns the URL without a trailing slash, or undefined if it is not an HTTP URL. */
-export function parseBase(text: string): string | undefined {
-  const { protocol } = URL.parse(text) ?? {}
-  return protocol === 'https:' || protocol === 'http:' ? text.replace(/\/+$/, '') : undefined
-}
-
 export function parseTurnRegions(text: string): ReadonlyMap<string, Region> | undefined {
   const regions = new Map<string, Region>()
   for (const entry of text === '' ? [] : text.split(',')) {

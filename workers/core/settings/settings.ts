@@ -1,5 +1,5 @@
-// The core's settings, with their defaults, ranges and descriptions. docs/operations.md has the
-// same table, and a test keeps the two in sync. Durable Objects read the settings that they need
+// The core's settings, with their defaults, ranges and descriptions, from which
+// docs/reference/settings.md is generated. Durable Objects read the settings that they need
 // themselves, because they start independently of the Worker.
 
 import { optionalSecret } from '../../../protocol/core/admission/keys.ts'
@@ -32,13 +32,11 @@ import {
   text,
   type ValuesOf,
 } from '../../../protocol/core/edge/settings/setting-types.ts'
-import { TURN_API_BASE } from '../../../protocol/core/edge/turn/cloudflare.ts'
 import { ROOM_SETTINGS } from '../../../protocol/core/room/server/config.ts'
 import { PATH_CENTS_MAX } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { ACCESS_SETTINGS } from '../access/settings.ts'
 import { FEATURES } from '../optional-features.ts'
 import {
-  parseBase,
   parseCents,
   parseCollector,
   parseHeaders,
@@ -47,16 +45,6 @@ import {
   parseTurnRegions,
   parseTurnUrls,
 } from './parsers.ts'
-
-/**
- * Credentials last one hour, like a pass, so a banned peer loses both at the same time. A relayed
- * connection restarts ICE once per credential lifetime.
- */
-const TURN_LIFETIME_MS = 3_600_000
-/** Credentials with a shorter lifetime could expire before a connection is established. */
-const TURN_LIFETIME_MIN_MS = 5_000
-/** The maximum credential lifetime that Cloudflare allows. */
-const TURN_LIFETIME_MAX_MS = 172_800_000
 
 const rate = (description: string, perSecond: number) =>
   integer(description, { default: perSecond, min: 0, max: 1_000_000 })
@@ -119,19 +107,12 @@ export const SETTINGS = {
     'Rate limit per IP address and isolate, with a burst of ten seconds. 0 disables it',
     100,
   ),
-  RATE_PEER_PER_SECOND: rate('Rate limit per authenticated peer and isolate. 0 disables it', 50),
-  RATE_NETWORK_PER_SECOND: rate('Rate limit per network and isolate. 0 disables it', 2_000),
   // At the default rate, handling the requests uses about a quarter of a CPU core.
   OVERLOAD_REQUESTS_PER_SECOND: rate(
     'Request rate above which an isolate limits each address to the requests that a page load needs. 0 disables this',
     500,
   ),
   SOCKETS_PER_ADDRESS_MAX,
-  RATE_LIMIT_LOCAL: oneOf(
-    'Whether to rate limit requests from localhost or without a client address. With `on`, they all share one limit',
-    ['off', 'on'],
-    'off',
-  ),
   FREE_PASSES_PER_HOUR: integer('Passes that one address can get per hour without proof of work', {
     default: FREE_PASSES_PER_HOUR,
     min: 0,
@@ -193,12 +174,6 @@ export const SETTINGS = {
     'must be one line of text',
     (raw) => (/^.*$/.test(raw) ? raw : undefined),
   ),
-  TURN_API_BASE: text(
-    'Base URL of the Cloudflare TURN API',
-    TURN_API_BASE,
-    'must be an https: address',
-    parseBase,
-  ),
   TURN_URLS: text(
     'Your own TURN servers, separated by commas, such as `turn:turn.example.org:3478,turns:turn.example.org:443?transport=tcp`',
     '',
@@ -211,11 +186,6 @@ export const SETTINGS = {
     `must be host=region pairs separated by commas, where each region is one of ${REGIONS.join(', ')}`,
     parseTurnRegions,
   ),
-  TURN_LIFETIME_MS: integer('Lifetime of TURN credentials, in milliseconds', {
-    default: TURN_LIFETIME_MS,
-    min: TURN_LIFETIME_MIN_MS,
-    max: TURN_LIFETIME_MAX_MS,
-  }),
 
   // Secrets.
   PASS_SECRET: secret(

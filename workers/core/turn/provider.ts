@@ -1,6 +1,7 @@
 // Creates TURN credentials from whichever provider the settings select: Cloudflare's TURN service
 // or the operator's own coturn servers.
 
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toHex } from '../../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../../protocol/core/base/json.ts'
@@ -9,14 +10,16 @@ import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import type { Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
-import { turnCredentialsUrl } from '../../../protocol/core/edge/turn/cloudflare.ts'
+import { TURN_API_BASE, turnCredentialsUrl } from '../../../protocol/core/edge/turn/cloudflare.ts'
 import {
+  TURN_LIFETIME_MS,
   TURN_UPSTREAM_BYTES_MAX,
   TURN_UPSTREAM_MS,
 } from '../../../protocol/core/edge/turn/limits.ts'
 import { TURN_SERVERS_NAMED } from '../../../protocol/core/webrtc/paths/limits.ts'
 import { isStunUrl, isTurnUrl } from '../settings/parsers.ts'
-import type { Settings } from '../settings/settings.ts'
+import type { Env } from '../feature.ts'
+import { type Settings, settings } from '../settings/settings.ts'
 
 interface RankedServer {
   readonly host: string
@@ -70,11 +73,12 @@ const IDENTIFIER_LENGTH_MAX = 128
  * id, so that the operator can ban it. Cloudflare runs the edge, and sees the id there anyway.
  */
 export async function cloudflareServers(
-  settings: Settings,
+  env: Env,
   holder: string,
 ): Promise<readonly IceServer[] | UpstreamFailure> {
-  const { TURN_API_BASE: base, TURN_KEY_API_TOKEN: token, TURN_LIFETIME_MS: lifetimeMs } = settings
-  const address = turnCredentialsUrl(base, settings.TURN_KEY_ID)
+  const { TURN_KEY_ID: keyId, TURN_KEY_API_TOKEN: token } = settings(env)
+  const limits = fixedLimits({ TURN_API_BASE, TURN_LIFETIME_MS }, env)
+  const address = turnCredentialsUrl(limits.TURN_API_BASE, keyId)
   let response: Response
   let body: Uint8Array | undefined
 
@@ -83,7 +87,7 @@ export async function cloudflareServers(
       method: 'POST',
       headers: { Authorization: `Bearer ${token}`, 'Content-Type': 'application/json' },
       body: JSON.stringify({
-        ttl: Math.floor(lifetimeMs / 1_000),
+        ttl: Math.floor(limits.TURN_LIFETIME_MS / 1_000),
         customIdentifier: holder.slice(0, IDENTIFIER_LENGTH_MAX),
       }),
       // Following a redirect would leak the API token.

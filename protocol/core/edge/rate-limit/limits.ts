@@ -3,6 +3,12 @@
 import { KIB } from '../../base/units.ts'
 import { integer } from '../settings/setting-types.ts'
 
+/** Requests that one isolate accepts. The limit for an IP address is a setting. */
+export const REQUEST_LIMITS = {
+  RATE_PEER_PER_SECOND: 50,
+  RATE_NETWORK_PER_SECOND: 2_000,
+}
+
 /** The default for `SOCKETS_PER_ADDRESS_MAX`. */
 export const ADDRESS_CONNECTIONS_MAX = 100
 

@@ -28,3 +28,9 @@ export const TURN_RENEW_SPREAD = 0.05
  * messages meanwhile.
  */
 export const TURN_AWAITED_MS = 2_000
+
+/**
+ * Credentials last one hour, like a pass, so a banned peer loses both at the same time. A relayed
+ * connection restarts ICE once per credential lifetime.
+ */
+export const TURN_LIFETIME_MS = 3_600_000

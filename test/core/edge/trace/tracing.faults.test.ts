@@ -304,7 +304,7 @@ describe('a client that disconnects before the response', () => {
     try {
       const { port } = silent.address() as AddressInfo
       const service = { TURN_KEY_ID: 'key', TURN_KEY_API_TOKEN: SERVICE_KEY }
-      await edge.restart({ ...vars(0), ...service, TURN_API_BASE: `http://127.0.0.1:${port}` })
+      await edge.restart({ ...vars(0), ...service, TEST_TURN_API_BASE: `http://127.0.0.1:${port}` })
       const pass = await passFor(crypto.getRandomValues(new Uint8Array(32)))
       const { hostname, port: edgePort } = new URL(edge.url)
       const client = connectTo({ host: hostname, port: Number(edgePort) })
@@ -345,7 +345,7 @@ describe('secrets', () => {
     const service = {
       TURN_KEY_ID: 'key',
       TURN_KEY_API_TOKEN: SERVICE_KEY,
-      TURN_API_BASE: 'http://127.0.0.1:9',
+      TEST_TURN_API_BASE: 'http://127.0.0.1:9',
     }
 
     await edge.restart({ ...vars(1), ...service })

@@ -25,7 +25,7 @@ const FAULTS_PER_RULE = 3
  * With so few working days, logs would otherwise still be filling up for the first time in the
  * second month.
  */
-const SETTINGS = { DOCUMENT_CHECKPOINT_ENTRIES: 4 }
+const SETTINGS = { TEST_DOCUMENT_CHECKPOINT_ENTRIES: 4 }
 
 interface YearOptions extends LongRunOptions {
   readonly people: number
