@@ -28,8 +28,6 @@ export interface TurnSetup {
   /** The names of the secrets that the Worker already has. */
   readonly secrets: readonly string[]
   readonly allowsOpenEdge: boolean
-  /** Where to request credentials, if not from Cloudflare's TURN service. */
-  readonly turnApiBase?: string | undefined
   readonly env: Readonly<Record<string, string | undefined>>
 }
 
@@ -79,7 +77,7 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnResult> {
   }
 
   const key = supplied ?? (await createKey(setup))
-  const { text, isRefused } = await checkTurn(await requestCredentials(key, setup.turnApiBase))
+  const { text, isRefused } = await checkTurn(await requestCredentials(key, env))
 
   // A server that does not answer is only reported, because this network may block UDP.
   if (isRefused) {
@@ -167,7 +165,8 @@ async function createKey({ env, accountId, workerName }: TurnSetup): Promise<Tur
 }
 
 /** Asks for credentials as the edge will. A closed edge would not give us any without a token. */
-async function requestCredentials(key: TurnKey, base = TURN_API_BASE): Promise<TurnAnswer> {
+async function requestCredentials(key: TurnKey, env: TurnSetup['env']): Promise<TurnAnswer> {
+  const base = env.CLOUDFLARE_TURN_API_BASE_URL ?? TURN_API_BASE
   const { ok, status, body } = await post<TurnAnswer>(turnCredentialsUrl(base, key.id), key.token, {
     ttl: TEST_CREDENTIALS_SECONDS,
     customIdentifier: 'waypost-deploy',

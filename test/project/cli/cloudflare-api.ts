@@ -102,8 +102,11 @@ export class CloudflareApi implements Disposable {
   /** Resolves to the environment variables that point wrangler at this server. */
   async listen(): Promise<Record<string, string>> {
     await once(this.#server.listen(0, '127.0.0.1'), 'listening')
+    const url = `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
+
     return {
-      CLOUDFLARE_API_BASE_URL: `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`,
+      CLOUDFLARE_API_BASE_URL: url,
+      CLOUDFLARE_TURN_API_BASE_URL: url,
       CLOUDFLARE_API_TOKEN: 'invented',
       WRANGLER_SEND_METRICS: 'false',
       WRANGLER_SEND_ERROR_REPORTS: 'false',

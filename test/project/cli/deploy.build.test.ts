@@ -178,7 +178,6 @@ it('deploys without a login to a temporary account', async () => {
 it('sets up TURN on an open edge only if told to, and keeps it and the old scripts on the next deploy', async () => {
   using api = new CloudflareApi()
   const { app, variables } = await setUp(api)
-  app.write('wrangler.toml', `[vars]\nTURN_API_BASE = "${variables.CLOUDFLARE_API_BASE_URL}"\n`)
 
   for (const site of ['one', 'two']) {
     mkdirSync(join(app.folder, site, 'assets'), { recursive: true })

@@ -15,7 +15,6 @@ async function closedEdge(api: CloudflareApi): Promise<TurnSetup> {
     workerName: 'chat',
     accountId: 'a'.repeat(32),
     vars: {},
-    turnApiBase: env.CLOUDFLARE_API_BASE_URL,
     secrets: ['TOKEN_SECRET'],
     allowsOpenEdge: false,
     env,
