@@ -92,7 +92,7 @@ function checkOwnSecret({ issuesSecrets }: LoginGrant): void {
   if (issuesSecrets) {
     const problem = 'the page passes its own `secret`, but the server has an IDENTITY_SECRET'
     throw new WaypostError('identity-locked', problem, {
-reason: 'secret-failed',
+      reason: 'secret-failed',
       hint: 'Use only one of them: leave out `secret`, or remove IDENTITY_SECRET from your server.',
     })
   }

@@ -1,17 +1,17 @@
 // Checks that the [vars] section of a configuration file contains only valid settings and no
 // secrets.
 
-import { TOPIC_LIMITS } from '../protocol/topics/relay/limits.ts'
-import { MAILBOX_LIMITS } from '../protocol/mail/mailbox/config.ts'
-import { SHARD_LIMITS } from '../protocol/dht/shard/config.ts'
-import { REQUEST_LIMITS } from '../protocol/core/edge/rate-limit/limits.ts'
 import { AGREEMENT_LOG_LIMITS } from '../protocol/agreement/settings.ts'
+import { REQUEST_LIMITS } from '../protocol/core/edge/rate-limit/limits.ts'
 import {
   type AddressList,
   isAddressAllowed,
   parseAddressList,
 } from '../protocol/core/edge/settings/address-list.ts'
 import { problemsIn, type SettingTable } from '../protocol/core/edge/settings/setting-types.ts'
+import { SHARD_LIMITS } from '../protocol/dht/shard/config.ts'
+import { MAILBOX_LIMITS } from '../protocol/mail/mailbox/config.ts'
+import { TOPIC_LIMITS } from '../protocol/topics/relay/limits.ts'
 import type { Env } from '../workers/core/feature.ts'
 import { withCore } from '../workers/core/index.ts'
 import { FEATURES } from '../workers/core/optional-features.ts'
@@ -58,7 +58,9 @@ export function invalidSettings(vars: Readonly<Record<string, unknown>>): readon
 
 /** Constants that an operator may take for settings. */
 const FIXED_LIMITS = [
-  ...[AGREEMENT_LOG_LIMITS, MAILBOX_LIMITS, REQUEST_LIMITS, SHARD_LIMITS, TOPIC_LIMITS].flatMap(Object.keys),
+  ...[AGREEMENT_LOG_LIMITS, MAILBOX_LIMITS, REQUEST_LIMITS, SHARD_LIMITS, TOPIC_LIMITS].flatMap(
+    Object.keys,
+  ),
   'DOCUMENT_CHECKPOINT_ENTRIES',
   'PRIVATE_KEY_TICKS',
   'PUSH_SERVICES',
@@ -79,13 +81,21 @@ function mistakeIn(name: string): string | undefined {
     return `${name} is fixed, and cannot be set`
   }
 
-  const similar = Object.keys(SETTINGS).find((setting) => isOneTypoApart(name.toUpperCase(), setting))
-  return similar && `${name} is no setting of this edge; write ${similar}, or give your own var a less similar name`
+  const similar = Object.keys(SETTINGS).find((setting) =>
+    isOneTypoApart(name.toUpperCase(), setting),
+  )
+  return (
+    similar &&
+    `${name} is no setting of this edge; write ${similar}, or give your own var a less similar name`
+  )
 }
 
 /** Finds a letter that is missing, extra, wrong, or swapped with its neighbour. */
 function isOneTypoApart(one: string, other: string): boolean {
-  const variants = (word: string) => [word, ...[...word].map((_, at) => word.slice(0, at) + word.slice(at + 1))]
+  const variants = (word: string) => [
+    word,
+    ...[...word].map((_, at) => word.slice(0, at) + word.slice(at + 1)),
+  ]
 
   const ofOther = new Set(variants(other))
   return variants(one).some((variant) => ofOther.has(variant))

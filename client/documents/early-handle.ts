@@ -57,7 +57,7 @@ export async function openWhileConnecting(
 
 function otherDocumentError(): WaypostError {
   return new WaypostError('identity-conflict', 'this name now belongs to another document', {
-reason: 'identity-replaced',
+    reason: 'identity-replaced',
     hint: 'Open it again, and pass this `doc` to keep the content.',
   })
 }

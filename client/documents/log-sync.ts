@@ -742,7 +742,8 @@ export class LogSync {
 
       // Right after a revocation, even a new token of a user who is still admitted can be too old.
       const isRefused = error.code === 'not-allowed' && error.cause !== 'token-expired'
-      const isPermanent = isRefused || error.code === 'deleted' || error.reason === 'identity-replaced'
+      const isPermanent =
+        isRefused || error.code === 'deleted' || error.reason === 'identity-replaced'
       const waitMs = backoffMs(this.#renewals - 1, RESTART_MS, DOCUMENT_RETRY_MS)
 
       return this.#pause('refused', { error, isPermanent }, waitMs)
@@ -1048,9 +1049,11 @@ function deniedKeyRefusal(): Refusal {
 }
 
 function replacedRefusal(): Refusal {
-  const error = new WaypostError('identity-conflict',
-    'this membership has moved to another identity', {
-reason: 'identity-replaced',
+  const error = new WaypostError(
+    'identity-conflict',
+    'this membership has moved to another identity',
+    {
+      reason: 'identity-replaced',
       hint: 'Call `replaceIdentity` with the new secret on this device. If the user has not replaced the identity, ask an admin for help.',
     },
   )

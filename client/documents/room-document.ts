@@ -62,9 +62,13 @@ async function groupOf(
   const renew = async () => {
     const next = await fetchKey(documents, room, { denied: { role, generation } })
     if (next.id !== id) {
-      throw new WaypostError('identity-conflict',
-        "the application's server has a new identity, so the room has a new document", {
-reason: 'identity-replaced', hint: 'Open it again, and pass this `doc` to keep the content.' },
+      throw new WaypostError(
+        'identity-conflict',
+        "the application's server has a new identity, so the room has a new document",
+        {
+          reason: 'identity-replaced',
+          hint: 'Open it again, and pass this `doc` to keep the content.',
+        },
       )
     }
 

@@ -117,7 +117,7 @@ async function endIfRefused(copy: StoredCopy, connecting: Promise<Waypost>): Pro
 function otherIdentityError(): WaypostError {
   const problem = 'the document was opened for an identity that is no longer the current one'
   return new WaypostError('identity-conflict', problem, {
-reason: 'identity-replaced',
+    reason: 'identity-replaced',
     hint: 'Another user has logged in, or this one has a new identity. Open the document again.',
   })
 }

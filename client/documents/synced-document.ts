@@ -562,12 +562,10 @@ export class SyncedDocument {
       return
     }
 
-    throw new WaypostError('not-found',
-      'add: this peer is neither a member nor a logged-in user', {
-reason: 'user-unknown',
-        hint: 'Send it a URL from `members.invite()`.',
-      },
-    )
+    throw new WaypostError('not-found', 'add: this peer is neither a member nor a logged-in user', {
+      reason: 'user-unknown',
+      hint: 'Send it a URL from `members.invite()`.',
+    })
   }
 
   async #invite(role: Role, options?: CallOptions): Promise<string> {

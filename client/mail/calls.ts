@@ -468,7 +468,10 @@ export class Calls {
 }
 
 /** Names the recipient as the application did. */
-function toError({ code, reason, message, hint }: Failure, { to, userId }: Call['message']): WaypostError {
+function toError(
+  { code, reason, message, hint }: Failure,
+  { to, userId }: Call['message'],
+): WaypostError {
   const problem =
     userId === undefined || to === undefined ? message : message.replace(to, () => `'${userId}'`)
   return new WaypostError(code, problem, { reason, ...(hint !== undefined && { hint }) })

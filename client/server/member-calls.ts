@@ -242,7 +242,7 @@ async function enrol({ transport, identitySecret }: Server, userIds: string[]): 
   if (!identitySecret) {
     const problem = `the user '${userIds[0]}' has never logged in, and this server cannot derive their keys`
     throw new WaypostError('not-found', problem, {
-reason: 'user-unknown',
+      reason: 'user-unknown',
       hint: "Set IDENTITY_SECRET on this server, or wait for the user's first login.",
     })
   }

@@ -63,7 +63,7 @@ export function recoveryPhraseSecret(phrase: string): Uint8Array {
     ? 'contains a typo'
     : `must have ${WORDS} words of ${WORD.length} letters`
   throw new WaypostError('identity-locked', `the recovery phrase ${problem}`, {
-reason: 'wrong-passphrase',
+    reason: 'wrong-passphrase',
     hint: 'Ask the user to check the phrase and enter it again.',
   })
 }

@@ -5,8 +5,8 @@
 // An open edge has no directory, so there a replacement only moves the documents and changes this
 // device's key.
 
-import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import {
   checkOptions,

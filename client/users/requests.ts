@@ -14,7 +14,10 @@ const REFUSALS: Readonly<Record<string, readonly [code: ErrorCode, hint?: string
     'identity-conflict',
     "Name the identity after the user's id, and give each user another secret.",
   ],
-  'too-many-devices': ['too-many-devices', 'Close the application on another device, or call `signOutEverywhere({ auth })`.'],
+  'too-many-devices': [
+    'too-many-devices',
+    'Close the application on another device, or call `signOutEverywhere({ auth })`.',
+  ],
   'token-stale': [
     'not-allowed',
     "Return a new token from each call of `token()`, and check your server's clock.",

@@ -1,7 +1,6 @@
 // The Durable Object of one agreement. It manages the sockets on behalf of stored-log.ts, and
 // forwards bans to the room.
 
-import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { NEW_AGREEMENT_COST } from '../../protocol/agreement/cost.ts'
 import { EDGE_FRAME, isSync } from '../../protocol/agreement/crypto/wire.ts'
 import type { Entry } from '../../protocol/agreement/ledger.ts'
@@ -27,7 +26,8 @@ import { KIB, MIB, NO_BYTES } from '../../protocol/core/base/units.ts'
 import { Budget } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
-import { type RawValuesOf } from '../../protocol/core/edge/settings/setting-types.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
+import type { RawValuesOf } from '../../protocol/core/edge/settings/setting-types.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { Alarm } from '../core/alarm.ts'
 import type { Refusal } from '../core/feature.ts'

@@ -3,14 +3,11 @@
 // holds back responses until preceding writes are durable, so this class never has to await a
 // write.
 
-import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { type ShardAddress, shardAddressOf, shardObjectName } from '../../protocol/dht/key-space.ts'
-import {
-  SHARD_LIMITS,
-  type ShardConfig,
-} from '../../protocol/dht/shard/config.ts'
+import { SHARD_LIMITS, type ShardConfig } from '../../protocol/dht/shard/config.ts'
 import { ShardMachine } from '../../protocol/dht/shard/machine.ts'
 import { ShardMonitor } from '../../protocol/dht/shard/monitor.ts'
 import type {

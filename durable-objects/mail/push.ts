@@ -121,10 +121,7 @@ export class Pusher {
   }
 
   async #send({ endpoint, contact }: Subscription): Promise<number | undefined> {
-    const { PUSH_SECRET: secret } = readSettings(
-      PUSH_SETTINGS,
-      this.#settings,
-    )
+    const { PUSH_SECRET: secret } = readSettings(PUSH_SETTINGS, this.#settings)
     const { origin } = new URL(endpoint)
     if (secret === undefined || !isPushService(origin, this.#settings)) {
       return undefined

@@ -8,7 +8,6 @@
 // Cloudflare's output gate holds back responses until earlier writes are durable, so a confirmed
 // put is on disk.
 
-import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import type { PassSecrets } from '../../protocol/core/admission/pass-secret.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
 import type { Rate } from '../../protocol/core/base/token-bucket.ts'
@@ -16,6 +15,7 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import {
   KEEP_ALIVE_MS,
   TOKEN_COST,
@@ -87,13 +87,7 @@ import { ProofVerifier } from './proof-verifier.ts'
 import { Pusher, type PushSettings } from './push.ts'
 import { mailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
 
-interface MailboxEnv
-  extends
-    PushSettings,
-    MetricsEnv,
-    PassSecrets,
-    SocketSettings,
-    ServiceEnv {
+interface MailboxEnv extends PushSettings, MetricsEnv, PassSecrets, SocketSettings, ServiceEnv {
   readonly MAILBOXES: MailboxNamespace
 }
 

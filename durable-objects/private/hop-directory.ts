@@ -1,8 +1,8 @@
 // The service that lists the hops of one network. It knows nothing about users except how many
 // there are.
 
-import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { eq } from 'drizzle-orm'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import type { PeerId } from '../../protocol/core/identity/peer-id.ts'
 import {
@@ -14,7 +14,11 @@ import {
   layerFor,
 } from '../../protocol/private/directory.ts'
 import { LISTED_TICKS, POLL_TICKS, TICK_PUTS_MAX } from '../../protocol/private/limits.ts'
-import { PRIVATE_KEY_TICKS, PRIVATE_SETTINGS, type PrivateSettings } from '../../protocol/private/settings.ts'
+import {
+  PRIVATE_KEY_TICKS,
+  PRIVATE_SETTINGS,
+  type PrivateSettings,
+} from '../../protocol/private/settings.ts'
 import { Tables } from '../core/tables.ts'
 import { migrations } from './migrations/index.ts'
 import { hops, rounds } from './schema.ts'
@@ -29,7 +33,10 @@ export class HopDirectory implements HopDirectoryService {
   #frozen: typeof rounds.$inferSelect
 
   constructor(ctx: DurableObjectState, env: PrivateSettings) {
-    this.#settings = { ...readSettings(PRIVATE_SETTINGS, env), ...fixedLimits({ PRIVATE_KEY_TICKS }, env) }
+    this.#settings = {
+      ...readSettings(PRIVATE_SETTINGS, env),
+      ...fixedLimits({ PRIVATE_KEY_TICKS }, env),
+    }
     this.#listedMs = LISTED_TICKS * this.#settings.PRIVATE_TICK_MS
     this.#tables = new Tables(ctx.storage, migrations)
 

@@ -2,7 +2,6 @@
 // (protocol/topics/relay/machine.ts), and provides that machine with sockets, calls to other relay
 // objects, and signature verification.
 
-import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import type { Lease } from '../../protocol/core/access/lease.ts'
 import { secretBytes } from '../../protocol/core/admission/keys.ts'
 import { type PassSecrets, passSecret } from '../../protocol/core/admission/pass-secret.ts'
@@ -10,6 +9,7 @@ import { lazy, SerialQueue, withDeadline } from '../../protocol/core/base/promis
 import { nativeEd25519 } from '../../protocol/core/crypto/ed25519.ts'
 import type { Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { NOBODY } from '../../protocol/core/edge/budget/limits.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import {
   parseRelayObjectName,
@@ -140,10 +140,7 @@ class TopicReporter {
   }
 }
 
-interface Settings
-  extends     PassSecrets,
-    SocketSettings,
-    MetricsEnv {
+interface Settings extends PassSecrets, SocketSettings, MetricsEnv {
   readonly TOPIC_RELAYS: DurableObjectNamespace
 }
 

@@ -1,7 +1,7 @@
 // Web Push settings, and the subscription with which a mailbox wakes its owner's device.
 
-import { fixedLimits } from '../core/edge/settings/fixed-limits.ts'
 import { optionalSecret } from '../core/admission/keys.ts'
+import { fixedLimits } from '../core/edge/settings/fixed-limits.ts'
 import { secret } from '../core/edge/settings/setting-types.ts'
 
 /** Pushes have no content, so the subscription's encryption keys are not needed. */
@@ -13,7 +13,12 @@ export interface Subscription {
 }
 
 /** The push services of Chrome, Firefox, Safari and Edge. */
-export const PUSH_SERVICES = ['https://fcm.googleapis.com', 'https://*.push.services.mozilla.com', 'https://*.push.apple.com', 'https://*.notify.windows.com']
+export const PUSH_SERVICES = [
+  'https://fcm.googleapis.com',
+  'https://*.push.services.mozilla.com',
+  'https://*.push.apple.com',
+  'https://*.notify.windows.com',
+]
 
 export const PUSH_SETTINGS = {
   PUSH_SECRET: secret(

@@ -231,7 +231,10 @@ class Shards {
 export async function killShards({ kills, seed, print }: ShardKillTerms) {
   const random = seeded(seed)
   const entry = join('test', 'dht', 'shard-edge', 'worker.ts')
-  const settings = { TEST_DHT_SPLIT_RECORDS: SPLIT_RECORDS, TEST_DHT_REQUESTS_PER_SECOND: '1000000' }
+  const settings = {
+    TEST_DHT_SPLIT_RECORDS: SPLIT_RECORDS,
+    TEST_DHT_REQUESTS_PER_SECOND: '1000000',
+  }
   const edge = await LocalEdge.start({ vars: settings, entry })
   const shards = new Shards(edge.url)
 

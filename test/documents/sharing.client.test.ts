@@ -182,7 +182,8 @@ it('adding a member again changes its role, and a demotion changes the keys but 
     code: 'not-allowed',
   })
   await expect(spec.members.add({ userId: 'nobody' }, 'read')).rejects.toMatchObject({
-    code: 'not-found', reason: 'user-unknown',
+    code: 'not-found',
+    reason: 'user-unknown',
   })
   await expect(spec.members.add(cy.userId, 'read')).rejects.toThrow(TypeError)
 })

@@ -2,7 +2,6 @@
 // one server, or a cluster of nodes on an S3 bucket. This file plays the operator's other parts: a
 // load balancer, and a supervisor that restarts a node that exits by itself.
 
-import { ALLOW_LIMIT_OVERRIDES } from '../support/limit-overrides.ts'
 import { once } from 'node:events'
 import { appendFileSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
@@ -14,6 +13,7 @@ import { sourceConfig, workerBundle } from '../../scripts/source-edge.ts'
 import { bundled } from '../support/bundles.ts'
 import { cheapNodeIdsBundled } from '../support/cheap-node-ids.ts'
 import { ADMIN_TOKEN } from '../support/cli.ts'
+import { ALLOW_LIMIT_OVERRIDES } from '../support/limit-overrides.ts'
 import { type EdgeVars, freePort, TEST_VARS } from '../support/local-edge.ts'
 import { type Bucket, startBucket } from '../support/seaweed.ts'
 import { ServedEdge } from '../support/served-edge.ts'
@@ -179,7 +179,12 @@ export class SelfHostedEdge {
 
     // All clients share the loopback address, which the other runs do not limit either.
     const settings = { ...TEST_VARS, ADMIN_TOKEN, TEST_RATE_LIMIT_LOCAL: 'false', ...vars }
-    const env = { ...settings, ...bucket?.env, WAYPOST_VARS: Object.keys(settings).join(), WORKERD_CLUSTER_KEY: 'k'.repeat(64) }
+    const env = {
+      ...settings,
+      ...bucket?.env,
+      WAYPOST_VARS: Object.keys(settings).join(),
+      WORKERD_CLUSTER_KEY: 'k'.repeat(64),
+    }
 
     for (let index = 0; index < count; index++) {
       const args = bucket

@@ -145,7 +145,8 @@ describe('a page load', () => {
     await expect(
       browser.connect({ secret: () => new Uint8Array(32).fill(1) }),
     ).rejects.toMatchObject({
-      code: 'identity-locked', reason: 'secret-failed',
+      code: 'identity-locked',
+      reason: 'secret-failed',
       message: expect.stringContaining('IDENTITY_SECRET'),
     })
   })

@@ -46,8 +46,14 @@ it("the hook cannot give a user the server's id", async () => {
 
 it('cannot write to a user who has never logged in without IDENTITY_SECRET', async () => {
   const to = { userId: newUser() }
-  expect(await call('send', 'alerts', 'Hi', { to })).toMatchObject({ code: 'not-found', reason: 'user-unknown' })
-  expect(await call('addUsers', [to.userId])).toMatchObject({ code: 'not-found', reason: 'user-unknown' })
+  expect(await call('send', 'alerts', 'Hi', { to })).toMatchObject({
+    code: 'not-found',
+    reason: 'user-unknown',
+  })
+  expect(await call('addUsers', [to.userId])).toMatchObject({
+    code: 'not-found',
+    reason: 'user-unknown',
+  })
 })
 
 it("does no proof of work, and is not held to a stranger's share of a mailbox", async () => {

@@ -1,6 +1,5 @@
 // Creates clients in the test process, and closes them when the test ends.
 
-import { type ErrorReason } from '../../protocol/core/base/errors.ts'
 import { afterEach, expect } from 'vitest'
 import {
   type ErrorCode,
@@ -9,6 +8,7 @@ import {
   type Waypost,
   WaypostError,
 } from '../../client/index.ts'
+import type { ErrorReason } from '../../protocol/core/base/errors.ts'
 import { connect, type NodeOptions } from './relay-client.ts'
 
 const clients: Waypost[] = []

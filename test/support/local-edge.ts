@@ -3,7 +3,6 @@
 // in a temporary folder. It starts in 0.2 seconds, so a test can kill it hundreds of times. To
 // serve the dashboard as well, use edge-with-dashboard.ts.
 
-import { ALLOW_LIMIT_OVERRIDES } from './limit-overrides.ts'
 import { randomInt } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -18,6 +17,7 @@ import { sourceConfig, workerBundle } from '../../scripts/source-edge.ts'
 import { bundled } from './bundles.ts'
 import { cheapNodeIdsBundled } from './cheap-node-ids.ts'
 import { logText } from './child-output.ts'
+import { ALLOW_LIMIT_OVERRIDES } from './limit-overrides.ts'
 import { TEST_SECRET } from './passes.ts'
 
 export type EdgeVars = Readonly<Record<string, string | number>>

@@ -62,4 +62,6 @@ export const withOutage = { token: () => Promise.reject(new TypeError('Failed to
 
 /** Resolves to the code of the error with which the client closes. */
 export const closeCodeOf = (waypost: Waypost) =>
-  new Promise<string | undefined>((resolve) => waypost.on('close', (error) => resolve(error?.reason ?? error?.code)))
+  new Promise<string | undefined>((resolve) =>
+    waypost.on('close', (error) => resolve(error?.reason ?? error?.code)),
+  )

@@ -1,7 +1,6 @@
 // Tests what a thief, a restricted token, a lying edge and a wrong secret cannot do to a user. Each
 // test reproduces an attack that worked.
 
-import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import { clientOf } from '../../client/core/client.ts'
 import { meet } from '../../client/core/host/meeting.ts'
@@ -17,6 +16,7 @@ import {
   replaceIdentity,
   verifyUser,
 } from '../../client/users.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'

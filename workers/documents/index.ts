@@ -12,10 +12,7 @@ import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
 import { DENIED } from '../../protocol/core/wire/frame-registry.ts'
 import { CATALOGUE_SALT, documentId } from '../../protocol/documents/crypto/signatures.ts'
 import { DOCUMENT_HEADERS, READ_SUBPROTOCOL_PREFIX } from '../../protocol/documents/frames.ts'
-import {
-  DOCUMENT_BYTES_MAX,
-  DOCUMENT_IDLE_MS,
-} from '../../protocol/documents/limits.ts'
+import { DOCUMENT_BYTES_MAX, DOCUMENT_IDLE_MS } from '../../protocol/documents/limits.ts'
 import { SHARE_BYTES_MAX, type Share } from '../../protocol/documents/shares.ts'
 import { hash } from '../core/admission-context.ts'
 import { payerOf } from '../core/budget.ts'

@@ -1,10 +1,9 @@
 // The routes of the user directory, and those with which an identity lists and removes its devices,
 // or vouches for a newcomer.
 
-import { VOUCH_AFTER_MS } from '../../protocol/users/vouchers.ts'
-import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -21,7 +20,7 @@ import {
   PREVIOUS_IDS_MAX,
 } from '../../protocol/users/directory.ts'
 import { mayEndLogin } from '../../protocol/users/logins.ts'
-import { VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
+import { VOUCH_AFTER_MS, VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import { makeVoucher } from '../core/admission.ts'
 import { hash } from '../core/admission-context.ts'
 import { paidWrite, pay, payerOf } from '../core/budget.ts'

@@ -255,7 +255,7 @@ export class LoginSession implements Login, TokenProvider {
 export function secretIn({ secret }: LoginGrant): string {
   if (secret === undefined) {
     throw new WaypostError('identity-locked', 'the login handler issues no identity secrets', {
-reason: 'secret-failed',
+      reason: 'secret-failed',
       hint: 'Set IDENTITY_SECRET on your server, or pass a passkey or a recovery phrase as `secret`.',
     })
   }

@@ -7,8 +7,8 @@
 // it lives in a folder of the new key, so a tab that is still closing cannot mix the old key's data
 // into it.
 
-import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { WaypostError } from '../../../protocol/core/base/errors.ts'
+import { identityError } from '../../../protocol/core/base/identity-errors.ts'
 import { sleep, withDeadline } from '../../../protocol/core/base/promises.ts'
 import { nowMs } from '../base/clock.ts'
 import { openTabChannel } from '../base/platform.ts'
@@ -87,8 +87,7 @@ export function watchEnd(device: Device, database: Database, name: string, id: s
 
 export const signedOut = () =>
   new WaypostError('signed-out', 'the user has signed out', { hint: 'Show your sign-in page.' })
-export const replaced = () =>
-  identityError('identity-replaced', 'this identity has been replaced')
+export const replaced = () => identityError('identity-replaced', 'this identity has been replaced')
 
 /**
  * The default for how long `signOut()` waits for unsent work. An open document sends its edits

@@ -384,7 +384,7 @@ function replace<Result>(
     const used = [old.secrets.root, ...(await rootsIn(storage, FORMER))]
     if (used.some((each) => equalBytes(each, root))) {
       throw new WaypostError('identity-locked', 'the new secret has been used before', {
-reason: 'secret-failed',
+        reason: 'secret-failed',
         hint: 'Raise the `version` of `createIdentitySecret`, or create a new passkey or recovery phrase.',
       })
     }

@@ -32,9 +32,11 @@ export async function rootFromSecret(hash: Hash, source: IdentitySecret): Promis
         ? `a text of ${text.length} characters`
         : `a value of type ${typeof answer}`
 
-  throw new WaypostError('identity-locked',
-    `secret() returned ${found}, which is not an identity secret`, {
-reason: 'secret-failed',
+  throw new WaypostError(
+    'identity-locked',
+    `secret() returned ${found}, which is not an identity secret`,
+    {
+      reason: 'secret-failed',
       hint: `Return the result of \`createIdentitySecret\`, \`passkeySecret\` or \`recoveryPhraseSecret\`, or ${IDENTITY_SECRET_BYTES} secret random bytes.`,
     },
   )

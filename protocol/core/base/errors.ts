@@ -112,7 +112,12 @@ export class WaypostError extends Error {
   constructor(
     code: ErrorCode,
     problem: string,
-    options: { cause?: unknown; reason?: ErrorReason | undefined; retryAfterMs?: number; hint?: string } = {},
+    options: {
+      cause?: unknown
+      reason?: ErrorReason | undefined
+      retryAfterMs?: number
+      hint?: string
+    } = {},
   ) {
     const { retryAfterMs, hint = HINTS[code as keyof typeof HINTS] } = options
     super(problem, options)

@@ -5,17 +5,38 @@ import { type ErrorCode, type ErrorReason, WaypostError } from './errors.ts'
 
 /** The code and the default advice for each reason. The code says what an application should do. */
 export const IDENTITY_ERRORS = {
-  'device-removed': { code: 'signed-out', hint: 'Call `signOut()` or `identities.forget(name)`, and connect again.' },
+  'device-removed': {
+    code: 'signed-out',
+    hint: 'Call `signOut()` or `identities.forget(name)`, and connect again.',
+  },
   'identity-replaced': { code: 'signed-out', hint: 'Connect again, which calls `secret()` again.' },
-  'identity-taken': { code: 'identity-conflict', hint: 'Choose another name, or forget the old identity first.' },
-  'passphrase-missing': { code: 'identity-locked', hint: 'Pass the passphrase: `identity: { name, passphrase }`.' },
+  'identity-taken': {
+    code: 'identity-conflict',
+    hint: 'Choose another name, or forget the old identity first.',
+  },
+  'passphrase-missing': {
+    code: 'identity-locked',
+    hint: 'Pass the passphrase: `identity: { name, passphrase }`.',
+  },
   'wrong-passphrase': { code: 'identity-locked', hint: 'Ask the user for the passphrase again.' },
   'secret-failed': { code: 'identity-locked', hint: 'Check `identity.secret`.' },
-  'identity-unknown': { code: 'not-found', hint: 'See `identities.list()` for the names on this device.' },
-  'user-unknown': { code: 'not-found', hint: "The user must log in once, or be among your server's `knownUsers`." },
+  'identity-unknown': {
+    code: 'not-found',
+    hint: 'See `identities.list()` for the names on this device.',
+  },
+  'user-unknown': {
+    code: 'not-found',
+    hint: "The user must log in once, or be among your server's `knownUsers`.",
+  },
   'identity-damaged': { code: 'damaged', hint: 'Restore a backup with `identities.import`.' },
-  'backup-damaged': { code: 'damaged', hint: 'Copy the whole backup, and import it with the same version of the package.' },
-  'storage-evicted': { code: 'storage-failed', hint: 'Tell the user, and connect again. Without a `secret`, import a backup first.' },
+  'backup-damaged': {
+    code: 'damaged',
+    hint: 'Copy the whole backup, and import it with the same version of the package.',
+  },
+  'storage-evicted': {
+    code: 'storage-failed',
+    hint: 'Tell the user, and connect again. Without a `secret`, import a backup first.',
+  },
 } as const satisfies Partial<Record<ErrorReason, { code: ErrorCode; hint: string }>>
 
 export type IdentityReason = keyof typeof IDENTITY_ERRORS

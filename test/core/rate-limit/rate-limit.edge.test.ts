@@ -172,7 +172,11 @@ describe('a client IP address', () => {
 describe('per-network and per-peer limits', () => {
   it('a network has its own limit, so a busy one does not delay others', () =>
     deployedWith(
-      { TEST_RATE_NETWORK_PER_SECOND: 1, RATE_ADDRESS_PER_SECOND: 0, TEST_RATE_LIMIT_LOCAL: 'true' },
+      {
+        TEST_RATE_NETWORK_PER_SECOND: 1,
+        RATE_ADDRESS_PER_SECOND: 0,
+        TEST_RATE_LIMIT_LOCAL: 'true',
+      },
       async () => {
         const reads = () => ask('/v1/bootstrap?network=crowded')
         expect((await codes(reads, 6)).at(-1)).toBe('rate-limited')

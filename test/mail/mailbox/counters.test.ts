@@ -2,7 +2,7 @@
 
 import { describe, expect, it } from 'vitest'
 import { mailboxConfig } from '../../../protocol/mail/mailbox/config.ts'
-import { DEFAULT_MAILBOX_CONFIG, HOUR_MS, NO_RATE_LIMITS, TestMailbox } from './mailbox.ts'
+import { HOUR_MS, NO_RATE_LIMITS, TestMailbox } from './mailbox.ts'
 
 function eventful(): TestMailbox {
   const box = new TestMailbox({ ...NO_RATE_LIMITS, envelopesMax: 4 })

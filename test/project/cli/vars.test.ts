@@ -7,7 +7,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { describe, expect, it } from 'vitest'
 import { root } from '../../../scripts/paths.ts'
-import { invalidSettings, problemsInVars, selfHostingProblems } from '../../../scripts/wrangler-vars.ts'
+import {
+  invalidSettings,
+  problemsInVars,
+  selfHostingProblems,
+} from '../../../scripts/wrangler-vars.ts'
 import { read } from '../repository/repository-files.ts'
 
 describe('the vars of a configuration file', () => {

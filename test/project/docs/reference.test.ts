@@ -104,12 +104,39 @@ const OPERATOR_SETTINGS = {
   Logins: ['TOKEN_JWKS_URL', 'TOKEN_AUDIENCE', 'ACCESS_LEASE_MS'],
   'Direct connections': ['ICE_SERVERS', 'TURN_KEY_ID', 'TURN_URLS'],
   Storage: ['BUDGET_SCALE', 'ATTACHMENT_BUDGET_SCALE', 'DOCUMENT_BYTES_MAX', 'DOCUMENT_IDLE_MS'],
-  'Many users behind one address': ['RATE_ADDRESS_PER_SECOND', 'SOCKETS_PER_ADDRESS_MAX', 'FREE_PASSES_PER_HOUR'],
+  'Many users behind one address': [
+    'RATE_ADDRESS_PER_SECOND',
+    'SOCKETS_PER_ADDRESS_MAX',
+    'FREE_PASSES_PER_HOUR',
+  ],
   Monitoring: ['NETWORK_VIEW', 'REPORT_EVERY_MS', 'TRACE_SAMPLE', 'TRACE_COLLECTOR'],
-  'Optional features': ['AGREEMENT_ROOMS', 'AGREEMENT_PASSWORD_ROOMS', 'PRIVATE_HOPS', 'PRIVATE_TICK_MS', 'TRACKER_SHARDS', 'VOUCHERS_PER_DAY'],
+  'Optional features': [
+    'AGREEMENT_ROOMS',
+    'AGREEMENT_PASSWORD_ROOMS',
+    'PRIVATE_HOPS',
+    'PRIVATE_TICK_MS',
+    'TRACKER_SHARDS',
+    'VOUCHERS_PER_DAY',
+  ],
 }
 
-const DESIGN_SETTINGS = ['ROOM_PEERS_MAX', 'PRESENCE_TIMEOUT_MS', 'ROOM_TOKENS_PER_SECOND', 'ROOM_BYTES_PER_SECOND', 'CONNECTIONS_MAX', 'PROOF_OF_WORK_BITS', 'OVERLOAD_REQUESTS_PER_SECOND', 'ATTACK_SENSITIVITY', 'ADDRESSES', 'COUNTRIES', 'ASNS', 'PATH_CENTS_MAX', 'TURN_REGIONS', 'DHT_REGIONS', 'EDGES']
+const DESIGN_SETTINGS = [
+  'ROOM_PEERS_MAX',
+  'PRESENCE_TIMEOUT_MS',
+  'ROOM_TOKENS_PER_SECOND',
+  'ROOM_BYTES_PER_SECOND',
+  'CONNECTIONS_MAX',
+  'PROOF_OF_WORK_BITS',
+  'OVERLOAD_REQUESTS_PER_SECOND',
+  'ATTACK_SENSITIVITY',
+  'ADDRESSES',
+  'COUNTRIES',
+  'ASNS',
+  'PATH_CENTS_MAX',
+  'TURN_REGIONS',
+  'DHT_REGIONS',
+  'EDGES',
+]
 
 const SECRETS = Object.keys(SETTINGS).filter((name) => SETTINGS[name]?.isSecret)
 
@@ -137,7 +164,10 @@ function settingsPage(): string {
     '# Settings',
     generatedBy("the declarations of the edge's settings"),
     SETTINGS_INTRO,
-    ...Object.entries(OPERATOR_SETTINGS).flatMap(([title, names]) => [`## ${title}`, ...names.map(section)]),
+    ...Object.entries(OPERATOR_SETTINGS).flatMap(([title, names]) => [
+      `## ${title}`,
+      ...names.map(section),
+    ]),
     '## Secrets',
     SECRETS_INTRO,
     ...SECRETS.map(section),

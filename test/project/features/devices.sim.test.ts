@@ -252,7 +252,10 @@ describe('storage', () => {
       return notes.sync()
     })
 
-    await expect(syncing).rejects.toMatchObject({ code: 'storage-failed', reason: 'storage-evicted' })
+    await expect(syncing).rejects.toMatchObject({
+      code: 'storage-failed',
+      reason: 'storage-evicted',
+    })
 
     await team.advance(10 * SECOND)
     expect([ada.closeCode, secondTab.closeCode]).toEqual(['storage-evicted', 'storage-evicted'])

@@ -8,7 +8,6 @@
 //
 // Set SIM_TRACE=1 to print every request and socket.
 
-import { ALLOW_LIMIT_OVERRIDES } from '../../support/limit-overrides.ts'
 import type * as Y from 'yjs'
 import type { hostOf } from '../../../client/core/index.ts'
 import type * as Tokens from '../../../client/create-token.ts'
@@ -27,6 +26,7 @@ import type {
 import type { usersOf } from '../../../client/users/index.ts'
 import type * as Users from '../../../client/users.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { ALLOW_LIMIT_OVERRIDES } from '../../support/limit-overrides.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
 import { BrowserPage, browserGlobals, Profile } from './browser.ts'

@@ -1,10 +1,10 @@
 // All edge tests share one workerd. After each file, this deletes the Durable Objects and restores
 // the settings. It also resets the modules, because the Worker keeps state in memory.
 
-import { allowLimitOverrides } from '../limit-overrides.ts'
 import { reset } from 'cloudflare:test'
 import { env } from 'cloudflare:workers'
 import { afterAll, vi } from 'vitest'
+import { allowLimitOverrides } from '../limit-overrides.ts'
 
 allowLimitOverrides()
 

@@ -2,7 +2,6 @@
 // counts separately. Exact limits are enforced in Durable Objects. If Cloudflare's rate limiting
 // binding is configured, it adds a limit across the whole data centre.
 
-import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { DEFAULT_NETWORK, isNetworkName } from '../../../protocol/core/base/names.ts'
 import type { Priority } from '../../../protocol/core/base/priority-queue.ts'
 import type { Rate } from '../../../protocol/core/base/token-bucket.ts'
@@ -13,6 +12,7 @@ import {
   REQUEST_LIMITS,
   REQUEST_REFUSALS_BURST,
 } from '../../../protocol/core/edge/rate-limit/limits.ts'
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { hasServerCredential } from '../access/server-credential.ts'
 import { type EdgeContext, type Env, reportOffence } from '../feature.ts'

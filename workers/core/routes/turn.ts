@@ -1,10 +1,10 @@
 // The route that returns the deployment's ICE servers, with short-lived credentials for any TURN
 // servers among them.
 
-import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { toBase64url } from '../../../protocol/core/base/encoding.ts'
 import type { IceServer, TurnCredentials } from '../../../protocol/core/edge/bootstrap.ts'
 import { BucketTable } from '../../../protocol/core/edge/rate-limit/bucket-table.ts'
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import {
   TURN_LIFETIME_MS,
   TURN_REQUESTS_BURST,

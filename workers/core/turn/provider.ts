@@ -1,7 +1,6 @@
 // Creates TURN credentials from whichever provider the settings select: Cloudflare's TURN service
 // or the operator's own coturn servers.
 
-import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { concat, utf8 } from '../../../protocol/core/base/bytes.ts'
 import { toHex } from '../../../protocol/core/base/encoding.ts'
 import { parseJsonFields } from '../../../protocol/core/base/json.ts'
@@ -10,6 +9,7 @@ import { rendezvousOrder } from '../../../protocol/core/base/rendezvous-hash.ts'
 import { type IceServer, parseIceServers } from '../../../protocol/core/edge/bootstrap.ts'
 import type { Region } from '../../../protocol/core/edge/regions.ts'
 import { relayScore } from '../../../protocol/core/edge/relay-score.ts'
+import { fixedLimits } from '../../../protocol/core/edge/settings/fixed-limits.ts'
 import { TURN_API_BASE, turnCredentialsUrl } from '../../../protocol/core/edge/turn/cloudflare.ts'
 import {
   TURN_LIFETIME_MS,
@@ -17,8 +17,8 @@ import {
   TURN_UPSTREAM_MS,
 } from '../../../protocol/core/edge/turn/limits.ts'
 import { TURN_SERVERS_NAMED } from '../../../protocol/core/webrtc/paths/limits.ts'
-import { isStunUrl, isTurnUrl } from '../settings/parsers.ts'
 import type { Env } from '../feature.ts'
+import { isStunUrl, isTurnUrl } from '../settings/parsers.ts'
 import { type Settings, settings } from '../settings/settings.ts'
 
 interface RankedServer {
