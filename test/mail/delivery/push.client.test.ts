@@ -131,15 +131,15 @@ it('enablePush() refuses an unlisted push service, the mailbox of another peer, 
 
 it('a wildcard in the list of push services matches only subdomains', () => {
   const origins = [
-    'https://a.push.example',
-    'https://evilpush.example',
-    'https://a.push.example.org',
-    'http://a.push.example',
-    'https://a.push.example:8',
+    'https://a.push.apple.com',
+    'https://evilpush.apple.com',
+    'https://a.push.apple.com.example',
+    'http://a.push.apple.com',
+    'https://a.push.apple.com:8',
   ]
 
-  expect(origins.filter((origin) => isPushService(['https://*.push.example'], origin))).toEqual([
-    'https://a.push.example',
+  expect(origins.filter((origin) => isPushService(origin, {}))).toEqual([
+    'https://a.push.apple.com',
   ])
 })
 
