@@ -112,7 +112,8 @@ async function loadWithoutCore(page: Page, visit: Visit): Promise<() => void> {
 function shows(page: Page, expected: object): Promise<void> {
   const read = `({
     refusal: globalThis.refusal, text: globalThis.text?.toString(), ...(globalThis.notes && {
-      state: notes.state, role: notes.role, saved: notes.saved, error: notes.error?.reason ?? notes.error?.code,
+      state: notes.state, role: notes.role, saved: notes.saved, error: notes.error?.code,
+      reason: notes.error?.reason,
     }),
   })`
 
@@ -387,7 +388,7 @@ it('does not open on a device that knows of its removal', async () => {
   const laptop = await openClient(edge.url, { identity, token: () => token })
   const browser = (await listDevices(laptop)).find(({ isCurrent }) => !isCurrent)
   await removeDevice(laptop, browser?.id ?? '')
-  await shows(page, { state: 'closed', error: 'device-removed' })
+  await shows(page, { state: 'closed', error: 'signed-out', reason: 'device-removed' })
 
   await load(page, visit)
   await shows(page, { refusal: 'device-removed', text: undefined })

@@ -18,7 +18,7 @@ import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
-import { closeCodeOf, newUser } from '../support/users.ts'
+import { closeErrorOf, newUser } from '../support/users.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge
@@ -131,13 +131,13 @@ it('signs out everywhere without a client, when a thief keeps all four devices o
     thieves.push(thief)
   }
 
-  const closed = Promise.all(thieves.map(closeCodeOf))
+  const closed = Promise.all(thieves.map(closeErrorOf))
   const laptop = await loggedIn(adaId)
   expect(await codeOf(laptop.connect())).toBe('too-many-devices')
 
   await signOutEverywhere({ auth: laptop.auth })
 
-  expect(new Set(await closed)).toEqual(new Set(['signed-out']))
+  expect(new Set((await closed).map((error) => error?.code))).toEqual(new Set(['signed-out']))
   expect(await codeOf(signOutEverywhere({ auth: laptop.auth }))).toBe('signed-out')
   expect((await (await laptop.logIn(adaId)).connect()).userId).toBe(adaId)
 })
@@ -151,10 +151,10 @@ it('replaces the identity with restricted tokens, and gives the new secret only 
   await writeNotes(ada)
   expect(await codeOf(replaceIdentity(thief))).toBe('not-allowed')
 
-  const closed = Promise.all([thief, ada].map(closeCodeOf))
+  const closed = Promise.all([thief, ada].map(closeErrorOf))
   const { id, lost } = await replaceIdentity(ada)
 
-  expect(await closed).toEqual(['identity-replaced', 'identity-replaced'])
+  expect(await closed).toMatchObject([{ code: 'signed-out' }, { code: 'signed-out', reason: 'identity-replaced' }])
   expect(lost).toEqual([])
   expect(id).not.toBe(thief.id)
   expect((await laptop.connect()).id).toBe(id)

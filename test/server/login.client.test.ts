@@ -16,7 +16,7 @@ import { codeOf } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
-import { closeCodeOf, newUser } from '../support/users.ts'
+import { closeErrorOf, newUser } from '../support/users.ts'
 import { Browser, SECRETS } from './login-app.ts'
 
 let edge: LocalEdge
@@ -103,7 +103,7 @@ describe('a page load', () => {
     const [adaId, bobId] = [newUser('ada'), newUser('b'.repeat(100))]
     const browser = await loggedIn(adaId)
     const ada = await browser.connect()
-    const closed = closeCodeOf(ada)
+    const closed = closeErrorOf(ada)
 
     await browser.logIn(bobId)
     const bob = await browser.connect()
@@ -111,7 +111,7 @@ describe('a page load', () => {
 
     expect(bob.userId).toBe(bobId)
     expect(bob.id).not.toBe(ada.id)
-    expect(await closed).toBe('signed-out')
+    expect(await closed).toMatchObject({ code: 'signed-out' })
 
     // Ada's page must not be able to end Bob's login.
     await ada.signOut()
@@ -220,10 +220,10 @@ describe('ending a login', () => {
     expect(await laptop.backend.hasLoginEnded(login)).toBe(false)
 
     laptop.isOffline = false
-    const closed = closeCodeOf(leaving)
+    const closed = closeErrorOf(leaving)
     await leaving.signOut()
 
-    expect(await closed).toBe('signed-out')
+    expect(await closed).toMatchObject({ code: 'signed-out' })
     expect(await laptop.backend.hasLoginEnded(login)).toBe(true)
     expect(await codeOf(laptop.connect())).toBe('signed-out')
     expect(await listDevices(staying)).toMatchObject([{ isCurrent: true }])
@@ -305,9 +305,9 @@ describe('ending a login', () => {
     await expect.poll(() => received).toEqual(['before'])
 
     const deviceId = await usersOf(removed).deviceId()
-    const closed = closeCodeOf(removed)
+    const closed = closeErrorOf(removed)
     await removeDevice(ada, deviceId)
-    expect(await closed).toBe('signed-out')
+    expect(await closed).toMatchObject({ code: 'signed-out', reason: 'device-removed' })
 
     const returned = await (await phone.logIn(adaId)).connect()
     returned.channel('dm').on('message', (text) => void received.push(text))
@@ -323,14 +323,14 @@ describe('ending a login', () => {
     const adaId = newUser('ada')
     const [laptop, phone] = [await loggedIn(adaId), await loggedIn(adaId)]
     const clients = [await laptop.connect(), await phone.connect()] as const
-    const closed = Promise.all(clients.map(closeCodeOf))
+    const closed = Promise.all(clients.map(closeErrorOf))
     await Promise.all(clients.map((each) => each.join('acme/board')))
 
     await (caller === 'a page'
       ? signOutEverywhere(clients[0])
       : laptop.backend.signOutEverywhere(adaId))
 
-    expect(await closed).toEqual(['signed-out', 'signed-out'])
+    expect(await closed).toMatchObject([{ code: 'signed-out' }, { code: 'signed-out' }])
     expect(await codeOf(phone.connect())).toBe('signed-out')
     expect((await (await phone.logIn(adaId)).connect()).id).toBe(clients[0].id)
   })

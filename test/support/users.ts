@@ -1,6 +1,7 @@
 // Connects logged-in users to a closed edge (`LocalEdge.start({ vars: CLOSED })`), the way an
 // application with logins does.
 
+import { type WaypostError } from '../../protocol/core/base/errors.ts'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -65,3 +66,7 @@ export const closeCodeOf = (waypost: Waypost) =>
   new Promise<string | undefined>((resolve) =>
     waypost.on('close', (error) => resolve(error?.reason ?? error?.code)),
   )
+
+/** Resolves to the error with which the client closes. */
+export const closeErrorOf = (waypost: Waypost) =>
+  new Promise<WaypostError | undefined>((resolve) => waypost.on('close', resolve))

@@ -89,7 +89,7 @@ async function subscribe(c: EdgeContext): Promise<Response> {
       c,
       400,
       'malformed',
-      `${url.origin} is not the push service of Chrome, Firefox, Safari or Edge`,
+      `${url.origin} is not a known push service; use Chrome, Firefox, Safari or Edge`,
     )
   }
 

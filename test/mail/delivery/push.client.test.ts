@@ -117,7 +117,7 @@ it('enablePush() refuses an unlisted push service, the mailbox of another peer, 
   await expect(
     enablePush(mallory.waypost, registration(`${edge.url}/health`)),
   ).rejects.toMatchObject({
-    hint: expect.stringContaining('is not the push service of'),
+    hint: expect.stringContaining('Chrome, Firefox'),
   })
 
   const init = { method: 'PUT', body: JSON.stringify({ endpoint: `${service.url}/mallory` }) }
