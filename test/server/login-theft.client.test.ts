@@ -154,7 +154,10 @@ it('replaces the identity with restricted tokens, and gives the new secret only 
   const closed = Promise.all([thief, ada].map(closeErrorOf))
   const { id, lost } = await replaceIdentity(ada)
 
-  expect(await closed).toMatchObject([{ code: 'signed-out' }, { code: 'signed-out', reason: 'identity-replaced' }])
+  expect(await closed).toMatchObject([
+    { code: 'signed-out' },
+    { code: 'signed-out', reason: 'identity-replaced' },
+  ])
   expect(lost).toEqual([])
   expect(id).not.toBe(thief.id)
   expect((await laptop.connect()).id).toBe(id)

@@ -1,13 +1,13 @@
 // Connects logged-in users to a closed edge (`LocalEdge.start({ vars: CLOSED })`), the way an
 // application with logins does.
 
-import { type WaypostError } from '../../protocol/core/base/errors.ts'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { afterAll } from 'vitest'
 import { type Access, createIdentitySecret } from '../../client/create-token.ts'
 import type { Waypost } from '../../client/index.ts'
+import type { WaypostError } from '../../protocol/core/base/errors.ts'
 import { openClient } from './clients.ts'
 import type { NodeOptions } from './relay-client.ts'
 import { withAccess } from './tokens.ts'
