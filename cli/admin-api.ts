@@ -2,6 +2,8 @@
 
 import { existsSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { outOfQuota } from '../client/core/doctor/request.ts'
+import { unlessThrown } from '../protocol/core/base/unless-thrown.ts'
 import { createToken } from '../client/create-token.ts'
 import { quotaProblemOfResponse } from '../protocol/core/edge/budget/quota.ts'
 import { CommandError } from './command-error.ts'
@@ -16,6 +18,14 @@ const TRIES_MAX = 5
 const RETRY_MS = 250
 
 type Query = Readonly<Record<string, string | number | boolean | undefined>>
+
+interface ResponseBody {
+  readonly error?: {
+    readonly code?: string
+    readonly message?: string
+    readonly retryAfterMs?: number
+  }
+}
 
 export const isLocal = ({ hostname }: URL) => LOOPBACK.includes(hostname)
 
@@ -39,10 +49,11 @@ export function edgeUrl(text: string | undefined, example: string): URL {
  * fallback.
  */
 function findSecret(edge: URL, name: string): string | undefined {
-  return (
-    process.env[name] ||
-    (isLocal(edge) && existsSync(DEV_VARS) ? readDevVars('.')[name] : undefined)
-  )
+  if (process.env[name]) {
+    return process.env[name]
+  }
+
+  return isLocal(edge) && existsSync(DEV_VARS) ? readDevVars('.')[name] : undefined
 }
 
 export const findAdminToken = (edge: URL) => findSecret(edge, 'ADMIN_TOKEN')
@@ -51,7 +62,7 @@ export const findAdminToken = (edge: URL) => findSecret(edge, 'ADMIN_TOKEN')
  * Returns the `token` option for `connect()`. It uses the token in WAYPOST_TOKEN, or else signs
  * tokens with TOKEN_SECRET if it is known.
  */
-export function tokenFor(edge: URL, network: string): { token?(): Promise<string> } {
+export function tokenOption(edge: URL, network: string): { token?(): Promise<string> } {
   const token = process.env.WAYPOST_TOKEN
   if (token) {
     return { token: async () => token }
@@ -122,57 +133,86 @@ export async function withRetries<Answer>(
   edge: URL,
   send: () => Promise<Response>,
 ): Promise<Answer> {
-  for (let failures = 0; ; ) {
+  let failures = 0
+
+  for (;;) {
     const response = await send().catch(() => undefined)
-    const answer = response?.status === 204 ? {} : response && (await readJson(response))
-    if (response?.ok && answer !== undefined) {
-      return answer
+    const body = response && (await readJson(response))
+    if (response?.ok && body !== undefined) {
+      return body as Answer
     }
 
-    const { code, message, retryAfterMs = RETRY_MS * 2 ** failures } = answer?.error ?? {}
-    const status = response?.status ?? 500
-    const isTransient =
-      status >= 500
-        ? status !== 501
-        : response?.ok && response.headers.get('Content-Type')?.includes('json')
-    if (status === 429 || (isTransient && ++failures < TRIES_MAX)) {
-      await sleep(retryAfterMs)
-    } else if (message !== undefined) {
-      throw new CommandError(`The edge refused: ${message}.`, '', code)
-    } else if (isTransient) {
-      throw new CommandError(
-        `${edge.origin} does not answer.`,
-        'Check the address. Then run the command again.',
-      )
-    } else {
-      throw new CommandError(
-        `${edge.origin} has no Waypost edge at this path.`,
-        'With a site, the edge is at /edge.',
-      )
+    const waitMs = body?.error?.retryAfterMs ?? RETRY_MS * 2 ** failures
+    const isRateLimited = response?.status === 429
+    if (!isRateLimited) {
+      failures++
+
+      if (!isTransient(response) || failures === TRIES_MAX) {
+        throw explainFailure(edge, response, body)
+      }
     }
+
+    await sleep(waitMs)
   }
 }
 
-export const QUOTA_ADVICE =
-  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in the Operations guide.'
+/** Takes a response that failed or had no valid body, or undefined if there was no response. */
+function isTransient(response: Response | undefined): boolean {
+  if (response === undefined) {
+    return true
+  }
 
-export const quotaFailure = (problem: unknown) =>
-  new CommandError(`The edge is out of quota: ${problem}.`, QUOTA_ADVICE)
+  if (response.status >= 500) {
+    return response.status !== 501
+  }
+
+  // A successful response that claims to be JSON must have been cut short.
+  return response.ok && response.headers.get('Content-Type')?.includes('json') === true
+}
+
+function explainFailure(
+  { origin }: URL,
+  response: Response | undefined,
+  body: ResponseBody | undefined,
+): CommandError {
+  const { code, message } = body?.error ?? {}
+  if (message !== undefined) {
+    return new CommandError(`The edge refused: ${message}.`, '', code)
+  }
+
+  if (isTransient(response)) {
+    return new CommandError(
+      `${origin} does not answer.`,
+      'Check the address. Then run the command again.',
+    )
+  }
+
+  return new CommandError(
+    `${origin} has no Waypost edge at this path.`,
+    'With a site, the edge is at /edge.',
+  )
+}
 
 /**
  * Resolves to undefined if the body is not JSON or is truncated. Throws if a quota is used up,
  * because a retry could not succeed for hours.
  */
-export async function readJson(response: Response): Promise<ReturnType<typeof JSON.parse>> {
-  const body = await response.text().catch(() => '')
-  const json = await new Response(body).json().then(Object, () => undefined)
-  const problem =
-    json?.error?.code === 'quota'
-      ? json.error.message
-      : quotaProblemOfResponse(response.status, body)
-  if (problem !== undefined) {
-    throw quotaFailure(problem)
+async function readJson(response: Response): Promise<ResponseBody | undefined> {
+  if (response.status === 204) {
+    return {}
   }
 
-  return json
+  const text = await response.text().catch(() => '')
+  const body: ResponseBody | undefined = unlessThrown(() => JSON.parse(text))
+
+  const quotaProblem =
+    body?.error?.code === 'quota'
+      ? body.error.message
+      : quotaProblemOfResponse(response.status, text)
+  if (quotaProblem !== undefined) {
+    const { what, advice } = outOfQuota(quotaProblem)
+    throw new CommandError(what, advice)
+  }
+
+  return body
 }

@@ -12,3 +12,7 @@ export class CommandError extends Error {
     this.code = code
   }
 }
+
+export function helpHint(command: string): string {
+  return `\`npx waypost ${command} --help\` lists its arguments and options.`
+}

@@ -2,9 +2,10 @@
 // its `--help` page are built from that. A command loads its code only when it runs.
 
 import { extname } from 'node:path'
-import { parseArgs } from 'node:util'
-import { CommandError } from './command-error.ts'
+import { type ParseArgsOptionsConfig, parseArgs } from 'node:util'
+import { CommandError, helpHint } from './command-error.ts'
 import { EXAMPLES } from './examples.ts'
+import { say } from './output.ts'
 import { Project } from './project.ts'
 
 export interface Command {
@@ -12,17 +13,24 @@ export interface Command {
   run(name: string, args: string[]): Promise<void> | void
 }
 
-/** An option takes a value if its definition names one. */
-type Option = readonly [help: string, value?: string]
-type Values<Options> = {
-  readonly [Name in keyof Options]?: Options[Name] extends readonly [string, string]
+interface Option {
+  readonly help: string
+  /** The placeholder for its value, such as `<port>`. An option without one is a flag. */
+  readonly value?: string
+  readonly isRepeatable?: true
+}
+
+type Value<Declared> = Declared extends { readonly isRepeatable: true }
+  ? string[]
+  : Declared extends { readonly value: string }
     ? string
     : boolean
-}
+
+type Values<Options> = { readonly [Name in keyof Options]?: Value<Options[Name]> }
 
 interface Definition<Options> {
   readonly summary: string
-  /** The positional arguments, such as `<url> [file]`. */
+  /** The positional arguments, such as `<url> [file]`. `...` lets the last one be repeated. */
   readonly args: string
   readonly details: string
   readonly options: Options
@@ -32,40 +40,51 @@ interface Definition<Options> {
 function command<const Options extends Record<string, Option>>(
   definition: Definition<Options>,
 ): Command {
-  const { summary, args: usage, details, options } = definition
-  const entries = Object.entries<Option>({ ...options, help: ['Show this page'] })
-  const types = entries.map(([name, [, value]]) => [name, { type: value ? 'string' : 'boolean' }])
-  const lines = entries.map(
-    ([name, [help, value = '']]) => `${`  --${name} ${value}`.padEnd(22)} ${help}\n`,
-  )
-
   return {
-    summary,
+    summary: definition.summary,
     run(name, args) {
       if (args.includes('--help') || args.includes('-h')) {
-        const page = `Usage: npx waypost ${name} ${usage} [options]\n\n${summary}.\n${details}\n\n${lines.join('')}`
-        process.stdout.write(page)
+        say(helpPage(name, definition))
         return
       }
 
-      const { positionals, values } = parseArgs({
-        args,
-        options: Object.fromEntries(types),
-        allowPositionals: true,
-      })
-
-      const extra = positionals[usage.split(' ').length]
-      if (extra !== undefined) {
-        throw new CommandError(`Unexpected argument "${extra}".`, helpHint(name))
-      }
-
+      const { positionals, values } = parse(name, definition, args)
       return definition.run(positionals, values as Values<Options>)
     },
   }
 }
 
-export const helpHint = (name: string) =>
-  `\`npx waypost ${name} --help\` lists its arguments and options.`
+type Syntax = Omit<Definition<Record<string, Option>>, 'run'>
+
+function parse(name: string, syntax: Syntax, args: string[]) {
+  const options: ParseArgsOptionsConfig = {}
+  for (const [option, { value, isRepeatable = false }] of Object.entries(syntax.options)) {
+    options[option] = { type: value === undefined ? 'boolean' : 'string', multiple: isRepeatable }
+  }
+
+  const parsed = parseArgs({ args, options, allowPositionals: true })
+
+  const extra = parsed.positionals[syntax.args.split(' ').length]
+  if (extra !== undefined && !syntax.args.endsWith('...')) {
+    throw new CommandError(`Unexpected argument "${extra}".`, helpHint(name))
+  }
+
+  return parsed
+}
+
+function helpPage(name: string, { summary, args, details, options }: Syntax): string {
+  const listed = Object.entries<Option>({ ...options, help: { help: 'Show this page' } })
+  const lines = listed.map(([option, { help, value = '' }]) => {
+    const usage = `--${option} ${value}`
+    return `  ${usage.padEnd(20)} ${help}`
+  })
+
+  return [
+    `Usage: npx waypost ${name} ${args} [options]`,
+    `${summary}.\n${details}`,
+    lines.join('\n'),
+  ].join('\n\n')
+}
 
 /**
  * Imports a feature's module. The path is computed, so that this file still compiles if the feature
@@ -75,7 +94,6 @@ const importFeature = (path: string) => import(`${path}${extname(import.meta.url
 
 const NEEDS_ADMIN =
   'It needs ADMIN_TOKEN in the environment. For a local edge, it reads the token from .dev.vars.'
-const PEER_EXIT_MS = 5_000
 
 export const COMMANDS: Readonly<Record<string, Command>> = {
   init: command({
@@ -83,11 +101,13 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     args: '[folder]',
     details: `The examples are ${EXAMPLES.join(', ')}.`,
     options: {
-      example: ['Start from this example. Default: chat', '<name>'],
-      react: ['The same as --example chat-react'],
+      example: { help: 'Start from this example. Default: chat', value: '<name>' },
+      react: { help: 'The same as --example chat-react' },
     },
-    run: async ([folder = '.'], { react, example = react ? 'chat-react' : 'chat' }) =>
-      (await import('./init.ts')).init(new Project(folder), example),
+    async run([folder = '.'], { react, example = react ? 'chat-react' : 'chat' }) {
+ const { init } = await import('./init.ts')
+ return init(new Project(folder), example)
+},
   }),
   dev: command({
     summary: 'Run your site, its functions and the edge on this machine',
@@ -95,42 +115,41 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details:
       'Vite serves your sources. With the folder of a built site, it is served as a deployment would serve it.',
     options: {
-      port: ['The port of your app, or of the edge if there is no app', '<number>'],
-      'edge-port': [
-        'The port of the edge behind Vite. Default: the first free one from 8787',
-        '<number>',
-      ],
-      host: ['Let other devices on your network open the app'],
-      cloud: [
-        'Imitate Cloudflare, with short-lived isolates, evictions, quotas and billing meters',
-      ],
+      port: { help: 'The port of your app, or of the edge if there is no app', value: '<number>' },
+      'edge-port': { help: 'The port of the edge behind Vite. Default: the first free one from 8787', value: '<number>' },
+      host: { help: 'Let other devices on your network open the app' },
+      cloud: { help: 'Imitate Cloudflare, with short-lived isolates, evictions, quotas and billing meters' },
     },
-    run: async ([folder], { port, 'edge-port': edgePort, cloud = false, host = false }) =>
-      (await import('./dev.ts')).dev(new Project('.'), {
+    async run([folder], { port, 'edge-port': edgePort, cloud = false, host = false }) {
+ const { dev } = await import('./dev.ts')
+ return dev(new Project('.'), {
         folder,
-        port: portOf(port),
-        edgePort: portOf(edgePort),
+        port: parsePort(port),
+        edgePort: parsePort(edgePort),
         isCloud: cloud,
         isShared: host,
-      }),
+      })
+},
   }),
   deploy: command({
     summary: 'Deploy your site, its functions and the edge to your Cloudflare account',
     args: '[folder]',
     details: 'Name the folder of a site that you have built, or let Vite build it.',
     options: {
-      'dry-run': ['Build and check everything, but upload nothing'],
-      temporary: ["Try it without an account, in a temporary one. This accepts Cloudflare's terms"],
-      turn: ["Set up Cloudflare's TURN service, which calls need behind strict NATs"],
-      'allow-open-turn': ['Allow --turn on an open edge, where strangers can run up your bill'],
+      'dry-run': { help: 'Build and check everything, but upload nothing' },
+      temporary: { help: "Try it without an account, in a temporary one. This accepts Cloudflare's terms" },
+      turn: { help: "Set up Cloudflare's TURN service, which calls need behind strict NATs" },
+      'allow-open-turn': { help: 'Allow --turn on an open edge, where strangers can run up your bill' },
     },
-    run: async ([folder], values) =>
-      (await import('./deploy.ts')).deploy(new Project('.'), folder, {
+    async run([folder], values) {
+ const { deploy } = await import('./deploy.ts')
+ return deploy(new Project('.'), folder, {
         isDryRun: values['dry-run'] ?? false,
         isTemporary: values.temporary ?? false,
         withTurn: values.turn ?? false,
         allowsOpenTurn: values['allow-open-turn'] ?? false,
-      }),
+      })
+},
   }),
   serve: command({
     summary: 'Run your site, its functions and the edge on a server of your own',
@@ -139,20 +158,16 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       'Name the folder of a built site, or let Vite build it. Settings and secrets come from wrangler.toml, then from\n' +
       'settings.env in the data folder, then from the environment. workerd calls its storage and clusters experimental.',
     options: {
-      listen: ['Where to accept HTTP, such as *:8080. Default: 127.0.0.1:8787', '<address>'],
-      data: ['Where to store data and secrets. Default: .waypost/serve', '<folder>'],
-      proxy: [
-        'Trust X-Forwarded-For and X-Forwarded-Proto from these IP addresses or ranges',
-        '<list>',
-      ],
-      cluster: ['Join the cluster in this bucket, such as s3://my-bucket/waypost', '<bucket>'],
-      node: [
-        'The private address at which other nodes reach this one, such as 10.0.0.1:7000',
-        '<address>',
-      ],
+      listen: { help: 'Where to accept HTTP, such as *:8080. Default: 127.0.0.1:8787', value: '<address>' },
+      data: { help: 'Where to store data and secrets. Default: .waypost/serve', value: '<folder>' },
+      proxy: { help: 'Trust X-Forwarded-For and X-Forwarded-Proto from these IP addresses or ranges', value: '<list>' },
+      cluster: { help: 'Join the cluster in this bucket, such as s3://my-bucket/waypost', value: '<bucket>' },
+      node: { help: 'The private address at which other nodes reach this one, such as 10.0.0.1:7000', value: '<address>' },
     },
-    run: async ([folder], values) =>
-      (await import('./serve.ts')).serve(new Project('.'), folder, values),
+    async run([folder], values) {
+ const { serve } = await import('./serve.ts')
+ return serve(new Project('.'), folder, values)
+},
   }),
   assets: command({
     summary: "Copy the dashboard into your own Worker's static assets",
@@ -160,7 +175,10 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details:
       'You need this only if you run wrangler yourself. dev, deploy and serve do it for you.',
     options: {},
-    run: async ([folder]) => (await import('./assets.ts')).assets(folder),
+    async run([folder]) {
+ const { assets } = await import('./assets.ts')
+ return assets(folder)
+},
   }),
   doctor: command({
     summary: 'Diagnose why peers do not connect',
@@ -169,76 +187,114 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       'The default URL is http://localhost:8787. To send messages through a closed edge, it needs either a token\n' +
       "in WAYPOST_TOKEN, or the edge's TOKEN_SECRET. For a local edge, it reads TOKEN_SECRET from .dev.vars.",
     options: {
-      network: ['The network to test. Default: default', '<name>'],
-      room: ['The room to test, if the token allows only some. Default: a new one', '<name>'],
-      deployed: ['Also check latency, caching and the metrics of the last day against their goals'],
+      network: { help: 'The network to test. Default: default', value: '<name>' },
+      room: { help: 'The room to test, if the token allows only some. Default: a new one', value: '<name>' },
+      deployed: { help: 'Also check latency, caching and the metrics of the last day against their goals' },
     },
-    run: async ([url], { deployed, ...where }) =>
-      deployed
-        ? (await import('./doctor-deployed.ts')).doctorDeployed(url, where)
-        : (await import('./doctor.ts')).doctor(url ?? 'http://localhost:8787', where),
+    async run([url], values) {
+      const { doctor } = await import('./doctor.ts')
+      return doctor(url, values)
+    },
   }),
   drain: command({
     summary: "Send an edge's clients to their next edge",
     args: '<url>',
     details: NEEDS_ADMIN,
-    options: { undo: ['Let the clients return'] },
-    run: async ([url], { undo = false }) => (await import('./drain.ts')).drain(url, undo),
+    options: { undo: { help: 'Let the clients return' } },
+    async run([url], { undo = false }) {
+ const { drain } = await import('./drain.ts')
+ return drain(url, undo)
+},
   }),
   backup: command({
     summary: 'Save everything that an edge stores to a file',
     args: '<url> <file>',
     details: NEEDS_ADMIN,
-    options: { network: ['Save only this network', '<name>'] },
-    run: async ([url, file], { network }) =>
-      (await importFeature('./admin/recovery/index')).backup(url, file, network),
+    options: { network: { help: 'Save only this network', value: '<name>' } },
+    async run([url, file], { network }) {
+ const { backup } = await importFeature('./admin/recovery/index')
+ return backup(url, file, network)
+},
   }),
   restore: command({
     summary: 'Write a backup into an edge, or roll its storage back',
     args: '<url> [file]',
     details: NEEDS_ADMIN,
     options: {
-      replace: ['Also overwrite objects that have data'],
-      at: [
-        'Instead of a file, roll back to a time in the last 30 days, such as 2026-12-24T18:30Z',
-        '<time>',
-      ],
-      network: ['Restore only this network', '<name>'],
-      only: ['Restore only this store, named by its binding in wrangler.toml', '<store>'],
+      replace: { help: 'Also overwrite objects that have data' },
+      at: { help: 'Instead of a file, roll back to a time in the last 30 days, such as 2026-12-24T18:30Z', value: '<time>' },
+      network: { help: 'Restore only this network', value: '<name>' },
+      only: { help: 'Restore only this store, named by its binding in wrangler.toml', value: '<store>' },
     },
-    run: async ([url, file], values) =>
-      (await importFeature('./admin/recovery/index')).restore(url, file, values),
+    async run([url, file], values) {
+ const { restore } = await importFeature('./admin/recovery/index')
+ return restore(url, file, values)
+},
   }),
   drill: command({
     summary: 'Test backup and restore on a temporary network',
     args: '<url>',
     details: NEEDS_ADMIN,
-    options: { count: ['How many items to store. Default: 10000', '<number>'] },
-    run: async ([url], { count }) =>
-      (await importFeature('./admin/recovery/index')).drill(url, count),
+    options: { count: { help: 'How many items to store. Default: 10000', value: '<number>' } },
+    async run([url], { count }) {
+ const { drill } = await importFeature('./admin/recovery/index')
+ return drill(url, count)
+},
   }),
-  peer: {
-    summary: 'Run an always-on peer',
-    async run(_, args) {
-      process.exitCode = await (await importFeature('../client/node/peer/index')).runPeerCommand(
-        args,
-      )
-
-      // The process normally exits by itself. The timer ends it if a socket is still waiting for an
-      // unresponsive edge.
-      await new Promise((resolve) => setTimeout(resolve, PEER_EXIT_MS).unref())
+  peer: command({
+    summary: 'Run a peer that stays online on behalf of others',
+    args: '<url>...',
+    details:
+      'You can repeat the first five options. WAYPOST_PASSWORD in the environment is the password of the rooms and topics.',
+    options: {
+      topic: { help: 'Forward the messages of a topic', value: '<name>', isRepeatable: true },
+      document: {
+        help: "Keep a document. The invite URL comes from members.invite('read')",
+        value: '<url>',
+        isRepeatable: true,
+      },
+      content: { help: 'Store and provide content in the DHT', value: '<cid>', isRepeatable: true },
+      room: { help: 'Stay in a room', value: '<name>', isRepeatable: true },
+      admin: {
+        help: 'Let the client with this id send documents and content to keep',
+        value: '<id>',
+        isRepeatable: true,
+      },
+      relay: { help: 'Relay encrypted traffic between neighbours that cannot reach each other' },
+      hop: { help: 'Act as a hop for private routes' },
+      'hop-layer': { help: 'Act as a hop in this layer: entry, middle or delivery', value: '<layer>' },
+      'upload-kbps': { help: 'Limit uploads. Default: 10000', value: '<n>' },
+      'download-kbps': { help: 'Limit downloads. Default: no limit', value: '<n>' },
+      'disk-mb': { help: 'Disk space for documents and content. Default: 1000', value: '<n>' },
+      port: { help: 'The TCP port for other Node peers. Default: any free port', value: '<n>' },
+      'port-mapping': { help: 'Ask the router to forward that port' },
+      gateway: { help: 'Ask the router at this IPv4 address to forward it', value: '<address>' },
+      network: { help: 'The network to join. Default: default', value: '<name>' },
+      identity: { help: 'The name of the stored identity. Default: peer', value: '<name>' },
+      directory: {
+        help: 'Where the identity and its data are stored. Default: ~/.waypost/identities',
+        value: '<folder>',
+      },
+      'token-file': {
+        help: 'File with the token for a closed edge. It is read again when the token expires',
+        value: '<file>',
+      },
     },
-  },
+    async run(urls, values) {
+      const { peer } = await importFeature('./node/index')
+      return peer(urls, values)
+    },
+  }),
   wrangler: {
     summary: "Run Cloudflare's wrangler, also if your app does not have it installed",
     async run(_, args) {
-      process.exitCode =
-        (await import('./deploy.ts')).wrangler(new Project('.'), args, 'inherit').status ?? 1
+      const { wrangler } = await import('./deploy.ts')
+      process.exitCode = wrangler(new Project('.'), args, 'inherit').status ?? 1
     },
   },
 }
 
-function portOf(text: string | undefined): number | undefined {
+function parsePort(text: string | undefined): number | undefined {
   if (text === undefined) {
     return undefined
   }

@@ -1,283 +1,227 @@
-// `npx waypost doctor` diagnoses why peers cannot connect from this machine.
+// `npx waypost doctor` runs the doctor's checks (client/core/doctor) on this machine, and prints
+// their findings. With `--deployed`, it also runs those of doctor-goals.ts.
 
-import { hostOf } from '../client/core/host/feature-registry.ts'
-import { observeNat, stunServers } from '../client/core/webrtc/node-stun.ts'
+import { runChecks } from '../client/core/doctor/checks.ts'
+import type { Health } from '../client/core/doctor/edge-checks.ts'
+import type { Check, Examination, Findings, Platform } from '../client/core/doctor/examination.ts'
+import {
+  describeVerdict,
+  type Finding,
+  findingText,
+  outcomes,
+} from '../client/core/doctor/finding.ts'
+import { outOfQuota, REQUEST_TIMEOUT_MS } from '../client/core/doctor/request.ts'
+import { observeNat } from '../client/core/webrtc/node-stun.ts'
 import { connect, type WaypostError } from '../client/index.ts'
-import type { NatType } from '../protocol/core/webrtc/paths/nat.ts'
-import { edgeUrl, isLocal, quotaFailure, readJson, tokenFor } from './admin-api.ts'
+import { plural } from '../protocol/core/base/format.ts'
+import { DEFAULT_NETWORK } from '../protocol/core/base/names.ts'
+import { stunUrls } from '../protocol/core/webrtc/paths/nat.ts'
+import { edgeUrl, isLocal, tokenOption } from './admin-api.ts'
 import { CommandError } from './command-error.ts'
-import { type Credentials, tryTurn } from './turn.ts'
+import { prepareGoalChecks } from './doctor-goals.ts'
+import { say } from './output.ts'
+import { testTurn } from './turn.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
 
-/**
- * A client's signatures include a timestamp, and the edge refuses them if that differs from its own
- * clock by more than this.
- */
-const CLOCK_TOLERANCE_S = 60
-const TIMEOUT_MS = 10_000
-
-export interface TurnAnswer {
-  readonly iceServers?: readonly (Credentials & { readonly urls: string | readonly string[] })[]
-  readonly error?: { readonly message: string }
-}
-
-interface Bootstrap {
-  readonly version: { readonly software: string }
-  readonly iceServers: readonly { readonly urls: string | readonly string[] }[]
-  readonly access: string
-  readonly relays: readonly { readonly url: string }[]
-}
-
-/** Where the doctor's two clients meet. A token may allow only some networks and rooms. */
-export interface Venue {
+export interface DoctorOptions {
+  /** The network and the room in which two clients meet. A token may allow only some. */
   readonly network?: string
   readonly room?: string
+  readonly deployed?: boolean
 }
 
-export const NEEDS_TOKEN =
-  "Put a user's token into WAYPOST_TOKEN, or the edge's secret into TOKEN_SECRET"
+const LOCAL_EDGE = 'http://localhost:8787'
+const MESSAGE_GOAL_MS = 1_000
 
-/** Throws a CommandError for the first problem that would prevent peers from connecting. */
-export async function doctor(url: string, venue: Venue = {}): Promise<void> {
-  const base = await findEdge(edgeUrl(url, 'npx waypost doctor https://my-app.example/edge'))
-  const { bootstrap, roundTripMs, clockOffMs } = await fetchBootstrap(base)
-  say('Edge', `answers in ${roundTripMs} ms, version ${bootstrap.version.software}`)
-  say('Clock', clockState(clockOffMs))
-  await checkQuota(base)
+/** If one of these checks fails, peers cannot connect. */
+const ESSENTIAL_CHECKS = ['edge', 'health', 'pass', 'socket', 'token', 'message']
+/** These checks are about this machine, so they say nothing about a deployment. */
+const DEVICE_CHECKS = ['clock', 'udp']
 
-  const meeting = await meet(base, bootstrap.access, venue)
-  const turn = meeting && (await checkTurn(meeting.turn))
-  if (meeting === undefined || turn === undefined) {
-    say('Socket', 'reaches the edge, which is closed and asks for a token')
-  } else {
-    say('Message', `arrived in ${meeting.messageMs} ms, from one client here to another`)
-    say('TURN', turn.text)
+/** Throws a CommandError if peers cannot connect, or if a deployment misses a goal. */
+export function doctor(address: string | undefined, options: DoctorOptions = {}): Promise<void> {
+  return options.deployed
+    ? examineDeployment(address, options)
+    : examineConnection(address ?? LOCAL_EDGE, options)
+}
 
-    if (bootstrap.access === 'open' && usesCloudflareTurn(meeting.turn)) {
-      say('Cost', `is a risk. While the edge is open, ${OPEN_TURN_RISK}`)
-    }
+/** Stops at the first problem that would prevent peers from connecting. */
+async function examineConnection(address: string, options: DoctorOptions): Promise<void> {
+  const url = await findEdge(edgeUrl(address, 'npx waypost doctor https://my-app.example/edge'))
+  const findings = await printFindings(await nodePlatform(url, options), ESSENTIAL_CHECKS)
+
+  say(`\n${describeVerdict('This machine', findings)}`)
+  if (!isLocal(url)) {
+    say(`On another device, open ${new URL('#doctor', url)}`)
+  }
+}
+
+/** Runs every check, unless the edge does not even answer. */
+async function examineDeployment(address: string | undefined, options: DoctorOptions) {
+  const url = edgeUrl(address, 'npx waypost doctor --deployed https://my-app.example/edge')
+  const goalChecks = await prepareGoalChecks(url)
+  const findings = await printFindings(await nodePlatform(url, options, goalChecks), ['edge'])
+
+  const failures = findings.filter(
+    ({ id, state }) => state === 'bad' && !DEVICE_CHECKS.includes(id),
+  )
+  if (failures.length > 0) {
+    throw new CommandError(`The deployment failed ${plural(failures.length, 'check')}.`)
   }
 
-  say('NAT', await natState(bootstrap.iceServers))
-  const verdict = meeting
-    ? `Peers can connect from here${turn?.works === false ? ', but without TURN, calls between strict networks will fail' : ''}.`
-    : `The edge is reachable from here, but messages and TURN were not tested.\n${NEEDS_TOKEN}, and run this again.`
-  const next = isLocal(base) ? '' : `\nOn another device, open ${new URL('#doctor', base)}`
-  process.stdout.write(`\n${verdict}${next}\n`)
+  say('\nNo goal is missed.')
 }
 
-function usesCloudflareTurn({ iceServers = [] }: TurnAnswer): boolean {
-  const urls = iceServers.flatMap(({ urls }) => urls)
-  return urls.some((url) => /^turns?:turn\.cloudflare\.com\b/.test(url))
+/** Throws as soon as one of the `fatalChecks` fails. */
+async function printFindings(platform: Platform, fatalChecks: readonly string[]) {
+  const findings: Finding[] = []
+  for await (const finding of runChecks(platform)) {
+    if (finding.state === 'bad' && fatalChecks.includes(finding.id)) {
+      throw new CommandError(`${finding.title}: ${finding.what}`, finding.advice)
+    }
+
+    say(findingText(finding))
+    findings.push(finding)
+  }
+
+  return findings
 }
 
 /** An application's edge is at /edge, so we look there too if the URL names only an origin. */
 async function findEdge(url: URL): Promise<URL> {
-  if (url.pathname !== '/') {
+  if (url.pathname !== '/' || (await hasHealthRoute(url))) {
     return url
   }
 
   const mounted = new URL('edge/', url)
-  return (await fetchHealth(url))?.status === undefined && (await fetchHealth(mounted))?.status
-    ? mounted
-    : url
+  return (await hasHealthRoute(mounted)) ? mounted : url
 }
 
-const NATS: Readonly<Record<NatType, string>> = {
-  open: 'is absent. Peers connect directly',
-  cone: 'lets peers through. They connect directly',
-  unknown:
-    'could not be identified, because fewer than two STUN servers answered. Most types allow direct connections',
-  symmetric: 'is symmetric. Links to peers behind a strict NAT go through the relay, or TURN',
-  'udp-blocked': 'or firewall blocks UDP. Links to other networks go through the relay',
-}
-
-function clockState(offMs: number): string {
-  const seconds = Math.round(Math.abs(offMs) / 1_000)
-  return seconds < CLOCK_TOLERANCE_S
-    ? 'agrees with the edge'
-    : `is ${seconds} s off. Let the system set it`
-}
-
-async function natState(iceServers: Bootstrap['iceServers']): Promise<string> {
-  const urls = iceServers.flatMap(({ urls }) => urls).filter((url) => url.startsWith('stun'))
-  if (urls.length === 0) {
-    return 'is unknown. The edge names no STUN server in ICE_SERVERS'
-  }
-
-  return NATS[(await observeNat(urls)).nat]
-}
-
-function say(what: string, text: string): void {
-  process.stdout.write(`  ${what.padEnd(8)} ${text}.\n`)
-}
-
-/** Resolves to undefined if /health does not respond with JSON. */
-export function fetchHealth(base: URL | string) {
-  return fetch(new URL('health', base), { signal: AbortSignal.timeout(TIMEOUT_MS) })
-    .then(
-      (response) =>
-        response.json() as Promise<Partial<Record<'status' | 'reason' | 'warning', string>>>,
-    )
-    .catch(() => undefined)
-}
-
-async function checkQuota(base: URL): Promise<void> {
-  const health = await fetchHealth(base)
-  if (health?.status === 'quota') {
-    throw quotaFailure(health.reason)
-  }
-
-  if (health?.reason === 'the disk is full') {
-    throw new CommandError(
-      "The edge's disk is full.",
-      'Free some space on its server. It needs no restart.',
-    )
-  }
-
-  if (health?.warning !== undefined) {
-    say('Budget', `is reduced: ${health.warning}`)
+async function hasHealthRoute(url: URL): Promise<boolean> {
+  try {
+    const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS)
+    const response = await fetch(new URL('health', url), { signal })
+    const health: Health = await response.json()
+    return health.status !== undefined
+  } catch {
+    return false
   }
 }
 
-export async function fetchBootstrap(base: URL) {
-  const startedAtMs = Date.now()
-  const response = await fetch(new URL('v1/bootstrap', base), {
-    signal: AbortSignal.timeout(TIMEOUT_MS),
-  }).catch((error: Error) => {
-    throw unreachable(base, error)
-  })
+async function nodePlatform(
+  url: URL,
+  options: DoctorOptions,
+  goalChecks: readonly Check[] = [],
+): Promise<Platform> {
+  const { network = DEFAULT_NETWORK } = options
+  const token = await tokenOption(url, network).token?.()
 
-  const roundTripMs = Date.now() - startedAtMs
-  const body = (await readJson(response)) as
-    | (Bootstrap & { readonly error?: { readonly message: string } })
-    | undefined
-  if (body?.error !== undefined) {
-    throw new CommandError(
-      `The edge refuses: ${body.error.message}.`,
-      'Its operator can change its settings.',
-    )
+  return {
+    url,
+    network,
+    token: token ?? '',
+    tokenAdvice: "Put a user's token into WAYPOST_TOKEN, or the edge's secret into TOKEN_SECRET.",
+    udp: {
+      async observeNat(servers) {
+        const { nat, mapped } = await observeNat(stunUrls(servers))
+        return { type: nat, publicAddress: mapped[0]?.host }
+      },
+      testTurn,
+    },
+    checks: [checkTurnCost, (examination) => checkMessage(examination, options), ...goalChecks],
+    explainSilence: (error) => explainSilence(url, error),
   }
-
-  if (body?.version === undefined) {
-    throw new CommandError(
-      `${base.origin}${base.pathname} is not a Waypost edge.`,
-      base.pathname === '/'
-        ? `In an app of \`npx waypost init\` it is at ${base.origin}/edge.`
-        : 'Check its address.',
-    )
-  }
-
-  const date = Date.parse(response.headers.get('Date') ?? '')
-  return { bootstrap: body, roundTripMs, clockOffMs: Number.isNaN(date) ? 0 : startedAtMs - date }
 }
 
-function unreachable(base: URL, error: Error): CommandError {
-  const { origin, hostname } = base
+function explainSilence(url: URL, error: Error) {
   const { code } = (error.cause ?? {}) as { readonly code?: string }
   if (code === 'ENOTFOUND') {
-    return new CommandError(`There is no host ${hostname}.`, 'Check the address for typing errors.')
+    return { what: 'There is no host of this name.', advice: 'Check the address for typing errors.' }
   }
 
-  return new CommandError(
-    `No answer from ${origin}${code === undefined ? '' : ` (${code})`}.`,
-    isLocal(base)
-      ? 'Is the edge running? Start one with `npx waypost dev`.'
+  return {
+    what: code === undefined ? 'No answer.' : `No answer (${code}).`,
+    advice: isLocal(url)
+      ? `Is an edge running at ${url.origin}? Start one with \`npx waypost dev\`.`
       : 'Do other sites load? A firewall or VPN may block this one.',
-  )
+  }
 }
 
-/**
- * Connects two clients, sends a message between them, and fetches TURN credentials with one
- * client's pass. Resolves to undefined if the edge is closed and we have no token.
- */
-export async function meet(
-  base: URL,
-  access: string,
-  { network = 'default', room: name = crypto.randomUUID() }: Venue,
-) {
-  const options = {
-    network,
-    relayOnly: true,
-    joinTimeoutMs: TIMEOUT_MS,
-    ...tokenFor(base, network),
+function checkTurnCost({ bootstrap, turnServers = [] }: Examination): Findings {
+  const urls = turnServers.flatMap((server) => server.urls)
+  const usesCloudflare = urls.some((url) => /^turns?:turn\.cloudflare\.com\b/.test(url))
+  if (bootstrap?.access !== 'open' || !usesCloudflare) {
+    return []
+  }
+
+  return outcomes('cost', 'Cost').warn(`While the edge is open, ${OPEN_TURN_RISK}.`)
+}
+
+async function checkMessage(
+  { platform, credentials }: Examination,
+  { room = crypto.randomUUID(), deployed }: DoctorOptions,
+): Promise<Finding> {
+  const goal = deployed ? `the first message within ${MESSAGE_GOAL_MS} ms` : undefined
+  const { ok, bad, skipped } = outcomes('message', 'Message', goal)
+  if (credentials === undefined) {
+    return skipped('Cannot be checked without access to the edge.')
   }
 
   try {
-    await using alice = await connect(base.href, options)
-    await using bob = await connect(base.href, options)
+    const elapsedMs = await timeMessage(platform, room)
+    const what = `Arrived in ${elapsedMs} ms, from one client here to another.`
+    if (deployed && elapsedMs >= MESSAGE_GOAL_MS) {
+      return bad(what, 'Check that ROOM_REGION is empty, or near your users.')
+    }
 
-    // Alice joins last, so that her list of peers contains Bob.
-    await bob.join(name)
-    const room = await alice.join(name)
-    const startedAtMs = performance.now()
-    await room.channel('hello').send('hello', { to: bob.id, timeoutMs: TIMEOUT_MS })
-
-    const messageMs = Math.round(performance.now() - startedAtMs)
-    const response = await hostOf(alice, 'doctor').edge.fetch('v1/turn', { withPass: true })
-    return { messageMs, turn: (await response.json()) as TurnAnswer }
+    return ok(what)
   } catch (error) {
-    const { code, message, hint } = error as WaypostError
-    if (code === 'quota') {
-      throw quotaFailure(message)
-    }
-
-    if (code === 'not-allowed' && access !== 'open') {
-      if (options.token === undefined) {
-        return undefined
-      }
-
-      throw new CommandError(
-        `The edge is reachable, but refuses the token: ${message}.`,
-        'Check the token or the secret. If the token allows only some networks or rooms, pass --network and --room.',
-      )
-    }
-
-    if (code !== 'edge-unreachable' && code !== 'timeout') {
-      throw new CommandError(`No message arrives: ${message}.`, hint)
-    }
-
-    throw new CommandError(
-      `The edge answers, but no message arrives: ${message}.`,
-      /internal|keeps failing/.test(message)
-        ? 'The fault is in the edge. Check its /health and its log.'
-        : 'A proxy or firewall may block both WebSockets and event streams. Try another network.',
-    )
+    const { what, advice } = explainLostMessage(error as WaypostError, platform)
+    return bad(what, advice)
   }
 }
 
-/**
- * Tests the TURN credentials that the edge issued. `works` is undefined if there is nothing to
- * test.
- */
-export async function checkTurn({
-  iceServers = [],
-  error,
-}: TurnAnswer): Promise<{ works?: boolean; isRefused?: boolean; text: string }> {
-  if (error !== undefined) {
-    return { works: false, text: `has no credentials: ${error.message}` }
+/** Connects two clients, and resolves to the time that a message between them takes. */
+async function timeMessage({ url, network }: Platform, roomName: string): Promise<number> {
+  const options = {
+    network,
+    relayOnly: true,
+    joinTimeoutMs: REQUEST_TIMEOUT_MS,
+    ...tokenOption(url, network),
   }
+  await using alice = await connect(url.href, options)
+  await using bob = await connect(url.href, options)
 
-  const servers = iceServers.flatMap(({ urls, ...credentials }) =>
-    [urls].flat().map((url) => ({ url, credentials })),
-  )
-  const turn = servers.filter(({ url }) => url.startsWith('turn'))
-  if (turn.length === 0) {
-    return { text: 'is not set up. Peers that cannot connect directly use the relay' }
-  }
+  // Alice joins last, so that her list of peers contains Bob.
+  await bob.join(roomName)
+  const room = await alice.join(roomName)
 
-  const server = turn.find(({ url }) => /^turn:(?!.*transport=tcp)/.test(url))
-  const [address] = server === undefined ? [] : await stunServers(server.url)
-  if (server === undefined || address === undefined) {
-    return { text: 'issues credentials, but there is no server to test them with over UDP' }
-  }
-
-  const result = await tryTurn(address, server.credentials)
-  return { works: result === 'works', isRefused: result === 'refused', text: TURN_STATES[result] }
+  const startedAtMs = performance.now()
+  await room.channel('hello').send('hello', { to: bob.id, timeoutMs: REQUEST_TIMEOUT_MS })
+  return Math.round(performance.now() - startedAtMs)
 }
 
-const TURN_STATES = {
-  works: 'works',
-  refused: 'refuses the credentials. Check that the server has the same secret as the edge',
-  silent: 'does not answer. This network may block it, or the server is down',
+function explainLostMessage({ code, message, hint }: WaypostError, { token }: Platform) {
+  if (code === 'quota') {
+    return outOfQuota(message)
+  }
+
+  if (code === 'not-allowed' && token !== '') {
+    return {
+      what: `The edge refuses the token: ${message}.`,
+      advice: 'If the token allows only some networks or rooms, pass --network and --room.',
+    }
+  }
+
+  const what = `No message arrives: ${message}.`
+  if (code !== 'edge-unreachable' && code !== 'timeout') {
+    return { what, advice: hint }
+  }
+
+  const isEdgeAtFault = /internal|keeps failing/.test(message)
+  const advice = isEdgeAtFault
+    ? 'The fault is in the edge. Check its log.'
+    : 'A proxy or firewall may interrupt WebSockets and event streams. Try another network.'
+
+  return { what, advice }
 }

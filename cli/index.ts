@@ -3,8 +3,8 @@
 // expected failures without a stack trace.
 
 import { VERSION } from '../protocol/core/base/version.ts'
-import { CommandError } from './command-error.ts'
-import { COMMANDS, helpHint } from './commands.ts'
+import { CommandError, helpHint } from './command-error.ts'
+import { COMMANDS } from './commands.ts'
 import { isNodeRecent, runOnRecentNode } from './tools.ts'
 
 const summaries = Object.entries(COMMANDS).map(
@@ -43,20 +43,24 @@ async function run(): Promise<void> {
 // Node prints a warning for every WebCrypto algorithm that it considers experimental.
 process.removeAllListeners('warning')
 
-run().then(
-  () => process.exit(),
-  (error: unknown) => {
-    const isExpected =
-      error instanceof CommandError ||
-      String((error as { code?: unknown })?.code).startsWith('ERR_PARSE_ARGS')
-    if (!isExpected) {
-      throw error
-    }
-
-    const [message] = (error as Error).message.split('. To specify a positional argument')
-    process.stderr.write(
-      `\n${message}\n${(error as Partial<CommandError>).hint ?? helpHint(name)}\n`,
-    )
+function fail(error: unknown): never {
+  if (error instanceof CommandError) {
+    process.stderr.write(`\n${error.message}\n${error.hint}\n`)
     process.exit(1)
-  },
-)
+  }
+
+  if (isParseError(error)) {
+    // The rest of Node's message is about arguments that begin with a dash.
+    const [problem] = error.message.split('. To specify a positional argument')
+    process.stderr.write(`\n${problem}\n${helpHint(name)}\n`)
+    process.exit(1)
+  }
+
+  throw error
+}
+
+function isParseError(error: unknown): error is Error {
+  return error instanceof Error && 'code' in error && `${error.code}`.startsWith('ERR_PARSE_ARGS')
+}
+
+run().then(() => process.exit(), fail)

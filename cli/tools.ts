@@ -19,6 +19,7 @@ import { createRequire } from 'node:module'
 import { homedir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
+import { onParentExit } from './stop-signal.ts'
 
 /** The folder in which Waypost itself is installed. */
 export const OWN_PACKAGE = dirname(createRequire(import.meta.url).resolve('waypost/package.json'))
@@ -124,24 +125,4 @@ export function runOnRecentNode(): Promise<number> {
       reject(new CommandError(`The downloaded Node does not start: ${message}`, hint))
     })
   })
-}
-
-const PARENT_CHECK_MS = 250
-
-/**
- * npm does not forward SIGTERM to the command that it runs, so a long-running command also has to
- * watch its parent process.
- */
-export function onParentExit(listener: () => void): void {
-  const parent = process.ppid
-  const timer = setInterval(() => {
-    if (process.ppid === parent) {
-      return
-    }
-
-    clearInterval(timer)
-    listener()
-  }, PARENT_CHECK_MS)
-
-  timer.unref()
 }

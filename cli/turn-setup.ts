@@ -4,7 +4,9 @@
 import { TURN_API_BASE, turnCredentialsUrl } from '../protocol/core/edge/turn/cloudflare.ts'
 import { CommandError } from './command-error.ts'
 import { closingSetting } from './dev-vars.ts'
-import { checkTurn, type TurnAnswer } from './doctor.ts'
+import { testTurn } from './turn.ts'
+import { turnFinding } from '../client/core/doctor/udp-checks.ts'
+import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
 
 const ACCOUNT_API_BASE = 'https://api.cloudflare.com/client/v4'
@@ -47,7 +49,7 @@ interface KeyCreation {
   readonly errors?: readonly { readonly message: string }[]
 }
 
-interface TurnResult {
+interface TurnSetupResult {
   /** The secrets that the deploy must add. */
   readonly secrets: Record<string, string>
   /** What to tell the user before the upload, which may fail. */
@@ -59,7 +61,7 @@ interface TurnResult {
  * The key's id is stored as a secret too, so that later deploys keep it without a change to
  * wrangler.toml.
  */
-export async function setUpTurn(setup: TurnSetup): Promise<TurnResult> {
+export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
   const { vars, secrets, env } = setup
   const production = { ...vars, ...Object.fromEntries(secrets.map((name) => [name, true])) }
   refuseUnsuitableEdge(setup, production)
@@ -77,10 +79,11 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnResult> {
   }
 
   const key = supplied ?? (await createKey(setup))
-  const { text, isRefused } = await checkTurn(await requestCredentials(key, vars))
+  const servers = await requestCredentials(key, vars)
+  const result = await testTurn(servers)
 
   // A server that does not answer is only reported, because this network may block UDP.
-  if (isRefused) {
+  if (result.kind === 'refused') {
     throw new CommandError(
       `Cloudflare's server refuses the credentials of the TURN key ${key.id}, so nothing was deployed.`,
       CHECK_THE_KEY,
@@ -92,7 +95,7 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnResult> {
   return {
     notice: supplied === undefined ? created : undefined,
     secrets: { TURN_KEY_ID: key.id, TURN_KEY_API_TOKEN: key.token },
-    report: `Cloudflare issues credentials for the TURN key ${key.id}.\nFrom this machine, TURN ${text}.`,
+    report: `Cloudflare issues credentials for the TURN key ${key.id}.\nTURN from this machine: ${turnFinding(result).what}`,
   }
 }
 
@@ -165,9 +168,10 @@ async function createKey({ env, accountId, workerName }: TurnSetup): Promise<Tur
 }
 
 /** Asks for credentials as the edge will. A closed edge would not give us any without a token. */
-async function requestCredentials(key: TurnKey, vars: TurnSetup['vars']): Promise<TurnAnswer> {
+async function requestCredentials(key: TurnKey, vars: TurnSetup['vars']): Promise<IceServer[]> {
   const base = String(vars.TURN_API_BASE || TURN_API_BASE).replace(/\/+$/, '')
-  const { ok, status, body } = await post<TurnAnswer>(turnCredentialsUrl(base, key.id), key.token, {
+  const url = turnCredentialsUrl(base, key.id)
+  const { ok, status, body } = await post<{ iceServers?: IceServer[] }>(url, key.token, {
     ttl: TEST_CREDENTIALS_SECONDS,
     customIdentifier: 'waypost-deploy',
   })
@@ -179,7 +183,7 @@ async function requestCredentials(key: TurnKey, vars: TurnSetup['vars']): Promis
     )
   }
 
-  return { iceServers: body.iceServers }
+  return body.iceServers
 }
 
 async function post<Body>(url: string, token: string, content: object): Promise<Reply<Body>> {

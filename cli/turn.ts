@@ -6,10 +6,13 @@ import {
   exchange,
   stunAttributes,
   stunMessage,
+  stunServers,
   type UdpAddress,
   type UdpSocket,
   withSocket,
 } from '../client/core/webrtc/node-stun.ts'
+import type { TurnResult } from '../client/core/doctor/examination.ts'
+import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 
 const ALLOCATE = 0x0003
 const ALLOCATED = 0x0103
@@ -21,80 +24,84 @@ const NONCE = 0x0015
 const REQUESTED_TRANSPORT = 0x0019
 const UDP = Buffer.of(17, 0, 0, 0)
 
-export interface Credentials {
-  readonly username: string
-  readonly credential: string
-}
+const HEADER_BYTES = 20
+/** The size of the MESSAGE_INTEGRITY attribute. */
+const SIGNATURE_BYTES = 24
 
-/**
- * Returns `refused` if the server rejects the credentials. A successful allocation is left to
- * expire by itself.
- */
-export async function tryTurn(
-  server: UdpAddress,
-  credentials: Credentials,
-): Promise<'works' | 'refused' | 'silent'> {
+const TURN_OVER_UDP = /^turn:(?!.*transport=tcp)/
+
+/** Tests the first server that speaks UDP. A successful allocation is left to expire by itself. */
+export async function testTurn(servers: readonly IceServer[]): Promise<TurnResult> {
+  const server = servers
+    .flatMap((entry) => [entry.urls].flat().map((url) => ({ ...entry, url })))
+    .find(({ url }) => TURN_OVER_UDP.test(url))
+  const [address] = server === undefined ? [] : await stunServers(server.url)
+  if (server === undefined || address === undefined) {
+    return { kind: 'untestable' }
+  }
+
   // Both requests use one socket, because the server's nonce is valid only for the client port that
   // received it.
-  return withSocket((socket) => allocate(socket, server, credentials))
+  return withSocket((socket) => allocate(socket, address, server))
 }
 
 async function allocate(
   socket: UdpSocket,
-  server: UdpAddress,
-  { username, credential }: Credentials,
-) {
+  address: UdpAddress,
+  { username = '', credential = '' }: IceServer,
+): Promise<TurnResult> {
+  const transport = encodeAttribute(REQUESTED_TRANSPORT, UDP)
+
   // The server always rejects the first request, and tells us the realm and nonce to sign with.
-  const challenge = await exchange(socket, server, allocateRequest([[REQUESTED_TRANSPORT, UDP]]))
+  const challenge = await exchange(socket, address, allocateRequest([transport]))
   if (challenge === undefined) {
-    return 'silent'
+    return { kind: 'silent' }
   }
 
   const { [REALM]: realm, [NONCE]: nonce } = Object.fromEntries(stunAttributes(challenge))
   if (realm === undefined || nonce === undefined) {
-    return 'refused'
+    return { kind: 'refused' }
   }
 
   const key = createHash('md5')
     .update(`${username}:${Buffer.from(realm)}:${credential}`)
     .digest()
-  const attributes: [number, Uint8Array][] = [
-    [REQUESTED_TRANSPORT, UDP],
-    [USERNAME, Buffer.from(username)],
-    [REALM, realm],
-    [NONCE, nonce],
-  ]
+  const request = allocateRequest([
+    transport,
+    encodeAttribute(USERNAME, Buffer.from(username)),
+    encodeAttribute(REALM, realm),
+    encodeAttribute(NONCE, nonce),
+  ])
 
-  const answer = await exchange(socket, server, allocateRequest(attributes, key))
+  const answer = await exchange(socket, address, sign(request, key))
   if (answer === undefined) {
-    return 'silent'
+    return { kind: 'silent' }
   }
 
-  return Buffer.from(answer).readUInt16BE(0) === ALLOCATED &&
-    !stunAttributes(answer).has(ERROR_CODE)
-    ? 'works'
-    : 'refused'
+  const isAllocated =
+    Buffer.from(answer).readUInt16BE(0) === ALLOCATED && !stunAttributes(answer).has(ERROR_CODE)
+  return { kind: isAllocated ? 'works' : 'refused' }
 }
 
-function allocateRequest(attributes: readonly [number, Uint8Array][], key?: Buffer): Buffer {
-  const encoded = attributes.map(([type, value]) => encodeAttribute(type, value))
-  const message = Buffer.concat([stunMessage(ALLOCATE), ...encoded])
-
-  if (key === undefined) {
-    return withLength(message, 0)
-  }
-
-  // The signature covers the length field, so that field must already count the 24 bytes of the
-  // signature attribute.
-  const signature = createHmac('sha1', key).update(withLength(message, 24)).digest()
-  return Buffer.concat([message, encodeAttribute(MESSAGE_INTEGRITY, signature)])
-}
-
-function withLength(message: Buffer, more: number): Buffer {
-  message.writeUInt16BE(message.length - 20 + more, 2)
+function allocateRequest(attributes: readonly Buffer[]): Buffer {
+  const message = Buffer.concat([stunMessage(ALLOCATE), ...attributes])
+  writeLength(message, message.length)
   return message
 }
 
+function sign(message: Buffer, key: Buffer): Buffer {
+  // The signature covers the length field, so that field must already count the signature.
+  writeLength(message, message.length + SIGNATURE_BYTES)
+
+  const signature = createHmac('sha1', key).update(message).digest()
+  return Buffer.concat([message, encodeAttribute(MESSAGE_INTEGRITY, signature)])
+}
+
+function writeLength(message: Buffer, totalBytes: number): void {
+  message.writeUInt16BE(totalBytes - HEADER_BYTES, 2)
+}
+
+/** An attribute has a type, a length, and a value that is padded to a multiple of four bytes. */
 function encodeAttribute(type: number, value: Uint8Array): Buffer {
   const encoded = Buffer.alloc(4 + Math.ceil(value.length / 4) * 4)
   encoded.writeUInt16BE(type, 0)

@@ -1,44 +1,22 @@
 // Formats numbers, times and ids for display.
 
-const number = new Intl.NumberFormat('en')
+import { count, milliseconds } from '../protocol/core/base/format.ts'
 
-/** Rounds to whole milliseconds, because the clocks of browsers and edges are coarse. */
-export function milliseconds(ms: number): string {
-  return ms > 0 && ms < 0.5 ? '<1' : number.format(Math.round(ms))
-}
+export { count, duration, plural } from '../protocol/core/base/format.ts'
 
-export function duration(ms: number): string {
-  const seconds = Math.max(0, Math.round(ms / 1_000))
-  if (seconds < 60) {
-    return `${seconds} s`
-  }
-
-  const minutes = Math.floor(seconds / 60)
-  if (minutes < 60) {
-    return `${minutes} min ${seconds % 60} s`.replace(' 0 s', '')
-  }
-
-  const hours = Math.floor(minutes / 60)
-  return hours < 48
-    ? `${hours} h ${minutes % 60} min`.replace(' 0 min', '')
-    : `${Math.floor(hours / 24)} days`
-}
-
-export function bytes(count: number): string {
+export function bytes(byteCount: number): string {
   const units = ['bytes', 'KiB', 'MiB', 'GiB'] as const
-  let size = count
+  let size = byteCount
   let unit = 0
   while (size >= 1023.5 && unit < units.length - 1) {
     size /= 1024
     unit++
   }
 
-  return `${number.format(Math.round(size * 10) / 10)} ${units[unit]}`
+  return `${rounded(size)} ${units[unit]}`
 }
 
-export const count = (value: number): string => number.format(value)
-export const plural = (value: number, noun: string): string =>
-  `${count(value)} ${noun}${value === 1 ? '' : 's'}`
+/** Rounds to one decimal place. */
 export const rounded = (value: number): string => count(Math.round(value * 10) / 10)
 
 /** Shown in place of a value that was not measured. */

@@ -1,13 +1,34 @@
-// The doctor's checks of the browser: cryptography, storage, and the page's permissions.
+// The checks that the doctor runs only in a browser: WebRTC, cryptography, storage, and the page's
+// permissions.
 
-import type { Suite } from '../../protocol/core/crypto/suite.ts'
-import { check, type Finding } from './finding.ts'
+import type { Check, Examination } from '../../client/core/doctor/examination.ts'
+import { type Finding, outcomes } from '../../client/core/doctor/finding.ts'
+import { RELAYED } from '../../client/core/doctor/udp-checks.ts'
 
-export function cryptoFinding(status: Suite['status']): Finding {
-  const { ok, warn } = check('crypto', 'Post-quantum cryptography')
-  const missing = Object.entries(status).flatMap(([name, backend]) =>
-    backend === 'native' ? [] : name,
+export const BROWSER_CHECKS: readonly Check[] = [
+  checkWebRtc,
+  checkCrypto,
+  checkStorage,
+  checkPermissions,
+]
+
+function checkWebRtc({ platform }: Examination): Finding {
+  const { ok, bad } = outcomes('webrtc', 'WebRTC')
+  if (platform.udp !== undefined) {
+    return ok('Supported.')
+  }
+
+  return bad(
+    'Unavailable, so no connection can be direct.',
+    `A browser setting, extension or policy may have disabled it. ${RELAYED}`,
   )
+}
+
+function checkCrypto({ suite }: Examination): Finding {
+  const { ok, warn } = outcomes('crypto', 'Post-quantum cryptography')
+  const missing = Object.entries(suite.status)
+    .filter(([, backend]) => backend !== 'native')
+    .map(([algorithm]) => algorithm)
   if (missing.length === 0) {
     return ok('Supported natively.')
   }
@@ -20,8 +41,8 @@ export function cryptoFinding(status: Suite['status']): Finding {
   )
 }
 
-export async function storageFinding(): Promise<Finding> {
-  const { ok, warn } = check('storage', 'Storage')
+async function checkStorage(): Promise<Finding> {
+  const { ok, warn } = outcomes('storage', 'Storage')
   try {
     await testIndexedDb()
   } catch {
@@ -64,15 +85,23 @@ document.addEventListener('securitypolicyviolation', ({ effectiveDirective, bloc
   violations.add(`${effectiveDirective} (${blockedURI.split('?')[0]})`)
 })
 
-export async function policyFinding(): Promise<Finding> {
-  const { ok, warn } = check('policy', 'Permissions')
-  const problems = [
-    !globalThis.isSecureContext &&
-      'The page was not loaded over HTTPS, so it cannot use cryptography and storage.',
-    violations.size > 0 && `The content security policy blocked: ${[...violations].join(', ')}.`,
-    !(await workersWork()) &&
+async function checkPermissions(): Promise<Finding> {
+  const { ok, warn } = outcomes('policy', 'Permissions')
+  const problems: string[] = []
+
+  if (!globalThis.isSecureContext) {
+    problems.push('The page was not loaded over HTTPS, so it cannot use cryptography and storage.')
+  }
+
+  if (violations.size > 0) {
+    problems.push(`The content security policy blocked: ${[...violations].join(', ')}.`)
+  }
+
+  if (!(await workersWork())) {
+    problems.push(
       'Web Workers are blocked. Joining takes longer, and a hidden tab may lose its connection.',
-  ].filter(Boolean)
+    )
+  }
 
   if (problems.length === 0) {
     return ok('The page has all the permissions that it needs.')
@@ -84,7 +113,7 @@ export async function policyFinding(): Promise<Finding> {
   )
 }
 
-const WORKER_MS = 3_000
+const WORKER_TIMEOUT_MS = 3_000
 
 function workersWork(): Promise<boolean> {
   return new Promise((resolve) => {
@@ -97,7 +126,7 @@ function workersWork(): Promise<boolean> {
         resolve(works)
       }
 
-      setTimeout(end, WORKER_MS, false)
+      setTimeout(end, WORKER_TIMEOUT_MS, false)
       worker.onmessage = () => end(true)
       worker.onerror = (event) => {
         event.preventDefault()

@@ -6,13 +6,14 @@ import { announce } from '../ui/announce.ts'
 import { handleSubmit, VERBATIM } from '../ui/form.tsx'
 import { Panel } from '../ui/panel.tsx'
 import { type Label, Pill } from '../ui/pill.tsx'
-import { runChecks } from './checks.ts'
-import type { Finding, State } from './finding.ts'
+import { examineBrowser } from './browser.ts'
+import type { CheckState, Finding } from '../../client/core/doctor/finding.ts'
 
-const LABELS: Readonly<Record<State, Label>> = {
+const LABELS: Readonly<Record<CheckState, Label>> = {
   ok: { tone: 'good', text: 'OK' },
   warn: { tone: 'warning', text: 'Warning' },
   bad: { tone: 'bad', text: 'Failed' },
+  skipped: { tone: 'quiet', text: 'Skipped' },
 }
 
 const COPIED_FOR_MS = 2_000
@@ -89,7 +90,7 @@ function useChecks() {
     }
 
     try {
-      setConclusion(await runChecks(token, add))
+      setConclusion(await examineBrowser(token, add))
     } catch (error) {
       setConclusion({ verdict: `The checks could not finish: ${(error as Error).message}` })
     }

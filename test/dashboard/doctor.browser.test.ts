@@ -98,7 +98,7 @@ describe('doctor', () => {
   it('reports no problem in a browser without restrictions', async () => {
     const same = { address: '203.0.113.7', port: 40_000 }
     const page = await examine({ servers: [same, same] })
-    const seen = 'edge socket pass webrtc udp nat turn clock crypto storage policy'.split(' ')
+    const seen = 'edge health clock pass socket udp nat turn webrtc crypto storage policy'.split(' ')
     expect(await ids(page)).toEqual(seen)
     const trouble: string[] = []
 
@@ -272,7 +272,7 @@ describe('doctor on a closed edge', () => {
     await done(page)
     expect(await finding(page, 'socket')).toMatchObject({ state: 'ok' })
     expect(await finding(page, 'token')).toMatchObject({ state: 'warn' })
-    expect(await page.locator('#verdict').textContent()).toMatch(/^This browser connects/)
+    expect(await page.locator('#verdict').textContent()).toContain('checks need a token')
 
     const check = async (token: string) => {
       await page.getByLabel('A user’s token').fill(token)

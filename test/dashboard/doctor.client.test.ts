@@ -1,7 +1,7 @@
 // Tests which STUN servers the doctor queries, and how it formats its report.
 
 import { describe, expect, it } from 'vitest'
-import { reportOf, shortAddress, verdictOf } from '../../dashboard/doctor/finding.ts'
+import { describeVerdict, type Finding, findingText, shortAddress } from '../../client/core/doctor/finding.ts'
 import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 
 describe('doctor: STUN servers', () => {
@@ -46,24 +46,18 @@ describe('doctor: report', () => {
       advice: 'not 198.51.100.20',
     } as const
 
-    const about = {
-      edge: 'edge.example',
-      version: '1.0.0',
-      browser: 'Browser/1.0',
-      at: new Date(0),
-    }
-
-    const report = reportOf(about, [finding])
+    const report = findingText(finding)
     for (const whole of ['203.0.113.7', '2001:db8:1:2::7', '198.51.100.20']) {
       expect(report).not.toContain(whole)
     }
 
     expect(report).toContain('[ok] UDP: seen at 203.0.x.x and 2001:db8:…')
-    expect(report).toContain('1970-01-01T00:00:00.000Z')
   })
 
   it('the overall verdict is determined by the worst finding', () => {
     const of = (id: string, state: 'ok' | 'warn' | 'bad') => ({ id, title: id, state, what: 'x' })
+    const verdictOf = (findings: Finding[]) => describeVerdict('This browser', findings)
+    expect(verdictOf([of('health', 'bad')])).toContain('not healthy')
     expect(verdictOf([of('edge', 'ok')])).toContain('everything')
     expect(verdictOf([of('edge', 'ok'), of('nat', 'warn')])).toContain('warnings')
     expect(verdictOf([of('nat', 'warn'), of('udp', 'bad')])).toContain('has problems')

@@ -16,7 +16,7 @@ import { connect, type Waypost } from '../../../client/index.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { accessMac, dayOf } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutBatch } from '../../../protocol/mail/frames.ts'
-import { AdminApi, tokenFor, withRetries } from '../../admin-api.ts'
+import { AdminApi, tokenOption, withRetries } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
 import { backUp, listObjects, readObjects, STORAGE } from './backup.ts'
 import { type FilePage, readBackup } from './backup-file.ts'
@@ -68,7 +68,7 @@ class DrillData {
     const { access } = await withRetries<{ access: string }>(this.#edge, () =>
       fetch(new URL('v1/bootstrap', this.#edge)),
     )
-    const options = { network, relayOnly: true, ...tokenFor(this.#edge, network) }
+    const options = { network, relayOnly: true, ...tokenOption(this.#edge, network) }
     if (access !== 'open' && options.token === undefined) {
       throw new CommandError(
         'This edge is closed, and a drill writes as a user.',

@@ -5,7 +5,6 @@ import type { AlwaysOnPeer, PeerOptions } from './api.ts'
 import { openPeer } from './peer.ts'
 
 export type { AlwaysOnPeer, KeepRequest, PeerOptions, TaskStatus } from './api.ts'
-export { runPeerCommand } from './command.ts'
 
 /**
  * Starts a peer that stays online to keep topics, documents and content available. Resolves without

@@ -1,7 +1,9 @@
 // Tests what `npx waypost doctor` reports about edges and networks.
 
+import { once } from 'node:events'
+import { createServer } from 'node:http'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { doctor, type Venue } from '../../../cli/doctor.ts'
+import { doctor, type DoctorOptions } from '../../../cli/doctor.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { freePort, LocalEdge } from '../../support/local-edge.ts'
 import { needs } from '../../support/requirements.ts'
@@ -27,34 +29,34 @@ afterAll(async () => {
 })
 
 /** Returns what the doctor prints. */
-async function examine(url: string, venue?: Venue): Promise<string> {
+async function examine(url: string, options?: DoctorOptions): Promise<string> {
   let output = ''
   const write = vi.spyOn(process.stdout, 'write').mockImplementation((text) => {
     output += text
     return true
   })
-  await doctor(url, venue).finally(() => write.mockRestore())
+  await doctor(url, options).finally(() => write.mockRestore())
 
   return output
 }
 
 it('the doctor sends a message through the edge and reports the NAT type', async () => {
   const output = await examine(edge.url)
-  expect(output).toMatch(/Message +arrived in \d+ ms/)
-  expect(output).toMatch(/TURN +is not set up/)
-  expect(output).toMatch(/NAT +is symmetric/)
-  expect(output).toContain('Peers can connect from here.')
+  expect(output).toMatch(/Message: Arrived in \d+ ms/)
+  expect(output).toMatch(/TURN: This edge has no TURN server/)
+  expect(output).toMatch(/NAT: The NAT is symmetric/)
+  expect(output).toContain('This machine connects')
 })
 
 it('the doctor tests the credentials of a TURN server', needs('coturn'), async () => {
   const server = await TurnServer.start()
   try {
     for (const [secret, state] of [
-      [TURN_SECRET, 'works'],
-      ['another-secret', 'refuses'],
+      [TURN_SECRET, 'Works'],
+      ['another-secret', 'The server refuses'],
     ] as const) {
       await edge.restart({ TURN_URLS: server.url, TURN_SECRET: secret, ICE_SERVERS: '[]' })
-      expect(await examine(edge.url)).toMatch(new RegExp(`TURN +${state}`))
+      expect(await examine(edge.url)).toMatch(new RegExp(`TURN: ${state}`))
     }
   } finally {
     await server.stop()
@@ -67,24 +69,32 @@ it('the doctor works on a closed edge, and never blames the network for a refusa
   onTestFinished(() => void vi.unstubAllEnvs())
   const withoutToken = await examine(edge.url)
   expect(withoutToken).toContain(
-    'The edge is reachable from here, but messages and TURN were not tested',
+    'The remaining checks need a token',
   )
   expect(withoutToken).toContain('WAYPOST_TOKEN')
 
   vi.stubEnv('TOKEN_SECRET', TOKEN_SECRET)
-  expect(await examine(edge.url)).toContain('Peers can connect from here.')
+  expect(await examine(edge.url)).toContain('This machine connects')
 
   vi.stubEnv('WAYPOST_TOKEN', await createToken(TOKEN_SECRET, { userId: 'ada', rooms: ['team-*'] }))
   await expect(examine(edge.url)).rejects.toMatchObject({
     message: expect.stringContaining('refuses the token'),
     hint: expect.stringContaining('--room'),
   })
-  expect(await examine(edge.url, { room: 'team-doctor' })).toContain('Peers can connect from here.')
+  expect(await examine(edge.url, { room: 'team-doctor' })).toContain('This machine connects')
 })
 
 it('the doctor explains how to start an edge if none is running locally', async () => {
   await expect(doctor(`http://localhost:${await freePort()}`)).rejects.toMatchObject({
-    message: expect.stringContaining('No answer from http://localhost'),
+    message: expect.stringContaining('No answer (ECONNREFUSED)'),
     hint: expect.stringContaining('npx waypost dev'),
   })
+})
+
+it('the doctor says so if something other than an edge answers', async () => {
+  await using site = createServer((_, response) => response.end('<h1>Welcome</h1>'))
+  const port = await freePort()
+  await once(site.listen(port, '127.0.0.1'), 'listening')
+
+  await expect(doctor(`http://127.0.0.1:${port}`)).rejects.toThrow('not from a Waypost edge')
 })

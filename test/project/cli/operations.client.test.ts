@@ -68,7 +68,7 @@ const EXPECTED: readonly (readonly [string, RegExp])[] = [
   ['audit', /"action":"DELETE .network.blacklist.*"action":"POST .network.blacklist"/],
   [
     'doctor',
-    /cold start: needs a real deploy\n {2}goal .*\n {2}result .*\n {2}advice [\s\S]*health of .*: ok[\s\S]*cache hits: needs a real deploy[\s\S]*errors, last day: ok[\s\S]*alerts: ok/,
+    /\[ok\] Health[\s\S]*Message: Arrived.*\n +Goal: [\s\S]*Cold start: Needs a real deploy[\s\S]*Cache hits: Needs a real deploy[\s\S]*\[ok\] Last day, errors[\s\S]*\[ok\] Alerts/,
   ],
   ['alerts/test', /^$/],
   ['network/metrics', /"stepMs":86400000/],

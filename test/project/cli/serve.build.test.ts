@@ -487,7 +487,7 @@ it(
     const doctor = await runCli(['doctor', `https://localhost:${tlsPort}/edge`], {
       NODE_EXTRA_CA_CERTS: authority,
     })
-    expect(doctor).toEqual({ code: 0, output: expect.stringMatching(/TURN +works/) })
+    expect(doctor).toEqual({ code: 0, output: expect.stringMatching(/TURN: Works/) })
   },
 )
 

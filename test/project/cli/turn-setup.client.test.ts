@@ -32,7 +32,7 @@ it('creates a key, and allocates an address with its credentials', needs('coturn
   const { secrets, report, notice } = await setUpTurn(await closedEdge(api))
 
   expect(secrets).toEqual(KEY_SECRETS)
-  expect(report).toContain('TURN works')
+  expect(report).toContain('TURN from this machine: Works')
   expect(notice).toContain(TURN_KEY.uid)
 })
 

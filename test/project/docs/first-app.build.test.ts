@@ -72,7 +72,7 @@ it(
     await withApp(async (url) => {
       await chat(url)
       expect(run('npx', 'waypost', 'doctor', url), 'it finds the edge at /edge').toContain(
-        'Peers can connect',
+        'This machine connects',
       )
       const dashboard = await newPage()
       await dashboard.goto(`${url}edge/`)

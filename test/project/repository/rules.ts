@@ -274,6 +274,7 @@ const CORE_LAYERS = [
   'client.ts',
   'debug-log.ts',
   'host',
+  'doctor',
   'index.ts',
 ]
 

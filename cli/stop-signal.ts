@@ -1,0 +1,51 @@
+// Tells a long-running command when to shut down.
+
+export const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
+
+interface StopOptions {
+  /**
+   * Lets the command outlive the script that started it, as a server should. npm is an exception,
+   * because it exits on SIGTERM without passing it on.
+   */
+  readonly outlivesParent?: boolean
+  /** Without this, a second signal of the same kind ends the process at once. */
+  readonly ignoresRepeats?: boolean
+}
+
+/** Resolves when the process is told to stop, or when its parent exits. */
+export function stopSignal({ outlivesParent, ignoresRepeats }: StopOptions = {}): Promise<void> {
+  return new Promise((resolve) => {
+    for (const signal of STOP_SIGNALS) {
+      if (ignoresRepeats) {
+        process.on(signal, () => resolve())
+      } else {
+        process.once(signal, () => resolve())
+      }
+    }
+
+    const isRunByNpm = process.env.npm_command !== undefined
+    if (!outlivesParent || isRunByNpm) {
+      onParentExit(resolve)
+    }
+  })
+}
+
+const PARENT_CHECK_MS = 250
+
+/**
+ * npm does not forward SIGTERM to the command that it runs, so a long-running command also has to
+ * watch its parent process.
+ */
+export function onParentExit(listener: () => void): void {
+  const parent = process.ppid
+  const timer = setInterval(() => {
+    if (process.ppid === parent) {
+      return
+    }
+
+    clearInterval(timer)
+    listener()
+  }, PARENT_CHECK_MS)
+
+  timer.unref()
+}

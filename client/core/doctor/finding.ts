@@ -1,0 +1,99 @@
+// The results of the doctor's checks, their verdict, and their text form. That text is meant to be
+// pasted into bug reports, so it contains no secrets and no complete IP addresses.
+
+export type CheckState = 'ok' | 'warn' | 'bad' | 'skipped'
+
+export interface Finding {
+  readonly id: string
+  readonly title: string
+  readonly state: CheckState
+  readonly what: string
+  readonly advice?: string | undefined
+  /** What a deployment should achieve, if the check measures its performance. */
+  readonly goal?: string | undefined
+}
+
+/** Returns a function for each state that a check can end in. */
+export function outcomes(id: string, title: string, goal?: string) {
+  function withState(state: CheckState) {
+    return (what: string, advice?: string): Finding => ({ id, title, state, what, advice, goal })
+  }
+
+  return {
+    ok: withState('ok'),
+    warn: withState('warn'),
+    bad: withState('bad'),
+    skipped: withState('skipped'),
+  }
+}
+
+/** Sums up the findings in one sentence. `subject` is where they ran, such as "This browser". */
+export function describeVerdict(subject: string, findings: readonly Finding[]): string {
+  const states = new Map(findings.map(({ id, state }) => [id, state]))
+  const hasFailed = (id: string) => states.get(id) === 'bad'
+
+  if (hasFailed('edge') && states.has('socket') && !hasFailed('socket')) {
+    return `${subject} cannot connect, because the edge refuses it.`
+  }
+
+  if (['edge', 'pass', 'socket'].some(hasFailed)) {
+    return `${subject} cannot connect, because it cannot reach the edge.`
+  }
+
+  if (hasFailed('health')) {
+    return `${subject} reaches the edge, but the edge is not healthy.`
+  }
+
+  if (hasFailed('token')) {
+    return `${subject} reaches the edge, but the edge refuses the token.`
+  }
+
+  if (states.get('token') === 'warn') {
+    return `${subject} reaches the edge. The remaining checks need a token.`
+  }
+
+  if (findings.some(({ state }) => state === 'bad')) {
+    return `${subject} connects, but has problems.`
+  }
+
+  if (findings.some(({ state }) => state === 'warn')) {
+    return `${subject} connects, with some warnings.`
+  }
+
+  return `${subject} connects, and everything works.`
+}
+
+/** Keeps enough of an address to distinguish networks, but not to identify the user. */
+export function shortAddress(address: string): string {
+  if (address.endsWith('.local')) {
+    return 'hidden'
+  }
+
+  const parts = address.split('.')
+  if (parts.length === 4) {
+    return `${parts[0]}.${parts[1]}.x.x`
+  }
+
+  if (!address.includes(':')) {
+    return address
+  }
+
+  // The first half of an IPv6 address identifies a household, so we show only the first two groups.
+  return `${address.split(':').slice(0, 2).join(':')}:…`
+}
+
+const ADDRESSES = /\b\d{1,3}(?:\.\d{1,3}){3}\b|\b[0-9a-f]{1,4}(?::[0-9a-f]{0,4}){2,7}/gi
+
+/** Returns the finding as one line, followed by indented lines for its goal and its advice. */
+export function findingText({ title, state, what, goal, advice }: Finding): string {
+  const lines = [`[${state}] ${title}: ${what.replace(ADDRESSES, shortAddress)}`]
+  if (goal !== undefined) {
+    lines.push(`      Goal: ${goal}.`)
+  }
+
+  if (advice !== undefined) {
+    lines.push(`      ${advice.replace(ADDRESSES, shortAddress)}`)
+  }
+
+  return lines.join('\n')
+}

@@ -1,0 +1,87 @@
+// The doctor's requests to an edge. Unlike a client's, they are never retried, because a failure is
+// exactly what the doctor wants to see.
+
+import { unlessThrown } from '../../../protocol/core/base/unless-thrown.ts'
+import { quotaProblemOfResponse } from '../../../protocol/core/edge/budget/quota.ts'
+import type { Platform } from './examination.ts'
+
+export const REQUEST_TIMEOUT_MS = 10_000
+
+export const QUOTA_ADVICE =
+  'Daily quotas reset at 00:00 UTC, and stored data counts until it expires. On the Workers Paid plan, raise BUDGET_SCALE: see "Budgets" in the Operations guide.'
+
+export interface Failure {
+  /** The edge's error code, or the doctor's own `no-answer` or `not-an-edge`. */
+  readonly code: string
+  readonly what: string
+  readonly advice: string
+}
+
+export type Reply<Body> = { readonly body: Body } | { readonly failure: Failure }
+
+interface ErrorBody {
+  readonly error?: { readonly code: string; readonly message: string }
+}
+
+/** Gets a JSON object from the edge. Never rejects. `path` may be the URL of another edge. */
+export async function request<Body>(
+  platform: Platform,
+  path: string,
+  credentials?: string,
+): Promise<Reply<Body>> {
+  const url = new URL(path, platform.url)
+  url.searchParams.set('network', platform.network)
+
+  try {
+    const response = await fetch(url, {
+      cache: 'no-store',
+      headers: credentials === undefined ? {} : { Authorization: `Bearer ${credentials}` },
+      signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
+    })
+
+    return parseReply(url, response.status, await response.text())
+  } catch (error) {
+    return { failure: { code: 'no-answer', ...platform.explainSilence(error as Error) } }
+  }
+}
+
+function parseReply<Body>(url: URL, status: number, text: string): Reply<Body> {
+  const planLimit = quotaProblemOfResponse(status, text)
+  if (planLimit !== undefined) {
+    return { failure: outOfQuota(planLimit) }
+  }
+
+  const body: (Body & ErrorBody) | undefined = unlessThrown(() => JSON.parse(text))
+  if (typeof body !== 'object' || body === null) {
+    return { failure: notAnEdge(url) }
+  }
+
+  if (body.error === undefined) {
+    return { body }
+  }
+
+  const { code, message } = body.error
+  if (typeof code !== 'string') {
+    return { failure: notAnEdge(url) }
+  }
+
+  if (code === 'quota') {
+    return { failure: outOfQuota(message) }
+  }
+
+  const what = `The edge refused the request: ${String(message).replace(/\.$/, '')}.`
+  const advice = 'The problem is not on this device. If it persists, tell the operator of the edge.'
+  return { failure: { code, what, advice } }
+}
+
+export function outOfQuota(problem: unknown): Failure {
+  return { code: 'quota', what: `The edge is out of quota: ${problem}.`, advice: QUOTA_ADVICE }
+}
+
+export function notAnEdge({ origin }: URL): Failure {
+  return {
+    code: 'not-an-edge',
+    what: 'The answer is not from a Waypost edge.',
+    advice: `Check the address. With a site, the edge is at ${origin}/edge. A proxy or captive portal may also answer in its place.`,
+  }
+}
