@@ -26,6 +26,8 @@ declare global {
    * only in the receiving page.
    */
   var arrived: Promise<number>
+  /** Measures that time for the messages of a socket or a data channel. */
+  var timeArrival: (source: WebSocket | RTCDataChannel, bytes: number) => Promise<number>
 }
 
 async function ours(from: Page, to: Page, port: number, path: Path, room: string, bytes: number) {
@@ -72,56 +74,56 @@ async function ours(from: Page, to: Page, port: number, path: Path, room: string
   return to.evaluate(() => arrived)
 }
 
-/**
- * Runs in both pages. The pages exchange signaling messages through the bare object, and then
- * transfer the data over a data channel or over their WebSockets.
- */
-async function bareInPage([url, sends, path, bytes]: readonly [
-  string,
-  boolean,
-  Path,
-  number,
-]): Promise<void> {
+interface BareOptions {
+  readonly url: string
+  readonly sends: boolean
+  readonly bytes: number
+}
+
+/** Runs in both pages. Transfers the data over their WebSockets to the bare object. */
+async function socketInPage({ url, sends, bytes }: BareOptions): Promise<void> {
   const BROADCAST = 0x21
   const HIGH_BYTES = 1_048_576
-  const chunk = new Uint8Array(65_500)
+
   const socket = new WebSocket(url)
   socket.binaryType = 'arraybuffer'
-
-  const sendSignal = (value: unknown) => {
-    const text = new TextEncoder().encode(JSON.stringify(value))
-    const frame = new Uint8Array(1 + text.length)
-    frame[0] = BROADCAST
-    frame.set(text, 1)
-    socket.send(frame)
-  }
-
-  let [left, startedMs] = [bytes, 0]
-  let done: (ms: number) => void = () => {}
+  await new Promise((resolve) => {
+    socket.onopen = resolve
+  })
 
   if (!sends) {
-    globalThis.arrived = new Promise((resolve) => (done = resolve))
+    globalThis.arrived = timeArrival(socket, bytes)
+    return
   }
 
-  const count = (length: number) => {
-    startedMs ||= performance.now()
-    left -= length
+  const chunk = new Uint8Array(65_500)
+  chunk[0] = BROADCAST
 
-    if (left <= 0) {
-      done(performance.now() - startedMs)
+  for (let sent = 0; sent < bytes; sent += chunk.length) {
+    socket.send(chunk)
+    while (socket.bufferedAmount > HIGH_BYTES) {
+      await new Promise((resolve) => setTimeout(resolve, 1))
     }
   }
+}
+
+/** Runs in both pages. They signal through the bare object, and transfer over a data channel. */
+async function dataChannelInPage({ url, sends, bytes }: BareOptions): Promise<void> {
+  const BROADCAST = 0x21
+  const HIGH_BYTES = 1_048_576
 
   const pc = new RTCPeerConnection()
   const channel = pc.createDataChannel('bare', { negotiated: true, id: 0 })
   channel.binaryType = 'arraybuffer'
-  channel.onmessage = ({ data }: MessageEvent<ArrayBuffer>) => count(data.byteLength)
+
+  const socket = new WebSocket(url)
+  socket.binaryType = 'arraybuffer'
+  const sendSignal = (value: unknown) => {
+    socket.send(Uint8Array.of(BROADCAST, ...new TextEncoder().encode(JSON.stringify(value))))
+  }
+
   pc.onicecandidate = ({ candidate }) => candidate && sendSignal({ candidate })
   socket.onmessage = async ({ data }: MessageEvent<ArrayBuffer>) => {
-    if (data.byteLength > 60_000) {
-      return count(data.byteLength)
-    }
-
     const signal = JSON.parse(new TextDecoder().decode(new Uint8Array(data).subarray(1)))
     if (signal.candidate) {
       await pc.addIceCandidate(signal.candidate)
@@ -131,12 +133,10 @@ async function bareInPage([url, sends, path, bytes]: readonly [
       await pc.setRemoteDescription(signal)
     }
 
-    if (signal.type !== 'offer') {
-      return
+    if (signal.type === 'offer') {
+      await pc.setLocalDescription(await pc.createAnswer())
+      sendSignal(pc.localDescription)
     }
-
-    await pc.setLocalDescription(await pc.createAnswer())
-    sendSignal(pc.localDescription)
   }
 
   await new Promise((resolve) => {
@@ -144,44 +144,54 @@ async function bareInPage([url, sends, path, bytes]: readonly [
   })
 
   if (!sends) {
+    globalThis.arrived = timeArrival(channel, bytes)
     return
   }
 
-  if (path === 'direct') {
-    await pc.setLocalDescription(await pc.createOffer())
-    sendSignal(pc.localDescription)
-    await new Promise((resolve) => {
-      channel.onopen = resolve
-    })
-    channel.bufferedAmountLowThreshold = HIGH_BYTES / 4
-  }
+  await pc.setLocalDescription(await pc.createOffer())
+  sendSignal(pc.localDescription)
+  await new Promise((resolve) => {
+    channel.onopen = resolve
+  })
 
-  chunk[0] = BROADCAST
+  const chunk = new Uint8Array(65_500)
+  channel.bufferedAmountLowThreshold = HIGH_BYTES / 4
 
   for (let sent = 0; sent < bytes; sent += chunk.length) {
-    if (path === 'direct') {
-      channel.send(chunk)
-
-      if (channel.bufferedAmount < HIGH_BYTES) {
-        continue
-      }
-
+    channel.send(chunk)
+    if (channel.bufferedAmount >= HIGH_BYTES) {
       await new Promise((resolve) => {
         channel.onbufferedamountlow = resolve
       })
-    } else {
-      socket.send(chunk)
-      while (socket.bufferedAmount > HIGH_BYTES) {
-        await new Promise((resolve) => setTimeout(resolve, 1))
-      }
     }
   }
 }
 
+/** Runs in the receiving page, which can use only what has been defined there. */
+function defineTimeArrival(): void {
+  globalThis.timeArrival = (source, bytes) =>
+    new Promise((resolve) => {
+      let left = bytes
+      let startedMs = 0
+
+      source.onmessage = ({ data }: MessageEvent<ArrayBuffer>) => {
+        startedMs ||= performance.now()
+        left -= data.byteLength
+
+        if (left <= 0) {
+          resolve(performance.now() - startedMs)
+        }
+      }
+    })
+}
+
 async function bare(from: Page, to: Page, port: number, path: Path, room: string, bytes: number) {
   const url = `ws://127.0.0.1:${port}/${room}`
-  await to.evaluate(bareInPage, [`${url}?slot=0`, false, path, bytes] as const)
-  await from.evaluate(bareInPage, [`${url}?slot=1`, true, path, bytes] as const)
+  const inPage = path === 'direct' ? dataChannelInPage : socketInPage
+
+  await to.evaluate(defineTimeArrival)
+  await to.evaluate(inPage, { url: `${url}?slot=0`, sends: false, bytes })
+  await from.evaluate(inPage, { url: `${url}?slot=1`, sends: true, bytes })
 
   return to.evaluate(() => arrived)
 }
@@ -190,11 +200,7 @@ async function bare(from: Page, to: Page, port: number, path: Path, room: string
  * Runs in both pages. Uses bare sockets with one call to our cipher per message, which is the
  * minimum cost of an encrypted relay.
  */
-async function encryptedInPage([url, sends, bytes]: readonly [
-  string,
-  boolean,
-  number,
-]): Promise<void> {
+async function encryptedInPage({ url, sends, bytes }: BareOptions): Promise<void> {
   const BROADCAST = 0x21
   const HIGH_BYTES = 1_048_576
   const TAG_BYTES = 16
@@ -251,8 +257,8 @@ async function encrypted(
   bytes: number,
 ) {
   const url = `ws://127.0.0.1:${port}/${room}`
-  await to.evaluate(encryptedInPage, [`${url}?slot=0`, false, bytes] as const)
-  await from.evaluate(encryptedInPage, [`${url}?slot=1`, true, bytes] as const)
+  await to.evaluate(encryptedInPage, { url: `${url}?slot=0`, sends: false, bytes })
+  await from.evaluate(encryptedInPage, { url: `${url}?slot=1`, sends: true, bytes })
 
   return to.evaluate(() => arrived)
 }

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { DASHBOARD_FOLDER } from '../protocol/core/edge/dashboard-assets.ts'
 import { CommandError } from './command-error.ts'
 import { BUILT_ASSETS } from './local-edge.ts'
+import { say } from './output.ts'
 
 /** Creates the folder if necessary, and replaces the dashboard of an earlier version. */
 export function copyDashboard(assetsFolder: string): void {
@@ -32,5 +33,5 @@ export function assets(folder: string | undefined): void {
   }
 
   copyDashboard(folder)
-  process.stdout.write(`Copied the dashboard to ${join(folder, DASHBOARD_FOLDER)}.\n`)
+  say(`Copied the dashboard to ${join(folder, DASHBOARD_FOLDER)}.`)
 }

@@ -105,9 +105,9 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       react: { help: 'The same as --example chat-react' },
     },
     async run([folder = '.'], { react, example = react ? 'chat-react' : 'chat' }) {
- const { init } = await import('./init.ts')
- return init(new Project(folder), example)
-},
+      const { init } = await import('./init.ts')
+      return init(new Project(folder), example)
+    },
   }),
   dev: command({
     summary: 'Run your site, its functions and the edge on this machine',
@@ -116,20 +116,25 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       'Vite serves your sources. With the folder of a built site, it is served as a deployment would serve it.',
     options: {
       port: { help: 'The port of your app, or of the edge if there is no app', value: '<number>' },
-      'edge-port': { help: 'The port of the edge behind Vite. Default: the first free one from 8787', value: '<number>' },
+      'edge-port': {
+        help: 'The port of the edge behind Vite. Default: the first free one from 8787',
+        value: '<number>',
+      },
       host: { help: 'Let other devices on your network open the app' },
-      cloud: { help: 'Imitate Cloudflare, with short-lived isolates, evictions, quotas and billing meters' },
+      cloud: {
+        help: 'Imitate Cloudflare, with short-lived isolates, evictions, quotas and billing meters',
+      },
     },
     async run([folder], { port, 'edge-port': edgePort, cloud = false, host = false }) {
- const { dev } = await import('./dev.ts')
- return dev(new Project('.'), {
+      const { dev } = await import('./dev.ts')
+      return dev(new Project('.'), {
         folder,
         port: parsePort(port),
         edgePort: parsePort(edgePort),
         isCloud: cloud,
         isShared: host,
       })
-},
+    },
   }),
   deploy: command({
     summary: 'Deploy your site, its functions and the edge to your Cloudflare account',
@@ -137,19 +142,23 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details: 'Name the folder of a site that you have built, or let Vite build it.',
     options: {
       'dry-run': { help: 'Build and check everything, but upload nothing' },
-      temporary: { help: "Try it without an account, in a temporary one. This accepts Cloudflare's terms" },
+      temporary: {
+        help: "Try it without an account, in a temporary one. This accepts Cloudflare's terms",
+      },
       turn: { help: "Set up Cloudflare's TURN service, which calls need behind strict NATs" },
-      'allow-open-turn': { help: 'Allow --turn on an open edge, where strangers can run up your bill' },
+      'allow-open-turn': {
+        help: 'Allow --turn on an open edge, where strangers can run up your bill',
+      },
     },
     async run([folder], values) {
- const { deploy } = await import('./deploy.ts')
- return deploy(new Project('.'), folder, {
+      const { deploy } = await import('./deploy.ts')
+      return deploy(new Project('.'), folder, {
         isDryRun: values['dry-run'] ?? false,
         isTemporary: values.temporary ?? false,
         withTurn: values.turn ?? false,
         allowsOpenTurn: values['allow-open-turn'] ?? false,
       })
-},
+    },
   }),
   serve: command({
     summary: 'Run your site, its functions and the edge on a server of your own',
@@ -158,16 +167,28 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       'Name the folder of a built site, or let Vite build it. Settings and secrets come from wrangler.toml, then from\n' +
       'settings.env in the data folder, then from the environment. workerd calls its storage and clusters experimental.',
     options: {
-      listen: { help: 'Where to accept HTTP, such as *:8080. Default: 127.0.0.1:8787', value: '<address>' },
+      listen: {
+        help: 'Where to accept HTTP, such as *:8080. Default: 127.0.0.1:8787',
+        value: '<address>',
+      },
       data: { help: 'Where to store data and secrets. Default: .waypost/serve', value: '<folder>' },
-      proxy: { help: 'Trust X-Forwarded-For and X-Forwarded-Proto from these IP addresses or ranges', value: '<list>' },
-      cluster: { help: 'Join the cluster in this bucket, such as s3://my-bucket/waypost', value: '<bucket>' },
-      node: { help: 'The private address at which other nodes reach this one, such as 10.0.0.1:7000', value: '<address>' },
+      proxy: {
+        help: 'Trust X-Forwarded-For and X-Forwarded-Proto from these IP addresses or ranges',
+        value: '<list>',
+      },
+      cluster: {
+        help: 'Join the cluster in this bucket, such as s3://my-bucket/waypost',
+        value: '<bucket>',
+      },
+      node: {
+        help: 'The private address at which other nodes reach this one, such as 10.0.0.1:7000',
+        value: '<address>',
+      },
     },
     async run([folder], values) {
- const { serve } = await import('./serve.ts')
- return serve(new Project('.'), folder, values)
-},
+      const { serve } = await import('./serve.ts')
+      return serve(new Project('.'), folder, values)
+    },
   }),
   assets: command({
     summary: "Copy the dashboard into your own Worker's static assets",
@@ -176,9 +197,9 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       'You need this only if you run wrangler yourself. dev, deploy and serve do it for you.',
     options: {},
     async run([folder]) {
- const { assets } = await import('./assets.ts')
- return assets(folder)
-},
+      const { assets } = await import('./assets.ts')
+      return assets(folder)
+    },
   }),
   doctor: command({
     summary: 'Diagnose why peers do not connect',
@@ -188,8 +209,13 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       "in WAYPOST_TOKEN, or the edge's TOKEN_SECRET. For a local edge, it reads TOKEN_SECRET from .dev.vars.",
     options: {
       network: { help: 'The network to test. Default: default', value: '<name>' },
-      room: { help: 'The room to test, if the token allows only some. Default: a new one', value: '<name>' },
-      deployed: { help: 'Also check latency, caching and the metrics of the last day against their goals' },
+      room: {
+        help: 'The room to test, if the token allows only some. Default: a new one',
+        value: '<name>',
+      },
+      deployed: {
+        help: 'Also check latency, caching and the metrics of the last day against their goals',
+      },
     },
     async run([url], values) {
       const { doctor } = await import('./doctor.ts')
@@ -202,9 +228,9 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details: NEEDS_ADMIN,
     options: { undo: { help: 'Let the clients return' } },
     async run([url], { undo = false }) {
- const { drain } = await import('./drain.ts')
- return drain(url, undo)
-},
+      const { drain } = await import('./drain.ts')
+      return drain(url, undo)
+    },
   }),
   backup: command({
     summary: 'Save everything that an edge stores to a file',
@@ -212,9 +238,9 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details: NEEDS_ADMIN,
     options: { network: { help: 'Save only this network', value: '<name>' } },
     async run([url, file], { network }) {
- const { backup } = await importFeature('./admin/recovery/index')
- return backup(url, file, network)
-},
+      const { backup } = await importFeature('./admin/recovery/index')
+      return backup(url, file, network)
+    },
   }),
   restore: command({
     summary: 'Write a backup into an edge, or roll its storage back',
@@ -222,14 +248,20 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details: NEEDS_ADMIN,
     options: {
       replace: { help: 'Also overwrite objects that have data' },
-      at: { help: 'Instead of a file, roll back to a time in the last 30 days, such as 2026-12-24T18:30Z', value: '<time>' },
+      at: {
+        help: 'Instead of a file, roll back to a time in the last 30 days, such as 2026-12-24T18:30Z',
+        value: '<time>',
+      },
       network: { help: 'Restore only this network', value: '<name>' },
-      only: { help: 'Restore only this store, named by its binding in wrangler.toml', value: '<store>' },
+      only: {
+        help: 'Restore only this store, named by its binding in wrangler.toml',
+        value: '<store>',
+      },
     },
     async run([url, file], values) {
- const { restore } = await importFeature('./admin/recovery/index')
- return restore(url, file, values)
-},
+      const { restore } = await importFeature('./admin/recovery/index')
+      return restore(url, file, values)
+    },
   }),
   drill: command({
     summary: 'Test backup and restore on a temporary network',
@@ -237,9 +269,9 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
     details: NEEDS_ADMIN,
     options: { count: { help: 'How many items to store. Default: 10000', value: '<number>' } },
     async run([url], { count }) {
- const { drill } = await importFeature('./admin/recovery/index')
- return drill(url, count)
-},
+      const { drill } = await importFeature('./admin/recovery/index')
+      return drill(url, count)
+    },
   }),
   peer: command({
     summary: 'Run a peer that stays online on behalf of others',
@@ -262,7 +294,10 @@ export const COMMANDS: Readonly<Record<string, Command>> = {
       },
       relay: { help: 'Relay encrypted traffic between neighbours that cannot reach each other' },
       hop: { help: 'Act as a hop for private routes' },
-      'hop-layer': { help: 'Act as a hop in this layer: entry, middle or delivery', value: '<layer>' },
+      'hop-layer': {
+        help: 'Act as a hop in this layer: entry, middle or delivery',
+        value: '<layer>',
+      },
       'upload-kbps': { help: 'Limit uploads. Default: 10000', value: '<n>' },
       'download-kbps': { help: 'Limit downloads. Default: no limit', value: '<n>' },
       'disk-mb': { help: 'Disk space for documents and content. Default: 1000', value: '<n>' },

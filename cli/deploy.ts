@@ -14,16 +14,22 @@ import {
   refuseAccidentalOpening,
 } from './dev-vars.ts'
 import { addEarlierReleases } from './earlier-releases.ts'
+import { say } from './output.ts'
 import type { Project } from './project.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
 import { setUpTurn } from './turn-setup.ts'
-import { addDashboardToOwnWorker, readConfig, type Settings, writeWorker } from './worker-config.ts'
+import {
+  addDashboardToOwnWorker,
+  readConfig,
+  type WranglerConfig,
+  writeWorker,
+} from './worker-config.ts'
 
 /**
  * These numbers come from https://developers.cloudflare.com/durable-objects/platform/pricing/ in
  * December 2026.
  */
-const LIMITS = `
+const COST_NOTICE = `
 What this can cost
   A free account gives all its Workers together 100,000 requests, 100,000 Durable Object requests and 100,000 written rows a day.
   When one of these is used up, the edge fails until 00:00 UTC. A paid account is billed for the excess instead.
@@ -33,8 +39,6 @@ What this can cost
                                            https://developers.cloudflare.com/durable-objects/platform/spend-management/
     Rate limiting rules, on your domain    https://developers.cloudflare.com/waf/rate-limiting-rules/
   Spending limits do not cover stored data, or messages on open WebSockets. Rate limiting rules do not cover workers.dev.`
-
-const say = (text: string) => void process.stdout.write(`${text}\n`)
 
 export interface DeployOptions {
   /** Builds the site and the Worker, but does not contact Cloudflare. */
@@ -60,27 +64,21 @@ export async function deploy(
   const worker = project.hasWorker
     ? undefined
     : await writeWorker(project, project.workFolder('deploy'), site)
+
   const settings = await readConfig(project, worker?.path ?? project.wranglerConfig)
-  const own = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
   warnOfInvocationLogs(settings)
 
-  const account = options.isTemporary ? ['--temporary'] : []
-  const name = worker === undefined ? [] : ['--name', worker.name]
   const target: Target = {
-    name: own.name ?? settings.name ?? 'edge',
-    accountId: own.account_id ?? settings.account_id ?? process.env.CLOUDFLARE_ACCOUNT_ID,
-    vars: { ...own.vars },
-    workerFlags: [...(worker === undefined ? [] : ['--config', worker.path]), ...account],
+    ...describeWorker(settings, worker, options),
     assetFlags: project.hasWorker && folder !== undefined ? ['--assets', folder] : [],
-    commandToSet: (secret) =>
-      ['npx waypost wrangler secret put', secret, ...name, ...account].join(' '),
   }
 
   if (options.isDryRun) {
-    rehearse(project, target, options)
+    dryRun(project, target, options)
 
     if (worker !== undefined) {
-      const edge = (site ?? project.functions) === undefined ? '/' : '/edge/'
+      const hasApp = site !== undefined || project.functions !== undefined
+      const edge = hasApp ? '/edge/' : '/'
       say(`\nA deploy would publish the Worker "${worker.name}", with the edge at ${edge}`)
     }
 
@@ -100,12 +98,35 @@ interface Target {
   readonly vars: Readonly<Record<string, unknown>>
   readonly workerFlags: readonly string[]
   readonly assetFlags: readonly string[]
+  /** Returns the command with which the user can set a secret of this Worker. */
   commandToSet(secret: string): string
 }
 
-function rehearse(project: Project, target: Target, { withTurn }: DeployOptions): void {
+/** `generated` is the Worker that we wrote, if the application has none of its own. */
+function describeWorker(
+  settings: WranglerConfig,
+  generated: { readonly name: string; readonly path: string } | undefined,
+  { isTemporary }: DeployOptions,
+): Omit<Target, 'assetFlags'> {
+  const environment = settings.env?.[process.env.CLOUDFLARE_ENV ?? ''] ?? settings
+
+  const accountFlags = isTemporary ? ['--temporary'] : []
+  const nameFlags = generated === undefined ? [] : ['--name', generated.name]
+  const configFlags = generated === undefined ? [] : ['--config', generated.path]
+
+  return {
+    name: environment.name ?? settings.name ?? 'edge',
+    accountId: environment.account_id ?? settings.account_id ?? process.env.CLOUDFLARE_ACCOUNT_ID,
+    vars: { ...environment.vars },
+    workerFlags: [...configFlags, ...accountFlags],
+    commandToSet: (secret) =>
+      ['npx waypost wrangler secret put', secret, ...nameFlags, ...accountFlags].join(' '),
+  }
+}
+
+function dryRun(project: Project, target: Target, { withTurn }: DeployOptions): void {
   const flags = target.workerFlags.filter((flag) => flag !== '--temporary')
-  run(project, ['deploy', ...flags, ...target.assetFlags, '--dry-run'])
+  runDeploy(project, [...flags, ...target.assetFlags, '--dry-run'])
 
   warnOfLocalSecrets(project, [], target.commandToSet('NAME'))
   warnOfPossibleOpening(project, target.vars)
@@ -122,8 +143,10 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   }
 
   const accounts = options.isTemporary ? [] : requireLogin(project)
+  const onlyAccountId = accounts.length === 1 ? accounts[0]?.id : undefined
 
-  const known = knownSecrets(project, target.workerFlags)
+  // We cannot read the values of secrets, but it is enough to know which ones are set.
+  const known = listSecrets(project, target.workerFlags)
   const production = { ...vars, ...Object.fromEntries(known.map((secret) => [secret, true])) }
   refuseAccidentalOpening(
     project.folder,
@@ -134,7 +157,7 @@ async function publish(project: Project, target: Target, options: DeployOptions)
   const turn = options.withTurn
     ? await setUpTurn({
         workerName: target.name,
-        accountId: target.accountId ?? (accounts.length === 1 ? accounts[0]?.id : undefined),
+        accountId: target.accountId ?? onlyAccountId,
         vars,
         secrets: known,
         allowsOpenEdge: options.allowsOpenTurn,
@@ -157,7 +180,7 @@ async function publish(project: Project, target: Target, options: DeployOptions)
 
   upload(project, [...target.workerFlags, ...target.assetFlags], secrets)
 
-  say(LIMITS)
+  say(COST_NOTICE)
 
   if (turn !== undefined) {
     say(
@@ -204,9 +227,10 @@ async function siteToDeploy(
   return site
 }
 
-function warnOfInvocationLogs({ observability }: Settings): void {
+function warnOfInvocationLogs({ observability }: WranglerConfig): void {
   const { enabled, logs } = observability ?? {}
-  if ((logs?.enabled ?? enabled) && logs?.invocation_logs !== false) {
+  const hasLogs = logs?.enabled ?? enabled
+  if (hasLogs && logs?.invocation_logs !== false) {
     say(
       "Warning: Cloudflare's invocation logs are on, and will record your users' access tokens and passes.\n" +
         'Set observability.logs.invocation_logs to false in your wrangler configuration.\n',
@@ -257,7 +281,7 @@ function requireLogin(project: Project): readonly { readonly id: string }[] {
  * Returns the names of the Worker's secrets. It throws if they cannot be listed, because generating
  * new secrets would overwrite those in use.
  */
-function knownSecrets(project: Project, config: readonly string[]): readonly string[] {
+function listSecrets(project: Project, config: readonly string[]): readonly string[] {
   const { status, stdout, stderr } = wrangler(project, ['secret', 'list', ...config], 'pipe')
   if (status === 0) {
     return (JSON.parse(stdout) as { name: string }[]).map(({ name }) => name)
@@ -306,21 +330,22 @@ function upload(
   secrets: Record<string, string | undefined>,
 ): void {
   if (!Object.values(secrets).some(Boolean)) {
-    return run(project, ['deploy', ...options])
+    return runDeploy(project, options)
   }
 
   const file = join(project.workFolder('deploy'), 'secrets.json')
   writeFileSync(file, JSON.stringify(secrets), { mode: 0o600 })
 
   try {
-    run(project, ['deploy', ...options, '--secrets-file', file])
+    runDeploy(project, [...options, '--secrets-file', file])
   } finally {
     rmSync(file, { force: true })
   }
 }
 
-function run(project: Project, args: readonly string[]): void {
-  if (wrangler(project, args, 'inherit').status !== 0) {
+function runDeploy(project: Project, flags: readonly string[]): void {
+  const { status } = wrangler(project, ['deploy', ...flags], 'inherit')
+  if (status !== 0) {
     throw new CommandError('The deploy failed.', 'See the output above for the cause.')
   }
 }

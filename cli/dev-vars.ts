@@ -25,20 +25,24 @@ const DEFAULTS: Readonly<Record<string, () => string>> = {
  */
 export function ensureDevVars(folder: string, secrets: readonly string[] = []): boolean {
   const path = join(folder, DEV_VARS)
-  const text = existsSync(path) ? readFileSync(path, 'utf8') : ''
-  const missing = [
-    ...Object.entries(DEFAULTS),
-    ...secrets.map((name) => [name, newSecret] as const),
-  ].filter(([name]) => !new RegExp(`^\\s*(?:export\\s+)?${name}\\s*=`, 'm').test(text))
+  const text = readIfExists(path)
+
+  const generators = {
+    ...DEFAULTS,
+    ...Object.fromEntries(secrets.map((name) => [name, newSecret])),
+  }
+  const isSet = (name: string) => new RegExp(`^\\s*(?:export\\s+)?${name}\\s*=`, 'm').test(text)
+  const missing = Object.entries(generators).filter(([name]) => !isSet(name))
   if (missing.length === 0) {
     return false
   }
 
-  const lead =
-    text === '' ? '# Settings of the local edge. Delete this file for new secrets.\n' : ''
-  const end = text === '' || text.endsWith('\n') ? '' : '\n'
-  const lines = missing.map(([name, make]) => `${name}=${make()}\n`)
-  appendFileSync(path, `${end}${lead}${lines.join('')}`, { mode: 0o600 })
+  const lines = missing.map(([name, generate]) => `${name}=${generate()}`)
+  if (text === '') {
+    lines.unshift('# Settings of the local edge. Delete this file for new secrets.')
+  }
+
+  appendFileSync(path, asAppendix(text, lines), { mode: 0o600 })
   chmodSync(path, 0o600) // An existing file keeps its mode when it is appended to.
   ignoreInGit(folder, [DEV_VARS])
 
@@ -48,13 +52,24 @@ export function ensureDevVars(folder: string, secrets: readonly string[] = []): 
 /** Adds those of the names to the folder's .gitignore that it does not list yet. */
 export function ignoreInGit(folder: string, names: readonly string[]): void {
   const path = join(folder, '.gitignore')
-  const lines = (existsSync(path) ? readFileSync(path, 'utf8') : '').split(/\r?\n/)
-  const missing = names.filter(
-    (name) => !lines.some((line) => line.replace(/^\/|[/*]$/g, '') === name),
-  )
+  const text = readIfExists(path)
+
+  // `/dist`, `dist/` and `dist*` all count as `dist`.
+  const ignored = text.split(/\r?\n/).map((line) => line.replace(/^\/|[/*]$/g, ''))
+  const missing = names.filter((name) => !ignored.includes(name))
   if (missing.length > 0) {
-    appendFileSync(path, `${lines.at(-1) && '\n'}${missing.join('\n')}\n`)
+    appendFileSync(path, asAppendix(text, missing))
   }
+}
+
+function readIfExists(path: string): string {
+  return existsSync(path) ? readFileSync(path, 'utf8') : ''
+}
+
+/** Returns what to append to `text` to add these lines. Its own last line may be unfinished. */
+function asAppendix(text: string, lines: readonly string[]): string {
+  const lineBreak = text === '' || text.endsWith('\n') ? '' : '\n'
+  return `${lineBreak}${lines.join('\n')}\n`
 }
 
 export function readDevVars(folder: string): Record<string, string> {

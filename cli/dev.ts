@@ -1,89 +1,25 @@
 // `npx waypost dev` runs the edge, its dashboard and the application on this machine.
 
 import { spawn } from 'node:child_process'
-import { existsSync, mkdirSync } from 'node:fs'
-import { type IncomingMessage, request, type ServerResponse } from 'node:http'
-import { createServer } from 'node:net'
+import { mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { stripVTControlCharacters } from 'node:util'
 import { buildForCloud } from './cloud-build.ts'
 import { CommandError } from './command-error.ts'
+import { type Page, servePage } from './dev-page.ts'
+import { choosePort } from './dev-ports.ts'
 import { DEV_VARS, ensureDevVars, readDevVars } from './dev-vars.ts'
 import { type LocalEdge, startLocalEdge } from './local-edge.ts'
 import { startMiniflareEdge } from './miniflare-edge.ts'
+import { say } from './output.ts'
 import type { Project } from './project.ts'
-import { onParentExit } from './tools.ts'
+import { stopSignal } from './stop-signal.ts'
 import { addDashboardToOwnWorker, readSettings, writeWorker } from './worker-config.ts'
 
-type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: () => void) => void
-
-/**
- * Returns a plugin that makes Vite's development server route requests as a deployment would. A
- * request is served from a matching file, or by the Worker if no file matches. A page load that
- * neither handles gets 404.html or index.html. `worker` is the address of the application's
- * functions, if it has any.
- */
-function devRoutes(folder: string, worker: string | undefined) {
-  const has = (path: string) => existsSync(join(folder, path))
-  const route: Middleware = (incoming, response, next) => {
-    const { pathname, search } = new URL(incoming.url ?? '/', 'http://localhost')
-
-    // Vite serves HTML pages after this middleware, and has already appended the extension.
-    if (pathname.endsWith('.html') && has(pathname)) {
-      return next()
-    }
-
-    const isPageLoad =
-      incoming.method === 'GET' && incoming.headers.accept?.includes('text/html') === true
-    const wantsPage = isPageLoad && !/^\/(api|auth)(\/|$)/.test(pathname)
-    const servePage = () => {
-      const page = ['/404.html', '/index.html'].find(has)
-      if (wantsPage && page !== undefined) {
-        incoming.url = page + search
-      }
-
-      next()
-    }
-
-    if (worker === undefined) {
-      return servePage()
-    }
-
-    const { url: path, method, headers } = incoming
-    const forwarded = request(worker, { path, method, headers }, (answer) => {
-      const isHtml = answer.headers['content-type']?.startsWith('text/html')
-      if (answer.statusCode === 404 && wantsPage && !isHtml) {
-        answer.resume().on('end', servePage)
-        return
-      }
-
-      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers))
-    })
-
-    incoming.pipe(forwarded).on('error', () => response.destroy())
-  }
-
-  return {
-    name: 'waypost-routes',
-    // Returning a function makes Vite install our middleware after its own static file handler.
-    configureServer:
-      (server: { readonly middlewares: { use(middleware: Middleware): void } }) => () =>
-        server.middlewares.use(route),
-  }
-}
-
-/** The default port, which all the examples connect to. */
-const EDGE_PORT = 8787
-const PORTS_TRIED_MAX = 20
 const WORKER_CHECK_MS = 200
 const METERS_EVERY_MS = 10_000
-/**
- * Files that Vite must not serve. By default it would, and with `--host` anyone on the local
- * network could read them.
- */
-const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
 
 export interface DevOptions {
   /** A built site to serve the way a deploy would. If it is undefined, Vite serves the sources. */
@@ -97,13 +33,11 @@ export interface DevOptions {
   readonly isCloud: boolean
 }
 
-export async function dev(project: Project, chosen: DevOptions): Promise<void> {
-  const { folder, port, isShared, isCloud } = chosen
+export async function dev(project: Project, options: DevOptions): Promise<void> {
+  const { folder, isShared, isCloud } = options
   const site = folder && project.site(folder)
   const usesVite = site === undefined && project.hasPage
 
-  // Bare workerd starts much faster than wrangler, but our launcher knows only the edge's bindings.
-  const isBare = (site ?? project.functions ?? project.wranglerConfig) === undefined
   if (isCloud && project.hasWorker) {
     throw new CommandError(
       '`--cloud` cannot serve a Worker of your own.',
@@ -112,9 +46,7 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
   }
 
   if (ensureDevVars(project.folder)) {
-    process.stdout.write(
-      `The secrets of the local edge are in ${DEV_VARS}, which .gitignore keeps out of git.\n`,
-    )
+    say(`The secrets of the local edge are in ${DEV_VARS}, which .gitignore keeps out of git.`)
   }
 
   if (project.hasWorker) {
@@ -122,31 +54,18 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
   }
 
   const stopped = stopSignal()
-  if (project.hasWorker && site === undefined && (project.hasWorkerPlugin || !project.hasPage)) {
-    const options = port === undefined ? [] : ['--port', `${port}`]
-    if (project.hasWorkerPlugin && isShared) {
-      options.push('--host')
-    }
-
-    const tool = startTool(project, project.hasWorkerPlugin ? 'vite' : 'wrangler', options)
+  const needsOneTool = project.hasWorkerPlugin || !project.hasPage
+  if (project.hasWorker && site === undefined && needsOneTool) {
+    const tool = startOwnWorker(project, options)
     await Promise.race([stopped, tool.ended])
     return tool.stop()
   }
 
-  const pagePort = usesVite ? port && (await choosePort('--port', port)) : undefined
-  const edgePort = await (usesVite
-    ? choosePort('--edge-port', chosen.edgePort, pagePort)
-    : choosePort('--port', port ?? chosen.edgePort))
-  const started =
-    isCloud || isBare
-      ? (isCloud ? startCloudEdge : startBuiltEdge)(project, edgePort, site)
-      : startWrangler(
-          project,
-          edgePort,
-          await wranglerOptions(project, site, isShared && !usesVite),
-        )
+  const { pagePort, edgePort } = await choosePorts(options, usesVite)
 
-  const edge = await Promise.race([stopped, started])
+  // Behind Vite, other devices need no direct access to the edge.
+  const starting = startEdge(project, edgePort, site, { isCloud, isShared: isShared && !usesVite })
+  const edge = await Promise.race([stopped, starting])
   if (!edge) {
     return
   }
@@ -154,9 +73,50 @@ export async function dev(project: Project, chosen: DevOptions): Promise<void> {
   const origin = `http://localhost:${edge.port}`
   const page = usesVite ? await servePage(project, origin, pagePort, isShared) : undefined
   const hasApp = project.hasWorker || (site ?? project.functions) !== undefined
-  print(`${origin}/edge`, page ?? (hasApp ? { url: `${origin}/`, elsewhere: [] } : undefined))
+  const appAtEdge = hasApp ? { url: `${origin}/`, elsewhere: [] } : undefined
+  printAddresses(`${origin}/edge`, page ?? appAtEdge)
+
   await Promise.race([stopped, edge.ended.then(crashed)])
   await Promise.all([page?.close(), edge.stop()])
+}
+
+/** Leaves the whole application to Vite with Cloudflare's plugin, or to wrangler. */
+function startOwnWorker(project: Project, { port, isShared }: DevOptions) {
+  const flags = port === undefined ? [] : ['--port', `${port}`]
+  if (!project.hasWorkerPlugin) {
+    return startTool(project, 'wrangler', flags)
+  }
+
+  return startTool(project, 'vite', isShared ? [...flags, '--host'] : flags)
+}
+
+/** Without a `pagePort`, Vite chooses one itself. */
+async function choosePorts({ port, edgePort }: DevOptions, usesVite: boolean) {
+  if (!usesVite) {
+    return { pagePort: undefined, edgePort: await choosePort('--port', port ?? edgePort) }
+  }
+
+  const pagePort = port === undefined ? undefined : await choosePort('--port', port)
+  return { pagePort, edgePort: await choosePort('--edge-port', edgePort, pagePort) }
+}
+
+async function startEdge(
+  project: Project,
+  port: number,
+  site: string | undefined,
+  { isCloud, isShared }: Pick<DevOptions, 'isCloud' | 'isShared'>,
+): Promise<LocalEdge> {
+  if (isCloud) {
+    return startCloudEdge(project, port, site)
+  }
+
+  // Bare workerd starts much faster than wrangler, but our launcher knows only the edge's bindings.
+  const isEdgeAlone = (site ?? project.functions ?? project.wranglerConfig) === undefined
+  if (isEdgeAlone) {
+    return startBuiltEdge(project, port)
+  }
+
+  return startWrangler(project, port, await wranglerOptions(project, site, isShared))
 }
 
 function crashed(): never {
@@ -166,7 +126,7 @@ function crashed(): never {
   )
 }
 
-function print(edge: string, page: Omit<Page, 'close'> | undefined): void {
+function printAddresses(edge: string, page: Omit<Page, 'close'> | undefined): void {
   const admin = 'admin      The dashboard asks for the ADMIN_TOKEN in .dev.vars.'
   const lines =
     page === undefined
@@ -182,64 +142,7 @@ function print(edge: string, page: Omit<Page, 'close'> | undefined): void {
           `your code  connect('/edge') in the app, and connect('${edge}') elsewhere`,
         ]
 
-  process.stdout.write(
-    `\nWaypost is running.\n\n  ${lines.join('\n  ')}\n\nPress Ctrl-C to stop.\n`,
-  )
-}
-
-interface Page {
-  readonly url: string
-  /** The URLs at which other devices can reach the page. */
-  readonly elsewhere: readonly string[]
-  close(): Promise<void>
-}
-
-/**
- * Serves the application with Vite. Vite proxies `/edge` to the edge, and `/api/` to the
- * application's own Worker or functions.
- */
-async function servePage(
-  project: Project,
-  edge: string,
-  port: number | undefined,
-  isShared: boolean,
-): Promise<Page> {
-  const { createLogger, createServer, resolveConfig } = await project.vite()
-  const { root, server: defaults } = await resolveConfig({ root: project.folder }, 'serve')
-  const logger = createLogger('warn', { allowClearScreen: false })
-  const logError = logger.error.bind(logger)
-
-  // Closing a tab resets its socket, for which Vite would print two stack traces.
-  logger.error = (message, options) => {
-    if (!/ws proxy.*(?:ECONNRESET|EPIPE)/s.test(message)) {
-      logError(message, options)
-    }
-  }
-
-  const server = await createServer({
-    root: project.folder,
-    clearScreen: false,
-    logLevel: 'warn',
-    customLogger: logger,
-    ...(!project.hasWorker && {
-      appType: 'mpa',
-      plugins: [devRoutes(root, project.functions && edge)],
-    }),
-    server: {
-      host: isShared,
-      ...(port && { port, strictPort: true }),
-      fs: { deny: [...defaults.fs.deny, ...SECRET_FILES] },
-      proxy: {
-        '^/edge($|[/?])': { target: edge, ws: true },
-        ...((project.hasWorker || project.functions) && { '/api/': { target: edge, ws: true } }),
-        ...(project.hasWorker && { '/parties/': { target: edge, ws: true } }),
-      },
-    },
-  })
-
-  await server.listen()
-  const { local = [], network = [] } = server.resolvedUrls ?? {}
-  return { url: local[0] ?? '', elsewhere: network, close: () => server.close() }
+  say(`\nWaypost is running.\n\n  ${lines.join('\n  ')}\n\nPress Ctrl-C to stop.`)
 }
 
 function startBuiltEdge(project: Project, port: number): Promise<LocalEdge> {
@@ -294,7 +197,8 @@ async function wranglerOptions(
   const shared = isShared ? ['--ip', '0.0.0.0'] : []
   if (!project.hasWorker) {
     const { path } = await writeWorker(project, project.workFolder('dev'), site)
-    const [secrets, state] = [join(project.folder, DEV_VARS), project.workFolder('state')]
+    const secrets = join(project.folder, DEV_VARS)
+    const state = project.workFolder('state')
     return [...shared, '--config', path, '--env-file', secrets, '--persist-to', state]
   }
 
@@ -316,12 +220,15 @@ async function startWrangler(
   const args = [...options, '--port', `${port}`, '--show-interactive-dev-session=false']
   const tool = startTool(project, 'wrangler', args, EDGE_NOISE)
   const failed = tool.ended.then(crashed)
-  const request = () => fetch(`http://localhost:${port}/edge/`).catch(() => sleep(WORKER_CHECK_MS))
 
   for (;;) {
-    if (await Promise.race([failed, request()])) {
+    const request = fetch(`http://localhost:${port}/edge/`).catch(() => undefined)
+    const response = await Promise.race([failed, request])
+    if (response !== undefined) {
       return { port, ...tool }
     }
+
+    await sleep(WORKER_CHECK_MS)
   }
 }
 
@@ -353,10 +260,11 @@ function startTool(
   child.stderr?.pipe(process.stderr)
 
   if (child.stdout !== null) {
-    createInterface(child.stdout).on(
-      'line',
-      (line) => hidden?.test(stripVTControlCharacters(line)) || process.stdout.write(`${line}\n`),
-    )
+    createInterface(child.stdout).on('line', (line) => {
+      if (!hidden?.test(stripVTControlCharacters(line))) {
+        say(`${line}`)
+      }
+    })
   }
 
   const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()))
@@ -367,60 +275,4 @@ function startTool(
   process.once('exit', stop)
 
   return { ended, stop }
-}
-
-/** Resolves when the process is told to stop, or when its parent exits. */
-function stopSignal(): Promise<void> {
-  return new Promise((resolve) => {
-    for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
-      process.once(signal, () => resolve())
-    }
-
-    onParentExit(resolve)
-  })
-}
-
-/**
- * Returns the requested port, or the first free one from 8787. `reserved` is a port that Vite is
- * about to use.
- */
-async function choosePort(
-  option: string,
-  requested: number | undefined,
-  reserved?: number,
-): Promise<number> {
-  const first = requested ?? EDGE_PORT
-  const last = requested ?? EDGE_PORT + PORTS_TRIED_MAX
-  for (let port = first; port <= last; port++) {
-    if (port !== reserved && (await isFree(port))) {
-      return port
-    }
-  }
-
-  throw new CommandError(
-    requested === undefined
-      ? `No port from ${first} to ${last} is free.`
-      : `Port ${requested} is in use.`,
-    `Choose another one with \`${option}\`.`,
-  )
-}
-
-/**
- * Browsers resolve "localhost" to both an IPv4 and an IPv6 address, so the port must be free on
- * both.
- */
-const isFree = async (port: number) =>
-  (await canListen(port, '127.0.0.1')) && (await canListen(port, '::1'))
-
-function canListen(port: number, host: string): Promise<boolean> {
-  return new Promise((resolve) => {
-    const server = createServer()
-
-    // After any other error the port counts as free, because listening on ::1 always fails on a
-    // machine without IPv6.
-    server.once('error', ({ code }: NodeJS.ErrnoException) =>
-      resolve(code !== 'EADDRINUSE' && code !== 'EACCES'),
-    )
-    server.listen({ port, host, exclusive: true }, () => server.close(() => resolve(true)))
-  })
 }

@@ -136,7 +136,10 @@ async function nodePlatform(
 function explainSilence(url: URL, error: Error) {
   const { code } = (error.cause ?? {}) as { readonly code?: string }
   if (code === 'ENOTFOUND') {
-    return { what: 'There is no host of this name.', advice: 'Check the address for typing errors.' }
+    return {
+      what: 'There is no host of this name.',
+      advice: 'Check the address for typing errors.',
+    }
   }
 
   return {

@@ -3,6 +3,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { AdminApi } from './admin-api.ts'
+import { say } from './output.ts'
 
 export async function drain(edge: string | undefined, isUndo: boolean): Promise<void> {
   const api = new AdminApi(edge, 'drain https://my-app.example/edge')
@@ -13,16 +14,16 @@ export async function drain(edge: string | undefined, isUndo: boolean): Promise<
   )
 
   if (isUndo) {
-    process.stdout.write('The edge is not drained. Its clients return within a minute.\n')
+    say('The edge is not drained. Its clients return within a minute.')
     return
   }
 
   if (leaveInMs > 0) {
-    process.stdout.write(`Clients leave together in ${Math.ceil(leaveInMs / 1_000)} s …\n`)
+    say(`Clients leave together in ${Math.ceil(leaveInMs / 1_000)} s …`)
   }
 
   await sleep(leaveInMs)
-  process.stdout.write(
-    `The edge is drained. Clients that know no other working edge stay.\nTo let the others return: npx waypost drain ${edge} --undo\n`,
+  say(
+    `The edge is drained. Clients that know no other working edge stay.\nTo let the others return: npx waypost drain ${edge} --undo`,
   )
 }

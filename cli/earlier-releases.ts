@@ -4,7 +4,7 @@
 import { cpSync, existsSync, mkdirSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { DAY_MS } from '../protocol/core/base/units.ts'
-import { filesOf, hashedFolders } from './site.ts'
+import { hashedFiles, listFiles } from './site.ts'
 
 /** How long a release's files stay published after the next release has replaced it. */
 export const RELEASE_KEPT_MS = 14 * DAY_MS
@@ -12,29 +12,32 @@ export const RELEASE_KEPT_MS = 14 * DAY_MS
 export const RELEASES_MAX = 20
 
 /**
- * Adds the files of earlier releases to the prepared `site`. `archive` has one folder for each
+ * Adds the files of earlier releases to the prepared `site`. `archive` has one folder for time
  * release, named after its time. Call `record` once the site has been published.
  */
 export function addEarlierReleases(site: string, archive: string, nowMs = Date.now()) {
-  const ownFiles = hashedFilesOf(site)
+  const ownFiles = hashedFiles(listFiles(site))
 
   const times = releaseTimes(archive)
-  const kept = times
-    .filter((_, index) => nowMs - (times[index + 1] ?? nowMs) < RELEASE_KEPT_MS)
+  const replacedAtMs = (index: number) => times[index + 1] ?? nowMs
+  const retained = times
+    .filter((_, index) => nowMs - replacedAtMs(index) < RELEASE_KEPT_MS)
     .slice(-RELEASES_MAX)
-  for (const time of kept) {
+
+  for (const time of retained) {
     cpSync(join(archive, String(time)), site, { recursive: true, force: false })
   }
 
   return {
     record(): void {
-      for (const time of times.filter((each) => !kept.includes(each))) {
+      const expired = times.filter((time) => !retained.includes(time))
+      for (const time of expired) {
         rmSync(join(archive, String(time)), { recursive: true })
       }
 
       // Publishing the same files again must not push older releases out.
-      const last = kept.at(-1)
-      if (last !== undefined && filesOf(join(archive, String(last))).join() === ownFiles.join()) {
+      const last = retained.at(-1)
+      if (last !== undefined && listFiles(join(archive, String(last))).join() === ownFiles.join()) {
         return
       }
 
@@ -46,13 +49,6 @@ export function addEarlierReleases(site: string, archive: string, nowMs = Date.n
       }
     },
   }
-}
-
-function hashedFilesOf(site: string): string[] {
-  const files = filesOf(site)
-  const folders = hashedFolders(files)
-
-  return files.filter((file) => folders.some((folder) => file.startsWith(folder)))
 }
 
 function releaseTimes(archive: string): number[] {

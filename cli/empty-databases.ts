@@ -17,11 +17,12 @@ const EMPTY_DATABASE_BYTES = 4_096
 /** One pause removes at most this many databases, and fewer than this are not worth a pause. */
 const BATCH = 500
 const PAUSE_ATTEMPTS_MAX = 200
+const BETWEEN_PAUSES_MS = 100
 
-const sizeOf = (path: string) => statSync(path, { throwIfNoEntry: false })?.size ?? 0
+const fileSize = (path: string) => statSync(path, { throwIfNoEntry: false })?.size ?? 0
 /** An object's data may be only in its write-ahead log, for example after a crash. */
 const isEmpty = (path: string) =>
-  sizeOf(path) <= EMPTY_DATABASE_BYTES && sizeOf(`${path}-wal`) === 0
+  fileSize(path) <= EMPTY_DATABASE_BYTES && fileSize(`${path}-wal`) === 0
 
 /**
  * Removes the empty databases under `state` that the running `workerd` does not have open. It works
@@ -30,34 +31,62 @@ const isEmpty = (path: string) =>
 export async function removeEmptyDatabases(state: string, workerd: ChildProcess): Promise<void> {
   const names = globSync(`*/${'?'.repeat(64)}.sqlite`, { cwd: state })
   let empty = names.map((name) => join(state, name)).filter(isEmpty)
-  for (; empty.length >= BATCH && workerd.kill('SIGSTOP'); await sleep(100)) {
-    try {
-      // The signal takes effect a little later, and not before a write to disk has finished.
-      for (let attempt = 0; !isPaused(workerd); attempt++, await sleep(1)) {
-        if (attempt === PAUSE_ATTEMPTS_MAX) {
-          throw new Error('workerd did not pause')
-        }
-      }
 
-      const open = new Set(inProc(workerd, 'fd').map((link) => basename(readlinkSync(link))))
+  while (empty.length >= BATCH) {
+    const isRunning = workerd.kill('SIGSTOP')
+    if (!isRunning) {
+      return
+    }
+
+    try {
+      await waitUntilPaused(workerd)
+
+      const open = listOpenFiles(workerd)
       empty = empty.filter((path) => !open.has(basename(path)))
 
-      for (const path of empty.splice(0, BATCH).filter(isEmpty)) {
-        for (const suffix of ['-shm', '-wal', '']) {
-          rmSync(path + suffix, { force: true })
-        }
+      // An object may have stored something since we first looked.
+      const batch = empty.splice(0, BATCH).filter(isEmpty)
+      for (const path of batch) {
+        removeDatabase(path)
       }
     } finally {
       workerd.kill('SIGCONT')
     }
+
+    await sleep(BETWEEN_PAUSES_MS)
+  }
+}
+
+/** The signal takes effect a little later, and not before a write to disk has finished. */
+async function waitUntilPaused(workerd: ChildProcess): Promise<void> {
+  for (let attempt = 0; !isPaused(workerd); attempt++) {
+    if (attempt === PAUSE_ATTEMPTS_MAX) {
+      throw new Error('workerd did not pause')
+    }
+
+    await sleep(1)
+  }
+}
+
+/** Returns the files' names, without their folders. */
+function listOpenFiles(workerd: ChildProcess): Set<string> {
+  const links = listProcFolder(workerd, 'fd')
+  return new Set(links.map((link) => basename(readlinkSync(link))))
+}
+
+function removeDatabase(path: string): void {
+  for (const suffix of ['-shm', '-wal', '']) {
+    rmSync(path + suffix, { force: true })
   }
 }
 
 /**
  * Throws if the folder is unreadable, which must not be mistaken for a process without open files.
  */
-const inProc = ({ pid }: ChildProcess, folder: string) =>
+const listProcFolder = ({ pid }: ChildProcess, folder: string) =>
   readdirSync(`/proc/${pid}/${folder}`).map((name) => `/proc/${pid}/${folder}/${name}`)
 
 const isPaused = (child: ChildProcess) =>
-  inProc(child, 'task').every((thread) => readFileSync(`${thread}/stat`, 'utf8').includes(') T '))
+  listProcFolder(child, 'task').every((thread) =>
+    readFileSync(`${thread}/stat`, 'utf8').includes(') T '),
+  )

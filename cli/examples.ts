@@ -19,22 +19,28 @@ const ALWAYS_COPIED = ['tsconfig.json', 'palette.css']
  * Returns the text of each file of a standalone app: the example's own files, and beside them those
  * that it uses from examples/shared.
  */
-export function filesOf(example: string): ReadonlyMap<string, string> {
-  const read = (folder: string) =>
-    readdirSync(join(EXAMPLES_FOLDER, folder)).map(
-      (name) => [name, readFileSync(join(EXAMPLES_FOLDER, folder, name), 'utf8')] as const,
-    )
-  const own = read(example)
-  const isUsed = (name: string) =>
-    ALWAYS_COPIED.includes(name) || own.join().includes(`../shared/${name}`)
-  const files = [...own, ...read('shared').filter(([name]) => isUsed(name))]
-  const hasServer = own.some(([name]) => name === 'tsconfig.worker.json')
-  const standalone = (text: string) => {
+export function exampleFiles(example: string): ReadonlyMap<string, string> {
+  const own = readFolder(example)
+
+  const ownText = [...own.values()].join('\n')
+  const shared = [...readFolder('shared')].filter(
+    ([name]) => ALWAYS_COPIED.includes(name) || ownText.includes(`../shared/${name}`),
+  )
+
+  const hasServerConfig = own.has('tsconfig.worker.json')
+  const toStandalone = (text: string) => {
     const plain = text.replaceAll('../shared/', './').replace(/^.* biome-ignore .*\n/gm, '')
+
     // Unless the server has a tsconfig of its own, the main one must check any functions that the
     // developer adds later.
-    return hasServer ? plain : plain.replace(', "functions.ts", "worker.ts"]', ']')
+    return hasServerConfig ? plain : plain.replace(', "functions.ts", "worker.ts"]', ']')
   }
 
-  return new Map(files.map(([name, text]) => [name, standalone(text)]))
+  return new Map([...own, ...shared].map(([name, text]) => [name, toStandalone(text)]))
+}
+
+function readFolder(name: string): Map<string, string> {
+  const folder = join(EXAMPLES_FOLDER, name)
+  const files = readdirSync(folder)
+  return new Map(files.map((file) => [file, readFileSync(join(folder, file), 'utf8')]))
 }

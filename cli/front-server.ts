@@ -154,9 +154,9 @@ export class FrontServer {
   }
 
   /** Node refuses to write some of what it has agreed to read, and throws when it is asked to. */
-  #guard(client: Duplex, pass: () => void): void {
+  #guard(client: Duplex, forward: () => void): void {
     try {
-      pass()
+      forward()
     } catch (error) {
       this.#drop(client, 'could not pass on a request or its answer', error)
     }
@@ -350,11 +350,12 @@ function hasBody({ headers }: IncomingMessage): boolean {
 
 /** Returns names and values in turn, like `rawHeaders`. */
 function endToEndHeaders({ rawHeaders }: IncomingMessage): string[] {
-  return rawHeaders.filter((_, at) => !HOP_BY_HOP.test(rawHeaders[at - (at % 2)] ?? ''))
+  const nameAt = (index: number) => rawHeaders[index - (index % 2)] ?? ''
+  return rawHeaders.filter((_, index) => !HOP_BY_HOP.test(nameAt(index)))
 }
 
 function responseHead(answer: IncomingMessage, rawHeaders: readonly string[]): Buffer {
   const status = `HTTP/1.1 ${answer.statusCode} ${answer.statusMessage}`
-  const fields = rawHeaders.map((text, at) => (at % 2 === 0 ? `${text}: ` : `${text}\r\n`))
+  const fields = rawHeaders.map((text, index) => (index % 2 === 0 ? `${text}: ` : `${text}\r\n`))
   return Buffer.from(`${status}\r\n${fields.join('')}\r\n`, 'latin1')
 }

@@ -12,6 +12,7 @@ import {
 } from 'node:http'
 import { type AddressInfo, connect, type Socket } from 'node:net'
 import { SOCKET_HEADER } from '../protocol/testing/controls.ts'
+import { extraLengthBytes, LENGTH_BITS, MASK_BYTES } from './unfinished-messages.ts'
 
 /** The default for `request.cf`. */
 const LOCATION = {
@@ -24,6 +25,8 @@ const LOCATION = {
 }
 /** Maximum length of a text message that can be a ping. */
 const PING_BYTES_MAX = 32
+/** The first byte of a WebSocket frame that holds a whole text message. */
+const FINAL_TEXT_FRAME = 0x81
 
 interface Client {
   readonly headers: Readonly<Record<string, string>>
@@ -92,12 +95,14 @@ export class Gateway {
     // 198.18.0.0/15 is reserved for tests. The first 512 clients are each in a /24 of their own.
     const own = `198.${18 + ((number >> 8) & 1)}.${number & 255}.${1 + (number >> 9)}`
     const address = chosen ?? (this.#hasPublicAddresses ? own : undefined)
-    const headers = address && {
-      'cf-connecting-ip': address,
-      'mf-cf-blob': JSON.stringify({ ...LOCATION, ...cf }),
-    }
-    this.#clients.push({ headers: headers || {}, sockets: new Set(), isOnline: true })
 
+    const headers: Record<string, string> = {}
+    if (address) {
+      headers['cf-connecting-ip'] = address
+      headers['mf-cf-blob'] = JSON.stringify({ ...LOCATION, ...cf })
+    }
+
+    this.#clients.push({ headers, sockets: new Set(), isOnline: true })
     return number
   }
 
@@ -128,47 +133,54 @@ export class Gateway {
       answer.on('error', () => response.destroy()).pipe(response)
     })
     forwarded.on('error', () => response.destroy())
-    response.on('close', () => response.writableFinished || forwarded.destroy())
-    incoming.pipe(forwarded)
-  }
-
-  #upgrade(incoming: IncomingMessage, near: Socket, head: Buffer): void {
-    const { client, path } = this.#route(incoming.url ?? '/')
-    if (!client.isOnline) {
-      near.destroy()
-      return
-    }
-
-    const far = connect({ port: this.#edgePort, host: '127.0.0.1', noDelay: true })
-    const headers = Object.entries({ ...incoming.headers, ...client.headers }).map(
-      ([name, value]) => `${name}: ${value}\r\n`,
-    )
-    far.write(`${incoming.method} ${path} HTTP/1.1\r\n${headers.join('')}\r\n`)
-    far.write(head)
-    client.sockets.add(near)
-    far.once('data', (response: Buffer) => {
-      const socketId = new RegExp(`${SOCKET_HEADER}: (\\w+)`, 'i').exec(
-        response.toString('latin1'),
-      )?.[1]
-      if (socketId !== undefined) {
-        near.on(
-          'data',
-          shortTextReader((text) => this.#onPing(socketId, text)),
-        )
+    response.on('close', () => {
+      if (!response.writableFinished) {
+        forwarded.destroy()
       }
     })
 
-    for (const [socket, other] of [
-      [near, far],
-      [far, near],
-    ] as const) {
-      socket.pipe(other)
-      socket.on('error', () => other.destroy())
-      socket.on('close', () => {
-        client.sockets.delete(near)
-        other.destroySoon()
+    incoming.pipe(forwarded)
+  }
+
+  #upgrade(incoming: IncomingMessage, clientSocket: Socket, head: Buffer): void {
+    const { client, path } = this.#route(incoming.url ?? '/')
+    if (!client.isOnline) {
+      clientSocket.destroy()
+      return
+    }
+
+    const edgeSocket = connect({ port: this.#edgePort, host: '127.0.0.1', noDelay: true })
+    const headers = Object.entries({ ...incoming.headers, ...client.headers }).map(
+      ([name, value]) => `${name}: ${value}\r\n`,
+    )
+    edgeSocket.write(`${incoming.method} ${path} HTTP/1.1\r\n${headers.join('')}\r\n`)
+    edgeSocket.write(head)
+
+    client.sockets.add(clientSocket)
+    edgeSocket.once('data', (response: Buffer) => this.#countPings(clientSocket, response))
+
+    const pipe = (from: Socket, to: Socket) => {
+      from.pipe(to)
+      from.on('error', () => to.destroy())
+      from.on('close', () => {
+        client.sockets.delete(clientSocket)
+        to.destroySoon()
       })
     }
+    pipe(clientSocket, edgeSocket)
+    pipe(edgeSocket, clientSocket)
+  }
+
+  /** The edge names the socket in a header of its response to the upgrade. */
+  #countPings(clientSocket: Socket, response: Buffer): void {
+    const header = new RegExp(`${SOCKET_HEADER}: (\\w+)`, 'i')
+    const [, socketId] = header.exec(response.toString('latin1')) ?? []
+    if (socketId === undefined) {
+      return
+    }
+
+    const read = shortTextReader((text) => this.#onPing(socketId, text))
+    clientSocket.on('data', read)
   }
 }
 
@@ -177,32 +189,45 @@ export class Gateway {
  * calls `onText` for each short text message.
  */
 function shortTextReader(onText: (text: string) => void): (chunk: Buffer) => void {
-  const FINAL_TEXT_FRAME = 0x81
   let bytes = Buffer.alloc(0)
+
   return (chunk) => {
     bytes = Buffer.concat([bytes, chunk])
-    while (bytes.length >= 2) {
-      const shortLength = bytes.readUInt8(1) & 0x7f
-      const maskAt = { 126: 4, 127: 10 }[shortLength] ?? 2
-      if (bytes.length < maskAt) {
-        return
-      }
 
-      const length =
-        maskAt === 2 ? shortLength : maskAt === 4 ? bytes.readUInt16BE(2) : bytes.readUInt32BE(6)
-      const end = maskAt + 4 + length
-      if (bytes.length < end) {
-        return
-      }
-
-      if (bytes[0] === FINAL_TEXT_FRAME && length <= PING_BYTES_MAX) {
-        const unmasked = bytes
-          .subarray(maskAt + 4, end)
-          .map((byte, at) => byte ^ bytes.readUInt8(maskAt + (at % 4)))
+    for (let frame = parseFrame(bytes); frame !== undefined; frame = parseFrame(bytes)) {
+      const { mask, payload, length } = frame
+      if (bytes[0] === FINAL_TEXT_FRAME && payload.length <= PING_BYTES_MAX) {
+        const unmasked = payload.map((byte, index) => byte ^ mask.readUInt8(index % MASK_BYTES))
         onText(new TextDecoder().decode(unmasked))
       }
 
-      bytes = bytes.subarray(end)
+      bytes = bytes.subarray(length)
     }
   }
+}
+
+/** Returns the first frame in the bytes, or undefined if it has not arrived completely. */
+function parseFrame(bytes: Buffer) {
+  if (bytes.length < 2) {
+    return undefined
+  }
+
+  const shortLength = bytes.readUInt8(1) & LENGTH_BITS
+  const maskStart = 2 + extraLengthBytes(shortLength)
+  const payloadStart = maskStart + MASK_BYTES
+  if (bytes.length < payloadStart) {
+    return undefined
+  }
+
+  // A length of eight bytes always begins with four zeros, because messages are far below 4 GiB.
+  const fieldBytes = Math.min(4, maskStart - 2)
+  const payloadBytes =
+    fieldBytes === 0 ? shortLength : bytes.readUIntBE(maskStart - fieldBytes, fieldBytes)
+  const length = payloadStart + payloadBytes
+  if (bytes.length < length) {
+    return undefined
+  }
+
+  const mask = bytes.subarray(maskStart, payloadStart)
+  return { mask, payload: bytes.subarray(payloadStart, length), length }
 }

@@ -38,19 +38,22 @@ export class HttpConnections {
   }
 
   add(client: Duplex): void {
-    this.#place(client, 'idle', 0)
+    this.#moveTo(client, 'idle', 0)
   }
 
   beginRequest(incoming: IncomingMessage): void {
     const client = incoming.socket
-    this.#place(client, this.#groupOf(incoming), (this.unanswered(client) ?? 0) + 1)
+    this.#moveTo(client, this.#findGroup(incoming), (this.unanswered(client) ?? 0) + 1)
   }
 
   endRequest(client: Duplex): void {
     const state = this.#states.get(client)
-    if (state !== undefined) {
-      this.#place(client, state.unanswered > 1 ? state.group : 'idle', state.unanswered - 1)
+    if (state === undefined) {
+      return
     }
+
+    const unanswered = state.unanswered - 1
+    this.#moveTo(client, unanswered > 0 ? state.group : 'idle', unanswered)
   }
 
   delete(client: Duplex): void {
@@ -80,14 +83,17 @@ export class HttpConnections {
     return oldest
   }
 
-  #place(client: Duplex, group: Group, unanswered: number): void {
+  #moveTo(client: Duplex, group: Group, unanswered: number): void {
     this.delete(client)
     this.#states.set(client, { group, unanswered })
-    this.#groups.set(group, (this.#groups.get(group) ?? new Set<Duplex>()).add(client))
+
+    const members = this.#groups.get(group) ?? new Set()
+    members.add(client)
+    this.#groups.set(group, members)
   }
 
   /** Reads X-Forwarded-For from the right, for the same reason as workers/self-hosted.ts. */
-  #groupOf({ headers, socket }: IncomingMessage): Group {
+  #findGroup({ headers, socket }: IncomingMessage): Group {
     const forwarded = headers['x-forwarded-for']?.toString().split(',') ?? []
     let text = socket.remoteAddress
     while (forwarded.length > 0 && isAddressAllowed(this.#proxies, text)) {

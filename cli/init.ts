@@ -4,8 +4,9 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative, resolve, sep } from 'node:path'
 import { CommandError } from './command-error.ts'
 import { ensureDevVars, ignoreInGit } from './dev-vars.ts'
-import { EXAMPLES, filesOf } from './examples.ts'
+import { EXAMPLES, exampleFiles } from './examples.ts'
 import { BUILT_EDGE } from './local-edge.ts'
+import { say } from './output.ts'
 import { type PackageJson, type Project, readPackageJson } from './project.ts'
 import { INSTALL_SCRIPTS, isNodeRecent, npmInstall, OWN_PACKAGE, testedVersion } from './tools.ts'
 
@@ -24,14 +25,12 @@ const OWN_SECRETS: Readonly<Record<string, readonly string[]>> = {
 /**
  * Returns the secrets that an example needs, including those of `waypost/server` if it uses that.
  */
-export function secretsOf(example: string): string[] {
-  const hasBackend = [...filesOf(example).values()].some((text) =>
-    text.includes("'waypost/server'"),
-  )
-  return [
-    ...(hasBackend ? ['TOKEN_SECRET', 'IDENTITY_SECRET'] : []),
-    ...(OWN_SECRETS[example] ?? []),
-  ]
+export function exampleSecrets(example: string): string[] {
+  const sources = [...exampleFiles(example).values()]
+  const hasBackend = sources.some((text) => text.includes("'waypost/server'"))
+  const backendSecrets = hasBackend ? ['TOKEN_SECRET', 'IDENTITY_SECRET'] : []
+
+  return [...backendSecrets, ...(OWN_SECRETS[example] ?? [])]
 }
 
 const IGNORED = ['node_modules', 'dist', '.waypost', '.wrangler', '.dev.vars']
@@ -51,7 +50,7 @@ export function init(project: Project, example: string): void {
   const { folder } = project
   mkdirSync(folder, { recursive: true })
 
-  const files = filesOf(example)
+  const files = exampleFiles(example)
   const taken = [...files.keys()].filter((name) => existsSync(join(folder, name)))
   if (taken.length > 0) {
     throw new CommandError(
@@ -65,37 +64,43 @@ export function init(project: Project, example: string): void {
   }
 
   const packages = packagesImportedBy([...files.values()].join('\n'))
-  writePackageJson(project, packages, [
-    ...TOOLS,
-    ...(packages.includes('react') ? ['@types/react', '@types/react-dom'] : []),
-    ...(files.has('tsconfig.worker.json') ? ['@cloudflare/workers-types'] : []),
-  ])
+  const tools = [...TOOLS]
+  if (packages.includes('react')) {
+    tools.push('@types/react', '@types/react-dom')
+  }
+
+  if (files.has('tsconfig.worker.json')) {
+    tools.push('@cloudflare/workers-types')
+  }
+
+  writePackageJson(project, packages, tools)
 
   if (!project.hasWorker) {
     writeWorkerConfig(project, files.get('worker.ts'))
   }
 
-  const secrets = secretsOf(example)
+  const secrets = exampleSecrets(example)
   if (secrets.length > 0) {
     ensureDevVars(folder, secrets)
   }
 
   ignoreInGit(folder, IGNORED)
-  process.stdout.write(
-    'Installing Vite, wrangler and Node. This downloads several hundred megabytes …\n',
-  )
+  install(folder)
+}
+
+function install(folder: string): void {
+  say('Installing Vite, wrangler and Node. This downloads several hundred megabytes …')
   npmInstall(folder, `Fix the problem shown above, then run \`npm install\` in ${folder}.`)
 
   if (!isNodeRecent()) {
-    process.stdout.write(
-      `\nnpm may warn (EBADENGINE) that Node ${process.versions.node} is too old for these tools. They run on the app's own copy of Node instead.\n`,
+    say(
+      `\nnpm may warn (EBADENGINE) that Node ${process.versions.node} is too old for these tools. They run on the app's own copy of Node instead.`,
     )
   }
 
-  const enter = relative(process.cwd(), folder)
-  process.stdout.write(
-    `\nDone. Start the app with:\n\n${enter && `  cd ${enter}\n`}  npx waypost dev\n`,
-  )
+  const path = relative(process.cwd(), folder)
+  const changeFolder = path === '' ? '' : `  cd ${path}\n`
+  say(`\nDone. Start the app with:\n\n${changeFolder}  npx waypost dev`)
 }
 
 /**
@@ -118,9 +123,9 @@ export function writeWorkerConfig(
   }
 
   const edge = JSON.parse(readFileSync(join(BUILT_EDGE, 'wrangler.json'), 'utf8'))
-  for (const [, own = ''] of worker.matchAll(/^export class (\w+)/gm)) {
-    edge.durable_objects.bindings.push({ name: own, class_name: own })
-    edge.exports[own] = { type: 'durable-object', storage: 'sqlite' }
+  for (const [, className = ''] of worker.matchAll(/^export class (\w+)/gm)) {
+    edge.durable_objects.bindings.push({ name: className, class_name: className })
+    edge.exports[className] = { type: 'durable-object', storage: 'sqlite' }
   }
 
   const config = { name, main: 'worker.ts', ...edge, assets }
@@ -142,7 +147,7 @@ function writePackageJson(
 
   // Packages that the application already has keep their versions.
   const isMissing = (name: string) => !(name in { ...own.dependencies, ...own.devDependencies })
-  const versionsOf = (names: readonly string[]) =>
+  const missingVersions = (names: readonly string[]) =>
     Object.fromEntries(names.filter(isMissing).map((name) => [name, testedVersion(name)]))
   const merged = {
     name,
@@ -150,11 +155,11 @@ function writePackageJson(
     type: 'module',
     scripts: { dev: 'waypost dev', deploy: 'waypost deploy', ...own.scripts },
     dependencies: {
-      waypost: ownSource(folder) ?? `^${readPackageJson(OWN_PACKAGE)?.version}`,
-      ...versionsOf(packages),
+      waypost: findOwnTarball(folder) ?? `^${readPackageJson(OWN_PACKAGE)?.version}`,
+      ...missingVersions(packages),
       ...own.dependencies,
     },
-    devDependencies: { ...versionsOf(tools), ...own.devDependencies },
+    devDependencies: { ...missingVersions(tools), ...own.devDependencies },
     allowScripts: { ...INSTALL_SCRIPTS, ...own.allowScripts },
   }
 
@@ -165,10 +170,14 @@ function writePackageJson(
  * Returns the tarball that this package was installed from. Returns undefined if the package came
  * from a registry.
  */
-function ownSource(folder: string): string | undefined {
+function findOwnTarball(folder: string): string | undefined {
   const installedIn = join(OWN_PACKAGE, '..', '..')
   const { dependencies, devDependencies } = readPackageJson(installedIn) ?? {}
-  const [, file] = /^file:(.+)$/.exec(dependencies?.waypost ?? devDependencies?.waypost ?? '') ?? []
+  const specifier = dependencies?.waypost ?? devDependencies?.waypost
+  if (!specifier?.startsWith('file:')) {
+    return undefined
+  }
 
-  return file && `file:${relative(folder, resolve(installedIn, file)).replaceAll(sep, '/')}`
+  const tarball = resolve(installedIn, specifier.slice('file:'.length))
+  return `file:${relative(folder, tarball).replaceAll(sep, '/')}`
 }

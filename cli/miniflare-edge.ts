@@ -20,6 +20,7 @@ import {
 import { CommandError } from './command-error.ts'
 import { Gateway } from './gateway.ts'
 import { BUILT_ASSETS, BUILT_EDGE, type EdgeConfig, edgeConfig } from './local-edge.ts'
+import { OWN_PACKAGE } from './tools.ts'
 import { withPrivateYjs } from './yjs-marker.ts'
 
 const CLOUD: Required<CloudOptions> = {
@@ -91,59 +92,89 @@ export async function startMiniflareEdge(options: LaunchOptions): Promise<Minifl
 
   try {
     const origin = await miniflare.unsafeGetDirectURL('edge')
-    const pings = new Set<Promise<unknown>>()
-    const send = (method: keyof Controls | keyof Housekeeping, ...args: unknown[]) =>
-      control(origin, method, args)
-    const gateway = new Gateway(Number(origin.port), Boolean(options.cloud), (socketId, text) => {
-      const counted = send('countPing', socketId, text).catch(report)
-      pings.add(counted)
-      void counted.then(() => pings.delete(counted))
-    })
+    const platform = new PlatformClient(origin)
+    const gateway = new Gateway(Number(origin.port), Boolean(options.cloud), (socketId, text) =>
+      platform.countPing(socketId, text),
+    )
 
     await gateway.listen(options.port ?? 0)
-    let isClosed = false
-    const report = (error: unknown) => void (isClosed || process.emitWarning(error as Error))
-    void (async () => {
-      while (await sleep(TICK_MS, !isClosed, { ref: false })) {
-        await send('tick').catch(report)
-      }
-    })()
+    void platform.keepTicking()
 
-    const methods = [
-      'advance',
-      'meters',
-      'resetMeters',
-      'requests',
-      'evict',
-      'replaceIsolates',
-      'deploy',
-      'setLimits',
-    ] as const
-
-    const afterPings =
-      (method: keyof Controls) =>
-      async (...args: unknown[]) => {
-        await Promise.all(pings)
-        return send(method, ...args.filter((each) => each !== undefined))
-      }
-
-    const controls = Object.fromEntries(
-      methods.map((name) => [name, afterPings(name)]),
-    ) as unknown as Controls
     const close = async () => {
-      if (isClosed) {
+      if (platform.isClosed) {
         return
       }
 
-      isClosed = true
+      platform.isClosed = true
       gateway.close()
       await miniflare.dispose()
     }
 
-    return { gateway, controls, close }
+    return { gateway, controls: platform.controls(), close }
   } catch (error) {
     await miniflare.dispose()
     throw error
+  }
+}
+
+const CONTROL_METHODS = [
+  'advance',
+  'meters',
+  'resetMeters',
+  'requests',
+  'evict',
+  'replaceIsolates',
+  'deploy',
+  'setLimits',
+] as const
+
+/** Calls the methods of the simulated platform, which runs inside workerd. */
+class PlatformClient {
+  isClosed = false
+  readonly #origin: URL
+  /** The pings that are still being counted. Controls wait for them, so that meters are exact. */
+  readonly #pendingPings = new Set<Promise<unknown>>()
+
+  constructor(origin: URL) {
+    this.#origin = origin
+  }
+
+  controls(): Controls {
+    const methods = CONTROL_METHODS.map((name) => [
+      name,
+      (...args: unknown[]) => this.#callAfterPings(name, args),
+    ])
+
+    return Object.fromEntries(methods)
+  }
+
+  countPing(socketId: string, text: string): void {
+    const counting = this.#callInBackground('countPing', [socketId, text])
+    this.#pendingPings.add(counting)
+    void counting.then(() => this.#pendingPings.delete(counting))
+  }
+
+  async keepTicking(): Promise<void> {
+    while (!this.isClosed) {
+      await sleep(TICK_MS, undefined, { ref: false })
+      await this.#callInBackground('tick', [])
+    }
+  }
+
+  async #callAfterPings(method: keyof Controls, args: readonly unknown[]): Promise<unknown> {
+    await Promise.all(this.#pendingPings)
+
+    // JSON would turn an omitted argument into null.
+    const given = args.filter((argument) => argument !== undefined)
+    return control(this.#origin, method, given)
+  }
+
+  #callInBackground(method: keyof Housekeeping, args: readonly unknown[]): Promise<unknown> {
+    return control(this.#origin, method, args).catch((error: Error) => {
+      if (!this.isClosed) {
+        process.emitWarning(error)
+      }
+    })
   }
 }
 
@@ -171,9 +202,8 @@ async function importMiniflare(): Promise<typeof import('miniflare')> {
       throw error
     }
 
-    const { peerDependencies } = JSON.parse(
-      readFileSync(join(BUILT_EDGE, '../../package.json'), 'utf8'),
-    )
+    const manifest = readFileSync(join(OWN_PACKAGE, 'package.json'), 'utf8')
+    const { peerDependencies } = JSON.parse(manifest)
     const command = `npm install --save-dev --save-exact miniflare@${peerDependencies.miniflare}`
     throw new CommandError(
       'This edge runs in `miniflare`, which is not installed.',
@@ -194,77 +224,78 @@ export function packagedBuild(): EdgeBuild {
 }
 
 function miniflareOptions(options: LaunchOptions): MiniflareOptions {
-  const { build = packagedBuild(), cloud, vars, stateFolder, onLog = console.log, onTail } = options
-  const {
-    compatibility_date: compatibilityDate,
-    compatibility_flags,
-    durable_objects,
-  } = build.config
+  const { build = packagedBuild(), stateFolder, onLog = console.log, onTail } = options
 
-  const { bindings } = durable_objects
-  const manifest = (main: string) => ({
-    mainModule: 'main.js',
-    modules: {
-      'main.js': { type: 'esm', contents: main },
-      'platform.js': { type: 'esm', contents: build.platform },
-    } as const,
-  })
-
-  const edge = {
-    name: 'edge',
-    compatibilityDate,
-    compatibilityFlags: [...compatibility_flags, 'unsafe_module'],
-    manifest: manifest(mainModule(build, cloud)),
-    ...(build.assetsFolder && { assets: { directory: build.assetsFolder, hasUserWorker: true } }),
-    env: Object.fromEntries([
-      ...(build.assetsFolder ? [['ASSETS', { type: 'assets' }]] : []),
-      ...Object.entries({ ...build.config.vars, ...vars }).map(([name, value]) => [
-        name,
-        { type: 'text', value: `${value}` },
-      ]),
-      ...bindings.map(({ name, class_name }) => [
-        name,
-        { type: 'durable-object', worker: 'edge', exportName: class_name },
-      ]),
-    ]),
-    exports: Object.fromEntries(
-      bindings.map(({ class_name }) => [
-        class_name,
-        { type: 'durable-object', storage: 'sqlite' } as const,
-      ]),
-    ),
-    tailConsumers: onTail ? [{ worker: 'tail' }] : [],
-  }
-
-  const receiveTail = async (request: IncomingMessage, response: ServerResponse) => {
-    for (const event of (await json(request)) as Record<string, unknown>[]) {
-      if (!JSON.stringify(event).includes(CONTROL_PATH)) {
-        onTail?.(event)
-      }
-    }
-
-    response.end()
-  }
-
-  const tail = {
-    name: 'tail',
-    compatibilityDate,
-    manifest: manifest(
-      `export default { tail: (events, env) => env.NODE.fetch('http://node', { method: 'POST', body: JSON.stringify(events) }) }`,
-    ),
-    env: { NODE: { type: 'node-handler', handler: receiveTail } as const },
-  }
+  // The direct socket bypasses Miniflare's development proxy, which rewrites errors and headers.
+  const edge = { config: edgeWorker(build, options), dev: { unsafeDirectSockets: [{ port: 0 }] } }
 
   return {
     cf: false,
     enableDevRegistry: false,
     handleStructuredLogs: ({ message }) => onLog(message),
     ...(stateFolder !== undefined && { resourcePersistencePath: stateFolder }),
-    // The direct socket bypasses Miniflare's development proxy, which rewrites errors and headers.
-    workers: [
-      { config: edge, dev: { unsafeDirectSockets: [{ port: 0 }] } },
-      ...(onTail ? [{ config: tail }] : []),
-    ],
+    workers: onTail ? [edge, { config: tailWorker(build, onTail) }] : [edge],
+  }
+}
+
+function edgeWorker(build: EdgeBuild, { cloud, vars, onTail }: EdgeOptions) {
+  const { config, assetsFolder } = build
+  const { bindings } = config.durable_objects
+
+  const assetBindings = assetsFolder ? [['ASSETS', { type: 'assets' }]] : []
+  const varBindings = Object.entries({ ...config.vars, ...vars }).map(([name, value]) => [
+    name,
+    { type: 'text', value: `${value}` },
+  ])
+  const objectBindings = bindings.map(({ name, class_name }) => [
+    name,
+    { type: 'durable-object', worker: 'edge', exportName: class_name },
+  ])
+
+  const objectClass = { type: 'durable-object', storage: 'sqlite' } as const
+  return {
+    name: 'edge',
+    compatibilityDate: config.compatibility_date,
+    compatibilityFlags: [...config.compatibility_flags, 'unsafe_module'],
+    manifest: workerManifest(build, mainModule(build, cloud)),
+    ...(assetsFolder && { assets: { directory: assetsFolder, hasUserWorker: true } }),
+    env: Object.fromEntries([...assetBindings, ...varBindings, ...objectBindings]),
+    exports: Object.fromEntries(bindings.map(({ class_name }) => [class_name, objectClass])),
+    tailConsumers: onTail ? [{ worker: 'tail' }] : [],
+  }
+}
+
+/** Returns a Tail Worker that posts its events to this process. */
+function tailWorker(build: EdgeBuild, onTail: NonNullable<EdgeOptions['onTail']>) {
+  const source = `export default { tail: (events, env) => env.NODE.fetch('http://node', { method: 'POST', body: JSON.stringify(events) }) }`
+
+  const receiveEvents = async (request: IncomingMessage, response: ServerResponse) => {
+    const events = (await json(request)) as Record<string, unknown>[]
+    for (const event of events) {
+      const isOurOwnRequest = JSON.stringify(event).includes(CONTROL_PATH)
+      if (!isOurOwnRequest) {
+        onTail(event)
+      }
+    }
+
+    response.end()
+  }
+
+  return {
+    name: 'tail',
+    compatibilityDate: build.config.compatibility_date,
+    manifest: workerManifest(build, source),
+    env: { NODE: { type: 'node-handler', handler: receiveEvents } as const },
+  }
+}
+
+function workerManifest(build: EdgeBuild, mainSource: string) {
+  return {
+    mainModule: 'main.js',
+    modules: {
+      'main.js': { type: 'esm', contents: mainSource },
+      'platform.js': { type: 'esm', contents: build.platform },
+    } as const,
   }
 }
 
@@ -275,7 +306,8 @@ function miniflareOptions(options: LaunchOptions): MiniflareOptions {
 export function mainModule({ config, edge }: EdgeBuild, cloud: EdgeOptions['cloud']): string {
   const { bindings } = config.durable_objects
   const classes = Object.fromEntries(bindings.map(({ name, class_name }) => [name, class_name]))
-  const options: PlatformOptions = { ...CLOUD, ...(cloud === true ? {} : cloud || PLAIN), classes }
+  const overrides = cloud === true ? {} : cloud || PLAIN
+  const options: PlatformOptions = { ...CLOUD, ...overrides, classes }
   const exports = bindings.map(
     ({ name, class_name }) => `export const ${class_name} = platform.objectClass('${name}')`,
   )

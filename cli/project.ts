@@ -19,6 +19,9 @@ const PAGES = [
 
 const OWN_FOLDER = '.waypost'
 
+/** Matches the key `main` in both JSON and TOML. */
+const MAIN_KEY = /(?:^|[{,])\s*"?main"?\s*[=:]/m
+
 /** The parts of Vite that the commands use. */
 export interface Vite {
   createLogger(level: 'warn', options: object): { error(message: string, options?: object): void }
@@ -92,9 +95,7 @@ export class Project {
    */
   get hasWorker(): boolean {
     const config = this.wranglerConfig
-    return (
-      config !== undefined && /(?:^|[{,])\s*"?main"?\s*[=:]/m.test(readFileSync(config, 'utf8'))
-    )
+    return config !== undefined && MAIN_KEY.test(readFileSync(config, 'utf8'))
   }
 
   /** The path of the file that defines the application's functions, if there is one. */
@@ -118,17 +119,16 @@ export class Project {
    * would overwrite each other.
    */
   get name(): string {
-    const rawName = (readPackageJson(this.folder)?.name ?? basename(this.folder)).replace(
-      /^@.*\//,
-      '',
-    )
-    const words = rawName.toLowerCase().match(/[a-z\d]+/g)
+    const packageName = readPackageJson(this.folder)?.name ?? basename(this.folder)
+    const unscoped = packageName.replace(/^@.*\//, '')
+
+    const words = unscoped.toLowerCase().match(/[a-z\d]+/g)
     if (words !== null) {
       return words.join('-')
     }
 
     throw new CommandError(
-      `Cannot derive a Worker name from "${rawName}", because it has no ASCII letters or digits.`,
+      `Cannot derive a Worker name from "${unscoped}", because it has no ASCII letters or digits.`,
       'Put a `name` of letters and digits into package.json.',
     )
   }
@@ -147,9 +147,11 @@ export class Project {
 
     const { build, createBuilder } = await this.vite()
     const options = { root: this.folder, logLevel: 'warn' }
-    const built =
-      createBuilder?.(options, null).then((builder) => builder.buildApp()) ?? build(options)
-    await built.catch(({ message }: Error) => {
+    const building = createBuilder
+      ? createBuilder(options, null).then((builder) => builder.buildApp())
+      : build(options)
+
+    await building.catch(({ message }: Error) => {
       throw new CommandError(`Vite could not build the site.\n${message}`)
     })
 
@@ -157,7 +159,8 @@ export class Project {
   }
 
   async builtFolder(command: 'build' | 'serve'): Promise<string> {
-    const { build } = await (await this.vite()).resolveConfig({ root: this.folder }, command)
+    const vite = await this.vite()
+    const { build } = await vite.resolveConfig({ root: this.folder }, command)
     return resolve(this.folder, build.outDir)
   }
 
@@ -171,10 +174,8 @@ export class Project {
   /** Returns the path of a folder that the developer has built. */
   site(name: string): string {
     const path = resolve(this.folder, name)
-    if (
-      !statSync(path, { throwIfNoEntry: false })?.isDirectory() ||
-      readdirSync(path).length === 0
-    ) {
+    const isFolder = statSync(path, { throwIfNoEntry: false })?.isDirectory()
+    if (!isFolder || readdirSync(path).length === 0) {
       throw new CommandError(
         `"${name}" is not a folder, or is empty.`,
         'Build your site first. Or omit the folder, and Vite will build it.',
@@ -204,9 +205,8 @@ export class Project {
    */
   resolve(name: string): string {
     const [tool = name] = name.split('/')
-    return createRequire(
-      join(this.has(tool) ? this.folder : toolFolder(tool), 'package.json'),
-    ).resolve(name)
+    const folder = this.has(tool) ? this.folder : toolFolder(tool)
+    return createRequire(join(folder, 'package.json')).resolve(name)
   }
 
   #find(names: readonly string[]): string | undefined {

@@ -87,55 +87,80 @@ const PRIVATE = /^(?:node_modules|\.(?!well-known$|assetsignore$).*)$/
 export function prepareSite(source: string, target: string): void {
   rmSync(target, { recursive: true, force: true })
 
-  const files = filesOf(source)
+  const files = listFiles(source)
   for (const file of files) {
     cpSync(join(source, file), join(target, file), { dereference: true })
   }
 
-  const read = (file: string) =>
-    existsSync(join(target, file)) ? readFileSync(join(target, file), 'utf8') : ''
-  const folders = hashedFolders(files)
+  writeHeaders(target, files)
+
+  if (files.includes('/index.html') && !files.includes('/sw.js')) {
+    writeServiceWorker(target, files)
+  }
+}
+
+function readIfExists(site: string, file: string): string {
+  const path = join(site, file)
+  return existsSync(path) ? readFileSync(path, 'utf8') : ''
+}
+
+function writeHeaders(site: string, files: readonly string[]): void {
+  // Not every page can have a rule, so those with the shortest paths come first.
   const pages = files
     .filter((file) => file.endsWith('.html'))
     .sort((one, other) => one.length - other.length)
-  const preloads = new Map(
-    pages
-      .slice(0, RULES_MAX)
-      .map((file) => [pathOfPage(file), preloadsOf(read(file), file, files)]),
-  )
+    .slice(0, RULES_MAX)
 
-  writeFileSync(join(target, '_headers'), headersOf(read('/_headers'), folders, preloads))
-
-  if (files.includes('/sw.js') || !files.includes('/index.html')) {
-    return
+  const preloads = new Map<string, Preload[]>()
+  for (const page of pages) {
+    preloads.set(pagePath(page), findPreloads(readIfExists(site, page), page, files))
   }
 
-  const hashed = files.filter((file) => folders.some((folder) => file.startsWith(folder)))
-  const isPrecached = (file: string) =>
-    !/\.(map|html)$/.test(file) &&
-    statSync(join(target, file)).size <=
-      (/\.(m?js|wasm)$/.test(file) ? OFFLINE_CODE_BYTES_MAX : OFFLINE_FILE_BYTES_MAX)
-  const others = preloadsOf(read('/index.html'), '/index.html', files)
+  const own = readIfExists(site, '/_headers')
+  writeFileSync(join(site, '_headers'), headersFile(own, hashedFolders(files), preloads))
+}
+
+function writeServiceWorker(site: string, files: readonly string[]): void {
+  const hashed = hashedFiles(files)
+  const others = findPreloads(readIfExists(site, '/index.html'), '/index.html', files)
     .map(({ file }) => file)
     .filter((file) => !hashed.includes(file))
-  const version = createHash('sha256')
-    .update(['/index.html', ...others].map(read).join())
-    .update(hashed.join())
-  const paths = (list: readonly string[]) => list.filter(isPrecached).map(encodeURI)
-  writeFileSync(
-    join(target, 'sw.js'),
-    serviceWorker(version.digest('hex').slice(0, 16), paths(hashed), ['/', ...paths(others)]),
-  )
+
+  // The name of a hashed file already stands for its content.
+  const contents = ['/index.html', ...others].map((file) => readIfExists(site, file))
+  const hash = createHash('sha256').update(contents.join()).update(hashed.join())
+  const version = hash.digest('hex').slice(0, 16)
+
+  const toPrecache = (list: readonly string[]) =>
+    list.filter((file) => isPrecached(site, file)).map(encodeURI)
+  const source = serviceWorker(version, toPrecache(hashed), ['/', ...toPrecache(others)])
+  writeFileSync(join(site, 'sw.js'), source)
+}
+
+function isPrecached(site: string, file: string): boolean {
+  if (/\.(map|html)$/.test(file)) {
+    return false
+  }
+
+  const isCode = /\.(m?js|wasm)$/.test(file)
+  const bytesMax = isCode ? OFFLINE_CODE_BYTES_MAX : OFFLINE_FILE_BYTES_MAX
+  return statSync(join(site, file)).size <= bytesMax
+}
+
+/** Returns the files whose names contain a hash of their content, so that they never change. */
+export function hashedFiles(files: readonly string[]): string[] {
+  const folders = hashedFolders(files)
+  return files.filter((file) => folders.some((folder) => file.startsWith(folder)))
 }
 
 /** Returns the URL paths of all files in the site. */
-export function filesOf(source: string, folder = '/'): string[] {
+export function listFiles(source: string, folder = '/'): string[] {
   return readdirSync(join(source, folder))
     .filter((name) => !PRIVATE.test(name))
     .sort()
     .flatMap((name) =>
       statSync(join(source, folder, name)).isDirectory()
-        ? filesOf(source, `${folder}${name}/`)
+        ? listFiles(source, `${folder}${name}/`)
         : folder + name,
     )
 }
@@ -149,15 +174,17 @@ export function hashedFolders(files: readonly string[], folder = '/'): string[] 
   const inside = files.filter((file) => file.startsWith(folder))
   const hashes = inside.map((file) => HASH.exec(posix.basename(file))?.[1])
   const random = hashes.filter((hash) => hash !== undefined && !WORDS.test(hash))
-  if (folder !== '/' && !hashes.includes(undefined) && random.length * 2 >= hashes.length) {
+
+  const isHashed = !hashes.includes(undefined) && random.length * 2 >= hashes.length
+  if (isHashed && folder !== '/') {
     return [folder]
   }
 
-  const names = inside.flatMap((file) => /^[^/]+\//.exec(file.slice(folder.length))?.[0] ?? [])
-  return [...new Set(names)].flatMap((name) => hashedFolders(inside, folder + name))
+  const subfolders = inside.flatMap((file) => /^[^/]+\//.exec(file.slice(folder.length))?.[0] ?? [])
+  return [...new Set(subfolders)].flatMap((name) => hashedFolders(inside, folder + name))
 }
 
-const pathOfPage = (file: string) => file.replace(/(?<=\/)index\.html$|\.html$/, '')
+const pagePath = (file: string) => file.replace(/(?<=\/)index\.html$|\.html$/, '')
 
 interface Preload {
   readonly file: string
@@ -166,7 +193,7 @@ interface Preload {
 }
 
 /** Returns the site's own stylesheets and scripts that a page references. */
-function preloadsOf(html: string, page: string, files: readonly string[]): Preload[] {
+function findPreloads(html: string, page: string, files: readonly string[]): Preload[] {
   const tags = html.replace(/<!--[\s\S]*?-->/g, '').match(/<(?:script|link)\b[^>]*>/gi) ?? []
   return tags.flatMap((tag) => {
     const isStyle = /\brel=["']?stylesheet/i.test(tag)
@@ -190,24 +217,26 @@ function preloadsOf(html: string, page: string, files: readonly string[]): Prelo
  * Cloudflare concatenates the values of all matching rules, so we do not set a header that the
  * application already sets.
  */
-function headersOf(
+function headersFile(
   own: string,
   folders: readonly string[],
   preloads: ReadonlyMap<string, readonly Preload[]>,
 ): string {
-  const sets = (header: string) => new RegExp(`^\\s*${header}\\s*:`, 'im').test(own)
-  const cacheRules = folders.map((folder) => `${encodeURI(folder)}*\n  ${IMMUTABLE}\n`)
-  const hints = [...preloads]
-    .filter(([, list]) => list.length > 0)
-    .map(
-      ([path, list]) =>
-        `${encodeURI(path)}\n  Link: ${list
-          .slice(0, HINTS_MAX)
-          .map(({ link }) => link)
-          .join(', ')}\n`,
-    )
+  const hasOwnHeader = (name: string) => new RegExp(`^\\s*${name}\\s*:`, 'im').test(own)
+  const rules: string[] = []
 
-  const rules = [...(sets('Cache-Control') ? [] : cacheRules), ...(sets('Link') ? [] : hints)]
+  if (!hasOwnHeader('Cache-Control')) {
+    rules.push(...folders.map((folder) => `${encodeURI(folder)}*\n  ${IMMUTABLE}\n`))
+  }
+
+  if (!hasOwnHeader('Link')) {
+    for (const [path, files] of preloads) {
+      const links = files.slice(0, HINTS_MAX).map(({ link }) => link)
+      if (links.length > 0) {
+        rules.push(`${encodeURI(path)}\n  Link: ${links.join(', ')}\n`)
+      }
+    }
+  }
 
   // If two rules have the same path, Cloudflare keeps only the last, so the application's rules go
   // last.

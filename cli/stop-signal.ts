@@ -1,6 +1,6 @@
 // Tells a long-running command when to shut down.
 
-export const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
+const STOP_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const
 
 interface StopOptions {
   /**

@@ -1,8 +1,8 @@
 // `waypost/test`: a complete edge for an application's tests, with an adjustable clock and a
 // simulation of Cloudflare's billing meters.
 
-import { randomBytes } from 'node:crypto'
 import type { Controls } from '../protocol/testing/controls.ts'
+import { newSecret } from './dev-vars.ts'
 import { type LaunchOptions, startMiniflareEdge } from './miniflare-edge.ts'
 
 export type { CloudOptions, RequestRecord } from '../protocol/testing/controls.ts'
@@ -57,7 +57,7 @@ export interface TestEdge extends Controls, AsyncDisposable {
  */
 export async function startEdge(options: LaunchOptions = {}): Promise<TestEdge> {
   const vars = {
-    PASS_SECRET: randomBytes(32).toString('base64url'),
+    PASS_SECRET: newSecret(),
     // No STUN servers are configured, so that tests run without internet access.
     ICE_SERVERS: '[]',
     // The production-like mode keeps the defaults of a deployment. In the plain mode, all clients

@@ -87,7 +87,7 @@ export function npmInstall(folder: string, hint: string): void {
     .filter((entry) => !entry.endsWith(join('node_modules', '.bin')))
   const { status } = spawnSync('npm', ['install', '--no-audit', '--no-fund', '--loglevel=error'], {
     cwd: folder,
-    stdio: ['ignore', process.stderr.isTTY ? 2 : 'ignore', 'inherit'],
+    stdio: ['ignore', process.stderr.isTTY ? process.stderr : 'ignore', 'inherit'],
     env: { ...process.env, PATH: path.join(delimiter) },
     shell: process.platform === 'win32',
   })
@@ -111,7 +111,11 @@ export function runOnRecentNode(): Promise<number> {
 
   // A terminal sends Ctrl-C to the child too. Forwarding it would look like a second Ctrl-C, which
   // skips the clean shutdown.
-  process.on('SIGINT', () => process.stdin.isTTY || child.kill('SIGINT'))
+  process.on('SIGINT', () => {
+    if (!process.stdin.isTTY) {
+      child.kill('SIGINT')
+    }
+  })
 
   for (const signal of ['SIGTERM', 'SIGHUP'] as const) {
     process.on(signal, () => child.kill(signal))

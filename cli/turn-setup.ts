@@ -1,12 +1,12 @@
 // `npx waypost deploy --turn` gets a key for Cloudflare's TURN service, and tests it before the
 // Worker starts to use it.
 
+import { turnFinding } from '../client/core/doctor/udp-checks.ts'
+import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 import { TURN_API_BASE, turnCredentialsUrl } from '../protocol/core/edge/turn/cloudflare.ts'
 import { CommandError } from './command-error.ts'
 import { closingSetting } from './dev-vars.ts'
 import { testTurn } from './turn.ts'
-import { turnFinding } from '../client/core/doctor/udp-checks.ts'
-import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 import { OPEN_TURN_RISK } from './turn-risk.ts'
 
 const ACCOUNT_API_BASE = 'https://api.cloudflare.com/client/v4'

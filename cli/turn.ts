@@ -2,6 +2,7 @@
 // relayed address, as a browser would.
 
 import { createHash, createHmac } from 'node:crypto'
+import type { TurnResult } from '../client/core/doctor/examination.ts'
 import {
   exchange,
   stunAttributes,
@@ -11,7 +12,6 @@ import {
   type UdpSocket,
   withSocket,
 } from '../client/core/webrtc/node-stun.ts'
-import type { TurnResult } from '../client/core/doctor/examination.ts'
 import type { IceServer } from '../protocol/core/edge/bootstrap.ts'
 
 const ALLOCATE = 0x0003

@@ -19,15 +19,15 @@ const FRAMES_MAX = 16_384
 const FINAL = 0x80
 const CONTROL = 0x08
 const MASKED = 0x80
-const MASK_BYTES = 4
-const LENGTH_BITS = 0x7f
+export const MASK_BYTES = 4
+export const LENGTH_BITS = 0x7f
 const LENGTH_IN_2_BYTES = 126
 const LENGTH_IN_8_BYTES = 127
 
 /** Finds the ends of messages in the bytes that a client sends. */
 export class MessageScanner {
   /** Our position in a frame's header, and where its length field and the header itself end. */
-  #headerAt = 0
+  #headerIndex = 0
   #lengthEnd = 0
   #headerEnd = 0
   #payloadLeft = 0
@@ -44,17 +44,19 @@ export class MessageScanner {
   scan(chunk: Buffer): number {
     let end = 0
 
-    for (let at = 0; at < chunk.length; ) {
-      if (this.#headerAt === 0 && this.#payloadLeft > 0) {
-        const skipped = Math.min(this.#payloadLeft, chunk.length - at)
+    for (let index = 0; index < chunk.length; ) {
+      if (this.#headerIndex === 0 && this.#payloadLeft > 0) {
+        const skipped = Math.min(this.#payloadLeft, chunk.length - index)
         this.#payloadLeft -= skipped
-        at += skipped
+        index += skipped
       } else {
-        this.#readHeader(chunk.readUInt8(at++))
+        this.#readHeader(chunk.readUInt8(index))
+        index++
       }
 
-      if (this.#headerAt === 0 && this.#payloadLeft === 0 && !this.#expectsFragment) {
-        end = at
+      const isBetweenFrames = this.#headerIndex === 0 && this.#payloadLeft === 0
+      if (isBetweenFrames && !this.#expectsFragment) {
+        end = index
         this.#frames = 0
       }
     }
@@ -64,9 +66,9 @@ export class MessageScanner {
 
   /** A stranger can send nothing but headers, so this must not allocate. */
   #readHeader(byte: number): void {
-    const at = this.#headerAt++
+    const index = this.#headerIndex++
 
-    if (at === 0) {
+    if (index === 0) {
       this.#frames++
 
       // A control frame may come between two fragments, and does not end their message.
@@ -77,22 +79,23 @@ export class MessageScanner {
       return
     }
 
-    if (at === 1) {
+    if (index === 1) {
       const lengthBytes = extraLengthBytes(byte & LENGTH_BITS)
       this.#payloadLeft = lengthBytes === 0 ? byte & LENGTH_BITS : 0
       this.#lengthEnd = 2 + lengthBytes
       this.#headerEnd = this.#lengthEnd + (byte & MASKED ? MASK_BYTES : 0)
-    } else if (at < this.#lengthEnd) {
+    } else if (index < this.#lengthEnd) {
       this.#payloadLeft = 256 * this.#payloadLeft + byte
     }
 
-    if (this.#headerAt === this.#headerEnd) {
-      this.#headerAt = 0
+    if (this.#headerIndex === this.#headerEnd) {
+      this.#headerIndex = 0
     }
   }
 }
 
-function extraLengthBytes(shortLength: number): number {
+/** Returns the size of the length field that follows a header's second byte. */
+export function extraLengthBytes(shortLength: number): number {
   if (shortLength === LENGTH_IN_8_BYTES) {
     return 8
   }
@@ -115,7 +118,7 @@ export class MessagePool {
     const scanner = new MessageScanner()
     let unfinished: Buffer[] = []
 
-    const keep = (bytes: Buffer) => {
+    const holdBack = (bytes: Buffer) => {
       unfinished.push(bytes)
       this.#charge(client, bytes.buffer.byteLength + CHUNK_OVERHEAD_BYTES)
     }
@@ -129,7 +132,7 @@ export class MessagePool {
       }
 
       if (end === 0) {
-        keep(chunk)
+        holdBack(chunk)
         return
       }
 
@@ -147,7 +150,7 @@ export class MessagePool {
         this.#release(client)
 
         if (end < chunk.length) {
-          keep(chunk.subarray(end))
+          holdBack(chunk.subarray(end))
         }
 
         client.resume()

@@ -20,13 +20,13 @@ interface ModuleSettings {
 }
 
 /** The keys of a wrangler configuration that are merged with ours. Other keys replace ours. */
-export interface Settings extends ModuleSettings {
+export interface WranglerConfig extends ModuleSettings {
   readonly name?: string
   readonly main?: string
   readonly account_id?: string
   readonly durable_objects?: { readonly bindings: readonly object[] }
   readonly vars?: Readonly<Record<string, unknown>>
-  readonly env?: Readonly<Record<string, Settings>>
+  readonly env?: Readonly<Record<string, WranglerConfig>>
   readonly observability?: {
     readonly enabled?: boolean
     readonly logs?: { readonly enabled?: boolean; readonly invocation_logs?: boolean }
@@ -42,6 +42,7 @@ export interface Settings extends ModuleSettings {
 export const builtSettings = () => import(pathToFileURL(join(BUILT_EDGE, 'settings.js')).href)
 
 const EDGE_PATHS = ['/edge', '/edge/*']
+const ASSETS = { directory: 'site', binding: 'ASSETS' }
 
 /** A disabled feature's object postpones its alarm by a week, because each alarm is billed. */
 const DORMANT_ALARM_MS = 7 * 86_400_000
@@ -56,10 +57,12 @@ export async function writeWorker(
   project: Project,
   folder: string,
   site?: string,
-  settings?: Settings,
+  settings?: WranglerConfig,
 ) {
   const own = settings ?? (await readSettings(project))
-  const features: readonly string[] = (await builtSettings()).enabledFeatures(own.vars?.FEATURES)
+  const { enabledFeatures } = await builtSettings()
+  const features: readonly string[] = enabledFeatures(own.vars?.FEATURES)
+
   const { optional, ...whole } = edgeConfig()
   const disabled = Object.entries(optional).filter(([name]) => !features.includes(name))
   const disabledClasses = disabled.flatMap(([, classes]) => classes)
@@ -82,14 +85,6 @@ export async function writeWorker(
       dormantSource(dormantClasses),
   )
 
-  const first = own.assets?.run_worker_first || []
-  const assets = {
-    ...own.assets,
-    directory: 'site',
-    binding: 'ASSETS',
-    run_worker_first: first === true || [...new Set([...EDGE_PATHS, ...first])],
-  }
-
   const config = {
     name: own.name ?? project.name,
     // Both options shorten the cold start.
@@ -108,12 +103,20 @@ export async function writeWorker(
       ...own.observability,
       logs: { invocation_logs: false, ...own.observability?.logs },
     },
-    assets: site ? assets : { directory: 'site', binding: 'ASSETS' },
+    assets: site ? siteAssets(own) : ASSETS,
   }
 
   const path = join(folder, 'wrangler.json')
   writeFileSync(path, `${JSON.stringify(withLazyBackend(config), null, 2)}\n`)
   return { path, name: config.name, config }
+}
+
+/** Requests for the edge must reach the Worker, even if the site has a file at their path. */
+function siteAssets({ assets }: WranglerConfig) {
+  const ownPaths = assets?.run_worker_first || []
+  const workerFirst = ownPaths === true ? true : [...new Set([...EDGE_PATHS, ...ownPaths])]
+
+  return { ...assets, ...ASSETS, run_worker_first: workerFirst }
 }
 
 /**
@@ -174,7 +177,8 @@ function workerSource(
   hasSite: boolean,
 ): string {
   const from = (path: string) => importFrom(folder, path)
-  const handler = functions ? 'site(edge(), functions)' : hasSite ? 'site(edge())' : 'edge()'
+  const withoutFunctions = hasSite ? 'site(edge())' : 'edge()'
+  const handler = functions ? 'site(edge(), functions)' : withoutFunctions
   const parts = ['objects', ...features.map((name) => `feature-${name}`)]
 
   return `// Made by \`npx waypost\`. Changes are lost.
@@ -226,7 +230,10 @@ ${classes.map((name) => `export class ${name} extends Dormant {}`).join('\n')}
 }
 
 /** Reads a wrangler configuration as it is written, without wrangler's defaults. */
-export async function readConfig(project: Project, config: string | undefined): Promise<Settings> {
+export async function readConfig(
+  project: Project,
+  config: string | undefined,
+): Promise<WranglerConfig> {
   if (config === undefined) {
     return {}
   }
@@ -244,7 +251,7 @@ export async function readConfig(project: Project, config: string | undefined): 
 }
 
 /** Reads and checks the application's wrangler configuration, which has no `main`. */
-export async function readSettings(project: Project): Promise<Settings> {
+export async function readSettings(project: Project): Promise<WranglerConfig> {
   const { wranglerConfig: config } = project
   const settings = await readConfig(project, config)
 
@@ -252,7 +259,7 @@ export async function readSettings(project: Project): Promise<Settings> {
   const addsClass = Object.values(settings.exports ?? {}).some(({ state }) => state !== 'deleted')
   const key = addsClass
     ? 'exports'
-    : ['durable_objects', 'migrations', 'env'].find((each) => each in settings)
+    : ['durable_objects', 'migrations', 'env'].find((name) => name in settings)
   if (key !== undefined) {
     throw new CommandError(
       `${config} has \`${key}\`, which needs a Worker of your own.`,

@@ -104,7 +104,7 @@ function launchFrom(folder: string, options: WorkerOptions): Workerd {
     writeFileSync(join(folder, name), source)
   }
 
-  const sockets = socketsOf(options)
+  const sockets = listSockets(options)
   const configFile = join(folder, 'config.capnp')
   writeFileSync(configFile, workerdConfig(options, sockets), { mode: 0o600 })
 
@@ -186,12 +186,12 @@ function listeningPorts(child: ChildProcess, socketCount: number): Workerd['list
   })
 }
 
-function socketsOf({ port, spareIsolates = 0 }: WorkerOptions): readonly Socket[] {
+function listSockets({ port, spareIsolates = 0 }: WorkerOptions): readonly Socket[] {
   const sockets = [{ name: 'http', address: `127.0.0.1:${port}`, service: 'edge' }]
 
   // Browsers resolve "localhost" to either loopback address.
   const addresses = Object.values(networkInterfaces()).flat()
-  if (port !== 0 && addresses.some((each) => each?.address === '::1')) {
+  if (port !== 0 && addresses.some((entry) => entry?.address === '::1')) {
     sockets.push({ name: 'ipv6', address: `[::1]:${port}`, service: 'edge' })
   }
 

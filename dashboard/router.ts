@@ -18,14 +18,12 @@ export interface Route {
   readonly rest: string
 }
 
-/**
- * `#network` and `#network/name` are pages. Any other fragment opens the playground.
- */
+/** Parses a fragment such as `#network` or `#network/name`. Any other opens the playground. */
 export function parseRoute(hash: string): Route {
   const [, name, rest] = /^#([a-z]+)(?:\/(.*))?$/s.exec(hash) ?? []
-  const page = PAGE_NAMES.find((each) => each === name)
+  const page = PAGE_NAMES.find((known) => known === name)
   if (page !== undefined) {
-    return { page, rest: decoded(rest ?? '') }
+    return { page, rest: decodeIfValid(rest ?? '') }
   }
 
   return { page: 'try', rest: '' }
@@ -34,7 +32,6 @@ export function parseRoute(hash: string): Route {
 export const pageAddress = (page: PageName, rest: string): string =>
   rest === '' ? `#${page}` : `#${page}/${encodeURIComponent(rest)}`
 
-function decoded(text: string): string {
-  // The percent-encoding may be invalid.
+function decodeIfValid(text: string): string {
   return unlessThrown(() => decodeURIComponent(text)) ?? text
 }

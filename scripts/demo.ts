@@ -4,6 +4,7 @@
 
 import { spawn } from 'node:child_process'
 import { inspect, parseArgs } from 'node:util'
+import { stopSignal } from '../cli/stop-signal.ts'
 import { buildEdge } from './build-edge.ts'
 import { Narrator } from './demo/narrator.ts'
 import { Network } from './demo/network.ts'
@@ -15,7 +16,6 @@ const USAGE = 'usage: npm run demo -- [--port <number>] [--no-open] [--no-pauses
 
 /** The ports that are tried by default. They leave 8787 to `npm start`. */
 const PORTS = Array.from({ length: 20 }, (_, offset) => 8790 + offset)
-const PARENT_CHECK_MS = 250
 
 function fail(problem: string): never {
   console.error(problem)
@@ -90,13 +90,8 @@ async function stop(code: number): Promise<void> {
   await network.close()
   process.exit(code)
 }
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
-  process.on(signal, () => stop(0))
-}
 
-// The shell in which npm runs us does not forward SIGTERM, so we also stop when it disappears.
-const parent = process.ppid
-setInterval(() => process.ppid === parent || stop(0), PARENT_CHECK_MS)
+void stopSignal({ ignoresRepeats: true }).then(() => stop(0))
 
 try {
   console.log('Building and starting the edge …')

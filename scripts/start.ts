@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { build } from 'esbuild'
 import { DEV_VARS, ensureDevVars, readDevVars } from '../cli/dev-vars.ts'
-import { onParentExit } from '../cli/tools.ts'
+import { stopSignal } from '../cli/stop-signal.ts'
 import { launchWorker, type Modules, type Workerd } from '../cli/workerd.ts'
 import { SerialQueue } from '../protocol/core/base/promises.ts'
 import { dist, root } from './paths.ts'
@@ -248,10 +248,7 @@ const pageServer = await startPageServer(ASSETS_FOLDER)
 const starts = new SerialQueue()
 let running: Workerd | undefined
 
-for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'] as const) {
-  process.on(signal, exit)
-}
-onParentExit(exit)
+void stopSignal({ ignoresRepeats: true }).then(() => exit())
 
 process.stdout.write('Starting Waypost …\n')
 // Create the file before we watch it, or its creation would cause a restart.

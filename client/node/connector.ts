@@ -1,7 +1,7 @@
 // Creates the direct paths of a Node client, and holds what they share: the TCP listener, our
 // addresses and the WebRTC library.
 
-import { type Address, abilitiesIn, addressText } from '../../protocol/node/addresses.ts'
+import { type Address, addressText, parseAbilities } from '../../protocol/node/addresses.ts'
 import { ADDRESSES_MAX } from '../../protocol/node/limits.ts'
 import { type Abilities, transportsBetween } from '../../protocol/node/transports.ts'
 import type { Connector, DirectPathListener, FeatureHost, IceServers } from '../core/index.ts'
@@ -81,30 +81,28 @@ export class NodeConnector implements Connector {
    * forwarded manually, or behind a cloud provider's one-to-one NAT.
    */
   get addresses(): readonly Address[] {
-    const [port, host, mapping] = [
-      this.listener?.port,
-      this.publicHost.known,
-      this.#mapping?.status,
-    ]
-
+    const port = this.listener?.port
     if (port === undefined) {
       return []
     }
 
-    const publicPort = mapping?.state === 'mapped' ? mapping.publicPort : port
-    const own = interfaceHosts().filter((each) => each !== host)
-    const all = [
-      ...(host ? [{ host, port: publicPort }] : []),
-      ...own.map((each) => ({ host: each, port })),
-    ]
+    const publicHost = this.publicHost.known
+    const all = interfaceHosts()
+      .filter((host) => host !== publicHost)
+      .map((host) => ({ host, port }))
+
+    if (publicHost) {
+      const mapping = this.#mapping?.status
+      const publicPort = mapping?.state === 'mapped' ? mapping.publicPort : port
+      all.unshift({ host: publicHost, port: publicPort })
+    }
 
     return all.slice(0, ADDRESSES_MAX)
   }
 
   get status(): NodeStatus {
-    const isOff = this.options.relayOnly || this.options.webrtc === false
     return {
-      webrtc: this.rtcLibrary ? 'on' : isOff ? 'off' : 'missing',
+      webrtc: this.#webrtcState,
       port: this.listener?.port,
       addresses: this.addresses.map(addressText),
       mapping: this.#mapping?.status,
@@ -115,8 +113,18 @@ export class NodeConnector implements Connector {
     }
   }
 
+  get #webrtcState(): NodeStatus['webrtc'] {
+    if (this.rtcLibrary !== undefined) {
+      return 'on'
+    }
+
+    return this.options.relayOnly || this.options.webrtc === false ? 'off' : 'missing'
+  }
+
+  /** Returns true if we have a direct transport in common with the offer's sender. */
   accepts(offer: string): boolean {
-    return transportsBetween(this.abilities, abilitiesIn(offer))[0] !== 'relay'
+    const [best] = transportsBetween(this.abilities, parseAbilities(offer))
+    return best !== 'relay'
   }
 
   detectNat(stunUrls: readonly string[]) {

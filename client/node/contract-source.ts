@@ -3,6 +3,8 @@
 
 import type { PeerSource } from './api.ts'
 
+const WORD_BYTES = 32
+
 /**
  * Returns a source for `findPeers()` that calls a contract's view function. The function takes no
  * arguments and returns one string of addresses, separated by white space. `selector` is the
@@ -33,13 +35,17 @@ export function contractSource(rpcUrl: string, contract: string, selector: strin
         throw new Error(`the call to ${contract} failed: ${error.message}`)
       }
 
-      // The Ethereum ABI encodes a string as a 32-byte offset, a 32-byte length, and then the text.
-      const bytes = Buffer.from(result?.slice(2) ?? '', 'hex')
-      if (bytes.length < 64) {
+      // The Ethereum ABI encodes a string as a word with an offset, a word with the length, and
+      // then the text.
+      const bytes = Buffer.from(result?.replace(/^0x/i, '') ?? '', 'hex')
+      const textStart = 2 * WORD_BYTES
+      if (bytes.length < textStart) {
         throw new Error(`the contract at ${contract} did not return a string`)
       }
 
-      return bytes.toString('utf8', 64, 64 + bytes.readUInt32BE(60)).match(/\S+/g) ?? []
+      const length = bytes.readUInt32BE(textStart - 4)
+      const text = bytes.toString('utf8', textStart, textStart + length)
+      return text.match(/\S+/g) ?? []
     },
   }
 }

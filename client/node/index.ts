@@ -52,18 +52,7 @@ export async function connect(
   options: NodeOptions = {},
 ): Promise<Waypost> {
   checkConnect(edge, options)
-  const { directory, identity, port, portMapping, portPrediction, tcp, webrtc, ...shared } = options
-  const choice = typeof identity === 'string' ? { name: identity } : identity
-  const persistent = choice && {
-    identity: { ...choice, ...(directory !== undefined && { directory }) },
-  }
-  const login = shared.auth && { directory }
-  const waypost = await connectClient(edge, {
-    features: DEFAULT_FEATURES,
-    ...shared,
-    ...persistent,
-    ...login,
-  } as ConnectOptions)
+  const waypost = await connectClient(edge, toClientOptions(options))
 
   try {
     connectors.set(waypost, await NodeConnector.open(hostOf(waypost, 'node'), options))
@@ -73,6 +62,24 @@ export async function connect(
   }
 
   return waypost
+}
+
+/** Leaves out the options of Node's transports, and puts `directory` where the client reads it. */
+function toClientOptions(options: NodeOptions): ConnectOptions {
+  const { directory, identity, port, portMapping, portPrediction, tcp, webrtc, ...shared } = options
+  const result: Record<string, unknown> = { features: DEFAULT_FEATURES, ...shared }
+
+  const choice = typeof identity === 'string' ? { name: identity } : identity
+  if (choice) {
+    result.identity = directory === undefined ? { ...choice } : { ...choice, directory }
+  }
+
+  // A login chooses its identity itself, but also stores it in the folder.
+  if (shared.auth) {
+    result.directory = directory
+  }
+
+  return result as ConnectOptions
 }
 
 /**
@@ -88,7 +95,7 @@ export function findPeers(
   name: string,
   options: FindPeersOptions = {},
 ): PeerFinder {
-  return new Finder(waypost, connectorOf(waypost, 'findPeers'), name, options).api
+  return new Finder(waypost, findConnector(waypost, 'findPeers'), name, options).api
 }
 
 /**
@@ -99,10 +106,10 @@ export function findPeers(
  * const { port, connections } = nodeStatus(waypost)
  */
 export function nodeStatus(waypost: Waypost): NodeStatus {
-  return connectorOf(waypost, 'nodeStatus').status
+  return findConnector(waypost, 'nodeStatus').status
 }
 
-function connectorOf(waypost: Waypost, caller: string): NodeConnector {
+function findConnector(waypost: Waypost, caller: string): NodeConnector {
   const connector = connectors.get(waypost)
   if (connector !== undefined) {
     return connector
@@ -114,7 +121,7 @@ function connectorOf(waypost: Waypost, caller: string): NodeConnector {
 }
 
 function checkConnect(edge: string | readonly string[], options: NodeOptions): void {
-  if ([edge].flat().some((each) => String(each).startsWith('/'))) {
+  if ([edge].flat().some((url) => String(url).startsWith('/'))) {
     throw new TypeError(
       'connect: in Node, the edge must be an absolute URL, such as http://localhost:8787',
     )

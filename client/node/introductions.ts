@@ -20,6 +20,9 @@ import { KEY_BYTES } from './tcp-listener.ts'
  */
 const UNVERIFIED_MAX = 256
 
+const NO_ANSWER =
+  'no answer; check that the peer is running, uses the same name and network, and accepts this id'
+
 export interface IntroductionsOwner {
   accepts(id: PeerId): boolean
   isFound(endpoint: Endpoint): boolean
@@ -31,6 +34,7 @@ type Connector = Pick<NodeConnector, 'host' | 'listener' | 'dialled'>
 
 interface LinkSocket {
   readonly socket: FrameSocket
+  /** True if we dialled it. */
   readonly isOurs: boolean
   end(): void
 }
@@ -54,8 +58,8 @@ export class Introductions {
     this.#tag = tag
     this.#owner = owner
     this.#ownIntroduction = Buffer.concat([tag, bytes, session])
-    this.#stopExpecting = connector.listener?.expect('introduction', tag, (...args) =>
-      this.#accepted(...args),
+    this.#stopExpecting = connector.listener?.expect('introduction', tag, (socket, payload) =>
+      this.#accepted(socket, payload),
     )
   }
 
@@ -67,36 +71,29 @@ export class Introductions {
     const { promise, resolve, reject } = Promise.withResolvers<Endpoint>()
     const socket = new FrameSocket(connect({ host: address.host, port: address.port }))
     let endpoint: Endpoint | undefined
-    this.#watch(socket, () => endpoint)
-    socket.onClose = (error) =>
-      reject(
-        error ??
-          new Error(
-            'no answer; check that the peer is running, uses the same name and network, and accepts this id',
-          ),
-      )
+    this.#closeUnlessVerified(socket, () => endpoint)
+    socket.onClose = (error) => reject(error ?? new Error(NO_ANSWER))
 
     socket.onFrame = (kind, payload) => {
-      endpoint = kind === 'introduction' ? this.#endpointIn(payload) : undefined
+      endpoint = kind === 'introduction' ? this.#parseIntroduction(payload) : undefined
 
       if (endpoint === undefined) {
         return socket.close()
       }
 
-      if ((address.id ?? endpoint.id) === endpoint.id) {
-        resolve(endpoint)
-      } else {
+      if (address.id !== undefined && address.id !== endpoint.id) {
         reject(new Error(`a different peer answered at this address: ${endpoint.id}`))
-      }
-
-      if ((address.id ?? endpoint.id) !== endpoint.id || !this.#owner.accepts(endpoint.id)) {
         return socket.close()
       }
 
-      this.#attach(socket, endpoint, source, {
-        host: socket.socket.remoteAddress ?? address.host,
-        port: address.port,
-      })
+      resolve(endpoint)
+
+      if (!this.#owner.accepts(endpoint.id)) {
+        return socket.close()
+      }
+
+      const host = socket.socket.remoteAddress ?? address.host
+      this.#attach(socket, endpoint, source, { host, port: address.port })
     }
 
     socket.send('introduction', this.#ownIntroduction)
@@ -118,18 +115,17 @@ export class Introductions {
   }
 
   #accepted(socket: FrameSocket, payload: Uint8Array): void {
-    const endpoint = this.#endpointIn(payload)
+    const endpoint = this.#parseIntroduction(payload)
+
+    // We answer our own call too, so that the dialler learns that the address is ours.
     const isSelf = endpoint?.id === this.#connector.host.self.id
-    if (
-      !endpoint ||
-      !(isSelf || this.#owner.accepts(endpoint.id)) ||
-      !this.#limit.admits(socket.socket.remoteAddress ?? '')
-    ) {
+    const isWanted = endpoint !== undefined && (isSelf || this.#owner.accepts(endpoint.id))
+    if (!isWanted || !this.#limit.admits(socket.socket.remoteAddress ?? '')) {
       this.#connector.host.dropped('stranger')
       return socket.close()
     }
 
-    this.#watch(socket, () => endpoint)
+    this.#closeUnlessVerified(socket, () => endpoint)
     socket.send('introduction', this.#ownIntroduction)
 
     if (isSelf) {
@@ -140,18 +136,20 @@ export class Introductions {
   }
 
   /** Closes the socket unless its peer is verified in time. */
-  #watch(socket: FrameSocket, endpointOf: () => Endpoint | undefined): void {
+  #closeUnlessVerified(socket: FrameSocket, getEndpoint: () => Endpoint | undefined): void {
     const timer = setTimeout(() => {
-      const endpoint = endpointOf()
+      const endpoint = getEndpoint()
       if (endpoint === undefined || !this.#owner.isFound(endpoint)) {
         socket.close()
       }
     }, VERIFY_MS)
 
     this.#sockets.add(socket)
+    this.#unverified.add(socket)
 
-    const [oldest] = this.#unverified.add(socket)
-    if (oldest && this.#unverified.size > UNVERIFIED_MAX && this.#unverified.delete(oldest)) {
+    const [oldest] = this.#unverified
+    if (oldest !== undefined && this.#unverified.size > UNVERIFIED_MAX) {
+      this.#unverified.delete(oldest)
       oldest.close()
     }
 
@@ -164,64 +162,73 @@ export class Introductions {
 
   /** Runs a link over the socket. `address` is set if we opened the socket by dialling the peer. */
   #attach(socket: FrameSocket, endpoint: Endpoint, source: string, address?: Address): void {
-    const { host, dialled } = this.#connector
-    const { connectionId } = endpoint
+    const isOurs = address !== undefined
 
     // If both peers dial at the same time, both keep the socket that was dialled by the peer with
     // the lower connection id.
-    const other = this.#linkSockets.get(connectionId)
-    const isOurs = address !== undefined
-    const isLower = host.self.connectionId < connectionId
-    if (isOurs === isLower && other?.isOurs === !isOurs && !this.#owner.isFound(endpoint)) {
-      other.end()
+    const existing = this.#linkSockets.get(endpoint.connectionId)
+    const isOurIdLower = this.#connector.host.self.connectionId < endpoint.connectionId
+    const isPreferred = isOurs === isOurIdLower
+    const hasCrossed = existing !== undefined && existing.isOurs !== isOurs
+    if (hasCrossed && isPreferred && !this.#owner.isFound(endpoint)) {
+      existing.end()
     }
 
-    // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked
-    // until the handshake is complete.
-    const passes = (kind: string) =>
-      kind === 'relay' || host.links.of(endpoint)?.isReachable === true
-    const circuit = host.links.openCircuit(
-      endpoint,
-      (kind, bytes) => passes(kind) && socket.send(kind, bytes),
-    )
-    if (circuit === undefined) {
-      socket.close() // The link already has another path.
-    } else {
-      const end = () => {
-        if (this.#linkSockets.get(connectionId)?.socket !== socket) {
-          return
-        }
-
-        this.#linkSockets.delete(connectionId)
-        dialled.delete(connectionId)
-        socket.close()
-        circuit.close()
-        host.links.close(endpoint)
-      }
-
-      this.#linkSockets.set(connectionId, { socket, isOurs, end })
-
-      if (address !== undefined) {
-        dialled.set(connectionId, address)
-      }
-
-      socket.trust()
-      socket.onClose = end
-      socket.onFrame = (kind, bytes) => {
-        if (kind !== 'relay' && kind !== 'signal') {
-          end()
-        } else if (passes(kind)) {
-          circuit.receive(kind, bytes)
-        }
-      }
-    }
-
+    this.#openCircuit(socket, endpoint, address)
     this.#owner.introduced(endpoint, source)
   }
 
-  #endpointIn(introduction: Uint8Array): Endpoint | undefined {
-    const sessionAt = KEY_BYTES + PEER_ID_BYTES
-    if (introduction.length !== sessionAt + SESSION_BYTES) {
+  #openCircuit(socket: FrameSocket, endpoint: Endpoint, address: Address | undefined): void {
+    const { host, dialled } = this.#connector
+    const { connectionId } = endpoint
+
+    // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked
+    // until the handshake is complete.
+    const mayPass = (kind: string) =>
+      kind === 'relay' || host.links.of(endpoint)?.isReachable === true
+
+    const circuit = host.links.openCircuit(endpoint, (kind, bytes) => {
+      if (mayPass(kind)) {
+        socket.send(kind, bytes)
+      }
+    })
+    if (circuit === undefined) {
+      socket.close() // The link already has another path.
+      return
+    }
+
+    const end = () => {
+      if (this.#linkSockets.get(connectionId)?.socket !== socket) {
+        return
+      }
+
+      this.#linkSockets.delete(connectionId)
+      dialled.delete(connectionId)
+      socket.close()
+      circuit.close()
+      host.links.close(endpoint)
+    }
+
+    this.#linkSockets.set(connectionId, { socket, isOurs: address !== undefined, end })
+    if (address !== undefined) {
+      dialled.set(connectionId, address)
+    }
+
+    socket.trust()
+    socket.onClose = end
+    socket.onFrame = (kind, bytes) => {
+      if (kind !== 'relay' && kind !== 'signal') {
+        end()
+      } else if (mayPass(kind)) {
+        circuit.receive(kind, bytes)
+      }
+    }
+  }
+
+  /** Returns undefined if the introduction is malformed, or is for another group. */
+  #parseIntroduction(introduction: Uint8Array): Endpoint | undefined {
+    const sessionStart = KEY_BYTES + PEER_ID_BYTES
+    if (introduction.length !== sessionStart + SESSION_BYTES) {
       return undefined
     }
 
@@ -229,7 +236,7 @@ export class Introductions {
       return undefined
     }
 
-    const id = peerIdText(introduction.subarray(KEY_BYTES, sessionAt))
-    return { id, connectionId: toBase64url(introduction.subarray(sessionAt)) }
+    const id = peerIdText(introduction.subarray(KEY_BYTES, sessionStart))
+    return { id, connectionId: toBase64url(introduction.subarray(sessionStart)) }
   }
 }

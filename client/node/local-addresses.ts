@@ -2,6 +2,7 @@
 
 import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { setTimeout as sleep } from 'node:timers/promises'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { type FeatureHost, nowMs } from '../core/index.ts'
 
@@ -15,8 +16,7 @@ const ADDRESS_AWAITED_MS = 2_000
 export const LOOPBACK = '127.0.0.1'
 
 /** Loopback, link-local and multicast addresses, and cloud metadata services. */
-const FORBIDDEN = new BlockList()
-for (const range of [
+const FORBIDDEN_RANGES = [
   '0.0.0.0/8',
   '127.0.0.0/8',
   '169.254.0.0/16',
@@ -27,19 +27,25 @@ for (const range of [
   '100.100.100.200/32',
   '168.63.129.16/32',
   'fd00:ec2::254/128',
-]) {
+]
+
+const FORBIDDEN = new BlockList()
+for (const range of FORBIDDEN_RANGES) {
   const [network = '', prefix] = range.split('/')
-  FORBIDDEN.addSubnet(network, Number(prefix), familyOf(network))
+  FORBIDDEN.addSubnet(network, Number(prefix), ipFamily(network))
 }
 
-function familyOf(host: string): 'ipv4' | 'ipv6' {
+export function ipFamily(host: string): 'ipv4' | 'ipv6' {
   return host.includes(':') ? 'ipv6' : 'ipv4'
+}
+
+function interfaceAddresses() {
+  return Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
 }
 
 /** Returns this machine's addresses, IPv4 first, or the loopback address if it has no network. */
 export function interfaceHosts(): readonly string[] {
-  const all = Object.values(networkInterfaces()).flatMap((addresses) => addresses ?? [])
-  const hosts = all
+  const hosts = interfaceAddresses()
     .filter(({ internal, scopeid }) => !internal && !scopeid)
     .map(({ address }) => address)
 
@@ -49,9 +55,7 @@ export function interfaceHosts(): readonly string[] {
 /** Returns true if the IPv4 address is in the subnet of an interface. */
 export function isOnLink(host: string): boolean {
   const subnets = new BlockList()
-  for (const { address, cidr, family } of Object.values(networkInterfaces()).flatMap(
-    (all) => all ?? [],
-  )) {
+  for (const { address, cidr, family } of interfaceAddresses()) {
     if (family === 'IPv4' && cidr) {
       subnets.addSubnet(address, Number(cidr.split('/')[1]))
     }
@@ -63,8 +67,10 @@ export function isOnLink(host: string): boolean {
 /**
  * Returns true for ports that a peer must not make us dial. Browsers refuse the same ports for ICE.
  */
-export const isSystemPort = (port: number) =>
-  !((port >= 1_024 && port <= 65_535) || port === 80 || port === 443)
+export function isSystemPort(port: number): boolean {
+  const isUnprivileged = port >= 1_024 && port <= 65_535
+  return !isUnprivileged && port !== 80 && port !== 443
+}
 
 /**
  * Returns true if a peer may make us dial this address. Host names are refused, so that a peer
@@ -75,10 +81,12 @@ export function mayDial({ host, port }: Address): boolean {
     return false
   }
 
-  return (
-    !FORBIDDEN.check(host, familyOf(host)) ||
-    (host === LOOPBACK && interfaceHosts().includes(LOOPBACK))
-  )
+  // On a machine without a network, peers can reach each other only through the loopback address.
+  if (host === LOOPBACK) {
+    return interfaceHosts().includes(LOOPBACK)
+  }
+
+  return !FORBIDDEN.check(host, ipFamily(host))
 }
 
 /** This client's public IP address, as seen by the edge. */
@@ -97,11 +105,10 @@ export class PublicHost {
   async refresh(): Promise<void> {
     if (nowMs() >= this.#validUntilMs) {
       this.#validUntilMs = nowMs() + ADDRESS_VALID_MS
-      const waited = new Promise<void>((resolve) => setTimeout(resolve, ADDRESS_AWAITED_MS).unref())
-      this.#request = Promise.race([
-        this.#fetch().catch(this.#host.reportFailure('requesting our public address')),
-        waited,
-      ])
+
+      const fetched = this.#fetch().catch(this.#host.reportFailure('requesting our public address'))
+      const timedOut = sleep(ADDRESS_AWAITED_MS, undefined, { ref: false })
+      this.#request = Promise.race([fetched, timedOut])
     }
 
     await this.#request

@@ -25,21 +25,21 @@ export class Mdns implements PeerSource {
   readonly name = 'mdns'
   readonly #tag: string
   readonly #port: number
-  readonly #changed: (addresses: readonly string[]) => void
+  readonly #onChange: (addresses: readonly string[]) => void
   readonly #label = randomBytes(8).toString('hex')
   /** One socket per interface, so that multicast works without a default route. */
   readonly #sockets = new Map<string, MulticastDNS>()
   /** When each address expires. */
   readonly #expiries = new Map<string, number>()
-  #answering: ReturnType<typeof setTimeout> | undefined
-  #reporting: ReturnType<typeof setTimeout> | undefined
+  #answerTimer: ReturnType<typeof setTimeout> | undefined
+  #reportTimer: ReturnType<typeof setTimeout> | undefined
   #answeredAtMs = 0
   #error: Error | undefined
 
-  constructor(tag: string, port: number, changed: (addresses: readonly string[]) => void) {
+  constructor(tag: string, port: number, onChange: (addresses: readonly string[]) => void) {
     this.#tag = tag
     this.#port = port
-    this.#changed = changed
+    this.#onChange = onChange
   }
 
   /**
@@ -54,25 +54,15 @@ export class Mdns implements PeerSource {
     })
 
     signal.throwIfAborted()
-
-    const hosts = interfaceHosts().filter((host) => isIPv4(host))
-    for (const host of this.#sockets.keys()) {
-      if (!hosts.includes(host)) {
-        this.#remove(host)
-      }
-    }
-
-    for (const host of hosts) {
-      if (!this.#sockets.has(host)) {
-        this.#add(host, library.default({ interface: host, bind: '0.0.0.0' }))
-      }
-    }
+    this.#followInterfaces((host) => library.default({ interface: host, bind: '0.0.0.0' }))
 
     for (const socket of this.#sockets.values()) {
       socket.query(SERVICE, 'PTR')
     }
 
     this.#answerSoon()
+
+    // A socket fails between queries, so the next query reports it.
     const error = this.#error
     this.#error = undefined
 
@@ -90,57 +80,70 @@ export class Mdns implements PeerSource {
   }
 
   close(): void {
-    clearTimeout(this.#answering)
-    clearTimeout(this.#reporting)
+    clearTimeout(this.#answerTimer)
+    clearTimeout(this.#reportTimer)
 
     for (const host of this.#sockets.keys()) {
-      this.#remove(host)
+      this.#removeSocket(host)
     }
   }
 
-  #add(host: string, socket: MulticastDNS): void {
+  /** Keeps one socket open for each of the machine's current IPv4 addresses. */
+  #followInterfaces(openSocket: (host: string) => MulticastDNS): void {
+    const hosts = interfaceHosts().filter((host) => isIPv4(host))
+    for (const host of this.#sockets.keys()) {
+      if (!hosts.includes(host)) {
+        this.#removeSocket(host)
+      }
+    }
+
+    for (const host of hosts) {
+      if (!this.#sockets.has(host)) {
+        this.#addSocket(host, openSocket(host))
+      }
+    }
+  }
+
+  #addSocket(host: string, socket: MulticastDNS): void {
     this.#sockets.set(host, socket)
     socket.on('error', (error) => {
       this.#error = error
-      this.#remove(host)
+      this.#removeSocket(host)
     })
-    socket.on(
-      'query',
-      ({ questions = [] }) => questions.some(({ name }) => name === SERVICE) && this.#answerSoon(),
-    )
+    socket.on('query', ({ questions = [] }) => {
+      if (questions.some(({ name }) => name === SERVICE)) {
+        this.#answerSoon()
+      }
+    })
     socket.on('response', (response, { address }) => this.#read(response, address))
   }
 
-  #remove(host: string): void {
+  #removeSocket(host: string): void {
     this.#sockets.get(host)?.destroy()
     this.#sockets.delete(host)
   }
 
   #answerSoon(): void {
-    const answer = () => {
-      this.#answering = undefined
-      this.#answeredAtMs = nowMs()
+    const waitMs = Math.max(0, this.#answeredAtMs + ANSWER_SPACING_MS - nowMs())
+    this.#answerTimer ??= setTimeout(() => this.#answer(), waitMs)
+  }
 
-      const [name, target, ttl] = [
-        `${this.#label}.${SERVICE}`,
-        `${this.#label}.local`,
-        TTL_MS / 1_000,
-      ]
+  #answer(): void {
+    this.#answerTimer = undefined
+    this.#answeredAtMs = nowMs()
 
-      for (const [host, socket] of this.#sockets) {
-        socket.respond([
-          { type: 'PTR', name: SERVICE, ttl, data: name },
-          { type: 'SRV', name, ttl, data: { target, port: this.#port } },
-          { type: 'TXT', name, ttl, data: `tag=${this.#tag}` },
-          { type: 'A', name: target, ttl, data: host },
-        ])
-      }
+    const name = `${this.#label}.${SERVICE}`
+    const target = `${this.#label}.local`
+    const ttl = TTL_MS / 1_000
+
+    for (const [host, socket] of this.#sockets) {
+      socket.respond([
+        { type: 'PTR', name: SERVICE, ttl, data: name },
+        { type: 'SRV', name, ttl, data: { target, port: this.#port } },
+        { type: 'TXT', name, ttl, data: `tag=${this.#tag}` },
+        { type: 'A', name: target, ttl, data: host },
+      ])
     }
-
-    this.#answering ??= setTimeout(
-      answer,
-      Math.max(0, this.#answeredAtMs + ANSWER_SPACING_MS - nowMs()),
-    )
   }
 
   /**
@@ -150,9 +153,9 @@ export class Mdns implements PeerSource {
   #read({ answers = [], additionals = [] }: ResponsePacket, host: string): void {
     const records = [...answers, ...additionals]
     const text = records.find(
-      (each) => each.type === 'TXT' && String(each.data) === `tag=${this.#tag}`,
+      (record) => record.type === 'TXT' && String(record.data) === `tag=${this.#tag}`,
     )
-    const service = records.find((each) => each.type === 'SRV' && each.name === text?.name)
+    const service = records.find((record) => record.type === 'SRV' && record.name === text?.name)
     if (service?.type !== 'SRV' || service.name.startsWith(this.#label)) {
       return
     }
@@ -164,24 +167,29 @@ export class Mdns implements PeerSource {
     const address = `${host}:${service.data.port}`
     const isNew = !this.#expiries.has(address)
     if (isNew) {
-      const ofHost = [...this.#expiries.keys()].filter((each) => each.startsWith(`${host}:`))
-      const [oldest] = ofHost.length >= PORTS_PER_HOST_MAX ? ofHost : this.#expiries.keys()
-      const isFull =
-        ofHost.length >= PORTS_PER_HOST_MAX || this.#expiries.size >= SOURCE_ADDRESSES_MAX
-      if (isFull && oldest !== undefined) {
-        this.#expiries.delete(oldest)
-      }
+      this.#makeRoomFor(host)
+      this.#reportSoon()
     }
 
     this.#expiries.set(address, nowMs() + TTL_MS)
+  }
 
-    if (!isNew) {
-      return
+  /** Forgets the host's oldest address if it has too many, or else the oldest of a full table. */
+  #makeRoomFor(host: string): void {
+    const all = [...this.#expiries.keys()]
+    const ofHost = all.filter((address) => address.startsWith(`${host}:`))
+
+    if (ofHost.length >= PORTS_PER_HOST_MAX) {
+      this.#expiries.delete(ofHost[0] as string)
+    } else if (all.length >= SOURCE_ADDRESSES_MAX) {
+      this.#expiries.delete(all[0] as string)
     }
+  }
 
-    this.#reporting ??= setTimeout(() => {
-      this.#reporting = undefined
-      this.#changed([...this.#expiries.keys()])
+  #reportSoon(): void {
+    this.#reportTimer ??= setTimeout(() => {
+      this.#reportTimer = undefined
+      this.#onChange([...this.#expiries.keys()])
     }, REPORT_DELAY_MS)
   }
 }

@@ -3,7 +3,7 @@
 
 import { withDeadline } from '../../protocol/core/base/promises.ts'
 import type { NatType } from '../../protocol/core/webrtc/paths/nat.ts'
-import { portStepOf, predictedCandidates } from '../../protocol/node/port-prediction.ts'
+import { findPortStep, predictedCandidates } from '../../protocol/node/port-prediction.ts'
 import { type NatObservation, observeNat } from '../core/index.ts'
 
 /**
@@ -16,7 +16,7 @@ export class NatProbe {
   #detected: NatObservation | undefined
 
   get portStep(): number | undefined {
-    return portStepOf(this.#detected?.mapped ?? [])
+    return findPortStep(this.#detected?.mapped ?? [])
   }
 
   async detect(stunUrls: readonly string[]): Promise<NatType> {

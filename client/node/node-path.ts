@@ -9,7 +9,7 @@ import type { Ends } from '../../protocol/core/webrtc/negotiation/binding.ts'
 import type { NegotiationInput } from '../../protocol/core/webrtc/negotiation/machine.ts'
 import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
-import { abilitiesIn, tcpDescriptionIn, tcpLine } from '../../protocol/node/addresses.ts'
+import { parseAbilities, parseTcpDescription, tcpLine } from '../../protocol/node/addresses.ts'
 import {
   type Abilities,
   type Transport,
@@ -61,7 +61,7 @@ export class NodePath implements DirectPath {
   #isOfferer = false
   #hasPredicted = false
   readonly #steps = new SerialQueue()
-  #fallback: ReturnType<typeof setTimeout> | undefined
+  #fallbackTimer: ReturnType<typeof setTimeout> | undefined
   #isClosed = false
 
   constructor(id: number, servers: IceServers, listener: DirectPathListener, owner: PathOwner) {
@@ -81,7 +81,7 @@ export class NodePath implements DirectPath {
       return
     }
 
-    this.#start(true, this.#owner.abilities, () => this.#describe('offer', round))
+    this.#start('offerer', this.#owner.abilities, () => this.#describe('offer', round))
   }
 
   /**
@@ -94,7 +94,7 @@ export class NodePath implements DirectPath {
     }
 
     this.#peerSdp = sdp
-    this.#start(false, abilitiesIn(sdp), () => {
+    this.#start('answerer', parseAbilities(sdp), () => {
       if (this.listener.skipIfUnlikely()) {
         return
       }
@@ -106,44 +106,28 @@ export class NodePath implements DirectPath {
   }
 
   acceptAnswer(sdp: string): void {
-    this.#do(() => {
+    this.#enqueue(() => {
       if (this.#peerSdp !== '') {
         return
       }
 
       this.#peerSdp = sdp
-      const order = transportsBetween(this.#owner.abilities, abilitiesIn(sdp))
+      const order = transportsBetween(this.#owner.abilities, parseAbilities(sdp))
       const hasWebRtc = order.includes('webrtc')
-      const fallBack = async () => {
-        if (hasWebRtc) {
-          await this.#predictPorts()
-        }
-
-        if (this.transport !== undefined || this.#isClosed) {
-          return
-        }
-
-        if (hasWebRtc) {
-          this.#rtc?.accept('answer', sdp)
-        } else {
-          this.giveUp()
-        }
-      }
+      const fallBack = () => (hasWebRtc ? this.#startWebRtc(sdp) : this.#giveUpUnlessOpen())
 
       if (!order.includes('tcp')) {
         return fallBack()
       }
 
-      this.#fallback = setTimeout(
-        () => this.#do(fallBack),
-        hasWebRtc ? TCP_BEFORE_WEBRTC_MS : TCP_ALONE_MS,
-      )
+      const headStartMs = hasWebRtc ? TCP_BEFORE_WEBRTC_MS : TCP_ALONE_MS
+      this.#fallbackTimer = setTimeout(() => this.#enqueue(fallBack), headStartMs)
       this.#startTcp()
     })
   }
 
   addCandidates(candidates: readonly string[]): void {
-    this.#do(async () => {
+    this.#enqueue(async () => {
       if (!this.#isOfferer) {
         await this.#predictPorts()
       }
@@ -154,22 +138,23 @@ export class NodePath implements DirectPath {
 
   /** The ends depend on which transport opens, so they are not known any earlier. */
   readEnds(): Ends | undefined {
-    const [ours, theirs] = this.#ends()
+    const { ours, theirs } = this.#ends()
     return ours && theirs && { ours, theirs }
   }
 
   send(channel: ChannelName, bytes: Uint8Array): void {
-    ;(this.#socket ?? this.#rtc)?.send(channel, bytes)
+    const connection = this.#socket ?? this.#rtc
+    connection?.send(channel, bytes)
   }
 
   giveUp(): void {
-    this.#input({ kind: 'channelsClosed', connection: this.#id })
+    this.#dispatch({ kind: 'channelsClosed', connection: this.#id })
   }
 
   close(): void {
     this.#isClosed = true
     this.#owner.paths.delete(this)
-    clearTimeout(this.#fallback)
+    clearTimeout(this.#fallbackTimer)
 
     for (const part of [this.#tcp, this.#socket, this.#rtc]) {
       part?.close()
@@ -177,16 +162,22 @@ export class NodePath implements DirectPath {
   }
 
   /** Prepares the transports that a peer with these abilities can use. */
-  #start(isOfferer: boolean, peer: Abilities, describe: () => void): void {
+  #start(role: 'offerer' | 'answerer', peer: Abilities, describe: () => void): void {
     const { abilities, listener, rtcLibrary, publicHost } = this.#owner
     const order = transportsBetween(abilities, peer)
-    const [hasTcp, hasWebRtc] = [order.includes('tcp'), order.includes('webrtc')]
+    const hasTcp = order.includes('tcp')
+    const hasWebRtc = order.includes('webrtc')
+    const isOfferer = role === 'offerer'
+
     this.#isStarted = true
     this.#isOfferer = isOfferer
-    this.#do(() =>
+
+    // The description needs our public address for TCP, and the ICE servers for WebRTC.
+    this.#enqueue(() =>
       Promise.all([hasTcp && publicHost.refresh(), hasWebRtc && this.#servers.ready('link')]),
     )
-    this.#do(() => {
+
+    this.#enqueue(() => {
       if (hasWebRtc && rtcLibrary) {
         this.#rtc = this.#makeRtc(rtcLibrary)
       }
@@ -206,8 +197,11 @@ export class NodePath implements DirectPath {
   }
 
   #describe(as: 'offer' | 'answer', round: number): void {
-    this.#ownSdp = (this.#rtc?.describe(as) ?? '') + (this.#tcp ? tcpLine(this.#tcp.own) : '')
-    this.#input({ kind: 'described', connection: this.#id, as, round, sdp: this.#ownSdp })
+    const webrtcPart = this.#rtc?.describe(as) ?? ''
+    const tcpPart = this.#tcp ? tcpLine(this.#tcp.own) : ''
+    this.#ownSdp = webrtcPart + tcpPart
+
+    this.#dispatch({ kind: 'described', connection: this.#id, as, round, sdp: this.#ownSdp })
   }
 
   /**
@@ -223,16 +217,29 @@ export class NodePath implements DirectPath {
 
     this.#hasPredicted = true
 
-    for (const candidate of await natProbe.predict(
-      stunUrls(this.#servers.forLinks()),
-      this.#isOfferer,
-    )) {
-      this.#input({ kind: 'candidate', connection: this.#id, candidate })
+    const candidates = await natProbe.predict(stunUrls(this.#servers.forLinks()), this.#isOfferer)
+    for (const candidate of candidates) {
+      this.#dispatch({ kind: 'candidate', connection: this.#id, candidate })
+    }
+  }
+
+  /** The offerer's ICE checks begin when it applies the answer. */
+  async #startWebRtc(answer: string): Promise<void> {
+    await this.#predictPorts()
+
+    if (this.transport === undefined && !this.#isClosed) {
+      this.#rtc?.accept('answer', answer)
+    }
+  }
+
+  #giveUpUnlessOpen(): void {
+    if (this.transport === undefined) {
+      this.giveUp()
     }
   }
 
   #startTcp(): void {
-    const peer = tcpDescriptionIn(this.#peerSdp)
+    const peer = parseTcpDescription(this.#peerSdp)
     if (peer && !this.#isClosed) {
       this.#tcp?.start(peer, this.#owner.dialled.get(this.listener.endpoint.connectionId))
     }
@@ -255,7 +262,8 @@ export class NodePath implements DirectPath {
 
   #makeRtc(library: RtcLibrary): RtcConnection {
     const rtc = new RtcConnection(library, this.#servers.forLinks(this.listener.turnServer()), {
-      candidate: (candidate) => this.#input({ kind: 'candidate', connection: this.#id, candidate }),
+      candidate: (candidate) =>
+        this.#dispatch({ kind: 'candidate', connection: this.#id, candidate }),
       opened: () => {
         this.#tcp?.close()
         this.usesTurn = rtc.usesTurn
@@ -270,35 +278,40 @@ export class NodePath implements DirectPath {
 
   #opened(transport: Transport): void {
     this.transport = transport
-    clearTimeout(this.#fallback)
-    this.#input({ kind: 'channelsOpen', connection: this.#id })
+    clearTimeout(this.#fallbackTimer)
+    this.#dispatch({ kind: 'channelsOpen', connection: this.#id })
   }
 
   /**
    * Returns the values that identify both ends for channel binding: the DTLS fingerprints for
    * WebRTC, or the tokens for TCP.
    */
-  #ends(): (Uint8Array | undefined)[] {
+  #ends(): Record<keyof Ends, Uint8Array | undefined> {
     if (this.transport === 'webrtc') {
-      return [this.#ownSdp, this.#peerSdp].map(fingerprintOf)
+      return { ours: fingerprintOf(this.#ownSdp), theirs: fingerprintOf(this.#peerSdp) }
     }
 
-    return [this.#tcp?.own, this.#tcp?.peer].map((end) => end && Buffer.from(end.token, 'hex'))
+    const { own, peer } = this.#tcp ?? {}
+    return {
+      ours: own && Buffer.from(own.token, 'hex'),
+      theirs: peer && Buffer.from(peer.token, 'hex'),
+    }
   }
 
-  #do(step: () => unknown): void {
+  /** Runs the steps of a negotiation one at a time. If one throws, the path is broken. */
+  #enqueue(step: () => unknown): void {
     void this.#steps.run(async () => {
       try {
         if (!this.#isClosed) {
           await step()
         }
       } catch {
-        this.#input({ kind: 'broken', connection: this.#id })
+        this.#dispatch({ kind: 'broken', connection: this.#id })
       }
     })
   }
 
-  #input(input: NegotiationInput): void {
+  #dispatch(input: NegotiationInput): void {
     if (!this.#isClosed) {
       this.listener.input(input)
     }

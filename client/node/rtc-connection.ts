@@ -9,7 +9,7 @@ import type { ChannelName } from '../../protocol/core/link/machine.ts'
 import { DATAGRAM_QUEUE_BYTES_MAX, UNSENT_BYTES_MAX } from '../../protocol/node/limits.ts'
 import { PREDICTED_PORTS } from '../../protocol/node/port-prediction.ts'
 import { DATA_CHANNELS } from '../core/index.ts'
-import { mayDial } from './local-addresses.ts'
+import { ipFamily, mayDial } from './local-addresses.ts'
 
 /** Maximum number of ICE candidates accepted from a peer in one attempt. The rest are ignored. */
 const CANDIDATES_MAX = 32
@@ -30,10 +30,16 @@ export interface RtcListener {
 }
 
 const CANDIDATE_LINES = /^a=(?:candidate:.*|end-of-candidates)\r?\n?/gm
+/** Captures the candidate's host and port. */
+const UDP_CANDIDATE = /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i
+/** Captures the scheme, host and port of a STUN or TURN server that speaks UDP. */
+const UDP_SERVER = /^(stun|turn):([^:?]+)(?::(\d+))?(?:\?transport=udp)?$/
+const STUN_PORT = 3_478
 
 /** Resolves to undefined if the package is not installed, or has no binary for this system. */
 export async function loadRtcLibrary(): Promise<RtcLibrary | undefined> {
-  return (await import('node-datachannel').catch(() => undefined))?.PeerConnection
+  const library = await import('node-datachannel').catch(() => undefined)
+  return library?.PeerConnection
 }
 
 export class RtcConnection {
@@ -47,6 +53,7 @@ export class RtcConnection {
   #ownCandidates: string[] = []
   /** The peer's candidates, each with its IP address. */
   readonly #peerCandidates = new Map<string, string>()
+  /** The id of the SDP's media section. Undefined until the remote description is set. */
   #mid: string | undefined
   #state: 'connecting' | 'open' | 'closed' = 'connecting'
 
@@ -97,9 +104,9 @@ export class RtcConnection {
       )
     }
 
-    this.addCandidates(
-      [...sdp.matchAll(/^a=(candidate:.*)/gm)].map(([, candidate = '']) => candidate),
-    )
+    const inlineCandidates = [...sdp.matchAll(/^a=(candidate:.*)/gm)]
+    this.addCandidates(inlineCandidates.map(([, candidate = '']) => candidate))
+
     this.#pc.setRemoteDescription(sdp.replace(CANDIDATE_LINES, ''), as)
     this.#mid = /^a=mid:(.*)/m.exec(sdp)?.[1] ?? '0'
 
@@ -116,8 +123,7 @@ export class RtcConnection {
    */
   addCandidates(candidates: readonly string[]): void {
     for (const candidate of candidates) {
-      const [, host = '', port] =
-        /^candidate:\S+ \d+ udp \d+ (\S+) (\d{1,5}) typ /i.exec(candidate) ?? []
+      const [, host = '', port] = UDP_CANDIDATE.exec(candidate) ?? []
       const isUseless =
         !mayDial({ host, port: Number(port) }) || this.#peerCandidates.has(candidate)
       if (isUseless || this.#peerCandidates.size === CANDIDATES_MAX) {
@@ -125,7 +131,7 @@ export class RtcConnection {
       }
 
       const address = canonicalHost(host)
-      const atAddress = [...this.#peerCandidates.values()].filter((each) => each === address)
+      const atAddress = [...this.#peerCandidates.values()].filter((known) => known === address)
       if (atAddress.length === CANDIDATES_PER_HOST_MAX) {
         continue
       }
@@ -185,15 +191,15 @@ export class RtcConnection {
   }
 
   #checkOpen(): void {
-    if (
-      this.#state !== 'connecting' ||
-      ![...this.#channels.values()].every((each) => each.isOpen())
-    ) {
+    if (this.#state !== 'connecting') {
       return
     }
 
-    this.#state = 'open'
-    this.#listener.opened()
+    const channels = [...this.#channels.values()]
+    if (channels.every((channel) => channel.isOpen())) {
+      this.#state = 'open'
+      this.#listener.opened()
+    }
   }
 
   #fail(): void {
@@ -228,19 +234,14 @@ export class RtcConnection {
 
 /** An IP address has many spellings in IPv6 notation, which must all count as one address. */
 function canonicalHost(host: string): string {
-  const { address } = new SocketAddress({
-    address: host,
-    family: host.includes(':') ? 'ipv6' : 'ipv4',
-  })
-
+  const { address } = new SocketAddress({ address: host, family: ipFamily(host) })
   return address.replace(/^::ffff:(?=\d+\.)/, '')
 }
 
 /** The library reaches STUN and TURN servers by UDP only. */
 function nativeServers({ urls, username, credential: password }: IceServer): NativeServer[] {
   return [urls].flat().flatMap((url): NativeServer[] => {
-    const [, scheme, hostname, port = 3_478] =
-      /^(stun|turn):([^:?]+)(?::(\d+))?(?:\?transport=udp)?$/.exec(url) ?? []
+    const [, scheme, hostname, port = STUN_PORT] = UDP_SERVER.exec(url) ?? []
     if (hostname === undefined) {
       return []
     }

@@ -27,7 +27,7 @@ export interface TcpAttemptOptions {
 }
 
 /** This range lies below the ephemeral ports that operating systems assign to outgoing sockets. */
-const PUNCH_PORTS = [10_000, 32_768] as const
+const PUNCH_PORTS = { min: 10_000, max: 32_768 }
 /**
  * Maximum number of sockets per attempt. It leaves room for the sockets that either peer dials,
  * including the simultaneous open.
@@ -46,10 +46,11 @@ export class TcpAttempt {
 
   constructor(options: TcpAttemptOptions) {
     const { listener, addresses, publicHost: host } = options
-    const punch = host === undefined ? undefined : { host, port: randomInt(...PUNCH_PORTS) }
+    const punch =
+      host === undefined ? undefined : { host, port: randomInt(PUNCH_PORTS.min, PUNCH_PORTS.max) }
     this.#options = options
     this.own = { token: randomBytes(32).toString('hex'), punch, addresses }
-    this.#stopExpecting = listener.expect('hello', keyOf(this.own), (socket, key) => {
+    this.#stopExpecting = listener.expect('hello', helloKey(this.own), (socket, key) => {
       if (this.#sockets.size >= SOCKETS_MAX) {
         return socket.close()
       }
@@ -59,7 +60,7 @@ export class TcpAttempt {
       if (options.isOfferer) {
         this.#received(socket, 'hello', key)
       } else if (this.peer !== undefined) {
-        socket.send('hello', keyOf(this.peer))
+        socket.send('hello', helloKey(this.peer))
       }
     })
   }
@@ -72,8 +73,11 @@ export class TcpAttempt {
       return
     }
 
-    for (const { host, port } of [...(known ? [known] : []), ...peer.addresses.filter(mayDial)]) {
-      this.#watch(new FrameSocket(connect({ host, port })), 'tcp').send('hello', keyOf(peer))
+    const allowed = peer.addresses.filter(mayDial)
+    for (const { host, port } of known ? [known, ...allowed] : allowed) {
+      const socket = new FrameSocket(connect({ host, port }))
+      this.#watch(socket, 'tcp')
+      socket.send('hello', helloKey(peer))
     }
 
     this.#punch(peer, PUNCH_TRIES)
@@ -96,14 +100,15 @@ export class TcpAttempt {
    * listen on that port, but a simultaneous open needs no listener.
    */
   #punch(peer: TcpDescription, tries: number): void {
-    const [from, to] = [this.own.punch, peer.punch]
-    if (
-      !from ||
-      !to ||
-      from.host === to.host ||
-      isIP(from.host) !== isIP(to.host) ||
-      !mayDial(to)
-    ) {
+    const from = this.own.punch
+    const to = peer.punch
+    if (from === undefined || to === undefined) {
+      return
+    }
+
+    const isBehindSameNat = from.host === to.host
+    const isSameFamily = isIP(from.host) === isIP(to.host)
+    if (isBehindSameNat || !isSameFamily || !mayDial(to)) {
       return
     }
 
@@ -114,38 +119,36 @@ export class TcpAttempt {
       }
     })
 
-    socket.send('hello', keyOf(peer))
+    socket.send('hello', helloKey(peer))
   }
 
-  #watch(socket: FrameSocket, transport: Transport, failed?: () => void): FrameSocket {
+  #watch(socket: FrameSocket, transport: Transport, onFailure?: () => void): void {
     this.#sockets.set(socket, transport)
     socket.onFrame = (kind, key) => this.#received(socket, kind, key)
     socket.onClose = () => {
       this.#greeted.delete(socket)
       if (this.#sockets.delete(socket)) {
-        failed?.()
+        onFailure?.()
       }
     }
-
-    return socket
   }
 
   #received(socket: FrameSocket, kind: TcpFrameKind, key: Uint8Array): void {
-    if (!equalBytes(key, keyOf(this.own))) {
+    if (!equalBytes(key, helloKey(this.own))) {
       return socket.close()
     }
 
-    if (!this.#options.isOfferer) {
-      return kind === 'chosen' ? this.#finish(socket) : undefined
+    if (this.#options.isOfferer) {
+      this.#greeted.add(socket)
+      this.#choose()
+    } else if (kind === 'chosen') {
+      this.#finish(socket)
     }
-
-    this.#greeted.add(socket)
-    this.#choose()
   }
 
   /**
    * Picks a socket once we have both a hello and the peer's answer, which can arrive in either
-   * order.
+   * order. Returns true if it has picked one.
    */
   #choose(): boolean {
     const [socket] = this.#greeted
@@ -153,7 +156,7 @@ export class TcpAttempt {
       return false
     }
 
-    socket.send('chosen', keyOf(this.peer))
+    socket.send('chosen', helloKey(this.peer))
     this.#finish(socket)
     return true
   }
@@ -171,6 +174,6 @@ export class TcpAttempt {
  * The token is hashed, so that a peer cannot make us send bytes of its choice to an address of its
  * choice.
  */
-function keyOf({ token }: TcpDescription): Uint8Array {
+function helloKey({ token }: TcpDescription): Uint8Array {
   return createHash('sha256').update(token).digest().subarray(0, KEY_BYTES)
 }

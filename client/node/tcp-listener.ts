@@ -11,6 +11,7 @@ import { FrameSocket } from './frame-socket.ts'
 /** A socket is closed if it has not sent its first frame within this time. */
 const FIRST_FRAME_MS = 5_000
 
+/** The size of the key at the start of a first frame, which says whom the socket is for. */
 export const KEY_BYTES = 16
 
 type Handler = (socket: FrameSocket, payload: Uint8Array) => void
@@ -49,9 +50,11 @@ export class TcpListener {
    * Returns a function that unregisters the handler.
    */
   expect(kind: TcpFrameKind, key: Uint8Array, handler: Handler): () => void {
-    const name = nameOf(kind, key)
+    const name = handlerName(kind, key)
     this.#handlers.set(name, handler)
-    return () => void this.#handlers.delete(name)
+    return () => {
+      this.#handlers.delete(name)
+    }
   }
 
   close(): void {
@@ -72,7 +75,7 @@ export class TcpListener {
     socket.onFrame = (kind, payload) => {
       forget()
 
-      const handler = this.#handlers.get(nameOf(kind, payload))
+      const handler = this.#handlers.get(handlerName(kind, payload))
       if (handler !== undefined) {
         return handler(socket, payload)
       }
@@ -93,11 +96,13 @@ export class TcpListener {
    * hurts only that address.
    */
   #evict(): void {
-    const groups = [...Map.groupBy(this.#silent, ([, address]) => address).values()]
-    const [[oldest] = []] = groups.reduce((largest, group) =>
-      group.length > largest.length ? group : largest,
+    const byAddress = Map.groupBy(this.#silent.keys(), (socket) => this.#silent.get(socket))
+    const [oldest] = [...byAddress.values()].reduce((largest, sockets) =>
+      sockets.length > largest.length ? sockets : largest,
     )
-    if (oldest !== undefined && this.#silent.delete(oldest)) {
+
+    if (oldest !== undefined) {
+      this.#silent.delete(oldest)
       oldest.close()
     }
 
@@ -105,5 +110,5 @@ export class TcpListener {
   }
 }
 
-const nameOf = (kind: TcpFrameKind, key: Uint8Array) =>
+const handlerName = (kind: TcpFrameKind, key: Uint8Array) =>
   `${kind} ${key.subarray(0, KEY_BYTES).join()}`

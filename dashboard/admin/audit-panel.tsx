@@ -22,14 +22,12 @@ const COLUMNS: readonly Column<AuditEntry>[] = [
   { heading: 'Details', cell: (entry) => <Untrusted text={listDetails(entry)} /> },
 ]
 
-export function AuditPanel({ log: { value, failure } }: { log: Resource<AuditLog> }) {
-  const total = value?.entries.length ?? 0
-  const order =
-    total > ROWS_MAX ? `The newest ${ROWS_MAX} of ${count(total)} entries.` : 'Newest first.'
+export function AuditPanel({ log }: { log: Resource<AuditLog> }) {
+  const { value } = log
 
   return (
     <Panel id="audit" title="Audit log">
-      <Note>{failure ? `Could not load the audit log. ${failure.message}` : value && order}</Note>
+      <Note>{describeLog(log)}</Note>
       {value && (
         <Table
           label="Audit entries"
@@ -40,6 +38,19 @@ export function AuditPanel({ log: { value, failure } }: { log: Resource<AuditLog
       )}
     </Panel>
   )
+}
+
+function describeLog({ value, failure }: Resource<AuditLog>): string | undefined {
+  if (failure) {
+    return `Could not load the audit log. ${failure.message}`
+  }
+
+  if (value === undefined) {
+    return undefined
+  }
+
+  const total = value.entries.length
+  return total > ROWS_MAX ? `The newest ${ROWS_MAX} of ${count(total)} entries.` : 'Newest first.'
 }
 
 function Untrusted({ text }: { text: string }) {

@@ -1,5 +1,6 @@
 // Lists the edge's routes by feature. A route opens to show its parameters, body and responses.
 
+import { withCodeSpans } from '../ui/code-spans.tsx'
 import { type Api, type Body, type Operation, typeText } from './openapi.ts'
 
 interface Route extends Operation {
@@ -109,15 +110,6 @@ function BodyRow({ label, body, api }: { label: string; body: Body; api: Api }) 
   )
 }
 
-/** Descriptions are Markdown, of which ours use only code spans. */
 function Prose({ text }: { text: string | undefined }) {
-  if (text === undefined) {
-    return null
-  }
-
-  return (
-    <p>
-      {text.split('`').map((span, index) => (index % 2 ? <code key={span}>{span}</code> : span))}
-    </p>
-  )
+  return text === undefined ? null : <p>{withCodeSpans(text)}</p>
 }

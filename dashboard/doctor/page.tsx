@@ -2,12 +2,12 @@
 // it opens, and again on request.
 
 import { useCallback, useLayoutEffect, useRef, useState } from 'hono/jsx/dom'
+import type { CheckState, Finding } from '../../client/core/doctor/finding.ts'
 import { announce } from '../ui/announce.ts'
 import { handleSubmit, VERBATIM } from '../ui/form.tsx'
 import { Panel } from '../ui/panel.tsx'
 import { type Label, Pill } from '../ui/pill.tsx'
 import { examineBrowser } from './browser.ts'
-import type { CheckState, Finding } from '../../client/core/doctor/finding.ts'
 
 const LABELS: Readonly<Record<CheckState, Label>> = {
   ok: { tone: 'good', text: 'OK' },

@@ -33,5 +33,9 @@ export function setAdminToken(token: string | undefined, { remember = false } = 
 }
 
 export function storedAdminToken(): string | undefined {
-  return (HAS_OWN_ORIGIN && unlessThrown(() => sessionStorage.getItem(STORAGE_KEY))) || undefined
+  if (!HAS_OWN_ORIGIN) {
+    return undefined
+  }
+
+  return unlessThrown(() => sessionStorage.getItem(STORAGE_KEY)) || undefined
 }

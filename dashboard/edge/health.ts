@@ -50,7 +50,9 @@ async function poll(): Promise<void> {
   const health = await readHealth()
   isPolling = false
   edgeHealth.set(health)
-  schedule(health.kind === 'up' || health.kind === 'quota' ? EVERY_MS : EVERY_WHILE_NOT_UP_MS)
+
+  const mayRecoverSoon = health.kind === 'degraded' || health.kind === 'down'
+  schedule(mayRecoverSoon ? EVERY_WHILE_NOT_UP_MS : EVERY_MS)
 }
 
 async function readHealth(): Promise<Health> {

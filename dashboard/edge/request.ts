@@ -15,7 +15,7 @@ export interface Failure {
   readonly message: string
 }
 
-/** Whether the edge refused a request for want of the right admin token. */
+/** Whether the edge refused a request because the admin token is missing or wrong. */
 export function isUnauthorized(failure: Failure | undefined): boolean {
   return failure?.code.startsWith('admin-') ?? false
 }
@@ -44,27 +44,36 @@ export async function requestJson<T>(
     url.searchParams.set('network', network)
   }
 
+  const headers: Record<string, string> = {}
+  if (body !== undefined) {
+    headers['Content-Type'] = 'application/json'
+  }
+
+  if (token) {
+    headers.Authorization = `Bearer ${token}`
+  }
+
+  const timeout = AbortSignal.timeout(TIMEOUT_MS)
   try {
     const response = await fetch(url, {
       method,
+      headers,
+      body: body === undefined ? null : JSON.stringify(body),
       cache: 'no-store',
-      headers: {
-        ...(body && { 'Content-Type': 'application/json' }),
-        ...(token && { Authorization: `Bearer ${token}` }),
-      },
-      signal: AbortSignal.any([AbortSignal.timeout(TIMEOUT_MS), ...(signal ? [signal] : [])]),
-      ...(body && { body: JSON.stringify(body) }),
+      signal: signal === undefined ? timeout : AbortSignal.any([timeout, signal]),
     })
 
     const json = response.status === 204 ? {} : await response.json().catch(() => undefined)
     if (!response.ok) {
-      return { failure: failureOf(response.status, json?.error ?? {}) }
+      return { failure: toFailure(response.status, json?.error ?? {}) }
     }
 
     // A proxy or captive portal may respond in place of the edge.
-    return json
-      ? { value: json }
-      : { failure: { code: 'not-readable', message: 'The response was not valid JSON.' } }
+    if (!json) {
+      return { failure: { code: 'not-readable', message: 'The response was not valid JSON.' } }
+    }
+
+    return { value: json }
   } catch {
     return { failure: { code: 'no-answer', message: 'The edge did not respond.' } }
   }
@@ -84,7 +93,7 @@ const MESSAGES = new Map([
   ['internal', 'The edge had an internal error. Check its logs for the cause.'],
 ])
 
-function failureOf(
+function toFailure(
   status: number,
   error: { code?: string; message?: string; retryAfterMs?: number },
 ): Failure {

@@ -60,8 +60,10 @@ export function useResource<T>(path: string, options: ResourceOptions = {}): Res
 
       if ('value' in result) {
         setOutcome({ value: result.value, loadedAtMs: Date.now() })
+      } else if (isUnauthorized(result.failure)) {
+        setOutcome({ failure: result.failure })
       } else {
-        setOutcome((last) => (isUnauthorized(result.failure) ? result : { ...last, ...result }))
+        setOutcome((last) => ({ ...last, failure: result.failure }))
       }
     })
 

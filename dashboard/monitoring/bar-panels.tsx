@@ -25,17 +25,19 @@ export function QueuePanel({ everyMs, backlog, ...source }: QueueProps) {
   return (
     <Panel id="queues" title="Queued messages">
       {backlog && <p class="empty">{describeBacklog(backlog)}</p>}
-      {backlog && backlog.depth > 0 && <Bars bars={barsOf((kind) => backlog.queueDepth[kind])} />}
+      {backlog && backlog.depth > 0 && (
+        <Bars bars={priorityBars((kind) => backlog.queueDepth[kind])} />
+      )}
       <Note>{failure?.message ?? (value && describeMail(value.mail))}</Note>
       {value && value.mail.total.depth > 0 && (
-        <Bars bars={barsOf((kind) => value.mail.priorities[kind].depth)} />
+        <Bars bars={priorityBars((kind) => value.mail.priorities[kind].depth)} />
       )}
     </Panel>
   )
 }
 
-function barsOf(depthOf: (priority: Priority) => number) {
-  return PRIORITIES.map((kind) => ({ kind, name: PRIORITY_NAMES[kind], value: depthOf(kind) }))
+function priorityBars(getDepth: (priority: Priority) => number) {
+  return PRIORITIES.map((kind) => ({ kind, name: PRIORITY_NAMES[kind], value: getDepth(kind) }))
 }
 
 function describeBacklog({ depth, backloggedPeers }: Backlog): string {

@@ -11,8 +11,10 @@ const MESSAGES = 'Relayed messages per minute'
 const DATA = 'Relayed data per minute'
 const REFUSED = 'Refusals by rooms per minute'
 
-const directPercent = ({ direct, relay }: HistoryPoint) =>
-  direct + relay === 0 ? null : (100 * direct) / (direct + relay)
+function directPercent({ direct, relay }: HistoryPoint): number | null {
+  const links = direct + relay
+  return links === 0 ? null : (100 * direct) / links
+}
 
 /** Each point of the history covers one minute. */
 const CHARTS: readonly ChartSpec<HistoryPoint>[] = [

@@ -17,28 +17,32 @@ const TIER_LABELS: Readonly<Record<string, string>> = {
 /** The groups of peers, in the order of the legend. Each has a colour in network.css. */
 export const GROUPS = [...Object.keys(TIER_LABELS), ...REGION_ORDER]
 
-export const peerGroup = (peer: TopologyPeer | undefined): string =>
-  peer?.tier ?? peer?.region ?? 'unknown'
+export function peerGroup(peer: TopologyPeer | undefined): string {
+  return peer?.tier ?? peer?.region ?? 'unknown'
+}
 
-export const groupLabel = (group: string): string => TIER_LABELS[group] ?? regionName(group)
+export function groupLabel(group: string): string {
+  return TIER_LABELS[group] ?? regionName(group)
+}
 
-export const peerLabel = (peer: TopologyPeer | undefined): string =>
-  sanitize(peer?.name ?? peer?.userId ?? '', NAME_CHARS_MAX) || shortId(peer?.id ?? '')
+export function peerLabel(peer: TopologyPeer | undefined): string {
+  const name = sanitize(peer?.name ?? peer?.userId ?? '', NAME_CHARS_MAX)
+  return name || shortId(peer?.id ?? '')
+}
 
 /** The name of a topic's group is a hash, so only its last characters are shown. */
-export const roomLabel = (name: string, charsMax: number): string =>
-  sanitize(name.startsWith(GROUP_PREFIX) ? `topic mesh ${shortId(name)}` : name, charsMax)
+export function roomLabel(name: string, charsMax: number): string {
+  const label = name.startsWith(GROUP_PREFIX) ? `topic mesh ${shortId(name)}` : name
+  return sanitize(label, charsMax)
+}
 
 /**
  * Like the Status panel, this counts a link as direct or relayed only once both ends have reported
  * it.
  */
 export function describePaths(links: readonly TopologyLink[]): string {
-  const {
-    direct = [],
-    relay = [],
-    oneSided,
-  } = Object.groupBy(links, (link) => (link.oneSided ? 'oneSided' : link.path))
+  const groups = Object.groupBy(links, (link) => (link.oneSided ? 'oneSided' : link.path))
+  const { direct = [], relay = [], oneSided } = groups
 
   const rest = oneSided ? `, ${count(oneSided.length)} reported by only one end` : ''
   return `${count(direct.length)} direct, ${count(relay.length)} relayed${rest}`

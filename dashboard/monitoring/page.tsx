@@ -54,10 +54,13 @@ function NetworkPanels({ network, isActive }: { network: string; isActive: boole
     everyMs: FULL_REFRESH_POLLS * everyMs,
   }
 
+  // The topology is loaded again whenever this changes.
+  const revision = failure?.code ?? (value && fingerprint(value))
+
   return (
     <div class="network-panels">
       <StatusPanel health={health} everyMs={everyMs} />
-      <GraphPanel {...polling} revision={failure?.code ?? (value && fingerprint(value))} />
+      <GraphPanel {...polling} revision={revision} />
       {value && <HistoryPanel {...value} />}
       {Object.entries<FC<PollingProps>>(featurePanels).map(([name, FeaturePanel]) => (
         <FeaturePanel key={name} {...polling} />

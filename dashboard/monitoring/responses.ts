@@ -10,6 +10,7 @@ export type { HealthStatus, HistoryPoint, QueueStats } from '../../protocol/moni
 export type { DeploymentView } from '../../protocol/monitoring/view.ts'
 
 export type NetworkHealth = Health & { readonly refreshMs: number }
+
 /**
  * The flags are set if the edge withheld the peers, or their user ids, because the request had no
  * admin token.
@@ -20,6 +21,7 @@ export type Topology = Omit<Graph, 'peers'> & {
   readonly restricted?: true
   readonly userIdsHidden?: true
 }
+
 export type TopologyPeer = Graph['peers'][number] & Partial<KnownPeer>
 export type TopologyLink = Graph['links'][number]
 export type PeerInfo = { readonly seenAtMs: number | null; readonly blacklisted: Listing | null }

@@ -74,22 +74,16 @@ function describeFreshness({ health: { failure, loadedAtMs }, everyMs }: StatusP
   return `No update for ${age}. This data is from ${clock(loadedAtMs)}. ${failure.message}`
 }
 
-function Tiles({
-  peers,
-  peerStatus,
-  rooms,
-  meshes,
-  links,
-  traffic,
-  dht,
-  consensus,
-}: NetworkHealth) {
+function Tiles(health: NetworkHealth) {
+  const { peers, peerStatus, rooms, meshes, links, traffic, dht, consensus } = health
   const all = links.direct + links.relay
   const direct = all === 0 ? UNKNOWN : `${Math.round((100 * links.direct) / all)} %`
+
+  // The rate is rounded down, so that 100 % means that nothing was lost.
   const delivered =
     traffic.successRate === null ? UNKNOWN : `${Math.floor(traffic.successRate * 1_000) / 10} %`
-  const participation =
-    consensus.participation === null ? UNKNOWN : percent(consensus.participation)
+
+  const hasAgreements = consensus.decisions > 0 || consensus.participation !== null
   const others = (['degraded', 'unhealthy', 'disconnected'] as const).map(
     (status) => `${count(peerStatus[status])}\u00a0${status}`,
   )
@@ -124,11 +118,11 @@ function Tiles({
         value={count(dht.records)}
         detail={`${count(dht.gets)} gets, ${count(dht.found)} found; ${count(dht.puts)} puts`}
       />
-      {(consensus.decisions > 0 || consensus.participation !== null) && (
+      {hasAgreements && (
         <Tile
           name="Time to a decision"
           value={latency(consensus.meanDecisionMs)}
-          detail={`${plural(consensus.decisions, 'decision')}, ${participation} voted`}
+          detail={`${plural(consensus.decisions, 'decision')}, ${percent(consensus.participation)} voted`}
         />
       )}
     </dl>

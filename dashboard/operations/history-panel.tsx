@@ -9,8 +9,11 @@ type Point = DeploymentView['points'][number]
 
 const inPercent = (fraction: number | null) => (fraction === null ? null : 100 * fraction)
 const percentage = (value: number) => `${count(Math.round(value * 100) / 100)} %`
-
 const inMs = (value: number) => `${rounded(value)} ms`
+
+function downtimePercent({ availability }: Point): number | null {
+  return availability === null ? null : inPercent(1 - availability)
+}
 
 const CHARTS = [
   lineChart<Point>('Requests', rounded, ({ requests }) => requests),
@@ -18,12 +21,7 @@ const CHARTS = [
   lineChart<Point>('Refusals', rounded, ({ refused }) => refused, 'bad'),
   lineChart<Point>('Clients in rooms', rounded, ({ clients }) => clients),
   lineChart<Point>('New sockets', rounded, ({ joins }) => joins),
-  lineChart<Point>(
-    'Downtime',
-    percentage,
-    ({ availability: up }) => inPercent(up === null ? null : 1 - up),
-    'bad',
-  ),
+  lineChart<Point>('Downtime', percentage, downtimePercent, 'bad'),
   lineChart<Point>('Edge latency (p95)', inMs, ({ edgeRttMs }) => edgeRttMs),
   lineChart<Point>('Link latency (p95)', inMs, ({ linkRttMs }) => linkRttMs),
   lineChart<Point>('Message loss', percentage, ({ loss }) => inPercent(loss), 'bad'),

@@ -2,6 +2,7 @@
 
 import { dateTime, duration } from '../format.ts'
 import type { DeploymentView } from '../monitoring/responses.ts'
+import { withCodeSpans } from '../ui/code-spans.tsx'
 import { Panel } from '../ui/panel.tsx'
 import { Pill, type Tone } from '../ui/pill.tsx'
 
@@ -84,13 +85,8 @@ function Verdict({ name, tone, state, text, detail }: VerdictProps & { name: str
     <li>
       <h3>{name}</h3>
       <Pill tone={tone}>{state}</Pill>
-      <p>{withCode(text)}</p>
-      <p class="detail">{withCode(detail)}</p>
+      <p>{withCodeSpans(text)}</p>
+      <p class="detail">{withCodeSpans(detail)}</p>
     </li>
   )
-}
-
-/** Renders text between backticks as code. */
-function withCode(text: string) {
-  return text.split('`').map((part, at) => (at % 2 === 0 ? part : <code key={part}>{part}</code>))
 }

@@ -7,6 +7,7 @@ interface Props {
   readonly playground: Playground
 }
 
+/** Splits a code sample into tokens. The name of a group selects the token's colour. */
 const TOKEN =
   /(?<string>'.*?')|(?<comment>\/\/.*)|(?<keyword>\b(?:const|await|import)\b)|\w+|[^\w'/]+|./g
 
@@ -15,7 +16,8 @@ export function Switches({ playground }: Props) {
     <div class="switches">
       {EXPERIMENTS.map((experiment) => {
         const isOn = playground.switchedOn.has(experiment)
-        const asSwitch = { role: 'switch', 'aria-checked': String(isOn) }
+        const isSwitch = experiment.stop !== undefined
+        const aria = isSwitch ? { role: 'switch', 'aria-checked': String(isOn) } : {}
 
         return (
           <button
@@ -24,7 +26,7 @@ export function Switches({ playground }: Props) {
             class={experiment === playground.experiment ? 'current' : ''}
             disabled={playground.state.phase !== 'ready'}
             onClick={() => playground.toggle(experiment)}
-            {...(experiment.stop && asSwitch)}
+            {...aria}
           >
             <span>{experiment.title}</span>
             <i aria-hidden="true" />

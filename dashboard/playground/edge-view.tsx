@@ -16,8 +16,8 @@ const TINY_FRAME_BYTES = 8
 const FRAMES_SHOWN = 30
 const FRAME_BYTES_SHOWN = 64
 /** The places in the diagram. Guests beyond these are only counted. */
-const ADA = { x: 30, y: 72 }
-const BOB = { x: 310, y: 72 }
+const ADA = { name: 'Ada', x: 30, y: 72 }
+const BOB = { name: 'Bob', x: 310, y: 72 }
 const GUEST_PLACES = [
   { x: 142, y: 140 },
   { x: 198, y: 140 },
@@ -113,12 +113,17 @@ function FrameList({ frames }: { frames: readonly TappedFrame[] }) {
       {newestFirst.map(({ key, user, direction, url, bytes }) => (
         <li key={key} data-user={user}>
           <b>{direction === 'sent' ? `${user} → edge` : `edge → ${user}`}</b>
-          <span>{`${/\/v\d+\/\w+/.exec(url)?.[0]} · ${plural(bytes.length, 'byte')}`}</span>
+          <span>{`${routeName(url)} · ${plural(bytes.length, 'byte')}`}</span>
           <code>{printBytes(bytes)}</code>
         </li>
       ))}
     </ol>
   )
+}
+
+/** Shortens a socket's URL to the start of its path, such as /v1/rooms. */
+function routeName(url: string): string | undefined {
+  return /\/v\d+\/\w+/.exec(url)?.[0]
 }
 
 /** Prints bytes as a hex dump's text column does, so that anything unencrypted would be legible. */
@@ -162,10 +167,7 @@ function Topology({ stage }: StageProps) {
           {label}
         </text>
       </g>
-      {[
-        { name: 'Ada', ...ADA },
-        { name: 'Bob', ...BOB },
-      ].map(({ name, x, y }) => (
+      {[ADA, BOB].map(({ name, x, y }) => (
         <g key={name} data-user={name}>
           <circle cx={x} cy={y} r="22" />
           <text x={x} y={y}>

@@ -160,7 +160,8 @@ await waypost.channel('mail').send('The bus leaves at 8:15.', { to: bobId })`,
     })
 
     await story.step('Editing apart', async () => {
-      return `${await typeOnBothSides(stage, story)}, each in their own copy.`
+      const edits = await typeOnBothSides(stage, story)
+      return `${edits}, each in their own copy.`
     })
 
     return 'Turn the switch off to bring Bob back.'
@@ -203,8 +204,8 @@ notes.doc.getText('notes').insert(0, 'a secret cake')`,
       }
 
       const recent = frames.filter((frame) => !earlier.has(frame))
-      const leaks = findFrames(recent, secret)
-      return `${plural(recent.length, 'frame')} crossed the sockets, and ${leaks.length || 'none'} contained those words.`
+      const leaks = findFrames(recent, secret).length
+      return `${plural(recent.length, 'frame')} crossed the sockets, and ${leaks === 0 ? 'none' : leaks} contained those words.`
     })
 
     return 'Add a secret of your own to the document, and search the frames for it.'
@@ -297,7 +298,8 @@ room.on('state', (state) => show(state)) // 'reconnecting', and later 'connected
 
     await story.step('Editing apart', async () => {
       await story.until(() => ada.friend === undefined && bob.friend === undefined)
-      return `You stopped them. ${await typeOnBothSides(stage, story)}, each in their own copy.`
+      const edits = await typeOnBothSides(stage, story)
+      return `You stopped them. ${edits}, each in their own copy.`
     })
 
     return outages.size === 1 && outages.has('edge')

@@ -111,14 +111,7 @@ export class Playground {
     }
 
     const { stage } = this.state
-
-    // The previous story is about to be interrupted, perhaps before its switch has taken effect.
-    const previous = this.experiment
-    if (previous.outage !== undefined && this.switchedOn.has(previous)) {
-      stage.cut(previous.outage)
-    } else if (previous !== experiment) {
-      this.#correctSwitch(stage)
-    }
+    this.#settlePreviousSwitch(stage, experiment)
 
     const { outage, start, stop } = experiment
     const isTurningOff = stop !== undefined && this.switchedOn.has(experiment)
@@ -140,6 +133,16 @@ export class Playground {
       void this.#play(stage, experiment, stop)
     } else {
       void this.#play(stage, experiment, start, this.#reconnectToEdge(stage))
+    }
+  }
+
+  /** The previous story is about to be interrupted, perhaps before its switch has taken effect. */
+  #settlePreviousSwitch(stage: Stage, next: Experiment): void {
+    const previous = this.experiment
+    if (previous.outage !== undefined && this.switchedOn.has(previous)) {
+      stage.cut(previous.outage)
+    } else if (previous !== next) {
+      this.#correctSwitch(stage)
     }
   }
 

@@ -98,7 +98,8 @@ export class Stage {
     const device = await this.#addDevice(name, this.#signal)
 
     device.network.onFrame = (frame) => {
-      this.frames.push({ ...frame, user: name, key: (this.frames.at(-1)?.key ?? 0) + 1 })
+      const lastKey = this.frames.at(-1)?.key ?? 0
+      this.frames.push({ ...frame, user: name, key: lastKey + 1 })
 
       if (this.frames.length > FRAMES_MAX) {
         this.frames.shift()

@@ -107,7 +107,8 @@ export class Story {
     const earlier = new Set(to.messages)
     await this.send(from, text)
 
-    return this.until(() => to.messages.find((each) => each.text === text && !earlier.has(each)))
+    const isNewCopy = (message: ChatMessage) => message.text === text && !earlier.has(message)
+    return this.until(() => to.messages.find(isNewCopy))
   }
 }
 

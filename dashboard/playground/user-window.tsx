@@ -1,6 +1,7 @@
 // What one user sees: the notes, the chat, and the other user's caret and pointer.
 
 import { useLayoutEffect, useRef } from 'hono/jsx/dom'
+import { handleSubmit, readField } from '../ui/form.tsx'
 import { type Label, Pill } from '../ui/pill.tsx'
 import type { Run } from './device/notes.ts'
 import type { ChatMessage, User } from './device/user.ts'
@@ -121,7 +122,6 @@ function highlight({ text, author }: Run) {
 
 function Chat({ user }: { user: User }) {
   const log = useRef<HTMLDivElement>(null)
-  const field = useRef<HTMLInputElement>(null)
 
   const last = user.messages.at(-1)
   useLayoutEffect(() => {
@@ -129,12 +129,10 @@ function Chat({ user }: { user: User }) {
     log.current?.scrollTo(0, 0)
   }, [last])
 
-  const send = (event: Event) => {
-    event.preventDefault()
-
-    const text = field.current?.value.trim()
-    if (text) {
-      field.current?.form?.reset()
+  function send(form: HTMLFormElement) {
+    const text = readField(form, 'text')
+    if (text !== '') {
+      form.reset()
       void user.say(text)
     }
   }
@@ -152,9 +150,9 @@ function Chat({ user }: { user: User }) {
           ))}
         </ol>
       </div>
-      <form onSubmit={send}>
+      <form onSubmit={handleSubmit(send)}>
         <input
-          ref={field}
+          name="text"
           aria-label={`Message from ${user.name}`}
           placeholder={`Chat as ${user.name}`}
           maxLength={500}

@@ -3,7 +3,7 @@
 
 import { useLayoutEffect, useState } from 'hono/jsx/dom'
 import { type Access, fetchAccess, isClosed } from '../edge/access.ts'
-import { edgeHealth } from '../edge/health.ts'
+import { edgeHealth, type Health } from '../edge/health.ts'
 import { type PageName, parseRoute } from '../router.ts'
 import { announce } from '../ui/announce.ts'
 import { useStore } from '../ui/store.ts'
@@ -90,15 +90,21 @@ function presentPage(name: PageName): void {
 }
 
 function QuotaNotice() {
-  const health = useStore(edgeHealth)
-  const warning = health.kind === 'up' && health.warning && `Warning: ${health.warning}`
-  const notice = health.kind === 'quota' ? `The edge is out of quota: ${health.reason}` : warning
+  const notice = describeQuota(useStore(edgeHealth))
 
   return (
     <p id="quota-notice" role="status" hidden={!notice}>
       {notice && `${notice}. See "Budgets" in docs/operations.md.`}
     </p>
   )
+}
+
+function describeQuota(health: Health): string | undefined {
+  if (health.kind === 'quota') {
+    return `The edge is out of quota: ${health.reason}`
+  }
+
+  return health.kind === 'up' && health.warning ? `Warning: ${health.warning}` : undefined
 }
 
 function ClosedPlayground({ isVisible }: { isVisible: boolean }) {

@@ -14,11 +14,10 @@ export function TourPanel() {
   // The caption follows the tour, unless the visitor has chosen another step.
   const [chosen, setChosen] = useState<number | undefined>(undefined)
 
-  const latest = Math.max(
-    0,
-    steps.findLastIndex(({ state }) => state !== 'waiting'),
-  )
-  const step = steps[chosen ?? latest]
+  const lastStarted = steps.findLastIndex(({ state }) => state !== 'waiting')
+  const latest = Math.max(0, lastStarted)
+  const shown = chosen ?? latest
+  const step = steps[shown]
   const { tone, text } = describeProgress(steps, isConnected)
 
   useLayoutEffect(() => {
@@ -33,14 +32,14 @@ export function TourPanel() {
     <section class="panel tour" aria-label="Tour">
       <div class="tour-head">
         <ol class="tour-steps">
-          {steps.map((each, index) => (
-            <li key={each.title}>
+          {steps.map(({ title, state }, index) => (
+            <li key={title}>
               <button
                 type="button"
-                title={each.title}
-                aria-label={`Step ${index + 1}: ${each.title}`}
-                aria-current={each === step ? 'step' : undefined}
-                data-state={each.state}
+                title={title}
+                aria-label={`Step ${index + 1}: ${title}`}
+                aria-current={index === shown ? 'step' : undefined}
+                data-state={state}
                 onClick={() => setChosen(index === latest ? undefined : index)}
               >
                 {index + 1}

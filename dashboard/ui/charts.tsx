@@ -80,8 +80,9 @@ function Chart<Point extends Timed>({ spec, points, isSparse }: ChartProps<Point
 
 function describeLatest<Point>({ spec, points, isSparse }: ChartProps<Point>): string {
   const texts = spec.lines.map(({ label, value }) => {
-    const latest = points.map(value).findLast((each) => each !== null || !isSparse)
-    const text = formatted(latest ?? null, spec.format)
+    const values = points.map(value)
+    const latest = isSparse ? values.findLast((measured) => measured !== null) : values.at(-1)
+    const text = formatValue(latest ?? null, spec.format)
     return spec.lines.length > 1 ? `${text} ${label.toLowerCase()}` : text
   })
 
@@ -92,12 +93,12 @@ function tableColumns<Point extends Timed>(charts: readonly ChartSpec<Point>[]):
   const values = charts.flatMap(({ lines, format }) =>
     lines.map(({ label, value }) => ({
       heading: label,
-      cell: (point: Point) => formatted(value(point), format),
+      cell: (point: Point) => formatValue(value(point), format),
     })),
   )
 
   return [{ heading: 'Time', cell: ({ atMs }) => dateTime(atMs) }, ...values]
 }
 
-const formatted = (value: number | null, format: (value: number) => string) =>
+const formatValue = (value: number | null, format: (value: number) => string) =>
   value === null ? UNKNOWN : format(value)

@@ -19,6 +19,8 @@ export interface ChartSpec<Point> {
 }
 
 const HEIGHT = 116
+/** The y axis ends this far above the highest value. */
+const HEADROOM = 1.1
 const DAY_SECONDS = 86_400
 /**
  * The possible distances between time labels, in seconds. Labels show no seconds, so they would
@@ -29,10 +31,21 @@ const TIME_STEPS = [
   ...[1, 2, 7, 15, 30, 90, 180].map((days) => days * DAY_SECONDS),
 ]
 
-const timeLabel = (at: Date, stepSeconds: number) =>
-  stepSeconds < DAY_SECONDS
-    ? clock(at.getTime()).slice(0, 5)
-    : at.toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })
+function timeLabel(seconds: number, stepSeconds: number): string {
+  const ms = seconds * 1_000
+  if (stepSeconds < DAY_SECONDS) {
+    return clock(ms).slice(0, 'hh:mm'.length)
+  }
+
+  return new Date(ms).toLocaleDateString('en-GB', { day: 'numeric', month: 'short' })
+}
+
+/** Given a single point, uPlot would make the axis years long, so we make it a minute. */
+function timeRange({ data: [times] }: uPlot): uPlot.Range.MinMax {
+  const first = times[0] ?? 0
+  const last = times.at(-1) ?? 0
+  return times.length === 1 ? [first - 60, last] : [first, last]
+}
 
 export class Plot<Point extends { readonly atMs: number }> {
   readonly #container: HTMLElement
@@ -84,62 +97,65 @@ export class Plot<Point extends { readonly atMs: number }> {
   }
 
   #options(width: number): uPlot.Options {
-    const style = getComputedStyle(this.#container)
-    const axis = {
-      stroke: resolveColor('muted'),
-      font: `11px ${style.fontFamily}`,
-      grid: { stroke: resolveColor('border'), width: 1 },
-      ticks: { show: false },
-    }
+    const { lines, max } = this.#spec
 
-    const { lines, format, max } = this.#spec
     return {
       width,
       height: HEIGHT,
       legend: { show: false },
       cursor: { sync: { key: 'history' }, drag: { x: false, y: false }, y: false },
       scales: {
-        // Given a single point, uPlot would make the axis years long.
-        x: {
-          range: ({ data: [times] }) => [
-            (times[0] ?? 0) - (times.length === 1 ? 60 : 0),
-            times.at(-1) ?? 0,
-          ],
-        },
+        x: { range: timeRange },
         // The axis begins at zero, so that heights are proportional to values.
-        y: { range: (_, __, top) => [0, max ?? Math.max(1, top * 1.1)] },
+        y: { range: (_plot, _lowest, highest) => [0, max ?? Math.max(1, highest * HEADROOM)] },
       },
-      axes: [
-        {
-          ...axis,
-          space: 60,
-          incrs: TIME_STEPS,
-          size: 26,
-          values: (_, times, __, ___, step) =>
-            times.map((each) => timeLabel(new Date(each * 1_000), step)),
-        },
-        {
-          ...axis,
-          space: 24,
-          size: 74,
-          values: (_, values) => values.map((each) => (Number.isInteger(each) ? format(each) : '')),
-        },
-      ],
-      series: [
-        {},
-        ...lines.map((line, at) => ({
-          label: line.label,
-          stroke: resolveColor(line.color),
-          width: 1.75,
-          // The second line is dashed, so that the lines can be told apart without colour.
-          ...(at > 0 ? { dash: [5, 3] } : { fill: resolveColor(line.color, 0.1) }),
-          points: {
-            show: ({ data }: uPlot) => this.#isSparse || data[0].length === 1,
-            size: 4,
-            fill: resolveColor(line.color),
-          },
-        })),
-      ],
+      axes: this.#axes(),
+      // The first series holds the times, and needs no options.
+      series: [{}, ...lines.map((line, index) => this.#series(line, index))],
+    }
+  }
+
+  #axes(): uPlot.Axis[] {
+    const style = {
+      stroke: resolveColor('muted'),
+      font: `11px ${getComputedStyle(this.#container).fontFamily}`,
+      grid: { stroke: resolveColor('border'), width: 1 },
+      ticks: { show: false },
+    }
+
+    const timeAxis: uPlot.Axis = {
+      ...style,
+      space: 60,
+      size: 26,
+      incrs: TIME_STEPS,
+      values: (_plot, times, _axis, _space, step) => times.map((time) => timeLabel(time, step)),
+    }
+
+    const valueLabel = (value: number) => (Number.isInteger(value) ? this.#spec.format(value) : '')
+    const valueAxis: uPlot.Axis = {
+      ...style,
+      space: 24,
+      size: 74,
+      values: (_plot, values) => values.map(valueLabel),
+    }
+
+    return [timeAxis, valueAxis]
+  }
+
+  #series({ label, color }: Line<Point>, index: number): uPlot.Series {
+    // The second line is dashed, so that the lines can be told apart without colour.
+    const pattern = index === 0 ? { fill: resolveColor(color, 0.1) } : { dash: [5, 3] }
+
+    return {
+      label,
+      stroke: resolveColor(color),
+      width: 1.75,
+      ...pattern,
+      points: {
+        show: ({ data: [times] }) => this.#isSparse || times.length === 1,
+        size: 4,
+        fill: resolveColor(color),
+      },
     }
   }
 }

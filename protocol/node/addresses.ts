@@ -31,8 +31,13 @@ const TCP_LINE = /^a=waypost-tcp:([\da-f]{64}) (.*)$/m
 
 /** Parses `host:port` or `id@host:port`. Returns undefined for any other input. */
 export function parseAddress(text: unknown): Address | undefined {
-  const [, id, ipv6, name, digits] = (typeof text === 'string' && ADDRESS.exec(text)) || []
-  const [host, port] = [ipv6 ?? name, Number(digits)]
+  if (typeof text !== 'string') {
+    return undefined
+  }
+
+  const [, id, ipv6, name, digits] = ADDRESS.exec(text) ?? []
+  const host = ipv6 ?? name
+  const port = Number(digits)
   if (host === undefined || port < 1 || port > 65_535) {
     return undefined
   }
@@ -45,24 +50,26 @@ export function parseAddress(text: unknown): Address | undefined {
 }
 
 export function addressText({ host, port, id }: Address): string {
-  return `${id === undefined ? '' : `${id}@`}${host.includes(':') ? `[${host}]` : host}:${port}`
+  const hostAndPort = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
+  return id === undefined ? hostAndPort : `${id}@${hostAndPort}`
 }
 
 export function tcpLine({ token, punch, addresses }: TcpDescription): string {
-  return `a=waypost-tcp:${[token, punch ? addressText(punch) : '-', ...addresses.map(addressText)].join(' ')}\r\n`
+  const fields = [token, punch ? addressText(punch) : '-', ...addresses.map(addressText)]
+  return `a=waypost-tcp:${fields.join(' ')}\r\n`
 }
 
-export function tcpDescriptionIn(sdp: string): TcpDescription | undefined {
+/** Returns undefined if the SDP has no such line. Invalid addresses are left out. */
+export function parseTcpDescription(sdp: string): TcpDescription | undefined {
   const [, token, rest = ''] = TCP_LINE.exec(sdp) ?? []
-  const [punch, ...addresses] = rest.split(' ', 1 + ADDRESSES_MAX).map(parseAddress)
-
   if (token === undefined) {
     return undefined
   }
 
+  const [punch, ...addresses] = rest.split(' ', 1 + ADDRESSES_MAX).map(parseAddress)
   return { token, punch, addresses: addresses.filter((address) => address !== undefined) }
 }
 
-export function abilitiesIn(sdp: string): Abilities {
+export function parseAbilities(sdp: string): Abilities {
   return { tcp: TCP_LINE.test(sdp), webrtc: /^m=/m.test(sdp) }
 }

@@ -39,7 +39,8 @@ export class FrameReader {
    */
   *read(chunk: Uint8Array): Generator<readonly [TcpFrameKind, Uint8Array]> {
     for (const frame of this.#splitter.push(chunk)) {
-      yield [KINDS[frame[0] as number] as TcpFrameKind, frame.subarray(HEADER_BYTES)]
+      const kind = KINDS[frame[0] as number] as TcpFrameKind
+      yield [kind, frame.subarray(HEADER_BYTES)]
     }
   }
 
@@ -49,8 +50,9 @@ export class FrameReader {
     }
 
     const word = new Reader(header).u32()
+    const kindIndex = word >>> 24
     const length = word & 0xff_ffff
-    if (word >>> 24 >= KINDS.length || length > this.bytesMax) {
+    if (kindIndex >= KINDS.length || length > this.bytesMax) {
       throw new WireError('bad-value')
     }
 

@@ -27,75 +27,130 @@ export interface MappingProtocol {
   decode(answer: Uint8Array, request: MappingRequest): Lease | 'refused' | undefined
 }
 
-const ANSWER = 0x80
-const viewOf = (bytes: Uint8Array) => new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+/** In both protocols, the first byte is the version, and the second one the opcode. */
+const RESPONSE_BIT = 0x80
+const SUCCESS = 0
+
+function dataView(bytes: Uint8Array): DataView {
+  return new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
+}
+
+/** Returns true if the datagram is a response, and is long enough to have a result code. */
+function isResponse(datagram: Uint8Array): boolean {
+  return datagram.length >= 4 && (datagram[1] as number) >= RESPONSE_BIT
+}
 
 const PCP_VERSION = 2
 const PCP_MAP = 1
+const PCP_BYTES = 60
 const IP_PROTOCOL_TCP = 6
+
+/** The offsets of the fields, which requests and responses have in the same places. */
+const PCP_FIELD = {
+  result: 3,
+  seconds: 4,
+  host: 8,
+  nonce: 24,
+  protocol: 36,
+  port: 40,
+  publicPort: 42,
+  publicHost: 44,
+}
+
+/** PCP writes every address as IPv6. */
+function ipv4AsIpv6(host: string): number[] {
+  const prefix = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff]
+  return [...prefix, ...host.split('.').map(Number)]
+}
 
 export const PCP: MappingProtocol = {
   encode({ host, port, publicPort, seconds, nonce }) {
-    const bytes = new Uint8Array(60)
-    const view = viewOf(bytes)
+    const bytes = new Uint8Array(PCP_BYTES)
+    const view = dataView(bytes)
+
     bytes.set([PCP_VERSION, PCP_MAP])
-    view.setUint32(4, seconds)
-    bytes.set([0xff, 0xff, ...host.split('.').map(Number)], 18)
-    bytes.set(nonce, 24)
-    bytes[36] = IP_PROTOCOL_TCP
-    view.setUint16(40, port)
-    view.setUint16(42, publicPort)
-    bytes.set([0xff, 0xff], 54) // Any public IPv4 address.
+    view.setUint32(PCP_FIELD.seconds, seconds)
+    bytes.set(ipv4AsIpv6(host), PCP_FIELD.host)
+
+    bytes.set(nonce, PCP_FIELD.nonce)
+    bytes[PCP_FIELD.protocol] = IP_PROTOCOL_TCP
+    view.setUint16(PCP_FIELD.port, port)
+    view.setUint16(PCP_FIELD.publicPort, publicPort)
+    bytes.set(ipv4AsIpv6('0.0.0.0'), PCP_FIELD.publicHost) // Any public IPv4 address.
 
     return bytes
   },
+
   decode(answer, { port, nonce }) {
-    if (answer.length < 4 || (answer[1] as number) < ANSWER) {
+    if (!isResponse(answer)) {
       return undefined
     }
 
     // A router that supports only NAT-PMP responds with that protocol's version number.
-    if (answer[0] !== PCP_VERSION || answer[3] !== 0) {
+    if (answer[0] !== PCP_VERSION || answer[PCP_FIELD.result] !== SUCCESS) {
       return 'refused'
     }
 
-    const view = viewOf(answer)
-    const isOurs = answer.length >= 60 && nonce.every((byte, i) => byte === answer[24 + i])
-    if (!isOurs || view.getUint16(40) !== port) {
+    const view = dataView(answer)
+    const isForOurRequest =
+      answer.length >= PCP_BYTES &&
+      nonce.every((byte, index) => byte === answer[PCP_FIELD.nonce + index]) &&
+      view.getUint16(PCP_FIELD.port) === port
+    if (!isForOurRequest) {
       return undefined
     }
 
-    return { publicPort: view.getUint16(42), seconds: view.getUint32(4) }
+    return {
+      publicPort: view.getUint16(PCP_FIELD.publicPort),
+      seconds: view.getUint32(PCP_FIELD.seconds),
+    }
   },
 }
 
+const PMP_VERSION = 0
 const PMP_MAP_TCP = 2
+const PMP_REQUEST_BYTES = 12
+const PMP_RESPONSE_BYTES = 16
+
+/** The offsets of the fields. */
+const PMP_REQUEST = { port: 4, publicPort: 6, seconds: 8 }
+const PMP_RESPONSE = { result: 2, port: 8, publicPort: 10, seconds: 12 }
 
 export const NAT_PMP: MappingProtocol = {
   encode({ port, publicPort, seconds }) {
-    const bytes = new Uint8Array(12)
-    const view = viewOf(bytes)
-    bytes[1] = PMP_MAP_TCP
-    view.setUint16(4, port)
-    view.setUint16(6, seconds === 0 ? 0 : publicPort)
-    view.setUint32(8, seconds)
+    const bytes = new Uint8Array(PMP_REQUEST_BYTES)
+    const view = dataView(bytes)
+    const isRemoval = seconds === 0
+
+    bytes.set([PMP_VERSION, PMP_MAP_TCP])
+    view.setUint16(PMP_REQUEST.port, port)
+    view.setUint16(PMP_REQUEST.publicPort, isRemoval ? 0 : publicPort)
+    view.setUint32(PMP_REQUEST.seconds, seconds)
 
     return bytes
   },
+
   decode(answer, { port }) {
-    if (answer.length < 4 || (answer[1] as number) < ANSWER) {
+    if (!isResponse(answer)) {
       return undefined
     }
 
-    const view = viewOf(answer)
-    if (answer[0] !== 0 || view.getUint16(2) !== 0) {
+    const view = dataView(answer)
+    if (answer[0] !== PMP_VERSION || view.getUint16(PMP_RESPONSE.result) !== SUCCESS) {
       return 'refused'
     }
 
-    if (answer.length < 16 || answer[1] !== ANSWER + PMP_MAP_TCP || view.getUint16(8) !== port) {
+    const isForOurRequest =
+      answer.length >= PMP_RESPONSE_BYTES &&
+      answer[1] === RESPONSE_BIT + PMP_MAP_TCP &&
+      view.getUint16(PMP_RESPONSE.port) === port
+    if (!isForOurRequest) {
       return undefined
     }
 
-    return { publicPort: view.getUint16(10), seconds: view.getUint32(12) }
+    return {
+      publicPort: view.getUint16(PMP_RESPONSE.publicPort),
+      seconds: view.getUint32(PMP_RESPONSE.seconds),
+    }
   },
 }

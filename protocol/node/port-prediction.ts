@@ -36,7 +36,7 @@ const PRIORITY = 100 * 2 ** 24
  * Returns the step between the public ports of consecutive flows, or undefined unless the NAT
  * assigns them in a regular pattern.
  */
-export function portStepOf(mapped: readonly Address[]): number | undefined {
+export function findPortStep(mapped: readonly Address[]): number | undefined {
   const [previous, last] = mapped.slice(-2)
   if (previous === undefined || last === undefined || previous.host !== last.host) {
     return undefined
@@ -51,21 +51,24 @@ export function portStepOf(mapped: readonly Address[]): number | undefined {
  * peer should check them.
  */
 export function predictedCandidates(mapped: readonly Address[], isOfferer: boolean): string[] {
-  const [step, last] = [portStepOf(mapped), mapped.at(-1)]
+  const step = findPortStep(mapped)
+  const last = mapped.at(-1)
   if (step === undefined || last === undefined) {
     return []
   }
 
+  // The answerer lists every second port first, for the reason at the top of this file.
   const flows = [...Array(PREDICTED_PORTS).keys()]
   if (!isOfferer) {
     flows.sort((one, other) => (one % 2) - (other % 2))
   }
 
-  return flows
+  const ports = flows
     .map((flow) => last.port + (flow + 1) * step)
     .filter((port) => port > 0 && port <= 65_535)
-    .map(
-      (port, i) =>
-        `candidate:p${i} 1 UDP ${PRIORITY - i} ${last.host} ${port} typ srflx raddr 0.0.0.0 rport 0`,
-    )
+
+  return ports.map(
+    (port, rank) =>
+      `candidate:p${rank} 1 UDP ${PRIORITY - rank} ${last.host} ${port} typ srflx raddr 0.0.0.0 rport 0`,
+  )
 }

@@ -23,9 +23,16 @@ export interface Abilities {
 
 /** Returns the transports that both peers support, in the order in which they are tried. */
 export function transportsBetween(one: Abilities, other: Abilities): readonly Transport[] {
-  const kinds =
-    one.tcp && other.tcp ? 'node-node' : one.tcp || other.tcp ? 'browser-node' : 'browser-browser'
-  return TRANSPORTS[kinds].filter(
-    (transport) => transport !== 'webrtc' || (one.webrtc && other.webrtc),
-  )
+  const transports = TRANSPORTS[pairKind(one, other)]
+  const bothHaveWebRtc = one.webrtc && other.webrtc
+
+  return transports.filter((transport) => transport !== 'webrtc' || bothHaveWebRtc)
+}
+
+function pairKind(one: Abilities, other: Abilities): keyof typeof TRANSPORTS {
+  if (one.tcp && other.tcp) {
+    return 'node-node'
+  }
+
+  return one.tcp || other.tcp ? 'browser-node' : 'browser-browser'
 }

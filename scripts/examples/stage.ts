@@ -3,7 +3,7 @@
 
 import type { Page } from 'playwright-core'
 import { ensureDevVars } from '../../cli/dev-vars.ts'
-import { secretsOf } from '../../cli/init.ts'
+import { exampleSecrets } from '../../cli/init.ts'
 import { ExampleApp } from '../../test/examples/example-app.ts'
 import type { TestBrowser } from '../../test/support/browser.ts'
 
@@ -26,7 +26,7 @@ export async function withExample(
   const app = new ExampleApp(example)
   await using cleanup = new AsyncDisposableStack()
   cleanup.defer(() => app.remove())
-  ensureDevVars(app.folder, secretsOf(example))
+  ensureDevVars(app.folder, exampleSecrets(example))
   await app.run('vite', 'build')
 
   const server = await app.dev('dist')

@@ -3,7 +3,7 @@
 
 import { join } from 'node:path'
 import { build } from 'vite'
-import { filesOf } from '../../cli/examples.ts'
+import { exampleFiles } from '../../cli/examples.ts'
 import { installFolder } from '../install-folder.ts'
 import { packageSources } from '../package-sources.ts'
 import { root } from '../paths.ts'
@@ -13,7 +13,7 @@ if (name === undefined || outDir === undefined) {
   throw new Error('Name an example and an output folder.')
 }
 
-const usesEditor = [...filesOf(name).values()].some((text) => text.includes("from '@tiptap/"))
+const usesEditor = [...exampleFiles(name).values()].some((text) => text.includes("from '@tiptap/"))
 if (usesEditor) {
   installFolder('examples')
 }

@@ -2,7 +2,7 @@
 // of its own. It sends the app's URL to its parent (job.ts), and ends together with it.
 
 import { ensureDevVars } from '../../cli/dev-vars.ts'
-import { secretsOf } from '../../cli/init.ts'
+import { exampleSecrets } from '../../cli/init.ts'
 import { ExampleApp } from '../../test/examples/example-app.ts'
 import { buildEdge } from '../build-edge.ts'
 import { writePackageScripts } from '../package-scripts.ts'
@@ -30,7 +30,7 @@ await Promise.all([writePackageScripts(dist), buildEdge()])
 
 const app = new ExampleApp(name)
 process.once('exit', () => app.remove())
-ensureDevVars(app.folder, secretsOf(name))
+ensureDevVars(app.folder, exampleSecrets(name))
 
 console.log('Building the page …')
 await app.run('vite', 'build')

@@ -22,6 +22,40 @@ import { certify, realId, realVertex } from './signed-history.ts'
 const SOCKETS = 400
 const SLOWLY = { timeout: 60_000 }
 
+/** Founds an agreement with the most validators allowed, and certifies its first decision. */
+async function largestCertificate(
+  { suite, self, network }: ReturnType<typeof hostOf>,
+  edgeKey: string,
+) {
+  const members = sortPeers(
+    await Promise.all(Array.from({ length: VALIDATORS_MAX }, (_, at) => realId(`${at}`))),
+  )
+  const agreement = await roomHash(suite.hash, roomObjectName(network, 'hall'))
+  const draft = {
+    agreement,
+    timeMs: 0,
+    seen: 0,
+    key: 'founding',
+    value: [edgeKey, ...members],
+  }
+
+  const founding = await signVertex(suite.hash, self.key, draft)
+  const epoch = new Epoch(founding)
+  const vertex = await realVertex(founding.id, {
+    proposer: '0',
+    key: 'colour',
+    value: 'red',
+    seen: 0,
+  })
+
+  const header = { phase: 'commit', number: 1, round: 0 } as const
+  const certificate = encodeMessage(
+    await certify(epoch, header, vertex, members.slice(0, epoch.quorum)),
+  )
+
+  return { founding, certificate }
+}
+
 it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
   timeout: 180_000,
 }, async () => {
@@ -69,36 +103,12 @@ it('sends a certificate of 233 kB to 400 sockets without closing any of them', {
     return host
   }
 
-  const { suite, self, network } = await open()
+  const founder = await open()
   while (sockets.length < SOCKETS) {
     await open()
   }
 
-  const members = sortPeers(
-    await Promise.all(Array.from({ length: VALIDATORS_MAX }, (_, at) => realId(`${at}`))),
-  )
-  const agreement = await roomHash(suite.hash, roomObjectName(network, 'hall'))
-  const draft = {
-    agreement,
-    timeMs: 0,
-    seen: 0,
-    key: 'founding',
-    value: [seen.edgeKey, ...members],
-  }
-
-  const founding = await signVertex(suite.hash, self.key, draft)
-  const epoch = new Epoch(founding)
-  const vertex = await realVertex(founding.id, {
-    proposer: '0',
-    key: 'colour',
-    value: 'red',
-    seen: 0,
-  })
-
-  const header = { phase: 'commit', number: 1, round: 0 } as const
-  const certificate = encodeMessage(
-    await certify(epoch, header, vertex, members.slice(0, epoch.quorum)),
-  )
+  const { founding, certificate } = await largestCertificate(founder, seen.edgeKey)
   expect(SOCKETS * certificate.length).toBeGreaterThan(AGREEMENT_UNREAD_MAX)
   sockets[0]?.send(encodeMessage({ kind: 'proposal', vertex: founding }))
   sockets[0]?.send(certificate)

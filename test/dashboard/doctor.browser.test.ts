@@ -98,7 +98,9 @@ describe('doctor', () => {
   it('reports no problem in a browser without restrictions', async () => {
     const same = { address: '203.0.113.7', port: 40_000 }
     const page = await examine({ servers: [same, same] })
-    const seen = 'edge health clock pass socket udp nat turn webrtc crypto storage policy'.split(' ')
+    const seen = 'edge health clock pass socket udp nat turn webrtc crypto storage policy'.split(
+      ' ',
+    )
     expect(await ids(page)).toEqual(seen)
     const trouble: string[] = []
 

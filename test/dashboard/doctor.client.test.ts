@@ -1,7 +1,12 @@
 // Tests which STUN servers the doctor queries, and how it formats its report.
 
 import { describe, expect, it } from 'vitest'
-import { describeVerdict, type Finding, findingText, shortAddress } from '../../client/core/doctor/finding.ts'
+import {
+  describeVerdict,
+  type Finding,
+  findingText,
+  shortAddress,
+} from '../../client/core/doctor/finding.ts'
 import { stunUrls } from '../../protocol/core/webrtc/paths/nat.ts'
 
 describe('doctor: STUN servers', () => {

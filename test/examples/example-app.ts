@@ -15,7 +15,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { DEV_VARS } from '../../cli/dev-vars.ts'
-import { filesOf } from '../../cli/examples.ts'
+import { exampleFiles } from '../../cli/examples.ts'
 import { writeWorkerConfig } from '../../cli/init.ts'
 import { installFolder } from '../../scripts/install-folder.ts'
 import { root } from '../../scripts/paths.ts'
@@ -39,7 +39,7 @@ export class ExampleApp {
   readonly folder = mkdtempSync(join(tmpdir(), 'waypost-example-'))
 
   constructor(example: string) {
-    const files = filesOf(example)
+    const files = exampleFiles(example)
     for (const [name, text] of files) {
       this.write(name, text)
     }

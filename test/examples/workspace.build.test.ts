@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import type { Page } from 'playwright-core'
 import { afterAll, beforeAll, describe, expect, it } from 'vitest'
 import { ensureDevVars } from '../../cli/dev-vars.ts'
-import { secretsOf } from '../../cli/init.ts'
+import { exampleSecrets } from '../../cli/init.ts'
 import { root } from '../../scripts/paths.ts'
 import { TestBrowser } from '../support/browser.ts'
 import { FlakyProxy } from '../support/flaky-proxy.ts'
@@ -37,7 +37,7 @@ let [adaLaptop, adaPhone, bobLaptop, bobPhone] = [] as unknown as [Device, Devic
 
 beforeAll(async () => {
   app = new ExampleApp('workspace')
-  ensureDevVars(app.folder, secretsOf('workspace'))
+  ensureDevVars(app.folder, exampleSecrets('workspace'))
   await app.run('vite', 'build')
 
   // Without WebRTC, a device that loses its connection to the server is really offline.

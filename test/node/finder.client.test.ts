@@ -10,7 +10,7 @@ import { expect, it, onTestFinished } from 'vitest'
 import type { Endpoint } from '../../client/core/base/types.ts'
 import { hostOf } from '../../client/core/host/feature-registry.ts'
 import type { Waypost } from '../../client/index.ts'
-import { GroupKey } from '../../client/node/finder.ts'
+import { GroupKey } from '../../client/node/group-key.ts'
 import { Introductions } from '../../client/node/introductions.ts'
 import { Mdns } from '../../client/node/mdns.ts'
 import {

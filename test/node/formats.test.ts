@@ -3,13 +3,13 @@
 import fc from 'fast-check'
 import { expect, it } from 'vitest'
 import { isOnLink, mayDial } from '../../client/node/local-addresses.ts'
-import { gatewayIn } from '../../client/node/port-mapping.ts'
+import { findGateway } from '../../client/node/router-requests.ts'
 import { WireError } from '../../protocol/core/base/bytes.ts'
 import {
-  abilitiesIn,
   addressText,
+  parseAbilities,
   parseAddress,
-  tcpDescriptionIn,
+  parseTcpDescription,
   tcpLine,
 } from '../../protocol/node/addresses.ts'
 import { FrameReader, frameHeader } from '../../protocol/node/frames.ts'
@@ -54,11 +54,11 @@ it('parses and formats addresses, and rejects invalid ones', () => {
 it('reads only a limited number of TCP addresses from an SDP offer', () => {
   const addresses = Array.from({ length: 50 }, (_, i) => ({ host: '10.0.0.1', port: 2_000 + i }))
   const own = { token: 'ab'.repeat(32), punch: { host: '203.0.113.1', port: 12_345 }, addresses }
-  expect(tcpDescriptionIn(`v=0\r\n${tcpLine(own)}`)).toEqual({
+  expect(parseTcpDescription(`v=0\r\n${tcpLine(own)}`)).toEqual({
     ...own,
     addresses: addresses.slice(0, ADDRESSES_MAX),
   })
-  expect(abilitiesIn(tcpLine(own))).toEqual({ tcp: true, webrtc: false })
+  expect(parseAbilities(tcpLine(own))).toEqual({ tcp: true, webrtc: false })
 })
 
 it('refuses to dial loopback addresses, metadata services, host names and system ports', () => {
@@ -103,5 +103,5 @@ it.each([
   ['macOS', 'Destination  Gateway\ndefault      link#17\ndefault      192.168.1.1   UGScg  en0\n'],
   ['Windows', '   0.0.0.0      0.0.0.0   192.168.1.1   192.168.1.20   25\r\n'],
 ])('reads the default gateway from the routing table of %s', (_system, table) => {
-  expect(gatewayIn(table)).toBe('192.168.1.1')
+  expect(findGateway(table)).toBe('192.168.1.1')
 })

@@ -2,8 +2,8 @@
 
 import { expect, it } from 'vitest'
 import {
+  findPortStep,
   PREDICTED_PORTS,
-  portStepOf,
   predictedCandidates,
 } from '../../protocol/node/port-prediction.ts'
 
@@ -21,7 +21,7 @@ it.each([
   ['was seen by only one server', seenAt(4_000), undefined],
   ['uses several addresses', [...seenAt(4_000), { host: '203.0.113.2', port: 4_001 }], undefined],
 ])('predicts ports only if there is a step, for a NAT that %s', (_, mapped, step) => {
-  expect(portStepOf(mapped)).toBe(step)
+  expect(findPortStep(mapped)).toBe(step)
   expect(predictedCandidates(mapped, true)).toHaveLength(step === undefined ? 0 : PREDICTED_PORTS)
 })
 

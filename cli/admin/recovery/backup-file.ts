@@ -59,10 +59,13 @@ export async function writeBackup(path: string, pages: AsyncIterable<FilePage>):
 
 /** Yields the pages of a backup, after checking that the whole file is intact. */
 export async function* readBackup(path: string): AsyncGenerator<FilePage> {
-  let [first, last]: (string | undefined)[] = []
+  let first: string | undefined
+  let last: string | undefined
+
   try {
-    for await (last of linesOf(path)) {
-      first ??= last
+    for await (const line of readLines(path)) {
+      first ??= line
+      last = line
     }
   } catch (error) {
     throw new CommandError(
@@ -75,25 +78,25 @@ export async function* readBackup(path: string): AsyncGenerator<FilePage> {
     throw new CommandError(`${path} is not a complete backup of Waypost.`, 'Nothing was restored.')
   }
 
-  for await (const line of linesOf(path)) {
+  for await (const line of readLines(path)) {
     if (line !== HEADER && line !== END) {
       yield JSON.parse(line)
     }
   }
 }
 
-async function* linesOf(path: string): AsyncGenerator<string> {
+async function* readLines(path: string): AsyncGenerator<string> {
   const text = createGunzip({ chunkSize: 2 ** 18 }).setEncoding('utf8')
   pipeline(createReadStream(path), text).catch(() => {}) // Reading `text` throws the same error.
 
-  let begun = ''
+  let unfinished = ''
   for await (const chunk of text as AsyncIterable<string>) {
     const [rest, ...lines] = chunk.split('\n')
-    begun += rest
+    unfinished += rest
 
     for (const line of lines) {
-      yield begun
-      begun = line
+      yield unfinished
+      unfinished = line
     }
   }
 }

@@ -5,10 +5,12 @@ import {
   type Page,
   type StoredObject,
 } from '../../../protocol/admin/recovery/pages.ts'
+import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
+import { say, showProgress } from '../../output.ts'
 import { type FilePage, writeBackup } from './backup-file.ts'
-import { counted, PARALLEL, say, secondsSince, showProgress } from './progress.ts'
+import { PARALLEL, secondsSince } from './progress.ts'
 
 export const STORAGE = 'v1/backup/storage'
 const USAGE = 'backup https://my-app.example/edge backup.gz'
@@ -36,9 +38,9 @@ export async function backup(
   }
 
   const startMs = performance.now()
-  const { objects, rows, changing } = await backUp(api, file, network)
+  const { objects, rows, changing } = await saveBackup(api, file, network)
   say(
-    `Saved ${counted(rows, 'row')} of ${counted(objects, 'object')} to ${file} in ${secondsSince(startMs)}.`,
+    `Saved ${plural(rows, 'row')} of ${plural(objects, 'object')} to ${file} in ${secondsSince(startMs)}.`,
   )
 
   if (changing.length > 0) {
@@ -49,7 +51,7 @@ export async function backup(
   }
 }
 
-export async function backUp(
+export async function saveBackup(
   api: AdminApi,
   file: string,
   network: string | undefined,
@@ -65,6 +67,7 @@ export async function listObjects(
 ): Promise<StoredObject[]> {
   const all: StoredObject[] = []
   for (;;) {
+    // The list continues after the last object that we have.
     const query = { network, ...all.at(-1) }
     const { objects } = await api.request<{ objects: StoredObject[] }>(
       'GET',
@@ -90,13 +93,17 @@ export async function* readObjects(
   counts: BackupCounts,
 ): AsyncGenerator<FilePage> {
   const objects = await listObjects(api, network)
-  for (let at = 0; at < objects.length; at += PARALLEL) {
-    showProgress(`Reading object ${at + 1} of ${objects.length}`)
+  for (let start = 0; start < objects.length; start += PARALLEL) {
+    showProgress(`Reading object ${start + 1} of ${objects.length}`)
 
-    const read = async (object: StoredObject) => [object, await readPage(api, object)] as const
-    for (const [object, first] of await Promise.all(objects.slice(at, at + PARALLEL).map(read))) {
-      if (!isEmptyPage(first.content)) {
-        yield* readObject(api, object, first, counts)
+    const batch = objects.slice(start, start + PARALLEL)
+    const firstPages = await Promise.all(
+      batch.map(async (object) => ({ object, page: await readPage(api, object) })),
+    )
+
+    for (const { object, page } of firstPages) {
+      if (!isEmptyPage(page.content)) {
+        yield* readObject(api, object, page, counts)
       }
     }
   }
@@ -108,24 +115,34 @@ async function* readObject(
   first: Page,
   counts: BackupCounts,
 ): AsyncGenerator<FilePage> {
-  let [{ content, next, version }, page, reads, rows, isMixed] = [first, 0, 1, 0, false]
+  let current = first
+  let pageNumber = 0
+  let reads = 1
+  let rows = 0
+  let isMixed = false
+
   for (;;) {
-    yield { ...object, page, last: next === null, content }
+    const { content, next, version } = current
+    yield { ...object, page: pageNumber, last: next === null, content }
     rows += content.rows.length + content.entries.length
 
     if (next === null) {
       break
     }
 
-    let following = await readPage(api, object, next)
-    page++
+    current = await readPage(api, object, next)
+    pageNumber++
 
-    if (following.version !== version && reads++ < READS_MAX) {
-      ;[following, page, rows] = [await readPage(api, object), 0, 0]
+    const hasChanged = current.version !== version
+    if (hasChanged && reads < READS_MAX) {
+      // Start again, to get a consistent snapshot.
+      current = await readPage(api, object)
+      reads++
+      pageNumber = 0
+      rows = 0
+    } else if (hasChanged) {
+      isMixed = true
     }
-
-    isMixed ||= page > 0 && following.version !== version
-    ;({ content, next, version } = following)
   }
 
   counts.objects++

@@ -13,14 +13,16 @@ import type { Edge } from '../../../client/core/edge/edge.ts'
 import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
 import { hostOf } from '../../../client/core/host/feature-registry.ts'
 import { connect, type Waypost } from '../../../client/index.ts'
+import { plural } from '../../../protocol/core/base/format.ts'
 import { peerIdText } from '../../../protocol/core/identity/peer-id.ts'
 import { accessMac, dayOf } from '../../../protocol/mail/crypto/put-proof.ts'
 import { encodePutBatch } from '../../../protocol/mail/frames.ts'
 import { AdminApi, tokenOption, withRetries } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
-import { backUp, listObjects, readObjects, STORAGE } from './backup.ts'
+import { say, showProgress } from '../../output.ts'
+import { listObjects, readObjects, STORAGE, saveBackup } from './backup.ts'
 import { type FilePage, readBackup } from './backup-file.ts'
-import { counted, inParallel, say, secondsSince, showProgress } from './progress.ts'
+import { inParallel, secondsSince } from './progress.ts'
 import { restoreFile } from './restore.ts'
 
 const MESSAGE_BYTES = 4_096
@@ -49,6 +51,12 @@ interface Mailbox {
   readonly key: Buffer
   /** The hashes of the envelopes that were written to this mailbox. */
   readonly messages: Set<string>
+}
+
+interface MessagePage {
+  readonly messages: readonly { readonly envelope: string }[]
+  readonly cursor: string
+  readonly more: boolean
 }
 
 /**
@@ -115,41 +123,14 @@ class DrillData {
   /** Reads a sample of the messages and records. Returns how many of them are missing. */
   async countMissing(): Promise<number> {
     let missing = 0
-    await inParallel(this.#mailboxes.slice(0, MAILBOXES_READ), async ({ host, messages }) => {
-      const unread = new Set(messages)
-      for (let query = '', more = true; more; ) {
-        type Answer = { messages: { envelope: string }[]; cursor: string; more: boolean }
 
-        const page = await this.#request<Answer>(
-          host,
-          `v1/mailboxes/${host.self.id}/messages${query}`,
-          {},
-        )
-
-        for (const { envelope } of page.messages) {
-          unread.delete(sha256(Buffer.from(envelope, 'base64url')).toString('hex'))
-        }
-
-        ;[query, more] = [`?cursor=${page.cursor}`, page.more]
-      }
-
-      missing += unread.size
+    await inParallel(this.#mailboxes.slice(0, MAILBOXES_READ), async (mailbox) => {
+      const missingHere = await this.#countMissingMessages(mailbox)
+      missing += missingHere
     })
 
-    const { host } = this.#mailboxes[0] as Mailbox
     await inParallel(this.#records.slice(0, RECORDS_READ), async (key) => {
-      const read = async () => {
-        const response = await host.edge.fetch(`v1/dht/records/${key}`)
-        if (!response.ok && response.status !== 404) {
-          return response
-        }
-
-        return Response.json(
-          peerIdText(sha256(new Uint8Array(await response.arrayBuffer()))) === key,
-        )
-      }
-
-      if (!(await withRetries<boolean>(this.#edge, read))) {
+      if (!(await this.#hasRecord(key))) {
         missing++
       }
     })
@@ -161,15 +142,46 @@ class DrillData {
     await Promise.all(this.#clients.map((client) => client.close()))
   }
 
+  async #countMissingMessages({ host, messages }: Mailbox): Promise<number> {
+    const unread = new Set(messages)
+    const path = `v1/mailboxes/${host.self.id}/messages`
+
+    let page: MessagePage | undefined
+    do {
+      const query: string = page === undefined ? '' : `?cursor=${page.cursor}`
+      page = await this.#request<MessagePage>(host, path + query, {})
+
+      for (const { envelope } of page.messages) {
+        unread.delete(sha256(Buffer.from(envelope, 'base64url')).toString('hex'))
+      }
+    } while (page.more)
+
+    return unread.size
+  }
+
+  #hasRecord(key: string): Promise<boolean> {
+    const { host } = this.#mailboxes[0] as Mailbox
+
+    // A record is binary, but `withRetries` expects JSON, so we hand it the comparison's result.
+    return withRetries<boolean>(this.#edge, async () => {
+      const response = await host.edge.fetch(`v1/dht/records/${key}`)
+      if (!response.ok && response.status !== 404) {
+        return response
+      }
+
+      const record = new Uint8Array(await response.arrayBuffer())
+      return Response.json(peerIdText(sha256(record)) === key)
+    })
+  }
+
   async #putMessage(mailbox: Mailbox): Promise<void> {
     const { host, key, messages } = mailbox
     const envelope = randomBytes(MESSAGE_BYTES)
-    const [digest, day] = [sha256(envelope), dayOf(Date.now())]
-    const proof = {
-      kind: 'access',
-      day,
-      mac: await accessMac(host.suite.hash, key, host.self.bytes, day, digest),
-    } as const
+    const digest = sha256(envelope)
+
+    const day = dayOf(Date.now())
+    const mac = await accessMac(host.suite.hash, key, host.self.bytes, day, digest)
+    const proof = { kind: 'access', day, mac } as const
 
     const body = encodePutBatch([{ priority: 'normal', ttlS: TTL_S, proof, envelope }])
     await this.#put(mailbox, 'POST', `v1/mailboxes/${host.self.id}/messages`, body)
@@ -193,17 +205,17 @@ class DrillData {
     path: string,
     body: Uint8Array<ArrayBuffer>,
   ): Promise<void> {
-    const Authorization = `Bearer ${await edge.pass()}${(await edge.client.tokens?.cached(undefined)) ?? ''}`
-    const request = edge.url.protocol === 'https:' ? httpsRequest : httpRequest
+    const pass = await edge.pass()
+    const token = await edge.client.tokens?.cached(undefined)
+    const headers = { Authorization: `Bearer ${pass}${token ?? ''}` }
+
+    const send = edge.url.protocol === 'https:' ? httpsRequest : httpRequest
     const isStored = await new Promise((resolve) => {
-      const options = { method, headers: { Authorization }, timeout: PUT_TIMEOUT_MS }
-      const sent = request(edge.address(path), options, (response) =>
-        resolve(response.resume().statusCode === 201),
-      )
-      sent
-        .on('timeout', () => sent.destroy())
-        .on('error', () => resolve(false))
-        .end(body)
+      const request = send(edge.address(path), { method, headers, timeout: PUT_TIMEOUT_MS })
+      request.on('response', (response) => resolve(response.resume().statusCode === 201))
+      request.on('timeout', () => request.destroy())
+      request.on('error', () => resolve(false))
+      request.end(body)
     })
 
     if (!isStored) {
@@ -264,34 +276,40 @@ async function runSteps(
   count: number,
   file: string,
 ): Promise<void> {
-  const stored = () => digestsOf(readObjects(api, network, { objects: 0, rows: 0, changing: [] }))
+  const hashStoredObjects = () =>
+    hashObjects(readObjects(api, network, { objects: 0, rows: 0, changing: [] }))
+
   await step('Write', async () => {
     await data.write(count)
-    return `${counted(Math.ceil(count / 2), 'message')} and ${counted(Math.floor(count / 2), 'record')}`
+    return `${plural(Math.ceil(count / 2), 'message')} and ${plural(Math.floor(count / 2), 'record')}`
   })
+
   await step('Back up', async () => {
-    const { objects, rows } = await backUp(api, file, network)
-    return `${counted(rows, 'row')} of ${counted(objects, 'object')}`
+    const { objects, rows } = await saveBackup(api, file, network)
+    return `${plural(rows, 'row')} of ${plural(objects, 'object')}`
   })
+
   await step('Erase', async () => {
     await erase(api, network)
-    check((await stored()).size, 'object', 'still had data after erasing')
+
+    const remaining = await hashStoredObjects()
+    expectNone(remaining.size, 'object', 'still had data after erasing')
     return 'all objects are empty'
   })
 
-  await step('Restore', async () =>
-    counted((await restoreFile(api, file, { replace: true })).restored, 'object'),
-  )
-  await step('Compare', async () => {
-    const [before, after] = [await digestsOf(readBackup(file)), await stored()]
-    const names = new Set([...before.keys(), ...after.keys()])
-    check(
-      [...names].filter((name) => before.get(name) !== after.get(name)).length,
-      'object',
-      'differed from the backup',
-    )
+  await step('Restore', async () => {
+    const { restored } = await restoreFile(api, file, { replace: true })
+    return plural(restored, 'object')
+  })
 
-    check(await data.countMissing(), 'item', 'could not be read back')
+  await step('Compare', async () => {
+    const before = await hashObjects(readBackup(file))
+    const after = await hashStoredObjects()
+    const names = new Set([...before.keys(), ...after.keys()])
+    const different = [...names].filter((name) => before.get(name) !== after.get(name))
+    expectNone(different.length, 'object', 'differed from the backup')
+
+    expectNone(await data.countMissing(), 'item', 'could not be read back')
     return 'all rows are equal, and users can read them'
   })
 }
@@ -302,10 +320,10 @@ async function step(name: string, run: () => Promise<string>): Promise<void> {
   say(`  ${name.padEnd(8)} ${secondsSince(startMs).padStart(7)}  ${result}`)
 }
 
-function check(count: number, noun: string, problem: string): void {
+function expectNone(count: number, noun: string, problem: string): void {
   if (count > 0) {
     throw new CommandError(
-      `The drill failed: ${counted(count, noun)} ${problem}.`,
+      `The drill failed: ${plural(count, noun)} ${problem}.`,
       'Do not rely on backups of this edge. Please report this.',
     )
   }
@@ -318,14 +336,14 @@ async function erase(api: AdminApi, network: string): Promise<void> {
 }
 
 /** Returns a hash of the schema and data of each object. */
-async function digestsOf(pages: AsyncIterable<FilePage>): Promise<Map<string, string>> {
+async function hashObjects(pages: AsyncIterable<FilePage>): Promise<Map<string, string>> {
   const digests = new Map<string, string>()
   for await (const { binding, name, page, content } of pages) {
-    const before = page === 0 ? '' : digests.get(`${binding} ${name}`)
-    digests.set(
-      `${binding} ${name}`,
-      createHash('sha256').update(`${before}`).update(JSON.stringify(content)).digest('hex'),
-    )
+    const key = `${binding} ${name}`
+    const earlierPages = page === 0 ? '' : digests.get(key)
+
+    const hash = createHash('sha256').update(`${earlierPages}`).update(JSON.stringify(content))
+    digests.set(key, hash.digest('hex'))
   }
 
   return digests

@@ -2,11 +2,13 @@
 // time.
 
 import { type Outcome, storeOf } from '../../../protocol/admin/recovery/pages.ts'
+import { plural } from '../../../protocol/core/base/format.ts'
 import { AdminApi } from '../../admin-api.ts'
 import { CommandError } from '../../command-error.ts'
+import { say, showProgress } from '../../output.ts'
 import { listObjects, STORAGE } from './backup.ts'
 import { type FilePage, readBackup } from './backup-file.ts'
-import { counted, inParallel, say, secondsSince, showProgress } from './progress.ts'
+import { inParallel, secondsSince } from './progress.ts'
 
 const USAGE = 'restore https://my-app.example/edge backup.gz'
 const TIME = /^\d{4}-\d\d-\d\dT\d\d:\d\d(?::[\d.]+)?(?:Z|[+-]\d\d:\d\d)$/
@@ -41,11 +43,11 @@ export async function restore(
 
   const startMs = performance.now()
   const { restored, skipped, skippedStores } = await restoreFile(api, file, options)
-  say(`Restored ${counted(restored, 'object')} in ${secondsSince(startMs)}.`)
+  say(`Restored ${plural(restored, 'object')} in ${secondsSince(startMs)}.`)
 
   if (skipped > 0) {
     say(
-      `Skipped ${counted(skipped, 'object')} with data, in ${[...skippedStores].join(', ')}.\n--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.`,
+      `Skipped ${plural(skipped, 'object')} with data, in ${[...skippedStores].join(', ')}.\n--replace overwrites them, and loses what they stored since the backup. --only limits that to one of these names.`,
     )
   }
 }
@@ -56,13 +58,14 @@ export async function restoreFile(
   { network, replace, only }: RestoreOptions,
 ) {
   const counts = { restored: 0, skipped: 0, skippedStores: new Set<string>() }
-  const restore = crypto.randomUUID()
+  const restoreId = crypto.randomUUID()
+
   const write = async ({ content, ...page }: FilePage) => {
-    const query = { ...page, restore, replace }
+    const query = { ...page, restore: restoreId, replace }
     const { outcome } = await api
       .request<{ outcome: Outcome }>('PUT', STORAGE, query, JSON.stringify(content))
       .catch((error: Error) => {
-        const hint = `${counted(counts.restored, 'object')} restored so far. Each object is restored completely or not at all.`
+        const hint = `${plural(counts.restored, 'object')} restored so far. Each object is restored completely or not at all.`
         throw new CommandError(`${page.binding} ${page.name}: ${error.message}`, hint)
       })
 
@@ -74,7 +77,7 @@ export async function restoreFile(
       counts.skippedStores.add(storeOf(page))
     }
 
-    showProgress(`Restored ${counted(counts.restored, 'object')}`)
+    showProgress(`Restored ${plural(counts.restored, 'object')}`)
   }
 
   /**
@@ -116,9 +119,8 @@ async function rewind(
     )
   }
 
-  const objects = (await listObjects(api, network)).filter(
-    (object) => only === undefined || storeOf(object) === only,
-  )
+  const allObjects = await listObjects(api, network)
+  const objects = allObjects.filter((object) => only === undefined || storeOf(object) === only)
   say(`To undo this, restore with --at ${new Date().toISOString()}`)
 
   const problems: string[] = []
@@ -134,10 +136,11 @@ async function rewind(
       problems.push(`${object.binding} ${object.name}: ${error.message}`)
     })
 
-    showProgress(`Object ${++done} of ${objects.length}`)
+    done++
+    showProgress(`Object ${done} of ${objects.length}`)
   })
 
-  say(`Set ${counted(done - problems.length, 'object')} back to ${new Date(at).toISOString()}.`)
+  say(`Set ${plural(done - problems.length, 'object')} back to ${new Date(at).toISOString()}.`)
 
   if (problems.length > 0) {
     throw new CommandError(problems.join('\n'), 'These objects are unchanged.')

@@ -1,11 +1,11 @@
 // What the doctor's checks work with: the platform that they run on, and what the earlier checks
 // have found out.
 
+import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { IceServer } from '../../../protocol/core/edge/bootstrap.ts'
 import type { NatType } from '../../../protocol/core/webrtc/paths/nat.ts'
 import type { Edge } from '../edge/edge.ts'
 import type { Identity } from '../identity/identity.ts'
-import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import type { Finding } from './finding.ts'
 
 /** A check that does not apply returns an empty list. */

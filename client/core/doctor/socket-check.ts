@@ -146,4 +146,3 @@ async function hasTunnel(url: URL, path: string, subprotocols: string[]): Promis
     return false
   }
 }
-

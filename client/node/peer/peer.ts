@@ -12,7 +12,7 @@ import { openTopic } from '../../topics/index.ts'
 import { connect } from '../index.ts'
 import type { AlwaysOnPeer, KeepRequest, PeerOptions } from './api.ts'
 import { DISK_MB, MB, UPLOAD_KBPS } from './limits.ts'
-import { checkRequest, StorageTasks } from './storage-tasks.ts'
+import { parseKeepRequest, StorageTasks } from './storage-tasks.ts'
 import { type Task, Tasks } from './tasks.ts'
 
 export async function openPeer(
@@ -20,80 +20,32 @@ export async function openPeer(
   options: PeerOptions,
 ): Promise<AlwaysOnPeer> {
   checkPeerOptions(options)
-  const {
-    rooms = [],
-    topics = [],
-    documents = [],
-    content = [],
-    admins = [],
-    password,
-    ...rest
-  } = options
 
-  const {
-    relay,
-    hop = false,
-    uploadKbps = UPLOAD_KBPS,
-    downloadKbps = Infinity,
-    diskMb = DISK_MB,
-    log = () => {},
-    ...node
-  } = rest
+  // `connect` refuses options that it does not know, so we take out all of our own.
+  const { hop, relay, password, uploadKbps, downloadKbps, diskMb = DISK_MB, ...others } = options
+  const { rooms, topics, documents, content, admins = [], log = () => {}, ...nodeOptions } = others
 
-  const waypost = await connect(edge, { identity: 'peer', ...node })
+  const waypost = await connect(edge, { identity: 'peer', ...nodeOptions })
   try {
-    const limits = {
-      uploadKbps,
-      downloadKbps,
-      forwardKbps: uploadKbps,
-      peerForwardKbps: uploadKbps / 2,
-    }
+    await limitBandwidth(waypost, options)
 
-    await configure(waypost, { mode: 'full', relay: relay ? 'on' : 'off', ...limits })
     const host = hostOf(waypost, 'peer')
     const tasks = new Tasks(log, host.signal)
     const storageTasks = new StorageTasks(waypost, host, tasks, diskMb * MB)
-    const secret = password === undefined ? {} : { password }
 
-    for (const name of rooms) {
-      tasks.add(roomTask(waypost, name, secret))
-    }
-
-    for (const name of topics) {
-      tasks.add(topicTask(waypost, name, secret))
-    }
-
-    if (hop !== false) {
-      tasks.add(hopTask(waypost, hop, log))
-    }
-
-    for (const document of documents) {
-      tasks.add(storageTasks.taskOf({ document }))
-    }
-
-    for (const cid of content) {
-      tasks.add(storageTasks.taskOf({ content: cid }))
+    for (const task of configuredTasks(waypost, storageTasks, options)) {
+      tasks.add(task)
     }
 
     await storageTasks.restore()
 
-    if (admins.length > 0 || tasks.status.some(({ kind }) => kind === 'content')) {
+    // An admin may ask for content at any time.
+    const mayHaveContent = admins.length > 0 || tasks.status.some(({ kind }) => kind === 'content')
+    if (mayHaveContent) {
       tasks.add(downloadRoom(waypost))
     }
 
-    waypost.channel<KeepRequest, string>('keep').on('message', async (request, { from }) => {
-      if (!admins.includes(from.id)) {
-        return 'refused: this id is not an admin of the peer'
-      }
-
-      return storageTasks.request(request).then(
-        () => 'accepted',
-        ({ message }) => {
-          log(`refused a request of ${from.id}: ${message}`)
-          return `refused: ${message}`
-        },
-      )
-    })
+    answerAdmins(waypost, storageTasks, options)
 
     return {
       waypost,
@@ -107,6 +59,51 @@ export async function openPeer(
     await waypost.close()
     throw error
   }
+}
+
+function limitBandwidth(waypost: Waypost, options: PeerOptions) {
+  const { relay, uploadKbps = UPLOAD_KBPS, downloadKbps = Infinity } = options
+
+  return configure(waypost, {
+    mode: 'full',
+    relay: relay ? 'on' : 'off',
+    uploadKbps,
+    downloadKbps,
+    forwardKbps: uploadKbps,
+    peerForwardKbps: uploadKbps / 2,
+  })
+}
+
+function configuredTasks(waypost: Waypost, storage: StorageTasks, options: PeerOptions): Task[] {
+  const { rooms = [], topics = [], documents = [], content = [], hop = false, password } = options
+  const secret = password === undefined ? {} : { password }
+
+  return [
+    ...rooms.map((name) => roomTask(waypost, name, secret)),
+    ...topics.map((name) => topicTask(waypost, name, secret)),
+    ...(hop === false ? [] : [hopTask(waypost, hop, options.log)]),
+    ...documents.map((document) => storage.createTask({ document })),
+    ...content.map((cid) => storage.createTask({ content: cid })),
+  ]
+}
+
+function answerAdmins(waypost: Waypost, storage: StorageTasks, options: PeerOptions): void {
+  const { admins = [], log } = options
+
+  waypost.channel<KeepRequest, string>('keep').on('message', async (request, { from }) => {
+    if (!admins.includes(from.id)) {
+      return 'refused: this id is not an admin of the peer'
+    }
+
+    try {
+      await storage.request(request)
+      return 'accepted'
+    } catch (error) {
+      const { message } = error as Error
+      log?.(`refused a request of ${from.id}: ${message}`)
+      return `refused: ${message}`
+    }
+  })
 }
 
 function roomTask(waypost: Waypost, name: string, secret: { readonly password?: string }): Task {
@@ -131,7 +128,7 @@ function topicTask(waypost: Waypost, name: string, secret: { readonly password?:
 function hopTask(
   waypost: Waypost,
   hop: NonNullable<PeerOptions['hop']>,
-  log: (line: string) => void,
+  log: PeerOptions['log'],
 ): Task {
   const start = async () => {
     const routes = await openPrivateRoutes(waypost, { hop })
@@ -145,7 +142,7 @@ function hopTask(
           ? 'hop: waiting for a slot in the directory'
           : `hop: in the ${layer} layer`
       if (line !== last) {
-        log(line)
+        log?.(line)
       }
 
       last = line
@@ -202,11 +199,11 @@ function checkPeerOptions(options: PeerOptions): void {
   }
 
   for (const document of documents) {
-    checkRequest({ document })
+    parseKeepRequest({ document })
   }
 
   for (const cid of content) {
-    checkRequest({ content: cid })
+    parseKeepRequest({ content: cid })
   }
 
   for (const name of ['uploadKbps', 'downloadKbps', 'diskMb'] as const) {

@@ -10,7 +10,7 @@ import { dhtOf, extendDht } from '../../dht/index.ts'
 import { openDocument } from '../../documents/index.ts'
 import type { KeepRequest } from './api.ts'
 import { MB } from './limits.ts'
-import { type RunningTask, type Task, type Tasks, titleOf } from './tasks.ts'
+import { type RunningTask, type Task, type Tasks, taskTitle } from './tasks.ts'
 
 /** The DHT keeps content for seven days, so the peer stores it again well before then. */
 const CONTENT_RENEW_MS = 24 * 3_600_000
@@ -45,7 +45,7 @@ export class StorageTasks {
    * Content is downloaded one item at a time, so that each download sees how much space is really
    * left.
    */
-  readonly #fetching = new SerialQueue()
+  readonly #downloads = new SerialQueue()
 
   constructor(waypost: Waypost, host: FeatureHost, tasks: Tasks, bytesMax: number) {
     this.#waypost = waypost
@@ -61,14 +61,15 @@ export class StorageTasks {
   /** Resumes the requests that earlier runs stored. */
   async restore(): Promise<void> {
     for (const [, bytes] of await this.#host.storage.list(FOLDER)) {
-      this.#tasks.add(this.taskOf(JSON.parse(new TextDecoder().decode(bytes))))
+      const request: KeepRequest = JSON.parse(new TextDecoder().decode(bytes))
+      this.#tasks.add(this.createTask(request))
     }
   }
 
   /** Handles an admin's request, and resolves once it has been written to disk. */
   async request(request: KeepRequest): Promise<void> {
-    const task = this.taskOf(request)
-    const key = FOLDER + titleOf(task)
+    const task = this.createTask(request)
+    const key = FOLDER + taskTitle(task)
 
     if (request.keep === false) {
       await this.#host.storage.commit(new Map([[key, undefined]]))
@@ -85,21 +86,23 @@ export class StorageTasks {
     this.#tasks.add(task)
   }
 
-  taskOf(request: KeepRequest): Task {
-    const { kind, name, value } = checkRequest(request)
+  createTask(request: KeepRequest): Task {
+    const { kind, name, value } = parseKeepRequest(request)
     return {
       kind,
       name,
-      start: () => (kind === 'document' ? this.#keepDocument(value, name) : this.#inTurn(value)),
+      start: () =>
+        kind === 'document' ? this.#keepDocument(value, name) : this.#queueContent(value),
     }
   }
 
-  #usedBesides(name: string): number {
-    return this.#tasks.status.reduce((sum, task) => sum + (task.name === name ? 0 : task.bytes), 0)
+  #bytesOfOtherTasks(name: string): number {
+    const others = this.#tasks.status.filter((task) => task.name !== name)
+    return others.reduce((sum, task) => sum + task.bytes, 0)
   }
 
   #checkSpace(name: string, bytes: number): void {
-    const used = this.#usedBesides(name)
+    const used = this.#bytesOfOtherTasks(name)
     if (used + bytes <= this.#bytesMax) {
       return
     }
@@ -121,6 +124,7 @@ export class StorageTasks {
       throw new Error('an admin of the document has removed this peer')
     }
 
+    // Measuring a document means encoding all of it, so we do that only after a change.
     let hasChanged = true
     document.doc.on('update', () => {
       hasChanged = true
@@ -135,26 +139,24 @@ export class StorageTasks {
       return this.#documentBytes.get(name) ?? 0
     }
 
-    let isOver = false
-    return {
-      isOver: () => {
-        isOver ||=
-          ['removed', 'deleted'].includes(document.error?.code ?? '') ||
-          this.#usedBesides(name) + bytes() > this.#bytesMax
+    const isGone = () => document.error?.code === 'removed' || document.error?.code === 'deleted'
+    const isTooLarge = () => this.#bytesOfOtherTasks(name) + bytes() > this.#bytesMax
 
-        if (isOver) {
-          void close()
-        }
+    let hasEnded = false
+    const isOver = () => {
+      hasEnded ||= isGone() || isTooLarge()
+      if (hasEnded) {
+        void close()
+      }
 
-        return isOver
-      },
-      bytes,
-      stop: close,
+      return hasEnded
     }
+
+    return { isOver, bytes, stop: close }
   }
 
-  #inTurn(cid: string): Promise<RunningTask> {
-    return this.#fetching.run(() => this.#keepContent(cid))
+  #queueContent(cid: string): Promise<RunningTask> {
+    return this.#downloads.run(() => this.#keepContent(cid))
   }
 
   async #keepContent(cid: string): Promise<RunningTask> {
@@ -173,11 +175,10 @@ export class StorageTasks {
       }
     }
 
-    const { length } = await dht
-      .get(cid, { provide: true, onProgress, ...limits })
-      .catch((error) => {
-        throw tooLarge.signal.reason ?? error
-      })
+    const download = dht.get(cid, { provide: true, onProgress, ...limits })
+    const { length } = await download.catch((error) => {
+      throw tooLarge.signal.reason ?? error
+    })
 
     const renewAtMs = leaseClockMs() + CONTENT_RENEW_MS
     return {
@@ -189,7 +190,7 @@ export class StorageTasks {
 }
 
 /** Parses a request. Throws a TypeError if it names neither a document nor content. */
-export function checkRequest(request: KeepRequest) {
+export function parseKeepRequest(request: KeepRequest) {
   const { document, content } = (request ?? {}) as {
     readonly document?: unknown
     readonly content?: unknown
@@ -202,6 +203,7 @@ export function checkRequest(request: KeepRequest) {
       )
     }
 
+    // The name is logged, so it has only the document's id and not the secret that follows it.
     const id = Buffer.from(token, 'base64url').toString('base64url', 0, 32)
     return { kind: 'document', name: `#waypost=${id}`, value } as const
   }

@@ -23,7 +23,7 @@ export interface RunningTask {
   stop(): Promise<unknown>
 }
 
-interface Entry {
+interface SupervisedTask {
   readonly task: Task
   running: RunningTask | undefined
   problem: string | undefined
@@ -32,7 +32,7 @@ interface Entry {
 }
 
 export class Tasks {
-  readonly #entries = new Map<string, Entry>()
+  readonly #entries = new Map<string, SupervisedTask>()
   readonly #log: (line: string) => void
   readonly #closed: AbortSignal
 
@@ -49,10 +49,7 @@ export class Tasks {
   }
 
   get status(): readonly TaskStatus[] {
-    return [...this.#entries.values()].map(({ task: { kind, name }, running, problem }) => {
-      const state = problem !== undefined ? 'failed' : running ? 'active' : 'starting'
-      return { kind, name, state, problem, bytes: running?.bytes?.() ?? 0 }
-    })
+    return [...this.#entries.values()].map(toStatus)
   }
 
   /**
@@ -60,12 +57,13 @@ export class Tasks {
    * invite may work where the old one did not.
    */
   add(task: Task): void {
-    const known = this.#entries.get(titleOf(task))
+    const title = taskTitle(task)
+    const known = this.#entries.get(title)
     if (known !== undefined && known.problem === undefined) {
       return
     }
 
-    this.#entries.set(titleOf(task), {
+    this.#entries.set(title, {
       task,
       running: undefined,
       problem: undefined,
@@ -77,28 +75,34 @@ export class Tasks {
   }
 
   async remove(task: Task): Promise<void> {
-    const entry = this.#entries.get(titleOf(task))
-    if (this.#entries.delete(titleOf(task))) {
-      this.#log(`${titleOf(task)}: ended`)
+    const title = taskTitle(task)
+    const entry = this.#entries.get(title)
+    if (entry === undefined) {
+      return
     }
 
-    await entry?.running?.stop()
+    this.#entries.delete(title)
+    this.#log(`${title}: ended`)
+    await entry.running?.stop()
   }
 
   #check(): void {
     for (const entry of this.#entries.values()) {
-      if (nowMs() >= entry.dueAtMs && entry.running?.isOver() !== false) {
+      const isDue = nowMs() >= entry.dueAtMs
+      if (isDue && (entry.running === undefined || entry.running.isOver())) {
         void this.#start(entry)
       }
     }
   }
 
-  async #start(entry: Entry): Promise<void> {
-    const title = titleOf(entry.task)
+  async #start(entry: SupervisedTask): Promise<void> {
+    const title = taskTitle(entry.task)
     entry.dueAtMs = Number.POSITIVE_INFINITY
 
     try {
       const running = await entry.task.start()
+
+      // The task may have been removed while it was starting.
       if (!this.#entries.has(title)) {
         await running.stop()
         return
@@ -108,7 +112,9 @@ export class Tasks {
         this.#log(`${title}: active`)
       }
 
-      Object.assign(entry, { running, problem: undefined, failures: 0 })
+      entry.running = running
+      entry.problem = undefined
+      entry.failures = 0
     } catch (error) {
       const { message } = error as Error
       if (message !== entry.problem && !this.#closed.aborted) {
@@ -123,6 +129,18 @@ export class Tasks {
   }
 }
 
-export function titleOf({ kind, name }: Task): string {
+function toStatus({ task, running, problem }: SupervisedTask): TaskStatus {
+  const stateWithoutProblem = running === undefined ? 'starting' : 'active'
+
+  return {
+    kind: task.kind,
+    name: task.name,
+    state: problem === undefined ? stateWithoutProblem : 'failed',
+    problem,
+    bytes: running?.bytes?.() ?? 0,
+  }
+}
+
+export function taskTitle({ kind, name }: Task): string {
   return `${kind} ${name}`
 }

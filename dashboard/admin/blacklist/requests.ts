@@ -21,8 +21,8 @@ export async function banPeer({ network, id, forMs, reason = 'admin', note }: Ba
     network,
     id,
     reason,
-    ...(forMs > 0 && { untilMs: Date.now() + forMs }),
-    ...(note && { note }),
+    untilMs: forMs > 0 ? Date.now() + forMs : undefined,
+    note: note || undefined,
   }
 
   const result = await requestJson('network/blacklist', { method: 'POST', body })

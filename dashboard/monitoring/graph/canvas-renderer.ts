@@ -28,6 +28,7 @@ export function readPalette(element: Element) {
   }
 }
 
+/** The size of the canvas, and how the graph is moved and scaled on it. */
 export interface View {
   readonly width: number
   readonly height: number
@@ -36,15 +37,18 @@ export interface View {
   readonly scale: number
 }
 
-type Box = [left: number, right: number, top: number, bottom: number]
+export type Point = [x: number, y: number]
 
+/** Everything that is needed to draw a topology. It refers to peers by their index there. */
 export interface Scene {
   readonly topology: Topology
+  /** The x and y coordinates of each peer, interleaved. */
   readonly positions: Float32Array
   readonly hulls: readonly Hull[]
   readonly links: readonly LinkGroup[]
   /** The indexes of each group's peers. */
   readonly groups: ReadonlyMap<string, readonly number[]>
+  /** The links of each peer. */
   readonly neighbours: readonly (readonly TopologyLink[])[]
 }
 
@@ -54,9 +58,10 @@ export interface Emphasis {
   readonly group: string | undefined
 }
 
+/** The outline around a room's members. `x` and `top` are the position of the highest one. */
 export interface Hull {
   readonly label: string
-  readonly points: readonly (readonly [number, number])[]
+  readonly points: readonly Readonly<Point>[]
   readonly x: number
   readonly top: number
   readonly members: number
@@ -66,13 +71,12 @@ export interface LinkGroup {
   readonly path: TopologyLink['path']
   readonly width: number
   readonly alpha: number
-  readonly ends: readonly (readonly [number, number])[]
+  readonly links: readonly TopologyLink[]
 }
 
-const pointOf = (positions: Float32Array, peer: number): [x: number, y: number] => [
-  positions[peer * 2] ?? 0,
-  positions[peer * 2 + 1] ?? 0,
-]
+export function peerPosition(positions: Float32Array, peer: number): Point {
+  return [positions[peer * 2] ?? 0, positions[peer * 2 + 1] ?? 0]
+}
 
 const NODE_RADIUS = 5.5
 const HALO_RADII = 3.6
@@ -82,19 +86,22 @@ const HALO_RADII = 3.6
 export const FAST_MS = 60
 export const SLOW_MS = 180
 const HULL_PADDING = 20
-const CIRCLE = Array.from({ length: 16 }, (_, at) => {
-  const angle = (at * Math.PI) / 8
+const CIRCLE = Array.from({ length: 16 }, (_, step) => {
+  const angle = (step * Math.PI) / 8
   return [Math.cos(angle) * HULL_PADDING, Math.sin(angle) * HULL_PADDING] as const
 })
 /** Lines are drawn in batches, because one huge path is slower than several smaller ones. */
 const LINES_AT_ONCE = 128
 /** The opacity of links that are not highlighted. */
 const FADED = 0.3
+/** How much larger the highlighted peer is drawn. */
+const EMPHASIS_SCALE = 1.4
 const LABELS_MAX = 100
 const LABEL_SCALE_MIN = 1.6
 const ROOM_LABEL_CHARS = 28
 /** About half the width of a character, in pixels. */
 const LABEL_CHAR_HALF = 3.4
+const LABEL_HEIGHT = 15
 
 const LINK_STYLES = [
   { aboveMs: SLOW_MS, width: 0.7, alpha: 0.3 },
@@ -104,26 +111,27 @@ const LINK_STYLES = [
 
 /** Groups links by style, in drawing order. A link without a measurement is drawn as a slow one. */
 export function linkGroups(links: readonly TopologyLink[]): LinkGroup[] {
-  const styleOf = ({ rttMs }: TopologyLink) =>
+  const findStyle = ({ rttMs }: TopologyLink) =>
     LINK_STYLES.find(({ aboveMs }) => (rttMs ?? Infinity) > aboveMs)
+
   return (['relay', 'direct'] as const).flatMap((path) =>
     LINK_STYLES.map((style) => {
-      const matching = links.filter((link) => link.path === path && styleOf(link) === style)
-      return { path, ...style, ends: matching.map(({ a, b }) => [a, b] as const) }
+      const matching = links.filter((link) => link.path === path && findStyle(link) === style)
+      return { path, ...style, links: matching }
     }),
   )
 }
 
 /** Returns the convex hull of each room's members, largest first. */
-export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hull[] {
-  const members: [number, number][][] = rooms.map(() => [])
-  for (const [at, peer] of peers.entries()) {
+export function roomHulls({ peers, rooms }: Topology, positions: Float32Array): Hull[] {
+  const members: Point[][] = rooms.map(() => [])
+  for (const [index, peer] of peers.entries()) {
     for (const room of peer.rooms) {
-      members[room]?.push(pointOf(positions, at))
+      members[room]?.push(peerPosition(positions, index))
     }
   }
 
-  const hulls = members.flatMap((points, at) => {
+  const hulls = members.flatMap((points, room) => {
     if (points.length === 0) {
       return []
     }
@@ -131,8 +139,8 @@ export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hu
     const [x, top] = points.reduce((highest, point) => (point[1] < highest[1] ? point : highest))
     return [
       {
-        label: roomLabel(rooms[at]?.name ?? '', ROOM_LABEL_CHARS),
-        points: padded(polygonHull(points) ?? points),
+        label: roomLabel(rooms[room]?.name ?? '', ROOM_LABEL_CHARS),
+        points: padHull(polygonHull(points) ?? points),
         x,
         top,
         members: points.length,
@@ -144,10 +152,8 @@ export function hullsOf({ peers, rooms }: Topology, positions: Float32Array): Hu
 }
 
 /** Pads an outline and rounds its corners, by taking the hull of circles around its points. */
-function padded(hull: [number, number][]): [number, number][] {
-  const around = hull.flatMap(([x, y]) =>
-    CIRCLE.map(([dx, dy]): [number, number] => [x + dx, y + dy]),
-  )
+function padHull(hull: Point[]): Point[] {
+  const around = hull.flatMap(([x, y]) => CIRCLE.map(([dx, dy]): Point => [x + dx, y + dy]))
   return polygonHull(around) ?? around
 }
 
@@ -202,50 +208,58 @@ function drawHulls(
 
 function drawLinks(
   context: CanvasRenderingContext2D,
-  { positions, links }: Scene,
-  { x, y, scale, width: viewWidth, height: viewHeight }: View,
-  share: number,
+  scene: Scene,
+  view: View,
+  opacity: number,
   palette: Palette,
 ): void {
-  const [left, right, top, bottom] = [-x, viewWidth - x, -y, viewHeight - y].map(
-    (edge) => edge / scale,
-  ) as Box
   context.lineCap = 'butt' // Round caps are barely visible, and add a third to the cost.
 
-  for (const { path, width, alpha, ends } of links) {
-    context.strokeStyle = path === 'direct' ? palette.direct : palette.relay
-    context.globalAlpha = alpha * share
-    context.lineWidth = width / Math.sqrt(scale)
+  for (const { path, width, alpha, links } of scene.links) {
+    context.strokeStyle = palette[path]
+    context.globalAlpha = alpha * opacity
+    context.lineWidth = width / Math.sqrt(view.scale)
 
     // Dashes are slow to draw, and invisible among thousands of lines.
-    context.setLineDash(path === 'relay' && ends.length < LINES_AT_ONCE ? [5, 4] : [])
+    const isDashed = path === 'relay' && links.length < LINES_AT_ONCE
+    context.setLineDash(isDashed ? [5, 4] : [])
 
-    for (let from = 0; from < ends.length; from += LINES_AT_ONCE) {
-      context.beginPath()
-
-      for (const [a, b] of ends.slice(from, from + LINES_AT_ONCE)) {
-        const [fromX, fromY] = pointOf(positions, a)
-        const [toX, toY] = pointOf(positions, b)
-
-        // Skip lines that are off screen, because they cost as much to draw as visible ones.
-        if ((fromX < left && toX < left) || (fromX > right && toX > right)) {
-          continue
-        }
-
-        if ((fromY < top && toY < top) || (fromY > bottom && toY > bottom)) {
-          continue
-        }
-
-        context.moveTo(fromX, fromY)
-        context.lineTo(toX, toY)
-      }
-
-      context.stroke()
+    for (let start = 0; start < links.length; start += LINES_AT_ONCE) {
+      strokeLinks(context, links.slice(start, start + LINES_AT_ONCE), scene.positions, view)
     }
   }
 
   context.setLineDash([])
   context.globalAlpha = 1
+}
+
+/** Skips lines that are off screen, because they cost as much to draw as visible ones. */
+function strokeLinks(
+  context: CanvasRenderingContext2D,
+  links: readonly TopologyLink[],
+  positions: Float32Array,
+  { x, y, width, height, scale }: View,
+): void {
+  const left = -x / scale
+  const right = (width - x) / scale
+  const top = -y / scale
+  const bottom = (height - y) / scale
+
+  context.beginPath()
+
+  for (const { a, b } of links) {
+    const [fromX, fromY] = peerPosition(positions, a)
+    const [toX, toY] = peerPosition(positions, b)
+
+    const isBeside = Math.max(fromX, toX) < left || Math.min(fromX, toX) > right
+    const isAboveOrBelow = Math.max(fromY, toY) < top || Math.min(fromY, toY) > bottom
+    if (!isBeside && !isAboveOrBelow) {
+      context.moveTo(fromX, fromY)
+      context.lineTo(toX, toY)
+    }
+  }
+
+  context.stroke()
 }
 
 /** The outlines of the tiers, in multiples of a peer's radius. Other peers are circles. */
@@ -258,7 +272,7 @@ const TIER_SHAPES: Readonly<Record<string, { width: number; height: number }>> =
 function tracePeer(
   context: CanvasRenderingContext2D,
   group: string,
-  [x, y]: [x: number, y: number],
+  [x, y]: Point,
   radius: number,
 ): void {
   const shape = TIER_SHAPES[group]
@@ -284,7 +298,7 @@ function drawHalos(
   for (const [index, peer] of topology.peers.entries()) {
     if (peer.isHighlighted) {
       context.beginPath()
-      context.arc(...pointOf(positions, index), HALO_RADII * radiusAt(scale), 0, 2 * Math.PI)
+      context.arc(...peerPosition(positions, index), HALO_RADII * radiusAt(scale), 0, 2 * Math.PI)
       context.fill()
     }
   }
@@ -306,7 +320,7 @@ function drawPeers(
     context.beginPath()
 
     for (const peer of peers) {
-      tracePeer(context, group, pointOf(positions, peer), radius)
+      tracePeer(context, group, peerPosition(positions, peer), radius)
     }
 
     context.fill()
@@ -323,35 +337,44 @@ function drawEmphasis(
   palette: Palette,
 ): void {
   const radius = radiusAt(scale)
+  const links = neighbours[peer] ?? []
 
-  const dot = (at: number, size: number) => {
-    context.fillStyle = palette.group(peerGroup(topology.peers[at]))
+  const drawPeer = (index: number, size: number) => {
+    const group = peerGroup(topology.peers[index])
+    context.fillStyle = palette.group(group)
     context.beginPath()
-    tracePeer(context, peerGroup(topology.peers[at]), pointOf(positions, at), size)
+    tracePeer(context, group, peerPosition(positions, index), size)
     context.fill()
   }
 
-  for (const { a, b, path } of neighbours[peer] ?? []) {
-    context.strokeStyle = path === 'direct' ? palette.direct : palette.relay
+  for (const { a, b, path } of links) {
+    context.strokeStyle = palette[path]
     context.lineWidth = 2.2 / Math.sqrt(scale)
     context.setLineDash(path === 'relay' ? [6 / scale, 4 / scale] : [])
     context.beginPath()
-    context.moveTo(...pointOf(positions, a))
-    context.lineTo(...pointOf(positions, b))
+    context.moveTo(...peerPosition(positions, a))
+    context.lineTo(...peerPosition(positions, b))
     context.stroke()
   }
 
   context.setLineDash([])
 
-  for (const { a, b } of neighbours[peer] ?? []) {
-    dot(a === peer ? b : a, radius)
+  for (const { a, b } of links) {
+    drawPeer(a === peer ? b : a, radius)
   }
 
-  dot(peer, radius * 1.4)
+  drawPeer(peer, radius * EMPHASIS_SCALE)
+
+  // A ring marks the peer itself.
   context.strokeStyle = palette.ink
   context.lineWidth = 2 / scale
   context.beginPath()
-  context.arc(...pointOf(positions, peer), radius * 1.4 + 2.5 / scale, 0, 2 * Math.PI)
+  context.arc(
+    ...peerPosition(positions, peer),
+    radius * EMPHASIS_SCALE + 2.5 / scale,
+    0,
+    2 * Math.PI,
+  )
   context.stroke()
 }
 
@@ -369,49 +392,20 @@ function drawLabels(
   context.lineWidth = 3
   context.strokeStyle = palette.background
 
-  const written: (readonly [x: number, y: number, halfWidth: number])[] = []
-  const write = (
-    text: string,
-    [graphX, graphY]: [number, number],
-    below: number,
-    color: string,
-  ) => {
-    const [x, y] = [graphX * view.scale + view.x, graphY * view.scale + view.y + below]
-    const isOnScreen = x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
-    if (!isOnScreen || written.length >= LABELS_MAX) {
-      return
-    }
-
-    const half = text.length * LABEL_CHAR_HALF
-    const isCovered = written.some(
-      ([otherX, otherY, otherHalf]) =>
-        Math.abs(otherX - x) < half + otherHalf && Math.abs(otherY - y) < 15,
-    )
-    if (isCovered) {
-      return // An overlapping label is hidden until the user zooms in.
-    }
-
-    written.push([x, y, half])
-    context.strokeText(text, x, y)
-    context.fillStyle = color
-    context.fillText(text, x, y)
+  const write = labelWriter(context, view)
+  const writePeer = (index: number) => {
+    const offsetY = radiusAt(view.scale) * view.scale + 18
+    write(peerLabel(topology.peers[index]), peerPosition(positions, index), offsetY, palette.ink)
   }
 
-  const writePeer = (at: number) =>
-    write(
-      peerLabel(topology.peers[at]),
-      pointOf(positions, at),
-      radiusAt(view.scale) * view.scale + 18,
-      palette.ink,
-    )
-
+  // Earlier labels displace later ones, so the most important come first.
   if (emphasis.peer !== undefined) {
     writePeer(emphasis.peer)
   }
 
-  for (const [at, { name }] of topology.peers.entries()) {
+  for (const [index, { name }] of topology.peers.entries()) {
     if (name !== undefined) {
-      writePeer(at)
+      writePeer(index)
     }
   }
 
@@ -420,9 +414,37 @@ function drawLabels(
   }
 
   if (view.scale >= LABEL_SCALE_MIN) {
-    for (const at of topology.peers.keys()) {
-      writePeer(at)
+    for (const index of topology.peers.keys()) {
+      writePeer(index)
     }
+  }
+}
+
+/** Returns a function that writes a label, unless it is off screen or would overlap another. */
+function labelWriter(context: CanvasRenderingContext2D, view: View) {
+  const written: { x: number; y: number; halfWidth: number }[] = []
+
+  return (text: string, [graphX, graphY]: Point, offsetY: number, color: string) => {
+    const x = graphX * view.scale + view.x
+    const y = graphY * view.scale + view.y + offsetY
+    const isOnScreen = x > -40 && y > -20 && x < view.width + 40 && y < view.height + 20
+    if (!isOnScreen || written.length >= LABELS_MAX) {
+      return
+    }
+
+    const halfWidth = text.length * LABEL_CHAR_HALF
+    const overlaps = written.some(
+      (other) =>
+        Math.abs(other.x - x) < halfWidth + other.halfWidth && Math.abs(other.y - y) < LABEL_HEIGHT,
+    )
+    if (overlaps) {
+      return
+    }
+
+    written.push({ x, y, halfWidth })
+    context.strokeText(text, x, y)
+    context.fillStyle = color
+    context.fillText(text, x, y)
   }
 }
 

@@ -3,18 +3,25 @@
 // with a thousand peers.
 
 import { select } from 'd3-selection'
-import { type ZoomBehavior, type ZoomTransform, zoom, zoomIdentity } from 'd3-zoom'
+import {
+  type D3ZoomEvent,
+  type ZoomBehavior,
+  type ZoomTransform,
+  zoom,
+  zoomIdentity,
+} from 'd3-zoom'
 import { watchColorScheme } from '../../ui/canvas-colors.ts'
 import { peerGroup } from '../labels.ts'
 import type { Topology, TopologyLink } from '../responses.ts'
 import {
   draw,
   type Emphasis,
-  hullsOf,
   linkGroups,
   type Palette,
+  peerPosition,
   radiusAt,
   readPalette,
+  roomHulls,
   type Scene,
 } from './canvas-renderer.ts'
 import type { LayoutTask, LayoutUpdate } from './layout-worker.ts'
@@ -27,6 +34,7 @@ const FIT_MARGIN = 52
 const FIT_SCALE_MAX = 1.6
 /** If the canvas changes its shape by more, as when a phone is turned, the layout is redone. */
 const ASPECT_CHANGE_MAX = 0.25
+const HULLS_EVERY_MS = 100
 const HIT_PIXELS = 12
 const KEY_STEP = 60
 const KEY_ZOOM = 1.3
@@ -50,7 +58,7 @@ export class GraphView {
   #selected: string | undefined
   #hovered: string | undefined
   #group: string | undefined
-  #tasks = 0
+  #lastTask = 0
   /** The aspect ratio of the canvas when the layout was last computed. */
   #stretch = 1
   #frame: number | undefined
@@ -71,67 +79,34 @@ export class GraphView {
     this.#zoom = zoom<HTMLCanvasElement, unknown>()
       .scaleExtent([SCALE_MIN, SCALE_MAX])
       .filter(isGraphGesture)
-      .on(
-        'zoom',
-        ({ transform, sourceEvent }: { transform: ZoomTransform; sourceEvent: unknown }) => {
-          this.#transform = transform
-
-          if (sourceEvent) {
-            this.#isFitted = false
-          }
-
-          this.#drawSoon()
-        },
-      )
-
+      .on('zoom', (event) => this.#onZoom(event))
     select(this.#canvas).call(this.#zoom)
+
     this.#worker.addEventListener('message', ({ data }: MessageEvent<LayoutUpdate>) =>
-      this.#moved(data),
+      this.#onLayout(data),
     )
     this.#canvas.addEventListener('pointermove', (event) => this.#onPointer(this.#peerAt(event)))
     this.#canvas.addEventListener('pointerleave', () => this.#onPointer(undefined))
     this.#canvas.addEventListener('click', (event) => onSelect(this.#peerAt(event)))
-    this.#canvas.addEventListener('keydown', (event) => this.#key(event))
+    this.#canvas.addEventListener('keydown', (event) => this.#onKey(event))
     this.#sizes.observe(canvas)
   }
 
   show(topology: Topology): void {
     const previous = this.#topology
-    const isSame = previous !== undefined && shapeOf(previous) === shapeOf(topology)
-    const before = this.#scene
     this.#topology = topology
 
-    if (isSame) {
-      // Until the worker has answered, the scene's positions belong to an earlier graph.
-      if (before !== undefined && before.topology === previous) {
-        this.#scene = { ...sceneOf(topology, before.positions), hulls: before.hulls }
-        this.#drawSoon()
-      }
-
+    if (previous === undefined || layoutKey(previous) !== layoutKey(topology)) {
+      this.#layOut(topology)
       return
     }
 
-    this.#layOut(topology)
-  }
-
-  get #aspectRatio(): number {
-    return this.#canvas.clientWidth / this.#canvas.clientHeight || this.#stretch
-  }
-
-  #layOut({ peers, rooms, links }: Topology): void {
-    this.#tasks++
-    this.#stretch = this.#aspectRatio
-
-    const task: LayoutTask = {
-      ids: peers.map(({ id }) => id),
-      rooms: peers.map((peer) => peer.rooms),
-      roomIds: rooms.map(({ name }) => name),
-      links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
-      stretch: this.#stretch,
-      skipAnimation: this.#reducedMotion.matches,
+    // The layout stays. But until the worker has answered, the positions are of an earlier graph.
+    const scene = this.#scene
+    if (scene?.topology === previous) {
+      this.#scene = { ...buildScene(topology, scene.positions), hulls: scene.hulls }
+      this.#drawSoon()
     }
-
-    this.#worker.postMessage(task)
   }
 
   dispose(): void {
@@ -168,23 +143,14 @@ export class GraphView {
       return
     }
 
-    const [xs, ys] = [
-      positions.filter((_, at) => at % 2 === 0),
-      positions.filter((_, at) => at % 2 === 1),
-    ]
-    const [left, right, top, bottom] = [
-      Math.min(...xs),
-      Math.max(...xs),
-      Math.min(...ys),
-      Math.max(...ys),
-    ]
-
+    const { left, right, top, bottom } = boundingBox(positions)
     const { clientWidth, clientHeight } = this.#canvas
-    const fits = Math.min(
+    const fittingScale = Math.min(
       (clientWidth - 2 * FIT_MARGIN) / Math.max(1, right - left),
       (clientHeight - 2 * FIT_MARGIN) / Math.max(1, bottom - top),
     )
-    const scale = Math.min(FIT_SCALE_MAX, Math.max(SCALE_MIN, fits))
+    const scale = Math.min(FIT_SCALE_MAX, Math.max(SCALE_MIN, fittingScale))
+
     const transform = zoomIdentity
       .translate(clientWidth / 2, clientHeight / 2)
       .scale(scale)
@@ -192,9 +158,31 @@ export class GraphView {
     select(this.#canvas).call(this.#zoom.transform, transform)
   }
 
-  #moved({ task, positions, settled }: LayoutUpdate): void {
+  // ---- layout and drawing
+
+  get #aspectRatio(): number {
+    return this.#canvas.clientWidth / this.#canvas.clientHeight || this.#stretch
+  }
+
+  #layOut({ peers, rooms, links }: Topology): void {
+    this.#lastTask++
+    this.#stretch = this.#aspectRatio
+
+    const task: LayoutTask = {
+      ids: peers.map(({ id }) => id),
+      rooms: peers.map((peer) => peer.rooms),
+      roomIds: rooms.map(({ name }) => name),
+      links: Uint32Array.from(links.flatMap(({ a, b }) => [a, b])),
+      stretch: this.#stretch,
+      skipAnimation: this.#reducedMotion.matches,
+    }
+
+    this.#worker.postMessage(task)
+  }
+
+  #onLayout({ task, positions, settled }: LayoutUpdate): void {
     const topology = this.#topology
-    if (task !== this.#tasks || topology === undefined) {
+    if (task !== this.#lastTask || topology === undefined) {
       return
     }
 
@@ -203,14 +191,14 @@ export class GraphView {
     const nowMs = performance.now()
 
     // Room outlines are expensive, so they are updated less often while peers are moving.
-    const redoHulls = isNew || settled || nowMs - this.#hullsAtMs > 100
+    const redoHulls = isNew || settled || nowMs - this.#hullsAtMs > HULLS_EVERY_MS
     if (redoHulls) {
       this.#hullsAtMs = nowMs
     }
 
-    const hulls = redoHulls ? hullsOf(topology, positions) : before.hulls
+    const hulls = redoHulls ? roomHulls(topology, positions) : before.hulls
     this.#scene = isNew
-      ? { ...sceneOf(topology, positions), hulls }
+      ? { ...buildScene(topology, positions), hulls }
       : { ...before, positions, hulls }
     this.#canvas.dataset.settled = String(settled && positions.length > 0)
 
@@ -266,13 +254,24 @@ export class GraphView {
   }
 
   #emphasis(): Emphasis {
-    const named = this.#hovered ?? this.#selected
-    const peer =
-      named === undefined
-        ? -1
-        : (this.#scene?.topology.peers.findIndex(({ id }) => id === named) ?? -1)
+    const id = this.#hovered ?? this.#selected
+    const peers = this.#scene?.topology.peers ?? []
+    const index = peers.findIndex((peer) => peer.id === id)
 
-    return { peer: peer < 0 ? undefined : peer, group: this.#group }
+    return { peer: index === -1 ? undefined : index, group: this.#group }
+  }
+
+  // ---- input
+
+  #onZoom({ transform, sourceEvent }: D3ZoomEvent<HTMLCanvasElement, unknown>): void {
+    this.#transform = transform
+
+    // Only the visitor's own gestures have a source event.
+    if (sourceEvent) {
+      this.#isFitted = false
+    }
+
+    this.#drawSoon()
   }
 
   #peerAt(event: MouseEvent): string | undefined {
@@ -282,17 +281,17 @@ export class GraphView {
 
     const { topology, positions } = this.#scene
     const [x, y] = this.#transform.invert([event.offsetX, event.offsetY])
+    const scale = this.#transform.k
+
     let nearest: string | undefined
-    let within = Math.max(HIT_PIXELS / this.#transform.k, radiusAt(this.#transform.k)) ** 2
-
-    for (const [at, { id }] of topology.peers.entries()) {
-      const distance = ((positions[at * 2] ?? 0) - x) ** 2 + ((positions[at * 2 + 1] ?? 0) - y) ** 2
-      if (distance > within) {
-        continue
+    let nearestDistance = Math.max(HIT_PIXELS / scale, radiusAt(scale))
+    for (const [index, { id }] of topology.peers.entries()) {
+      const [peerX, peerY] = peerPosition(positions, index)
+      const distance = Math.hypot(peerX - x, peerY - y)
+      if (distance <= nearestDistance) {
+        nearest = id
+        nearestDistance = distance
       }
-
-      within = distance
-      nearest = id
     }
 
     return nearest
@@ -308,8 +307,8 @@ export class GraphView {
     this.#canvas.title = peer ?? ''
   }
 
-  #key(event: KeyboardEvent): void {
-    const steps: Readonly<Record<string, () => void>> = {
+  #onKey(event: KeyboardEvent): void {
+    const actions: Readonly<Record<string, () => void>> = {
       ArrowLeft: () => this.#pan(KEY_STEP, 0),
       ArrowRight: () => this.#pan(-KEY_STEP, 0),
       ArrowUp: () => this.#pan(0, KEY_STEP),
@@ -321,13 +320,13 @@ export class GraphView {
       Escape: () => this.#onSelect(undefined),
     }
 
-    const step = steps[event.key]
-    if (step === undefined || event.ctrlKey || event.metaKey || event.altKey) {
+    const action = actions[event.key]
+    if (action === undefined || event.ctrlKey || event.metaKey || event.altKey) {
       return
     }
 
     event.preventDefault()
-    step()
+    action()
   }
 
   #pan(x: number, y: number): void {
@@ -349,7 +348,19 @@ function isGraphGesture(event: MouseEvent | TouchEvent): boolean {
   return event.type !== 'dblclick' && event.button === 0
 }
 
-function sceneOf(topology: Topology, positions: Float32Array): Scene {
+function boundingBox(positions: Float32Array) {
+  const xs = positions.filter((_, index) => index % 2 === 0)
+  const ys = positions.filter((_, index) => index % 2 === 1)
+
+  return {
+    left: Math.min(...xs),
+    right: Math.max(...xs),
+    top: Math.min(...ys),
+    bottom: Math.max(...ys),
+  }
+}
+
+function buildScene(topology: Topology, positions: Float32Array): Scene {
   const groups = Map.groupBy(topology.peers.keys(), (index) => peerGroup(topology.peers[index]))
   const neighbours: TopologyLink[][] = topology.peers.map(() => [])
 
@@ -365,8 +376,10 @@ function sceneOf(topology: Topology, positions: Float32Array): Scene {
  * Returns a fingerprint of everything that affects the layout. Latencies change constantly, and are
  * left out.
  */
-function shapeOf({ peers, rooms, links }: Topology): string {
-  const who = peers.map(({ id, rooms }) => `${id} ${rooms.join(' ')}`)
-  const pairs = links.map(({ a, b }) => `${a} ${b}`)
-  return [who.join(','), rooms.map(({ name }) => name).join(','), pairs.join(',')].join('|')
+function layoutKey({ peers, rooms, links }: Topology): string {
+  return JSON.stringify({
+    peers: peers.map((peer) => `${peer.id} ${peer.rooms}`),
+    rooms: rooms.map(({ name }) => name),
+    links: links.map(({ a, b }) => `${a} ${b}`),
+  })
 }

@@ -46,10 +46,13 @@ interface Body extends SimulationNodeDatum {
   readonly isRoom: boolean
 }
 
-type Pull = SimulationLinkDatum<Body> & { readonly ofRoom: boolean }
+/** A spring between two linked peers, or between a peer and its room. */
+type Pull = SimulationLinkDatum<Body> & { readonly isToRoom: boolean }
 
 const LINK_LENGTH = 46
 const ROOM_RADIUS = 30
+/** Steps of this angle spread any number of peers evenly around a point. */
+const GOLDEN_ANGLE = 2.4
 /** Limits updates to the frame rate of a screen. */
 const SHOW_EVERY_MS = 16
 /**
@@ -64,24 +67,24 @@ let stretch = 1
 let peers: Body[] = []
 let known = new Map<string, Body>()
 
-let running: ReturnType<typeof setTimeout> | undefined
+let nextStep: ReturnType<typeof setTimeout> | undefined
 
 self.addEventListener('message', ({ data }: MessageEvent<LayoutTask>) => begin(data))
 
 function begin(graph: LayoutTask): void {
   task++
   stretch = graph.stretch
-  clearTimeout(running)
+  clearTimeout(nextStep)
 
   const isNew = known.size === 0
-  const rooms = graph.roomIds.map((id) => bodyOf(`room ${id}`, true))
-  peers = graph.ids.map((id) => bodyOf(`peer ${id}`, false))
+  const rooms = graph.roomIds.map((id) => findOrCreateBody({ key: `room ${id}`, isRoom: true }))
+  peers = graph.ids.map((id) => findOrCreateBody({ key: `peer ${id}`, isRoom: false }))
   positionNewPeers(graph, rooms)
 
   const bodies = [...peers, ...rooms]
   known = new Map(bodies.map((body) => [body.key, body]))
 
-  const simulation = forcesOn(bodies, pullsOf(graph, rooms))
+  const simulation = createSimulation(bodies, listPulls(graph, rooms))
   if (!isNew) {
     simulation.alpha(WARM)
   }
@@ -93,39 +96,42 @@ function begin(graph: LayoutTask): void {
   step(simulation)
 }
 
-function bodyOf(key: string, isRoom: boolean): Body {
-  return known.get(key) ?? { key, isRoom }
+/** A body from the previous task keeps its position. */
+function findOrCreateBody(fresh: Body): Body {
+  return known.get(fresh.key) ?? fresh
 }
 
 /** Places new peers beside the room that they join. */
 function positionNewPeers(graph: LayoutTask, rooms: readonly Body[]): void {
-  for (const [at, peer] of peers.entries()) {
-    const [first] = graph.rooms[at] ?? []
+  for (const [index, peer] of peers.entries()) {
+    const [first] = graph.rooms[index] ?? []
     const room = first === undefined ? undefined : rooms[first]
     if (peer.x !== undefined || room?.x === undefined || room.y === undefined) {
       continue
     }
 
-    const angle = at * 2.4 // The golden angle spreads the new peers evenly.
+    const angle = index * GOLDEN_ANGLE
     peer.x = room.x + Math.cos(angle) * LINK_LENGTH
     peer.y = room.y + Math.sin(angle) * LINK_LENGTH
   }
 }
 
-function pullsOf(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
+function listPulls(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
   const pulls: Pull[] = []
-  for (let at = 0; at + 1 < graph.links.length; at += 2) {
-    const [source, target] = [peers[graph.links[at] ?? 0], peers[graph.links[at + 1] ?? 0]]
+  for (let index = 0; index + 1 < graph.links.length; index += 2) {
+    const source = peers[graph.links[index] ?? 0]
+    const target = peers[graph.links[index + 1] ?? 0]
     if (source !== undefined && target !== undefined) {
-      pulls.push({ source, target, ofRoom: false })
+      pulls.push({ source, target, isToRoom: false })
     }
   }
 
-  for (const [at, within] of graph.rooms.entries()) {
-    for (const room of within) {
-      const [source, target] = [peers[at], rooms[room]]
+  for (const [index, memberships] of graph.rooms.entries()) {
+    for (const room of memberships) {
+      const source = peers[index]
+      const target = rooms[room]
       if (source !== undefined && target !== undefined) {
-        pulls.push({ source, target, ofRoom: true })
+        pulls.push({ source, target, isToRoom: true })
       }
     }
   }
@@ -133,15 +139,17 @@ function pullsOf(graph: LayoutTask, rooms: readonly Body[]): Pull[] {
   return pulls
 }
 
-function forcesOn(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
-  const link = forceLink<Body, Pull>(pulls).distance(({ ofRoom }) =>
-    ofRoom ? ROOM_RADIUS : LINK_LENGTH,
+function createSimulation(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
+  const link = forceLink<Body, Pull>(pulls).distance(({ isToRoom }) =>
+    isToRoom ? ROOM_RADIUS : LINK_LENGTH,
   )
 
   // A small network has space to spare, so its peers stay further apart.
   const spacing = peers.length <= 50 ? 22 : 8
-  const byCount = link.strength()
-  link.strength((pull, at, all) => (pull.ofRoom ? 0.25 : 0.35 * byCount(pull, at, all)))
+  const defaultStrength = link.strength()
+  link.strength((pull, index, all) =>
+    pull.isToRoom ? 0.25 : 0.35 * defaultStrength(pull, index, all),
+  )
 
   return forceSimulation(bodies)
     .force('link', link)
@@ -160,28 +168,26 @@ function forcesOn(bodies: Body[], pulls: Pull[]): Simulation<Body, Pull> {
     .stop()
 }
 
-function step(forces: Simulation<Body, Pull>): void {
-  const began = performance.now()
-  while (forces.alpha() >= COLD && performance.now() - began < SHOW_EVERY_MS / 2) {
-    forces.tick()
+function step(simulation: Simulation<Body, Pull>): void {
+  const startedAtMs = performance.now()
+  while (simulation.alpha() >= COLD && performance.now() - startedAtMs < SHOW_EVERY_MS / 2) {
+    simulation.tick()
   }
 
-  const settled = forces.alpha() < COLD
+  const settled = simulation.alpha() < COLD
   postPositions(settled)
 
   if (!settled) {
-    running = setTimeout(
-      () => step(forces),
-      Math.max(0, SHOW_EVERY_MS - (performance.now() - began)),
-    )
+    const elapsedMs = performance.now() - startedAtMs
+    nextStep = setTimeout(() => step(simulation), Math.max(0, SHOW_EVERY_MS - elapsedMs))
   }
 }
 
 function postPositions(settled: boolean): void {
   const positions = new Float32Array(peers.length * 2)
-  for (const [at, { x = 0, y = 0 }] of peers.entries()) {
-    positions[at * 2] = x * stretch
-    positions[at * 2 + 1] = y
+  for (const [index, { x = 0, y = 0 }] of peers.entries()) {
+    positions[index * 2] = x * stretch
+    positions[index * 2 + 1] = y
   }
 
   const update: LayoutUpdate = { task, positions, settled }

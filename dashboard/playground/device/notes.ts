@@ -115,8 +115,8 @@ export class Notes {
     const after = [...value]
 
     // An edit ends at the caret, which tells us where a repeated letter was typed.
-    let unchanged = [...value.slice(selectionEnd)].length
-    while (unchanged-- > 0 && before.at(-1) === after.at(-1)) {
+    const charsAfterCaret = [...value.slice(selectionEnd)].length
+    for (let popped = 0; popped < charsAfterCaret && before.at(-1) === after.at(-1); popped++) {
       before.pop()
       after.pop()
     }
@@ -127,7 +127,9 @@ export class Notes {
     }
 
     const index = before.slice(0, start).join('').length
-    this.#replace(index, before.slice(start).join('').length, after.slice(start).join(''))
+    const removed = before.slice(start).join('')
+    const inserted = after.slice(start).join('')
+    this.#replace(index, removed.length, inserted)
   }
 
   #replace(index: number, length: number, text: string): void {

@@ -144,9 +144,9 @@ export class User {
       .map((peer) => ({ key: peer.connectionId, name: displayName(peer), via: peer.via }))
   }
 
-  point(at: Point | null): void {
+  point(position: Point | null): void {
     if (this.room.state !== 'closed') {
-      this.room.updatePresence({ pointer: at && { x: at.x, y: at.y } })
+      this.room.updatePresence({ pointer: position && { x: position.x, y: position.y } })
     }
   }
 
@@ -238,5 +238,6 @@ export async function joinAsGuest(name: string, visit: Visit): Promise<string> {
 }
 
 function displayName({ presence: { name } }: Peer<Presence>): string {
-  return (typeof name === 'string' && sanitize(name, NAME_CHARS_MAX)) || 'Unnamed'
+  const visibleName = typeof name === 'string' ? sanitize(name, NAME_CHARS_MAX) : ''
+  return visibleName || 'Unnamed'
 }

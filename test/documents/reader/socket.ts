@@ -82,57 +82,76 @@ function subprotocolsOf(pass: string, firstRead: Buffer): string[] {
 const frame = (type: number, number: number, ...payload: Buffer[]) =>
   join(uint(1, type), uint(4, number), ...payload)
 
-export async function openSocket(edge: string, id: Buffer, member: Member) {
-  const stored: StoredDocument = { id, roster: [], log: [], blobs: new Map() }
-  let [base, seq, digest]: [number, number, Buffer] = [0, 0, zeros(32)]
-  const read = () =>
-    frame(
-      FRAME.read,
-      0,
-      member.accessKey,
-      uint(2, stored.roster.length),
-      uint(4, base),
-      uint(4, seq),
-      digest,
-    )
+/** The part of a document that has been downloaded, and the position from which to read on. */
+class PageReader {
+  readonly stored: StoredDocument
+  /** The number of the last entry that the checkpoint covers. */
+  base = 0
+  #seq = 0
+  #digest: Buffer = zeros(32)
+  readonly #accessKey: Buffer
 
-  const socket = new WebSocket(urlOf(edge, id), subprotocolsOf(await passOf(edge, member), read()))
-  const next = receiverOf(socket)
+  constructor(id: Buffer, { accessKey }: Member) {
+    this.stored = { id, roster: [], log: [], blobs: new Map() }
+    this.#accessKey = accessKey
+  }
 
-  async function readPage(): Promise<{ isLast: boolean; hasRoster: boolean }> {
-    const page = await next(FRAME.page)
+  /** Returns the frame that requests the next page. */
+  request() {
+    const position = [uint(4, this.base), uint(4, this.#seq), this.#digest]
+    return frame(FRAME.read, 0, this.#accessKey, uint(2, this.stored.roster.length), ...position)
+  }
+
+  add(page: ReturnType<typeof fieldsOf>): { isLast: boolean; hasRoster: boolean } {
+    const { stored } = this
     const flags = page.number(1)
     const version = page.number(2)
     page.take(32 + 2)
 
     const after = page.number(4)
-    const entries = () => page.list(() => parseEntry(id, page.take(page.number(4))))
+    const entries = () => page.list(() => parseEntry(stored.id, page.take(page.number(4))))
     stored.roster.push(...entries())
 
     const encodedCheckpoint = page.take(page.number(4))
     const log = entries()
 
     if (encodedCheckpoint.length > 0) {
-      const checkpoint = parseEntry(id, encodedCheckpoint)
-      Object.assign(stored, { checkpoint, log: [] })
-      base = checkpoint.body.readUInt32BE(36)
-      digest = checkpoint.body.subarray(40)
-      seq = base
+      this.#restartFrom(parseEntry(stored.id, encodedCheckpoint))
     } else if (flags & FLAG.restart) {
       throw new Error('the order of entries at the edge changed during the download')
     }
 
-    if (log.length > 0 && after !== seq) {
-      throw new Error(`a page begins after entry ${after}, not ${seq}`)
+    if (log.length > 0 && after !== this.#seq) {
+      throw new Error(`a page begins after entry ${after}, not ${this.#seq}`)
     }
 
     for (const entry of log) {
-      ;[seq, digest] = [seq + 1, sha256(digest, entry.hash)]
+      this.#seq++
+      this.#digest = sha256(this.#digest, entry.hash)
     }
 
     stored.log.push(...log)
     return { isLast: (flags & FLAG.last) !== 0, hasRoster: stored.roster.length >= version }
   }
+
+  #restartFrom(checkpoint: Entry): void {
+    this.stored.checkpoint = checkpoint
+    this.stored.log = []
+
+    this.base = checkpoint.body.readUInt32BE(36)
+    this.#seq = this.base
+    this.#digest = checkpoint.body.subarray(40)
+  }
+}
+
+export async function openSocket(edge: string, id: Buffer, member: Member) {
+  const reader = new PageReader(id, member)
+  const { stored } = reader
+
+  const pass = await passOf(edge, member)
+  const socket = new WebSocket(urlOf(edge, id), subprotocolsOf(pass, reader.request()))
+  const next = receiverOf(socket)
+  const readPage = async () => reader.add(await next(FRAME.page))
 
   async function download(number: number, { kind, body }: Entry): Promise<void> {
     const type = kind === KIND.checkpoint ? FRAME.downloadCheckpoint : FRAME.download
@@ -148,28 +167,28 @@ export async function openSocket(edge: string, id: Buffer, member: Member) {
   return {
     async readRoster(): Promise<StoredDocument> {
       while (!(await readPage()).hasRoster) {
-        socket.send(read())
+        socket.send(reader.request())
       }
 
       return stored
     },
     async readAll(): Promise<StoredDocument> {
       while (!(await readPage()).isLast) {
-        socket.send(read())
+        socket.send(reader.request())
       }
 
       // One more read makes the edge compare our digest of the log with its own.
       do {
-        socket.send(read())
+        socket.send(reader.request())
       } while (!(await readPage()).isLast)
 
       if (stored.checkpoint !== undefined) {
-        await download(base, stored.checkpoint)
+        await download(reader.base, stored.checkpoint)
       }
 
       for (const [index, entry] of stored.log.entries()) {
         if (entry.kind === KIND.largeEdit) {
-          await download(base + index + 1, entry)
+          await download(reader.base + index + 1, entry)
         }
       }
 

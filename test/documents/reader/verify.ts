@@ -169,7 +169,19 @@ export class Roster {
     return slot
   }
 
+  #checkMaySign(kind: number, signer: Slot): void {
+    const isAllowed =
+      signer.isInvitation === (kind === KIND.join) &&
+      (!needsAdmin({ kind }) || signer.role === ROLE.admin)
+    check(
+      kind > KIND.create && isAllowed,
+      `slot ${this.slots.indexOf(signer)} may not sign kind ${kind}`,
+    )
+  }
+
   #change({ kind, version: index, previous, body, envelopes }: Entry, signer: Slot): void {
+    this.#checkMaySign(kind, signer)
+
     const proven = join(previous, uint(2, this.slots.indexOf(signer)), body.subarray(0, -3309))
     const { number, take, list } = fieldsOf(body)
     const present = () => this.slots.filter(({ until }) => until > index)
@@ -179,13 +191,22 @@ export class Roster {
       return envelopes
     }
 
-    const isAllowed =
-      signer.isInvitation === (kind === KIND.join) &&
-      (!needsAdmin({ kind }) || signer.role === ROLE.admin)
-    check(
-      kind > KIND.create && isAllowed,
-      `slot ${this.slots.indexOf(signer)} may not sign kind ${kind}`,
-    )
+    const endSlotsWithId = (record: Buffer) => {
+      for (const slot of present().filter(({ id }) => id.equals(record.subarray(0, 32)))) {
+        slot.until = index
+      }
+    }
+
+    /** The signer hands its role over to a new key, which proves that it agrees. */
+    const succeedSigner = (record: Buffer, action: 'join' | 'replace') => {
+      signer.until = index
+
+      const member = this.#add(index, signer.role, record)
+      member.envelope = signedEnvelopes()[0]
+
+      const hasProof = isSigned(member.key, `waypost/1 document ${action}`, proven, take())
+      check(hasProof, `a ${action} entry has an invalid proof`)
+    }
 
     if (kind === KIND.invite) {
       const invitation = this.#add(index, number(1), take(RECORD_BYTES), true)
@@ -193,42 +214,17 @@ export class Roster {
       invitation.envelope = signedEnvelopes()[0]
     } else if (kind === KIND.join) {
       const record = take(RECORD_BYTES)
-      for (const slot of present()) {
-        if (slot === signer || slot.id.equals(record.subarray(0, 32))) {
-          slot.until = index
-        }
-      }
-
-      const member = Object.assign(this.#add(index, signer.role, record), {
-        envelope: signedEnvelopes()[0],
-      })
-      check(
-        isSigned(member.key, 'waypost/1 document join', proven, take()),
-        'a join entry has an invalid proof',
-      )
+      endSlotsWithId(record)
+      succeedSigner(record, 'join')
     } else if (kind === KIND.replace) {
       const record = take(RECORD_BYTES)
-      check(
-        !present().some(({ id }) => id.equals(record.subarray(0, 32))),
-        'a new key is already a member',
-      )
-      signer.until = index
-
-      const member = Object.assign(this.#add(index, signer.role, record), {
-        envelope: signedEnvelopes()[0],
-      })
-      check(
-        isSigned(member.key, 'waypost/1 document replace', proven, take()),
-        'a replace entry has an invalid proof',
-      )
+      const isMember = present().some(({ id }) => id.equals(record.subarray(0, 32)))
+      check(!isMember, 'a new key is already a member')
+      succeedSigner(record, 'replace')
     } else if (kind === KIND.add) {
-      const [role, record] = [number(1), take(RECORD_BYTES)]
-      for (const slot of present()) {
-        if (slot.id.equals(record.subarray(0, 32))) {
-          slot.until = index
-        }
-      }
-
+      const role = number(1)
+      const record = take(RECORD_BYTES)
+      endSlotsWithId(record)
       this.#add(index, role, record).envelope = signedEnvelopes()[0]
     } else if (kind === KIND.remove) {
       const ended = list(() => this.slots[number(2)])

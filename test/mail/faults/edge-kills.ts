@@ -88,12 +88,10 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
 
     talk.sinceMs = performance.now()
 
-    const isBack = ({ waypost, room, talksAtMs }: Person) =>
-      talksAtMs > 0 && room.state === 'connected' && waypost.status().edge === `${second.url}/`
-    if (!(await until(() => people.every(isBack), BACK_MS_MAX))) {
-      faults.push(
-        `${people.filter((person) => !isBack(person)).length} clients did not switch to the second edge in time`,
-      )
+    const isBack = (person: Person) => person.talksAtMs > 0 && isConnectedTo(second, person)
+    const notBack = await countLate(people, isBack, BACK_MS_MAX)
+    if (notBack > 0) {
+      faults.push(`${notBack} clients did not switch to the second edge in time`)
     }
 
     backMs.push(...people.map(({ talksAtMs }) => talksAtMs - killedMs))
@@ -101,12 +99,9 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
     await first.up()
 
     const upMs = performance.now()
-    const hasReturned = ({ waypost, room }: Person) =>
-      room.state === 'connected' && waypost.status().edge === `${first.url}/`
-    if (!(await until(() => people.every(hasReturned), RETURN_MS_MAX))) {
-      faults.push(
-        `${people.filter((person) => !hasReturned(person)).length} clients did not return to the first edge in time`,
-      )
+    const notReturned = await countLate(people, (one) => isConnectedTo(first, one), RETURN_MS_MAX)
+    if (notReturned > 0) {
+      faults.push(`${notReturned} clients did not return to the first edge in time`)
     }
 
     returnMs.push(performance.now() - upMs)
@@ -133,23 +128,38 @@ export async function killEdges({ clients, kills, print = () => {} }: EdgeTerms)
   rmSync(directory, { recursive: true, force: true })
   await first.stop()
   await second.stop()
-  backMs.sort((one, other) => one - other)
 
-  const at = (share: number) =>
-    Math.round(backMs[Math.min(backMs.length - 1, Math.floor(backMs.length * share))] ?? 0)
-  const counts = {
-    clients,
-    kills,
+  return { faults, counts: { clients, kills, ...summarize(talk, backMs, returnMs) } }
+}
+
+function isConnectedTo(edge: LocalEdge, { waypost, room }: Person): boolean {
+  return room.state === 'connected' && waypost.status().edge === `${edge.url}/`
+}
+
+/** Waits until everyone is done, and resolves to the number of those who were not in time. */
+async function countLate(
+  people: readonly Person[],
+  isDone: (person: Person) => boolean,
+  withinMs: number,
+): Promise<number> {
+  const isInTime = await until(() => people.every(isDone), withinMs)
+  return isInTime ? 0 : people.filter((person) => !isDone(person)).length
+}
+
+function summarize(talk: Talk, backMs: readonly number[], returnMs: readonly number[]) {
+  const sorted = backMs.toSorted((one, other) => one - other)
+  const percentile = (share: number) =>
+    Math.round(sorted[Math.min(sorted.length - 1, Math.floor(sorted.length * share))] ?? 0)
+
+  return {
     'acknowledged by link': talk.byLink,
     'acknowledged by mailbox': talk.byMailbox,
     'not acknowledged': talk.failed,
-    'talking again, median ms': at(0.5),
-    'talking again, p99 ms': at(0.99),
-    'talking again, last ms': at(1),
+    'talking again, median ms': percentile(0.5),
+    'talking again, p99 ms': percentile(0.99),
+    'talking again, last ms': percentile(1),
     'all returned, ms': Math.round(Math.max(...returnMs)),
   }
-
-  return { faults, counts }
 }
 
 class Talk {

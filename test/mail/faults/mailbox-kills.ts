@@ -120,18 +120,7 @@ export async function killAgainAndAgain({
     ledger.run++
     await edge.kill()
 
-    const left = look()
-    for (const fault of faultsOf(metrics, ledger, left.size)) {
-      ledger.fault(fault)
-    }
-
-    // A put whose connection broke may be stored late, after its envelope was resent and
-    // acknowledged. The ledger tracks these cases.
-    for (const id of left.keys()) {
-      if (ledger.envelopes.get(id)?.taken !== true) {
-        ledger.fault(`${id} is still on disk after everything was acknowledged`)
-      }
-    }
+    checkFinalState(ledger, metrics, [...look().keys()])
 
     return {
       faults: ledger.faults,
@@ -140,6 +129,21 @@ export async function killAgainAndAgain({
   } finally {
     await proxy.close()
     await edge.stop()
+  }
+}
+
+/** `left` has the ids of the envelopes that are still on disk. */
+function checkFinalState(ledger: Ledger, metrics: Stats, left: readonly string[]): void {
+  for (const fault of faultsOf(metrics, ledger, left.length)) {
+    ledger.fault(fault)
+  }
+
+  // A put whose connection broke may be stored late, after its envelope was resent and
+  // acknowledged. The ledger tracks these cases.
+  for (const id of left) {
+    if (ledger.envelopes.get(id)?.taken !== true) {
+      ledger.fault(`${id} is still on disk after everything was acknowledged`)
+    }
   }
 }
 

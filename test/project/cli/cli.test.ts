@@ -2,7 +2,7 @@
 
 import { expect, it } from 'vitest'
 import { COMMANDS } from '../../../cli/commands.ts'
-import { filesOf } from '../../../cli/examples.ts'
+import { exampleFiles } from '../../../cli/examples.ts'
 import { runCli } from '../../support/cli.ts'
 
 // `wrangler` passes all its arguments on.
@@ -36,5 +36,5 @@ it('`waypost help` lists the commands, or explains the one that it is given', as
 })
 
 it('the starter has no comments for our linter, and does not exclude functions from its type check', () => {
-  expect([...filesOf('chat').values()].join()).not.toMatch(/biome-ignore|"functions\.ts"/)
+  expect([...exampleFiles('chat').values()].join()).not.toMatch(/biome-ignore|"functions\.ts"/)
 })

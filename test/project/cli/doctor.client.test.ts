@@ -3,7 +3,7 @@
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from 'vitest'
-import { doctor, type DoctorOptions } from '../../../cli/doctor.ts'
+import { type DoctorOptions, doctor } from '../../../cli/doctor.ts'
 import { createToken } from '../../../client/server/index.ts'
 import { freePort, LocalEdge } from '../../support/local-edge.ts'
 import { needs } from '../../support/requirements.ts'
@@ -68,9 +68,7 @@ it('the doctor works on a closed edge, and never blames the network for a refusa
   await edge.restart({ TOKEN_SECRET, ICE_SERVERS: '[]' })
   onTestFinished(() => void vi.unstubAllEnvs())
   const withoutToken = await examine(edge.url)
-  expect(withoutToken).toContain(
-    'The remaining checks need a token',
-  )
+  expect(withoutToken).toContain('The remaining checks need a token')
   expect(withoutToken).toContain('WAYPOST_TOKEN')
 
   vi.stubEnv('TOKEN_SECRET', TOKEN_SECRET)

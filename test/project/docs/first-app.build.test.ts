@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { delimiter, join } from 'node:path'
 import { type Browser, chromium, type Page } from 'playwright-core'
 import { afterAll, beforeAll, expect, inject, it, onTestFinished } from 'vitest'
-import { EXAMPLES, filesOf } from '../../../cli/examples.ts'
+import { EXAMPLES, exampleFiles } from '../../../cli/examples.ts'
 import { findBrowser } from '../../../scripts/find-browser.mjs'
 import { logStreams } from '../../support/child-output.ts'
 
@@ -42,7 +42,7 @@ const run = (command: string, ...args: string[]) =>
  */
 function init(...options: string[]): void {
   for (const example of EXAMPLES) {
-    for (const name of filesOf(example).keys()) {
+    for (const name of exampleFiles(example).keys()) {
       rmSync(join(app, name), { force: true })
     }
   }
@@ -146,7 +146,7 @@ it(
     writeFileSync(join(cwd, 'package.json'), '{ "name": "existing", "type": "module" }')
     execFileSync('npm', ['install', 'vite@5.4.21', inject('packed').tarball], options)
 
-    for (const [name, text] of filesOf('chat')) {
+    for (const [name, text] of exampleFiles('chat')) {
       writeFileSync(join(cwd, name), text)
     }
 

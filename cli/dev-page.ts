@@ -1,0 +1,143 @@
+// Serves the application's sources with Vite for `npx waypost dev`, and routes requests the way a
+// deployment would.
+
+import { existsSync } from 'node:fs'
+import { type IncomingMessage, request, type ServerResponse } from 'node:http'
+import { join } from 'node:path'
+import { DEV_VARS } from './dev-vars.ts'
+import type { Project, Vite } from './project.ts'
+
+/**
+ * Files that Vite must not serve. By default it would, and with `--host` anyone on the local
+ * network could read them.
+ */
+const SECRET_FILES = [`${DEV_VARS}*`, '**/.waypost/**', '**/.wrangler/**']
+
+export interface Page {
+  readonly url: string
+  /** The URLs at which other devices can reach the page. */
+  readonly elsewhere: readonly string[]
+  close(): Promise<void>
+}
+
+/**
+ * Serves the application with Vite. Vite proxies `/edge` to the edge, and `/api/` to the
+ * application's own Worker or functions.
+ */
+export async function servePage(
+  project: Project,
+  edge: string,
+  port: number | undefined,
+  isShared: boolean,
+): Promise<Page> {
+  const vite = await project.vite()
+  const { root, server: defaults } = await vite.resolveConfig({ root: project.folder }, 'serve')
+
+  // An application's own Worker does its own routing.
+  const routing = project.hasWorker
+    ? {}
+    : { appType: 'mpa', plugins: [devRoutes(root, project.functions && edge)] }
+  const address = port === undefined ? {} : { port, strictPort: true }
+
+  const server = await vite.createServer({
+    root: project.folder,
+    clearScreen: false,
+    logLevel: 'warn',
+    customLogger: quietLogger(vite),
+    ...routing,
+    server: {
+      host: isShared,
+      ...address,
+      fs: { deny: [...defaults.fs.deny, ...SECRET_FILES] },
+      proxy: proxyRules(project, edge),
+    },
+  })
+
+  await server.listen()
+  const { local = [], network = [] } = server.resolvedUrls ?? {}
+  return { url: local[0] ?? '', elsewhere: network, close: () => server.close() }
+}
+
+/** Closing a tab resets its socket, for which Vite's own logger would print two stack traces. */
+function quietLogger(vite: Vite) {
+  const logger = vite.createLogger('warn', { allowClearScreen: false })
+  const logError = logger.error.bind(logger)
+
+  logger.error = (message, options) => {
+    if (!/ws proxy.*(?:ECONNRESET|EPIPE)/s.test(message)) {
+      logError(message, options)
+    }
+  }
+
+  return logger
+}
+
+function proxyRules(project: Project, edge: string) {
+  const paths = ['^/edge($|[/?])']
+  if (project.hasWorker || project.functions !== undefined) {
+    paths.push('/api/')
+  }
+
+  if (project.hasWorker) {
+    paths.push('/parties/')
+  }
+
+  return Object.fromEntries(paths.map((path) => [path, { target: edge, ws: true }]))
+}
+
+type Middleware = (incoming: IncomingMessage, response: ServerResponse, next: () => void) => void
+
+/**
+ * Returns a plugin that makes Vite's development server route requests as a deployment would. A
+ * request is served from a matching file, or by the Worker if no file matches. A page load that
+ * neither handles gets 404.html or index.html. `worker` is the address of the application's
+ * functions, if it has any.
+ */
+function devRoutes(folder: string, worker: string | undefined) {
+  const has = (path: string) => existsSync(join(folder, path))
+  const route: Middleware = (incoming, response, next) => {
+    const { pathname, search } = new URL(incoming.url ?? '/', 'http://localhost')
+
+    // Vite serves HTML pages after this middleware, and has already appended the extension.
+    if (pathname.endsWith('.html') && has(pathname)) {
+      return next()
+    }
+
+    const isPageLoad =
+      incoming.method === 'GET' && incoming.headers.accept?.includes('text/html') === true
+    const wantsPage = isPageLoad && !/^\/(api|auth)(\/|$)/.test(pathname)
+    const serveFallback = () => {
+      const page = ['/404.html', '/index.html'].find(has)
+      if (wantsPage && page !== undefined) {
+        incoming.url = page + search
+      }
+
+      next()
+    }
+
+    if (worker === undefined) {
+      return serveFallback()
+    }
+
+    const { url: path, method, headers } = incoming
+    const forwarded = request(worker, { path, method, headers }, (answer) => {
+      const isHtml = answer.headers['content-type']?.startsWith('text/html')
+      if (answer.statusCode === 404 && wantsPage && !isHtml) {
+        answer.resume().on('end', serveFallback)
+        return
+      }
+
+      answer.pipe(response.writeHead(answer.statusCode ?? 502, answer.headers))
+    })
+
+    incoming.pipe(forwarded).on('error', () => response.destroy())
+  }
+
+  return {
+    name: 'waypost-routes',
+    // Returning a function makes Vite install our middleware after its own static file handler.
+    configureServer(server: { readonly middlewares: { use(middleware: Middleware): void } }) {
+      return () => server.middlewares.use(route)
+    },
+  }
+}

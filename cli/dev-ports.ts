@@ -1,0 +1,53 @@
+// Chooses the ports of `npx waypost dev`.
+
+import { createServer } from 'node:net'
+import { CommandError } from './command-error.ts'
+
+/** The default port, which all the examples connect to. */
+const EDGE_PORT = 8787
+const PORTS_TRIED_MAX = 20
+
+/**
+ * Returns the requested port, or the first free one from 8787. `reserved` is a port that Vite is
+ * about to use.
+ */
+export async function choosePort(
+  option: string,
+  requested: number | undefined,
+  reserved?: number,
+): Promise<number> {
+  const first = requested ?? EDGE_PORT
+  const last = requested ?? EDGE_PORT + PORTS_TRIED_MAX
+  for (let port = first; port <= last; port++) {
+    if (port !== reserved && (await isFree(port))) {
+      return port
+    }
+  }
+
+  throw new CommandError(
+    requested === undefined
+      ? `No port from ${first} to ${last} is free.`
+      : `Port ${requested} is in use.`,
+    `Choose another one with \`${option}\`.`,
+  )
+}
+
+/**
+ * Browsers resolve "localhost" to both an IPv4 and an IPv6 address, so the port must be free on
+ * both.
+ */
+const isFree = async (port: number) =>
+  (await canListen(port, '127.0.0.1')) && (await canListen(port, '::1'))
+
+function canListen(port: number, host: string): Promise<boolean> {
+  return new Promise((resolve) => {
+    const server = createServer()
+
+    // After any other error the port counts as free, because listening on ::1 always fails on a
+    // machine without IPv6.
+    server.once('error', ({ code }: NodeJS.ErrnoException) =>
+      resolve(code !== 'EADDRINUSE' && code !== 'EACCES'),
+    )
+    server.listen({ port, host, exclusive: true }, () => server.close(() => resolve(true)))
+  })
+}

@@ -1,0 +1,179 @@
+// Builds the configuration with which `npx waypost serve` starts workerd. Settings come from the
+// application's wrangler configuration, then from settings.env, and then from the environment.
+
+import { appendFileSync, cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join, resolve } from 'node:path'
+import { parseEnv } from 'node:util'
+import { copyDashboard } from './assets.ts'
+import { CommandError } from './command-error.ts'
+import { newSecret } from './dev-vars.ts'
+import { addEarlierReleases } from './earlier-releases.ts'
+import { BUILT_EDGE } from './local-edge.ts'
+import { say } from './output.ts'
+import type { Project } from './project.ts'
+import {
+  builtSettings,
+  importFrom,
+  readConfig,
+  readSettings,
+  type WranglerConfig,
+  writeWorker,
+} from './worker-config.ts'
+
+export type Vars = Readonly<Record<string, unknown>>
+
+/**
+ * workerd stores objects under the Worker's name. It is fixed, so that renaming the application
+ * does not make its data disappear.
+ */
+const WORKER_NAME = 'waypost'
+const GENERATED_SECRETS = ['PASS_SECRET', 'ADMIN_TOKEN']
+
+/**
+ * Keys of a wrangler configuration that only concern Cloudflare's service. workerd itself names any
+ * other key that it cannot honour.
+ */
+const CLOUDFLARE_ONLY =
+  /^(account_id|cache|dev|env|keep_names|keep_vars|limits|logpush|minify|observability|placement|preview_urls|routes?|upload_source_maps|workers_dev)$/
+
+/**
+ * Returns the contents of the settings file, overridden by the environment. Creates missing
+ * secrets.
+ */
+export async function readOverrides(file: string, isCluster: boolean): Promise<Vars> {
+  const { SETTINGS } = await builtSettings()
+
+  // The rest of the environment is withheld from the Worker, because it includes the keys to the
+  // cluster and its bucket.
+  const names = [
+    ...Object.keys(SETTINGS),
+    'IDENTITY_SECRET',
+    ...(process.env.WAYPOST_VARS?.match(/\w+/g) ?? []),
+  ]
+
+  const stored = existsSync(file) ? parseEnv(readFileSync(file, 'utf8')) : {}
+  const fromEnvironment = Object.entries(process.env).filter(([name]) => names.includes(name))
+  const vars = { ...stored, ...Object.fromEntries(fromEnvironment) }
+
+  const missing = GENERATED_SECRETS.filter((name) => vars[name] === undefined)
+  if (missing.length === 0) {
+    for (const name of Object.keys(stored)) {
+      if (stored[name] !== vars[name]) {
+        say(`${name} in ${file} is ignored, because the environment sets it too.`)
+      }
+    }
+
+    return vars
+  }
+
+  if (isCluster) {
+    throw new CommandError(
+      `All nodes of a cluster need the same ${missing.join(' and ')}, so one node cannot create them.`,
+      "Create each once with `openssl rand -base64 32`, and put it in every node's environment.",
+    )
+  }
+
+  const lines = missing.map((name) => `${name}=${newSecret()}\n`)
+  appendFileSync(file, `\n${lines.join('')}`, { mode: 0o600, flush: true })
+  say(`Created ${missing.join(' and ')} in ${file}.`)
+
+  return readOverrides(file, isCluster)
+}
+
+/**
+ * Writes the Worker's entry point into `work`, and returns a configuration in the subset of
+ * wrangler's format that workerd understands.
+ */
+export async function workerdConfig(
+  project: Project,
+  work: string,
+  site: string | undefined,
+  overrides: Vars,
+  proxy: string,
+) {
+  const { config, entryPoint } = project.hasWorker
+    ? await prepareOwnWorker(project, work, site)
+    : await generateWorker(project, work, site, overrides)
+
+  const main = importFrom(work, entryPoint)
+  writeFileSync(
+    join(work, 'main.js'),
+    `import { selfHosted } ${importFrom(work, join(BUILT_EDGE, 'self-hosted.js'))}
+import worker ${main}
+export * ${main}
+export default selfHosted(worker, ${JSON.stringify(proxy)})
+`,
+  )
+
+  // Loopback addresses are limited too. Otherwise an undeclared proxy on this machine would switch
+  // off all limits.
+  const vars: Vars = { RATE_LIMIT_LOCAL: 'on', ...config.vars, ...overrides, SELF_HOSTED: 'true' }
+  const supported = Object.entries(config).filter(([key]) => !CLOUDFLARE_ONLY.test(key))
+
+  return {
+    ...Object.fromEntries(supported),
+    name: WORKER_NAME,
+    main: 'main.js',
+    durable_objects: { bindings: config.durable_objects?.bindings },
+    vars,
+  }
+}
+
+interface PreparedWorker {
+  readonly config: Omit<WranglerConfig, 'assets'> & { readonly assets: WranglerConfig['assets'] }
+  readonly entryPoint: string
+}
+
+async function prepareOwnWorker(
+  project: Project,
+  work: string,
+  site: string | undefined,
+): Promise<PreparedWorker> {
+  const own = await readConfig(project, project.wranglerConfig)
+
+  return {
+    config: { ...own, assets: ownWorkerAssets(project, own, site, work) },
+    entryPoint: resolve(project.folder, own.main as string),
+  }
+}
+
+async function generateWorker(
+  project: Project,
+  work: string,
+  site: string | undefined,
+  overrides: Vars,
+): Promise<PreparedWorker> {
+  const own = await readSettings(project)
+
+  // This setting decides which classes the Worker exports, so its override must apply already.
+  const vars = { ...own.vars, FEATURES: overrides.FEATURES ?? own.vars?.FEATURES ?? '' }
+  const { config } = await writeWorker(project, work, site, { ...own, name: WORKER_NAME, vars })
+
+  const directory = join(work, 'site')
+  addEarlierReleases(directory, join(work, 'releases')).record()
+
+  return {
+    config: { ...config, assets: { ...config.assets, directory } },
+    entryPoint: resolve(work, config.main),
+  }
+}
+
+/** Adds the dashboard to a copy of the Worker's assets, because the original may be read-only. */
+function ownWorkerAssets(
+  project: Project,
+  { assets }: WranglerConfig,
+  site: string | undefined,
+  work: string,
+): WranglerConfig['assets'] {
+  const original = site ?? assets?.directory
+  if (original === undefined) {
+    return undefined
+  }
+
+  const directory = join(work, 'site')
+  rmSync(directory, { recursive: true, force: true })
+  cpSync(project.site(original), directory, { recursive: true, dereference: true })
+  copyDashboard(directory)
+
+  return { ...assets, directory }
+}

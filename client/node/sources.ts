@@ -1,0 +1,92 @@
+// The sources through which `findPeers` gets addresses from DNS and from the DHT.
+
+import dns from 'node:dns/promises'
+import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
+import { leaseClockMs, type Waypost } from '../core/index.ts'
+import { dhtOf } from '../dht/index.ts'
+import type { PeerSource } from './api.ts'
+import type { NodeConnector } from './connector.ts'
+import { mayDial } from './local-addresses.ts'
+
+/** Our DHT entries last an hour, and are renewed after half an hour. */
+const DHT_TTL_MS = 3_600_000
+/**
+ * Maximum number of addresses per peer in the DHT, so that a single peer cannot fill the whole
+ * list.
+ */
+const DHT_ADDRESSES_MAX = 3
+
+export function dnsSource(domain: string): PeerSource {
+  const find = async () => {
+    const [texts, services] = await Promise.allSettled([
+      dns.resolveTxt(`_waypost.${domain}`),
+      dns.resolveSrv(`_waypost._tcp.${domain}`),
+    ])
+    if (texts.status === 'rejected' && services.status === 'rejected') {
+      const problem = `no TXT record at _waypost.${domain}, and no SRV record at _waypost._tcp.${domain}`
+      throw new Error(problem, { cause: texts.reason })
+    }
+
+    // DNS splits a long text into parts.
+    const fromTexts = fulfilledItems(texts)
+      .map((parts) => parts.join(''))
+      .flatMap((text) => /^waypost=(.*)/.exec(text)?.[1] ?? [])
+    const fromServices = fulfilledItems(services).map(({ name, port }) => `${name}:${port}`)
+
+    return [...fromTexts, ...fromServices]
+  }
+
+  return { name: 'dns', find }
+}
+
+/**
+ * Finds peers through the DHT, where each peer registers under the group's tag and publishes its
+ * addresses in a signed record.
+ */
+export function dhtSource(waypost: Waypost, connector: NodeConnector, tag: string): PeerSource {
+  const dht = dhtOf(waypost)
+  const name = `waypost/node/${tag}`
+  let published = { text: '', renewAtMs: 0 }
+
+  const publish = async (signal: AbortSignal) => {
+    await connector.publicHost.refresh()
+
+    const text = connector.addresses.slice(0, DHT_ADDRESSES_MAX).map(addressText).join(' ')
+    if (text === published.text && leaseClockMs() < published.renewAtMs) {
+      return
+    }
+
+    await dht.publish(name, text, { ttlMs: DHT_TTL_MS, signal })
+    await dht.register(name, { ttlMs: DHT_TTL_MS, signal })
+    published = { text, renewAtMs: leaseClockMs() + DHT_TTL_MS / 2 }
+  }
+
+  const resolveAddresses = async (peer: string, signal: AbortSignal) => {
+    const { value } = await dht.resolve(peer, name, { signal })
+    const addresses = String(value).split(' ', DHT_ADDRESSES_MAX).map(parseAddress)
+
+    // A peer may publish only its own addresses, so we add its id ourselves.
+    return addresses
+      .filter((address) => address !== undefined)
+      .filter((address) => address.id === undefined && mayDial(address))
+      .map((address) => `${peer}@${addressText(address)}`)
+  }
+
+  const find = async ({ signal }: { readonly signal: AbortSignal }) => {
+    await publish(signal)
+
+    const registered = await dht.discover(name, { signal })
+    const others = registered.filter(({ peer }) => peer !== waypost.id)
+    const answers = await Promise.allSettled(
+      others.map(({ peer }) => resolveAddresses(peer, signal)),
+    )
+
+    return answers.flatMap(fulfilledItems)
+  }
+
+  return { name: 'dht', find }
+}
+
+function fulfilledItems<Item>(result: PromiseSettledResult<Item[]>): Item[] {
+  return result.status === 'fulfilled' ? result.value : []
+}
