@@ -120,7 +120,7 @@ export default selfHosted(worker, ${JSON.stringify(proxy)})
 }
 
 interface PreparedWorker {
-  readonly config: Omit<WranglerConfig, 'assets'> & { readonly assets: WranglerConfig['assets'] }
+  readonly config: Pick<WranglerConfig, 'vars' | 'durable_objects'> & { readonly assets: unknown }
   readonly entryPoint: string
 }
 
