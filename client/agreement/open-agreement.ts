@@ -28,10 +28,10 @@ import {
   type FeatureHost,
   type FeatureSocket,
   type Handle,
-  lockLostError,
   type OpenHandle,
   type Resource,
 } from '../core/index.ts'
+import { getLinks, lockLostError } from '../core/internals.ts'
 import type { Agreement, AgreementEvents, AgreementOptions, Decision, Proposal } from './api.ts'
 import { Member, type Report } from './member.ts'
 import { areExactly, checkMembership, isThisDevice, listOf } from './members.ts'
@@ -137,7 +137,7 @@ export class OpenAgreement {
 
     const { epoch } = member.machine.ledger
     const reached = this.#voters.filter(
-      (endpoint) => this.#isConnected || this.#host.links.of(endpoint)?.isReachable,
+      (endpoint) => this.#isConnected || getLinks(this.#host).find(endpoint)?.isReachable,
     )
     const present = new Set<string>(
       [...reached, ...(member.canVote ? [this.#host.self] : [])].map(({ id }) => id),
@@ -227,7 +227,8 @@ export class OpenAgreement {
   }
 
   async #welcomed(welcome: Welcome): Promise<void> {
-    const { suite, network, self } = this.#host
+    const { suite, self } = this.#host
+    const { network } = this.#host.self
     const room = await roomHash(
       suite.hash,
       agreementObjectName(network, this.#scope.name, this.#scope.tag),
@@ -316,7 +317,7 @@ export class OpenAgreement {
         }
         // A failed send is harmless, because the machine resends whatever gets lost.
         else {
-          this.#host
+          this.#host.peers
             .send(to, concat([prefix, bytes]), {
               priority: 'high',
               share: 'consensus',

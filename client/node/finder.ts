@@ -16,6 +16,7 @@ import {
   oncePer,
   type Waypost,
 } from '../core/index.ts'
+import { getLinks } from '../core/internals.ts'
 import type { FindPeersOptions, NodePeer, PeerFinder, PeerFinderEvents, PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'
 import { Dialler } from './dialler.ts'
@@ -72,7 +73,7 @@ export class Finder {
     host.signal.throwIfAborted()
     this.#host = host
     this.#options = options
-    this.#key = new GroupKey(host.network, name)
+    this.#key = new GroupKey(host.self.network, name)
 
     const { tag, tagText } = this.#key
     const open = Finder.#openFinders(host)
@@ -122,16 +123,16 @@ export class Finder {
   /** The open finders of each client, by their tags. */
   static readonly #openFinders = oncePer((host: FeatureHost): Map<string, Finder> => {
     const open = new Map<string, Finder>()
-    host.onMessage((from, bytes) => {
+    host.peers.onMessage((from, bytes) => {
       for (const finder of open.values()) {
         finder.#receive(from, bytes)
       }
     })
 
-    host.links.holdWhile((endpoint) =>
+    getLinks(host).holdWhile((endpoint) =>
       [...open.values()].some((finder) => finder.#isFound(endpoint)),
     )
-    host.links.onChange((endpoint) => {
+    getLinks(host).onChange((endpoint) => {
       for (const finder of open.values()) {
         queueMicrotask(() => finder.#linkChanged(endpoint))
       }
@@ -252,7 +253,8 @@ export class Finder {
   // ---- proofs -----------------------------------------------------------------------------------
 
   #accepts(id: string): boolean {
-    const { self, isBlocked } = this.#host
+    const { self } = this.#host
+    const { isBlocked } = this.#host.peers
     if (id === self.id || isBlocked(id as Endpoint['id']) || this.#found.size >= FOUND_PEERS_MAX) {
       return false
     }
@@ -283,7 +285,7 @@ export class Finder {
       known.isProofSent = false
     }
 
-    this.#host.links.connect(endpoint)
+    getLinks(this.#host).connect(endpoint)
     this.#linkChanged(endpoint)
   }
 
@@ -295,7 +297,7 @@ export class Finder {
       return
     }
 
-    const isReachable = this.#host.links.of(endpoint)?.isReachable === true
+    const isReachable = getLinks(this.#host).find(endpoint)?.isReachable === true
     if (isReachable && candidate?.isProofSent === false) {
       this.#sendProof(endpoint, REQUEST)
     }
@@ -318,7 +320,7 @@ export class Finder {
       this.#key.proof(this.#host.self, to),
     ])
 
-    this.#host.send(to, message).catch(() => {}) // The link has ended.
+    this.#host.peers.send(to, message).catch(() => {}) // The link has ended.
   }
 
   #receive(from: Endpoint, message: Uint8Array): void {
@@ -331,14 +333,14 @@ export class Finder {
 
     const isProof = this.#key.isProof(proof, from, this.#host.self)
     if (!isProof || !(this.#isFound(from) || this.#accepts(from.id))) {
-      return this.#host.dropped('not-a-member')
+      return this.#host.report.dropped('not-a-member')
     }
 
     if (kind === REQUEST) {
       this.#sendProof(from, REPLY)
     }
 
-    if (!this.#isFound(from) && this.#host.links.of(from)?.isReachable) {
+    if (!this.#isFound(from) && getLinks(this.#host).find(from)?.isReachable) {
       this.#addPeer(from)
     }
   }
@@ -349,8 +351,8 @@ export class Finder {
 
     this.#found.set(connectionId, peer)
     this.#introductions.verified(peer)
-    this.#host.links.reveal(peer)
-    this.#host.links.connect(peer)
+    getLinks(this.#host).reveal(peer)
+    getLinks(this.#host).connect(peer)
     this.#listeners.emit('join', peer)
   }
 

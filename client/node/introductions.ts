@@ -9,7 +9,8 @@ import { PEER_ID_BYTES, type PeerId, peerIdText } from '../../protocol/core/iden
 import { SESSION_BYTES } from '../../protocol/core/wire/frame-registry.ts'
 import type { Address } from '../../protocol/node/addresses.ts'
 import { VERIFY_MS } from '../../protocol/node/limits.ts'
-import { type Endpoint, HandshakeLimit, nowMs } from '../core/index.ts'
+import { type Endpoint, nowMs } from '../core/index.ts'
+import { getLinks, HandshakeLimit } from '../core/internals.ts'
 import type { NodeConnector } from './connector.ts'
 import { FrameSocket } from './frame-socket.ts'
 import { KEY_BYTES } from './tcp-listener.ts'
@@ -121,7 +122,7 @@ export class Introductions {
     const isSelf = endpoint?.id === this.#connector.host.self.id
     const isWanted = endpoint !== undefined && (isSelf || this.#owner.accepts(endpoint.id))
     if (!isWanted || !this.#limit.admits(socket.socket.remoteAddress ?? '')) {
-      this.#connector.host.dropped('stranger')
+      this.#connector.host.report.dropped('stranger')
       return socket.close()
     }
 
@@ -185,9 +186,9 @@ export class Introductions {
     // Signaling messages reveal our addresses and can make us dial other hosts, so they are blocked
     // until the handshake is complete.
     const mayPass = (kind: string) =>
-      kind === 'relay' || host.links.of(endpoint)?.isReachable === true
+      kind === 'relay' || getLinks(host).find(endpoint)?.isReachable === true
 
-    const circuit = host.links.openCircuit(endpoint, (kind, bytes) => {
+    const circuit = getLinks(host).openCircuit(endpoint, (kind, bytes) => {
       if (mayPass(kind)) {
         socket.send(kind, bytes)
       }
@@ -206,7 +207,7 @@ export class Introductions {
       dialled.delete(connectionId)
       socket.close()
       circuit.close()
-      host.links.close(endpoint)
+      getLinks(host).close(endpoint)
     }
 
     this.#linkSockets.set(connectionId, { socket, isOurs: address !== undefined, end })

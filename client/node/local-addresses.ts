@@ -106,7 +106,9 @@ export class PublicHost {
     if (nowMs() >= this.#validUntilMs) {
       this.#validUntilMs = nowMs() + ADDRESS_VALID_MS
 
-      const fetched = this.#fetch().catch(this.#host.reportFailure('requesting our public address'))
+      const fetched = this.#fetch().catch(
+        this.#host.report.failure('requesting our public address'),
+      )
       const timedOut = sleep(ADDRESS_AWAITED_MS, undefined, { ref: false })
       this.#request = Promise.race([fetched, timedOut])
     }

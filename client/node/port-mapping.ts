@@ -11,7 +11,8 @@ import {
   PCP,
   PCP_NONCE_BYTES,
 } from '../../protocol/node/port-mapping.ts'
-import { type Alarm, leaseClockMs, setLeaseAlarm } from '../core/index.ts'
+import type { Alarm } from '../core/index.ts'
+import { leaseClockMs, setLeaseAlarm } from '../core/internals.ts'
 import type { MappingStatus } from './api.ts'
 import { defaultGateway, requestByUpnp, requestFromGateway } from './router-requests.ts'
 

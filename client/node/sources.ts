@@ -2,7 +2,8 @@
 
 import dns from 'node:dns/promises'
 import { addressText, parseAddress } from '../../protocol/node/addresses.ts'
-import { leaseClockMs, type Waypost } from '../core/index.ts'
+import type { Waypost } from '../core/index.ts'
+import { leaseClockMs } from '../core/internals.ts'
 import { dhtOf } from '../dht/index.ts'
 import type { PeerSource } from './api.ts'
 import type { NodeConnector } from './connector.ts'

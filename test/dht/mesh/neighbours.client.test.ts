@@ -1,15 +1,16 @@
 // Tests which peers the client accepts as mesh neighbours. A neighbour needs a link and a node id
 // with a valid proof of work.
 
-import { describe, expect, it } from 'vitest'
-import type { FeatureHost } from '../../../client/core/host/feature-host.ts'
+import { describe, expect, it, vi } from 'vitest'
 import { newIdentity, openSuite } from '../../../client/core/identity/identity.ts'
 import { memoryStorage } from '../../../client/core/identity/memory-storage.ts'
+import { getConnectivity } from '../../../client/core/internals.ts'
 import { Mesh } from '../../../client/dht/mesh/mesh.ts'
 import { HELLO, localNode } from '../../../client/dht/mesh/node-id.ts'
 import * as t from '../../../protocol/core/base/codec.ts'
 import { signProvided } from '../../../protocol/dht/crypto/provider-list.ts'
 import { deviceClock } from '../../support/device-clock.ts'
+import { stubHost } from '../../support/stub-host.ts'
 
 /** Returns a client's mesh, along with functions that act as another peer. */
 async function neighbour() {
@@ -21,23 +22,18 @@ async function neighbour() {
     said.push(word)
     heard()
   }
-  const host: Partial<FeatureHost> = {
+  const host = await stubHost({
     self: identity,
     suite,
-    clock: deviceClock(),
+    edge: { clock: deviceClock() },
     storage: memoryStorage(),
     signal: noEnd(),
-    onPeer: () => {},
-    onMessage: () => {},
-    send: async () => note('greeted'),
-    dropped: note,
-    showStatus: () => {},
-    links: { canConnect: false } as FeatureHost['links'],
-  }
+    peers: { onChange: () => {}, onMessage: () => {}, send: async () => note('greeted') },
+    report: { dropped: note, status: () => {} },
+  })
+  vi.spyOn(getConnectivity(host), 'canConnect', 'get').mockReturnValue(false)
 
-  const mesh = new Mesh(host as FeatureHost, () =>
-    Promise.reject(new Error('this host makes no links')),
-  )
+  const mesh = new Mesh(host, () => Promise.reject(new Error('this host makes no links')))
   await mesh.begin()
   const { claim } = await localNode(
     { hash: suite.hash, peer: peer.bytes, storage: memoryStorage() },
