@@ -24,13 +24,13 @@ const SLOWLY = { timeout: 60_000 }
 
 /** Founds an agreement with the most validators allowed, and certifies its first decision. */
 async function largestCertificate(
-  { suite, self, network }: ReturnType<typeof getFeatureHost>,
+  { suite, self }: ReturnType<typeof getFeatureHost>,
   edgeKey: string,
 ) {
   const members = sortPeers(
     await Promise.all(Array.from({ length: VALIDATORS_MAX }, (_, at) => realId(`${at}`))),
   )
-  const agreement = await roomHash(suite.hash, roomObjectName(network, 'hall'))
+  const agreement = await roomHash(suite.hash, roomObjectName(self.network, 'hall'))
   const draft = {
     agreement,
     timeMs: 0,
