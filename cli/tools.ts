@@ -19,6 +19,7 @@ import { createRequire } from 'node:module'
 import { homedir } from 'node:os'
 import { delimiter, dirname, join } from 'node:path'
 import { CommandError } from './command-error.ts'
+import { onParentExit } from './stop-signal.ts'
 
 /** The folder in which Waypost itself is installed. */
 export const OWN_PACKAGE = dirname(createRequire(import.meta.url).resolve('waypost/package.json'))
@@ -86,7 +87,7 @@ export function npmInstall(folder: string, hint: string): void {
     .filter((entry) => !entry.endsWith(join('node_modules', '.bin')))
   const { status } = spawnSync('npm', ['install', '--no-audit', '--no-fund', '--loglevel=error'], {
     cwd: folder,
-    stdio: ['ignore', process.stderr.isTTY ? 2 : 'ignore', 'inherit'],
+    stdio: ['ignore', process.stderr.isTTY ? process.stderr : 'ignore', 'inherit'],
     env: { ...process.env, PATH: path.join(delimiter) },
     shell: process.platform === 'win32',
   })
@@ -110,7 +111,11 @@ export function runOnRecentNode(): Promise<number> {
 
   // A terminal sends Ctrl-C to the child too. Forwarding it would look like a second Ctrl-C, which
   // skips the clean shutdown.
-  process.on('SIGINT', () => process.stdin.isTTY || child.kill('SIGINT'))
+  process.on('SIGINT', () => {
+    if (!process.stdin.isTTY) {
+      child.kill('SIGINT')
+    }
+  })
 
   for (const signal of ['SIGTERM', 'SIGHUP'] as const) {
     process.on(signal, () => child.kill(signal))
@@ -124,24 +129,4 @@ export function runOnRecentNode(): Promise<number> {
       reject(new CommandError(`The downloaded Node does not start: ${message}`, hint))
     })
   })
-}
-
-const PARENT_CHECK_MS = 250
-
-/**
- * npm does not forward SIGTERM to the command that it runs, so a long-running command also has to
- * watch its parent process.
- */
-export function onParentExit(listener: () => void): void {
-  const parent = process.ppid
-  const timer = setInterval(() => {
-    if (process.ppid === parent) {
-      return
-    }
-
-    clearInterval(timer)
-    listener()
-  }, PARENT_CHECK_MS)
-
-  timer.unref()
 }

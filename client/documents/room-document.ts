@@ -64,9 +64,12 @@ async function groupOf(
     const next = await fetchKey(documents, room, { denied: { role, generation } })
     if (next.id !== id) {
       throw new WaypostError(
-        'identity-replaced',
+        'identity-conflict',
         "the application's server has a new identity, so the room has a new document",
-        { hint: 'Open it again, and pass this `doc` to keep the content.' },
+        {
+          reason: 'identity-replaced',
+          hint: 'Open it again, and pass this `doc` to keep the content.',
+        },
       )
     }
 

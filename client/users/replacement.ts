@@ -6,6 +6,7 @@
 // device's key.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import {
   checkOptions,
@@ -95,7 +96,7 @@ export async function runReplacement(
   // leave the page, before we have finished.
   host.onClose(() => Promise.allSettled([replacing]))
   const result = await replacing
-  void account.close(new WaypostError('identity-replaced', 'this identity has been replaced'))
+  void account.close(identityError('identity-replaced', 'this identity has been replaced'))
 
   return result
 }

@@ -13,6 +13,7 @@ import { sourceConfig, workerBundle } from '../../scripts/source-edge.ts'
 import { bundled } from '../support/bundles.ts'
 import { cheapNodeIdsBundled } from '../support/cheap-node-ids.ts'
 import { ADMIN_TOKEN } from '../support/cli.ts'
+import { ALLOW_LIMIT_OVERRIDES } from '../support/limit-overrides.ts'
 import { type EdgeVars, freePort, TEST_VARS } from '../support/local-edge.ts'
 import { type Bucket, startBucket } from '../support/seaweed.ts'
 import { ServedEdge } from '../support/served-edge.ts'
@@ -37,7 +38,7 @@ async function writeApplication(folder: string): Promise<void> {
   const contents = `export * from './workers/index.ts'\nexport { default } from './test/faults/worker.edge.ts'`
   const files = await bundled({
     ...workerBundle,
-    stdin: { contents, resolveDir: root },
+    stdin: { contents: contents + ALLOW_LIMIT_OVERRIDES, resolveDir: root },
     plugins: [cheapNodeIdsBundled],
   })
 
@@ -177,8 +178,13 @@ export class SelfHostedEdge {
     this.#bucket = bucket
 
     // All clients share the loopback address, which the other runs do not limit either.
-    const settings = { ...TEST_VARS, ADMIN_TOKEN, RATE_LIMIT_LOCAL: 'off', ...vars }
-    const env = { ...settings, ...bucket?.env, WORKERD_CLUSTER_KEY: 'k'.repeat(64) }
+    const settings = { ...TEST_VARS, ADMIN_TOKEN, TEST_RATE_LIMIT_LOCAL: 'false', ...vars }
+    const env = {
+      ...settings,
+      ...bucket?.env,
+      WAYPOST_VARS: Object.keys(settings).join(),
+      WORKERD_CLUSTER_KEY: 'k'.repeat(64),
+    }
 
     for (let index = 0; index < count; index++) {
       const args = bucket

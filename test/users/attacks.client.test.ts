@@ -11,7 +11,7 @@ import { runReplacement } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
 import { findUser, listDevices, removeDevice, verifyUser } from '../../client/users.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -254,7 +254,7 @@ it('keeps the outbox when secret() gives a wrong answer', async () => {
 
   // An edge can simply assert this.
   const closed = closeCodeOf(offline)
-  usersOf(offline).closeIfFatal(new WaypostError('identity-replaced', 'a lie'))
+  usersOf(offline).closeIfFatal(identityError('identity-replaced', 'a lie'))
   await closed
 
   for (const version of [7, 8]) {

@@ -14,7 +14,7 @@ async function closedEdge(api: CloudflareApi): Promise<TurnSetup> {
   return {
     workerName: 'chat',
     accountId: 'a'.repeat(32),
-    vars: { TURN_API_BASE: env.CLOUDFLARE_API_BASE_URL },
+    vars: {},
     secrets: ['TOKEN_SECRET'],
     allowsOpenEdge: false,
     env,
@@ -32,7 +32,7 @@ it('creates a key, and allocates an address with its credentials', needs('coturn
   const { secrets, report, notice } = await setUpTurn(await closedEdge(api))
 
   expect(secrets).toEqual(KEY_SECRETS)
-  expect(report).toContain('TURN works')
+  expect(report).toContain('TURN from this machine: Works')
   expect(notice).toContain(TURN_KEY.uid)
 })
 

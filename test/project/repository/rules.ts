@@ -278,6 +278,7 @@ const CORE_LAYERS = [
   'client.ts',
   'debug-log.ts',
   'host',
+  'doctor',
   'index.ts',
   'internals.ts',
 ]

@@ -29,6 +29,7 @@ import type { runReplacement } from '../../../client/users/api.ts'
 import type { usersOf } from '../../../client/users/index.ts'
 import type * as Users from '../../../client/users.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
+import { ALLOW_LIMIT_OVERRIDES } from '../../support/limit-overrides.ts'
 import { TOKEN_SECRET } from '../../support/tokens.ts'
 import { flushPromises, World } from '../simulator.ts'
 import { BrowserPage, browserGlobals, Profile } from './browser.ts'
@@ -64,6 +65,7 @@ const ENTRY = `
   export * from './client/documents/document-url.ts'
   export * as Y from 'yjs'
   export { worker }
+  ${ALLOW_LIMIT_OVERRIDES}
   export const objects = Object.fromEntries(
     withCore(features)
       .flatMap((feature) => Object.entries(feature.objects ?? {}))
@@ -328,7 +330,7 @@ export class Tab {
   /** Lets time pass until the client has closed, and resolves to the code of its error. */
   async closeCode(): Promise<string | undefined> {
     const error = await this.run(() => this.#closed)
-    return error?.code
+    return error?.reason ?? error?.code
   }
 
   /** Closes the client properly, and then the tab. */
@@ -352,7 +354,7 @@ export class Tab {
   }
 }
 
-/** Resolves to the code of the simulated product's error, or to 'none' if the call succeeds. */
+/** Resolves to the reason or else the code of the call's error, or to 'none' if it succeeds. */
 export async function errorCode(call: Promise<unknown>): Promise<string> {
   try {
     await call
@@ -362,7 +364,8 @@ export async function errorCode(call: Promise<unknown>): Promise<string> {
       throw error
     }
 
-    return (error as WaypostError).code
+    const { reason, code } = error as WaypostError
+    return reason ?? code
   }
 }
 
