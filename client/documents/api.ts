@@ -7,7 +7,14 @@ import type {
   AttachmentCallOptions,
   AttachmentTransferOptions,
 } from '../attachments/index.ts'
-import type { CallOptions, Handle, On, Peer, PresenceEvents, PresenceScope } from '../core/index.ts'
+import type {
+  CallOptions,
+  DeclaredPresence,
+  Handle,
+  On,
+  PresenceEvents,
+  PresenceScope,
+} from '../core/index.ts'
 
 /**
  * The options of `openDocument()`. `timeoutMs` (default: 30 seconds) and `signal` apply to opening
@@ -22,7 +29,7 @@ export interface DocumentOptions extends CallOptions {
    */
   readonly password?: string
   /** Your initial presence, which the others see as `peer.presence`. */
-  readonly presence?: Peer['presence']
+  readonly presence?: Partial<DeclaredPresence>
   /** Your own Y.Doc. Its content is merged into the document. */
   readonly doc?: Doc
   /**
@@ -48,9 +55,12 @@ export interface DocumentOptions extends CallOptions {
  * sync or save, `error` says why, and docs/reference/errors.md explains how to handle each code.
  * Its `state` is `connected` once it has received everything that the edge has stored.
  *
- * Its `peers` are those who have it open, and only its members can see their presence.
+ * Its `peers` are those who have it open, and only its members can see their presence. All
+ * fields of that are optional, because a document can be opened without one.
  */
-export interface SharedDocument extends Handle, Omit<PresenceScope, 'on'> {
+export interface SharedDocument
+  extends Handle,
+    Omit<PresenceScope<Partial<DeclaredPresence>>, 'on'> {
   /**
    * Identifies the document for all members. Tokens and the `authorize` hook name documents by this
    * id.
@@ -178,7 +188,7 @@ export interface DocumentVersion {
 }
 
 /** The events of a shared document. */
-export interface DocumentEvents extends PresenceEvents {
+export interface DocumentEvents extends PresenceEvents<Partial<DeclaredPresence>> {
   /** `role`, `saved` or `error` changed. */
   status(document: SharedDocument): void
   /** The list of members changed. */
@@ -216,7 +226,7 @@ export interface DocumentMembers {
    * `listDocuments()` on all of their devices, even if they are offline now. Only admins can do
    * this.
    *
-   * @throws {WaypostError} `user-unknown` if the user has never connected, or `mailbox-full` if too
+   * @throws {WaypostError} `not-found` if the user has never connected, or `mailbox-full` if too
    * many unopened documents are waiting.
    * @example
    * await notes.members.add({ userId: 'bob' }, 'write')

@@ -5,7 +5,7 @@
 
 import { Awareness } from 'y-protocols/awareness'
 import { unlessThrown } from '../../protocol/core/base/unless-thrown.ts'
-import { oncePer, type Peer } from '../core/index.ts'
+import { type Fields, oncePer, type Peer } from '../core/index.ts'
 import type { SharedDocument } from './api.ts'
 
 const FIELD = '__yjs'
@@ -16,7 +16,7 @@ const FIELD = '__yjs'
  */
 const FIRST_CLIENT_ID = 2 ** 32
 
-type EditorState = Record<string, unknown>
+type EditorState = Fields
 type Change = 'added' | 'updated' | 'removed'
 
 const adapterFor = oncePer((document: SharedDocument) => new AwarenessAdapter(document))
@@ -72,20 +72,21 @@ class AwarenessAdapter {
     // An editor clears its cursor when it is removed, which may be after the document has closed.
     if (text !== this.#ownText && !this.#document.signal.aborted) {
       this.#ownText = text
-      this.#document.updatePresence({ [FIELD]: text })
+      const changes: Fields = { [FIELD]: text }
+      this.#document.updatePresence(changes)
     }
   }
 
   /** All handles of a document share one presence, so another handle's editor may have set it. */
   #readOwnState(): void {
-    const text = this.#document.presence[FIELD]
+    const text = (this.#document.presence as Fields)[FIELD]
     if (text !== this.#ownText) {
       this.#ownText = text
       this.awareness.setLocalState(parseState(text) ?? null)
     }
   }
 
-  #show(peer: Peer): void {
+  #show(peer: Peer<Fields>): void {
     const key = toKey(peer)
     const text = peer.presence[FIELD]
     const known = this.#shown.get(key)
@@ -127,7 +128,7 @@ class AwarenessAdapter {
   }
 }
 
-function toKey({ id, connectionId }: Peer): string {
+function toKey({ id, connectionId }: Peer<Fields>): string {
   return `${id} ${connectionId}`
 }
 

@@ -11,6 +11,7 @@ import { NO_BYTES } from '../../protocol/core/base/units.ts'
 import { DOCUMENT_PRESENCE_BYTES_MAX } from '../../protocol/documents/limits.ts'
 import {
   type Contact,
+  type DeclaredPresence,
   Listeners,
   type Peer,
   type PresenceEvents,
@@ -23,35 +24,35 @@ export const PRESENCE_EVENTS = ['join', 'leave', 'update', 'presence'] as const
 /** The address of a socket at the edge, or the connection id of a linked peer. */
 export type Route = number | string
 
-type Presence = Peer['presence']
+type Presence = Partial<DeclaredPresence>
 
 interface ListedPeer {
   readonly key: string
   /** A peer has two routes while it or this client is losing or regaining the edge. */
   readonly routes: Set<Route>
   /** The snapshot that the application sees, and what it was made from. */
-  peer: Peer
+  peer: Peer<Presence>
   state: Uint8Array
 }
 
 export class DocumentPresence {
-  readonly events = new Listeners<PresenceEvents>('presence', PRESENCE_EVENTS)
+  readonly events = new Listeners<PresenceEvents<Presence>>('presence', PRESENCE_EVENTS)
   #own: Presence = {}
-  #self: RoomSelf | undefined
+  #self: RoomSelf<Presence> | undefined
   readonly #byKey = new Map<string, ListedPeer>()
   readonly #byRoute = new Map<Route, ListedPeer>()
-  #peers: readonly Peer[] | undefined
+  #peers: readonly Peer<Presence>[] | undefined
 
   get own(): Presence {
     return this.#own
   }
 
   /** Undefined until `identify()`, so a document that syncs in the background stays invisible. */
-  get self(): RoomSelf | undefined {
+  get self(): RoomSelf<Presence> | undefined {
     return this.#self
   }
 
-  get peers(): readonly Peer[] {
+  get peers(): readonly Peer<Presence>[] {
     this.#peers ??= Array.from(this.#byKey.values(), ({ peer }) => peer)
     return this.#peers
   }
@@ -61,7 +62,7 @@ export class DocumentPresence {
     return this.#self ? encodeCbor([this.#self.connectionId, this.#own], 'presence') : NO_BYTES
   }
 
-  identify(self: Omit<RoomSelf, 'presence'>): void {
+  identify(self: Omit<RoomSelf<Presence>, 'presence'>): void {
     this.#self = { ...self, presence: this.#own }
     this.events.emit('presence', this.#own)
   }
@@ -88,7 +89,7 @@ export class DocumentPresence {
     }
 
     const via = typeof route === 'number' ? 'relay' : 'direct'
-    const peer: Peer = { ...sender, connectionId, state: 'connected', via, presence }
+    const peer: Peer<Presence> = { ...sender, connectionId, state: 'connected', via, presence }
     const known = this.#byKey.get(key)
     const listed = known ?? { key, routes: new Set(), peer, state }
     listed.routes.add(route)
@@ -126,13 +127,13 @@ export class DocumentPresence {
     }
   }
 
-  #emit(event: 'join' | 'update' | 'leave', peer: Peer): void {
+  #emit(event: 'join' | 'update' | 'leave', peer: Peer<Presence>): void {
     this.#peers = undefined
     this.events.emit(event, peer)
   }
 }
 
-function parseState(state: Uint8Array): Pick<Peer, 'connectionId' | 'presence'> {
+function parseState(state: Uint8Array): Pick<Peer<Presence>, 'connectionId' | 'presence'> {
   const [connectionId, presence] = decodeCbor(state)
   const isPlainObject = presence != null && Object.getPrototypeOf(presence) === Object.prototype
   if (typeof connectionId !== 'string' || !isPlainObject) {
@@ -142,7 +143,7 @@ function parseState(state: Uint8Array): Pick<Peer, 'connectionId' | 'presence'> 
   return { connectionId, presence: presence as Presence }
 }
 
-function hasSameDetails(one: Peer, other: Peer): boolean {
+function hasSameDetails(one: Peer<Presence>, other: Peer<Presence>): boolean {
   const hasSameClaims = JSON.stringify(one.claims) === JSON.stringify(other.claims)
   return one.via === other.via && one.userId === other.userId && hasSameClaims
 }

@@ -15,6 +15,7 @@ import { SIZES } from '../../protocol/core/crypto/suite.ts'
 import { Budget, type Payer } from '../../protocol/core/edge/budget/budget.ts'
 import { quotaProblemOf } from '../../protocol/core/edge/budget/quota.ts'
 import type { ServiceEnv } from '../../protocol/core/edge/service-object.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import {
   KEEP_ALIVE_MS,
   TOKEN_COST,
@@ -43,7 +44,7 @@ import {
   trySplitPutBatch,
 } from '../../protocol/mail/frames.ts'
 import { MAIL_UNREADABLE_MAX } from '../../protocol/mail/limits.ts'
-import { type MailboxSettings, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
+import { MAILBOX_LIMITS, mailboxConfig } from '../../protocol/mail/mailbox/config.ts'
 import { SEQ_LIMIT } from '../../protocol/mail/mailbox/cursor.ts'
 import type {
   Admission,
@@ -86,13 +87,7 @@ import { ProofVerifier } from './proof-verifier.ts'
 import { Pusher, type PushSettings } from './push.ts'
 import { mailboxTables, SqliteEnvelopeStore, SqliteOwnerStore } from './sqlite-store.ts'
 
-interface MailboxEnv
-  extends MailboxSettings,
-    PushSettings,
-    MetricsEnv,
-    PassSecrets,
-    SocketSettings,
-    ServiceEnv {
+interface MailboxEnv extends PushSettings, MetricsEnv, PassSecrets, SocketSettings, ServiceEnv {
   readonly MAILBOXES: MailboxNamespace
 }
 
@@ -557,7 +552,8 @@ export class RelayMailbox extends SocketObject<MailboxEnv> {
     }
 
     const store = new SqliteEnvelopeStore(this.#tables)
-    this.#loadedMachine = new MailboxMachine(store, mailboxConfig(this.env), randomIncarnation())
+    const config = mailboxConfig(fixedLimits(MAILBOX_LIMITS, this.env))
+    this.#loadedMachine = new MailboxMachine(store, config, randomIncarnation())
 
     for (const { state } of this.sockets.all.values()) {
       this.#receive({ kind: 'resumed', state })

@@ -33,7 +33,7 @@ if (usesReact) {
   globalThis.connecting = connect(edge, settings)
 }
 if (!usesReact && document !== undefined) {
-  openDocument(connecting, document, options).then(show, ({ code }) => { globalThis.refusal = code })
+  openDocument(connecting, document, options).then(show, ({ code, reason }) => { globalThis.refusal = reason ?? code })
 }
 
 function render([{ createElement }, { createRoot }, { useDocument, useWaypost }]) {
@@ -113,6 +113,7 @@ function shows(page: Page, expected: object): Promise<void> {
   const read = `({
     refusal: globalThis.refusal, text: globalThis.text?.toString(), ...(globalThis.notes && {
       state: notes.state, role: notes.role, saved: notes.saved, error: notes.error?.code,
+      reason: notes.error?.reason,
     }),
   })`
 
@@ -364,7 +365,7 @@ it("needs the identity's passphrase and the document's password", async () => {
   await shows(page, { saved: 'device' })
 
   await load(page, { ...visit, client: { identity: 'ada' } })
-  await shows(page, { refusal: 'identity-locked', text: undefined })
+  await shows(page, { refusal: 'passphrase-missing', text: undefined })
   await load(page, { ...visit, options: { password: 'wrong' } })
   await shows(page, { text: '' })
 
@@ -387,7 +388,7 @@ it('does not open on a device that knows of its removal', async () => {
   const laptop = await openClient(edge.url, { identity, token: () => token })
   const browser = (await listDevices(laptop)).find(({ isCurrent }) => !isCurrent)
   await removeDevice(laptop, browser?.id ?? '')
-  await shows(page, { state: 'closed', error: 'device-removed' })
+  await shows(page, { state: 'closed', error: 'signed-out', reason: 'device-removed' })
 
   await load(page, visit)
   await shows(page, { refusal: 'device-removed', text: undefined })

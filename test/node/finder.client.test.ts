@@ -11,16 +11,11 @@ import type { Endpoint } from '../../client/core/base/types.ts'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { getLinks } from '../../client/core/internals.ts'
 import type { Waypost } from '../../client/index.ts'
-import { GroupKey } from '../../client/node/finder.ts'
+import { GroupKey } from '../../client/node/group-key.ts'
 import { Introductions } from '../../client/node/introductions.ts'
 import { Mdns } from '../../client/node/mdns.ts'
-import {
-  contractSource,
-  type FindPeersOptions,
-  findPeers,
-  nodeStatus,
-  type PeerFinder,
-} from '../../client/node.ts'
+import { contractSource } from '../../client/node/peer/index.ts'
+import { type FindPeersOptions, findPeers, nodeStatus, type PeerFinder } from '../../client/node.ts'
 import { freePort, LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { addressOf, areDirect, NO_EDGE, openNode, viaBetween } from './peers.ts'

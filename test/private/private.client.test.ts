@@ -1,6 +1,6 @@
-// Tests `waypost/private` in Node against a real edge, with nine hops that are also users, and
-// thirteen more users. The tests share this network and run concurrently, because each one waits
-// for many ticks.
+// Tests `waypost/experimental/private` in Node against a real edge, with nine hops that are also
+// users, and thirteen more users. The tests share this network and run concurrently, because each
+// one waits for many ticks.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -33,7 +33,7 @@ beforeAll(async () => {
 
   // The key lifetime is short, so that keys are rotated during the tests.
   edge = await LocalEdge.start({
-    vars: { PRIVATE_TICK_MS: 800, PRIVATE_KEY_TICKS: 30, NETWORK_VIEW: 'open' },
+    vars: { PRIVATE_TICK_MS: 800, TEST_PRIVATE_KEY_TICKS: 30, NETWORK_VIEW: 'open' },
   })
 
   for (let i = 0; i < 9; i++) {

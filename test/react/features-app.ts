@@ -5,6 +5,7 @@ import { createElement as h, StrictMode, useState } from 'react'
 import { createRoot } from 'react-dom/client'
 import type { Waypost } from '../../client/index.ts'
 import { mail } from '../../client/mail/index.ts'
+import { useAgreement } from '../../client/react/experimental.ts'
 import * as hooks from '../../client/react.ts'
 import { connect } from '../support/connect.ts'
 
@@ -70,7 +71,7 @@ function News({ edge, name }: Props) {
 
 function Owner({ edge, name }: Props) {
   const [room] = hooks.useRoom(clientFor(edge), name)
-  const [agreement, { members }] = hooks.useAgreement<string>(room)
+  const [agreement, { members }] = useAgreement<string>(room)
   const owner = hooks.useValue(agreement, 'decision', (agreement) => agreement.get('winner')?.value)
 
   return button(`${members?.length} ${owner}`, () => agreement?.propose('winner', 'ada'))
@@ -85,7 +86,7 @@ function Failing() {
     hooks.useRoom(shared, 'lobby'),
     hooks.useDocument(shared, 'notes'),
     hooks.useTopic(shared, 'news'),
-    hooks.useAgreement(shared),
+    useAgreement(shared),
     hooks.useChannel(shared, 'mail'),
     hooks.useStatus(shared),
     hooks.useDocuments(shared),
@@ -103,7 +104,7 @@ function Account({ edge, name = '' }: Props) {
   const [, idle] = hooks.useWaypost(undefined, { identity: name })
   Object.assign(globalThis, { waypost, signOut, signOutWithoutEdge: idle.signOut })
 
-  return button(`${state} ${error?.code}`, () => waypost?.signOut())
+  return button(`${state} ${error?.reason ?? error?.code}`, () => waypost?.signOut())
 }
 
 /** A user of a closed edge. */
@@ -118,7 +119,7 @@ function Devices({ edge, name = '' }: Props) {
   const [devices, list] = hooks.useDevices(waypost)
   const text = waypost
     ? `${isOnline} ${list.error ? 'failed' : devices?.length}`
-    : `${state} ${error?.code}`
+    : `${state} ${error?.reason ?? error?.code}`
   Object.assign(globalThis, { signOut })
 
   return button(text, () => signOut({ discardUnsent: true }).then(retry))

@@ -2,9 +2,11 @@
 // has a device with its cookie, and can call the handler without a client.
 
 import { afterAll, beforeAll, expect, it } from 'vitest'
-import { moveDocuments, openDocument, undeleteDocument } from '../../client/documents/index.ts'
+import { moveDocuments } from '../../client/document-mover.ts'
+import { openDocument, undeleteDocument } from '../../client/documents/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { createToken } from '../../client/server/index.ts'
+import { runReplacement } from '../../client/users/api.ts'
 
 import { usersOf } from '../../client/users/index.ts'
 import {
@@ -18,7 +20,7 @@ import { codeOf, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
 import { TOKEN_SECRET } from '../support/tokens.ts'
-import { closeCodeOf, newUser } from '../support/users.ts'
+import { closeErrorOf, newUser } from '../support/users.ts'
 import { Browser } from './login-app.ts'
 
 let edge: LocalEdge
@@ -131,13 +133,13 @@ it('signs out everywhere without a client, when a thief keeps all four devices o
     thieves.push(thief)
   }
 
-  const closed = Promise.all(thieves.map(closeCodeOf))
+  const closed = Promise.all(thieves.map(closeErrorOf))
   const laptop = await loggedIn(adaId)
   expect(await codeOf(laptop.connect())).toBe('too-many-devices')
 
   await signOutEverywhere({ auth: laptop.auth })
 
-  expect(new Set(await closed)).toEqual(new Set(['signed-out']))
+  expect(new Set((await closed).map((error) => error?.code))).toEqual(new Set(['signed-out']))
   expect(await codeOf(signOutEverywhere({ auth: laptop.auth }))).toBe('signed-out')
   expect((await (await laptop.logIn(adaId)).connect()).userId).toBe(adaId)
 })
@@ -151,10 +153,13 @@ it('replaces the identity with restricted tokens, and gives the new secret only 
   await writeNotes(ada)
   expect(await codeOf(replaceIdentity(thief))).toBe('not-allowed')
 
-  const closed = Promise.all([thief, ada].map(closeCodeOf))
+  const closed = Promise.all([thief, ada].map(closeErrorOf))
   const { id, lost } = await replaceIdentity(ada)
 
-  expect(await closed).toEqual(['signed-out', 'signed-out'])
+  expect(await closed).toMatchObject([
+    { code: 'signed-out' },
+    { code: 'signed-out', reason: 'identity-replaced' },
+  ])
   expect(lost).toEqual([])
   expect(id).not.toBe(thief.id)
   expect((await laptop.connect()).id).toBe(id)
@@ -187,11 +192,9 @@ it.each(['the same', 'another'])(
     const ada = await laptop.connect()
     await writeNotes(ada)
 
-    const interrupted = replaceIdentity(ada, {
-      async documents(...clients) {
-        await moveDocuments(...clients)
-        throw new Error('the battery is empty')
-      },
+    const interrupted = runReplacement(ada, {}, async () => async (...clients) => {
+      await moveDocuments(...clients)
+      throw new Error('the battery is empty')
     })
 
     await expect(interrupted).rejects.toThrow('battery')
@@ -210,7 +213,7 @@ it('takes the account back from a thief who has replaced the identity with a key
   const [laptop, stolen] = [await loggedIn(adaId), await loggedIn(adaId)]
   await (await laptop.connect()).close()
   const secret = () => crypto.getRandomValues(new Uint8Array(32))
-  await replaceIdentity(await stolen.connect(), { secret, documents: false })
+  await runReplacement(await stolen.connect(), { secret }, async () => undefined)
   await laptop.logIn(adaId)
   expect(await codeOf(laptop.connect())).toBe('identity-conflict')
 

@@ -8,6 +8,7 @@ import {
   type Waypost,
   WaypostError,
 } from '../../client/index.ts'
+import type { ErrorReason } from '../../protocol/core/base/errors.ts'
 import { connect, type NodeOptions } from './relay-client.ts'
 
 const clients: Waypost[] = []
@@ -45,7 +46,7 @@ export async function openRoom<Presence extends object = Fields>(
   for (const presence of presences) {
     const waypost = await openClient(edge)
     clients.push(waypost)
-    rooms.push(await waypost.join<Presence>(name, { presence }))
+    rooms.push(await waypost.join(name, { presence: presence as Presence }))
   }
 
   for (const room of rooms) {
@@ -55,14 +56,17 @@ export async function openRoom<Presence extends object = Fields>(
   return { name, clients, rooms }
 }
 
-/** Returns the code of the WaypostError that a promise rejects with. Other errors are thrown. */
-export async function codeOf(failing: Promise<unknown>): Promise<ErrorCode | 'none'> {
+/**
+ * Returns the code of the WaypostError that a promise rejects with, or its `reason` if it has one,
+ * because that is more specific. Other errors are thrown.
+ */
+export async function codeOf(failing: Promise<unknown>): Promise<ErrorCode | ErrorReason | 'none'> {
   try {
     await failing
     return 'none'
   } catch (error) {
     if (error instanceof WaypostError) {
-      return error.code
+      return error.reason ?? error.code
     }
 
     throw error

@@ -26,12 +26,7 @@ import { browserDevice, openExistingDatabase } from '../identity/indexeddb.ts'
 import { type Storage, storageBelow } from '../identity/storage.ts'
 
 /** The codes with which storage fails, is missing from the browser, or has been closed. */
-const STORAGE_FAILURES: readonly ErrorCode[] = [
-  'storage-failed',
-  'storage-evicted',
-  'unsupported',
-  'closed',
-]
+const STORAGE_FAILURES: readonly ErrorCode[] = ['storage-failed', 'unsupported', 'closed']
 
 export interface EarlyStorage {
   readonly identityId: PeerId

@@ -115,7 +115,7 @@ it('closes every socket of a thief who has opened as many as it can', async () =
   await stealPhone({
     SOCKETS_PER_ADDRESS_MAX: 0,
     RATE_ADDRESS_PER_SECOND: 0,
-    RATE_PEER_PER_SECOND: 0,
+    TEST_RATE_PEER_PER_SECOND: 0,
   })
 
   const rooms: Awaited<ReturnType<Waypost['join']>>[] = []
@@ -270,10 +270,7 @@ it('lets the owner recover after the thief has had the identity banned for flood
   expect(await errorCode(join(laptop))).toBe('not-allowed')
 
   const secret = () => team.secret('ada', 2)
-  const replace = () =>
-    laptop.run((waypost) =>
-      team.sdk.replaceIdentity(waypost, { secret, documents: team.sdk.moveDocuments }),
-    )
+  const replace = () => laptop.run((waypost) => team.sdk.replaceIdentity(waypost, { secret }))
   expect(await errorCode(replace())).toBe('not-allowed')
 
   await thief.run(flood)
@@ -322,7 +319,7 @@ it('recovers although the thief fights back at each step', async () => {
 
   const secret = () => team.secret('ada', 2)
   const { lost, unrotated } = await laptop.run((waypost) =>
-    sdk.replaceIdentity(waypost, { secret, documents: sdk.moveDocuments }),
+    sdk.replaceIdentity(waypost, { secret }),
   )
   expect([lost, unrotated]).toEqual([[], []])
 
