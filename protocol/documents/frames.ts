@@ -3,6 +3,7 @@
 
 import { utf8 } from '../core/base/bytes.ts'
 import * as t from '../core/base/codec.ts'
+import type { Claims } from '../core/base/declarations.ts'
 import { NO_BYTES } from '../core/base/units.ts'
 import { unlessThrown } from '../core/base/unless-thrown.ts'
 import { SIZES } from '../core/crypto/suite.ts'
@@ -85,7 +86,7 @@ export const parseDocumentFrame = (bytes: Uint8Array) => t.tryDecode(FRAME, byte
 export interface Sender {
   readonly id: string
   readonly userId?: string | undefined
-  readonly claims?: Record<string, unknown> | undefined
+  readonly claims?: Claims | undefined
 }
 
 export const encodeSender = (sender: Sender) => utf8(JSON.stringify(sender))
