@@ -73,8 +73,11 @@ it.each<[string, Partial<TurnSetup>]>([
   ['status 401', { env: { ...KEY_SECRETS, TURN_KEY_API_TOKEN: 'mistyped' } }],
 ])('stops the deploy with "%s"', async (message, change) => {
   using api = new CloudflareApi()
+  const setup = await closedEdge(api)
+  const { CLOUDFLARE_TURN_API_BASE_URL } = setup.env
+  const env = { CLOUDFLARE_TURN_API_BASE_URL, ...(change.env ?? setup.env) }
 
-  await expect(setUpTurn({ ...(await closedEdge(api)), ...change })).rejects.toThrow(message)
+  await expect(setUpTurn({ ...setup, ...change, env })).rejects.toThrow(message)
   expect(api.turnKeys).toEqual([])
 })
 
