@@ -77,6 +77,7 @@ export const AREAS: Readonly<Record<string, Area>> = {
       'key-update.ts',
       'receiver.ts',
       'record-layer.ts',
+      'replay-window.ts',
       'sender.ts',
     ),
     tests: ['test/core/session/records/*.test.ts', 'test/core/session/handshake/golden.test.ts'],

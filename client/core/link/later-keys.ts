@@ -4,7 +4,7 @@
 import type { Suite } from '../../../protocol/core/crypto/suite.ts'
 import { PathJoiner } from '../../../protocol/core/session/handshake/path-joiner.ts'
 import type { Session } from '../../../protocol/core/session/handshake/session.ts'
-import type { TaskResult } from '../../../protocol/core/session/key-exchange/machine.ts'
+import type { TaskResult } from '../../../protocol/core/session/key-exchange/types.ts'
 import { KeyUpdater } from '../../../protocol/core/session/records/key-update.ts'
 import type { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Time } from '../base/clock.ts'

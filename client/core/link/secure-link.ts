@@ -16,11 +16,8 @@ import {
   REKEY_BYTES,
   REKEY_MS,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
-import {
-  type KeyExchangeEffect,
-  type KeyExchangeInput,
-  KeyExchangeMachine,
-} from '../../../protocol/core/session/key-exchange/machine.ts'
+import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'
+import type { KeyExchangeEffect, KeyExchangeInput } from '../../../protocol/core/session/key-exchange/types.ts'
 import { RECORD_FRONT_BYTES } from '../../../protocol/core/session/records/layout.ts'
 import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
 import type {

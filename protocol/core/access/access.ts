@@ -71,32 +71,39 @@ export const TOKEN_LENGTH_MAX = 4_096
  */
 export const USER_BYTES_MAX = 512
 
-const isNames = (value: unknown): value is string[] =>
-  Array.isArray(value) && value.every((name) => typeof name === 'string')
+interface FieldRule {
+  /** Completes the error message "NAME must be …". */
+  readonly expected: string
+  isValid(value: unknown): boolean
+}
 
-type Field = readonly [expected: string, isValid: (value: unknown) => boolean]
+const DATE: FieldRule = {
+  expected: 'a Date',
+  isValid: (value) => value instanceof Date && !Number.isNaN(value.getTime()),
+}
+const STRING_LIST: FieldRule = { expected: 'a list of strings', isValid: isStringList }
+const RIGHTS_LIST: FieldRule = {
+  expected: `a list of ${RIGHTS.join(', ')}`,
+  isValid: (value) => isStringList(value) && value.every((name) => RIGHTS.includes(name as Right)),
+}
 
-const DATE: Field = ['a Date', (value) => value instanceof Date && !Number.isNaN(value.getTime())]
-
-const FIELDS = new Map<string, Field>([
-  ['userId', ['a string', (value) => typeof value === 'string']],
+const FIELDS = new Map<string, FieldRule>([
+  ['userId', { expected: 'a string', isValid: (value) => typeof value === 'string' }],
   ['loggedInAt', DATE],
-  ['claims', ['an object', isObject]],
-  ['networks', ['a list of strings', isNames]],
-  ['rooms', ['a list of strings', isNames]],
-  ['documents', ['a list of strings', isNames]],
-  ['readOnly', ['a list of strings', isNames]],
-  [
-    'rights',
-    [
-      `a list of ${RIGHTS.join(', ')}`,
-      (value) => isNames(value) && value.every((name) => RIGHTS.includes(name as Right)),
-    ],
-  ],
-  ['mayReplaceIdentity', ['a boolean', (value) => typeof value === 'boolean']],
+  ['claims', { expected: 'an object', isValid: isObject }],
+  ['networks', STRING_LIST],
+  ['rooms', STRING_LIST],
+  ['documents', STRING_LIST],
+  ['readOnly', STRING_LIST],
+  ['rights', RIGHTS_LIST],
+  ['mayReplaceIdentity', { expected: 'a boolean', isValid: (value) => typeof value === 'boolean' }],
   ['expiresAt', DATE],
   ['issuedAt', DATE],
 ])
+
+function isStringList(value: unknown): value is string[] {
+  return Array.isArray(value) && value.every((item) => typeof item === 'string')
+}
 
 /**
  * Accepts only plain objects. A `Response` or an `Error` has no enumerable fields, so it would
@@ -115,36 +122,40 @@ export function accessProblem(value: unknown): string | undefined {
     return 'the access must be an object'
   }
 
-  for (const [name, raw] of Object.entries(value)) {
-    const [expected, isValid] = FIELDS.get(name) ?? []
-    if (isValid === undefined) {
+  for (const [name, field] of Object.entries(value)) {
+    const rule = FIELDS.get(name)
+    if (rule === undefined) {
       return `unknown field '${name}'; use ${[...FIELDS.keys()].join(', ')}`
     }
 
-    if (raw !== undefined && !isValid(raw)) {
-      return `${name} must be ${expected}`
+    if (field !== undefined && !rule.isValid(field)) {
+      return `${name} must be ${rule.expected}`
     }
   }
 
-  if ('userId' in value && typeof value.userId === 'string' && !value.userId.isWellFormed()) {
+  const { userId }: Access = value
+  if (typeof userId === 'string' && !userId.isWellFormed()) {
     return 'userId must not contain a lone surrogate'
   }
 
-  if ('userId' in value && value.userId === SERVER_USER_ID) {
+  if (userId === SERVER_USER_ID) {
     return `the userId '${SERVER_USER_ID}' is reserved for the application's server`
   }
 
-  if (new TextEncoder().encode(userJson(value)).length <= USER_BYTES_MAX) {
-    return undefined
+  const userBytes = new TextEncoder().encode(userJson(value)).length
+  if (userBytes > USER_BYTES_MAX) {
+    return `userId and claims must have at most ${USER_BYTES_MAX} bytes as JSON`
   }
 
-  return `userId and claims must have at most ${USER_BYTES_MAX} bytes as JSON`
+  return undefined
 }
 
+/** Returns the part of an access that the other members of a room see. */
 export function userJson({ userId, claims }: Access): string {
   return JSON.stringify({ userId, claims })
 }
 
+/** What a request wants to do. */
 export interface AccessNeed {
   readonly network: string
   readonly room?: string | undefined
@@ -203,12 +214,12 @@ export function isReadOnly(
   return room !== undefined && matches(readOnly, room)
 }
 
+/** Tests a name against a list of names and `prefix*` patterns. A missing list allows any name. */
 export function matches(patterns: readonly string[] | undefined, name: string): boolean {
-  return (
-    patterns?.some((each) =>
-      each.endsWith('*') ? name.startsWith(each.slice(0, -1)) : each === name,
-    ) ?? true
-  )
+  const matchesName = (pattern: string) =>
+    pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : pattern === name
+
+  return patterns?.some(matchesName) ?? true
 }
 
 /** The request that the `authorize` hook is asked to allow or deny. */
@@ -241,7 +252,10 @@ export const DOCUMENT_SCOPE = 'waypost/document:'
 
 /** Returns the id of the document that a scope or a hidden room belongs to. */
 export function documentOf(room: string | undefined): string | undefined {
-  return room?.startsWith(DOCUMENT_SCOPE)
-    ? room.slice(DOCUMENT_SCOPE.length).split('/')[0]
-    : undefined
+  if (!room?.startsWith(DOCUMENT_SCOPE)) {
+    return undefined
+  }
+
+  const [id] = room.slice(DOCUMENT_SCOPE.length).split('/')
+  return id
 }

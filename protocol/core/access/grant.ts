@@ -1,5 +1,8 @@
-// A lease covers a token that expires. This file covers one that is revoked, which must close its
-// sockets long before their leases end. Decision 89 explains the design.
+// The types with which the edge closes the sockets of a user whose access has been revoked.
+//
+// A socket stays open while its lease is valid (lease.ts), which is enough when a token merely
+// expires. A revocation must take effect sooner. Each socket therefore remembers its *grant*, and
+// the objects that hold the user's sockets check those grants again. Decision 89 has the details.
 
 /** The token with which a user's socket was admitted, reduced to what a revocation depends on. */
 export interface Grant {

@@ -18,8 +18,12 @@ export const LEASE_HEADER = 'x-waypost-lease'
 export interface Lease {
   /** The only peer that can renew the lease. */
   readonly peer: string
-  /** The room passes `denied` and `user` on to its members in an `access` frame. */
+  /**
+   * The rights that the user lacks, as bits of `DENIED`. The room passes this and `user` on to its
+   * members in an `access` frame.
+   */
   readonly denied: number
+  /** The user's id and claims, as JSON. */
   readonly user: string
   readonly lifetimeMs: number
   /** Absent for a guest, whose token cannot be revoked. */
@@ -31,7 +35,9 @@ export interface Lease {
  * key may have been removed from `TOKEN_JWKS_URL`. An operator who lowers `ACCESS_LEASE_MS` lowers
  * it too.
  */
-const tokenLeaseMaxMs = (accessLeaseMs: number) => Math.min(600_000, 10 * accessLeaseMs)
+function tokenLeaseMaxMs(accessLeaseMs: number): number {
+  return Math.min(600_000, 10 * accessLeaseMs)
+}
 
 /**
  * A token's claims cannot change before it expires, so its lease may last that long. `validForMs`
@@ -60,7 +66,10 @@ export function leaseOf(peer: string, access: Access, lifetimeMs: number, need: 
 
   // Internal rooms connect strangers. Their members learn each other's rights in order to enforce
   // them, but not each other's user ids.
-  return { peer, denied, user: userJson(need.room === undefined ? {} : access), lifetimeMs }
+  const isInternalRoom = need.room === undefined
+  const user = userJson(isInternalRoom ? {} : access)
+
+  return { peer, denied, user, lifetimeMs }
 }
 
 export function leaseHeader(lease: Lease | undefined): Record<string, string> {

@@ -15,8 +15,8 @@ export function serverCredentialText(signedAtMs: number): string {
 }
 
 /**
- * The key of the global object under which the edge leaves its `LocalEdge`. A variable of this
- * module would not do, because the edge and `waypost/server` are bundled separately.
+ * The property of `globalThis` in which the edge stores its `LocalEdge`. A variable of this module
+ * would not work, because the edge and `waypost/server` are bundled separately.
  */
 export const LOCAL_EDGE = Symbol.for('waypost.edge')
 

@@ -23,7 +23,7 @@ export interface SocketCaller {
    * clients use leases instead.
    */
   readonly untilMs?: number | undefined
-  /** The grant of a user's client of another library. Waypost clients have theirs in the lease. */
+  /** Set if a user connects with another library. Waypost clients have their grant in the lease. */
   readonly grant?: Grant | undefined
 }
 
@@ -38,5 +38,6 @@ export function setSocketCaller(url: URL, caller: SocketCaller): void {
 }
 
 export function socketCallerOf(url: string): SocketCaller {
-  return JSON.parse(new URL(url).searchParams.get(PARAMETER) ?? '{}') as SocketCaller
+  const json = new URL(url).searchParams.get(PARAMETER) ?? '{}'
+  return JSON.parse(json) as SocketCaller
 }

@@ -11,7 +11,7 @@
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'
 import type { Hash } from '../crypto/suite.ts'
-import { type EdgeKeys, type KeyRing, mac, ringOf } from './keys.ts'
+import { type EdgeKeys, type KeyRing, mac, acceptedKeys } from './keys.ts'
 import {
   CHALLENGE_BYTES,
   CHALLENGE_LIFETIME_MS,
@@ -91,10 +91,13 @@ export async function makeChallenge(
     .u8(bits)
     .u8(PROOF_OF_WORK_PUZZLES)
     .u8(0)
-
-  writer.bytes(random(SALT_BYTES)).bytes(resource.subarray(0, TAG_BYTES))
+    .bytes(random(SALT_BYTES))
+    .bytes(resource.subarray(0, TAG_BYTES))
   const prefix = writer.done().slice()
-  return writer.bytes(await mac(hash, await keys.challenge(timeS * 1_000), prefix, resource)).done()
+
+  const dailyKey = await keys.challenge(timeS * 1_000)
+  const challengeMac = await mac(hash, dailyKey, prefix, resource)
+  return writer.bytes(challengeMac).done()
 }
 
 /** Parses a challenge without verifying it. Returns undefined if it is malformed. */
@@ -104,15 +107,13 @@ export function readChallenge(bytes: Uint8Array): Challenge | undefined {
   }
 
   const reader = new Reader(bytes)
-  const [timeS, scope, bits, count, zero] = [
-    reader.u32(),
-    reader.u8(),
-    reader.u8(),
-    reader.u8(),
-    reader.u8(),
-  ]
+  const timeS = reader.u32()
+  const scope = reader.u8()
+  const bits = reader.u8()
+  const puzzles = reader.u8()
+  const reserved = reader.u8()
 
-  if (zero !== 0 || count !== PROOF_OF_WORK_PUZZLES || bits > PROOF_OF_WORK_BITS_MAX) {
+  if (reserved !== 0 || puzzles !== PROOF_OF_WORK_PUZZLES || bits > PROOF_OF_WORK_BITS_MAX) {
     return undefined
   }
 
@@ -134,7 +135,9 @@ export async function checkChallenge(
     return 'malformed'
   }
 
-  if (challenge.scope === SCOPE.client && scope === SCOPE.pass && challenge.bits === 0) {
+  // A client may create its own challenge for a pass. That has no MAC, so only its time is checked.
+  const isClientMade = challenge.scope === SCOPE.client && challenge.bits === 0
+  if (isClientMade && scope === SCOPE.pass) {
     return Math.abs(nowMs - challenge.timeMs) <= CLIENT_CHALLENGE_MS ? challenge : 'expired'
   }
 
@@ -148,10 +151,13 @@ export async function checkChallenge(
     return 'expired'
   }
 
-  const [prefix, presented] = [bytes.subarray(0, PREFIX_BYTES), bytes.subarray(PREFIX_BYTES)]
-  for (const keys of ringOf(ring)) {
-    const expected = await mac(hash, await keys.challenge(challenge.timeMs), prefix, resource)
-    if (equalMacs(expected, presented)) {
+  const prefix = bytes.subarray(0, PREFIX_BYTES)
+  const presentedMac = bytes.subarray(PREFIX_BYTES)
+
+  for (const keys of acceptedKeys(ring)) {
+    const dailyKey = await keys.challenge(challenge.timeMs)
+    const expectedMac = await mac(hash, dailyKey, prefix, resource)
+    if (equalMacs(expectedMac, presentedMac)) {
       return challenge
     }
   }

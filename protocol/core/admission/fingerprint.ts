@@ -25,6 +25,8 @@ const ADMISSION_SETTINGS = [
   'AGREEMENT_PASSWORD_ROOMS',
 ]
 
+const FINGERPRINT_BYTES = 9
+
 let hasAuthorizeHook = false
 
 /**
@@ -37,7 +39,8 @@ export function noteAuthorizeHook(): void {
 
 const hashOfSettings = memoized(ADMISSION_SETTINGS, (env: Readonly<Record<string, unknown>>) => {
   const values = JSON.stringify(ADMISSION_SETTINGS.map((name) => env[name] ?? ''))
-  return toBase64url(sha256(utf8(`waypost/1 admission ${values}`)).subarray(0, 9))
+  const digest = sha256(utf8(`waypost/1 admission ${values}`))
+  return toBase64url(digest.subarray(0, FINGERPRINT_BYTES))
 })
 
 export function admissionFingerprint(env: object): string {

@@ -44,21 +44,21 @@ export async function edgeKeys(hash: Hash, secret: Uint8Array): Promise<EdgeKeys
 
   // Cache values rather than promises. In a Worker, a promise created by one request may never
   // resolve for another.
-  const days = new BoundedMap<number, Uint8Array>(DAILY_KEYS_MAX)
+  const dailyKeys = new BoundedMap<number, Uint8Array>(DAILY_KEYS_MAX)
   return {
     pass: await hash.expand(root, PASS_KEY_LABEL, SIZES.hash),
     challenge: async (timeMs) => {
       const day = Math.floor(timeMs / DAY_MS)
-      const known = days.get(day)
-      if (known !== undefined) {
-        return known
+      const cached = dailyKeys.get(day)
+      if (cached !== undefined) {
+        return cached
       }
 
       const info = new Writer().bytes(CHALLENGE_KEY_LABEL).u32(day).done()
-      const made = await hash.expand(root, info, SIZES.hash)
-      days.set(day, made)
+      const key = await hash.expand(root, info, SIZES.hash)
+      dailyKeys.set(day, key)
 
-      return made
+      return key
     },
   }
 }
@@ -80,9 +80,13 @@ export function optionalSecret(name: string, text: string | undefined): Uint8Arr
   return text ? secretBytes(name, text) : undefined
 }
 
-export const ringOf = ({ current, previous }: KeyRing): readonly EdgeKeys[] =>
-  previous === undefined ? [current] : [current, previous]
+/** Returns the keys with which a MAC may have been made, newest first. */
+export function acceptedKeys({ current, previous }: KeyRing): readonly EdgeKeys[] {
+  return previous === undefined ? [current] : [current, previous]
+}
 
+/** Returns the truncated HMAC with which passes and challenges end. */
 export async function mac(hash: Hash, key: Uint8Array, ...parts: readonly Uint8Array[]) {
-  return (await hash.hmac(key, ...parts)).subarray(0, MAC_BYTES)
+  const digest = await hash.hmac(key, ...parts)
+  return digest.subarray(0, MAC_BYTES)
 }

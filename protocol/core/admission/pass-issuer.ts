@@ -37,6 +37,7 @@ export const SPENT_REMEMBERED_MAX = 8_192
  * replays rather than preventing them.
  */
 export class ReplayCache {
+  /** The number of uses of each challenge, in two generations. */
   #newer = new Map<string, number>()
   #older = new Map<string, number>()
   #rotatedAtMs = 0
@@ -56,19 +57,22 @@ export class ReplayCache {
       return false
     }
 
-    // Rotate the generations when the older one has expired or the newer one is full.
-    if (
-      nowMs - this.#rotatedAtMs > CHALLENGE_LIFETIME_MS ||
-      this.#newer.size >= SPENT_REMEMBERED_MAX
-    ) {
-      this.#older = this.#newer
-      this.#newer = new Map()
-      this.#rotatedAtMs = nowMs
-    }
+    this.#rotateIfDue(nowMs)
 
     const key = toBase64url(challenge)
     this.#newer.set(key, this.#count(key) + 1)
     return true
+  }
+
+  #rotateIfDue(nowMs: number): void {
+    const hasOlderExpired = nowMs - this.#rotatedAtMs > CHALLENGE_LIFETIME_MS
+    const isNewerFull = this.#newer.size >= SPENT_REMEMBERED_MAX
+
+    if (hasOlderExpired || isNewerFull) {
+      this.#older = this.#newer
+      this.#newer = new Map()
+      this.#rotatedAtMs = nowMs
+    }
   }
 
   #count(key: string): number {
@@ -140,6 +144,7 @@ async function readPassRequest(
   const challenge = reader.bytes(CHALLENGE_BYTES)
   const proofOfWork = reader.bytes(PROOF_OF_WORK_BYTES)
 
+  // A persistent identity sends its whole public key, and signs with ML-DSA.
   if (body.length === PASS_REQUEST_BYTES) {
     const publicKey = reader.bytes(SIZES.signaturePublicKey)
     const signature = reader.rest()
@@ -150,6 +155,7 @@ async function readPassRequest(
     return { challenge, proofOfWork, subject, hasSigned }
   }
 
+  // An ephemeral identity sends the preimage of its id, and signs with Ed25519.
   const preimage = reader.bytes(SIZES.idPreimage)
   if (!isEphemeral(preimage)) {
     return undefined
@@ -159,7 +165,8 @@ async function readPassRequest(
   const subject = await peerIdOfPreimage(issuer.hash, preimage)
   const hasSigned = async (message: Uint8Array) => {
     const verifier = await compactVerifier(issuer, subject, preimage)
-    return (await verifier?.verify(CONTEXTS.pass, message, signature)) === true
+    const isValid = await verifier?.verify(CONTEXTS.pass, message, signature)
+    return isValid === true
   }
 
   return { challenge, proofOfWork, subject, hasSigned }
@@ -185,8 +192,8 @@ export async function decidePass(
   const { challenge: bytes, proofOfWork, subject } = request
   const audience = await audienceOf(hash, origin, network)
 
-  // A sponsor's quota has paid for a voucher, so it needs neither work nor a free pass. Its MAC
-  // covers the peer that it was issued for.
+  // A voucher is a challenge that another peer has paid for, so it needs neither work nor a free
+  // pass. Its MAC covers the peer that it was issued for.
   const isVoucher = readChallenge(bytes)?.scope === SCOPE.voucher
   const resource = isVoucher ? await proofOfWorkBinding(hash, audience, subject) : audience
   const scope = isVoucher ? SCOPE.voucher : SCOPE.pass
@@ -206,7 +213,8 @@ export async function decidePass(
 
   if (challenge.bits > 0) {
     const binding = await proofOfWorkBinding(hash, audience, subject)
-    if (!(await isValidProofOfWork(hash, challenge, binding, proofOfWork))) {
+    const hasWorked = await isValidProofOfWork(hash, challenge, binding, proofOfWork)
+    if (!hasWorked) {
       return 'wrong-proof-of-work'
     }
   } else if (!isVoucher && !takeFree()) {
@@ -220,7 +228,8 @@ export async function decidePass(
     return 'spent'
   }
 
-  if (!(await request.hasSigned(concat([bytes, audience, socket ?? NO_SOCKET])))) {
+  const isSigned = await request.hasSigned(concat([bytes, audience, socket ?? NO_SOCKET]))
+  if (!isSigned) {
     return 'wrong-signature'
   }
 

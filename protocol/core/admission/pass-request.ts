@@ -46,7 +46,7 @@ export function makeClientChallenge(
     .u8(PROOF_OF_WORK_PUZZLES)
     .u8(0)
 
-  const bytes = writer.bytes(random(CHALLENGE_BYTES - 8)).done()
+  const bytes = writer.bytes(random(CHALLENGE_BYTES - writer.length)).done()
   return { bytes, timeMs: timeS * 1_000, scope: CLIENT_SCOPE, bits: 0 }
 }
 
@@ -68,7 +68,8 @@ export async function encodePassRequest(
     proofOfWork,
   ])
 
-  return concat([challenge.bytes, work, isCompact ? key.preimage : key.publicKey, signature])
+  const signer = isCompact ? key.preimage : key.publicKey
+  return concat([challenge.bytes, work, signer, signature])
 }
 
 /**
@@ -76,7 +77,12 @@ export async function encodePassRequest(
  * and the network that a pass is for.
  */
 export function audienceOf(hash: Hash, origin: string, network: string): Promise<Uint8Array> {
-  const [o, n] = [utf8(origin), utf8(network)]
-  const named = new Writer(256).bytes(AUDIENCE_LABEL).u16(o.length).bytes(o).u16(n.length).bytes(n)
-  return hash.sha256(named.done())
+  const writer = new Writer(256).bytes(AUDIENCE_LABEL)
+
+  for (const text of [origin, network]) {
+    const bytes = utf8(text)
+    writer.u16(bytes.length).bytes(bytes)
+  }
+
+  return hash.sha256(writer.done())
 }

@@ -45,6 +45,6 @@ export async function keyRing(hash: Hash, env: PassSecrets): Promise<KeyRing> {
 
   return {
     current: await edgeKeys(hash, current),
-    previous: previous && (await edgeKeys(hash, previous)),
+    previous: previous === undefined ? undefined : await edgeKeys(hash, previous),
   }
 }

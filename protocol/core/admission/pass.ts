@@ -12,32 +12,18 @@ import { NETWORK_LABEL } from '../crypto/contexts.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'
 import { checkSize, type Hash, SIZES } from '../crypto/suite.ts'
 import type { AdmissionRefusal } from './challenge.ts'
-import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, ringOf } from './keys.ts'
-
-const NETWORK_TAG_BYTES = 10
-
-/**
- * Returns the short hash that identifies the network in a pass. Ten bytes are enough: matching the
- * tag of a given network takes 2^80 attempts, and a collision between two networks that the
- * attacker chose gains nothing.
- */
-async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
-  if (lastTag?.network !== network) {
-    const digest = await hash.sha256(NETWORK_LABEL, utf8(network))
-    lastTag = { network, tag: digest.subarray(0, NETWORK_TAG_BYTES) }
-  }
-
-  return lastTag.tag
-}
-
-/**
- * A single-entry cache, because most edges serve a single network and need its tag on every
- * request.
- */
-let lastTag: { readonly network: string; readonly tag: Uint8Array } | undefined
+import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, acceptedKeys } from './keys.ts'
 
 const VERSION = 1
+/**
+ * The length of the hash that identifies the network. Ten bytes are enough: matching the tag of a
+ * given network takes 2^80 attempts, and a collision between two networks that the attacker chose
+ * gains nothing.
+ */
+const NETWORK_TAG_BYTES = 10
+/** The length of everything that precedes the MAC. */
 const CLAIMS_BYTES = 1 + SIZES.hash + NETWORK_TAG_BYTES + 4
+/** The length of a pass as text. Each character of base64url holds six bits. */
 export const PASS_LENGTH = ((CLAIMS_BYTES + MAC_BYTES) * 8) / 6
 
 export interface Pass {
@@ -55,10 +41,12 @@ export async function mintPass(
 ): Promise<string> {
   checkSize(subject, SIZES.hash)
   const writer = new Writer(CLAIMS_BYTES + MAC_BYTES).u8(VERSION).bytes(subject)
-  writer.bytes(await networkTag(hash, network)).u32(Math.floor(expiresAtMs / 1_000))
-  const claims = writer.done().slice()
+  writer.bytes(await networkTag(hash, network))
+  writer.u32(Math.floor(expiresAtMs / 1_000))
 
-  return toBase64url(writer.bytes(await mac(hash, keys.pass, claims)).done())
+  const claims = writer.done().slice()
+  writer.bytes(await mac(hash, keys.pass, claims))
+  return toBase64url(writer.done())
 }
 
 export interface PassFor {
@@ -83,23 +71,23 @@ export async function checkPass(
   }
 
   const reader = new Reader(bytes.subarray(1))
-  const [owner, tag, expiryS] = [
-    reader.bytes(SIZES.hash),
-    reader.bytes(NETWORK_TAG_BYTES),
-    reader.u32(),
-  ]
+  const owner = reader.bytes(SIZES.hash)
+  const tag = reader.bytes(NETWORK_TAG_BYTES)
+  const expiresAtMs = reader.u32() * 1_000
+  const presentedMac = reader.rest()
 
-  const [claims, presentedMac] = [bytes.subarray(0, CLAIMS_BYTES), reader.rest()]
   if (!equalBytes(tag, await networkTag(hash, network))) {
     return 'foreign'
   }
 
-  if (expiryS * 1_000 <= nowMs) {
+  if (expiresAtMs <= nowMs) {
     return 'expired'
   }
 
-  for (const keys of ringOf(ring)) {
-    if (!equalMacs(await mac(hash, keys.pass, claims), presentedMac)) {
+  const claims = bytes.subarray(0, CLAIMS_BYTES)
+  for (const keys of acceptedKeys(ring)) {
+    const expectedMac = await mac(hash, keys.pass, claims)
+    if (!equalMacs(expectedMac, presentedMac)) {
       continue
     }
 
@@ -107,8 +95,20 @@ export async function checkPass(
       return 'wrong-key'
     }
 
-    return { subject: owner, expiresAtMs: expiryS * 1_000 }
+    return { subject: owner, expiresAtMs }
   }
 
   return 'forged'
+}
+
+/** Most edges serve a single network, and need its tag on every request. */
+let lastTag: { readonly network: string; readonly tag: Uint8Array } | undefined
+
+async function networkTag(hash: Hash, network: string): Promise<Uint8Array> {
+  if (lastTag?.network !== network) {
+    const digest = await hash.sha256(NETWORK_LABEL, utf8(network))
+    lastTag = { network, tag: digest.subarray(0, NETWORK_TAG_BYTES) }
+  }
+
+  return lastTag.tag
 }

@@ -17,28 +17,31 @@ export function sha256Block(): Sha256Block {
   const initial = new Int32Array(8)
   const constants = new Int32Array(64)
 
-  // The standard defines its constants as the fractional parts of the roots of the first primes.
-  for (let n = 2, at = 0; at < 64; n++) {
-    let prime = true
-    for (let d = 2; d * d <= n; d++) {
-      if (n % d === 0) {
-        prime = false
+  const isPrime = (number: number) => {
+    for (let divisor = 2; divisor * divisor <= number; divisor++) {
+      if (number % divisor === 0) {
+        return false
       }
     }
+    return true
+  }
 
-    if (!prime) {
+  // The standard defines its constants as the fractional parts of the roots of the first primes.
+  for (let number = 2, index = 0; index < 64; number++) {
+    if (!isPrime(number)) {
       continue
     }
 
-    if (at < 8) {
-      initial[at] = (n ** (1 / 2) % 1) * 2 ** 32
+    if (index < 8) {
+      initial[index] = (number ** (1 / 2) % 1) * 2 ** 32
     }
-
-    constants[at++] = (n ** (1 / 3) % 1) * 2 ** 32
+    constants[index] = (number ** (1 / 3) % 1) * 2 ** 32
+    index++
   }
 
   const w = new Int32Array(64)
 
+  // The steps and the short names are those of FIPS 180-4, section 6.2.2.
   const compress = (from: Int32Array, to: Int32Array) => {
     for (let t = 16; t < 64; t++) {
       const x = w[t - 15] as number
@@ -105,11 +108,13 @@ export function nonceSearcher(
   bits: number,
   puzzles: number,
 ): NonceSearcher {
-  const middle = new Int32Array(8)
-  const out = new Int32Array(8)
+  const midstate = new Int32Array(8)
+  const digest = new Int32Array(8)
   let solved = 0
   let nonce = 0
-  const begin = () => {
+
+  // Compresses the first block, and leaves the constant part of the second block in `w`.
+  const beginPuzzle = () => {
     const block = new Uint8Array(64)
     block.set(challenge)
     block[32] = solved
@@ -120,30 +125,33 @@ export function nonceSearcher(
       w[t] = view.getInt32(4 * t)
     }
 
-    compress(initial, middle)
+    compress(initial, midstate)
 
     for (let t = 0; t < 16; t++) {
       w[t] = 0
     }
 
+    // SHA-256 ends a message with its length in bits.
     w[15] = 69 * 8
     nonce = 0
   }
 
-  begin()
+  beginPuzzle()
 
   const proofOfWork = new Uint8Array(4 * puzzles)
-  const last = (binding[31] as number) << 24
+  const lastBindingByte = (binding[31] as number) << 24
   return {
     step: (tries) => {
       for (let left = tries; left > 0 && solved < puzzles; left--) {
-        w[0] = last | (nonce >>> 8)
+        // The second block begins with the binding's last byte, the nonce, and the padding bit.
+        w[0] = lastBindingByte | (nonce >>> 8)
         w[1] = (nonce << 24) | 0x800000
-        compress(middle, out)
+        compress(midstate, digest)
 
-        if (Math.clz32(out[0] as number) >= bits) {
-          new DataView(proofOfWork.buffer).setUint32(4 * solved++, nonce)
-          begin()
+        if (Math.clz32(digest[0] as number) >= bits) {
+          new DataView(proofOfWork.buffer).setUint32(4 * solved, nonce)
+          solved++
+          beginPuzzle()
         } else {
           nonce++
         }

@@ -18,6 +18,7 @@ import {
 } from './limits.ts'
 
 const PROOF_OF_WORK_LABEL = utf8('waypost/1 proof of work')
+const NONCE_BYTES = 4
 
 /** The half-life of the moving average that measures the load. */
 const LOAD_WINDOW_MS = 10_000
@@ -27,7 +28,8 @@ const LOAD_WINDOW_MS = 10_000
  * anyone can request challenges.
  */
 export function difficulty(passesPerSecond: number, base: number = PROOF_OF_WORK_BITS): number {
-  const doublings = Math.ceil(Math.log2(Math.max(1, passesPerSecond / PASSES_PER_SECOND_CALM)))
+  const overload = Math.max(1, passesPerSecond / PASSES_PER_SECOND_CALM)
+  const doublings = Math.ceil(Math.log2(overload))
   return Math.min(PROOF_OF_WORK_BITS_MAX, base + doublings)
 }
 
@@ -36,6 +38,7 @@ export function difficulty(passesPerSecond: number, base: number = PROOF_OF_WORK
  * `LOAD_WINDOW_MS`.
  */
 export class PassLoad {
+  /** The number of passes so far, each of which has decayed with its age at `#atMs`. */
   #weight = 0
   #atMs = 0
 
@@ -50,7 +53,8 @@ export class PassLoad {
   }
 
   #weightAt(nowMs: number): number {
-    return this.#weight * 2 ** (-Math.max(0, nowMs - this.#atMs) / LOAD_WINDOW_MS)
+    const elapsedMs = Math.max(0, nowMs - this.#atMs)
+    return this.#weight * 2 ** (-elapsedMs / LOAD_WINDOW_MS)
   }
 }
 
@@ -76,9 +80,9 @@ export async function isValidProofOfWork(
     return false
   }
 
-  for (let i = 0; i < PROOF_OF_WORK_PUZZLES; i++) {
-    const nonce = proofOfWork.subarray(4 * i, 4 * i + 4)
-    const digest = await hash.sha256(challenge.bytes, Uint8Array.of(i), binding, nonce)
+  for (let puzzle = 0; puzzle < PROOF_OF_WORK_PUZZLES; puzzle++) {
+    const nonce = proofOfWork.subarray(NONCE_BYTES * puzzle, NONCE_BYTES * (puzzle + 1))
+    const digest = await hash.sha256(challenge.bytes, Uint8Array.of(puzzle), binding, nonce)
     if (leadingZeros(digest) < challenge.bits) {
       return false
     }
@@ -90,6 +94,7 @@ export async function isValidProofOfWork(
 export function leadingZeros(digest: Uint8Array): number {
   let zeros = 0
   for (const byte of digest) {
+    // `clz32` also counts the 24 bits above the byte.
     zeros += Math.clz32(byte) - 24
     if (byte !== 0) {
       break

@@ -1,5 +1,6 @@
-// The codecs that a page's first script needs. codec.ts explains how to use them, exports them
-// again, and adds the others.
+// The most common building blocks for binary formats. A codec writes and reads one value, and small
+// codecs combine into larger ones. Start with codec.ts, which has an example and exports all of
+// these too. They have their own file so that a page's first script does not include the others.
 
 import { nameOf, Reader, WireError, Writer } from './bytes.ts'
 
@@ -158,16 +159,18 @@ export function extensible<Value>(codec: Codec<Value>): Codec<Value> {
 
 // Compound values
 
+interface ListOptions {
+  readonly max?: number
+  readonly count?: Unsigned
+}
+
 /**
  * A list of up to `max` items. With `count`, the number of items is written first. Without `count`,
  * the items extend to the end of the input.
  */
 export function list<Item>(
-  item: Codec<Item>,
-  {
-    max = Number.POSITIVE_INFINITY,
-    count,
-  }: { readonly max?: number; readonly count?: Unsigned } = {},
+  itemCodec: Codec<Item>,
+  { max = Number.POSITIVE_INFINITY, count }: ListOptions = {},
 ): Codec<readonly Item[]> {
   return {
     write: (items, to) => {
@@ -175,15 +178,19 @@ export function list<Item>(
         writeLength(count, items.length, to)
       }
 
-      for (const each of items) {
-        item.write(each, to)
+      for (const item of items) {
+        itemCodec.write(item, to)
       }
     },
     read: (from) => {
       const length = count?.read(from)
       const items: Item[] = []
+
       while (length === undefined ? from.remaining > 0 : items.length < length) {
-        items.push(items.length < max ? item.read(from) : badValue())
+        if (items.length >= max) {
+          badValue()
+        }
+        items.push(itemCodec.read(from))
       }
 
       return items
@@ -217,6 +224,12 @@ export type UnionOf<Of> = {
   [Kind in keyof Of]: { readonly kind: Kind } & VariantOf<Of[Kind]>
 }[keyof Of]
 
+interface NumberedVariant {
+  readonly kind: string
+  readonly number: number
+  readonly body: Codec<object>
+}
+
 export interface UnionOptions<Kind extends PropertyKey> {
   /**
    * The type byte of each kind. Without it, kinds are numbered in the order listed, starting at
@@ -237,26 +250,24 @@ export function union<Of extends Variants>(
   variants: Of,
   { numbers, first = 0, length }: UnionOptions<NoInfer<keyof Of>> = {},
 ): Codec<UnionOf<Of>> {
-  const all = Object.entries(variants).map(([kind, variant], index) => {
-    const body = (
-      typeof variant.read === 'function' ? variant : record(variant as Fields)
-    ) as Codec<object>
-    return {
-      kind,
-      number: numbers?.[kind as keyof Of] ?? first + index,
-      body: length ? sized(body, length) : body,
-    }
-  })
+  const byKind = new Map<unknown, NumberedVariant>()
+  const byNumber = new Map<number, NumberedVariant>()
 
-  const byKind = new Map<unknown, (typeof all)[number]>(
-    all.map((variant) => [variant.kind, variant]),
-  )
-  const byNumber = new Map(all.map((variant) => [variant.number, variant]))
+  for (const [index, [kind, description]] of Object.entries(variants).entries()) {
+    const isCodec = typeof description.read === 'function'
+    const codec = (isCodec ? description : record(description as Fields)) as Codec<object>
+    const number = numbers?.[kind as keyof Of] ?? first + index
+
+    const variant = { kind, number, body: length ? sized(codec, length) : codec }
+    byKind.set(kind, variant)
+    byNumber.set(number, variant)
+  }
 
   return {
     write: (value, to) => {
-      const { number, body } = byKind.get(value.kind) as (typeof all)[number]
-      body.write(value, to.u8(number))
+      const { number, body } = byKind.get(value.kind) as NumberedVariant
+      to.u8(number)
+      body.write(value, to)
     },
     read: (from) => {
       const variant = byNumber.get(from.u8())

@@ -5,7 +5,9 @@
  * Once the condition holds at an index, it must also hold at all later ones.
  */
 export function firstIndex(length: number, condition: (index: number) => boolean): number {
-  let [low, high] = [0, length]
+  let low = 0
+  let high = length
+
   while (low < high) {
     const middle = (low + high) >>> 1
     if (condition(middle)) {

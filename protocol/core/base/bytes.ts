@@ -27,7 +27,7 @@ const decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
 export class Reader {
   readonly #bytes: Uint8Array
   readonly #view: DataView
-  #at = 0
+  #offset = 0
 
   constructor(bytes: Uint8Array) {
     this.#bytes = bytes
@@ -35,7 +35,7 @@ export class Reader {
   }
 
   get remaining(): number {
-    return this.#bytes.length - this.#at
+    return this.#bytes.length - this.#offset
   }
 
   u8(): number {
@@ -61,8 +61,8 @@ export class Reader {
 
   /** Returns a view of the next bytes. Holding on to the view keeps the whole input in memory. */
   bytes(length: number): Uint8Array {
-    const at = this.#advance(length)
-    return this.#bytes.subarray(at, at + length)
+    const start = this.#advance(length)
+    return this.#bytes.subarray(start, start + length)
   }
 
   rest(): Uint8Array {
@@ -85,14 +85,15 @@ export class Reader {
     }
   }
 
+  /** Consumes `length` bytes, and returns the offset at which they begin. */
   #advance(length: number): number {
     if (length > this.remaining) {
       throw new WireError('truncated')
     }
 
-    const at = this.#at
-    this.#at += length
-    return at
+    const offset = this.#offset
+    this.#offset += length
+    return offset
   }
 }
 
@@ -115,20 +116,20 @@ export class Writer {
   }
 
   u8(value: number): this {
-    const at = this.#grow(1)
-    this.#view.setUint8(at, value)
+    const offset = this.#reserve(1)
+    this.#view.setUint8(offset, value)
     return this
   }
 
   u16(value: number): this {
-    const at = this.#grow(2)
-    this.#view.setUint16(at, value)
+    const offset = this.#reserve(2)
+    this.#view.setUint16(offset, value)
     return this
   }
 
   u32(value: number): this {
-    const at = this.#grow(4)
-    this.#view.setUint32(at, value)
+    const offset = this.#reserve(4)
+    this.#view.setUint32(offset, value)
     return this
   }
 
@@ -137,8 +138,8 @@ export class Writer {
   }
 
   bytes(bytes: Uint8Array): this {
-    const at = this.#grow(bytes.length)
-    this.#bytes.set(bytes, at)
+    const offset = this.#reserve(bytes.length)
+    this.#bytes.set(bytes, offset)
     return this
   }
 
@@ -151,9 +152,13 @@ export class Writer {
     return this.#bytes.subarray(0, this.#length)
   }
 
-  #grow(by: number): number {
-    const at = this.#length
-    this.#length += by
+  /**
+   * Makes room for more bytes, and returns the offset at which they begin. Call it before reading
+   * `#bytes` or `#view`, because it may replace them.
+   */
+  #reserve(length: number): number {
+    const offset = this.#length
+    this.#length += length
 
     if (this.#length > this.#bytes.length) {
       const larger = new Uint8Array(Math.max(this.#length, this.#bytes.length * 2))
@@ -162,7 +167,7 @@ export class Writer {
       this.#view = new DataView(larger.buffer)
     }
 
-    return at
+    return offset
   }
 }
 
@@ -172,11 +177,11 @@ export function utf8(text: string): Uint8Array {
 
 export function concat(parts: readonly Uint8Array[]): Uint8Array<ArrayBuffer> {
   const whole = new Uint8Array(parts.reduce((sum, part) => sum + part.length, 0))
-  let at = 0
+  let offset = 0
 
   for (const part of parts) {
-    whole.set(part, at)
-    at += part.length
+    whole.set(part, offset)
+    offset += part.length
   }
 
   return whole

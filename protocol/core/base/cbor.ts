@@ -1,5 +1,9 @@
 // Serializes application values as CBOR (RFC 8949). A value either arrives exactly as it was sent,
 // or is rejected when it is encoded.
+//
+// Each item begins with a *head*: three bits of major type and five bits of additional information.
+// Those five bits hold either a small count, or the width of the count that follows. Depending on
+// the type, the count is a number's value, a length, or the number of a tag.
 
 import { Reader, WireError } from './bytes.ts'
 import { fromHex, toHex } from './encoding.ts'
@@ -20,8 +24,15 @@ const OBJECT = 5
 const TAG = 6
 const OTHER = 7
 
-/** The simple values of major type 7, starting at number 20. */
+// A count below this limit is part of the head. Larger ones follow in 16 or 64 bits.
+const INLINE_COUNT_LIMIT = 24
+const COUNT_16_BITS = 25
+const COUNT_64_BITS = 27
+
+/** The simple values of major type 7, which are numbered from `FIRST_SIMPLE`. */
 const SIMPLE = [false, true, null, undefined]
+const FIRST_SIMPLE = 20
+/** The head of a floating-point number. */
 const FLOAT64 = 0xfb
 
 // The tags.
@@ -36,17 +47,17 @@ const MAP = 259
  * string, which leaves its tag (64) free for ArrayBuffer.
  */
 const BINARY = [
-  [64, ArrayBuffer],
-  [68, Uint8ClampedArray],
-  [69, Uint16Array],
-  [70, Uint32Array],
-  [71, BigUint64Array],
-  [72, Int8Array],
-  [77, Int16Array],
-  [78, Int32Array],
-  [79, BigInt64Array],
-  [85, Float32Array],
-  [86, Float64Array],
+  { tag: 64, type: ArrayBuffer },
+  { tag: 68, type: Uint8ClampedArray },
+  { tag: 69, type: Uint16Array },
+  { tag: 70, type: Uint32Array },
+  { tag: 71, type: BigUint64Array },
+  { tag: 72, type: Int8Array },
+  { tag: 77, type: Int16Array },
+  { tag: 78, type: Int32Array },
+  { tag: 79, type: BigInt64Array },
+  { tag: 85, type: Float32Array },
+  { tag: 86, type: Float64Array },
 ] as const
 
 /** Strings up to this length are faster to read and write one character at a time. */
@@ -82,6 +93,8 @@ export function decodeCbor(bytes: Uint8Array): readonly unknown[] {
   }
 }
 
+// ---- encoding -----------------------------------------------------------------------------------
+
 class Encoder {
   readonly #name: string
   /** The ancestors of the value that is being written, outermost first. */
@@ -114,16 +127,16 @@ class Encoder {
     } else {
       const simple = SIMPLE.indexOf(value as undefined)
       if (simple < 0) {
-        throw this.#refusal(value, `is a ${typeof value}`)
+        throw this.#unsupported(value, `is a ${typeof value}`)
       }
 
-      this.#writeHead(OTHER, 20 + simple)
+      this.#writeHead(OTHER, FIRST_SIMPLE + simple)
     }
   }
 
   /** Reserves space, and returns the offset at which it begins. */
   #reserve(bytes: number): number {
-    const at = this.#length
+    const offset = this.#length
     this.#length += bytes
 
     if (this.#length > this.#bytes.length) {
@@ -133,27 +146,26 @@ class Encoder {
       this.#view = new DataView(larger.buffer)
     }
 
-    return at
+    return offset
   }
 
   /**
    * Writes the header of a CBOR item, using a field that is wide enough for any count up to `max`.
    */
   #writeHead(type: number, count: number, max = count): void {
-    const info = max < 24 ? count : max < 2 ** 16 ? 25 : 27
-    const at = this.#reserve(max < 24 ? 1 : max < 2 ** 16 ? 3 : 9)
-    this.#view.setUint8(at, (type << 5) | info)
-
-    if (max < 24) {
-      return
+    if (max < INLINE_COUNT_LIMIT) {
+      const offset = this.#reserve(1)
+      this.#view.setUint8(offset, (type << 5) | count)
+    } else if (max < 2 ** 16) {
+      const offset = this.#reserve(3)
+      this.#view.setUint8(offset, (type << 5) | COUNT_16_BITS)
+      this.#view.setUint16(offset + 1, count)
+    } else {
+      const offset = this.#reserve(9)
+      this.#view.setUint8(offset, (type << 5) | COUNT_64_BITS)
+      this.#view.setUint32(offset + 1, count / 2 ** 32)
+      this.#view.setUint32(offset + 5, count)
     }
-
-    if (info === 25) {
-      return this.#view.setUint16(at + 1, count)
-    }
-
-    this.#view.setUint32(at + 1, count / 2 ** 32)
-    this.#view.setUint32(at + 5, count)
   }
 
   #writeText(text: string): void {
@@ -161,14 +173,16 @@ class Encoder {
       return
     }
 
-    const max = text.length * 3
+    // We know the length in UTF-8 only after encoding, so we reserve space for the worst case.
+    const bytesMax = text.length * 3
     const start = this.#length
-    this.#writeHead(TEXT, 0, max)
+    this.#writeHead(TEXT, 0, bytesMax)
+    const offset = this.#reserve(bytesMax)
+    const { written } = encoder.encodeInto(text, this.#bytes.subarray(offset))
 
-    const at = this.#reserve(max)
-    const { written } = encoder.encodeInto(text, this.#bytes.subarray(at))
+    // Now go back to fill in the length, and release the unused space.
     this.#length = start
-    this.#writeHead(TEXT, written, max)
+    this.#writeHead(TEXT, written, bytesMax)
     this.#length += written
   }
 
@@ -182,8 +196,9 @@ class Encoder {
       return false
     }
 
-    const at = this.#reserve(1 + length)
-    this.#length = at
+    // Make sure that the buffer is large enough, but claim the space only if the text is ASCII.
+    const offset = this.#reserve(1 + length)
+    this.#length = offset
 
     for (let i = 0; i < length; i++) {
       const code = text.charCodeAt(i)
@@ -191,7 +206,7 @@ class Encoder {
         return false
       }
 
-      this.#bytes[at + 1 + i] = code
+      this.#bytes[offset + 1 + i] = code
     }
 
     this.#writeHead(TEXT, length)
@@ -204,18 +219,18 @@ class Encoder {
       return value < 0 ? this.#writeHead(NEGATIVE, -1 - value) : this.#writeHead(INTEGER, value)
     }
 
-    const at = this.#reserve(9)
-    this.#view.setUint8(at, FLOAT64)
+    const offset = this.#reserve(9)
+    this.#view.setUint8(offset, FLOAT64)
 
     // Only some engines preserve the payload of a NaN, and peers must get the same bytes for a
     // value that they hash.
-    this.#view.setFloat64(at + 1, Number.isNaN(value) ? Number.NaN : value)
+    this.#view.setFloat64(offset + 1, Number.isNaN(value) ? Number.NaN : value)
   }
 
   #writeBytes(bytes: Uint8Array): void {
     this.#writeHead(BYTES, bytes.length)
-    const at = this.#reserve(bytes.length)
-    this.#bytes.set(bytes, at)
+    const offset = this.#reserve(bytes.length)
+    this.#bytes.set(bytes, offset)
   }
 
   #writeBigint(value: bigint): void {
@@ -228,11 +243,11 @@ class Encoder {
   #writeObject(value: object): void {
     const parents = this.#parents
     if (parents.includes(value)) {
-      throw this.#refusal(value, 'contains itself')
+      throw this.#unsupported(value, 'contains itself')
     }
 
     if (parents.length === DEPTH_MAX) {
-      throw this.#refusal(value, `is nested more than ${DEPTH_MAX} deep`)
+      throw this.#unsupported(value, `is nested more than ${DEPTH_MAX} deep`)
     }
 
     const prototype: unknown = Object.getPrototypeOf(value)
@@ -240,9 +255,7 @@ class Encoder {
 
     if (Array.isArray(value)) {
       this.#writeItems(ARRAY, value.length, value)
-    }
-    // This also accepts object literals from another realm, such as an iframe.
-    else if (prototype === null || Object.getPrototypeOf(prototype) === null) {
+    } else if (isPlainPrototype(prototype)) {
       this.#writeFields(value)
     } else if (value instanceof Map) {
       this.#writeHead(TAG, MAP)
@@ -274,7 +287,7 @@ class Encoder {
     for (const key of keys) {
       const value = (object as Record<string, unknown>)[key]
       if (key === '__proto__') {
-        throw this.#refusal(value, 'is not allowed')
+        throw this.#unsupported(value, 'is not allowed')
       }
 
       this.#writeText(key)
@@ -283,12 +296,12 @@ class Encoder {
   }
 
   #writeBinary(value: object): void {
-    const tag = BINARY.find(([, type]) => value instanceof type)?.[0]
+    const tag = BINARY.find(({ type }) => value instanceof type)?.tag
     if (tag !== undefined) {
       this.#writeHead(TAG, tag)
     } else if (!(value instanceof Uint8Array)) {
       this.#parents.pop()
-      throw this.#refusal(value, `is an instance of ${value.constructor.name}`)
+      throw this.#unsupported(value, `is an instance of ${value.constructor.name}`)
     }
 
     // An ArrayBuffer has neither a `buffer` nor an offset.
@@ -296,7 +309,7 @@ class Encoder {
     this.#writeBytes(new Uint8Array(buffer, byteOffset, byteLength))
   }
 
-  #refusal(value: unknown, problem: string): TypeError {
+  #unsupported(value: unknown, problem: string): TypeError {
     const path = [...this.#parents, value]
     const steps = path.slice(1).map((child, i) => stepTo(path[i] as object, child))
     const advice = / (Blob|File)$/.test(problem)
@@ -307,29 +320,39 @@ class Encoder {
   }
 }
 
+/** Also accepts the prototype of object literals from another realm, such as an iframe. */
+function isPlainPrototype(prototype: unknown): boolean {
+  return prototype === null || Object.getPrototypeOf(prototype) === null
+}
+
 /** Returns the path segment that leads to the child, such as `.name` or `[0]`. */
 function stepTo(parent: object, child: unknown): string {
-  const entries =
-    parent instanceof Set
-      ? [...parent].entries()
-      : parent instanceof Map
-        ? parent
-        : Object.entries(parent)
-
-  for (const [key, value] of entries) {
+  for (const [key, value] of listEntries(parent)) {
     if (value !== child && key !== child) {
       continue
     }
 
-    if (/^[a-z_$][\w$]*$/i.test(String(key))) {
+    const isIdentifier = /^[a-z_$][\w$]*$/i.test(String(key))
+    if (isIdentifier) {
       return `.${key}`
     }
 
-    return `[${typeof key === 'string' && !Array.isArray(parent) ? JSON.stringify(key) : String(key)}]`
+    const needsQuotes = typeof key === 'string' && !Array.isArray(parent)
+    return `[${needsQuotes ? JSON.stringify(key) : String(key)}]`
   }
 
   return ''
 }
+
+function listEntries(parent: object): Iterable<[unknown, unknown]> {
+  if (parent instanceof Set) {
+    return [...parent].entries()
+  }
+
+  return parent instanceof Map ? parent : Object.entries(parent)
+}
+
+// ---- decoding -----------------------------------------------------------------------------------
 
 /**
  * Malformed input may throw any error, which `decodeCbor` converts to a WireError. `head` is the
@@ -358,8 +381,8 @@ function readValue(from: Reader, depth: number, head = from.u8()): unknown {
     return from.bytes(count).slice()
   }
 
-  if (type === OTHER && count >= 20 && count < 24) {
-    return SIMPLE[count - 20]
+  if (type === OTHER && count >= FIRST_SIMPLE && count < INLINE_COUNT_LIMIT) {
+    return SIMPLE[count - FIRST_SIMPLE]
   }
 
   // A tag is not a level of nesting, because the encoder allows a bigint at any depth.
@@ -376,16 +399,16 @@ function readValue(from: Reader, depth: number, head = from.u8()): unknown {
 
 function readCount(from: Reader, head: number): number {
   const info = head & 31
-  if (info < 24) {
+  if (info < INLINE_COUNT_LIMIT) {
     return info
   }
 
-  if (info === 25) {
+  if (info === COUNT_16_BITS) {
     return from.u16()
   }
 
   const count = from.u64()
-  if (info !== 27 || !Number.isSafeInteger(count)) {
+  if (info !== COUNT_64_BITS || !Number.isSafeInteger(count)) {
     throw new RangeError()
   }
 
@@ -405,6 +428,7 @@ function readItems(from: Reader, count: number, depth: number): unknown[] {
 function readFields(from: Reader, count: number, depth: number): object {
   const fields: Record<string, unknown> = {}
   for (let i = 0; i < count; i++) {
+    // Reading at the maximum depth rejects a key that is an array or an object.
     const key = readValue(from, DEPTH_MAX)
     if (typeof key !== 'string' || key === '__proto__') {
       throw new RangeError()
@@ -416,19 +440,24 @@ function readFields(from: Reader, count: number, depth: number): object {
   return fields
 }
 
+function readMap(from: Reader, size: number, depth: number): Map<unknown, unknown> {
+  const keysAndValues = readItems(from, size * 2, depth)
+  const map = new Map<unknown, unknown>()
+
+  for (let i = 0; i < keysAndValues.length; i += 2) {
+    map.set(keysAndValues[i], keysAndValues[i + 1])
+  }
+
+  return map
+}
+
 function readTagged(from: Reader, tag: number, depth: number): unknown {
   const head = from.u8()
   if (tag === MAP && head >> 5 === OBJECT && depth < DEPTH_MAX) {
-    const items = readItems(from, readCount(from, head) * 2, depth)
-    const map = new Map<unknown, unknown>()
-
-    for (let i = 0; i < items.length; i += 2) {
-      map.set(items[i], items[i + 1])
-    }
-
-    return map
+    return readMap(from, readCount(from, head), depth)
   }
 
+  // Tags do not count towards the depth, so a chain of them could overflow the stack.
   if (head >> 5 === TAG) {
     throw new RangeError()
   }
@@ -452,7 +481,7 @@ function readTagged(from: Reader, tag: number, depth: number): unknown {
     return tag === BIGINT ? magnitude : ~magnitude
   }
 
-  const type = BINARY.find(([known]) => known === tag)?.[1]
+  const type = BINARY.find((binary) => binary.tag === tag)?.type
   if (type === undefined) {
     throw new RangeError()
   }
@@ -462,7 +491,8 @@ function readTagged(from: Reader, tag: number, depth: number): unknown {
 
 function readText(from: Reader, count: number): string {
   const bytes = from.bytes(count)
-  return (count > SHORT_TEXT ? undefined : readAscii(bytes)) ?? decoder.decode(bytes)
+  const ascii = count <= SHORT_TEXT ? readAscii(bytes) : undefined
+  return ascii ?? decoder.decode(bytes)
 }
 
 function readAscii(bytes: Uint8Array): string | undefined {

@@ -100,7 +100,11 @@ export function atMost(codec: Unsigned, max: number): Unsigned {
  */
 export function optional<Value>(codec: Codec<Value>): Codec<Value | undefined> {
   return {
-    write: (value, to) => value === undefined || codec.write(value, to),
+    write: (value, to) => {
+      if (value !== undefined) {
+        codec.write(value, to)
+      }
+    },
     read: (from) => (from.remaining > 0 ? codec.read(from) : undefined),
   }
 }

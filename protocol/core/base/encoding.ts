@@ -6,10 +6,11 @@ export function toBase64url(bytes: Uint8Array): string {
   // Appending to a string would leave a tree of pieces, which takes thirty times the memory.
   const digits: string[] = []
   for (let i = 0; i < bytes.length; i += 3) {
-    const left = bytes.length - i
     const word = ((bytes[i] ?? 0) << 16) | ((bytes[i + 1] ?? 0) << 8) | (bytes[i + 2] ?? 0)
 
-    for (let digit = 0; digit <= Math.min(left, 3); digit++) {
+    // Three bytes make four digits. A shorter last group also has one digit more than bytes.
+    const digitCount = Math.min(bytes.length - i, 3) + 1
+    for (let digit = 0; digit < digitCount; digit++) {
       digits.push(BASE64URL_ALPHABET.charAt((word >>> (18 - 6 * digit)) & 63))
     }
   }
@@ -17,14 +18,14 @@ export function toBase64url(bytes: Uint8Array): string {
   return digits.join('')
 }
 
+const NOT_A_DIGIT = 255
 /**
  * Maps character codes to base64url digits. Decoding must be fast, because the edge decodes 7,000
  * characters of each new client's request before it can validate anything.
  */
-const NO_VALUE = 255
-const VALUES = new Uint8Array(128).fill(NO_VALUE)
+const DIGIT_VALUES = new Uint8Array(128).fill(NOT_A_DIGIT)
 for (let value = 0; value < BASE64URL_ALPHABET.length; value++) {
-  VALUES[BASE64URL_ALPHABET.charCodeAt(value)] = value
+  DIGIT_VALUES[BASE64URL_ALPHABET.charCodeAt(value)] = value
 }
 
 /**
@@ -35,11 +36,11 @@ export function fromBase64url(text: string): Uint8Array | undefined {
   const bytes = new Uint8Array((text.length * 3) >>> 2)
   let pending = 0
   let bits = 0
-  let at = 0
+  let length = 0
 
   for (let i = 0; i < text.length; i++) {
-    const value = VALUES[text.charCodeAt(i)] ?? NO_VALUE
-    if (value === NO_VALUE) {
+    const value = DIGIT_VALUES[text.charCodeAt(i)] ?? NOT_A_DIGIT
+    if (value === NOT_A_DIGIT) {
       return undefined
     }
 
@@ -48,12 +49,14 @@ export function fromBase64url(text: string): Uint8Array | undefined {
 
     if (bits >= 8) {
       bits -= 8
-      bytes[at++] = (pending >>> bits) & 255
+      bytes[length++] = (pending >>> bits) & 255
       pending &= (1 << bits) - 1
     }
   }
 
-  return bits === 6 || pending !== 0 ? undefined : bytes
+  // An encoder never leaves a whole digit unused, and fills the last one with zeros.
+  const isCanonical = bits !== 6 && pending === 0
+  return isCanonical ? bytes : undefined
 }
 
 const HEX = /* @__PURE__ */ Array.from({ length: 256 }, (_, byte) =>

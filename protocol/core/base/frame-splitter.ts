@@ -21,7 +21,9 @@ export class FrameSplitter {
   readonly #header: Uint8Array
   readonly #frameLength: (header: Uint8Array) => number | undefined
   #frame = NO_BYTES
+  /** The length of the current frame. It is undefined while the header is incomplete. */
   #length: number | undefined
+  /** How many bytes of the current frame have been consumed. */
   #received = 0
 
   /**
@@ -44,7 +46,9 @@ export class FrameSplitter {
    * buffer. After an error, discard the splitter.
    */
   *push(chunk: Uint8Array): Generator<Uint8Array<ArrayBuffer>, void> {
-    for (let unread = chunk; unread.length > 0; ) {
+    let unread = chunk
+
+    while (unread.length > 0) {
       const length = this.#length ?? this.#readHeader(unread)
       if (length === undefined) {
         return

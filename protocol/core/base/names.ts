@@ -58,8 +58,8 @@ export function isReservedName(text: string): boolean {
  */
 export function shardOf(name: string, count: number): number {
   let hash = 0
-  for (let at = 0; at < name.length; at++) {
-    hash = (hash * 131 + name.charCodeAt(at)) % 65_521
+  for (let index = 0; index < name.length; index++) {
+    hash = (hash * 131 + name.charCodeAt(index)) % 65_521
   }
 
   return hash % count

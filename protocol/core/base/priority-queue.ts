@@ -31,7 +31,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
     normal: new Queue(),
     low: new Queue(),
   }
-  readonly #paid: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
+  readonly #totalCost: Record<Priority, number> = { critical: 0, high: 0, normal: 0, low: 0 }
   /**
    * The total cost of the priority that was served last. When an idle priority becomes active, its
    * total is raised to this level, so that idling gives the priority no advantage.
@@ -62,28 +62,31 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
   push(item: T): void {
     const { priority } = item
     if (this.#queues[priority].length === 0) {
-      this.#paid[priority] = Math.max(this.#paid[priority], this.#level)
+      this.#totalCost[priority] = Math.max(this.#totalCost[priority], this.#level)
     }
 
     this.#queues[priority].push(item)
   }
 
+  /** Returns the item that `shift` will return, without removing it. */
   first(): T | undefined {
     this.#next ??= this.#cheapest()
-    return this.#next && this.#queues[this.#next].at(0)
+    return this.#next === undefined ? undefined : this.#queues[this.#next].at(0)
   }
 
   shift(): T | undefined {
     const item = this.first()
-    if (this.#next === undefined) {
+    const priority = this.#next
+    if (priority === undefined) {
       return undefined
     }
 
-    this.#queues[this.#next].shift()
-    this.#level = this.#paid[this.#next]
-    this.#paid[this.#next] +=
-      (this.#settings?.priorityRatio ?? COST.high) ** PRIORITIES.indexOf(this.#next)
+    this.#queues[priority].shift()
     this.#next = undefined
+
+    const ratio = this.#settings?.priorityRatio ?? COST.high
+    this.#level = this.#totalCost[priority]
+    this.#totalCost[priority] += ratio ** PRIORITIES.indexOf(priority)
 
     return item
   }
@@ -122,7 +125,7 @@ export class PriorityQueue<T extends { readonly priority: Priority }> {
         continue
       }
 
-      if (cheapest === undefined || this.#paid[priority] < this.#paid[cheapest]) {
+      if (cheapest === undefined || this.#totalCost[priority] < this.#totalCost[cheapest]) {
         cheapest = priority
       }
     }

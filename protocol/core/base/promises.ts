@@ -58,9 +58,11 @@ export function orAborted<Value>(promise: PromiseLike<Value>, signal: Signal): P
 export function sleep(ms: number, signal?: Signal): Promise<void> {
   const { promise, resolve } = Promise.withResolvers<void>()
   const timer = setTimeout(resolve, ms)
-  return signal === undefined
-    ? promise
-    : orAborted(promise, signal).finally(() => clearTimeout(timer))
+  if (signal === undefined) {
+    return promise
+  }
+
+  return orAborted(promise, signal).finally(() => clearTimeout(timer))
 }
 
 /**
@@ -71,18 +73,16 @@ export function sleep(ms: number, signal?: Signal): Promise<void> {
  * const loadStreams = lazy(() => import('./streams.ts').then(({ Streams }) => new Streams(host)))
  */
 export function lazy<Value>(load: () => Promise<Value>): Lazy<Value> {
-  const get: Lazy<Value> & { promise: Promise<Value> | undefined } = Object.assign(
-    () => {
-      get.promise ??= load().catch((error: unknown) => {
-        get.promise = undefined
-        throw error
-      })
+  function get(): Promise<Value> {
+    get.promise ??= load().catch((error: unknown) => {
+      get.promise = undefined
+      throw error
+    })
 
-      return get.promise
-    },
-    { promise: undefined },
-  )
+    return get.promise
+  }
 
+  get.promise = undefined as Promise<Value> | undefined
   return get
 }
 
@@ -96,6 +96,8 @@ export interface Lazy<Value> {
 }
 
 /**
+ * Runs asynchronous tasks one at a time, in the order in which they were added.
+ *
  * A task's failure belongs to its caller: it rejects the promise that `run()` returned, and the
  * queue continues with the next task. If the caller ignores that promise, the platform reports an
  * unhandled rejection, so the queue never hides an error.

@@ -29,7 +29,8 @@ export class Queue<T> {
     }
 
     const item = this.#items[this.#head]
-    this.#items[this.#head++] = undefined
+    this.#items[this.#head] = undefined
+    this.#head++
 
     if (this.#head >= GAP_MIN && this.#head * 2 >= this.#items.length) {
       this.#items = this.#items.slice(this.#head)

@@ -3,11 +3,14 @@
 
 import type { Random } from './machine-interface.ts'
 
+/** Returns the items in a random order, using the Fisher-Yates shuffle. */
 export function shuffled<Item>(items: Iterable<Item>, random: Random): Item[] {
   const result = [...items]
   for (let last = result.length - 1; last > 0; last--) {
     const other = Math.floor(random() * (last + 1))
-    ;[result[last], result[other]] = [result[other] as Item, result[last] as Item]
+    const item = result[last] as Item
+    result[last] = result[other] as Item
+    result[other] = item
   }
 
   return result

@@ -25,9 +25,11 @@ export async function readStream(
 ): Promise<Uint8Array | undefined> {
   const reader = stream?.getReader()
   const chunks: Uint8Array[] = []
+  let length = 0
 
-  for (let length = 0; length <= bytesMax; ) {
-    const chunk = (await reader?.read())?.value
+  while (length <= bytesMax) {
+    const result = await reader?.read()
+    const chunk = result?.value
     if (chunk === undefined) {
       return concat(chunks)
     }

@@ -1,5 +1,5 @@
-// A token bucket stored as a single number: the time at which it will be full again (the GCRA
-// algorithm). This fits into a socket's attachment, and needs no timer for refills.
+// A token bucket stored as a single number, `paidUntilMs`: the time at which the bucket will be
+// full again (the GCRA algorithm). This fits into a socket's attachment, and needs no refill timer.
 
 export interface Rate {
   readonly perSecond: number
@@ -8,6 +8,8 @@ export interface Rate {
 
 /** The state of a full bucket. Any other time in the past also means that the bucket is full. */
 export const FULL = 0
+
+const ROUNDING_TOLERANCE_MS = 0.001
 
 export type TakeResult =
   | { readonly ok: true; readonly paidUntilMs: number }
@@ -18,13 +20,15 @@ export type TakeResult =
  * allowed if the bucket is full. The bucket then takes correspondingly longer to refill.
  */
 export function take(paidUntilMs: number, rate: Rate, cost: number, nowMs: number): TakeResult {
-  const from = Math.max(paidUntilMs, nowMs)
-  const until = from + (cost / rate.perSecond) * 1_000
-  const savedMs = (Math.max(rate.burst, cost) / rate.perSecond) * 1_000
-  const overMs = until - nowMs - savedMs
+  // Tokens are measured by the time that they take to refill.
+  const costMs = (cost / rate.perSecond) * 1_000
+  const capacityMs = (Math.max(rate.burst, cost) / rate.perSecond) * 1_000
 
-  // The tolerance absorbs floating-point rounding.
-  return overMs <= 0.001
-    ? { ok: true, paidUntilMs: until }
-    : { ok: false, retryAfterMs: Math.ceil(overMs) }
+  const fullAtMs = Math.max(paidUntilMs, nowMs) + costMs
+  const missingMs = fullAtMs - nowMs - capacityMs
+  if (missingMs <= ROUNDING_TOLERANCE_MS) {
+    return { ok: true, paidUntilMs: fullAtMs }
+  }
+
+  return { ok: false, retryAfterMs: Math.ceil(missingMs) }
 }

@@ -20,23 +20,27 @@ export interface Ed25519 {
 }
 
 export function nativeEd25519(subtle: Subtle): Ed25519 {
-  const imported = new WeakMap<Uint8Array, Promise<SubtleKey>>()
+  // A caller that passes the same array again is spared the import.
+  const importedKeys = new WeakMap<Uint8Array, Promise<SubtleKey>>()
+
   return {
     async signingKey(seed) {
       const pkcs8 = concat([fromHex(PKCS8_PREFIX), seed])
       const key = await subtle.importKey('pkcs8', pkcs8, 'Ed25519', true, ['sign'])
       pkcs8.fill(0)
 
+      // The JWK of a private key has the public key in `x`.
       const { x } = (await subtle.exportKey('jwk', key)) as { readonly x: string }
       return {
         publicKey: fromBase64url(x) as Uint8Array,
         sign: async (bytes) => new Uint8Array(await subtle.sign('Ed25519', key, bytes)),
       }
     },
+
     async verify(publicKey, signature, signed) {
       const key =
-        imported.get(publicKey) ?? subtle.importKey('raw', publicKey, 'Ed25519', false, ['verify'])
-      imported.set(publicKey, key)
+        importedKeys.get(publicKey) ?? subtle.importKey('raw', publicKey, 'Ed25519', false, ['verify'])
+      importedKeys.set(publicKey, key)
       return subtle.verify('Ed25519', await key, signature, signed)
     },
   }

@@ -1,16 +1,19 @@
 // Builds the X-Wing key encapsulation from its two components, for platforms that have no native
 // X-Wing. X25519 comes from WebCrypto, which is twenty times faster than JavaScript. ML-KEM comes
 // from WebCrypto or noble.
+//
+// An X-Wing public key or ciphertext is the ML-KEM part (the *lattice*) followed by the X25519 part
+// (the *curve*).
 
 import { concat } from '../base/bytes.ts'
-import { fromBase64url } from '../base/encoding.ts'
+import { fromBase64url, fromHex } from '../base/encoding.ts'
 import { combineKem, expandKemSeed, type Lattice } from './noble.ts'
 import type { Subtle } from './subtle-crypto.ts'
 import { CryptoError, type Kem, SIZES, type Suite } from './suite.ts'
 import { rawPublicKey } from './webcrypto.ts'
 
-const LATTICE_PUBLIC = 1184
-const LATTICE_CIPHERTEXT = 1088
+const LATTICE_PUBLIC_KEY_BYTES = 1184
+const LATTICE_CIPHERTEXT_BYTES = 1088
 const CURVE_BYTES = 32
 
 const MLKEM = 'ML-KEM-768'
@@ -39,46 +42,52 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']
   return {
     keyPair: async (seed) => {
       const seeds = expandKemSeed(seed)
-      const half = await mlkem.keyPair(seeds.lattice)
+      const lattice = await mlkem.keyPair(seeds.lattice)
       const curve = await curveKey(subtle, seeds.curve)
 
       return {
-        publicKey: concat([half.publicKey, curve.publicKey]),
+        publicKey: concat([lattice.publicKey, curve.publicKey]),
         decapsulate: async (ciphertext) => {
           if (ciphertext.length !== SIZES.kemCiphertext) {
             return undefined
           }
 
-          const theirs = ciphertext.subarray(LATTICE_CIPHERTEXT)
-          const secret = await half.decapsulate(ciphertext.subarray(0, LATTICE_CIPHERTEXT))
-          const agreed = await agree(subtle, curve.key, theirs)
+          const latticeCiphertext = ciphertext.subarray(0, LATTICE_CIPHERTEXT_BYTES)
+          const curveCiphertext = ciphertext.subarray(LATTICE_CIPHERTEXT_BYTES)
 
-          return agreed && combineKem(secret, agreed, theirs, curve.publicKey)
+          const latticeSecret = await lattice.decapsulate(latticeCiphertext)
+          const curveSecret = await deriveCurveSecret(subtle, curve.key, curveCiphertext)
+          if (curveSecret === undefined) {
+            return undefined
+          }
+
+          return combineKem(latticeSecret, curveSecret, curveCiphertext, curve.publicKey)
         },
       }
     },
+
     encapsulate: async (publicKey) => {
       if (publicKey.length !== SIZES.kemPublicKey) {
         return undefined
       }
 
-      const theirs = publicKey.subarray(LATTICE_PUBLIC)
-      try {
-        const { ciphertext, secret } = await mlkem.encapsulate(
-          publicKey.subarray(0, LATTICE_PUBLIC),
-        )
+      const latticePublicKey = publicKey.subarray(0, LATTICE_PUBLIC_KEY_BYTES)
+      const curvePublicKey = publicKey.subarray(LATTICE_PUBLIC_KEY_BYTES)
 
-        // In WebKitGTK, `generateKey` fails whenever it draws one of the keys that `curveKey`
-        // avoids.
-        const { key, publicKey: ours } = await curveKey(subtle, random(CURVE_BYTES))
-        const agreed = await agree(subtle, key, theirs)
-        if (agreed === undefined) {
+      try {
+        const lattice = await mlkem.encapsulate(latticePublicKey)
+
+        // We import random bytes, because WebKitGTK's `generateKey` fails whenever it draws one of
+        // the keys that `curveKey` avoids.
+        const ephemeral = await curveKey(subtle, random(CURVE_BYTES))
+        const curveSecret = await deriveCurveSecret(subtle, ephemeral.key, curvePublicKey)
+        if (curveSecret === undefined) {
           return undefined
         }
 
         return {
-          ciphertext: concat([ciphertext, ours]),
-          sharedSecret: combineKem(secret, agreed, ours, theirs),
+          ciphertext: concat([lattice.ciphertext, ephemeral.publicKey]),
+          sharedSecret: combineKem(lattice.secret, curveSecret, ephemeral.publicKey, curvePublicKey),
         }
       } catch {
         return undefined
@@ -91,24 +100,7 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']
  * The PKCS #8 header for an X25519 private key (RFC 8410). WebCrypto cannot import raw private
  * keys.
  */
-const PKCS8_X25519 = Uint8Array.of(
-  0x30,
-  0x2e,
-  2,
-  1,
-  0,
-  0x30,
-  5,
-  6,
-  3,
-  0x2b,
-  0x65,
-  0x6e,
-  4,
-  0x22,
-  4,
-  0x20,
-)
+const PKCS8_PREFIX = '302e020100300506032b656e04220420'
 
 /** Imports an X25519 private key. Rejects if the platform lacks the algorithm. */
 export async function curveKey(
@@ -118,9 +110,9 @@ export async function curveKey(
   // WebKitGTK refuses a key that begins with a zero byte (2026-12, https://webkit.org/b/307095).
   // Setting the lowest bit avoids that, and X25519 ignores this bit.
   const nonZero = secret.with(0, (secret[0] as number) | 1)
-  const key = await subtle.importKey('pkcs8', concat([PKCS8_X25519, nonZero]), 'X25519', true, [
-    'deriveBits',
-  ])
+  const pkcs8 = concat([fromHex(PKCS8_PREFIX), nonZero])
+  const key = await subtle.importKey('pkcs8', pkcs8, 'X25519', true, ['deriveBits'])
+
   const jwk = await subtle.exportKey('jwk', key)
   const publicKey = 'x' in jwk && jwk.x !== undefined ? fromBase64url(jwk.x) : undefined
   if (publicKey?.length !== CURVE_BYTES) {
@@ -131,13 +123,13 @@ export async function curveKey(
 }
 
 /** Returns undefined if the public key is of small order. */
-async function agree(
+async function deriveCurveSecret(
   subtle: Subtle,
   key: object,
-  theirs: Uint8Array,
+  peerPublicKey: Uint8Array,
 ): Promise<Uint8Array | undefined> {
-  const their = await subtle.importKey('raw', theirs, 'X25519', false, [])
-  return subtle.deriveBits({ name: 'X25519', public: their }, key, 8 * CURVE_BYTES).then(
+  const peerKey = await subtle.importKey('raw', peerPublicKey, 'X25519', false, [])
+  return subtle.deriveBits({ name: 'X25519', public: peerKey }, key, 8 * CURVE_BYTES).then(
     (bits) => new Uint8Array(bits),
     () => undefined,
   )

@@ -9,6 +9,8 @@ import { ml_kem768_x25519 } from '@noble/post-quantum/hybrid.js'
 import { concat } from '../base/bytes.ts'
 import { checkSize, type Encapsulated, type Hash, type Kem, SIZES } from './suite.ts'
 
+const ENCAPSULATION_SEED_BYTES = 64
+
 export const pureHash: Hash = {
   sha256: async (...parts) => sha256(concat(parts)),
   hmac: async (key, ...parts) => hmac(sha256, key, concat(parts)),
@@ -37,11 +39,10 @@ export function pureKem(random: (length: number) => Uint8Array): Kem {
         },
       }
     },
-    encapsulate: async (publicKey) => encapsulateWith(publicKey, random(64)),
+    encapsulate: async (publicKey) => encapsulateWith(publicKey, random(ENCAPSULATION_SEED_BYTES)),
   }
 }
 
-/** Encapsulates a secret using the given 64 random bytes. */
 function encapsulateWith(publicKey: Uint8Array, randomness: Uint8Array): Encapsulated | undefined {
   if (publicKey.length !== SIZES.kemPublicKey) {
     return undefined

@@ -11,6 +11,8 @@ import { type Aead, checkSize, type MlDsa, SIZES } from './suite.ts'
 export const pureAead: Aead = {
   key: async (bytes) => {
     checkSize(bytes, SIZES.aeadKey)
+
+    // The caller may erase its bytes.
     const key = bytes.slice()
     return {
       seal: async (nonce, aad, plaintext) => chacha20poly1305(key, nonce, aad).encrypt(plaintext),
@@ -58,6 +60,8 @@ export function pureMlDsa(random: (length: number) => Uint8Array): MlDsa {
 
 // The ASCII string \.//^\ from the X-Wing specification
 const XWING_LABEL = Uint8Array.of(0x5c, 0x2e, 0x2f, 0x2f, 0x5e, 0x5c)
+const LATTICE_SEED_BYTES = 64
+const CURVE_SEED_BYTES = 32
 
 /** Derives the ML-KEM seed and the X25519 seed from an X-Wing seed. */
 export function expandKemSeed(seed: Uint8Array): {
@@ -65,8 +69,12 @@ export function expandKemSeed(seed: Uint8Array): {
   readonly curve: Uint8Array
 } {
   checkSize(seed, SIZES.kemSeed)
-  const expanded = shake256(seed, { dkLen: 96 })
-  return { lattice: expanded.slice(0, 64), curve: expanded.slice(64) }
+  const expanded = shake256(seed, { dkLen: LATTICE_SEED_BYTES + CURVE_SEED_BYTES })
+
+  return {
+    lattice: expanded.slice(0, LATTICE_SEED_BYTES),
+    curve: expanded.slice(LATTICE_SEED_BYTES),
+  }
 }
 
 /**
@@ -93,7 +101,7 @@ export function combineKem(
 export interface Lattice {
   keyPair(
     seed: Uint8Array,
-  ): Promise<{ publicKey: Uint8Array; decapsulate(ct: Uint8Array): Promise<Uint8Array> }>
+  ): Promise<{ publicKey: Uint8Array; decapsulate(ciphertext: Uint8Array): Promise<Uint8Array> }>
   encapsulate(publicKey: Uint8Array): Promise<{ ciphertext: Uint8Array; secret: Uint8Array }>
 }
 

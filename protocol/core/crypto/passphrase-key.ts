@@ -27,7 +27,8 @@ export async function passphraseKey(
   const secret = utf8(passphrase.normalize('NFKC'))
   const imported = await subtle.importKey('raw', secret, 'PBKDF2', false, ['deriveBits'])
   secret.fill(0)
-  const how = { name: 'PBKDF2', hash: 'SHA-256', salt, iterations: rounds }
 
-  return new Uint8Array(await subtle.deriveBits(how, imported, SIZES.aeadKey * 8))
+  const algorithm = { name: 'PBKDF2', hash: 'SHA-256', salt, iterations: rounds }
+  const bits = await subtle.deriveBits(algorithm, imported, SIZES.aeadKey * 8)
+  return new Uint8Array(bits)
 }

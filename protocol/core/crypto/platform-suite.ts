@@ -9,54 +9,63 @@ import type { Subtle } from './subtle-crypto.ts'
 import { CryptoError, type Hash, type MlDsa, type Suite } from './suite.ts'
 import { nativeHash, nativeMlDsa, nativeSignatures } from './webcrypto.ts'
 
-const SEED = Uint8Array.from({ length: 32 }, (_, i) => i)
+export type PlatformSuite = Pick<Suite, 'hash' | 'signatures'>
 
-async function passesHashTest(hash: Hash): Promise<boolean> {
-  const prk = await hash.extract(utf8('salt'), utf8('secret'))
-  const okm = await hash.expand(prk, utf8('info'), 42)
-  return hex(await hash.sha256(utf8('a'), utf8('bc')), okm) === KNOWN.hash
-}
+export type AdmissionSuite = PlatformSuite & Pick<Suite, 'ed25519'>
 
-async function passesSignatureTest(mlDsa: MlDsa): Promise<boolean> {
-  const key = await mlDsa.signingKey(SEED)
-  if (hex(key.publicKey.subarray(0, 8), key.publicKey.subarray(-8)) !== KNOWN.signature) {
-    return false
-  }
-
-  const signature = await key.sign(utf8('context'), utf8('message'))
-  const good = await mlDsa.verify(key.publicKey, utf8('context'), utf8('message'), signature)
-  const bad = await mlDsa.verify(key.publicKey, utf8('another'), utf8('message'), signature)
-
-  return good && !bad
-}
+const TEST_SEED = Uint8Array.from({ length: 32 }, (_, index) => index)
 
 /**
  * The expected results of the self-tests, computed with noble. A mismatch reveals a platform that
  * implements a different draft of an algorithm.
  */
-const KNOWN = {
-  hash: 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015adf6d2fcc47cb939deafe3853a1e641a27e6924aff7a63d09cb04ccfffbe4776efdda39ae362b1346092d8',
-  signature: '48683d91978e31eb0a051e02f2e8444f',
+const EXPECTED = {
+  sha256: 'ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad',
+  hkdf: 'f6d2fcc47cb939deafe3853a1e641a27e6924aff7a63d09cb04ccfffbe4776efdda39ae362b1346092d8',
+  publicKeyStart: '48683d91978e31eb',
+  publicKeyEnd: '0a051e02f2e8444f',
 }
-
-const hex = (...parts: readonly Uint8Array[]) => parts.map(toHex).join('')
-
-export type PlatformSuite = Pick<Suite, 'hash' | 'signatures'>
-
-export type AdmissionSuite = PlatformSuite & Pick<Suite, 'ed25519'>
 
 /** Rejects with a CryptoError if the platform lacks an algorithm or fails a known-answer test. */
 export async function platformSuite(subtle: Subtle): Promise<AdmissionSuite> {
-  const suite = { hash: nativeHash(subtle), signatures: nativeSignatures(subtle) }
-  const right = await Promise.all([
-    passesHashTest(suite.hash),
-    passesSignatureTest(nativeMlDsa(subtle)),
-  ]).catch(() => [false])
-  if (right.includes(false)) {
+  const hash = nativeHash(subtle)
+  const signatures = nativeSignatures(subtle)
+
+  const tests = [passesHashTest(hash), passesSignatureTest(nativeMlDsa(subtle))]
+  const results = await Promise.all(tests).catch(() => [false])
+  if (results.includes(false)) {
     throw new CryptoError(
       'this platform lacks a working native implementation of SHA-256 or ML-DSA-65',
     )
   }
 
-  return { ...suite, ed25519: nativeEd25519(subtle) }
+  return { hash, signatures, ed25519: nativeEd25519(subtle) }
+}
+
+async function passesHashTest(hash: Hash): Promise<boolean> {
+  const extracted = await hash.extract(utf8('salt'), utf8('secret'))
+  const expanded = await hash.expand(extracted, utf8('info'), 42)
+  const digest = await hash.sha256(utf8('a'), utf8('bc'))
+
+  return toHex(digest) === EXPECTED.sha256 && toHex(expanded) === EXPECTED.hkdf
+}
+
+async function passesSignatureTest(mlDsa: MlDsa): Promise<boolean> {
+  const key = await mlDsa.signingKey(TEST_SEED)
+  const { publicKey } = key
+
+  const isExpectedKey =
+    toHex(publicKey.subarray(0, 8)) === EXPECTED.publicKeyStart &&
+    toHex(publicKey.subarray(-8)) === EXPECTED.publicKeyEnd
+  if (!isExpectedKey) {
+    return false
+  }
+
+  // Signatures are randomized, so we can only check that one verifies, and only in its own context.
+  const message = utf8('message')
+  const signature = await key.sign(utf8('context'), message)
+  const isValid = await mlDsa.verify(publicKey, utf8('context'), message, signature)
+  const isValidElsewhere = await mlDsa.verify(publicKey, utf8('another'), message, signature)
+
+  return isValid && !isValidElsewhere
 }

@@ -19,19 +19,19 @@ export const pureEd25519: Ed25519 = {
       sign: async (bytes) => ed25519.sign(bytes, secretKey),
     }
   },
+
   // RFC 8032 (section 5.1.7) allows two verification equations. WebCrypto uses the one without the
   // cofactor, and noble's `verify` uses the other, which accepts more. A publisher could exploit
   // that with a message that we forward and our neighbours hold against us as forged.
   async verify(publicKey, signature, signed) {
-    const [r, s] = [
-      signature.subarray(0, POINT_BYTES),
-      bytesToNumberLE(signature.subarray(POINT_BYTES)),
-    ]
-    const k = Point.Fn.create(bytesToNumberLE(sha512(concat([r, publicKey, signed]))))
-    const expected = Point.BASE.multiplyUnsafe(s).subtract(
-      Point.fromBytes(publicKey).multiplyUnsafe(k),
-    )
+    const r = signature.subarray(0, POINT_BYTES)
+    const s = bytesToNumberLE(signature.subarray(POINT_BYTES))
+    const digest = sha512(concat([r, publicKey, signed]))
+    const k = Point.Fn.create(bytesToNumberLE(digest))
 
-    return equalBytes(expected.toBytes(), r)
+    // The signature is valid if R = [s]B - [k]A, where B is the base point and A the public key.
+    const sB = Point.BASE.multiplyUnsafe(s)
+    const kA = Point.fromBytes(publicKey).multiplyUnsafe(k)
+    return equalBytes(sB.subtract(kA).toBytes(), r)
   },
 }

@@ -14,29 +14,26 @@ export interface SuiteOptions {
   readonly random: (length: number) => Uint8Array
 }
 
-interface Chosen<Part> {
-  readonly part: Part
+interface Choice<Implementation> {
+  readonly implementation: Implementation
   readonly backend: Backend
 }
-
-/** Creating a key is not enough, because Deno 2.9 has ML-DSA but refuses to sign with a context. */
-const signProbe = async (mlDsa: MlDsa) => (await mlDsa.signingKey(PROBE)).sign(PROBE, PROBE)
 
 export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Suite> {
   // Probe all algorithms in parallel, because the platform runs them on several threads.
   const [hash, aead, mlDsa, ed25519, kem] = await Promise.all([
     chooseHash(subtle),
-    choose(subtle, nativeAead, (aead) => aead.key(PROBE), pureAead),
-    choose(subtle, nativeMlDsa, signProbe, pureMlDsa(random)),
+    chooseNativeOrPure(subtle, nativeAead, (aead) => aead.key(PROBE), pureAead),
+    chooseNativeOrPure(subtle, nativeMlDsa, signProbe, pureMlDsa(random)),
     chooseEd25519(subtle),
     chooseKem(subtle, random),
   ])
 
   return {
-    hash: hash.part,
-    aead: aead.part,
-    kem: kem.part,
-    signatures: identitySignatures(hash.part, mlDsa.part, ed25519),
+    hash: hash.implementation,
+    aead: aead.implementation,
+    kem: kem.implementation,
+    signatures: identitySignatures(hash.implementation, mlDsa.implementation, ed25519),
     ed25519,
     random,
     status: {
@@ -48,45 +45,62 @@ export async function chooseSuite({ subtle, random }: SuiteOptions): Promise<Sui
   }
 }
 
-async function chooseHash(subtle: Subtle | undefined): Promise<Chosen<Hash>> {
+/** Creating a key is not enough, because Deno 2.9 has ML-DSA but refuses to sign with a context. */
+async function signProbe(mlDsa: MlDsa): Promise<Uint8Array> {
+  const key = await mlDsa.signingKey(PROBE)
+  return key.sign(PROBE, PROBE)
+}
+
+async function chooseHash(subtle: Subtle | undefined): Promise<Choice<Hash>> {
   if (subtle !== undefined) {
-    return { part: nativeHash(subtle), backend: 'native' }
+    return { implementation: nativeHash(subtle), backend: 'native' }
   }
 
-  return { part: (await import('./noble-classical.ts')).pureHash, backend: 'pure' }
+  const { pureHash } = await import('./noble-classical.ts')
+  return { implementation: pureHash, backend: 'pure' }
 }
 
 async function chooseEd25519(subtle: Subtle | undefined): Promise<Ed25519> {
   const native = await tryPlatform(subtle, nativeEd25519, (ed25519) => ed25519.signingKey(PROBE))
-  return native ?? (await import('./pure-ed25519.ts')).pureEd25519
+  if (native !== undefined) {
+    return native
+  }
+
+  const { pureEd25519 } = await import('./pure-ed25519.ts')
+  return pureEd25519
 }
 
-async function choose<Part>(
+async function chooseNativeOrPure<Implementation>(
   subtle: Subtle | undefined,
-  open: (subtle: Subtle) => Part,
-  makeKey: (part: Part) => Promise<unknown>,
-  pure: Part,
-): Promise<Chosen<Part>> {
-  const part = await tryPlatform(subtle, open, makeKey)
-  return part === undefined ? { part: pure, backend: 'pure' } : { part, backend: 'native' }
+  create: (subtle: Subtle) => Implementation,
+  probe: (implementation: Implementation) => Promise<unknown>,
+  pure: Implementation,
+): Promise<Choice<Implementation>> {
+  const native = await tryPlatform(subtle, create, probe)
+  if (native !== undefined) {
+    return { implementation: native, backend: 'native' }
+  }
+
+  return { implementation: pure, backend: 'pure' }
 }
 
 /**
  * Tests whether the platform supports an algorithm by creating a key. Resolves to undefined if it
  * does not.
  */
-async function tryPlatform<Part>(
+async function tryPlatform<Implementation>(
   subtle: Subtle | undefined,
-  open: (subtle: Subtle) => Part,
-  makeKey: (part: Part) => Promise<unknown>,
-): Promise<Part | undefined> {
-  try {
-    const part = subtle && open(subtle)
-    if (part !== undefined) {
-      await makeKey(part)
-    }
+  create: (subtle: Subtle) => Implementation,
+  probe: (implementation: Implementation) => Promise<unknown>,
+): Promise<Implementation | undefined> {
+  if (subtle === undefined) {
+    return undefined
+  }
 
-    return part
+  try {
+    const implementation = create(subtle)
+    await probe(implementation)
+    return implementation
   } catch {
     return undefined
   }
@@ -99,30 +113,25 @@ async function tryPlatform<Part>(
 async function chooseKem(
   subtle: Subtle | undefined,
   random: SuiteOptions['random'],
-): Promise<Chosen<Kem>> {
-  const makeKey = (kem: Kem) => kem.keyPair(PROBE)
-  const part = await tryPlatform(subtle, nativeKem, makeKey)
-  if (part !== undefined) {
-    return { part, backend: 'native' }
+): Promise<Choice<Kem>> {
+  const makeKeyPair = (kem: Kem) => kem.keyPair(PROBE)
+  const native = await tryPlatform(subtle, nativeKem, makeKeyPair)
+  if (native !== undefined) {
+    return { implementation: native, backend: 'native' }
   }
 
-  const mixed =
-    (await tryPlatform(
-      subtle,
-      (subtle) => mixedKem(subtle, nativeLattice(subtle), random),
-      makeKey,
-    )) ??
-    // Only the X25519 half needs a test here. Creating an ML-KEM key in JavaScript would delay the
-    // first message on a slow phone.
-    (await tryPlatform(
-      subtle,
-      (subtle) => mixedKem(subtle, nobleLattice(random), random),
-      () => curveKey(subtle as Subtle, PROBE),
-    ))
+  const withNativeLattice = (subtle: Subtle) => mixedKem(subtle, nativeLattice(subtle), random)
+  let mixed = await tryPlatform(subtle, withNativeLattice, makeKeyPair)
+
+  // With noble's ML-KEM, only the X25519 half needs a test. Creating an ML-KEM key in JavaScript
+  // would delay the first message on a slow phone.
+  const withNobleLattice = (subtle: Subtle) => mixedKem(subtle, nobleLattice(random), random)
+  mixed ??= await tryPlatform(subtle, withNobleLattice, () => curveKey(subtle as Subtle, PROBE))
 
   if (mixed !== undefined) {
-    return { part: mixed, backend: 'mixed' }
+    return { implementation: mixed, backend: 'mixed' }
   }
 
-  return { part: (await import('./noble-classical.ts')).pureKem(random), backend: 'pure' }
+  const { pureKem } = await import('./noble-classical.ts')
+  return { implementation: pureKem(random), backend: 'pure' }
 }

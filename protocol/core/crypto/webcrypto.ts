@@ -19,7 +19,11 @@ import {
   type Suite,
 } from './suite.ts'
 
-/** `SubtleCrypto.supports`. */
+const CHACHA = 'ChaCha20-Poly1305'
+const XWING = 'MLKEM768-X25519'
+const MLDSA = 'ML-DSA-65'
+
+/** The type of `SubtleCrypto.supports`, which only recent platforms have. */
 export type Supports = (operation: string, algorithm: string | object) => boolean
 
 /** Returns false if we can tell without a trial that the platform lacks an algorithm. */
@@ -57,50 +61,59 @@ function supportsSuite(supports: Supports): boolean {
   return hasKeys && supports('sign', { name: MLDSA, context: PROBE })
 }
 
+// ---- hashes -------------------------------------------------------------------------------------
+
+export type ImportHmacKey = (key: Uint8Array) => SubtleKey | Promise<SubtleKey>
+
 /**
  * Caches the most recently imported HMAC keys. The edge signs with the same few keys all the time,
  * and importing a key costs as much as signing.
  */
 export function cachedHmacKeys(subtle: Subtle, sizeMax: number): ImportHmacKey {
-  const byBytes = new BoundedMap<string, SubtleKey>(sizeMax)
+  const cache = new BoundedMap<string, SubtleKey>(sizeMax)
   const importKey = hmacImport(subtle)
+
   return (key) => {
     const name = toMapKey(key)
-    return (
-      byBytes.get(name) ??
-      // Cache the key rather than its promise. In a Worker, a promise created by one request may
-      // never resolve for another.
-      importKey(key).then((imported) => {
-        byBytes.set(name, imported)
-        return imported
-      })
-    )
+    const cached = cache.get(name)
+    if (cached !== undefined) {
+      return cached
+    }
+
+    // Cache the key rather than its promise. In a Worker, a promise created by one request may
+    // never resolve for another.
+    return importKey(key).then((imported) => {
+      cache.set(name, imported)
+      return imported
+    })
   }
 }
 
-export type ImportHmacKey = (key: Uint8Array) => SubtleKey | Promise<SubtleKey>
-
 /** Pass `cachedHmacKeys` as `importKey` to avoid importing the same key repeatedly. */
 export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport(subtle)): Hash {
-  const hmac = async (key: Uint8Array, ...parts: readonly Uint8Array[]) =>
-    new Uint8Array(await subtle.sign('HMAC', await importKey(key), joined(parts)))
+  const hmac = async (key: Uint8Array, ...parts: readonly Uint8Array[]) => {
+    const imported = await importKey(key)
+    return new Uint8Array(await subtle.sign('HMAC', imported, joinParts(parts)))
+  }
+
   return {
-    sha256: async (...parts) => new Uint8Array(await subtle.digest('SHA-256', joined(parts))),
+    sha256: async (...parts) => new Uint8Array(await subtle.digest('SHA-256', joinParts(parts))),
     hmac,
     extract: (salt, secret) => hmac(salt, secret),
     // Built on HMAC, because WebCrypto's HKDF cannot expand a key without extracting it first.
     expand: async (key, info, length) => {
       const output = new Uint8Array(length)
-      for (let at = 0, i = 1; at < length; at += SIZES.hash, i++) {
+
+      for (let offset = 0, counter = 1; offset < length; offset += SIZES.hash, counter++) {
         // The previous block is empty at first, because `subarray` then ends at zero.
-        const input = concat([output.subarray(at - SIZES.hash, at), info, Uint8Array.of(i)])
+        const previousBlock = output.subarray(offset - SIZES.hash, offset)
+        const input = concat([previousBlock, info, Uint8Array.of(counter)])
         const block = await hmac(key, input)
-        output.set(block.subarray(0, length - at), at)
+        output.set(block.subarray(0, length - offset), offset)
 
         // Callers erase the output, which would achieve nothing if these copies remained.
-        for (const copy of [input, block]) {
-          copy.fill(0)
-        }
+        input.fill(0)
+        block.fill(0)
       }
 
       return output
@@ -109,28 +122,31 @@ export function nativeHash(subtle: Subtle, importKey: ImportHmacKey = hmacImport
 }
 
 export function hmacImport(subtle: Subtle): (key: Uint8Array) => Promise<SubtleKey> {
-  const how = { name: 'HMAC', hash: 'SHA-256' }
-  // WebCrypto refuses an empty key. HMAC pads keys with zeros, so a single zero byte is equivalent.
-  return (key) =>
-    subtle.importKey('raw', key.length === 0 ? new Uint8Array(1) : key, how, false, ['sign'])
+  const algorithm = { name: 'HMAC', hash: 'SHA-256' }
+
+  return (key) => {
+    // WebCrypto refuses an empty key. HMAC pads keys with zeros, so one zero byte is equivalent.
+    const bytes = key.length === 0 ? new Uint8Array(1) : key
+    return subtle.importKey('raw', bytes, algorithm, false, ['sign'])
+  }
 }
 
 /**
  * Concatenates the parts. A single part is passed on without a copy, which is safe because
  * WebCrypto copies its input synchronously.
  */
-function joined(parts: readonly Uint8Array[]): Uint8Array {
+function joinParts(parts: readonly Uint8Array[]): Uint8Array {
   return parts.length === 1 ? (parts[0] as Uint8Array) : concat(parts)
 }
 
-const CHACHA = 'ChaCha20-Poly1305'
+// ---- encryption ---------------------------------------------------------------------------------
 
 export function nativeAead(subtle: Subtle): Aead {
   return {
     key: async (bytes) => {
       checkSize(bytes, SIZES.aeadKey)
       const key = await subtle.importKey('raw-secret', bytes, CHACHA, false, ['encrypt', 'decrypt'])
-      const how = (iv: Uint8Array, additionalData: Uint8Array) => ({
+      const algorithm = (iv: Uint8Array, additionalData: Uint8Array) => ({
         name: CHACHA,
         iv,
         additionalData,
@@ -139,9 +155,9 @@ export function nativeAead(subtle: Subtle): Aead {
 
       return {
         seal: async (nonce, aad, plaintext) =>
-          new Uint8Array(await subtle.encrypt(how(nonce, aad), key, plaintext)),
+          new Uint8Array(await subtle.encrypt(algorithm(nonce, aad), key, plaintext)),
         open: (nonce, aad, sealed) =>
-          subtle.decrypt(how(nonce, aad), key, sealed).then(
+          subtle.decrypt(algorithm(nonce, aad), key, sealed).then(
             (plaintext) => new Uint8Array(plaintext),
             () => undefined,
           ),
@@ -150,7 +166,7 @@ export function nativeAead(subtle: Subtle): Aead {
   }
 }
 
-const XWING = 'MLKEM768-X25519'
+// ---- key encapsulation --------------------------------------------------------------------------
 
 export function nativeKem(subtle: Subtle): Kem {
   return {
@@ -201,7 +217,7 @@ async function xwingPublicKey(subtle: Subtle, key: object): Promise<Uint8Array> 
   return bytes
 }
 
-const MLDSA = 'ML-DSA-65'
+// ---- signatures ---------------------------------------------------------------------------------
 
 export function nativeSignatures(subtle: Subtle): Signatures {
   return identitySignatures(nativeHash(subtle), nativeMlDsa(subtle), nativeEd25519(subtle))

@@ -50,6 +50,7 @@ export const BOUNDED_LOAD = 1.25
 const UNKNOWN_MILES = 12_500
 /** The load counts as at most this distance, so it only breaks ties within a region. */
 const LOAD_MILES_MAX = 100
+/** These penalties exceed any ordinary cost, so such targets are chosen only as a last resort. */
 const FULL_COST = 1e6
 const UNHEALTHY_COST = 1e9
 
@@ -60,57 +61,59 @@ function leastConnections(random: Random): Strategy {
 
 /** Smoothed, so that a target with a high weight is not chosen several times in a row. */
 function roundRobin(): Strategy {
-  let owed = new Map<string, number>()
+  // Each target earns its weight in every round, and the chosen one pays for the whole round.
+  let credits = new Map<string, number>()
+  const credit = ({ id }: Target) => credits.get(id) ?? 0
+
+  // An unhealthy target earns nothing, or it would get a burst when it recovers.
+  const earnings = ({ isHealthy, weight }: Target) => (isHealthy ? weight : 0)
 
   return (targets) => {
-    // An unhealthy target saves up no turns, or it would get a burst when it recovers.
-    const weightOf = ({ isHealthy, weight }: Target) => (isHealthy ? weight : 0)
-    owed = new Map(targets.map((target) => [target.id, owedTo(target) + weightOf(target)]))
+    credits = new Map(targets.map((target) => [target.id, credit(target) + earnings(target)]))
 
-    const index = indexOfMin(targets, (target) => -owedTo(target))
+    const index = indexOfMin(targets, (target) => -credit(target))
     const chosen = targets[index] as Target
-    owed.set(chosen.id, owedTo(chosen) - sumOf(targets.map(weightOf)))
+    credits.set(chosen.id, credit(chosen) - sum(targets.map(earnings)))
 
     return index
   }
-
-  function owedTo({ id }: Target): number {
-    return owed.get(id) ?? 0
-  }
 }
 
-/** A target that has not been measured counts as fast, so that it soon is. */
+/** A target that has not been measured counts as fast, so that it is tried soon. */
 function weightedResponseTime(random: Random): Strategy {
   return (targets) =>
     draw(targets, random, ({ latencyMs = 1, weight }) => weight / Math.max(1, latencyMs))
 }
 
 function geographic(targets: readonly Target[], caller: Caller): number {
-  const loadOf = ({ inFlight, weight }: Target) => inFlight / weight
-  const maxLoad = Math.max(...targets.map(loadOf))
+  const relativeLoad = ({ inFlight, weight }: Target) => inFlight / weight
+  const maxLoad = Math.max(...targets.map(relativeLoad))
 
   return indexOfMin(targets, (target) => {
     const miles =
       caller.region && target.region ? milesBetween(caller.region, target.region) : UNKNOWN_MILES
-    return miles + (LOAD_MILES_MAX * loadOf(target)) / (maxLoad + 1)
+    return miles + (LOAD_MILES_MAX * relativeLoad(target)) / (maxLoad + 1)
   })
 }
 
 /** Weighted rendezvous hashing with bounded loads. */
 function consistentHash(targets: readonly Target[], { key }: Caller): number {
-  const requests = 1 + sumOf(targets.map(({ inFlight }) => inFlight))
-  const weights = sumOf(targets.map(({ weight }) => weight))
+  const requests = 1 + sum(targets.map(({ inFlight }) => inFlight))
+  const weights = sum(targets.map(({ weight }) => weight))
 
   return indexOfMin(targets, ({ id, weight, inFlight }) => {
-    const isFull = inFlight + 1 > Math.ceil((BOUNDED_LOAD * requests * weight) / weights)
+    const loadMax = Math.ceil((BOUNDED_LOAD * requests * weight) / weights)
+    const isFull = inFlight + 1 > loadMax
+
+    // The logarithm of a uniform hash makes each target win in proportion to its weight.
     const fraction = (hash(`${key}\n${id}`) + 1) / (2 ** 32 + 1)
     return -Math.log(fraction) / weight + (isFull ? FULL_COST : 0)
   })
 }
 
 /** Returns the index of the cheapest healthy target. */
-export function indexOfMin(targets: readonly Target[], costOf: (target: Target) => number): number {
-  const costs = targets.map((target) => costOf(target) + (target.isHealthy ? 0 : UNHEALTHY_COST))
+export function indexOfMin(targets: readonly Target[], cost: (target: Target) => number): number {
+  const costs = targets.map((target) => cost(target) + (target.isHealthy ? 0 : UNHEALTHY_COST))
   return costs.indexOf(Math.min(...costs))
 }
 
@@ -118,20 +121,23 @@ export function indexOfMin(targets: readonly Target[], costOf: (target: Target) 
 export function draw(
   targets: readonly Target[],
   random: Random,
-  shareOf: (target: Target) => number,
+  getShare: (target: Target) => number,
 ): number {
   const isAnyHealthy = targets.some(({ isHealthy }) => isHealthy)
-  const shares = targets.map((target) => (target.isHealthy || !isAnyHealthy ? shareOf(target) : 0))
+  const shares = targets.map((target) => (target.isHealthy || !isAnyHealthy ? getShare(target) : 0))
 
-  let left = random() * sumOf(shares)
-  const found = shares.findIndex((share) => {
-    left -= share
-    return left < 0
-  })
+  let remainder = random() * sum(shares)
+  for (const [index, share] of shares.entries()) {
+    remainder -= share
+    if (remainder < 0) {
+      return index
+    }
+  }
 
-  return found < 0 ? shares.findLastIndex((share) => share > 0) : found
+  // Rounding can leave a tiny remainder.
+  return shares.findLastIndex((share) => share > 0)
 }
 
-function sumOf(numbers: readonly number[]): number {
-  return numbers.reduce((sum, each) => sum + each, 0)
+function sum(numbers: readonly number[]): number {
+  return numbers.reduce((total, number) => total + number, 0)
 }

@@ -97,9 +97,13 @@ export function parseIceServers(value: unknown): readonly IceServer[] | undefine
 
 /** Returns the valid entries of a list of TURN servers, and ignores the others. */
 export function parseTurnServers(value: unknown): readonly TurnServer[] {
-  return (Array.isArray(value) ? value : []).filter(
-    (each) =>
-      typeof each?.host === 'string' && Number.isFinite(each.score) && isIceServer(each.server),
+  if (!Array.isArray(value)) {
+    return []
+  }
+
+  return value.filter(
+    (entry) =>
+      typeof entry?.host === 'string' && Number.isFinite(entry.score) && isIceServer(entry.server),
   )
 }
 
@@ -109,14 +113,16 @@ export function parsePathInfo(value: unknown): PathInfo {
     return DEFAULT_PATH_INFO
   }
 
-  return { centsMax, turnCents, ...(typeof site === 'string' && { site }) }
+  return typeof site === 'string' ? { centsMax, turnCents, site } : { centsMax, turnCents }
 }
 
 export function parseAttemptInfo(value: unknown): AttemptInfo | undefined {
   const { ticket, rarelyWorking } = (value ?? {}) as Record<string, unknown>
-  return typeof ticket === 'string' && Array.isArray(rarelyWorking)
-    ? { ticket, rarelyWorking }
-    : undefined
+  if (typeof ticket !== 'string' || !Array.isArray(rarelyWorking)) {
+    return undefined
+  }
+
+  return { ticket, rarelyWorking }
 }
 
 function isIceServer(value: unknown): value is IceServer {
@@ -125,13 +131,16 @@ function isIceServer(value: unknown): value is IceServer {
   }
 
   const { urls, username, credential } = value as Record<string, unknown>
-  const list = Array.isArray(urls) ? urls : [urls]
-  const urlsGood =
-    list.length > 0 &&
-    list.every((url) => typeof url === 'string' && /^(stuns?|turns?):\S+$/.test(url))
+  const urlList = Array.isArray(urls) ? urls : [urls]
+  const hasValidUrls = urlList.length > 0 && urlList.every(isIceUrl)
 
-  return (
-    urlsGood &&
-    [username, credential].every((text) => text === undefined || typeof text === 'string')
-  )
+  return hasValidUrls && isOptionalString(username) && isOptionalString(credential)
+}
+
+function isIceUrl(value: unknown): boolean {
+  return typeof value === 'string' && /^(stuns?|turns?):\S+$/.test(value)
+}
+
+function isOptionalString(value: unknown): boolean {
+  return value === undefined || typeof value === 'string'
 }

@@ -76,8 +76,8 @@ export function addMetrics(sum: Metrics, more: Metrics): Metrics {
 
 export function sumMetrics(all: Iterable<Metrics>): Metrics {
   const sum = {}
-  for (const each of all) {
-    addMetrics(sum, each)
+  for (const metrics of all) {
+    addMetrics(sum, metrics)
   }
 
   return sum

@@ -10,32 +10,42 @@ export function isRegion(text: string): text is Region {
   return (REGIONS as readonly string[]).includes(text)
 }
 
-/** For each region, the latitude and longitude of a major internet hub. */
-const HUBS: Readonly<Record<Region, readonly [north: number, east: number]>> = {
-  wnam: [37, -122],
-  enam: [39, -77],
-  sam: [-23, -46],
-  weur: [50, 4],
-  eeur: [52, 21],
-  apac: [22, 114],
-  oc: [-34, 151],
-  afr: [-26, 28],
-  me: [25, 55],
+interface Coordinates {
+  readonly latitude: number
+  readonly longitude: number
 }
 
-const EARTH_MILES = 3_959
+/** For each region, the position of a major internet hub, in degrees. */
+const HUBS: Readonly<Record<Region, Coordinates>> = {
+  wnam: { latitude: 37, longitude: -122 },
+  enam: { latitude: 39, longitude: -77 },
+  sam: { latitude: -23, longitude: -46 },
+  weur: { latitude: 50, longitude: 4 },
+  eeur: { latitude: 52, longitude: 21 },
+  apac: { latitude: 22, longitude: 114 },
+  oc: { latitude: -34, longitude: 151 },
+  afr: { latitude: -26, longitude: 28 },
+  me: { latitude: 25, longitude: 55 },
+}
 
+const EARTH_RADIUS_MILES = 3_959
+
+/** Returns the great-circle distance between two regions' hubs, or 0 if one is unknown. */
 export function milesBetween(one: Region, other: Region | undefined): number {
   if (other === undefined) {
     return 0
   }
 
-  const [[north, east], [north2, east2]] = [radians(HUBS[one]), radians(HUBS[other])]
+  const from = toRadians(HUBS[one])
+  const to = toRadians(HUBS[other])
+
+  // This is the spherical law of cosines.
   const cosine =
-    Math.sin(north) * Math.sin(north2) + Math.cos(north) * Math.cos(north2) * Math.cos(east - east2)
-  return EARTH_MILES * Math.acos(Math.min(1, cosine))
+    Math.sin(from.latitude) * Math.sin(to.latitude) +
+    Math.cos(from.latitude) * Math.cos(to.latitude) * Math.cos(from.longitude - to.longitude)
+  return EARTH_RADIUS_MILES * Math.acos(Math.min(1, cosine))
 }
 
-function radians([north, east]: readonly [number, number]): readonly [number, number] {
-  return [(north * Math.PI) / 180, (east * Math.PI) / 180]
+function toRadians({ latitude, longitude }: Coordinates): Coordinates {
+  return { latitude: (latitude * Math.PI) / 180, longitude: (longitude * Math.PI) / 180 }
 }

@@ -52,6 +52,9 @@ export function parseServiceObjectName(objectName: string): {
   readonly service: string
   readonly name: string
 } {
-  const at = objectName.lastIndexOf('#')
-  return { service: objectName.slice(at + 1), name: objectName.slice(0, Math.max(0, at)) }
+  const separator = objectName.lastIndexOf('#')
+  return {
+    service: objectName.slice(separator + 1),
+    name: objectName.slice(0, Math.max(0, separator)),
+  }
 }

@@ -1,7 +1,8 @@
 // Chooses the edge that a client uses: the first healthy one in the order that the application
 // listed them. Each edge has a circuit breaker, which is closed while the edge responds, opens
 // after three failures, and is half open while the edge is being tested. Edges that the client has
-// discovered through other edges or through peers are used only as a last resort. See README.md.
+// discovered through other edges or through peers are used only as a last resort. A *test* is one
+// health check, which the host performs. See README.md.
 //
 // Invariants
 // 1. Exactly one edge is in use at any time, and a `use` effect always names a different edge than
@@ -36,6 +37,7 @@ export const EDGE_PAUSE_MAX_MS = 20_000
  */
 const EDGE_SUCCESSES = 3
 export const EDGE_STEADY_MS = 5_000
+const RECOVERY_TEST_MS = EDGE_STEADY_MS / (EDGE_SUCCESSES - 1)
 /**
  * An edge that fails again within this time after the client's return must stay healthy four times
  * as long before the next return, up to `EDGE_STEADY_MAX_MS`. An edge that lasts longer starts
@@ -79,11 +81,13 @@ export type FailoverInput =
     }
   | { readonly kind: 'wake' }
 
+type InputOfKind<Kind> = Extract<FailoverInput, { kind: Kind }>
+
 export type FailoverEffect =
-  /**
-   * `test` asks the host to check whether the edge answers, and to report the result as `tested`.
-   */
-  { readonly kind: 'test'; readonly edge: number } | { readonly kind: 'use'; readonly edge: number }
+  /** Check whether the edge answers, and report the result as `tested`. */
+  | { readonly kind: 'test'; readonly edge: number }
+  /** Move all connections to this edge. */
+  | { readonly kind: 'use'; readonly edge: number }
 
 export interface FailoverConfig {
   /**
@@ -109,12 +113,10 @@ interface EdgeHealth {
   rank: number
   state: EdgeState
   /** True if the edge has answered a test or accepted a socket since this client started. */
-  isKnown: boolean
-  /**
-   * The number of unanswered health checks and the number of refused sockets since the last
-   * success.
-   */
-  silences: number
+  hasEverResponded: boolean
+  /** The number of unanswered tests since the last success. */
+  failedTests: number
+  /** The number of refused sockets since the edge last accepted one. */
   refusals: number
   refusedAtMs: number
   /**
@@ -123,19 +125,20 @@ interface EdgeHealth {
    */
   silentAtMs: number
   answeredAtMs: number
-  /** The number of consecutive successful health checks, and the time of the first one. */
-  answers: number
-  sinceMs: number
+  /** The number of consecutive successful tests since `recoveringSinceMs`. */
+  passedTests: number
+  recoveringSinceMs: number
   isTesting: boolean
+  /** When the next test is due, or NEVER. */
   testAtMs: number
-  pauses: number
-  /**
-   * How long the edge must be healthy before the client returns, and when the client returned,
-   * unless the edge has failed since.
-   */
+  /** How often the pause between the tests of a failed edge has doubled. */
+  backoffStep: number
+  /** How long the edge must be healthy before the client returns. */
   steadyMs: number
-  returnedAtMs: number | undefined
+  /** When the client will return to this edge, or NEVER. */
   returnAtMs: number
+  /** When the client last returned to this edge, unless the edge has failed since. */
+  returnedAtMs: number | undefined
 }
 
 export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
@@ -158,15 +161,20 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   stateOf(edge: number): EdgeState {
-    return this.#at(edge).state
+    return this.#edge(edge).state
   }
 
   /** The edge in use, followed by the other usable ones in order of preference. */
   get order(): readonly number[] {
-    const others = this.#edges.flatMap((edge, index) =>
-      index !== this.#current && isUsable(edge) && !edge.discovered ? [index] : [],
-    )
-    return [this.#current, ...others]
+    const order = [this.#current]
+
+    for (const [index, edge] of this.#edges.entries()) {
+      if (index !== this.#current && isUsable(edge) && !edge.discovered) {
+        order.push(index)
+      }
+    }
+
+    return order
   }
 
   get wakeAtMs(): number | undefined {
@@ -176,66 +184,65 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
   receive(input: FailoverInput, nowMs: number): readonly FailoverEffect[] {
     this.#effects = []
-    this.#receive(input, nowMs)
-    this.#testDue(nowMs)
+    this.#dispatch(input, nowMs)
+    this.#startDueTests(nowMs)
 
     return this.#effects
   }
 
-  #receive(input: FailoverInput, nowMs: number): void {
+  #dispatch(input: FailoverInput, nowMs: number): void {
     switch (input.kind) {
       case 'tested':
-        return this.#tested(input.edge, input.answered, nowMs)
-
+        return this.#onTested(input, nowMs)
       case 'accepted':
-        return this.#accepted(this.#at(input.edge))
-
+        return this.#onSocketAccepted(this.#edge(input.edge))
+      case 'refused':
+        return this.#onSocketRefused(input.edge, nowMs)
       case 'lost':
         return this.#suspect(input.edge, nowMs)
-
       case 'silent':
-        return this.#stoppedAnswering(input.edge, nowMs)
-
+        return this.#onPingsUnanswered(input.edge, nowMs)
       case 'drained':
-        return this.#fail(this.#at(input.edge), nowMs)
-
-      case 'refused':
-        return this.#refused(input.edge, nowMs)
-
+        return this.#fail(this.#edge(input.edge), nowMs)
       case 'networkChanged':
-        for (const edge of this.#edges) {
-          if (edge.state !== 'failed') {
-            continue
-          }
-
-          edge.pauses = 0
-          edge.testAtMs = nowMs
-        }
-
-        return this.#suspect(this.#current, nowMs)
-
+        return this.#onNetworkChanged(nowMs)
       case 'discovered':
-        return this.#discovered(input.edge, input.rank, input.isNew, nowMs)
-
+        return this.#onDiscovered(input, nowMs)
       case 'wake':
         return this.#returnIfDue(nowMs)
     }
   }
 
-  #at(edge: number): EdgeHealth {
-    const health = this.#edges[edge]
-    if (health === undefined) {
-      throw new RangeError(`there is no edge ${edge}`)
+  #edge(index: number): EdgeHealth {
+    const edge = this.#edges[index]
+    if (edge === undefined) {
+      throw new RangeError(`there is no edge ${index}`)
     }
 
-    return health
+    return edge
+  }
+
+  get #currentEdge(): EdgeHealth {
+    return this.#edge(this.#current)
   }
 
   // ---- inputs -----------------------------------------------------------------------------------
 
-  #discovered(index: number, rank: number, isNew: boolean, nowMs: number): void {
+  #onNetworkChanged(nowMs: number): void {
+    // An edge that has failed may be reachable from the new network.
+    for (const edge of this.#edges) {
+      if (edge.state === 'failed') {
+        edge.backoffStep = 0
+        edge.testAtMs = nowMs
+      }
+    }
+
+    this.#suspect(this.#current, nowMs)
+  }
+
+  #onDiscovered({ edge: index, rank, isNew }: InputOfKind<'discovered'>, nowMs: number): void {
     if (!isNew) {
-      this.#at(index).rank = rank
+      this.#edge(index).rank = rank
       return
     }
 
@@ -246,73 +253,74 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     const edge = untriedEdge(true, rank)
     this.#edges[index] = edge
 
-    if (isUsable(this.#at(this.#current))) {
-      return
+    // If no other edge works, we use this one as soon as it answers.
+    if (!isUsable(this.#currentEdge)) {
+      edge.state = 'failed'
+      edge.testAtMs = nowMs
     }
-
-    // No other edge works, so use this one as soon as it answers.
-    edge.state = 'failed'
-    edge.testAtMs = nowMs
   }
 
-  #tested(index: number, answered: boolean, nowMs: number): void {
-    const edge = this.#at(index)
+  #onTested({ edge: index, answered }: InputOfKind<'tested'>, nowMs: number): void {
+    const edge = this.#edge(index)
     edge.isTesting = false
 
     if (answered) {
-      this.#answered(edge, index, nowMs)
+      this.#onTestAnswered(edge, index, nowMs)
     } else {
-      this.#silent(edge, nowMs)
+      this.#onTestUnanswered(edge, nowMs)
     }
   }
 
-  #answered(edge: EdgeHealth, index: number, nowMs: number): void {
-    edge.silences = 0
+  #onTestAnswered(edge: EdgeHealth, index: number, nowMs: number): void {
+    edge.failedTests = 0
     edge.silentAtMs = NEVER
     edge.answeredAtMs = nowMs
-    edge.isKnown = true
+    edge.hasEverResponded = true
 
     if (edge.state === 'failed') {
       edge.state = 'recovering'
-      edge.answers = 0
-      edge.sinceMs = nowMs
+      edge.passedTests = 0
+      edge.recoveringSinceMs = nowMs
     }
 
-    if (edge.state !== 'recovering') {
+    if (edge.state === 'recovering') {
+      this.#continueRecovery(edge, index, nowMs)
+    } else if (edge.refusals === 0) {
       // An edge that answers tests but refuses sockets remains suspect.
-      if (edge.refusals === 0) {
-        edge.state = 'healthy'
-      }
-
-      return
-    }
-
-    edge.answers++
-    edge.testAtMs = nowMs + (EDGE_STEADY_MS / (EDGE_SUCCESSES - 1)) * (1 + this.#random() / 4)
-
-    if (!isUsable(this.#at(this.#current))) {
-      return this.#use(index, nowMs)
-    }
-
-    if (edge.answers < EDGE_SUCCESSES || nowMs - edge.sinceMs < edge.steadyMs) {
-      return
-    }
-
-    if (!this.#precedes(index)) {
       edge.state = 'healthy'
-      edge.testAtMs = NEVER
-      edge.pauses = 0
-    } else if (edge.returnAtMs === NEVER) {
-      edge.returnAtMs = this.#periodEnd(nowMs)
     }
   }
 
-  #silent(edge: EdgeHealth, nowMs: number): void {
-    edge.silences++
+  /** Counts a successful test of a recovering edge, and decides whether to return to that edge. */
+  #continueRecovery(edge: EdgeHealth, index: number, nowMs: number): void {
+    edge.passedTests++
+    edge.testAtMs = nowMs + RECOVERY_TEST_MS * (1 + this.#random() / 4)
+
+    if (!isUsable(this.#currentEdge)) {
+      return this.#use(index, nowMs)
+    }
+
+    const isSteady =
+      edge.passedTests >= EDGE_SUCCESSES && nowMs - edge.recoveringSinceMs >= edge.steadyMs
+    if (!isSteady) {
+      return
+    }
+
+    if (!this.#isPreferredToCurrent(index)) {
+      edge.state = 'healthy'
+      edge.testAtMs = NEVER
+      edge.backoffStep = 0
+    } else if (edge.returnAtMs === NEVER) {
+      edge.returnAtMs = this.#nextReturnAtMs(nowMs)
+    }
+  }
+
+  #onTestUnanswered(edge: EdgeHealth, nowMs: number): void {
+    edge.failedTests++
 
     // A single failed check marks the edge as failed if it has never responded, or if it was still
     // recovering from an earlier failure.
-    if (!edge.isKnown || !isUsable(edge) || edge.silences >= EDGE_FAILURES_MAX) {
+    if (!edge.hasEverResponded || !isUsable(edge) || edge.failedTests >= EDGE_FAILURES_MAX) {
       return this.#fail(edge, nowMs)
     }
 
@@ -323,14 +331,14 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
 
     edge.state = 'suspect'
-    edge.testAtMs = nowMs + SUSPECT_CHECK_MS * (0.5 + this.#random() / 2)
+    edge.testAtMs = nowMs + this.#withJitter(SUSPECT_CHECK_MS)
   }
 
-  #accepted(edge: EdgeHealth): void {
+  #onSocketAccepted(edge: EdgeHealth): void {
     edge.refusals = 0
-    edge.silences = 0
+    edge.failedTests = 0
     edge.silentAtMs = NEVER
-    edge.isKnown = true
+    edge.hasEverResponded = true
 
     if (edge.state === 'suspect' || edge.state === 'untried') {
       edge.state = 'healthy'
@@ -338,29 +346,31 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
   }
 
   /** Records a refused socket. Several refusals in quick succession count as a single failure. */
-  #refused(index: number, nowMs: number): void {
-    const edge = this.#at(index)
+  #onSocketRefused(index: number, nowMs: number): void {
+    const edge = this.#edge(index)
     if (edge.state === 'failed' || nowMs - edge.refusedAtMs < SUSPECT_CHECK_MS) {
       return
     }
 
     edge.refusedAtMs = nowMs
+    edge.refusals++
 
-    if (++edge.refusals >= EDGE_FAILURES_MAX) {
+    if (edge.refusals >= EDGE_FAILURES_MAX) {
       return this.#fail(edge, nowMs)
     }
 
     this.#suspect(index, nowMs)
   }
 
-  #stoppedAnswering(index: number, nowMs: number): void {
-    const edge = this.#at(index)
+  #onPingsUnanswered(index: number, nowMs: number): void {
+    const edge = this.#edge(index)
     edge.silentAtMs = Math.min(edge.silentAtMs, nowMs)
     this.#suspect(index, nowMs)
 
-    const next = this.#edges[this.#best(index) ?? -1]
-    if (next !== undefined && index === this.#current) {
-      next.testAtMs = nowMs
+    // An answer from another edge would show that our own network is not at fault.
+    const alternative = this.#bestAlternative(index)
+    if (alternative !== undefined && index === this.#current) {
+      this.#edge(alternative).testAtMs = nowMs
     }
   }
 
@@ -369,7 +379,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
    * checked too, so that we know early whether we can fall back to it.
    */
   #suspect(index: number, nowMs: number): void {
-    const edge = this.#at(index)
+    const edge = this.#edge(index)
     if (edge.state === 'failed') {
       return
     }
@@ -384,9 +394,9 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       return
     }
 
-    const next = this.#edges[this.#best(index) ?? index]
-    if (next !== undefined && next.state === 'untried') {
-      next.testAtMs = nowMs
+    const alternative = this.#bestAlternative(index)
+    if (alternative !== undefined && this.#edge(alternative).state === 'untried') {
+      this.#edge(alternative).testAtMs = nowMs
     }
   }
 
@@ -404,51 +414,56 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     edge.returnAtMs = NEVER
     edge.refusals = 0
 
-    const pauseMs = backoffMs(edge.pauses++, EDGE_PAUSE_MIN_MS, EDGE_PAUSE_MAX_MS)
-    edge.testAtMs = nowMs + pauseMs * (0.5 + this.#random() / 2)
+    const pauseMs = backoffMs(edge.backoffStep, EDGE_PAUSE_MIN_MS, EDGE_PAUSE_MAX_MS)
+    edge.backoffStep++
+    edge.testAtMs = nowMs + this.#withJitter(pauseMs)
 
-    if (edge !== this.#at(this.#current)) {
-      return
+    if (edge === this.#currentEdge) {
+      this.#leaveCurrentEdge(nowMs)
+    }
+  }
+
+  #leaveCurrentEdge(nowMs: number): void {
+    const alternative = this.#bestAlternative(this.#current)
+    if (alternative !== undefined) {
+      return this.#use(alternative, nowMs)
     }
 
-    const next = this.#best(this.#current)
-    if (next !== undefined) {
-      this.#use(next, nowMs)
-    } else {
-      // No edge works, so test them all and use the first that answers.
-      for (const other of this.#edges) {
-        if (other !== edge && other.rank !== NEVER) {
-          other.testAtMs = Math.min(other.testAtMs, nowMs)
-        }
+    // No edge works, so test them all and use the first that answers.
+    for (const edge of this.#edges) {
+      if (edge !== this.#currentEdge && edge.rank !== NEVER) {
+        edge.testAtMs = Math.min(edge.testAtMs, nowMs)
       }
     }
   }
 
-  /** Returns the most preferred usable edge. Discovered edges rank after all listed edges. */
-  #best(except: number): number | undefined {
-    const usable = (discovered: boolean) =>
-      this.#edges
-        .flatMap((edge, index) => {
-          const isCandidate =
-            index !== except && edge.discovered === discovered && edge.rank !== NEVER
-          return isCandidate && (isUsable(edge) || edge.state === 'recovering')
-            ? [{ index, rank: edge.rank }]
-            : []
-        })
-        .sort((one, other) => one.rank - other.rank)[0]?.index
+  /** Returns the index of the most preferred edge that has not failed, other than `except`. */
+  #bestAlternative(except: number): number | undefined {
+    let best: number | undefined
 
-    return usable(false) ?? usable(true)
+    for (const [index, edge] of this.#edges.entries()) {
+      const isCandidate = index !== except && edge.rank !== NEVER && edge.state !== 'failed'
+      if (isCandidate && (best === undefined || isPreferred(edge, this.#edge(best)))) {
+        best = index
+      }
+    }
+
+    return best
   }
 
-  #precedes(index: number): boolean {
-    const [edge, current] = [this.#at(index), this.#at(this.#current)]
-    return edge.discovered === current.discovered ? edge.rank < current.rank : current.discovered
+  #isPreferredToCurrent(index: number): boolean {
+    return isPreferred(this.#edge(index), this.#currentEdge)
+  }
+
+  /** Returns a random delay between half of the given one and all of it. */
+  #withJitter(delayMs: number): number {
+    return delayMs * (0.5 + this.#random() / 2)
   }
 
   #use(index: number, nowMs: number): void {
-    const edge = this.#at(index)
+    const edge = this.#edge(index)
     edge.returnAtMs = NEVER
-    edge.pauses = 0
+    edge.backoffStep = 0
 
     if (edge.discovered && edge.state === 'untried') {
       edge.testAtMs = nowMs
@@ -458,22 +473,22 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
       edge.state = 'healthy'
       edge.testAtMs = NEVER
 
-      if (isUsable(this.#at(this.#current)) && index !== this.#current) {
+      // Only a return from a working edge can count as a relapse later (see `EDGE_RELAPSE_MS`).
+      if (isUsable(this.#currentEdge) && index !== this.#current) {
         edge.returnedAtMs = nowMs
       }
     }
 
-    if (index === this.#current) {
-      return
+    if (index !== this.#current) {
+      this.#current = index
+      this.#effects.push({ kind: 'use', edge: index })
     }
-
-    this.#current = index
-    this.#effects.push({ kind: 'use', edge: index })
   }
 
-  #periodEnd(nowMs: number): number {
-    const intoMs = (this.#dateOf(nowMs) + this.#phaseMs) % EDGE_RETURN_MS
-    return nowMs - intoMs + EDGE_RETURN_MS + this.#random() * EDGE_RETURN_SPREAD_MS
+  /** Returns a random moment shortly after the current period on the wall clock has ended. */
+  #nextReturnAtMs(nowMs: number): number {
+    const intoPeriodMs = (this.#dateOf(nowMs) + this.#phaseMs) % EDGE_RETURN_MS
+    return nowMs - intoPeriodMs + EDGE_RETURN_MS + this.#random() * EDGE_RETURN_SPREAD_MS
   }
 
   #returnIfDue(nowMs: number): void {
@@ -484,7 +499,7 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
       edge.returnAtMs = NEVER
 
-      if (this.#precedes(index)) {
+      if (this.#isPreferredToCurrent(index)) {
         this.#use(index, nowMs)
       } else {
         edge.state = 'healthy'
@@ -492,8 +507,9 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
     }
   }
 
-  #testDue(nowMs: number): void {
-    const hasListed = this.#edges.some(({ discovered, state }) => !discovered && state !== 'failed')
+  #startDueTests(nowMs: number): void {
+    const hasListedEdge = this.#edges.some((edge) => !edge.discovered && edge.state !== 'failed')
+
     for (const [index, edge] of this.#edges.entries()) {
       if (edge.testAtMs > nowMs) {
         continue
@@ -501,7 +517,9 @@ export class FailoverMachine implements Machine<FailoverInput, FailoverEffect> {
 
       edge.testAtMs = NEVER
 
-      if (edge.isTesting || (edge.discovered && index !== this.#current && hasListed)) {
+      // A test reveals our IP address to the edge (invariant 4).
+      const mustNotContact = edge.discovered && index !== this.#current && hasListedEdge
+      if (edge.isTesting || mustNotContact) {
         continue
       }
 
@@ -516,21 +534,26 @@ function untriedEdge(discovered: boolean, rank: number): EdgeHealth {
     discovered,
     rank,
     state: 'untried',
-    isKnown: false,
-    silences: 0,
+    hasEverResponded: false,
+    failedTests: 0,
     refusals: 0,
     refusedAtMs: Number.NEGATIVE_INFINITY,
     silentAtMs: NEVER,
     answeredAtMs: Number.NEGATIVE_INFINITY,
-    answers: 0,
-    sinceMs: 0,
+    passedTests: 0,
+    recoveringSinceMs: 0,
     isTesting: false,
     testAtMs: NEVER,
-    pauses: 0,
+    backoffStep: 0,
     steadyMs: EDGE_STEADY_MS,
     returnedAtMs: undefined,
     returnAtMs: NEVER,
   }
+}
+
+/** Any listed edge is preferred to a discovered one. Among their own kind, the lower rank wins. */
+function isPreferred(edge: EdgeHealth, other: EdgeHealth): boolean {
+  return edge.discovered === other.discovered ? edge.rank < other.rank : other.discovered
 }
 
 function isUsable({ state }: EdgeHealth): boolean {

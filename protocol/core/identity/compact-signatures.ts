@@ -25,17 +25,21 @@ export async function compactVerifier(
   }
 
   // A view would keep the whole frame in memory.
-  const checked = Uint8Array.from(preimage)
-  if (!equalBytes(await peerIdOfPreimage(hash, checked), id)) {
+  const preimageCopy = Uint8Array.from(preimage)
+  const claimedId = await peerIdOfPreimage(hash, preimageCopy)
+  if (!equalBytes(claimedId, id)) {
     return undefined
   }
 
-  const publicKey = checked.slice(1, KEY_HEADER_BYTES)
+  const publicKey = preimageCopy.slice(1, KEY_HEADER_BYTES)
   return {
-    verify: async (context, message, signature) =>
-      signature.length === SIZES.compactSignature &&
-      ed25519
-        .verify(publicKey, signature, compactSignedBytes(checked, context, message))
-        .catch(() => false),
+    async verify(context, message, signature) {
+      if (signature.length !== SIZES.compactSignature) {
+        return false
+      }
+
+      const signed = compactSignedBytes(preimageCopy, context, message)
+      return ed25519.verify(publicKey, signature, signed).catch(() => false)
+    },
   }
 }

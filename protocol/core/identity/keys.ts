@@ -28,9 +28,11 @@ export function peerIdOfPreimage(hash: Hash, preimage: Uint8Array): Promise<Uint
  * key.
  */
 export async function isKeyOf(hash: Hash, id: Uint8Array, publicKey: Uint8Array): Promise<boolean> {
-  return (
-    publicKey.length === SIZES.signaturePublicKey && equalBytes(await peerIdOf(hash, publicKey), id)
-  )
+  if (publicKey.length !== SIZES.signaturePublicKey) {
+    return false
+  }
+
+  return equalBytes(await peerIdOf(hash, publicKey), id)
 }
 
 /**
@@ -44,7 +46,8 @@ export async function sessionOf(
   secret: Uint8Array,
 ): Promise<Uint8Array> {
   checkSize(secret, SESSION_BYTES)
-  return (await hash.sha256(SESSION_LABEL, peer, secret)).slice(0, SESSION_BYTES)
+  const digest = await hash.sha256(SESSION_LABEL, peer, secret)
+  return digest.slice(0, SESSION_BYTES)
 }
 
 export interface Identity {

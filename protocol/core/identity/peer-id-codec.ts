@@ -13,7 +13,10 @@ export const peerIdCodec: Codec<PeerId> = {
 /** Returns the 32 bytes of a peer id. Throws if the text is not a peer id. */
 export function parsePeerId(text: string): Uint8Array {
   checkPeerId(text)
-  return fromBase32(text.slice(1)).slice(-PEER_ID_BYTES)
+
+  // The first character names the encoding, and the first bytes name the hash function.
+  const multihash = fromBase32(text.slice(1))
+  return multihash.slice(-PEER_ID_BYTES)
 }
 
 function fromBase32(text: string): Uint8Array {

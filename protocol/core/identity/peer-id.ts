@@ -52,8 +52,8 @@ function toBase32(bytes: Uint8Array): string {
   let bits = 0
   let pending = 0
 
-  for (let at = 0; at < bytes.length; at++) {
-    pending = (pending << 8) | (bytes[at] as number)
+  for (let index = 0; index < bytes.length; index++) {
+    pending = (pending << 8) | (bytes[index] as number)
     bits += 8
 
     while (bits >= 5) {

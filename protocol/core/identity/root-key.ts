@@ -1,5 +1,5 @@
-// The root seed of a persistent identity, and the labels of the keys that depend on it. A page's
-// first script does not need them.
+// The root seed of a persistent identity, and the labels of the keys that depend on it. They are
+// separate from keys.ts, so that a page without a persistent identity does not download them.
 
 import { utf8 } from '../base/bytes.ts'
 import { checkSize, SIZES, type Suite } from '../crypto/suite.ts'

@@ -10,7 +10,7 @@ import { DTLS, dial, identityNo, listen, meet, NOW } from '../session/handshake/
 import type { Findings } from './findings.ts'
 
 /** Connects two peers, with `one` as the initiator. */
-async function introduced(one: Suite, other: Suite) {
+async function runHandshake(one: Suite, other: Suite) {
   const [alice, bob] = [await identityNo(one, 1), await identityNo(other, 2)]
   const initiator = await dial(one, alice, bob, { binding: DTLS })
   const responder = await listen(other, bob, { binding: DTLS })
@@ -19,11 +19,11 @@ async function introduced(one: Suite, other: Suite) {
 }
 
 export async function compareMeetings(one: Suite, other: Suite, findings: Findings): Promise<void> {
-  const { alice, bob, alices, bobs } = await introduced(one, other)
+  const { alice, bob, alices, bobs } = await runHandshake(one, other)
   findings.same('the initiator learns the responder’s id', alices.peer, bob.id)
   findings.same('the responder learns the initiator’s id', bobs.peer, alice.id)
   compareSessions('a handshake', alices, bobs, findings)
-  await talk(one, other, alices, bobs, findings)
+  await exchangeRecords(one, other, alices, bobs, findings)
 }
 
 function compareSessions(of: string, alices: Session, bobs: Session, findings: Findings): void {
@@ -40,13 +40,13 @@ const CONTROL = { path: 0, lane: 0, ordered: true } as const
  * Sends a record in each direction, updates the keys, and sends again. This consumes the sessions'
  * secrets.
  */
-async function talk(one: Suite, other: Suite, alices: Session, bobs: Session, findings: Findings) {
+async function exchangeRecords(one: Suite, other: Suite, alices: Session, bobs: Session, findings: Findings) {
   const [alice, bob] = [new RecordLayer(one, alices), new RecordLayer(other, bobs)]
   const [offering, answering] = [
     new KeyUpdater(one, alice, alices, NOW),
     new KeyUpdater(other, bob, bobs, NOW),
   ]
-  const carry = async (
+  const transfer = async (
     from: RecordLayer,
     to: RecordLayer,
     what: string,
@@ -63,8 +63,8 @@ async function talk(one: Suite, other: Suite, alices: Session, bobs: Session, fi
     return record
   }
 
-  await carry(alice, bob, 'hello', 'data')
-  const early = await carry(bob, alice, 'hello to you', 'data')
+  await transfer(alice, bob, 'hello', 'data')
+  const early = await transfer(bob, alice, 'hello to you', 'data')
   const again = await alice.open(CONTROL, early, NOW)
   findings.holds('a replayed record is dropped', again.kind === 'drop')
 
@@ -76,9 +76,9 @@ async function talk(one: Suite, other: Suite, alices: Session, bobs: Session, fi
 
   const done = await offering.receive('rekeyAnswer', answer.body, NOW)
   findings.holds('the key update completes', done.kind === 'send')
-  await carry(alice, bob, '', 'rekeyDone')
+  await transfer(alice, bob, '', 'rekeyDone')
 
-  const fresh = await carry(bob, alice, 'under fresh keys', 'data')
+  const fresh = await transfer(bob, alice, 'under fresh keys', 'data')
   findings.holds('the new keys are in use', early[1] !== fresh[1] && alice.settled && bob.settled)
 
   for (const end of [alice, bob, offering, answering]) {

@@ -17,7 +17,7 @@ interface Member {
   readonly waypost: Waypost
   readonly room: Room
   readonly others: number
-  readonly heard: number[]
+  readonly received: number[]
 }
 
 export class Crowd {
@@ -53,25 +53,25 @@ export class Crowd {
   async #join(name: string, others: number): Promise<void> {
     const waypost = await connect([this.first.url, this.second.url])
     const room = await waypost.join(name, { timeoutMs: WAIT_MAX_MS })
-    const heard: number[] = []
-    room.channel<number>('chat').on('message', (number) => void heard.push(number))
+    const received: number[] = []
+    room.channel<number>('chat').on('message', (number) => void received.push(number))
     room.on('leave', () => void this.#leaves++)
-    this.#members.push({ waypost, room, others, heard })
+    this.#members.push({ waypost, room, others, received })
   }
 
   /** Makes each client send messages to its room until `pause` is called. */
   talk(): void {
-    const say = (member: Member, at: number, inMs: number) => {
-      this.#timers[at] = setTimeout(() => {
+    const scheduleSend = (member: Member, index: number, inMs: number) => {
+      this.#timers[index] = setTimeout(() => {
         const sent = member.room.channel('chat').send(this.#sending.length)
         this.#sending.push(sent.catch(() => this.#failed++))
         this.#expected += member.others
-        say(member, at, MESSAGE_PERIOD_MS)
+        scheduleSend(member, index, MESSAGE_PERIOD_MS)
       }, inMs)
     }
 
-    for (const [at, member] of this.#members.entries()) {
-      say(member, at, Math.random() * MESSAGE_PERIOD_MS)
+    for (const [index, member] of this.#members.entries()) {
+      scheduleSend(member, index, Math.random() * MESSAGE_PERIOD_MS)
     }
   }
 
@@ -123,9 +123,9 @@ export class Crowd {
    */
   async finish() {
     await this.pause()
-    const count = (of: (heard: number[]) => number) =>
-      this.#members.reduce((sum, { heard }) => sum + of(heard), 0)
-    const countLost = () => this.#expected - count((heard) => new Set(heard).size)
+    const count = (of: (received: number[]) => number) =>
+      this.#members.reduce((sum, { received }) => sum + of(received), 0)
+    const countLost = () => this.#expected - count((received) => new Set(received).size)
 
     // `send` resolves as soon as one member has the message, so delivery to the others may still be
     // in progress.
@@ -134,7 +134,7 @@ export class Crowd {
     }
 
     const lost = countLost()
-    const twice = count((heard) => heard.length - new Set(heard).size)
+    const twice = count((received) => received.length - new Set(received).size)
     const problems = {
       'failed sends': this.#failed,
       'lost messages': lost,

@@ -87,7 +87,7 @@ describe('two edges', () => {
     const left: string[] = []
     room.on('state', (state) => void states.push(state))
     room.on('leave', ({ id }) => void left.push(id))
-    const heard = messagesOf(bobs)
+    const received = messagesOf(bobs)
     const chat = room.channel('chat')
     await chat.send('before')
 
@@ -104,7 +104,7 @@ describe('two edges', () => {
     await Promise.all([uses(alice, first, 90_000), uses(bob, first, 90_000)])
     await chat.send('after')
     const all = ['before', ...Array.from({ length: 20 }, (_, i) => `under way ${i}`), 'after']
-    expect(heard).toEqual(all)
+    expect(received).toEqual(all)
     expect(room.state).toBe('connected')
     expect(states).toEqual(['reconnecting', 'connected', 'reconnecting', 'connected'])
     expect(left).toEqual([])
@@ -133,11 +133,11 @@ describe('two edges', () => {
     expect((await mail.send('at the second too', { to: bobsId })).via).toBe('mailbox')
 
     const again = await openClient(both(), as('bob'))
-    const heard = messagesOf(again)
+    const received = messagesOf(again)
 
     // Bob reports the gap, so Alice repeats the first message through the second edge.
     const sent = ['at the first', 'at the second', 'at the second too']
-    await expect.poll(() => heard).toEqual(sent)
+    await expect.poll(() => received).toEqual(sent)
 
     // The first edge still has its copy, which comes before this message in Bob's mailbox there.
     await first.up()
@@ -149,7 +149,7 @@ describe('two edges', () => {
     await expect
       .poll(() => receipts.filter((state) => state === 'read').length, { timeout: 60_000 })
       .toBe(4)
-    expect(heard).toEqual([...sent, 'at the first again'])
+    expect(received).toEqual([...sent, 'at the first again'])
   })
 })
 

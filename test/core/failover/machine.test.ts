@@ -29,7 +29,7 @@ class Scene {
     this.there = discovered.map(() => true)
   }
 
-  give(input: Parameters<FailoverMachine['receive']>[0]): void {
+  dispatch(input: Parameters<FailoverMachine['receive']>[0]): void {
     for (const { kind, edge } of this.machine.receive(input, this.nowMs)) {
       if (kind === 'use') {
         this.uses.push({ edge, atMs: this.nowMs })
@@ -41,7 +41,7 @@ class Scene {
   }
 
   start(): this {
-    this.give({ kind: 'accepted', edge: 0 })
+    this.dispatch({ kind: 'accepted', edge: 0 })
     return this
   }
 
@@ -60,9 +60,9 @@ class Scene {
 
       if (answer !== undefined && answer.atMs <= atMs) {
         this.#answers.shift()
-        this.give({ kind: 'tested', edge: answer.edge, answered: this.there[answer.edge] === true })
+        this.dispatch({ kind: 'tested', edge: answer.edge, answered: this.there[answer.edge] === true })
       } else {
-        this.give({ kind: 'wake' })
+        this.dispatch({ kind: 'wake' })
       }
     }
 
@@ -83,7 +83,7 @@ const two = (seed?: number, phaseMs?: number) => new Scene([false, false], seed,
  */
 function timeAway(scene: Scene): number {
   scene.there[0] = false
-  scene.give({ kind: 'lost', edge: 0 })
+  scene.dispatch({ kind: 'lost', edge: 0 })
   scene.pass(5_000).there[0] = true
   const sinceMs = scene.nowMs
   expect(scene.machine.current).toBe(1)
@@ -112,7 +112,7 @@ describe('the failover machine', () => {
 
     for (let failures = 0; failures < 3; failures++) {
       scene.there[0] = false
-      scene.give({ kind: 'lost', edge: 0 })
+      scene.dispatch({ kind: 'lost', edge: 0 })
       scene.pass(5_000).there[0] = true
       scene.pass(10_000)
     }
@@ -128,7 +128,7 @@ describe('the failover machine', () => {
 
   it('checks an edge’s health when a socket breaks, and keeps using the edge if it responds', () => {
     const scene = two()
-    scene.give({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'lost', edge: 0 })
     scene.pass(60_000)
     expect([scene.uses, scene.states]).toEqual([[], ['healthy', 'healthy']])
     expect(scene.looks.map(({ edge }) => edge)).toEqual([0, 1])
@@ -137,7 +137,7 @@ describe('the failover machine', () => {
   it('switches to the next edge within seconds, after three failed health checks', () => {
     const scene = two()
     scene.there[0] = false
-    scene.give({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'lost', edge: 0 })
     scene.pass(2_000)
     expect(scene.uses).toEqual([{ edge: 1, atMs: expect.any(Number) }])
     const usedMs = scene.uses[0]?.atMs ?? 0
@@ -150,7 +150,7 @@ describe('the failover machine', () => {
     for (let i = 0; i < 3; i++) {
       // When ten rooms are refused at the same time, that counts as a single failure.
       for (let room = 0; room < 10; room++) {
-        scene.give({ kind: 'refused', edge: 0 })
+        scene.dispatch({ kind: 'refused', edge: 0 })
       }
 
       expect(scene.uses.length).toBe(i === 2 ? 1 : 0)
@@ -164,7 +164,7 @@ describe('the failover machine', () => {
     for (let seed = 1; seed <= 50; seed++) {
       const scene = two(seed, 7_000)
       scene.there[0] = false
-      scene.give({ kind: 'lost', edge: 0 })
+      scene.dispatch({ kind: 'lost', edge: 0 })
       scene.pass(600_000)
       const backMs = scene.nowMs
       scene.there[0] = true
@@ -183,7 +183,7 @@ describe('the failover machine', () => {
 
     for (let round = 0; round < 3; round++) {
       scene.there[0] = false
-      scene.give({ kind: 'lost', edge: 0 })
+      scene.dispatch({ kind: 'lost', edge: 0 })
       scene.pass(3_000)
       scene.there[0] = true
       const upMs = scene.nowMs
@@ -201,7 +201,7 @@ describe('the failover machine', () => {
   it('sends few health checks to an edge that has been down for a long time', () => {
     const scene = two()
     scene.there[0] = false
-    scene.give({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'lost', edge: 0 })
     scene.pass(3_600_000)
     const looks = scene.looks.filter(({ edge }) => edge === 0).length
     expect(looks).toBeLessThan(3_600_000 / (EDGE_PAUSE_MAX_MS / 2))
@@ -211,7 +211,7 @@ describe('the failover machine', () => {
   it('uses the first edge that recovers after all edges have failed', () => {
     const scene = two()
     scene.there.fill(false)
-    scene.give({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'lost', edge: 0 })
     scene.pass(60_000)
     expect(scene.states).toEqual(['failed', 'failed'])
     scene.there[1] = true
@@ -225,10 +225,10 @@ describe('the failover machine', () => {
   it('checks the health of the edges immediately when the network changes', () => {
     const scene = two()
     scene.there.fill(false)
-    scene.give({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'lost', edge: 0 })
     scene.pass(3_600_000)
     scene.there.fill(true)
-    scene.give({ kind: 'networkChanged' })
+    scene.dispatch({ kind: 'networkChanged' })
     scene.pass(100)
     expect(scene.states.includes('healthy')).toBe(true)
   })
@@ -237,7 +237,7 @@ describe('the failover machine', () => {
     const scene = new Scene([false]).start()
     const learns = (edge: number, rank: number, isNew = true, isThere = true) => {
       scene.there[edge] = isThere
-      scene.give({ kind: 'discovered', edge, rank, isNew })
+      scene.dispatch({ kind: 'discovered', edge, rank, isNew })
     }
     learns(1, 1_001)
     learns(2, 1_000)
@@ -246,18 +246,18 @@ describe('the failover machine', () => {
     scene.pass(60_000)
     expect(scene.looks).toEqual([])
     scene.there[0] = false
-    scene.give({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'lost', edge: 0 })
     scene.pass(5_000)
     expect(scene.uses.map(({ edge }) => edge)).toEqual([2])
     scene.there[2] = false
-    scene.give({ kind: 'lost', edge: 2 })
+    scene.dispatch({ kind: 'lost', edge: 2 })
     scene.pass(5_000)
     expect(scene.uses.map(({ edge }) => edge)).toEqual([2, 1])
 
     // While no edge works, a newly discovered edge replaces the expired one and gets a health check
     // immediately.
     scene.there[1] = false
-    scene.give({ kind: 'lost', edge: 1 })
+    scene.dispatch({ kind: 'lost', edge: 1 })
     scene.pass(5_000)
     learns(3, 1_000)
     scene.pass(100)
@@ -274,7 +274,7 @@ describe('the failover machine', () => {
     const contacts = () => scene.looks.filter(({ edge }) => edge === 1).length
     const breaks = (isThere: boolean) => {
       scene.there[0] = isThere
-      scene.give({ kind: 'lost', edge: 0 })
+      scene.dispatch({ kind: 'lost', edge: 0 })
       scene.pass(60_000)
     }
 
@@ -288,7 +288,7 @@ describe('the failover machine', () => {
     const scene = new Scene([false, false, true]).start()
     scene.there[0] = false
     scene.there[1] = false
-    scene.give({ kind: 'lost', edge: 0 })
+    scene.dispatch({ kind: 'lost', edge: 0 })
     scene.pass(30_000)
     expect(scene.machine.current).toBe(2)
     scene.there[1] = true
@@ -309,7 +309,7 @@ describe('the failover machine', () => {
         const kind = (['lost', 'refused', 'accepted', 'networkChanged'] as const)[
           Math.floor(random() * 4)
         ]
-        scene.give(kind === 'networkChanged' ? { kind } : { kind: kind ?? 'accepted', edge })
+        scene.dispatch(kind === 'networkChanged' ? { kind } : { kind: kind ?? 'accepted', edge })
         const before = scene.looks.length
         scene.pass(random() * 30_000)
         expect(scene.looks.length - before).toBeLessThan(150)

@@ -21,13 +21,13 @@ class Alone {
 
   constructor(discovered: readonly boolean[]) {
     this.machine = new FailoverMachine({ discovered, random: () => 0.5, phaseMs: 0 })
-    this.give({ kind: 'accepted', edge: 0 })
+    this.dispatch({ kind: 'accepted', edge: 0 })
   }
 
   /**
    * Passes an input to the machine, and returns the effects as strings such as 'test 0' or 'use 1'.
    */
-  give(input: FailoverInput): string[] {
+  dispatch(input: FailoverInput): string[] {
     return this.machine.receive(input, this.nowMs).map(({ kind, edge }) => `${kind} ${edge}`)
   }
 
@@ -37,8 +37,8 @@ class Alone {
    */
   looks(edge: number, answered: boolean): string[] {
     this.nowMs = Math.max(this.nowMs, this.machine.wakeAtMs ?? this.nowMs)
-    const looked = this.give({ kind: 'wake' })
-    return [...looked, ...this.give({ kind: 'tested', edge, answered })]
+    const looked = this.dispatch({ kind: 'wake' })
+    return [...looked, ...this.dispatch({ kind: 'tested', edge, answered })]
   }
 
   fails(edge: number): string[] {
@@ -68,17 +68,17 @@ describe('at startup', () => {
       phaseMs: 0,
     })
 
-    const give = (input: FailoverInput) =>
+    const dispatch = (input: FailoverInput) =>
       machine.receive(input, 1_000_000).map(({ kind, edge }) => `${kind} ${edge}`)
-    expect(give({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])
-    expect(give({ kind: 'tested', edge: 0, answered: false })).toEqual(['use 1'])
-    expect(give({ kind: 'tested', edge: 1, answered: false })).toEqual(['use 2', 'test 2'])
+    expect(dispatch({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])
+    expect(dispatch({ kind: 'tested', edge: 0, answered: false })).toEqual(['use 1'])
+    expect(dispatch({ kind: 'tested', edge: 1, answered: false })).toEqual(['use 2', 'test 2'])
   })
 
   it('the failover order contains only usable edges that the application listed', () => {
     const one = new Alone([false, false, true])
     expect(one.machine.order).toEqual([0, 1])
-    one.give({ kind: 'accepted', edge: 1 })
+    one.dispatch({ kind: 'accepted', edge: 1 })
     expect(one.states).toEqual(['healthy', 'healthy', 'untried'])
   })
 })
@@ -86,29 +86,29 @@ describe('at startup', () => {
 describe('an edge', () => {
   it('has at most one health check in progress, and is suspect until it answers', () => {
     const one = new Alone([false, false, true])
-    expect(one.give({ kind: 'lost', edge: 1 })).toEqual(['test 1'])
-    expect(one.give({ kind: 'lost', edge: 1 })).toEqual([])
-    expect(one.give({ kind: 'tested', edge: 1, answered: true })).toEqual([])
+    expect(one.dispatch({ kind: 'lost', edge: 1 })).toEqual(['test 1'])
+    expect(one.dispatch({ kind: 'lost', edge: 1 })).toEqual([])
+    expect(one.dispatch({ kind: 'tested', edge: 1, answered: true })).toEqual([])
     expect(one.states).toEqual(['healthy', 'healthy', 'untried'])
 
     // The next edge is already known to be healthy, so it gets no health check.
-    expect(one.give({ kind: 'lost', edge: 0 })).toEqual(['test 0'])
+    expect(one.dispatch({ kind: 'lost', edge: 0 })).toEqual(['test 0'])
     expect(one.states).toEqual(['suspect', 'healthy', 'untried'])
-    expect(one.give({ kind: 'accepted', edge: 0 })).toEqual([])
+    expect(one.dispatch({ kind: 'accepted', edge: 0 })).toEqual([])
     expect(one.states[0]).toBe('healthy')
   })
 
   it('is marked as failed after EDGE_FAILURES_MAX unanswered health checks in a row, and any response resets the count', () => {
     for (const kind of ['tested', 'accepted'] as const) {
       const one = new Alone([false, false])
-      one.give({ kind: 'lost', edge: 0 })
+      one.dispatch({ kind: 'lost', edge: 0 })
 
       for (let n = 1; n < EDGE_FAILURES_MAX; n++) {
         one.looks(0, false)
       }
 
-      one.give(kind === 'tested' ? { kind, edge: 0, answered: true } : { kind, edge: 0 })
-      one.give({ kind: 'lost', edge: 0 })
+      one.dispatch(kind === 'tested' ? { kind, edge: 0, answered: true } : { kind, edge: 0 })
+      one.dispatch({ kind: 'lost', edge: 0 })
 
       for (let n = 1; n < EDGE_FAILURES_MAX; n++) {
         expect(one.looks(0, false)).not.toContain('use 1')
@@ -122,16 +122,16 @@ describe('an edge', () => {
     const one = new Alone([false, false])
     const shut = () => {
       one.nowMs += SUSPECT_CHECK_MS
-      return one.give({ kind: 'refused', edge: 0 })
+      return one.dispatch({ kind: 'refused', edge: 0 })
     }
     expect(shut()).toEqual(['test 0', 'test 1'])
     expect(one.states[0]).toBe('suspect')
 
     // The edge stays suspect even though it responds to a health check.
-    one.give({ kind: 'tested', edge: 0, answered: true })
+    one.dispatch({ kind: 'tested', edge: 0, answered: true })
     expect(one.states[0]).toBe('suspect')
     shut()
-    one.give({ kind: 'accepted', edge: 0 })
+    one.dispatch({ kind: 'accepted', edge: 0 })
     expect([shut(), shut()].flat()).not.toContain('use 1')
     expect(shut()).toContain('use 1')
     expect([shut(), one.states[0]]).toEqual([[], 'failed'])
@@ -139,8 +139,8 @@ describe('an edge', () => {
 
   it('that has failed is checked at growing intervals, and immediately when the network changes', () => {
     const one = new Alone([false, false])
-    one.give({ kind: 'lost', edge: 0 })
-    one.give({ kind: 'tested', edge: 1, answered: true })
+    one.dispatch({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'tested', edge: 1, answered: true })
     one.fails(0)
     const waits: number[] = []
 
@@ -150,9 +150,9 @@ describe('an edge', () => {
     }
 
     expect(waits.map((ms) => ms / waits[0]!)).toEqual([1, 2, 4])
-    expect(one.give({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])
-    one.give({ kind: 'tested', edge: 1, answered: true })
-    one.give({ kind: 'tested', edge: 0, answered: false })
+    expect(one.dispatch({ kind: 'networkChanged' })).toEqual(['test 0', 'test 1'])
+    one.dispatch({ kind: 'tested', edge: 1, answered: true })
+    one.dispatch({ kind: 'tested', edge: 0, answered: false })
     expect((one.machine.wakeAtMs ?? 0) - one.nowMs).toBeLessThanOrEqual(EDGE_PAUSE_MIN_MS)
   })
 })
@@ -160,8 +160,8 @@ describe('an edge', () => {
 describe('a failed edge', () => {
   it('is used again after several successful health checks in a row, and a failed check resets the count', () => {
     const one = new Alone([false, false])
-    one.give({ kind: 'lost', edge: 0 })
-    one.give({ kind: 'tested', edge: 1, answered: true })
+    one.dispatch({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'tested', edge: 1, answered: true })
     one.fails(0)
     one.looks(0, true)
     expect(one.states[0]).toBe('recovering')
@@ -181,27 +181,27 @@ describe('a failed edge', () => {
 describe('when no edge works', () => {
   it('all configured edges get health checks, and the first to respond is used', () => {
     const one = new Alone([false, false])
-    one.give({ kind: 'discovered', edge: 2, rank: NEVER, isNew: true })
-    one.give({ kind: 'lost', edge: 0 })
-    one.give({ kind: 'tested', edge: 0, answered: true })
-    one.give({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'discovered', edge: 2, rank: NEVER, isNew: true })
+    one.dispatch({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'tested', edge: 0, answered: true })
+    one.dispatch({ kind: 'lost', edge: 0 })
 
     for (const edge of [1, 0]) {
       for (let n = 0; n < EDGE_FAILURES_MAX; n++) {
         one.nowMs += SUSPECT_CHECK_MS
-        one.give({ kind: 'refused', edge })
+        one.dispatch({ kind: 'refused', edge })
       }
     }
 
     expect(one.states).toEqual(['failed', 'failed', 'untried'])
-    one.give({ kind: 'tested', edge: 1, answered: false })
-    expect(one.give({ kind: 'tested', edge: 1, answered: true })).toEqual(['use 1'])
+    one.dispatch({ kind: 'tested', edge: 1, answered: false })
+    expect(one.dispatch({ kind: 'tested', edge: 1, answered: true })).toEqual(['use 1'])
     expect([one.machine.current, one.states[1]]).toEqual([1, 'healthy'])
   })
 
   it('discovered edges are tried only after the configured edges', () => {
     const one = new Alone([false, true, false])
-    one.give({ kind: 'lost', edge: 0 })
+    one.dispatch({ kind: 'lost', edge: 0 })
     expect(one.fails(0)).toContain('use 2')
     expect(one.machine.order).toEqual([2])
   })
@@ -210,18 +210,18 @@ describe('when no edge works', () => {
 describe('after unanswered pings', () => {
   it('one failed health check triggers a failover if the next edge answers', () => {
     const client = new Alone([false, false])
-    client.give({ kind: 'tested', edge: 1, answered: true })
+    client.dispatch({ kind: 'tested', edge: 1, answered: true })
     client.nowMs++
-    expect(client.give({ kind: 'silent', edge: 0 })).toEqual(['test 0', 'test 1'])
-    client.give({ kind: 'tested', edge: 1, answered: true })
-    expect(client.give({ kind: 'tested', edge: 0, answered: false })).toEqual(['use 1'])
+    expect(client.dispatch({ kind: 'silent', edge: 0 })).toEqual(['test 0', 'test 1'])
+    client.dispatch({ kind: 'tested', edge: 1, answered: true })
+    expect(client.dispatch({ kind: 'tested', edge: 0, answered: false })).toEqual(['use 1'])
   })
 
   it('one failed health check does not trigger a failover while no other edge answers', () => {
     const client = new Alone([false, false])
-    client.give({ kind: 'tested', edge: 1, answered: true })
+    client.dispatch({ kind: 'tested', edge: 1, answered: true })
     client.nowMs++
-    client.give({ kind: 'silent', edge: 0 })
-    expect(client.give({ kind: 'tested', edge: 0, answered: false })).toEqual([])
+    client.dispatch({ kind: 'silent', edge: 0 })
+    expect(client.dispatch({ kind: 'tested', edge: 0, answered: false })).toEqual([])
   })
 })

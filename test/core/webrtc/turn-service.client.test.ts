@@ -91,7 +91,7 @@ function vars(port: number) {
 }
 
 let peers = 0
-async function ask() {
+async function requestCredentials() {
   const headers = { Authorization: `Bearer ${await passFor(new Uint8Array(32).fill(++peers))}` }
   const response = await fetch(`${edge.url}/v1/turn`, { headers })
   const text = await response.text()
@@ -110,7 +110,7 @@ describe('credentials from Cloudflare’s TURN service', () => {
 
   it('are requested with the configured key and lifetime, and are returned without the URLs that browsers block', async () => {
     const beforeMs = Date.now()
-    const { status, headers, body } = await ask()
+    const { status, headers, body } = await requestCredentials()
     expect([status, headers.get('cache-control')]).toEqual([200, 'no-store'])
     expect(body).toEqual({
       // The STUN server appears once, because the deployment lists it already.
@@ -173,7 +173,7 @@ describe('credentials from Cloudflare’s TURN service', () => {
     ['returns an oversized response', 201, ' '.repeat(TURN_UPSTREAM_BYTES_MAX + 1)],
   ])('fail with 502 if the service %s', async (_, status, body) => {
     answer = answers(status, body)
-    const { status: got, body: said } = await ask()
+    const { status: got, body: said } = await requestCredentials()
     expect([got, said.error.code]).toEqual([502, 'turn-refused'])
   })
 
@@ -182,13 +182,13 @@ describe('credentials from Cloudflare’s TURN service', () => {
       response.writeHead(307, { Location: '/elsewhere' })
       response.end()
     }
-    expect((await ask()).status).toBe(502)
+    expect((await requestCredentials()).status).toBe(502)
     expect(asked.map(({ url }) => url)).not.toContain('/elsewhere')
   })
 
   it.each([429, 500, 503])('fail with 503 if the service answers %i', async (status) => {
     answer = answers(status, 'too busy')
-    const { status: got, headers, body } = await ask()
+    const { status: got, headers, body } = await requestCredentials()
     expect([got, body.error.code, body.error.retryAfterMs]).toEqual([
       503,
       'turn-unavailable',
@@ -201,11 +201,11 @@ describe('credentials from Cloudflare’s TURN service', () => {
   it('fail with 503 if the service is silent or unreachable', async () => {
     answer = () => {}
     const beforeMs = Date.now()
-    const silent = await ask()
+    const silent = await requestCredentials()
     expect([silent.status, silent.body.error.code]).toEqual([503, 'turn-unavailable'])
     expect(Date.now() - beforeMs).toBeGreaterThanOrEqual(TURN_UPSTREAM_MS - 50)
     answer = (response) => response.socket?.destroy()
-    const broken = await ask()
+    const broken = await requestCredentials()
     expect([broken.status, broken.body.error.code]).toEqual([503, 'turn-unavailable'])
   })
 })

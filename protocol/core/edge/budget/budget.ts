@@ -50,8 +50,10 @@ export interface BudgetService {
 }
 
 interface Allowance {
+  /** What this isolate has drawn for the payer, but not spent yet. */
   left: Amount
   spent: Amount
+  /** The ledger's last refusal, which also applies to any payment that lacks at least as much. */
   refusal?: { readonly missing: Amount; readonly exhausted: string; readonly untilMs: number }
 }
 
@@ -61,10 +63,18 @@ interface Allowance {
  */
 const isolate = { day: 0, allowances: new Map<string, Allowance>() }
 
-const minus = (a: Amount, b: Amount): Amount => ({
-  rows: Math.max(0, a.rows - b.rows),
-  bytes: Math.max(0, a.bytes - b.bytes),
-})
+/** Subtracts `b` from `a`, but never goes below zero. */
+function minus(a: Amount, b: Amount): Amount {
+  return { rows: Math.max(0, a.rows - b.rows), bytes: Math.max(0, a.bytes - b.bytes) }
+}
+
+/** Returns how much to hold in advance for a payer that has spent this much in this isolate. */
+function targetAllowance(spent: Amount): Amount {
+  return {
+    rows: Math.min(ADVANCE_MAX.rows, Math.floor(spent.rows / 2)),
+    bytes: Math.min(ADVANCE_MAX.bytes, Math.floor(spent.bytes / 2)),
+  }
+}
 
 /**
  * Pays for the writes of one request or one object.
@@ -118,22 +128,24 @@ export class Budget {
       return Promise.resolve(0)
     }
 
+    // Pays for the writes from `index` on, and resolves to the index of the first unpaid one.
     const payFrom = (index: number): number | Promise<number> => {
       const cost = costs[index]
-      return cost
-        ? this.tryToPay(payer, cost).then((isPaid) => (isPaid ? payFrom(index + 1) : index))
-        : index
-    }
+      if (cost === undefined) {
+        return index
+      }
 
+      return this.tryToPay(payer, cost).then((isPaid) => (isPaid ? payFrom(index + 1) : index))
+    }
     const paySeparately = () => this.pay(payer, first).then(() => payFrom(1))
-    if (costs.length === 1 || costs.some((cost) => cost.retentionDays !== first.retentionDays)) {
+
+    const haveSameRetention = costs.every((cost) => cost.retentionDays === first.retentionDays)
+    if (costs.length === 1 || !haveSameRetention) {
       return paySeparately()
     }
 
-    return this.pay(payer, { ...first, ...costs.reduce(plus, NOTHING) }).then(
-      () => costs.length,
-      paySeparately,
-    )
+    const total = { ...first, ...costs.reduce(plus, NOTHING) }
+    return this.pay(payer, total).then(() => costs.length, paySeparately)
   }
 
   /**
@@ -145,7 +157,7 @@ export class Budget {
       return
     }
 
-    const allowance = this.#allowanceOf(payer, cost)
+    const allowance = this.#getAllowance(payer, cost)
     allowance.left = plus(allowance.left, cost)
     allowance.spent = minus(allowance.spent, cost)
   }
@@ -164,14 +176,12 @@ export class Budget {
   }
 
   #pay(payer: number, cost: Cost): Promise<void> | undefined {
-    const allowance = this.#allowanceOf(payer, cost)
+    const allowance = this.#getAllowance(payer, cost)
     const { left, spent, refusal } = allowance
     const missing = minus(cost, left)
-    if (
-      refusal !== undefined &&
-      refusal.untilMs > this.#nowMs() &&
-      covers(missing, refusal.missing)
-    ) {
+
+    const isRecentlyRefused = refusal !== undefined && refusal.untilMs > this.#nowMs()
+    if (isRecentlyRefused && covers(missing, refusal.missing)) {
       throw quotaError(refusal.exhausted)
     }
 
@@ -184,22 +194,18 @@ export class Budget {
       return undefined
     }
 
-    const wanted = {
-      rows: Math.min(ADVANCE_MAX.rows, Math.floor(spent.rows / 2)),
-      bytes: Math.min(ADVANCE_MAX.bytes, Math.floor(spent.bytes / 2)),
-    }
-    const drawn = this.#service.draw(payer, { ...cost, ...missing }, minus(wanted, allowance.left))
-
-    return drawn.then((draw) => {
-      allowance.left = plus(allowance.left, 'advance' in draw ? draw.advance : minus(cost, missing))
-
+    const advance = minus(targetAllowance(spent), allowance.left)
+    return this.#service.draw(payer, { ...cost, ...missing }, advance).then((draw) => {
       if ('advance' in draw) {
+        allowance.left = plus(allowance.left, draw.advance)
         return
       }
 
+      // The ledger has refused, so we undo the deduction.
+      allowance.left = plus(allowance.left, minus(cost, missing))
       allowance.spent = minus(allowance.spent, cost)
 
-      // A reserve can be refilled at any moment.
+      // We do not cache the refusal of a reserve, because that can be refilled at any moment.
       if (!hasReserve(payer)) {
         allowance.refusal = { ...draw, missing, untilMs: this.#nowMs() + REFUSAL_CACHE_MS }
       }
@@ -209,10 +215,11 @@ export class Budget {
   }
 
   /** Allowances expire at 00:00 UTC, so that nobody can accumulate them over several days. */
-  #allowanceOf(payer: number, { retentionDays }: Cost): Allowance {
+  #getAllowance(payer: number, { retentionDays }: Cost): Allowance {
     const day = dayOf(this.#nowMs())
     if (day !== isolate.day) {
-      Object.assign(isolate, { day, allowances: new Map() })
+      isolate.day = day
+      isolate.allowances = new Map()
     }
 
     const key = `${payer}/${retentionDays}`

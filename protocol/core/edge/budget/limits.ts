@@ -44,8 +44,9 @@ export const PAYER_RESERVE = { rows: 1_500, bytes: 10 * MB } as const
 /** The sum of all payers' reserves. One payer cannot use it up, even with all of its refills. */
 export const DEPLOYMENT_RESERVE = { rows: 10_000, bytes: 60 * MB } as const
 /**
- * A thief can use up its victim's reserve, so a revocation refills it. Each of the two causes does
- * that this often in a day: once for the thief's login, and once for the owner's.
+ * How often per day a revocation refills a payer's reserve, which a thief may have used up. The
+ * limit applies to each `cause` separately, and allows one refill for the thief's login and one for
+ * the owner's.
  */
 export const REFILLS_PER_DAY = 2
 /**

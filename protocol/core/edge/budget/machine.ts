@@ -13,10 +13,10 @@
 // Full storage must not block all writes for months. As storage fills up, the daily byte budgets
 // therefore shrink to a sustainable rate.
 //
-// An exhausted budget must not keep anyone from shutting a thief out. Such writes name their payer
-// `withReserve`, and fall back on a small reserve that no other write can touch. Whatever a client
-// can get, a thief or strangers can use up. So the application's server, and nobody else, can give
-// a user a credit of one more reserve, which is drawn last and is part of no shared total.
+// An exhausted budget must not keep anyone from locking a thief out. Such writes name their payer
+// with `withReserve`, and can then fall back on a small *reserve* that no other write can touch. A
+// thief or strangers could use up the reserves too. The application's server can therefore give a
+// user a *credit*, which is one more reserve. It is drawn last, and counts towards no shared total.
 //
 // The whole state is one small value, so a draw costs one written row. The ledger charges that row
 // to the payer too.
@@ -55,6 +55,7 @@ export interface Cost extends Amount {
 
 export interface LedgerState {
   day: number
+  /** What has been granted today, in total and to each payer. */
   total: Amount
   payers: Map<number, Amount>
   /** The number of stored bytes that expire on each day. */
@@ -82,11 +83,17 @@ interface Reserve {
 
 const FULL_RESERVE: Reserve = { used: { rows: 0, bytes: 0 }, refills: [] }
 
-/** Returns the number under which a payer may also draw on its reserve. */
-export const withReserve = (payer: number | undefined) =>
-  payer === undefined ? undefined : (payer % PAYERS) + PAYERS
+/**
+ * Returns the account under which a payer may also draw on its reserve. These accounts are numbered
+ * from `PAYERS` upwards, so the permission travels wherever the payer does.
+ */
+export function withReserve(payer: number | undefined): number | undefined {
+  return payer === undefined ? undefined : (payer % PAYERS) + PAYERS
+}
 
-export const hasReserve = (payer: number) => payer >= PAYERS
+export function hasReserve(account: number): boolean {
+  return account >= PAYERS
+}
 
 /**
  * The result of a draw. On success, `advance` is the amount granted in addition to the cost. On
@@ -97,13 +104,22 @@ export type Draw = { readonly advance: Amount } | { readonly exhausted: string }
 export const NOTHING: Amount = { rows: 0, bytes: 0 }
 const LEDGER_ROW: Amount = { rows: 1, bytes: 0 }
 
-export const dayOf = (nowMs: number) => Math.floor(nowMs / DAY_MS)
-export const untilTomorrowMs = (nowMs: number) => DAY_MS - (nowMs % DAY_MS)
-export const plus = (a: Amount, b: Amount): Amount => ({
-  rows: a.rows + b.rows,
-  bytes: a.bytes + b.bytes,
-})
-export const covers = (a: Amount, b: Amount) => a.rows >= b.rows && a.bytes >= b.bytes
+export function dayOf(nowMs: number): number {
+  return Math.floor(nowMs / DAY_MS)
+}
+
+export function untilTomorrowMs(nowMs: number): number {
+  return DAY_MS - (nowMs % DAY_MS)
+}
+
+export function plus(a: Amount, b: Amount): Amount {
+  return { rows: a.rows + b.rows, bytes: a.bytes + b.bytes }
+}
+
+/** Returns true if `budget` has enough rows and enough bytes for `amount`. */
+export function covers(budget: Amount, amount: Amount): boolean {
+  return budget.rows >= amount.rows && budget.bytes >= amount.bytes
+}
 
 const unusedBudgets = () => ({
   total: NOTHING,
@@ -127,37 +143,40 @@ export class Ledger {
    * both. The host must store the state before it reports a grant.
    */
   draw(account: number, cost: Cost, wanted: Amount, nowMs: number): Draw {
-    this.#turnTo(nowMs)
+    this.#advanceDay(nowMs)
     const payer = account % PAYERS
     const needed = plus(cost, LEDGER_ROW)
 
-    const exhausted = this.#exhausted(payer, needed)
+    const exhausted = this.#findExhaustedBudget(payer, needed)
     if (exhausted !== undefined) {
       if (!hasReserve(account)) {
         return { exhausted }
       }
 
-      if (!this.#drawReserve(payer, needed) && !this.#drawCredit(payer, needed)) {
+      const isGranted = this.#drawReserve(payer, needed) || this.#drawCredit(payer, needed)
+      if (!isGranted) {
         return { exhausted: `${exhausted}, and so is the reserve for recovering from a theft` }
       }
 
-      this.#noteStored(needed.bytes, cost.retentionDays)
+      this.#recordStored(needed.bytes, cost.retentionDays)
       return { advance: NOTHING }
     }
 
-    const advance = this.#exhausted(payer, plus(needed, wanted)) === undefined ? wanted : NOTHING
+    const canAffordAdvance = this.#findExhaustedBudget(payer, plus(needed, wanted)) === undefined
+    const advance = canAffordAdvance ? wanted : NOTHING
     const granted = plus(needed, advance)
+
     const { state } = this
     state.total = plus(state.total, granted)
     state.payers.set(payer, plus(state.payers.get(payer) ?? NOTHING, granted))
-    this.#noteStored(granted.bytes, cost.retentionDays)
+    this.#recordStored(granted.bytes, cost.retentionDays)
 
     return { advance }
   }
 
   /** Returns true if the state has changed. */
   refillReserve(payer: number, refill: Refill, nowMs: number): boolean {
-    this.#turnTo(nowMs)
+    this.#advanceDay(nowMs)
 
     if (refill.isByServer) {
       this.state.credits.set(payer, NOTHING)
@@ -183,11 +202,9 @@ export class Ledger {
     const used = plus(reserve.used, amount)
     const total = plus(state.reserveTotal, amount)
 
-    const scaled = ({ rows, bytes }: Amount) => ({
-      rows: rows * this.#scale,
-      bytes: bytes * this.#scale,
-    })
-    if (!covers(scaled(PAYER_RESERVE), used) || !covers(scaled(DEPLOYMENT_RESERVE), total)) {
+    const isCovered =
+      covers(this.#scaled(PAYER_RESERVE), used) && covers(this.#scaled(DEPLOYMENT_RESERVE), total)
+    if (!isCovered) {
       return false
     }
 
@@ -208,7 +225,7 @@ export class Ledger {
     return true
   }
 
-  #noteStored(bytes: number, retentionDays: number): void {
+  #recordStored(bytes: number, retentionDays: number): void {
     const { day, expiring } = this.state
     const expiresOn = day + retentionDays + 1
     expiring.set(expiresOn, (expiring.get(expiresOn) ?? 0) + bytes)
@@ -230,18 +247,19 @@ export class Ledger {
    */
   release(bytes: number): void {
     const { expiring } = this.state
-    let left = bytes
+    const soonestFirst = [...expiring].sort(([oneDay], [otherDay]) => oneDay - otherDay)
+    let remaining = bytes
 
-    for (const [day, stored] of [...expiring].sort(([a], [b]) => a - b)) {
-      expiring.set(day, Math.max(0, stored - left))
-      left = Math.max(0, left - stored)
+    for (const [day, stored] of soonestFirst) {
+      expiring.set(day, Math.max(0, stored - remaining))
+      remaining = Math.max(0, remaining - stored)
     }
   }
 
   /** Describes the deployment budget that has run out, or returns undefined if none has. */
   exhausted(nowMs: number): string | undefined {
-    this.#turnTo(nowMs)
-    return this.#exhausted(undefined, TYPICAL_WRITE)
+    this.#advanceDay(nowMs)
+    return this.#findExhaustedBudget(undefined, TYPICAL_WRITE)
   }
 
   get storedBytes(): number {
@@ -250,38 +268,39 @@ export class Ledger {
 
   /** Returns the fraction of its usual rows or bytes that a payer gets, whichever is smaller. */
   payerShare(nowMs: number): number {
-    this.#turnTo(nowMs)
+    this.#advanceDay(nowMs)
     const { rows, bytes } = this.state.total
-    const share = this.#storageShare()
+    const storageShare = this.#storageShare()
+    const deployment = this.#scaled(DEPLOYMENT_BUDGET, storageShare)
 
-    return Math.min(
-      this.#payerFraction(rows / (DEPLOYMENT_BUDGET.rows * this.#scale)),
-      share * this.#payerFraction(bytes / (DEPLOYMENT_BUDGET.bytes * this.#scale * share)),
-    )
+    const rowShare = this.#payerFraction(rows / deployment.rows)
+    const byteShare = storageShare * this.#payerFraction(bytes / deployment.bytes)
+    return Math.min(rowShare, byteShare)
+  }
+
+  /** Applies the deployment's `BUDGET_SCALE` to a budget, and reduces its bytes to `byteShare`. */
+  #scaled({ rows, bytes }: Amount, byteShare = 1): Amount {
+    return { rows: rows * this.#scale, bytes: bytes * this.#scale * byteShare }
   }
 
   /** Returns the fraction of the daily byte budgets that the remaining storage allows. */
   #storageShare(): number {
     const earlierBytes = this.storedBytes - this.state.total.bytes
-    const roomBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - earlierBytes / this.#scale
-    const todayBytes = Math.max(0, roomBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
+    const freeBytes = STORED_BYTES_MAX - STORED_RESERVE_BYTES - earlierBytes / this.#scale
+    const todayBytes = Math.max(0, freeBytes) + STORED_RESERVE_BYTES / (RETENTION_DAYS_MAX + 1)
 
     return Math.min(1, todayBytes / DEPLOYMENT_BUDGET.bytes)
   }
 
-  #exhausted(payer: number | undefined, more: Amount): string | undefined {
-    const { total } = this.state
-    const share = this.#storageShare()
-    const scaled = ({ rows, bytes }: Amount) => ({
-      rows: rows * this.#scale,
-      bytes: bytes * this.#scale * share,
-    })
-    const why = share < 1 ? '; it has been reduced because storage is nearly full' : ''
+  /** Describes the budget that cannot cover `amount`, or returns undefined if all of them can. */
+  #findExhaustedBudget(payer: number | undefined, amount: Amount): string | undefined {
+    const storageShare = this.#storageShare()
+    const storageNote = storageShare < 1 ? '; it has been reduced because storage is nearly full' : ''
 
-    const deployment = scaled(DEPLOYMENT_BUDGET)
-    const newTotal = plus(total, more)
-    if (!covers(deployment, newTotal)) {
-      return `the edge's daily storage budget is used up${why}`
+    const deploymentBudget = this.#scaled(DEPLOYMENT_BUDGET, storageShare)
+    const total = plus(this.state.total, amount)
+    if (!covers(deploymentBudget, total)) {
+      return `the edge's daily storage budget is used up${storageNote}`
     }
 
     if (payer === undefined) {
@@ -289,20 +308,21 @@ export class Ledger {
     }
 
     const usedUp = 'the daily storage budget of this address or user is used up'
-    const full = scaled(PAYER_BUDGET)
-    const used = plus(this.state.payers.get(payer) ?? NOTHING, more)
-    if (!covers(full, used)) {
-      return usedUp + why
+    const payerBudget = this.#scaled(PAYER_BUDGET, storageShare)
+    const used = plus(this.state.payers.get(payer) ?? NOTHING, amount)
+    if (!covers(payerBudget, used)) {
+      return usedUp + storageNote
     }
 
-    const shrunk = {
-      rows: full.rows * this.#payerFraction(newTotal.rows / deployment.rows),
-      bytes: full.bytes * this.#payerFraction(newTotal.bytes / deployment.bytes),
+    const shrunkBudget = {
+      rows: payerBudget.rows * this.#payerFraction(total.rows / deploymentBudget.rows),
+      bytes: payerBudget.bytes * this.#payerFraction(total.bytes / deploymentBudget.bytes),
+    }
+    if (!covers(shrunkBudget, used)) {
+      return `${usedUp}; it has been reduced because the edge's own is running out`
     }
 
-    return covers(shrunk, used)
-      ? undefined
-      : `${usedUp}; it has been reduced because the edge's own is running out`
+    return undefined
   }
 
   /** Returns how much of its budget a payer gets when this much of the deployment's is used. */
@@ -311,7 +331,8 @@ export class Ledger {
     return Math.max(left ** 2, LIGHT_USE / Math.max(1, this.#scale))
   }
 
-  #turnTo(nowMs: number): void {
+  /** On a new day, resets the daily budgets and forgets the bytes that have expired. */
+  #advanceDay(nowMs: number): void {
     const { state } = this
     const day = dayOf(nowMs)
     if (day <= state.day) {

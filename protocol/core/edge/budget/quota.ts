@@ -23,9 +23,9 @@ export function quotaProblemOf(error: unknown): string | undefined {
     return error.message.slice(PREFIX.length)
   }
 
-  const [, what] = FREE_PLAN.exec(error.message) ?? []
-  if (what !== undefined) {
-    return `Cloudflare's Free plan has reached its limit for ${what}`
+  const resource = FREE_PLAN.exec(error.message)?.[1]
+  if (resource !== undefined) {
+    return `Cloudflare's Free plan has reached its limit for ${resource}`
   }
 
   // Drizzle wraps storage errors, so check the cause too.

@@ -49,42 +49,48 @@ export class BreakerTable {
   }
 
   tryCall(name: string, nowMs: number): ObjectVerdict {
-    const object = this.#objects.get(name)
-    const one = object?.tryCall(nowMs)
-    if (one?.pass === false) {
-      return { ...one, by: 'object' }
+    const objectBreaker = this.#objects.get(name)
+    const objectVerdict = objectBreaker?.tryCall(nowMs)
+    if (objectVerdict?.pass === false) {
+      return { ...objectVerdict, by: 'object' }
     }
 
-    const whole = this.#classBreaker.tryCall(nowMs)
-    if (whole.pass) {
-      return { pass: true, call: { name, ofClass: whole.call, ofObject: one?.call } }
+    const classVerdict = this.#classBreaker.tryCall(nowMs)
+    if (!classVerdict.pass) {
+      // The object's breaker may be waiting for this call as its probe.
+      if (objectVerdict !== undefined) {
+        objectBreaker?.record(objectVerdict.call, 'inconclusive', nowMs)
+      }
+      return { ...classVerdict, by: 'class' }
     }
 
-    if (one !== undefined) {
-      object?.record(one.call, 'inconclusive', nowMs)
-    }
-
-    return { ...whole, by: 'class' }
+    return { pass: true, call: { name, ofClass: classVerdict.call, ofObject: objectVerdict?.call } }
   }
 
   record({ name, ofClass, ofObject }: ObjectCall, outcome: CallOutcome, nowMs: number): void {
-    const bad = this.#classBreaker.isBad(ofClass, outcome, nowMs)
-    const known = this.#objects.get(name)
-    const countsForClass = !bad || known === undefined || known.state === 'closed'
-    this.#classBreaker.record(ofClass, countsForClass ? outcome : 'inconclusive', nowMs)
+    const objectBreaker = this.#objects.get(name)
+    const isBad = this.#classBreaker.isBad(ofClass, outcome, nowMs)
 
-    if (known !== undefined) {
-      if (ofObject !== undefined) {
-        known.record(ofObject, outcome, nowMs)
-      } else {
-        known.recordUntracked(ofClass.beganAtMs, outcome, nowMs)
-      }
+    const isKnownToFail = objectBreaker !== undefined && objectBreaker.state !== 'closed'
+    this.#classBreaker.record(ofClass, isBad && isKnownToFail ? 'inconclusive' : outcome, nowMs)
 
-      if (known.state === 'closed' && known.counts(nowMs).bad === 0) {
-        this.#objects.delete(name)
+    if (objectBreaker === undefined) {
+      if (isBad) {
+        this.#addBreaker(name).recordUntracked(ofClass.beganAtMs, outcome, nowMs)
       }
-    } else if (bad) {
-      this.#addBreaker(name).recordUntracked(ofClass.beganAtMs, outcome, nowMs)
+      return
+    }
+
+    if (ofObject === undefined) {
+      // The object got its breaker after this call had begun.
+      objectBreaker.recordUntracked(ofClass.beganAtMs, outcome, nowMs)
+    } else {
+      objectBreaker.record(ofObject, outcome, nowMs)
+    }
+
+    const hasRecovered = objectBreaker.state === 'closed' && objectBreaker.counts(nowMs).bad === 0
+    if (hasRecovered) {
+      this.#objects.delete(name)
     }
   }
 

@@ -51,7 +51,7 @@ export interface CallCounts {
 
 const NO_CALLS: CallCounts = { calls: 0, failed: 0, bad: 0, late: 0 }
 
-function sum(a: CallCounts, b: CallCounts): CallCounts {
+function addCounts(a: CallCounts, b: CallCounts): CallCounts {
   return {
     calls: a.calls + b.calls,
     failed: a.failed + b.failed,
@@ -115,15 +115,16 @@ export type BreakerVerdict =
 export type CallOutcome = 'succeeded' | 'failed' | 'inconclusive'
 
 /** How long a call and a probe may take. See `BREAKER`. */
-type Patience = Readonly<Record<'slowMs' | 'probeMs', number>>
+type Timeouts = Readonly<Record<'slowMs' | 'probeMs', number>>
 
 export class CircuitBreaker {
   readonly #callsMin: number
   readonly #random: Random
-  readonly #patience: Patience
+  readonly #timeouts: Timeouts
   /** The counts of the latest time slices that had calls, oldest first. */
   #slices: { readonly number: number; counts: CallCounts }[] = []
   #state: BreakerState = 'closed'
+  /** Counts the changes of state, so that we can recognize calls that began in an earlier one. */
   #epoch = 0
   #openUntilMs = 0
   /** How many times the breaker has opened since it was last closed. */
@@ -138,11 +139,11 @@ export class CircuitBreaker {
   constructor(
     callsMin = OBJECT_CALLS_MIN,
     random: Random = () => 0.5,
-    patience: Patience = BREAKER,
+    timeouts: Timeouts = BREAKER,
   ) {
     this.#callsMin = callsMin
     this.#random = random
-    this.#patience = patience
+    this.#timeouts = timeouts
   }
 
   get state(): BreakerState {
@@ -174,7 +175,7 @@ export class CircuitBreaker {
     }
 
     if (this.#probe !== undefined) {
-      return { pass: false, retryAfterMs: this.#probe.beganAtMs + this.#patience.probeMs - nowMs }
+      return { pass: false, retryAfterMs: this.#probe.beganAtMs + this.#timeouts.probeMs - nowMs }
     }
 
     this.#probe = call
@@ -186,25 +187,23 @@ export class CircuitBreaker {
       return
     }
 
-    if (call === this.#probe) {
+    const isProbe = call === this.#probe
+    if (isProbe) {
       this.#probe = undefined
-    } else if (this.#state !== 'closed') {
+    }
+
+    const isRelevant = isProbe || this.#state === 'closed'
+    if (!isRelevant || outcome === 'inconclusive') {
       return
     }
 
-    if (outcome === 'inconclusive') {
-      return
-    }
+    const isBad = this.isBad(call, outcome, nowMs)
+    this.#count(call, outcome, nowMs)
 
-    const bad = this.#count(call, outcome, nowMs)
-    if (this.#state === 'closed') {
-      if (bad && this.#shouldOpen(nowMs)) {
-        this.#open(nowMs)
-      }
-    } else if (bad) {
+    if (isProbe) {
+      this.#onProbeResult(isBad, nowMs)
+    } else if (isBad && this.#shouldOpen(nowMs)) {
       this.#open(nowMs)
-    } else if (++this.#successes >= BREAKER.successes) {
-      this.#close()
     }
   }
 
@@ -221,33 +220,47 @@ export class CircuitBreaker {
       return false
     }
 
-    return outcome === 'failed' || nowMs - call.beganAtMs >= this.#patience.slowMs
+    return outcome === 'failed' || nowMs - call.beganAtMs >= this.#timeouts.slowMs
   }
 
   counts(nowMs: number): CallCounts {
     const recent = this.#slices.filter(({ number }) => number > sliceAt(nowMs) - BREAKER_SLICES)
-    return recent.reduce((total, { counts }) => sum(total, counts), NO_CALLS)
+    return recent.reduce((total, { counts }) => addCounts(total, counts), NO_CALLS)
   }
 
   health(nowMs: number): Health {
-    return healthOf(this.#state, this.counts(nowMs))
+    return rateHealth(this.#state, this.counts(nowMs))
   }
 
-  #count(call: BreakerCall, outcome: CallOutcome, nowMs: number): boolean {
-    const bad = this.isBad(call, outcome, nowMs)
-    const failed = outcome === 'failed'
-    const late = failed || nowMs - call.beganAtMs > BREAKER.fastMs
-    const counts = { calls: 1, failed: Number(failed), bad: Number(bad), late: Number(late) }
-    const newest = this.#slices.at(-1)
-
-    // If the clock has gone backwards, the call is added to the newest slice.
-    if (newest !== undefined && newest.number >= sliceAt(nowMs)) {
-      newest.counts = sum(newest.counts, counts)
-    } else {
-      this.#slices = [...this.#slices.slice(1 - BREAKER_SLICES), { number: sliceAt(nowMs), counts }]
+  #count(call: BreakerCall, outcome: CallOutcome, nowMs: number): void {
+    const hasFailed = outcome === 'failed'
+    const isLate = hasFailed || nowMs - call.beganAtMs > BREAKER.fastMs
+    const counts = {
+      calls: 1,
+      failed: hasFailed ? 1 : 0,
+      bad: this.isBad(call, outcome, nowMs) ? 1 : 0,
+      late: isLate ? 1 : 0,
     }
 
-    return bad
+    // If the clock has gone backwards, the call is added to the newest slice.
+    const number = sliceAt(nowMs)
+    const newest = this.#slices.at(-1)
+    if (newest !== undefined && newest.number >= number) {
+      newest.counts = addCounts(newest.counts, counts)
+    } else {
+      this.#slices = [...this.#slices.slice(1 - BREAKER_SLICES), { number, counts }]
+    }
+  }
+
+  #onProbeResult(isBad: boolean, nowMs: number): void {
+    if (isBad) {
+      return this.#open(nowMs)
+    }
+
+    this.#successes++
+    if (this.#successes >= BREAKER.successes) {
+      this.#close()
+    }
   }
 
   #shouldOpen(nowMs: number): boolean {
@@ -257,14 +270,17 @@ export class CircuitBreaker {
 
   #expireProbe(nowMs: number): void {
     const probe = this.#probe
-    if (probe !== undefined && nowMs - probe.beganAtMs >= this.#patience.probeMs) {
+    if (probe !== undefined && nowMs - probe.beganAtMs >= this.#timeouts.probeMs) {
       this.#open(nowMs)
     }
   }
 
   #open(nowMs: number): void {
-    const lengthMs = backoffMs(this.#openings++, BREAKER.openMs, BREAKER.openMaxMs)
-    this.#openUntilMs = nowMs + lengthMs * (0.75 + this.#random() / 2)
+    const lengthMs = backoffMs(this.#openings, BREAKER.openMs, BREAKER.openMaxMs)
+    const jitter = 0.75 + this.#random() / 2
+
+    this.#openings++
+    this.#openUntilMs = nowMs + lengthMs * jitter
     this.#enter('open')
   }
 
@@ -288,7 +304,7 @@ export class CircuitBreaker {
  * - healthy: at least 95 % of the calls succeeded within `fastMs`
  * - degraded: anything in between
  */
-function healthOf(state: BreakerState, { calls, failed, late }: CallCounts): Health {
+function rateHealth(state: BreakerState, { calls, failed, late }: CallCounts): Health {
   if (state !== 'closed') {
     return 'unhealthy'
   }

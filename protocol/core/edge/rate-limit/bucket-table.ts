@@ -21,17 +21,13 @@ export class BucketTable {
    * rest for more urgent requests.
    */
   take(name: string, { perSecond, burst }: Rate, nowMs: number, share = 1, cost = 1): TakeResult {
-    const taken = take(
-      this.#paidUntilMs.get(name) ?? FULL,
-      { perSecond, burst: burst * share },
-      cost,
-      nowMs,
-    )
-
+    const paidUntilMs = this.#paidUntilMs.get(name) ?? FULL
+    const taken = take(paidUntilMs, { perSecond, burst: burst * share }, cost, nowMs)
     if (!taken.ok) {
       return taken
     }
 
+    // Deleting the entry first moves it to the end of the map.
     this.#paidUntilMs.delete(name)
     this.#paidUntilMs.set(name, taken.paidUntilMs)
 
@@ -53,8 +49,8 @@ export class BucketTable {
 
   /** Returns the fraction of the burst that has been used, from 0 to 1. */
   used(name: string, { perSecond, burst }: Rate, nowMs: number): number {
-    const owedMs = (this.#paidUntilMs.get(name) ?? FULL) - nowMs
-    return Math.min(1, Math.max(0, (owedMs / 1_000) * (perSecond / burst)))
+    const untilFullMs = (this.#paidUntilMs.get(name) ?? FULL) - nowMs
+    return Math.min(1, Math.max(0, (untilFullMs / 1_000) * (perSecond / burst)))
   }
 
   /** Returns the milliseconds until a token is available, without taking one. */
@@ -74,9 +70,9 @@ export class BucketTable {
       }
     }
 
-    const [first] = this.#paidUntilMs.keys()
-    if (first !== undefined && this.#paidUntilMs.size > this.#sizeMax) {
-      this.#paidUntilMs.delete(first)
+    const [oldest] = this.#paidUntilMs.keys()
+    if (oldest !== undefined && this.#paidUntilMs.size > this.#sizeMax) {
+      this.#paidUntilMs.delete(oldest)
     }
   }
 }

@@ -28,7 +28,9 @@ export function connectionsMax(settings: ProtectionSettings): number {
  * limit's burst. The first quarter of the burst is free, and each further eighth adds one bit.
  */
 export function extraWorkBits(used: number): number {
-  return Math.min(EXTRA_WORK_BITS_MAX, Math.max(0, Math.ceil((used - 0.25) * 8 - 1e-9)))
+  // The small margin keeps a rounding error from adding a bit.
+  const eighths = Math.ceil((used - 0.25) * 8 - 1e-9)
+  return Math.min(EXTRA_WORK_BITS_MAX, Math.max(0, eighths))
 }
 
 /**

@@ -48,8 +48,8 @@ const RETRY_MS = { critical: 500, high: 1_000, normal: 2_000, low: 5_000 } as co
 /**
  * The priorities share the capacity in the ratio 8 : 4 : 2 : 1, as they do in the priority queue.
  */
-const WEIGHTS = PRIORITIES.reduce((sum, priority) => sum + 1 / COST[priority], 0)
-const shareOf = (priority: Priority) => 1 / COST[priority] / WEIGHTS
+const TOTAL_WEIGHT = PRIORITIES.reduce((sum, priority) => sum + 1 / COST[priority], 0)
+const guaranteedShare = (priority: Priority) => 1 / COST[priority] / TOTAL_WEIGHT
 
 /** The reasons for refusing a request, most serious first. */
 const CAUSES = ['in-flight', 'flood', 'slow-bodies'] as const
@@ -68,7 +68,7 @@ export class LoadShedder {
   #arrivals = 0
   #floodedUntilMs = 0
   /** The start times of the requests in flight, oldest first. */
-  readonly #started: Record<Priority, number[]> = { critical: [], high: [], normal: [], low: [] }
+  readonly #startTimes: Record<Priority, number[]> = { critical: [], high: [], normal: [], low: [] }
   readonly #shedAtMs = new Map<ShedCause, number>()
 
   noteShed(cause: ShedCause, nowMs: number): void {
@@ -94,7 +94,8 @@ export class LoadShedder {
       this.#arrivals = 0
     }
 
-    if (++this.#arrivals > perSecondMax) {
+    this.#arrivals++
+    if (this.#arrivals > perSecondMax) {
       this.#floodedUntilMs = nowMs + OVERLOAD_HOLD_MS
     }
 
@@ -121,32 +122,36 @@ export class LoadShedder {
    * refused peers would just retry.
    */
   enter(priority: Priority, isSlow: boolean, nowMs: number, inFlightMax: number): number {
-    const all = Object.values(this.#started)
-    for (const times of all) {
-      while ((times[0] ?? nowMs) < nowMs - IN_FLIGHT_MS_MAX) {
-        times.shift()
-      }
-    }
+    this.#forgetStuckRequests(nowMs)
 
-    const inFlight = all.reduce((sum, { length }) => sum + length, 0)
-    const isRestricted =
-      (isSlow && (priority === 'normal' || priority === 'low')) ||
-      inFlight >= inFlightMax * SHED_FROM[priority]
-    if (isRestricted && this.inFlight(priority) >= inFlightMax * shareOf(priority)) {
+    const totalInFlight = PRIORITIES.reduce((sum, level) => sum + this.inFlight(level), 0)
+    const isCrowded = totalInFlight >= inFlightMax * SHED_FROM[priority]
+    const isSlowedDown = isSlow && (priority === 'normal' || priority === 'low')
+    const hasUsedShare = this.inFlight(priority) >= inFlightMax * guaranteedShare(priority)
+
+    if ((isCrowded || isSlowedDown) && hasUsedShare) {
       return RETRY_MS[priority]
     }
 
-    this.#started[priority].push(nowMs)
+    this.#startTimes[priority].push(nowMs)
     return 0
   }
 
   leave(priority: Priority): void {
     // We do not know which start time belongs to this request. Removing the newest one ensures that
     // requests which never finish eventually expire.
-    this.#started[priority].pop()
+    this.#startTimes[priority].pop()
   }
 
   inFlight(priority: Priority): number {
-    return this.#started[priority].length
+    return this.#startTimes[priority].length
+  }
+
+  #forgetStuckRequests(nowMs: number): void {
+    for (const times of Object.values(this.#startTimes)) {
+      while ((times[0] ?? nowMs) < nowMs - IN_FLIGHT_MS_MAX) {
+        times.shift()
+      }
+    }
   }
 }

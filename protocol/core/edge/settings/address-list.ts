@@ -16,13 +16,20 @@ export interface AddressList {
 
 /** IPv4 addresses are mapped into the IPv6 range ::ffff:0:0/96. */
 const IPV4_BASE = 0xffff_0000_0000n
+const IPV4 = /^(?:::ffff:)?((?:(?:0|[1-9]\d{0,2})\.){3}(?:0|[1-9]\d{0,2}))$/i
+const IPV6_GROUP = /^[\da-f]{1,4}$/i
+const IPV6_GROUPS = 8
+const RANGE = /^([^/]+)(?:\/(\d{1,3}))?$/
 
 /** Returns undefined if a range is invalid, or if allowed and denied ranges are mixed. */
 export function parseAddressList(text: string): AddressList | undefined {
   const list = parseAllowed(text, (name) => parseRange(name) !== undefined)
-  return (
-    list && { kind: list.kind, ranges: [...list.names].flatMap((name) => parseRange(name) ?? []) }
-  )
+  if (list === undefined) {
+    return undefined
+  }
+
+  const ranges = [...list.names].flatMap((name) => parseRange(name) ?? [])
+  return { kind: list.kind, ranges }
 }
 
 /** Unknown addresses fail an allow-list and pass a deny-list. */
@@ -34,22 +41,26 @@ export function isAddressAllowed({ kind, ranges }: AddressList, text: string | u
   const address = parseAddress(text ?? '')
   const isListed =
     address !== undefined && ranges.some(({ freeBits, prefix }) => address >> freeBits === prefix)
-  return isListed === (kind === 'only')
+  return kind === 'only' ? isListed : !isListed
 }
 
+/** Parses a range such as `10.0.0.0/8`. A single address is a range too. */
 function parseRange(text: string): Range | undefined {
-  const [, first = '', length] = /^([^/]+)(?:\/(\d{1,3}))?$/.exec(text) ?? []
-  const address = parseAddress(first)
-  const bits = first.includes(':') ? 128 : 32
-  const freeBits = BigInt(bits - Number(length ?? bits))
+  const [, addressText = '', prefixLength] = RANGE.exec(text) ?? []
+  const address = parseAddress(addressText)
 
-  return address === undefined || freeBits < 0n
-    ? undefined
-    : { freeBits, prefix: address >> freeBits }
+  const addressBits = addressText.includes(':') ? 128 : 32
+  const freeBits = BigInt(addressBits - Number(prefixLength ?? addressBits))
+  if (address === undefined || freeBits < 0n) {
+    return undefined
+  }
+
+  return { freeBits, prefix: address >> freeBits }
 }
 
+/** Returns an IPv4 or IPv6 address as a 128-bit number, or undefined if the text is neither. */
 export function parseAddress(text: string): bigint | undefined {
-  const dotted = /^(?:::ffff:)?((?:(?:0|[1-9]\d{0,2})\.){3}(?:0|[1-9]\d{0,2}))$/i.exec(text)?.[1]
+  const dotted = IPV4.exec(text)?.[1]
   if (dotted === undefined) {
     return parseIpv6(text)
   }
@@ -63,13 +74,19 @@ export function parseAddress(text: string): bigint | undefined {
 }
 
 function parseIpv6(text: string): bigint | undefined {
-  const [left = [], right, ...more] = text
-    .split('::')
-    .map((half) => (half === '' ? [] : half.split(':')))
-  const zeros = right === undefined ? 0 : Math.max(1, 8 - left.length - right.length)
-  const groups = [...left, ...Array<string>(zeros).fill('0'), ...(right ?? [])]
-  const isValid =
-    more.length === 0 && groups.length === 8 && groups.every((each) => /^[\da-f]{1,4}$/i.test(each))
+  // `::` stands for one or more groups of zeros, and may occur only once.
+  const halves = text.split('::').map((half) => (half === '' ? [] : half.split(':')))
+  if (halves.length > 2) {
+    return undefined
+  }
 
-  return isValid ? BigInt(`0x${groups.map((group) => group.padStart(4, '0')).join('')}`) : undefined
+  const [left = [], right = []] = halves
+  const zeros = halves.length === 1 ? 0 : Math.max(1, IPV6_GROUPS - left.length - right.length)
+  const groups = [...left, ...Array<string>(zeros).fill('0'), ...right]
+  if (groups.length !== IPV6_GROUPS || !groups.every((group) => IPV6_GROUP.test(group))) {
+    return undefined
+  }
+
+  const hex = groups.map((group) => group.padStart(4, '0')).join('')
+  return BigInt(`0x${hex}`)
 }

@@ -16,7 +16,7 @@ export interface Allowed {
  * Parses `DE,FR` or `!DE,!FR`. Returns undefined if the two forms are mixed or a name is invalid.
  */
 export function parseAllowed(text: string, isName: (name: string) => boolean): Allowed | undefined {
-  const words = listOf(text)
+  const words = splitAtCommas(text)
   const denied = words.filter((word) => word.startsWith('!'))
   if (denied.length > 0 && denied.length < words.length) {
     return undefined
@@ -27,8 +27,11 @@ export function parseAllowed(text: string, isName: (name: string) => boolean): A
     return undefined
   }
 
-  const kind = words.length === 0 ? 'any' : denied.length > 0 ? 'except' : 'only'
-  return { kind, names: new Set(names) }
+  if (words.length === 0) {
+    return { kind: 'any', names: new Set() }
+  }
+
+  return { kind: denied.length > 0 ? 'except' : 'only', names: new Set(names) }
 }
 
 /**
@@ -58,12 +61,13 @@ export function isOrigin(text: string): boolean {
     return scheme !== undefined
   }
 
-  return Number(port) <= 65_535 && port !== (scheme === 'https' ? '443' : '80')
+  const defaultPort = scheme === 'https' ? '443' : '80'
+  return Number(port) <= 65_535 && port !== defaultPort
 }
 
 /** Parses a comma-separated list of origins. Returns undefined if any entry is invalid. */
 export function parseOrigins(text: string): ReadonlySet<string> | undefined {
-  const origins = listOf(text)
+  const origins = splitAtCommas(text)
   return origins.every(isOrigin) ? new Set(origins) : undefined
 }
 
@@ -84,17 +88,16 @@ function isNamedEdge(value: unknown): value is NamedEdge {
     return false
   }
 
-  const { url, region, weight, ...unknown } = value as Record<string, unknown>
-  return (
-    typeof url === 'string' &&
-    isOrigin(url) &&
-    (region === undefined || (typeof region === 'string' && isRegion(region))) &&
-    (weight === undefined || (typeof weight === 'number' && weight > 0 && weight < Infinity)) &&
-    Object.keys(unknown).length === 0
-  )
+  const { url, region, weight, ...unknownFields } = value as Record<string, unknown>
+  const hasValidUrl = typeof url === 'string' && isOrigin(url)
+  const hasValidRegion = region === undefined || (typeof region === 'string' && isRegion(region))
+  const hasValidWeight =
+    weight === undefined || (typeof weight === 'number' && weight > 0 && weight < Infinity)
+
+  return hasValidUrl && hasValidRegion && hasValidWeight && Object.keys(unknownFields).length === 0
 }
 
-function listOf(text: string): readonly string[] {
+function splitAtCommas(text: string): readonly string[] {
   return text
     .split(',')
     .map((word) => word.trim())

@@ -68,7 +68,7 @@ export function oneOf<Word extends string>(
         return defaultWord
       }
 
-      const word = words.find((one) => one === raw)
+      const word = words.find((candidate) => candidate === raw)
       if (word === undefined) {
         throw new RangeError(`${name} must be one of ${words.join(', ')}, not ${raw}`)
       }
@@ -214,8 +214,9 @@ export function memoized<Env, Value>(
   read: (env: Env) => Value,
 ): (env: Env) => Value {
   let cached: { readonly inputs: readonly unknown[]; readonly value: Value } | undefined
+
   return (env) => {
-    if (cached === undefined || names.some((name, at) => env[name] !== cached?.inputs[at])) {
+    if (cached === undefined || names.some((name, index) => env[name] !== cached?.inputs[index])) {
       cached = { inputs: names.map((name) => env[name]), value: read(env) }
     }
 

@@ -17,36 +17,40 @@ export interface Span {
   readonly attributes: Readonly<Record<string, string | number>>
 }
 
-const UNSET = 0
-const ERROR = 2
+const STATUS_UNSET = 0
+const STATUS_ERROR = 2
 
 /** Returns the body of an export. `service` has the attributes by which collectors group spans. */
 export function exportRequest(service: Readonly<Record<string, string>>, spans: readonly Span[]) {
   const scope = { name: 'waypost' }
-  const scopeSpans = [{ scope, spans: spans.map(spanOf) }]
-  return { resourceSpans: [{ resource: { attributes: attributesOf(service) }, scopeSpans }] }
+  const scopeSpans = [{ scope, spans: spans.map(formatSpan) }]
+  const resource = { attributes: formatAttributes(service) }
+
+  return { resourceSpans: [{ resource, scopeSpans }] }
 }
 
-function spanOf(span: Span) {
+function formatSpan(span: Span) {
+  const parent = span.parentSpanId === undefined ? {} : { parentSpanId: span.parentSpanId }
+
   return {
     traceId: span.traceId,
     spanId: span.spanId,
-    ...(span.parentSpanId !== undefined && { parentSpanId: span.parentSpanId }),
+    ...parent,
     name: span.name,
     kind: SPAN_KIND[span.kind],
     startTimeUnixNano: nanoseconds(span.beganAtMs),
     endTimeUnixNano: nanoseconds(Math.max(span.beganAtMs, span.endedAtMs)),
-    attributes: attributesOf(span.attributes),
-    status: { code: span.failed ? ERROR : UNSET },
+    attributes: formatAttributes(span.attributes),
+    status: { code: span.failed ? STATUS_ERROR : STATUS_UNSET },
   }
 }
 
-function attributesOf(attributes: Readonly<Record<string, string | number>>) {
-  return Object.entries(attributes).map(([key, value]) => ({
-    key,
-    value:
-      typeof value === 'number' ? { intValue: `${Math.round(value)}` } : { stringValue: value },
-  }))
+function formatAttributes(attributes: Readonly<Record<string, string | number>>) {
+  return Object.entries(attributes).map(([key, value]) => ({ key, value: formatValue(value) }))
+}
+
+function formatValue(value: string | number) {
+  return typeof value === 'number' ? { intValue: `${Math.round(value)}` } : { stringValue: value }
 }
 
 /** Returns a string, because nanoseconds since 1970 exceed the precision of a double. */

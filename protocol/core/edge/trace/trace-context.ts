@@ -15,31 +15,27 @@ export interface TraceContext {
 export const TRACE_HEADER = 'traceparent'
 
 const FORM = /^([0-9a-f]{2})-([0-9a-f]{32})-([0-9a-f]{16})-([0-9a-f]{2})(-.*)?$/
+const ALL_ZEROS = /^0+$/
+const SAMPLED_FLAG = 1
 
 /**
  * Returns undefined if the header is invalid. Later versions may add fields at the end; version 00
  * may not.
  */
 export function parseTraceparent(text: string | null | undefined): TraceContext | undefined {
-  const [, version, traceId, spanId, flags, more] = FORM.exec(text ?? '') ?? []
-  if (
-    version === undefined ||
-    traceId === undefined ||
-    spanId === undefined ||
-    flags === undefined
-  ) {
+  const match = FORM.exec(text ?? '')
+  if (match === null) {
     return undefined
   }
 
-  if (version === 'ff' || (version === '00' && more !== undefined)) {
+  const [, version, traceId = '', spanId = '', flags = '', extraFields] = match
+  const isValidVersion = version === '00' ? extraFields === undefined : version !== 'ff'
+  if (!isValidVersion || ALL_ZEROS.test(traceId) || ALL_ZEROS.test(spanId)) {
     return undefined
   }
 
-  if (/^0+$/.test(traceId) || /^0+$/.test(spanId)) {
-    return undefined
-  }
-
-  return { traceId, spanId, sampled: (Number.parseInt(flags, 16) & 1) === 1 }
+  const sampled = (Number.parseInt(flags, 16) & SAMPLED_FLAG) !== 0
+  return { traceId, spanId, sampled }
 }
 
 export function formatTraceparent({ traceId, spanId, sampled }: TraceContext): string {

@@ -40,20 +40,25 @@ export const TUNNEL_HEARTBEAT_MS = 3_000
 /** The event of a socket that has broken. Clients reconnect after it. */
 export const BROKEN = { code: 1006, reason: '' }
 
-export type TunnelEvent = {
-  readonly socket?: number
-} /** The edge has opened the socket. The client includes this key in every request. */ & (
+type SocketEvent =
+  /** The edge has opened the socket. The client includes this key in every request. */
   | { readonly key: string }
   | { readonly message: string | Uint8Array }
+  /** The socket has closed. */
   | { readonly code: number; readonly reason: string }
-)
+
+export type TunnelEvent = SocketEvent & { readonly socket?: number }
 
 export function encodeEvent(event: TunnelEvent): string {
-  const fields =
-    'message' in event && typeof event.message !== 'string'
-      ? { socket: event.socket, bytes: toBase64url(event.message) }
-      : event
+  // JSON has no bytes, so a binary message travels as base64url in a field of its own.
+  if ('message' in event && typeof event.message !== 'string') {
+    return toLine({ socket: event.socket, bytes: toBase64url(event.message) })
+  }
 
+  return toLine(event)
+}
+
+function toLine(fields: object): string {
   return `${JSON.stringify(fields)}\n`
 }
 
@@ -75,27 +80,27 @@ export function decodeEvent(line: string): TunnelEvent | undefined {
   }
 
   const decoded = typeof bytes === 'string' ? fromBase64url(bytes) : undefined
-  return decoded && { ...address, message: decoded }
+  return decoded === undefined ? undefined : { ...address, message: decoded }
 }
 
 /** Splits text into lines, however it was chunked. */
 export class LineSplitter {
-  #rest = ''
+  #partialLine = ''
 
   /** The length of the incomplete line that is currently buffered. */
   get held(): number {
-    return this.#rest.length
+    return this.#partialLine.length
   }
 
   push(text: string): readonly string[] {
     const lines = text.split('\n')
-    lines[0] = this.#rest + lines[0]
-    this.#rest = lines.pop() ?? ''
+    lines[0] = this.#partialLine + lines[0]
+    this.#partialLine = lines.pop() ?? ''
 
     return lines
   }
 
   clear(): void {
-    this.#rest = ''
+    this.#partialLine = ''
   }
 }

@@ -18,7 +18,7 @@ import {
 
 const PREFIX = 'waypost-backup-'
 const VERSION_1 = `${PREFIX}1-`
-const CHECK_BYTES = 4
+const CHECKSUM_BYTES = 4
 const BOX_BYTES = LOCKED_OVERHEAD_BYTES + ROOT_SEED_BYTES
 
 /**
@@ -33,7 +33,8 @@ export async function makeBackup(
 ): Promise<string> {
   checkSize(root, ROOT_SEED_BYTES)
   const box = await lockBox(storageCrypto, passphrase, IDENTITY_BACKUP_LABEL, root)
-  return VERSION_1 + toBase64url(concat([box, await checkOf(storageCrypto.suite.hash, box)]))
+  const check = await checksum(storageCrypto.suite.hash, box)
+  return VERSION_1 + toBase64url(concat([box, check]))
 }
 
 /**
@@ -45,26 +46,27 @@ export async function openBackup(
   text: string,
   passphrase: string,
 ): Promise<Uint8Array | BackupProblem> {
-  const plain = text.replace(/\s+/g, '')
-  if (!plain.startsWith(VERSION_1)) {
-    return /^waypost-backup-\d+-/.test(plain) ? 'newer' : 'damaged'
+  const compact = text.replace(/\s+/g, '')
+  if (!compact.startsWith(VERSION_1)) {
+    return /^waypost-backup-\d+-/.test(compact) ? 'newer' : 'damaged'
   }
 
-  const bytes = fromBase64url(plain.slice(VERSION_1.length))
-  if (bytes?.length !== BOX_BYTES + CHECK_BYTES) {
+  const bytes = fromBase64url(compact.slice(VERSION_1.length))
+  if (bytes?.length !== BOX_BYTES + CHECKSUM_BYTES) {
     return 'damaged'
   }
 
   const box = bytes.subarray(0, BOX_BYTES)
-  if (!equalBytes(bytes.subarray(BOX_BYTES), await checkOf(storageCrypto.suite.hash, box))) {
+  const expectedCheck = await checksum(storageCrypto.suite.hash, box)
+  if (!equalBytes(bytes.subarray(BOX_BYTES), expectedCheck)) {
     return 'damaged'
   }
 
-  return (
-    (await unlockBox(storageCrypto, passphrase, IDENTITY_BACKUP_LABEL, box)) ?? 'wrong-passphrase'
-  )
+  const root = await unlockBox(storageCrypto, passphrase, IDENTITY_BACKUP_LABEL, box)
+  return root ?? 'wrong-passphrase'
 }
 
-async function checkOf(hash: Hash, box: Uint8Array): Promise<Uint8Array> {
-  return (await hash.sha256(IDENTITY_BACKUP_LABEL, box)).subarray(0, CHECK_BYTES)
+async function checksum(hash: Hash, box: Uint8Array): Promise<Uint8Array> {
+  const digest = await hash.sha256(IDENTITY_BACKUP_LABEL, box)
+  return digest.subarray(0, CHECKSUM_BYTES)
 }

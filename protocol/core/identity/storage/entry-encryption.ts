@@ -16,6 +16,7 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 import { concat, utf8 } from '../../base/bytes.ts'
 import * as t from '../../base/codec.ts'
 import { toBase64url } from '../../base/encoding.ts'
+import type { Subtle, SubtleKey } from '../../crypto/subtle-crypto.ts'
 import { SIZES } from '../../crypto/suite.ts'
 import { STORED_KEYS_LABEL, STORED_VALUES_LABEL } from '../root-key.ts'
 import type { StorageCrypto } from './passphrase-encryption.ts'
@@ -31,7 +32,8 @@ export interface EntryEncryption {
   open(encryptedKey: string, sealed: Uint8Array): Promise<Uint8Array | undefined>
 }
 
-const PART_BYTES = 16
+const SEGMENT_MAC_BYTES = 16
+const NUMBER_DIGITS = 16
 /** Larger numbers lose precision in JavaScript, so they are treated as text. */
 const NUMBER = /^(0|[1-9]\d{0,14})$/
 /** Each mail has a short-lived folder, so a larger cache would mostly hold deleted ones. */
@@ -54,57 +56,65 @@ export async function entryEncryption(
     importKey(STORED_KEYS_LABEL, { name: 'HMAC', hash: 'SHA-256' }, 'sign'),
     importKey(STORED_VALUES_LABEL, { name: 'AES-GCM' }, 'encrypt', 'decrypt'),
   ])
-  const algorithm = (iv: Uint8Array, encryptedKey: string) => {
-    return { name: 'AES-GCM', iv, additionalData: utf8(encryptedKey), tagLength: SIZES.tag * 8 }
+
+  return {
+    encryptKey: keyEncryptor(subtle, hmacKey),
+
+    async seal(encryptedKey, entry) {
+      const iv = random(SIZES.nonce)
+      const ciphertext = await subtle.encrypt(aesGcm(iv, encryptedKey), valuesKey, entry)
+      return concat([iv, new Uint8Array(ciphertext)])
+    },
+
+    open(encryptedKey, sealed) {
+      const iv = sealed.subarray(0, SIZES.nonce)
+      const ciphertext = sealed.subarray(SIZES.nonce)
+
+      return subtle.decrypt(aesGcm(iv, encryptedKey), valuesKey, ciphertext).then(
+        (entry) => new Uint8Array(entry),
+        () => undefined,
+      )
+    },
+  }
+}
+
+function aesGcm(iv: Uint8Array, encryptedKey: string) {
+  return { name: 'AES-GCM', iv, additionalData: utf8(encryptedKey), tagLength: SIZES.tag * 8 }
+}
+
+function keyEncryptor(subtle: Subtle, hmacKey: SubtleKey): EntryEncryption['encryptKey'] {
+  // Most keys share a few folders, so we cache the encrypted form of those.
+  const folders = new BoundedMap<string, Promise<string>>(CACHED_FOLDERS_MAX)
+
+  async function encryptKey(key: string): Promise<string> {
+    const nameStart = key.lastIndexOf('/') + 1
+    const folder = key.slice(0, nameStart)
+    const name = key.slice(nameStart)
+
+    const encryptedFolder = folder === '' ? '' : await encryptFolder(folder)
+    const encryptedName = name === '' ? '' : await encryptSegment(key, name)
+    return encryptedFolder + encryptedName
   }
 
-  const partOf = async (path: string, part: string) => {
-    if (NUMBER.test(part)) {
-      return `0${part.padStart(16, '0')}`
+  /** The folder and the result both end in a slash. */
+  function encryptFolder(folder: string): Promise<string> {
+    let encrypted = folders.get(folder)
+    encrypted ??= encryptKey(folder.slice(0, -1)).then((encryptedKey) => `${encryptedKey}/`)
+
+    folders.set(folder, encrypted)
+    return encrypted
+  }
+
+  async function encryptSegment(path: string, segment: string): Promise<string> {
+    if (NUMBER.test(segment)) {
+      return `0${segment.padStart(NUMBER_DIGITS, '0')}`
     }
 
     const mac = new Uint8Array(await subtle.sign('HMAC', hmacKey, utf8(path)))
-    return `1${toBase64url(mac.subarray(0, PART_BYTES))}`
+    return `1${toBase64url(mac.subarray(0, SEGMENT_MAC_BYTES))}`
   }
 
-  /** Caches the encrypted forms of folder prefixes, because most keys share a few folders. */
-  const folders = new BoundedMap<string, Promise<string>>(CACHED_FOLDERS_MAX)
-  const folderOf = (folder: string): Promise<string> => {
-    const known =
-      folders.get(folder) ??
-      encryptKey(folder.slice(0, -1)).then((encryptedKey) => `${encryptedKey}/`)
-    folders.set(folder, known)
-
-    return known
-  }
-
-  const encryptKey = async (key: string): Promise<string> => {
-    const cut = key.lastIndexOf('/') + 1
-    const folder = cut === 0 ? '' : await folderOf(key.slice(0, cut))
-    return cut === key.length ? folder : folder + (await partOf(key, key.slice(cut)))
-  }
-
-  return {
-    encryptKey,
-    seal: async (encryptedKey, entry) => {
-      const iv = random(SIZES.nonce)
-      return concat([
-        iv,
-        new Uint8Array(await subtle.encrypt(algorithm(iv, encryptedKey), valuesKey, entry)),
-      ])
-    },
-    open: (encryptedKey, sealed) =>
-      subtle
-        .decrypt(
-          algorithm(sealed.subarray(0, SIZES.nonce), encryptedKey),
-          valuesKey,
-          sealed.subarray(SIZES.nonce),
-        )
-        .then(
-          (entry) => new Uint8Array(entry),
-          () => undefined,
-        ),
-  }
+  return encryptKey
 }
 
 const ENTRY = t.record({ key: t.sized(t.text), value: t.rest })

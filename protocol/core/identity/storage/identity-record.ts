@@ -4,6 +4,7 @@
 //
 //   sealed   iv 12 ‖ AES-256-GCM( secrets 65, or 101 if encrypted with a passphrase ) 16
 //   secrets  root seed 32 ‖ storage key 32 ‖ is original 1
+//   associated data  'waypost/1 persistent identity' ‖ 0 ‖ locked 1 ‖ id 32 ‖ name
 //
 // We use AES-GCM because every WebCrypto implementation offers non-extractable keys for it. The id,
 // the name and the lock flag are authenticated, so a record cannot be opened under another name.
@@ -22,7 +23,9 @@ import {
 } from './passphrase-encryption.ts'
 
 export interface Secrets {
+  /** The seed from which the identity's signing keys are derived. */
   readonly root: Uint8Array
+  /** The key that encrypts the identity's entries on this device. */
   readonly store: Uint8Array
   /**
    * True if the root was generated on this device. At most one device of an identity is the
@@ -46,7 +49,7 @@ export function newSecrets(random: (length: number) => Uint8Array, root?: Uint8A
   return {
     root: root ?? random(ROOT_SEED_BYTES),
     store: random(STORE_KEY_BYTES),
-    isOriginal: !root,
+    isOriginal: root === undefined,
   }
 }
 
@@ -62,12 +65,18 @@ export async function sealSecrets(
   secrets: Secrets,
   passphrase: string | undefined,
 ): Promise<Uint8Array> {
-  const bound = boundTo(metadata)
-  const plain = concat([secrets.root, secrets.store, Uint8Array.of(Number(secrets.isOriginal))])
-  const inner =
-    passphrase === undefined ? plain : await lockBox(storageCrypto, passphrase, bound, plain)
+  const associatedData = encodeMetadata(metadata)
+  const originalFlag = Uint8Array.of(secrets.isOriginal ? 1 : 0)
+  const plain = concat([secrets.root, secrets.store, originalFlag])
+
+  // The passphrase, if any, is the inner layer of encryption, and the device key the outer one.
+  let inner: Uint8Array = plain
+  if (passphrase !== undefined) {
+    inner = await lockBox(storageCrypto, passphrase, associatedData, plain)
+  }
+
   const iv = storageCrypto.suite.random(SIZES.nonce)
-  const sealed = await storageCrypto.subtle.encrypt(gcm(iv, bound), deviceKey, inner)
+  const sealed = await storageCrypto.subtle.encrypt(aesGcm(iv, associatedData), deviceKey, inner)
   inner.fill(0)
   plain.fill(0)
 
@@ -87,15 +96,14 @@ export async function openSecrets(
     return 'damaged'
   }
 
-  const bound = boundTo(metadata)
-  const how = gcm(sealed.subarray(0, SIZES.nonce), bound)
-  const inner = await storageCrypto.subtle
-    .decrypt(how, deviceKey, sealed.subarray(SIZES.nonce))
-    .then(
-      (bytes) => new Uint8Array(bytes),
-      () => undefined,
-    )
+  const associatedData = encodeMetadata(metadata)
+  const algorithm = aesGcm(sealed.subarray(0, SIZES.nonce), associatedData)
+  const ciphertext = sealed.subarray(SIZES.nonce)
 
+  const inner = await storageCrypto.subtle.decrypt(algorithm, deviceKey, ciphertext).then(
+    (bytes) => new Uint8Array(bytes),
+    () => undefined,
+  )
   if (inner === undefined) {
     return 'damaged'
   }
@@ -111,23 +119,26 @@ export async function openSecrets(
   }
 
   const plain =
-    passphrase === undefined ? inner : await unlockBox(storageCrypto, passphrase, bound, inner)
+    passphrase === undefined ? inner : await unlockBox(storageCrypto, passphrase, associatedData, inner)
   if (plain === undefined) {
     return 'wrong-passphrase'
   }
 
-  const [root, store] = [plain.slice(0, ROOT_SEED_BYTES), plain.slice(ROOT_SEED_BYTES, -1)]
-  const secrets = { root, store, isOriginal: plain.at(-1) === 1 }
+  const secrets = {
+    root: plain.slice(0, ROOT_SEED_BYTES),
+    store: plain.slice(ROOT_SEED_BYTES, -1),
+    isOriginal: plain.at(-1) === 1,
+  }
   inner.fill(0)
   plain.fill(0)
 
   return secrets
 }
 
-function boundTo({ name, id, locked }: IdentityMetadata): Uint8Array {
+function encodeMetadata({ name, id, locked }: IdentityMetadata): Uint8Array {
   return concat([PERSISTENT_IDENTITY_LABEL, Uint8Array.of(0, locked ? 1 : 0), id, utf8(name)])
 }
 
-function gcm(iv: Uint8Array, additionalData: Uint8Array) {
+function aesGcm(iv: Uint8Array, additionalData: Uint8Array) {
   return { name: 'AES-GCM', iv, additionalData, tagLength: SIZES.tag * 8 }
 }

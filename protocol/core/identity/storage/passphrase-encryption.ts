@@ -1,4 +1,8 @@
-// Encrypts a secret with a passphrase, for backups and locked identities.
+// Encrypts a secret with a passphrase, for backups and locked identities. The result is a *box*:
+//
+//   rounds 4 ‖ salt 16 ‖ ciphertext ‖ tag 16
+//
+// The cipher is ChaCha20-Poly1305, with a key from PBKDF2 (crypto/passphrase-key.ts).
 //
 // Each secret has its own salt and therefore its own key, so the nonce can be zero. The number of
 // rounds is stored with the secret, so the default can be raised later. Tampering with that number
@@ -22,7 +26,7 @@ export interface StorageCrypto {
 
 const SALT_BYTES = 16
 
-/** rounds 4 ‖ salt 16 ‖ ciphertext ‖ tag 16 */
+/** How much longer a box is than its secret. */
 export const LOCKED_OVERHEAD_BYTES = 4 + SALT_BYTES + SIZES.tag
 
 const NONCE = new Uint8Array(SIZES.nonce)
@@ -35,7 +39,8 @@ export async function lockBox(
   rounds = PASSPHRASE_ROUNDS,
 ): Promise<Uint8Array> {
   const salt = suite.random(SALT_BYTES)
-  const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
+  const keyBytes = await passphraseKey(subtle, passphrase, salt, rounds)
+  const key = await suite.aead.key(keyBytes)
   const sealed = await key.seal(NONCE, associatedData, secret)
 
   return new Writer(LOCKED_OVERHEAD_BYTES + secret.length)
@@ -67,6 +72,7 @@ export async function unlockBox(
     return undefined
   }
 
-  const key = await suite.aead.key(await passphraseKey(subtle, passphrase, salt, rounds))
+  const keyBytes = await passphraseKey(subtle, passphrase, salt, rounds)
+  const key = await suite.aead.key(keyBytes)
   return key.open(NONCE, associatedData, reader.rest())
 }

@@ -52,7 +52,8 @@ const ADDRESS_MAX = 0xffff_ffff
  */
 export async function encodeBinding(hash: Hash, binding: Binding): Promise<Uint8Array> {
   if (binding.kind === 'relay') {
-    return framed(TYPE.relay, await hash.sha256(relayed(binding)))
+    const digest = await hash.sha256(encodeRelayBinding(binding))
+    return withTypeAndLength(TYPE.relay, digest)
   }
 
   for (const fingerprint of [binding.initiator, binding.responder]) {
@@ -63,16 +64,17 @@ export async function encodeBinding(hash: Hash, binding: Binding): Promise<Uint8
     }
   }
 
-  return framed(TYPE.dtls, concat([binding.initiator, binding.responder]))
+  return withTypeAndLength(TYPE.dtls, concat([binding.initiator, binding.responder]))
 }
 
-function framed(type: number, value: Uint8Array): Uint8Array {
+function withTypeAndLength(type: number, value: Uint8Array): Uint8Array {
   return concat([Uint8Array.of(type, value.length), value])
 }
 
 /** Strings are length-prefixed, so that `ab ‖ c` differs from `a ‖ bc`. */
-function relayed({ network, room, initiator, responder }: RelayBinding): Uint8Array {
+function encodeRelayBinding({ network, room, initiator, responder }: RelayBinding): Uint8Array {
   const writer = new Writer()
+
   for (const text of [network, room]) {
     const bytes = utf8(text)
     if (bytes.length > TEXT_BYTES_MAX) {

@@ -1,14 +1,16 @@
-// The start of a handshake. A page's first script needs it to join, and none of the rest.
+// Creates the first message of a handshake. It is separate from the rest of the handshake, because
+// it is the only part that a page needs before it can join a room.
 
 import { type KemKeyPair, SIZES, type Suite } from '../../crypto/suite.ts'
 import { RANDOM_BYTES, writeM1 } from './header.ts'
 
+/** A key pair for one key exchange. Erase `seed` as soon as the exchange is over. */
 export interface SecretKey {
   readonly pair: KemKeyPair
   readonly seed: Uint8Array
 }
 
-export async function secretKey(suite: Suite): Promise<SecretKey> {
+export async function generateSecretKey(suite: Suite): Promise<SecretKey> {
   const seed = suite.random(SIZES.kemSeed)
   return { seed, pair: await suite.kem.keyPair(seed) }
 }
@@ -24,6 +26,7 @@ export interface Hello {
 }
 
 export async function makeHello(suite: Suite): Promise<Hello> {
-  const secret = await secretKey(suite)
-  return { m1: writeM1(suite.random(RANDOM_BYTES), secret.pair.publicKey), secret }
+  const secret = await generateSecretKey(suite)
+  const m1 = writeM1(suite.random(RANDOM_BYTES), secret.pair.publicKey)
+  return { m1, secret }
 }

@@ -1,6 +1,9 @@
 // The initiator's side of the three-message handshake. It sends M1, verifies the responder's M2,
 // and replies with M3. The cheapest checks run first. The initiator reveals its identity only after
 // it has confirmed that the responder is the intended peer.
+//
+// `h1` to `h4` are the hashes of the transcript after each step. A *box* is a peer's public key and
+// its signature over the transcript, encrypted.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
@@ -18,14 +21,6 @@ import {
 } from './key-schedule.ts'
 import { type Auth, type M2, readAuth, readM2, writeAuth, writeM3 } from './layout.ts'
 import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'
-
-/**
- * Copies the secret key, because several handshakes share one `Hello`, and whoever created it may
- * erase the key at any time.
- */
-function copyOf({ m1, secret }: Hello): Hello {
-  return { m1, secret: { ...secret, seed: secret.seed.slice() } }
-}
 
 export interface InitiatorOptions {
   readonly identity: Identity
@@ -47,7 +42,8 @@ type State =
   | { readonly kind: 'established'; readonly m2: Uint8Array; readonly m3: Uint8Array }
   | { readonly kind: 'closed' }
 
-interface Opened {
+/** An M2 whose box has been decrypted, but whose signature has not been verified yet. */
+interface DecryptedM2 {
   readonly keys: BoxKeys
   readonly h2: Uint8Array
   readonly auth: Auth
@@ -76,10 +72,12 @@ export class Initiator {
 
     const [binding, { m1, secret }] = await Promise.all([
       encodeBinding(suite.hash, options.binding),
-      options.hello ? copyOf(options.hello) : makeHello(suite),
+      options.hello ? copyHello(options.hello) : makeHello(suite),
     ])
-    const h1 = suite.hash.sha256(NAME, binding, m1) // Not awaited, so that M1 can be sent sooner.
-    h1.catch(() => {}) // `receive` reports the failure.
+
+    // We do not await the hash, so that M1 can be sent sooner. If it fails, `receive` reports that.
+    const h1 = suite.hash.sha256(NAME, binding, m1)
+    h1.catch(() => {})
 
     return new Initiator(suite, { identity, peer: peer.slice() }, m1, h1, secret)
   }
@@ -115,25 +113,27 @@ export class Initiator {
       return dropped('unexpected')
     }
 
-    const opened = await this.#open(m2, state.secret)
-    if ('kind' in opened) {
-      return opened
+    const decrypted = await this.#decrypt(m2, state.secret)
+    if ('kind' in decrypted) {
+      return decrypted
     }
 
-    const { keys, h2, auth } = opened
-    const peer = await isKeyOf(this.#suite.hash, this.#options.peer, auth.publicKey)
+    const { keys, h2, auth } = decrypted
+    const isIntendedPeer = await isKeyOf(this.#suite.hash, this.#options.peer, auth.publicKey)
+    if (!isIntendedPeer) {
+      wipe(keys.initiator, keys.master)
+      return dropped('wrong-peer')
+    }
 
     // Verify the peer's signature and create ours in parallel. Our signature is sent only if the
     // peer's signature is valid.
-    const [good, proof] = peer
-      ? await Promise.all([this.#isSigned(auth, h2), this.#prove(m2, h2)])
-      : [false, undefined]
-    if (!good || proof === undefined) {
+    const [isSigned, proof] = await Promise.all([this.#verify(auth, h2), this.#prove(m2, h2)])
+    if (!isSigned) {
       wipe(keys.initiator, keys.master)
-      return dropped(peer ? 'signature' : 'wrong-peer')
+      return dropped('signature')
     }
 
-    const { m3, session } = await this.#answer(opened, proof)
+    const { m3, session } = await this.#finish(keys, proof)
 
     // Another message may have been handled during the awaits. The first valid answer wins.
     if (this.#state !== state) {
@@ -155,7 +155,7 @@ export class Initiator {
     this.#state = { kind: 'closed' }
   }
 
-  async #open(m2: M2, secret: SecretKey): Promise<Opened | Dropped> {
+  async #decrypt(m2: M2, secret: SecretKey): Promise<DecryptedM2 | Dropped> {
     const { hash, aead } = this.#suite
     const [sharedSecret, h2] = await Promise.all([
       secret.pair.decapsulate(m2.ciphertext),
@@ -166,42 +166,51 @@ export class Initiator {
     }
 
     const keys = await boxKeys(hash, sharedSecret, h2)
-    const content = await (await aead.key(keys.responder)).open(NONCE_0, h2, m2.box)
+    const boxKey = await aead.key(keys.responder)
+    const content = await boxKey.open(NONCE_0, h2, m2.box)
     wipe(sharedSecret, keys.responder)
 
-    if (content !== undefined) {
-      return { keys, h2, auth: readAuth(content) }
+    if (content === undefined) {
+      wipe(keys.initiator, keys.master)
+      return dropped('unopened')
     }
 
-    wipe(keys.initiator, keys.master)
-    return dropped('unopened')
+    return { keys, h2, auth: readAuth(content) }
   }
 
   /** Verifies the responder's signature over the transcript. */
-  #isSigned({ publicKey, signature }: Auth, h2: Uint8Array): Promise<boolean> {
-    return this.#suite.signatures.verify(
-      publicKey,
-      SIGN_RESPONDER,
-      concat([h2, publicKey]),
-      signature,
-    )
+  #verify({ publicKey, signature }: Auth, h2: Uint8Array): Promise<boolean> {
+    const signed = concat([h2, publicKey])
+    return this.#suite.signatures.verify(publicKey, SIGN_RESPONDER, signed, signature)
   }
 
   async #prove(m2: M2, h2: Uint8Array): Promise<Proof> {
     const { key } = this.#options.identity
     const h3 = await this.#suite.hash.sha256(h2, m2.box)
-    return { h3, signature: await key.sign(SIGN_INITIATOR, concat([h3, key.publicKey])) }
+    const signature = await key.sign(SIGN_INITIATOR, concat([h3, key.publicKey]))
+    return { h3, signature }
   }
 
-  async #answer({ keys }: Opened, { h3, signature }: Proof) {
+  /** Encrypts our proof as M3, and derives the session. */
+  async #finish(keys: BoxKeys, { h3, signature }: Proof) {
     const { hash, aead } = this.#suite
     const { identity, peer } = this.#options
+
     const content = writeAuth({ publicKey: identity.key.publicKey, signature })
-    const box = await (await aead.key(keys.initiator)).seal(NONCE_0, h3, content)
+    const boxKey = await aead.key(keys.initiator)
+    const box = await boxKey.seal(NONCE_0, h3, content)
     wipe(keys.initiator)
 
     const h4 = await hash.sha256(h3, box)
     const session = await makeSession(hash, keys.master, h4, { role: 'initiator', peer })
     return { m3: writeM3(box), session }
   }
+}
+
+/**
+ * Copies the secret key, because several handshakes share one `Hello`, and whoever created it may
+ * erase the key at any time.
+ */
+function copyHello({ m1, secret }: Hello): Hello {
+  return { m1, secret: { ...secret, seed: secret.seed.slice() } }
 }

@@ -80,11 +80,12 @@ export function takeSecret(secret: Uint8Array): Uint8Array {
     throw new TypeError('this secret has already been taken or erased')
   }
 
-  const ours = secret.slice()
+  const copy = secret.slice()
   wipe(secret)
-  return ours
+  return copy
 }
 
+/** HKDF-Expand, with the label followed by the context as its `info`. */
 export function expand(
   hash: Hash,
   secret: Uint8Array,
@@ -101,20 +102,20 @@ export interface BoxKeys {
   readonly master: Uint8Array
 }
 
+/** Derives the keys that encrypt each peer's proof of identity, and the master secret. */
 export async function boxKeys(
   hash: Hash,
   sharedSecret: Uint8Array,
   h2: Uint8Array,
 ): Promise<BoxKeys> {
   const prk = await hash.extract(NO_SALT, sharedSecret)
-  const of = (label: Uint8Array) => expand(hash, prk, label, h2)
   const [responder, initiator, master] = await Promise.all([
-    of(BOX_RESPONDER),
-    of(BOX_INITIATOR),
-    of(MASTER),
+    expand(hash, prk, BOX_RESPONDER, h2),
+    expand(hash, prk, BOX_INITIATOR, h2),
+    expand(hash, prk, MASTER, h2),
   ])
-
   wipe(prk)
+
   return { responder, initiator, master }
 }
 
@@ -135,13 +136,12 @@ export async function linkSecrets(
   master: Uint8Array,
   h4: Uint8Array,
 ): Promise<LinkSecrets> {
-  const of = (label: Uint8Array, length?: number) => expand(hash, master, label, h4, length)
   const [initiator, responder, root, paths, id] = await Promise.all([
-    of(TRAFFIC_INITIATOR),
-    of(TRAFFIC_RESPONDER),
-    of(ROOT),
-    of(PATHS),
-    of(LINK_ID, LINK_ID_BYTES),
+    expand(hash, master, TRAFFIC_INITIATOR, h4),
+    expand(hash, master, TRAFFIC_RESPONDER, h4),
+    expand(hash, master, ROOT, h4),
+    expand(hash, master, PATHS, h4),
+    expand(hash, master, LINK_ID, h4, LINK_ID_BYTES),
   ])
 
   return { initiator, responder, root, paths, id }

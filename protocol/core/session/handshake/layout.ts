@@ -9,7 +9,7 @@ export const LINK_ID_BYTES = 16
 export const HANDSHAKE_MAC_BYTES = SIZES.hash
 
 export const HEAD = MAGIC.length + 2 // magic ‖ type ‖ flags
-const BOX = SIZES.signaturePublicKey + SIZES.signature + SIZES.tag
+const BOX_BYTES = SIZES.signaturePublicKey + SIZES.signature + SIZES.tag
 
 /** How many leading bytes of each message are covered by its hash or MAC. */
 export const COVERED = {
@@ -21,17 +21,16 @@ export const COVERED = {
 
 export const LENGTH = {
   m1: HEAD + RANDOM_BYTES + SIZES.kemPublicKey, // 1254
-  m2: COVERED.m2 + BOX, // 6468
-  m3: COVERED.m3 + BOX, // 5316
+  m2: COVERED.m2 + BOX_BYTES, // 6468
+  m3: COVERED.m3 + BOX_BYTES, // 5316
   join: COVERED.join + HANDSHAKE_MAC_BYTES, // 88
   accept: COVERED.accept + HANDSHAKE_MAC_BYTES, // 88
 } as const
 
 /** Identifies a handshake message by its length and header. Returns undefined for anything else. */
 export function typeOf(bytes: Uint8Array): MessageType | undefined {
-  const type = (Object.keys(TYPE) as MessageType[]).find(
-    (name) => TYPE[name] === bytes[MAGIC.length],
-  )
+  const types = Object.keys(TYPE) as MessageType[]
+  const type = types.find((name) => TYPE[name] === bytes[MAGIC.length])
   return type !== undefined && isMessage(type, bytes) ? type : undefined
 }
 
@@ -51,10 +50,12 @@ export function readM1(bytes: Uint8Array): Uint8Array | undefined {
 
 export interface M2 {
   readonly ciphertext: Uint8Array
+  /** Everything before the box. These bytes go into the transcript hash `h2`. */
   readonly covered: Uint8Array
   readonly box: Uint8Array
 }
 
+/** Returns the part of M2 that precedes the box. */
 export function coveredM2(random: Uint8Array, ciphertext: Uint8Array): Uint8Array {
   return concat([head('m2'), random, ciphertext])
 }
@@ -96,6 +97,8 @@ export function writeAuth({ publicKey, signature }: Auth): Uint8Array {
 
 /** Parses the content of a box. No length check is needed, because a box has a fixed length. */
 export function readAuth(bytes: Uint8Array): Auth {
-  const at = SIZES.signaturePublicKey
-  return { publicKey: bytes.slice(0, at), signature: bytes.slice(at) }
+  return {
+    publicKey: bytes.slice(0, SIZES.signaturePublicKey),
+    signature: bytes.slice(SIZES.signaturePublicKey),
+  }
 }

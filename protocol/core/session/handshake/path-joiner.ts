@@ -10,7 +10,7 @@ import { type Binding, encodeBinding } from './channel-binding.ts'
 import { head, RANDOM_BYTES } from './header.ts'
 import { expand, PATH_ACCEPT, PATH_JOIN, takeSecret, wipe } from './key-schedule.ts'
 import { COVERED, HEAD, isMessage, LINK_ID_BYTES } from './layout.ts'
-import { type Dropped, dropped, other, type Role, type Session } from './session.ts'
+import { type Dropped, dropped, otherRole, type Role, type Session } from './session.ts'
 
 /** The number of the path on which the handshake ran. */
 export const FIRST_PATH = 0
@@ -21,6 +21,9 @@ const PATH_MAX = 0xffff
  * forgotten.
  */
 const CHANNELS_MAX = 8
+
+/** Each role's number in the derivation of MAC keys. It is also the parity of its path numbers. */
+const ROLE_NUMBER = { initiator: 0, responder: 1 } as const
 
 /** The parts of a session that are needed to join a path. */
 export type Joinable = Pick<Session, 'role' | 'link' | 'paths'>
@@ -44,7 +47,14 @@ export interface Join {
   receive(bytes: Uint8Array): Promise<{ readonly kind: 'joined'; readonly path: number } | Dropped>
 }
 
-interface Accepted {
+interface SentJoin {
+  readonly path: number
+  readonly channel: Uint8Array
+  readonly message: Uint8Array
+}
+
+interface AcceptedJoin {
+  /** The encoded binding of the channel on which the join arrived. */
   readonly channel: Uint8Array
   readonly path: number
   readonly join: Uint8Array
@@ -53,60 +63,67 @@ interface Accepted {
 
 export class PathJoiner {
   readonly #suite: Suite
-  readonly #link: Omit<Joinable, 'paths'>
-  #key: Uint8Array | undefined
-  #next: number
+  readonly #role: Role
+  readonly #linkId: Uint8Array
+  /** Undefined after `close()`. */
+  #pathSecret: Uint8Array | undefined
+  #nextPath: number
   /**
    * The last accepted join of each channel. They are tracked separately, because simultaneous joins
    * on different channels may arrive in any order.
    */
-  #accepted: readonly Accepted[] = []
+  #accepted: readonly AcceptedJoin[] = []
   /** Path numbers up to this one are rejected on channels that are not in `#accepted`. */
-  #over = FIRST_PATH
+  #highestForgottenPath = FIRST_PATH
 
   /** Takes ownership of the session's path secret. */
   constructor(suite: Suite, session: Joinable) {
     this.#suite = suite
-    this.#link = { role: session.role, link: session.link.slice() }
-    this.#key = takeSecret(session.paths)
-    this.#next = FIRST_PATH + (session.role === 'initiator' ? 2 : 1)
+    this.#role = session.role
+    this.#linkId = session.link.slice()
+    this.#pathSecret = takeSecret(session.paths)
+    this.#nextPath = FIRST_PATH + (session.role === 'initiator' ? 2 : 1)
   }
 
   /** Returns undefined if the link is closed, or has used all its path numbers. */
   async start(binding: Binding): Promise<Join | undefined> {
-    const path = this.#next
+    const path = this.#nextPath
     if (path > PATH_MAX) {
       return undefined
     }
+    this.#nextPath += 2
 
-    this.#next += 2
     const channel = await encodeBinding(this.#suite.hash, binding)
-    const covered = coveredJoining('join', path, this.#link.link, this.#suite.random(RANDOM_BYTES))
-    const made = await this.#mac(PATH_JOIN, this.#link.role, channel, covered)
-    if (made === undefined) {
+    const covered = coveredJoining('join', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
+    const mac = await this.#mac(PATH_JOIN, this.#role, channel, covered)
+    if (mac === undefined) {
       return undefined
     }
 
-    const message = concat([covered, made])
-    const receive = async (bytes: Uint8Array) => {
-      const accept = readJoining('accept', bytes.slice())
-      if (accept === undefined) {
-        return dropped('malformed')
-      }
+    const message = concat([covered, mac])
+    return {
+      path,
+      message,
+      receive: (bytes) => this.#verifyAccept(bytes, { path, channel, message }),
+    }
+  }
 
-      if (accept.path !== path || !equalBytes(accept.link, this.#link.link)) {
-        return dropped('unexpected')
-      }
-
-      const mac = await this.#mac(PATH_ACCEPT, this.#link.role, channel, message, accept.covered)
-      if (mac === undefined || !equalMacs(mac, accept.mac)) {
-        return dropped('mac')
-      }
-
-      return { kind: 'joined' as const, path }
+  async #verifyAccept(bytes: Uint8Array, { path, channel, message }: SentJoin) {
+    const accept = readJoining('accept', bytes.slice())
+    if (accept === undefined) {
+      return dropped('malformed')
     }
 
-    return { path, message, receive }
+    if (accept.path !== path || !equalBytes(accept.link, this.#linkId)) {
+      return dropped('unexpected')
+    }
+
+    const expectedMac = await this.#mac(PATH_ACCEPT, this.#role, channel, message, accept.covered)
+    if (expectedMac === undefined || !equalMacs(expectedMac, accept.mac)) {
+      return dropped('mac')
+    }
+
+    return { kind: 'joined' as const, path }
   }
 
   /** Handles a join from the peer. Invalid input results in a drop, never in a rejection. */
@@ -117,98 +134,93 @@ export class PathJoiner {
       return dropped('malformed')
     }
 
-    if (!equalBytes(join.link, this.#link.link)) {
-      return dropped('unexpected')
-    }
-
-    const joiner = other(this.#link.role)
-    if (join.path % 2 !== (joiner === 'initiator' ? 0 : 1)) {
+    const { path } = join
+    const joiner = otherRole(this.#role)
+    if (!equalBytes(join.link, this.#linkId) || path % 2 !== ROLE_NUMBER[joiner]) {
       return dropped('unexpected')
     }
 
     const channel = await encodeBinding(this.#suite.hash, binding)
-    const mac = await this.#mac(PATH_JOIN, joiner, channel, join.covered)
-    if (mac === undefined || !equalMacs(mac, join.mac)) {
+    const expectedMac = await this.#mac(PATH_JOIN, joiner, channel, join.covered)
+    if (expectedMac === undefined || !equalMacs(expectedMac, join.mac)) {
       return dropped('mac')
     }
 
-    const before = this.#on(channel)
-    if (before !== undefined && equalBytes(received, before.join)) {
-      return { kind: 'accepted', accept: before.accept, path: before.path, again: true }
+    const previous = this.#lastJoinOn(channel)
+    if (previous !== undefined && equalBytes(received, previous.join)) {
+      return { kind: 'accepted', accept: previous.accept, path: previous.path, again: true }
     }
 
-    const covered = coveredJoining(
-      'accept',
-      join.path,
-      this.#link.link,
-      this.#suite.random(RANDOM_BYTES),
-    )
-
-    const proof = await this.#mac(PATH_ACCEPT, joiner, channel, received, covered)
-    if (proof === undefined) {
+    const covered = coveredJoining('accept', path, this.#linkId, this.#suite.random(RANDOM_BYTES))
+    const acceptMac = await this.#mac(PATH_ACCEPT, joiner, channel, received, covered)
+    if (acceptMac === undefined) {
       return dropped('unexpected')
     }
 
-    const accept = concat([covered, proof])
-
     // This is checked after the last `await`, so that two concurrent joins cannot both get the same
     // path number.
-    if (join.path <= (this.#on(channel)?.path ?? this.#over)) {
+    if (this.#isReplayed(path, channel)) {
       return dropped('replayed')
     }
 
-    if (this.#accepted.some(({ path }) => path === join.path)) {
-      return dropped('replayed')
-    }
-
-    this.#remember({ channel, path: join.path, join: received, accept })
-    return { kind: 'accepted', accept, path: join.path, again: false }
-  }
-
-  #on(channel: Uint8Array): Accepted | undefined {
-    return this.#accepted.find((accepted) => equalBytes(accepted.channel, channel))
-  }
-
-  #remember(latest: Accepted): void {
-    const others = this.#accepted.filter(
-      (accepted) => !equalBytes(accepted.channel, latest.channel),
-    )
-    const all = [...others, latest]
-    for (const { path } of all.slice(0, -CHANNELS_MAX)) {
-      this.#over = Math.max(this.#over, path)
-    }
-
-    this.#accepted = all.slice(-CHANNELS_MAX)
+    const accept = concat([covered, acceptMac])
+    this.#remember({ channel, path, join: received, accept })
+    return { kind: 'accepted', accept, path, again: false }
   }
 
   close(): void {
-    wipe(this.#key)
-    this.#key = undefined
+    wipe(this.#pathSecret)
+    this.#pathSecret = undefined
+  }
+
+  #lastJoinOn(channel: Uint8Array): AcceptedJoin | undefined {
+    return this.#accepted.find((join) => equalBytes(join.channel, channel))
+  }
+
+  /** A path number must be higher than the last one on its channel, and unused on all others. */
+  #isReplayed(path: number, channel: Uint8Array): boolean {
+    const lastPath = this.#lastJoinOn(channel)?.path ?? this.#highestForgottenPath
+    return path <= lastPath || this.#accepted.some((join) => join.path === path)
+  }
+
+  #remember(latest: AcceptedJoin): void {
+    const onOtherChannels = this.#accepted.filter(
+      (join) => !equalBytes(join.channel, latest.channel),
+    )
+    const joins = [...onOtherChannels, latest]
+
+    for (const forgotten of joins.slice(0, -CHANNELS_MAX)) {
+      this.#highestForgottenPath = Math.max(this.#highestForgottenPath, forgotten.path)
+    }
+    this.#accepted = joins.slice(-CHANNELS_MAX)
   }
 
   /** Returns undefined after `close()`, because anyone can compute a MAC with an erased key. */
   async #mac(label: Uint8Array, joiner: Role, ...parts: readonly Uint8Array[]) {
     const { hash } = this.#suite
-    if (this.#key === undefined) {
+    if (this.#pathSecret === undefined) {
       return undefined
     }
 
-    const key = await expand(hash, this.#key, label, Uint8Array.of(joiner === 'initiator' ? 0 : 1))
+    const key = await expand(hash, this.#pathSecret, label, Uint8Array.of(ROLE_NUMBER[joiner]))
     const mac = await hash.hmac(key, ...parts)
     wipe(key)
 
-    return this.#key === undefined ? undefined : mac
+    // The link may have closed in the meantime.
+    return this.#pathSecret === undefined ? undefined : mac
   }
 }
 
-/** A join and its answer have the same layout. */
-interface Joining {
+/** A join or an accept. The two have the same layout. */
+interface JoinMessage {
   readonly path: number
   readonly link: Uint8Array
+  /** Everything before the MAC. */
   readonly covered: Uint8Array
   readonly mac: Uint8Array
 }
 
+/** Returns the part of a join or an accept that precedes its MAC. */
 export function coveredJoining(
   type: 'join' | 'accept',
   path: number,
@@ -218,7 +230,7 @@ export function coveredJoining(
   return concat([head(type), Uint8Array.of(path >>> 8, path), link, random])
 }
 
-export function readJoining(type: 'join' | 'accept', bytes: Uint8Array): Joining | undefined {
+export function readJoining(type: 'join' | 'accept', bytes: Uint8Array): JoinMessage | undefined {
   if (!isMessage(type, bytes)) {
     return undefined
   }

@@ -1,6 +1,9 @@
 // The responder's side of the three-message handshake. It answers M1 with M2, and learns who the
 // initiator is from M3. Until then the initiator is unauthenticated, so the host's `admits`
 // callback limits how many M1 messages are answered.
+//
+// `h1` to `h4` are the hashes of the transcript after each step. A *box* is a peer's public key and
+// its signature over the transcript, encrypted.
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import type { Suite } from '../../crypto/suite.ts'
@@ -32,6 +35,7 @@ export type ResponderAnswer =
   | { readonly kind: 'established'; readonly session: Session }
   | Dropped
 
+/** We have sent M2, and are waiting for M3. */
 interface Answered {
   readonly kind: 'answered'
   readonly m1: Uint8Array
@@ -89,31 +93,32 @@ export class Responder {
       return dropped('unexpected')
     }
 
-    const { hash, kem } = this.#suite
+    const { hash, kem, aead } = this.#suite
     if (this.#options.admits?.() === false) {
       return dropped('rate-limited')
     }
 
-    const [made, h1] = await Promise.all([
+    const [encapsulated, h1] = await Promise.all([
       kem.encapsulate(publicKey),
       hash.sha256(NAME, this.#binding, received),
     ])
-    if (made === undefined) {
+    if (encapsulated === undefined) {
       return dropped('not-a-key')
     }
 
-    const front = coveredM2(this.#suite.random(RANDOM_BYTES), made.ciphertext)
-    const h2 = await hash.sha256(h1, front)
+    const m2Prefix = coveredM2(this.#suite.random(RANDOM_BYTES), encapsulated.ciphertext)
+    const h2 = await hash.sha256(h1, m2Prefix)
     const [keys, content] = await Promise.all([
-      boxKeys(hash, made.sharedSecret, h2),
-      this.#proof(h2),
+      boxKeys(hash, encapsulated.sharedSecret, h2),
+      this.#prove(h2),
     ])
-    wipe(made.sharedSecret)
+    wipe(encapsulated.sharedSecret)
 
-    const box = await (await this.#suite.aead.key(keys.responder)).seal(NONCE_0, h2, content)
+    const boxKey = await aead.key(keys.responder)
+    const box = await boxKey.seal(NONCE_0, h2, content)
     wipe(keys.responder)
 
-    const m2 = concat([front, box])
+    const m2 = concat([m2Prefix, box])
     const h3 = await hash.sha256(h2, box)
 
     // Another M1 may have been answered during the awaits. The first one wins.
@@ -126,12 +131,11 @@ export class Responder {
     return { kind: 'answer', m2 }
   }
 
-  async #proof(h2: Uint8Array): Promise<Uint8Array> {
-    const { identity } = this.#options
-    const { publicKey } = identity.key
-    const signature = await identity.key.sign(SIGN_RESPONDER, concat([h2, publicKey]))
-
-    return writeAuth({ publicKey, signature })
+  /** Returns the content of our box: our public key, and our signature over the transcript. */
+  async #prove(h2: Uint8Array): Promise<Uint8Array> {
+    const { key } = this.#options.identity
+    const signature = await key.sign(SIGN_RESPONDER, concat([h2, key.publicKey]))
+    return writeAuth({ publicKey: key.publicKey, signature })
   }
 
   async #receiveM3(box: Uint8Array): Promise<ResponderAnswer> {
@@ -142,7 +146,9 @@ export class Responder {
 
     const { hash, aead, signatures } = this.#suite
     const { h3, keys } = state
-    const content = await (await aead.key(keys.initiator)).open(NONCE_0, h3, box)
+
+    const boxKey = await aead.key(keys.initiator)
+    const content = await boxKey.open(NONCE_0, h3, box)
     if (content === undefined) {
       return dropped('unopened')
     }
@@ -150,11 +156,11 @@ export class Responder {
     const auth = readAuth(content)
     const peer = await peerIdOf(hash, auth.publicKey)
     const signed = concat([h3, auth.publicKey])
-    const [good, h4] = await Promise.all([
+    const [isSigned, h4] = await Promise.all([
       signatures.verify(auth.publicKey, SIGN_INITIATOR, signed, auth.signature),
       hash.sha256(h3, box),
     ])
-    if (!good) {
+    if (!isSigned) {
       return dropped('signature')
     }
 

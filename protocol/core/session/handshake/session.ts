@@ -17,7 +17,9 @@ export function dropped(reason: DropReason): Dropped {
 
 export type Role = 'initiator' | 'responder'
 
-export const other = (role: Role): Role => (role === 'initiator' ? 'responder' : 'initiator')
+export function otherRole(role: Role): Role {
+  return role === 'initiator' ? 'responder' : 'initiator'
+}
 
 /**
  * The result of a handshake. The record layer, the key updater and the path joiner each take their
@@ -41,15 +43,17 @@ export async function makeSession(
   hash: Hash,
   master: Uint8Array,
   h4: Uint8Array,
-  who: Pick<Session, 'role' | 'peer'>,
+  { role, peer }: Pick<Session, 'role' | 'peer'>,
 ): Promise<Session> {
   const secrets = await linkSecrets(hash, master, h4)
   wipe(master)
+
   return {
-    ...who,
+    role,
+    peer,
     link: secrets.id,
-    send: secrets[who.role],
-    receive: secrets[other(who.role)],
+    send: secrets[role],
+    receive: secrets[otherRole(role)],
     root: secrets.root,
     paths: secrets.paths,
   }

@@ -10,11 +10,11 @@ const SHA_256_LINE = /^a=fingerprint:sha-256 ([0-9a-f]{2}(?::[0-9a-f]{2}){31})$/
 
 /** Returns undefined unless every fingerprint line has the same SHA-256 fingerprint. */
 export function fingerprintOf(sdp: string): Uint8Array | undefined {
-  const [first = '', ...others] = new Set(
-    sdp.match(ANY_LINE)?.map((line) => line.trimEnd().toLowerCase()),
-  )
-  const hex = SHA_256_LINE.exec(first)?.[1]
-  if (hex === undefined || others.length > 0) {
+  const lines = sdp.match(ANY_LINE)?.map((line) => line.trimEnd().toLowerCase())
+  const [line = '', ...differentLines] = new Set(lines)
+
+  const hex = SHA_256_LINE.exec(line)?.[1]
+  if (hex === undefined || differentLines.length > 0) {
     return undefined
   }
 

@@ -31,7 +31,8 @@ export class HandshakeLoad {
 
   /** Records that one of our handshakes has advanced by a step. Retransmissions do not count. */
   advanced(nowMs: number): void {
-    this.#busyUntilMs = Math.min(Math.max(this.#busyUntilMs, nowMs) + STEP_MS, nowMs + BUSY_MAX_MS)
+    const stepEndsAtMs = Math.max(this.#busyUntilMs, nowMs) + STEP_MS
+    this.#busyUntilMs = Math.min(stepEndsAtMs, nowMs + BUSY_MAX_MS)
   }
 
   /**
@@ -39,10 +40,9 @@ export class HandshakeLoad {
    * is never true in a small room.
    */
   mayBeQueued(sentAtMs: number, nowMs: number): boolean {
-    return (
-      nowMs - sentAtMs <
-      Math.min(2 * STEP_MS * (this.#roster.present - SMALL_ROOM_PEERS_MAX), QUEUED_MAX_MS)
-    )
+    const extraMembers = this.#roster.present - SMALL_ROOM_PEERS_MAX
+    const queueMs = Math.min(2 * STEP_MS * extraMembers, QUEUED_MAX_MS)
+    return nowMs - sentAtMs < queueMs
   }
 
   /** True if a message, or the answer to it, is probably queued behind our own handshakes. */

@@ -6,7 +6,8 @@
 // accept). The machine passes the peer's messages to that task with `feed` effects, and receives
 // the outcome as a `result` input. A handshake always runs over a relay path. Every other path,
 // including a direct connection, is then added to the session with a short exchange called a
-// *join*. README.md covers the case where both peers dial at once.
+// *join* (path-keys.ts). M1, M2 and M3 are the three messages of a handshake. README.md covers the
+// case where both peers dial at once.
 //
 // Invariants
 // 1. At most one session is current, and records are encrypted only under that session.
@@ -16,26 +17,19 @@
 // 4. A message cannot tear down a working session or path unless its sender has proved that it
 //    holds the peer's keys.
 
-import { backoffMs } from '../../base/backoff.ts'
 import { equalBytes } from '../../base/bytes.ts'
-import type { DropReason } from '../../base/drops.ts'
 import type { Machine } from '../../base/machine-interface.ts'
-import type { PathName } from '../../base/traffic.ts'
-import type { MessageType } from '../handshake/header.ts'
+import { DAY_MS } from '../../base/units.ts'
 import type { Role } from '../handshake/session.ts'
 import type { HandshakeLoad } from './handshake-load.ts'
+import { HANDSHAKE_RESEND_MS, isDue, PathKeys, type ResendingTask, type SessionState } from './path-keys.ts'
+import type { KeyExchangeEffect, KeyExchangeInput, TaskResult } from './types.ts'
 
 /**
  * In a large room the responder does not ask for a lost M3, so the initiator repeats it once if it
  * is unconfirmed for this long.
  */
 const M3_REPEAT_MS = 10_000
-/**
- * An unanswered handshake message is resent after this time, with exponential backoff up to the
- * maximum.
- */
-const HANDSHAKE_RESEND_MS = 1_000
-const HANDSHAKE_RESEND_MAX_MS = 8_000
 /**
  * When both peers start a handshake at once, the side that wins the tie-break initially ignores the
  * other side's handshake. Once the winner has sent its first message more than this number of
@@ -47,13 +41,8 @@ const CROSSED_DIAL_TRIES = 2
  * messages. The handshake then moves to another shared room, if there is one.
  */
 const DIAL_TRIES = 3
-/**
- * A path is abandoned after this number of unanswered attempts to add it. The attempts take 7 s in
- * total.
- */
-const PATH_JOIN_TRIES = 3
 /** Peers repeat the handshake after this time, which limits how long a stolen session is useful. */
-export const SESSION_LIFE_MS = 24 * 3_600_000
+export const SESSION_LIFE_MS = DAY_MS
 /**
  * If messages are waiting and the initiator has not joined any path after this time, the responder
  * starts a new handshake itself.
@@ -75,492 +64,53 @@ interface KeyExchangeConfig {
   readonly wins: boolean
 }
 
-/**
- * The result of a task. The host keeps each task's keys and state, and the machine knows only its
- * number.
- */
-export type TaskResult =
-  /**
-   * A message (M1, M2 or a join) that must be sent repeatedly until it is answered. `isSent` means
-   * that the room already delivered the message when we joined.
-   */
-  | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly isSent?: boolean }
-  /** A reply to resend, because the peer repeated its own message. */
-  | { readonly kind: 'repeat'; readonly bytes: Uint8Array }
-  /** The handshake has succeeded. For the initiator, `reply` is M3. */
-  | { readonly kind: 'established'; readonly role: Role; readonly reply: Uint8Array | undefined }
-  | { readonly kind: 'joined'; readonly number: number; readonly reply: Uint8Array | undefined }
-  | { readonly kind: 'drop'; readonly reason: DropReason }
-  /** The platform's cryptography failed, or all path numbers are used. */
-  | { readonly kind: 'impossible' }
-
-export type KeyExchangeInput =
-  /** The host has something to send to the peer. */
-  | { readonly kind: 'wanted' }
-  /**
-   * The host numbers the paths, and never reuses a number. All paths through one room share a
-   * `load`.
-   */
-  | {
-      readonly kind: 'pathUp'
-      readonly path: number
-      readonly via: PathName
-      readonly load?: HandshakeLoad | undefined
-    }
-  | { readonly kind: 'pathDown'; readonly path: number }
-  | {
-      readonly kind: 'message'
-      readonly path: number
-      readonly type: MessageType
-      readonly bytes: Uint8Array
-    }
-  | { readonly kind: 'result'; readonly task: number; readonly result: TaskResult }
-  /** The first record of this session on this path was decrypted. */
-  | { readonly kind: 'received'; readonly session: number; readonly path: number }
-  /** An ordered channel delivered a record that is invalid or out of sequence. */
-  | { readonly kind: 'broken'; readonly path: number }
-  /**
-   * The peer has not acknowledged anything for a long time, so it may be unable to decrypt our
-   * records.
-   */
-  | { readonly kind: 'unanswered' }
-  | { readonly kind: 'wake' }
-
-export type KeyExchangeEffect =
-  /** Start a task: a handshake as its initiator or responder, or the joining of a path. */
-  | {
-      readonly kind: 'begin'
-      readonly task: number
-      readonly as: 'dial' | 'answer'
-      readonly path: number
-    }
-  | {
-      readonly kind: 'begin'
-      readonly task: number
-      readonly as: 'join' | 'accept'
-      readonly path: number
-      readonly session: number
-    }
-  | { readonly kind: 'feed'; readonly task: number; readonly bytes: Uint8Array }
-  | { readonly kind: 'end'; readonly task: number }
-  | { readonly kind: 'transmit'; readonly path: number; readonly bytes: Uint8Array }
-  /** Erase this session. A session has the same number as the task that established it. */
-  | { readonly kind: 'retire'; readonly session: number }
-  /** From now on, records on this path belong to this session and use this path number. */
-  | {
-      readonly kind: 'attach'
-      readonly session: number
-      readonly path: number
-      readonly number: number
-    }
-  /**
-   * Records may now be sent on this path. If `first` is set, send a record immediately so that the
-   * peer can open its side too.
-   */
-  | {
-      readonly kind: 'open'
-      readonly path: number
-      readonly first: boolean
-      /** How long the peer took to answer, if a handshake in a large room has opened this path. */
-      readonly roundTripMs?: number | undefined
-    }
-  | { readonly kind: 'detach'; readonly path: number }
-  /** The path is unusable. If it is a direct connection, it must be set up again. */
-  | { readonly kind: 'giveUp'; readonly path: number }
-  | { readonly kind: 'drop'; readonly reason: DropReason }
-
-interface SessionState {
-  /** The id of the task that established the session. */
-  readonly id: number
-  readonly role: Role
-  /** The path on which the handshake ran. */
+/** A handshake in progress. It is called a *dial* if we started it. */
+interface Handshake extends ResendingTask {
   readonly path: number
-  readonly sinceMs: number
 }
 
-/** A task whose message is resent until an answer arrives. */
-interface ResendingTask {
+/** A handshake that the peer started. */
+interface Answer extends Handshake {
+  readonly m1: Uint8Array
+}
+
+/**
+ * The dial that produced the session. We keep it so that we can resend M3, until we know that the
+ * peer has received it.
+ */
+interface UnconfirmedDial {
   readonly task: number
-  /** Undefined while the host is still creating the message. */
-  message?: Uint8Array
-  tries: number
-  /** When the message was first sent. */
-  sinceMs?: number
-  dueAtMs?: number
-}
-
-interface PathState {
-  readonly id: number
-  readonly via: PathName
-  readonly load: HandshakeLoad | undefined
-  /** True if the session has assigned a number to this path. */
-  attached: boolean
-  /** True if records may be sent on this path. */
-  open: boolean
-  join: ResendingTask | undefined
-}
-
-interface PathKeysOwner {
-  newTask(): number
-  emit(effect: KeyExchangeEffect): void
-}
-
-/** `lost` means that no more paths can be added to the session, so a new handshake is needed. */
-type SessionOutcome = 'lost' | undefined
-
-/**
- * Tracks the paths of one link, and extends the session to them through our joins and the peer's.
- */
-class PathKeys {
-  readonly #owner: PathKeysOwner
-  readonly #paths = new Map<number, PathState>()
-  /** The peer's joins that are being verified, as a map from task to path. */
-  readonly #accepting = new Map<number, number>()
-
-  constructor(owner: PathKeysOwner) {
-    this.#owner = owner
-  }
-
-  get(id: number): PathState | undefined {
-    return this.#paths.get(id)
-  }
-
-  /** The newest relay path. */
-  get relay(): PathState | undefined {
-    return [...this.#paths.values()].findLast(({ via }) => via === 'relay')
-  }
-
-  /** Returns the next relay path in rotation, or undefined if there is no other. */
-  relayAfter(id: number): PathState | undefined {
-    const relays = [...this.#paths.values()].filter(({ via }) => via === 'relay')
-    const next = relays.at(relays.findIndex((path) => path.id === id) - 1)
-    return next?.id === id ? undefined : next
-  }
-
-  get isAnyOpen(): boolean {
-    return [...this.#paths.values()].some(({ open }) => open)
-  }
-
-  get isJoining(): boolean {
-    return (
-      this.#accepting.size > 0 || [...this.#paths.values()].some(({ join }) => join !== undefined)
-    )
-  }
-
-  wakesAtMs(): (number | undefined)[] {
-    return [...this.#paths.values()].map(({ join }) => join?.dueAtMs)
-  }
-
-  up(id: number, via: PathName, load: HandshakeLoad | undefined): void {
-    this.#paths.set(id, { id, via, load, attached: false, open: false, join: undefined })
-  }
-
-  down(id: number): void {
-    const path = this.#paths.get(id)
-    if (path !== undefined) {
-      this.#endJoin(path)
-    }
-
-    this.#paths.delete(id)
-
-    for (const [task, on] of this.#accepting) {
-      if (on !== id) {
-        continue
-      }
-
-      this.#accepting.delete(task)
-      this.#owner.emit({ kind: 'end', task })
-    }
-  }
-
-  /** Moves all paths to a new session. */
-  adopt(session: SessionState, roundTripMs: number | undefined): void {
-    // Joins that are still being verified belong to the old session. Their path numbers must not be
-    // used in the new one.
-    for (const task of this.#accepting.keys()) {
-      this.#owner.emit({ kind: 'end', task })
-    }
-
-    this.#accepting.clear()
-
-    for (const path of this.#paths.values()) {
-      this.#endJoin(path)
-      if (path.attached) {
-        this.detach(path)
-      }
-    }
-
-    const path = this.#paths.get(session.path)
-    if (path === undefined) {
-      return
-    }
-
-    this.#attach(path, session, 0)
-    this.open(path, session.role === 'initiator', roundTripMs)
-  }
-
-  open(path: PathState, first: boolean, roundTripMs?: number): void {
-    path.open = true
-    this.#owner.emit({ kind: 'open', path: path.id, first, roundTripMs })
-  }
-
-  detach(path: PathState): void {
-    path.attached = false
-    path.open = false
-    this.#owner.emit({ kind: 'detach', path: path.id })
-  }
-
-  /**
-   * Starts the missing joins. The session's initiator joins every direct connection and one relay
-   * path.
-   */
-  joinAll({ role, id: session }: SessionState): void {
-    if (role !== 'initiator') {
-      return
-    }
-
-    const paths = [...this.#paths.values()].reverse()
-    let isRelayed = paths.some(({ via, attached, join }) => via === 'relay' && (attached || join))
-
-    for (const path of paths) {
-      if (path.attached || path.join !== undefined || (path.via === 'relay' && isRelayed)) {
-        continue
-      }
-
-      if (path.via === 'relay') {
-        isRelayed = true
-      }
-
-      const task = this.#owner.newTask()
-      path.join = { task, tries: 0 }
-      this.#owner.emit({ kind: 'begin', task, as: 'join', path: path.id, session })
-    }
-  }
-
-  /**
-   * Returns false if the message is unexpected: an answer to a join that we did not send, or a join
-   * while there is no session.
-   */
-  receive(
-    type: 'join' | 'accept',
-    path: PathState,
-    bytes: Uint8Array,
-    session: SessionState | undefined,
-  ): boolean {
-    if (type === 'accept') {
-      if (path.join !== undefined) {
-        this.#owner.emit({ kind: 'feed', task: path.join.task, bytes })
-      }
-
-      return path.join !== undefined
-    }
-
-    if (session === undefined) {
-      return false
-    }
-
-    const task = this.#owner.newTask()
-    this.#accepting.set(task, path.id)
-    this.#owner.emit({ kind: 'begin', task, as: 'accept', path: path.id, session: session.id })
-    this.#owner.emit({ kind: 'feed', task, bytes })
-
-    return true
-  }
-
-  result(
-    task: number,
-    result: TaskResult,
-    session: SessionState | undefined,
-    nowMs: number,
-  ): SessionOutcome {
-    const accepted = this.#accepting.get(task)
-    if (accepted !== undefined) {
-      this.#accepted(task, accepted, result, session)
-      return undefined
-    }
-
-    const path = [...this.#paths.values()].find(({ join }) => join?.task === task)
-    return path?.join === undefined
-      ? undefined
-      : this.#joined(path, path.join, result, session, nowMs)
-  }
-
-  wake(nowMs: number): SessionOutcome {
-    let outcome: SessionOutcome
-    for (const path of [...this.#paths.values()]) {
-      if (isDue(path.join, nowMs)) {
-        outcome = this.#joinAgain(path, path.join, nowMs) ?? outcome
-      }
-    }
-
-    return outcome
-  }
-
-  send(
-    sender: ResendingTask,
-    path: number,
-    message: Uint8Array,
-    nowMs: number,
-    isSent = false,
-  ): void {
-    const load = this.get(path)?.load
-    if (sender.sinceMs === undefined) {
-      load?.advanced(nowMs)
-    } else if (load?.isQueuedHere(sender.sinceMs, nowMs)) {
-      sender.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
-      return
-    }
-
-    sender.sinceMs ??= nowMs
-    sender.message = message
-    sender.dueAtMs = nowMs + backoffMs(sender.tries, HANDSHAKE_RESEND_MS, HANDSHAKE_RESEND_MAX_MS)
-    sender.tries++
-
-    if (!isSent) {
-      this.#owner.emit({ kind: 'transmit', path, bytes: message })
-    }
-  }
-
-  #joined(
-    path: PathState,
-    join: ResendingTask,
-    result: TaskResult,
-    session: SessionState | undefined,
-    nowMs: number,
-  ): SessionOutcome {
-    if (result.kind === 'send') {
-      this.send(join, path.id, result.bytes, nowMs)
-    } else if (result.kind === 'joined' && session !== undefined) {
-      this.#endJoin(path)
-      this.#attach(path, session, result.number)
-      // On a relay, the peer has opened its side already, and an empty record would be billed.
-      this.open(path, path.via !== 'relay')
-    } else if (result.kind === 'impossible') {
-      this.#endJoin(path)
-      return 'lost'
-    }
-
-    return undefined
-  }
-
-  #accepted(task: number, id: number, result: TaskResult, session: SessionState | undefined): void {
-    this.#accepting.delete(task)
-    this.#owner.emit({ kind: 'end', task })
-
-    const path = this.#paths.get(id)
-    if (result.kind === 'repeat') {
-      this.#owner.emit({ kind: 'transmit', path: id, bytes: result.bytes })
-    }
-
-    if (result.kind !== 'joined' || path === undefined || session === undefined) {
-      return
-    }
-
-    if (result.reply !== undefined) {
-      this.#owner.emit({ kind: 'transmit', path: id, bytes: result.reply })
-    }
-
-    this.#endJoin(path)
-    this.#attach(path, session, result.number)
-
-    // A direct connection opens only when the first record arrives on it (see README.md).
-    if (path.via === 'relay') {
-      this.open(path, false)
-    }
-  }
-
-  #joinAgain(path: PathState, join: ResendingTask, nowMs: number): SessionOutcome {
-    if (join.message === undefined) {
-      return undefined
-    }
-
-    if (join.tries < PATH_JOIN_TRIES) {
-      this.send(join, path.id, join.message, nowMs)
-      return undefined
-    }
-
-    this.#endJoin(path)
-
-    if (path.via === 'relay') {
-      return 'lost'
-    }
-
-    this.giveUp(path)
-    return undefined
-  }
-
-  giveUp(path: PathState): void {
-    this.down(path.id)
-    this.#owner.emit({ kind: 'giveUp', path: path.id })
-  }
-
-  #attach(path: PathState, session: SessionState, number: number): void {
-    if (path.attached) {
-      this.detach(path)
-    }
-
-    path.attached = true
-    this.#owner.emit({ kind: 'attach', session: session.id, path: path.id, number })
-  }
-
-  #endJoin(path: PathState): void {
-    if (path.join !== undefined) {
-      this.#owner.emit({ kind: 'end', task: path.join.task })
-    }
-
-    path.join = undefined
-  }
-}
-
-function isDue(sender: ResendingTask | undefined, nowMs: number): sender is ResendingTask {
-  return sender?.dueAtMs !== undefined && nowMs >= sender.dueAtMs
-}
-
-/** A handshake that we started. */
-interface Dial extends ResendingTask {
   readonly path: number
-}
-
-/** A handshake that the peer started with the message `first`. */
-interface Answer extends Dial {
-  readonly first: Uint8Array
+  readonly m3: Uint8Array | undefined
+  dueAtMs: number | undefined
 }
 
 export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchangeEffect> {
   readonly #config: KeyExchangeConfig
   readonly #paths: PathKeys
   #session: SessionState | undefined
-  #dial: Dial | undefined
+  #dial: Handshake | undefined
+  #unconfirmedDial: UnconfirmedDial | undefined
   /**
    * The peer's handshakes, by path. A peer that joins several rooms sends an M1 with each join, but
    * continues only one of them.
    */
   readonly #answers = new Map<number, Answer>()
-  /**
-   * The handshake that produced the session. We keep it so that we can resend M3, until we know
-   * that the peer has received it.
-   */
-  #finished:
-    | {
-        readonly task: number
-        readonly path: number
-        readonly reply: Uint8Array | undefined
-        dueAtMs: number | undefined
-      }
-    | undefined
-  #isWanted = false
+  /** True from the moment that we need keys until a path has them. */
+  #needsKeys = false
   /** True if the session must be replaced. */
-  #isStale = false
+  #isSessionStale = false
   /** When to start a handshake if the peer has not joined a path by then. */
-  #strandedAtMs: number | undefined
+  #joinDeadlineMs: number | undefined
+  /** The earliest time at which unanswered records may cause another handshake. */
   #renewableAtMs = 0
-  #tasks = 0
+  #lastTask = 0
   #effects: KeyExchangeEffect[] = []
 
   constructor(config: KeyExchangeConfig) {
     this.#config = config
     this.#paths = new PathKeys({
-      newTask: () => ++this.#tasks,
+      newTask: () => ++this.#lastTask,
       emit: (effect) => this.#emit(effect),
     })
   }
@@ -576,210 +126,220 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
   get wakeAtMs(): number | undefined {
     const times = [
       this.#dial?.dueAtMs,
-      this.#finished?.dueAtMs,
-      this.#strandedAtMs,
-      ...this.#paths.wakesAtMs(),
+      this.#unconfirmedDial?.dueAtMs,
+      this.#joinDeadlineMs,
+      ...this.#paths.resendTimes(),
     ]
-
-    for (const { dueAtMs } of this.#answers.values()) {
-      times.push(dueAtMs)
+    for (const answer of this.#answers.values()) {
+      times.push(answer.dueAtMs)
+    }
+    if (this.#paths.newestRelay !== undefined && !this.#isSessionStale) {
+      times.push(this.#sessionExpiresAtMs)
     }
 
-    if (this.#paths.relay !== undefined && !this.#isStale) {
-      times.push(this.#expiresAtMs)
-    }
-
-    const due = times.filter((time) => time !== undefined)
-    return due.length === 0 ? undefined : Math.min(...due)
+    const deadlines = times.filter((time) => time !== undefined)
+    return deadlines.length === 0 ? undefined : Math.min(...deadlines)
   }
 
   receive(input: KeyExchangeInput, nowMs: number): readonly KeyExchangeEffect[] {
     this.#effects = []
-    this.#receive(input, nowMs)
-    this.#dialIfNeeded()
+    this.#dispatch(input, nowMs)
 
+    // Any input can make a handshake or a join necessary.
+    this.#dialIfNeeded()
     if (this.#session !== undefined) {
-      this.#paths.joinAll(this.#session)
+      this.#paths.startJoins(this.#session)
     }
 
-    this.#strandedAtMs = this.#isStranded
-      ? (this.#strandedAtMs ?? nowMs + PATH_JOIN_WAIT_MS)
-      : undefined
+    if (this.#isWaitingForJoin) {
+      this.#joinDeadlineMs ??= nowMs + PATH_JOIN_WAIT_MS
+    } else {
+      this.#joinDeadlineMs = undefined
+    }
+
     return this.#effects
   }
 
-  #receive(input: KeyExchangeInput, nowMs: number): void {
+  #dispatch(input: KeyExchangeInput, nowMs: number): void {
     switch (input.kind) {
       case 'wanted':
-        this.#isWanted = true
+        this.#needsKeys = true
         return
-
       case 'pathUp':
-        return this.#paths.up(input.path, input.via, input.load)
-
+        return this.#paths.add(input.path, input.via, input.load)
       case 'pathDown':
-        return this.#pathDown(input.path)
-
+        return this.#onPathDown(input.path)
+      case 'broken':
+        return this.#onPathBroken(input.path)
       case 'message':
-        return this.#message(input)
-
+        return this.#onMessage(input)
       case 'result':
-        return this.#result(input.task, input.result, nowMs)
-
+        return this.#onResult(input.task, input.result, nowMs)
       case 'received':
-        return this.#received(input.session, input.path, nowMs)
-
-      case 'broken': {
-        const path = this.#paths.get(input.path)
-        if (path?.attached !== true) {
-          return
-        }
-
-        this.#paths.detach(path)
-        return this.#paths.giveUp(path)
-      }
-
+        return this.#onFirstRecord(input.session, input.path, nowMs)
       case 'unanswered':
-        return this.#session && this.#unanswered(this.#session, nowMs)
-
+        return this.#onRecordsUnanswered(nowMs)
       case 'wake':
-        return this.#wake(nowMs)
+        return this.#onWake(nowMs)
     }
   }
 
-  /**
-   * Sends M3 again if the peer may lack it, or postpones that while our other handshakes are
-   * advancing.
-   */
-  #repeatM3(nowMs: number): void {
-    const finished = this.#finished
-    if (finished === undefined) {
-      return
-    }
-
-    const isQueued = this.#paths
-      .get(finished.path)
-      ?.load?.isQueuedHere(this.#session?.sinceMs ?? 0, nowMs)
-    finished.dueAtMs = isQueued ? nowMs + M3_REPEAT_MS : undefined
-
-    if (finished.reply && !isQueued) {
-      this.#transmit(finished.path, finished.reply)
-    }
-  }
-
-  #unanswered({ path, sinceMs }: SessionState, nowMs: number): void {
-    // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still
-    // waiting for it.
-    if (this.#paths.get(path)?.load?.mayBeQueued(sinceMs, nowMs)) {
-      return this.#repeatM3(nowMs)
-    }
-
-    // Until a record of our last handshake has arrived, the peer may really lack its keys.
-    if (nowMs < this.#renewableAtMs && !this.#finished) {
-      return
-    }
-
-    this.#renewableAtMs = nowMs + RENEWAL_PAUSE_MS
-    this.#startOver()
-  }
-
-  #pathDown(id: number): void {
-    this.#paths.down(id)
-
-    if (this.#dial?.path === id) {
-      this.#endDial()
-      this.#isWanted = true
-    }
-
-    this.#endAnswer(id)
-
-    if (this.#finished?.path === id) {
-      this.#endFinished()
-    }
-  }
+  // ---- starting a handshake ---------------------------------------------------------------------
 
   #dialIfNeeded(): void {
-    const { relay, isAnyOpen } = this.#paths
-    if (!this.#isWanted || this.#dial !== undefined || relay === undefined) {
+    const { newestRelay, isAnyOpen } = this.#paths
+    if (!this.#needsKeys || this.#dial !== undefined || newestRelay === undefined) {
       return
     }
 
     // Each peer sends an M1 when it joins a room, and may never continue that handshake. Both peers
     // could then be answering such a handshake and wait for each other. The tie-break winner
     // therefore starts its own handshake, unless it is already answering one on this path.
-    if (this.#config.wins ? this.#answers.has(relay.id) : this.#answers.size > 0) {
+    const waitsForPeer = this.#config.wins
+      ? this.#answers.has(newestRelay.id)
+      : this.#answers.size > 0
+    if (waitsForPeer) {
       return
     }
 
-    if (this.#session === undefined || this.#isStale) {
-      this.#beginDial(relay.id)
+    if (this.#session === undefined || this.#isSessionStale) {
+      this.#beginDial(newestRelay.id)
     } else if (isAnyOpen) {
-      this.#isWanted = false
+      this.#needsKeys = false
     }
   }
 
   #beginDial(path: number): void {
-    const task = ++this.#tasks
+    const task = ++this.#lastTask
     this.#dial = { task, path, tries: 0 }
     this.#emit({ kind: 'begin', task, as: 'dial', path })
   }
 
+  #requestNewSession(): void {
+    this.#isSessionStale = true
+    this.#needsKeys = true
+  }
+
   /** True if we depend on the initiator to join a path, and it has not joined any. */
-  get #isStranded(): boolean {
-    if (this.#session?.role !== 'responder' || !this.#isWanted || this.#isStale) {
+  get #isWaitingForJoin(): boolean {
+    if (this.#session?.role !== 'responder' || !this.#needsKeys || this.#isSessionStale) {
       return false
     }
 
-    return this.#paths.relay !== undefined && !this.#paths.isAnyOpen
+    return this.#paths.newestRelay !== undefined && !this.#paths.isAnyOpen
   }
 
-  get #expiresAtMs(): number | undefined {
+  /** Only the initiator replaces an old session, so that the two peers do not both dial. */
+  get #sessionExpiresAtMs(): number | undefined {
     const session = this.#session
     return session?.role === 'initiator' ? session.sinceMs + SESSION_LIFE_MS : undefined
   }
 
-  #startOver(): void {
-    this.#isStale = true
-    this.#isWanted = true
+  // ---- paths and records ------------------------------------------------------------------------
+
+  #onPathDown(pathId: number): void {
+    this.#paths.remove(pathId)
+
+    if (this.#dial?.path === pathId) {
+      this.#endDial()
+      this.#needsKeys = true
+    }
+
+    this.#endAnswer(pathId)
+    if (this.#unconfirmedDial?.path === pathId) {
+      this.#endUnconfirmedDial()
+    }
   }
 
-  #message({ path: id, type, bytes }: Extract<KeyExchangeInput, { kind: 'message' }>): void {
-    const path = this.#paths.get(id)
+  #onPathBroken(pathId: number): void {
+    const path = this.#paths.get(pathId)
+    if (path?.isAttached) {
+      this.#paths.detach(path)
+      this.#paths.giveUp(path)
+    }
+  }
+
+  /** A record proves that the peer has the session's keys, and that it has attached this path. */
+  #onFirstRecord(sessionId: number, pathId: number, nowMs: number): void {
+    if (sessionId !== this.#session?.id) {
+      return
+    }
+
+    if (this.#unconfirmedDial?.task === sessionId) {
+      this.#endUnconfirmedDial()
+    }
+
+    const path = this.#paths.get(pathId)
+    path?.load?.advanced(nowMs)
+    if (path?.isAttached && !path.isOpen) {
+      this.#paths.open(path, { sendsFirst: false })
+    }
+  }
+
+  #onRecordsUnanswered(nowMs: number): void {
+    const session = this.#session
+    if (session === undefined) {
+      return
+    }
+
+    // A new handshake would wait in the same queue. If our M3 was lost instead, the peer is still
+    // waiting for it.
+    if (this.#loadOn(session.path)?.mayBeQueued(session.sinceMs, nowMs)) {
+      return this.#repeatM3(nowMs)
+    }
+
+    // The pause applies only once a record has confirmed our last handshake. Until then, the peer
+    // may really lack its keys.
+    if (nowMs < this.#renewableAtMs && this.#unconfirmedDial === undefined) {
+      return
+    }
+
+    this.#renewableAtMs = nowMs + RENEWAL_PAUSE_MS
+    this.#requestNewSession()
+  }
+
+  // ---- messages from the peer -------------------------------------------------------------------
+
+  #onMessage({ path: pathId, type, bytes }: Extract<KeyExchangeInput, { kind: 'message' }>): void {
+    const path = this.#paths.get(pathId)
     if (path === undefined) {
-      return this.#unexpected()
+      return this.#dropUnexpected()
     }
 
     switch (type) {
       case 'm1':
         // A handshake is bound to both peers' session ids in a room. A direct connection does not
         // provide those ids, so it cannot carry a handshake.
-        return path.via === 'relay' ? this.#dialled(id, bytes) : this.#unexpected()
+        return path.via === 'relay' ? this.#onM1(pathId, bytes) : this.#dropUnexpected()
 
       case 'm2': {
-        const ours = [this.#dial, this.#finished].find((dial) => dial?.path === id)
-        return ours === undefined ? this.#unexpected() : this.#feed(ours.task, bytes)
+        const ourDials = [this.#dial, this.#unconfirmedDial]
+        const dialOnPath = ourDials.find((dial) => dial?.path === pathId)
+        return this.#feed(dialOnPath, bytes)
       }
 
-      case 'm3': {
-        const answer = this.#answers.get(id)
-        return answer === undefined ? this.#unexpected() : this.#feed(answer.task, bytes)
-      }
+      case 'm3':
+        return this.#feed(this.#answers.get(pathId), bytes)
 
       case 'join':
       case 'accept':
-        // If we have no session, the peer is using that of a link which we have ended. It would
-        // need 7 s to find that out.
-        this.#isWanted ||= this.#session === undefined && !this.isBusy
-        return this.#paths.receive(type, path, bytes, this.#session)
-          ? undefined
-          : this.#unexpected()
+        if (this.#session === undefined) {
+          // The peer still uses the session of a link that we have ended. It would need 7 s to find
+          // that out, so we start a new handshake ourselves.
+          this.#needsKeys ||= !this.isBusy
+          return this.#dropUnexpected()
+        }
+
+        return type === 'join'
+          ? this.#paths.onJoin(path, bytes, this.#session)
+          : this.#feed(path.join, bytes)
     }
   }
 
-  #dialled(path: number, first: Uint8Array): void {
-    const known = this.#answers.get(path)
-    if (known !== undefined && equalBytes(known.first, first)) {
-      return this.#feed(known.task, first)
+  #onM1(path: number, m1: Uint8Array): void {
+    const existing = this.#answers.get(path)
+    if (existing !== undefined && equalBytes(existing.m1, m1)) {
+      return this.#feed(existing, m1)
     }
 
     if (this.#dial !== undefined) {
@@ -795,97 +355,91 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         this.#endDial()
       }
 
-      this.#isWanted = true // We will dial again if the peer's handshake fails.
+      // We will dial again if the peer's handshake fails.
+      this.#needsKeys = true
     }
 
     this.#endAnswer(path)
-    const task = ++this.#tasks
-    this.#answers.set(path, { task, path, first, tries: 0 })
-    this.#emit({ kind: 'begin', task, as: 'answer', path })
-    this.#feed(task, first)
+
+    const answer = { task: ++this.#lastTask, path, m1, tries: 0 }
+    this.#answers.set(path, answer)
+    this.#emit({ kind: 'begin', task: answer.task, as: 'answer', path })
+    this.#feed(answer, m1)
   }
 
-  #received(session: number, id: number, nowMs: number): void {
-    if (session !== this.#session?.id) {
-      return
+  /** Passes a message to the task that waits for it, or drops the message if there is none. */
+  #feed(recipient: { readonly task: number } | undefined, bytes: Uint8Array): void {
+    if (recipient === undefined) {
+      return this.#dropUnexpected()
     }
 
-    if (this.#finished?.task === session) {
-      this.#endFinished()
-    }
-
-    const path = this.#paths.get(id)
-    path?.load?.advanced(nowMs)
-
-    if (path?.attached === true && !path.open) {
-      this.#paths.open(path, false)
-    }
+    this.#emit({ kind: 'feed', task: recipient.task, bytes })
   }
 
-  #result(task: number, result: TaskResult, nowMs: number): void {
+  // ---- results of tasks -------------------------------------------------------------------------
+
+  #onResult(task: number, result: TaskResult, nowMs: number): void {
     if (result.kind === 'drop') {
       this.#emit({ kind: 'drop', reason: result.reason })
     }
 
     if (task === this.#dial?.task) {
-      return this.#dialResult(this.#dial, result, nowMs)
+      return this.#onDialResult(this.#dial, result, nowMs)
     }
 
     for (const answer of this.#answers.values()) {
       if (task === answer.task) {
-        return this.#answerResult(answer, result, nowMs)
+        return this.#onAnswerResult(answer, result, nowMs)
       }
     }
 
-    if (task === this.#finished?.task) {
+    if (task === this.#unconfirmedDial?.task) {
       if (result.kind === 'repeat') {
-        this.#transmit(this.#finished.path, result.bytes)
+        this.#transmit(this.#unconfirmedDial.path, result.bytes)
       }
-
       return
     }
 
-    if (this.#paths.result(task, result, this.#session, nowMs) === 'lost') {
-      this.#startOver()
+    const outcome = this.#paths.onResult(task, result, this.#session, nowMs)
+    if (outcome === 'lost') {
+      this.#requestNewSession()
     }
   }
 
-  #dialResult(dial: Dial, result: TaskResult, nowMs: number): void {
+  #onDialResult(dial: Handshake, result: TaskResult, nowMs: number): void {
     switch (result.kind) {
       case 'send':
         return this.#paths.send(dial, dial.path, result.bytes, nowMs, result.isSent)
 
       case 'established':
-        if (result.reply !== undefined) {
-          this.#transmit(dial.path, result.reply)
-        }
-
-        this.#dial = undefined
-
-        // If both handshakes finish at once, both peers must end up with the same keys. The winner
-        // therefore ends the peer's handshakes, while the loser keeps answering.
-        if (this.#config.wins) {
-          this.#endAnswers()
-        }
-
-        this.#endFinished()
-        this.#finished = {
-          task: dial.task,
-          path: dial.path,
-          reply: result.reply,
-          dueAtMs: undefined,
-        }
-
-        return this.#adopt(dial, result.role, nowMs)
+        this.#completeDial(dial, result.reply)
+        return this.#adoptSession(dial, result.role, nowMs)
 
       case 'impossible':
         this.#endDial()
-        this.#isWanted = false
+        this.#needsKeys = false
         return
     }
   }
 
-  #answerResult(answer: Answer, result: TaskResult, nowMs: number): void {
+  #completeDial({ task, path }: Handshake, m3: Uint8Array | undefined): void {
+    if (m3 !== undefined) {
+      this.#transmit(path, m3)
+    }
+
+    // If both handshakes finish at once, both peers must end up with the same keys. The winner
+    // therefore ends the peer's handshakes, while the loser keeps answering.
+    if (this.#config.wins) {
+      this.#endAllAnswers()
+    }
+
+    // The task lives on, because the peer may repeat its M2.
+    this.#dial = undefined
+    this.#endUnconfirmedDial()
+    this.#unconfirmedDial = { task, path, m3, dueAtMs: undefined }
+  }
+
+  #onAnswerResult(answer: Answer, result: TaskResult, nowMs: number): void {
     switch (result.kind) {
       case 'send':
         return this.#paths.send(answer, answer.path, result.bytes, nowMs)
@@ -894,8 +448,8 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
         return this.#transmit(answer.path, result.bytes)
 
       case 'established':
-        this.#endAnswers()
-        return this.#adopt(answer, result.role, nowMs)
+        this.#endAllAnswers()
+        return this.#adoptSession(answer, result.role, nowMs)
 
       case 'impossible':
         return this.#endAnswer(answer.path)
@@ -909,125 +463,154 @@ export class KeyExchangeMachine implements Machine<KeyExchangeInput, KeyExchange
     }
   }
 
-  #adopt({ task: id, path, sinceMs = 0 }: Dial, role: Role, nowMs: number): void {
+  /** Replaces the current session with the one that this handshake has established. */
+  #adoptSession({ task, path, sinceMs = 0 }: Handshake, role: Role, nowMs: number): void {
     if (this.#session !== undefined) {
       this.#emit({ kind: 'retire', session: this.#session.id })
     }
 
     this.#endDial()
-    this.#session = { id, role, path, sinceMs: nowMs }
-    this.#isWanted = false
-    this.#isStale = false
+    this.#session = { id: task, role, path, sinceMs: nowMs }
+    this.#needsKeys = false
+    this.#isSessionStale = false
 
-    const load = this.#paths.get(path)?.load
+    const load = this.#loadOn(path)
     load?.advanced(nowMs)
 
-    if (this.#finished?.task === id && load?.mayBeQueued(nowMs, nowMs + M3_REPEAT_MS)) {
-      this.#finished.dueAtMs = nowMs + M3_REPEAT_MS
+    // In a large room, the responder would not ask for a lost M3 by then.
+    const repeatAtMs = nowMs + M3_REPEAT_MS
+    if (this.#unconfirmedDial?.task === task && load?.mayBeQueued(nowMs, repeatAtMs)) {
+      this.#unconfirmedDial.dueAtMs = repeatAtMs
     }
 
-    this.#paths.adopt(
-      this.#session,
-      load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined,
-    )
+    const roundTripMs = load?.mayBeQueued(sinceMs, nowMs) ? nowMs - sinceMs : undefined
+    this.#paths.adopt(this.#session, roundTripMs)
   }
 
-  #wake(nowMs: number): void {
+  // ---- timeouts ---------------------------------------------------------------------------------
+
+  #onWake(nowMs: number): void {
     if (isDue(this.#dial, nowMs)) {
-      this.#dialAgain(this.#dial, nowMs)
+      this.#retryDial(this.#dial, nowMs)
     }
 
-    if (nowMs >= (this.#finished?.dueAtMs ?? Number.POSITIVE_INFINITY)) {
+    if (hasPassed(this.#unconfirmedDial?.dueAtMs, nowMs)) {
       this.#repeatM3(nowMs)
     }
 
     for (const answer of this.#answers.values()) {
-      if (!isDue(answer, nowMs)) {
-        continue
-      }
-
-      const { message, tries, sinceMs = nowMs } = answer
-
-      // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we
-      // do whether it is overloaded.
-      if (this.#paths.get(answer.path)?.load?.mayBeQueued(sinceMs, nowMs)) {
-        answer.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
-      } else if (message === undefined || tries > CROSSED_DIAL_TRIES) {
-        this.#endAnswer(answer.path)
-      } else {
-        this.#paths.send(answer, answer.path, message, nowMs)
+      if (isDue(answer, nowMs)) {
+        this.#retryAnswer(answer, nowMs)
       }
     }
 
-    if (this.#paths.wake(nowMs) === 'lost') {
-      this.#startOver()
+    if (this.#paths.onWake(nowMs) === 'lost') {
+      this.#requestNewSession()
     }
 
-    if (this.#strandedAtMs !== undefined && nowMs >= this.#strandedAtMs) {
-      this.#isStale = true
+    if (hasPassed(this.#joinDeadlineMs, nowMs)) {
+      this.#isSessionStale = true
     }
 
-    if (this.#expiresAtMs !== undefined && nowMs >= this.#expiresAtMs) {
-      this.#startOver()
+    if (hasPassed(this.#sessionExpiresAtMs, nowMs)) {
+      this.#requestNewSession()
     }
   }
 
-  #dialAgain(dial: Dial, nowMs: number): void {
-    const other = dial.tries >= DIAL_TRIES ? this.#paths.relayAfter(dial.path) : undefined
-    if (other !== undefined) {
-      this.#endDial()
-      return this.#beginDial(other.id)
-    }
+  #retryDial(dial: Handshake, nowMs: number): void {
+    const otherRelay = dial.tries >= DIAL_TRIES ? this.#paths.relayAfter(dial.path) : undefined
 
-    if (dial.message !== undefined) {
+    if (otherRelay !== undefined) {
+      this.#endDial()
+      this.#beginDial(otherRelay.id)
+    } else if (dial.message !== undefined) {
       this.#paths.send(dial, dial.path, dial.message, nowMs)
     }
   }
 
-  #feed(task: number, bytes: Uint8Array): void {
-    this.#emit({ kind: 'feed', task, bytes })
+  #retryAnswer(answer: Answer, nowMs: number): void {
+    const { path, message, tries, sinceMs = nowMs } = answer
+
+    if (this.#loadOn(path)?.mayBeQueued(sinceMs, nowMs)) {
+      // The initiator repeats M1 or M3 if one of them goes unanswered, and it knows better than we
+      // do whether it is overloaded.
+      answer.dueAtMs = nowMs + HANDSHAKE_RESEND_MS
+    } else if (message === undefined || tries > CROSSED_DIAL_TRIES) {
+      this.#endAnswer(path)
+    } else {
+      this.#paths.send(answer, path, message, nowMs)
+    }
   }
+
+  /**
+   * Sends M3 again if the peer may lack it, or postpones that while our other handshakes are
+   * advancing.
+   */
+  #repeatM3(nowMs: number): void {
+    const dial = this.#unconfirmedDial
+    if (dial === undefined) {
+      return
+    }
+
+    const sentAtMs = this.#session?.sinceMs ?? 0
+    if (this.#loadOn(dial.path)?.isQueuedHere(sentAtMs, nowMs)) {
+      dial.dueAtMs = nowMs + M3_REPEAT_MS
+      return
+    }
+
+    dial.dueAtMs = undefined
+    if (dial.m3 !== undefined) {
+      this.#transmit(dial.path, dial.m3)
+    }
+  }
+
+  #loadOn(pathId: number): HandshakeLoad | undefined {
+    return this.#paths.get(pathId)?.load
+  }
+
+  // ---- effects ----------------------------------------------------------------------------------
 
   #endDial(): void {
     if (this.#dial !== undefined) {
       this.#emit({ kind: 'end', task: this.#dial.task })
+      this.#dial = undefined
     }
+  }
 
-    this.#dial = undefined
+  #endUnconfirmedDial(): void {
+    if (this.#unconfirmedDial !== undefined) {
+      this.#emit({ kind: 'end', task: this.#unconfirmedDial.task })
+      this.#unconfirmedDial = undefined
+    }
   }
 
   #endAnswer(path: number): void {
     const answer = this.#answers.get(path)
     if (answer !== undefined) {
       this.#emit({ kind: 'end', task: answer.task })
+      this.#answers.delete(path)
     }
-
-    this.#answers.delete(path)
   }
 
-  #endAnswers(): void {
+  #endAllAnswers(): void {
     for (const path of this.#answers.keys()) {
       this.#endAnswer(path)
     }
-  }
-
-  #endFinished(): void {
-    if (this.#finished !== undefined) {
-      this.#emit({ kind: 'end', task: this.#finished.task })
-    }
-
-    this.#finished = undefined
   }
 
   #transmit(path: number, bytes: Uint8Array): void {
     this.#emit({ kind: 'transmit', path, bytes })
   }
 
-  #unexpected(): void {
+  #dropUnexpected(): void {
     this.#emit({ kind: 'drop', reason: 'unexpected' })
   }
 
   #emit(effect: KeyExchangeEffect): void {
     this.#effects.push(effect)
   }
+}
+
+function hasPassed(deadlineMs: number | undefined, nowMs: number): boolean {
+  return deadlineMs !== undefined && nowMs >= deadlineMs
 }

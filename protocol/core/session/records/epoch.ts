@@ -25,7 +25,7 @@ export class EpochKeys {
   readonly step: number
   readonly #secret: Uint8Array
   readonly #channels = new Map<number, ChannelKey>()
-  #erased = false
+  #isErased = false
 
   /** Takes ownership of the secret, and erases it later. */
   constructor(secret: Uint8Array, generation: number, step: number) {
@@ -39,28 +39,30 @@ export class EpochKeys {
     return ((this.generation % MODULUS) << 4) | (this.step % MODULUS)
   }
 
+  /** Returns the key and the IV of one channel, and derives them on first use. */
   async channel(suite: Suite, channel: number): Promise<ChannelKey> {
-    this.#check()
+    this.#assertNotErased()
 
-    const known = this.#channels.get(channel)
-    if (known !== undefined) {
-      return known
+    const cached = this.#channels.get(channel)
+    if (cached !== undefined) {
+      return cached
     }
 
     const context = Uint8Array.of(channel >>> 16, channel >>> 8, channel)
-    const [bytes, iv] = await Promise.all([
+    const [keyBytes, iv] = await Promise.all([
       expand(suite.hash, this.#secret, RECORD_KEY, context),
       expand(suite.hash, this.#secret, RECORD_IV, context, SIZES.nonce),
     ])
-    const made = { key: await suite.aead.key(bytes), iv }
-    wipe(bytes)
-    this.#channels.set(channel, made)
+    const channelKey = { key: await suite.aead.key(keyBytes), iv }
+    wipe(keyBytes)
 
-    return made
+    this.#channels.set(channel, channelKey)
+    return channelKey
   }
 
+  /** Ratchets forward by one step. */
   async next(hash: Hash): Promise<EpochKeys> {
-    this.#check()
+    this.#assertNotErased()
     const secret = await expand(hash, this.#secret, RECORD_STEP, new Uint8Array())
     return new EpochKeys(secret, this.generation, this.step + 1)
   }
@@ -69,16 +71,18 @@ export class EpochKeys {
    * Returns how many steps the given epoch is ahead of this one, or undefined if it belongs to
    * another generation.
    */
-  stepsTo(byte: number): number | undefined {
-    if (byte >>> 4 !== this.generation % MODULUS) {
+  stepsTo(epochByte: number): number | undefined {
+    const generation = epochByte >>> 4
+    if (generation !== this.generation % MODULUS) {
       return undefined
     }
 
-    return ((byte % MODULUS) - (this.step % MODULUS) + MODULUS) % MODULUS
+    const step = epochByte % MODULUS
+    return (step - (this.step % MODULUS) + MODULUS) % MODULUS
   }
 
   erase(): void {
-    this.#erased = true
+    this.#isErased = true
     wipe(this.#secret)
 
     for (const { iv } of this.#channels.values()) {
@@ -92,8 +96,8 @@ export class EpochKeys {
    * Throws if the keys have been erased, because anyone could compute keys that are derived from
    * zeros.
    */
-  #check(): void {
-    if (this.#erased) {
+  #assertNotErased(): void {
+    if (this.#isErased) {
       throw new TypeError('these keys have already been erased')
     }
   }

@@ -9,7 +9,7 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
-import { type SecretKey, secretKey } from '../handshake/hello.ts'
+import { type SecretKey, generateSecretKey } from '../handshake/hello.ts'
 import {
   expand,
   REKEY,
@@ -19,7 +19,7 @@ import {
   takeSecret,
   wipe,
 } from '../handshake/key-schedule.ts'
-import { type Dropped, dropped, other, type Session } from '../handshake/session.ts'
+import { type Dropped, dropped, otherRole, type Session } from '../handshake/session.ts'
 import { REKEY_BYTES, REKEY_MS } from '../key-exchange/limits.ts'
 import type { RecordType } from './layout.ts'
 import type { RecordLayer } from './record-layer.ts'
@@ -34,12 +34,12 @@ export type RekeyAnswer =
   | { readonly kind: 'nothing' }
   | Dropped
 
-interface Offered {
+interface PendingOffer {
   readonly secret: SecretKey
   readonly body: Uint8Array
 }
 
-interface Fresh {
+interface NewSecrets {
   readonly initiator: Uint8Array
   readonly responder: Uint8Array
   readonly root: Uint8Array
@@ -51,9 +51,11 @@ export class KeyUpdater {
   readonly #role: Session['role']
   #root: Uint8Array
   #generation = 0
+  /** When the current generation began. */
   #sinceMs: number
-  #offered: Offered | undefined
-  #answered: { readonly offer: Uint8Array; readonly answer: Uint8Array } | undefined
+  #pendingOffer: PendingOffer | undefined
+  /** The responder keeps this, so that a repeated offer gets the same answer. */
+  #lastAnswer: { readonly offer: Uint8Array; readonly answer: Uint8Array } | undefined
 
   /** Takes ownership of the session's root secret. */
   constructor(
@@ -86,24 +88,25 @@ export class KeyUpdater {
    * undefined if there is nothing to offer.
    */
   async offer(): Promise<Uint8Array | undefined> {
-    if (this.#offered !== undefined) {
-      return this.#offered.body
+    if (this.#pendingOffer !== undefined) {
+      return this.#pendingOffer.body
     }
 
     if (this.#role !== 'initiator' || this.#layer.closed || !this.#layer.settled) {
       return undefined
     }
 
-    const secret = await secretKey(this.#suite)
+    const secret = await generateSecretKey(this.#suite)
 
     // In the meantime, the link may have closed, or another call may have made the offer.
-    if (this.#layer.closed || this.#offered !== undefined) {
+    if (this.#layer.closed || this.#pendingOffer !== undefined) {
       wipe(secret.seed)
     } else {
-      this.#offered = { secret, body: concat([u32(this.#generation + 1), secret.pair.publicKey]) }
+      const body = concat([encodeGeneration(this.#generation + 1), secret.pair.publicKey])
+      this.#pendingOffer = { secret, body }
     }
 
-    return this.#offered?.body
+    return this.#pendingOffer?.body
   }
 
   async offerIfDue(nowMs: number): Promise<RekeyAnswer> {
@@ -115,11 +118,11 @@ export class KeyUpdater {
   async receive(type: RecordType, bytes: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
     const body = bytes.slice()
     if (type === 'rekeyOffer') {
-      return this.#answer(body, nowMs)
+      return this.#onOffer(body, nowMs)
     }
 
     if (type === 'rekeyAnswer') {
-      return this.#finish(body, nowMs)
+      return this.#onAnswer(body, nowMs)
     }
 
     if (type !== 'rekeyDone' || body.length > 0) {
@@ -134,62 +137,64 @@ export class KeyUpdater {
   }
 
   close(): void {
-    wipe(this.#root, this.#offered?.secret.seed)
+    wipe(this.#root, this.#pendingOffer?.secret.seed)
     this.#root = new Uint8Array()
-    this.#offered = undefined
+    this.#pendingOffer = undefined
   }
 
-  async #answer(offer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
+  async #onOffer(offer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
     if (offer.length !== OFFER_BYTES) {
       return dropped('malformed')
     }
 
-    const before = this.#answered
-    if (before !== undefined && equalBytes(before.offer, offer)) {
-      return { kind: 'send', type: 'rekeyAnswer', body: before.answer }
+    const previous = this.#lastAnswer
+    if (previous !== undefined && equalBytes(previous.offer, offer)) {
+      return { kind: 'send', type: 'rekeyAnswer', body: previous.answer }
     }
 
-    const generation = this.#generation + 1
-    const awaited = () =>
-      this.#role === 'responder' &&
-      !this.#layer.closed &&
-      this.#layer.settled &&
-      generation === this.#generation + 1 &&
-      equalBytes(offer.subarray(0, GENERATION_BYTES), u32(generation))
-
-    if (!awaited()) {
+    if (!this.#expectsOffer(offer)) {
       return dropped('unexpected')
     }
 
-    const made = await this.#suite.kem.encapsulate(offer.subarray(GENERATION_BYTES))
-    if (made === undefined) {
+    const encapsulated = await this.#suite.kem.encapsulate(offer.subarray(GENERATION_BYTES))
+    if (encapsulated === undefined) {
       return dropped('not-a-key')
     }
 
-    const answer = concat([u32(generation), made.ciphertext])
-    const fresh = await this.#mix(made.sharedSecret, offer, answer)
+    const answer = concat([generationField(offer), encapsulated.ciphertext])
+    const secrets = await this.#mix(encapsulated.sharedSecret, offer, answer)
 
-    if (!awaited()) {
-      return abandon(fresh)
+    // In the meantime, the link may have closed, or another call may have answered an offer.
+    if (!this.#expectsOffer(offer)) {
+      return abandon(secrets)
     }
 
-    this.#answered = { offer, answer }
-    this.#take(fresh, nowMs, false)
+    this.#lastAnswer = { offer, answer }
+    this.#install(secrets, nowMs, { peerHasThem: false })
     return { kind: 'send', type: 'rekeyAnswer', body: answer }
   }
 
-  async #finish(answer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
+  /** Returns true if we can answer an offer now, and this one is for the next generation. */
+  #expectsOffer(offer: Uint8Array): boolean {
+    return (
+      this.#role === 'responder' &&
+      !this.#layer.closed &&
+      this.#layer.settled &&
+      equalBytes(generationField(offer), encodeGeneration(this.#generation + 1))
+    )
+  }
+
+  async #onAnswer(answer: Uint8Array, nowMs: number): Promise<RekeyAnswer> {
     if (answer.length !== ANSWER_BYTES) {
       return dropped('malformed')
     }
 
-    const offered = this.#offered
+    const offered = this.#pendingOffer
     if (offered === undefined || !this.#layer.settled) {
       return dropped('unexpected')
     }
 
-    const head = (bytes: Uint8Array) => bytes.subarray(0, GENERATION_BYTES)
-    if (!equalBytes(head(answer), head(offered.body))) {
+    if (!equalBytes(generationField(answer), generationField(offered.body))) {
       return dropped('unexpected')
     }
 
@@ -198,38 +203,40 @@ export class KeyUpdater {
       return dropped('not-a-key')
     }
 
-    const fresh = await this.#mix(sharedSecret, offered.body, answer)
-    if (this.#offered !== offered || this.#layer.closed) {
-      return abandon(fresh)
+    const secrets = await this.#mix(sharedSecret, offered.body, answer)
+    if (this.#pendingOffer !== offered || this.#layer.closed) {
+      return abandon(secrets)
     }
 
     wipe(offered.secret.seed)
-    this.#offered = undefined
-    this.#take(fresh, nowMs, true)
-
+    this.#pendingOffer = undefined
+    this.#install(secrets, nowMs, { peerHasThem: true })
     return { kind: 'send', type: 'rekeyDone', body: new Uint8Array() }
   }
 
-  async #mix(sharedSecret: Uint8Array, offer: Uint8Array, answer: Uint8Array): Promise<Fresh> {
+  /** Mixes the new shared secret into the root secret, and then erases the shared secret. */
+  async #mix(sharedSecret: Uint8Array, offer: Uint8Array, answer: Uint8Array): Promise<NewSecrets> {
     const { hash } = this.#suite
     const prk = await hash.extract(this.#root, sharedSecret)
     const transcript = await hash.sha256(REKEY, offer, answer)
-    const fresh = {
+    const secrets = {
       initiator: await expand(hash, prk, TRAFFIC_INITIATOR, transcript),
       responder: await expand(hash, prk, TRAFFIC_RESPONDER, transcript),
       root: await expand(hash, prk, ROOT, transcript),
     }
 
     wipe(prk, sharedSecret)
-    return fresh
+    return secrets
   }
 
-  #take(fresh: Fresh, nowMs: number, peerHasIt: boolean): void {
+  #install(secrets: NewSecrets, nowMs: number, { peerHasThem }: { peerHasThem: boolean }): void {
     wipe(this.#root)
-    this.#root = fresh.root
+    this.#root = secrets.root
     this.#generation++
     this.#sinceMs = nowMs
-    this.#layer.renew({ send: fresh[this.#role], receive: fresh[other(this.#role)] }, peerHasIt)
+
+    const traffic = { send: secrets[this.#role], receive: secrets[otherRole(this.#role)] }
+    this.#layer.renew(traffic, peerHasThem)
   }
 }
 
@@ -237,11 +244,16 @@ export class KeyUpdater {
  * Erases the keys of an update that was overtaken by another call, or whose link closed while they
  * were being derived.
  */
-function abandon({ initiator, responder, root }: Fresh): Dropped {
+function abandon({ initiator, responder, root }: NewSecrets): Dropped {
   wipe(initiator, responder, root)
   return dropped('unexpected')
 }
 
-function u32(value: number): Uint8Array {
+/** Offers and answers both begin with the number of the generation that they create. */
+function generationField(body: Uint8Array): Uint8Array {
+  return body.subarray(0, GENERATION_BYTES)
+}
+
+function encodeGeneration(value: number): Uint8Array {
   return Uint8Array.of(value >>> 24, value >>> 16, value >>> 8, value)
 }

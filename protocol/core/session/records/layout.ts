@@ -12,6 +12,7 @@ export const OVERHEAD_BYTES = HEADER_BYTES + SIZES.tag
  * without copying the record.
  */
 export const RECORD_FRONT_BYTES = PAYLOAD_AT
+const SEQUENCE_BYTES = 6
 export const SEQUENCE_MAX = 2 ** 48 - 1
 
 /**
@@ -35,16 +36,20 @@ export function writeHeader(header: Header): Uint8Array {
 
 /** Returns undefined if the record is too short, or its type is unknown. */
 export function readHeader(record: Uint8Array): Header | undefined {
-  return record.length < OVERHEAD_BYTES
-    ? undefined
-    : t.tryDecode(HEADER, record.subarray(0, HEADER_BYTES))
+  if (record.length < OVERHEAD_BYTES) {
+    return undefined
+  }
+
+  return t.tryDecode(HEADER, record.subarray(0, HEADER_BYTES))
 }
 
 /** Builds the nonce as TLS does, by XORing the sequence number into the end of the IV. */
-export function nonceOf(iv: Uint8Array, header: Uint8Array): Uint8Array {
+export function recordNonce(iv: Uint8Array, header: Uint8Array): Uint8Array {
   const nonce = iv.slice()
-  for (let i = 0; i < 6; i++) {
-    nonce[SIZES.nonce - 6 + i] = (nonce[SIZES.nonce - 6 + i] ?? 0) ^ (header[2 + i] ?? 0)
+
+  for (let fromEnd = 1; fromEnd <= SEQUENCE_BYTES; fromEnd++) {
+    const index = SIZES.nonce - fromEnd
+    nonce[index] = (nonce[index] ?? 0) ^ (header[HEADER_BYTES - fromEnd] ?? 0)
   }
 
   return nonce

@@ -1,11 +1,12 @@
 // Decrypts records. It finds the keys for each record's epoch, checks its sequence number, and
 // retains old keys for records that are still in flight. No state changes until a record has been
-// authenticated.
+// authenticated. epoch.ts explains epochs, and their generations and steps.
 
 import type { Suite } from '../../crypto/suite.ts'
 import { type Dropped, dropped } from '../handshake/session.ts'
 import { EPOCHS_BEHIND_MAX, EpochKeys, STEPS_AHEAD_MAX } from './epoch.ts'
-import { HEADER_BYTES, type Header, nonceOf, type RecordType, readHeader } from './layout.ts'
+import { HEADER_BYTES, type Header, recordNonce, type RecordType, readHeader } from './layout.ts'
+import { ReplayWindow } from './replay-window.ts'
 
 /**
  * Old keys are erased after this time, which is longer than a record can be in flight on any path.
@@ -23,29 +24,31 @@ export interface OpenedRecord {
   readonly renewed: boolean
 }
 
-interface Old {
+interface RetiredKeys {
   readonly keys: EpochKeys
   readonly untilMs: number
 }
 
-/**
- * Keys that may decrypt a record. `chain` holds the keys that were derived by ratcheting forward
- * from keys that we already have. It is empty if no ratchet step was needed. `after` is set if the
- * chain starts from a generation that has been replaced.
- */
+/** Keys that may decrypt a record. We adopt them only if they do. */
 interface Candidate {
   readonly keys: EpochKeys
+  /** The epochs that lead to `keys`, including it. Empty if those are current or retired keys. */
   readonly chain: readonly EpochKeys[]
-  readonly after?: Old
+  /** Set if the chain was derived from the keys of a generation that has been replaced. */
+  readonly derivedFrom?: RetiredKeys
 }
 
 export class RecordReceiver {
   readonly #suite: Suite
-  readonly #next = new Map<number, number>()
+  /** The sequence number that each ordered channel expects next. */
+  readonly #nextSequences = new Map<number, number>()
+  /** The sequence numbers that each unordered channel has seen. */
   readonly #windows = new Map<number, ReplayWindow>()
   #keys: EpochKeys
-  #old: readonly Old[] = []
-  #fresh: EpochKeys | undefined
+  /** Newest first. */
+  #retired: readonly RetiredKeys[] = []
+  /** The first keys of the next generation, until the peer uses that generation. */
+  #upcoming: EpochKeys | undefined
 
   constructor(suite: Suite, secret: Uint8Array) {
     this.#suite = suite
@@ -54,12 +57,16 @@ export class RecordReceiver {
 
   /** True if we have a new secret that the peer has not used yet. */
   get awaiting(): boolean {
-    return this.#fresh !== undefined
+    return this.#upcoming !== undefined
   }
 
   /** When the next set of old keys is due to be erased. */
   get wakeAtMs(): number | undefined {
-    return this.#old.length === 0 ? undefined : Math.min(...this.#old.map(({ untilMs }) => untilMs))
+    if (this.#retired.length === 0) {
+      return undefined
+    }
+
+    return Math.min(...this.#retired.map(({ untilMs }) => untilMs))
   }
 
   /** Calls must not overlap. Invalid input results in a drop, never in a rejection. */
@@ -76,36 +83,32 @@ export class RecordReceiver {
       return dropped('malformed')
     }
 
-    if (ordered && header.sequence !== (this.#next.get(channel) ?? 0)) {
+    if (ordered && header.sequence !== (this.#nextSequences.get(channel) ?? 0)) {
       return dropped('out-of-order')
     }
 
-    const candidate = await this.#find(header.epoch)
+    const candidate = await this.#findKeys(header.epoch)
     if (candidate === undefined) {
       return dropped('epoch')
     }
 
     const { key, iv } = await candidate.keys.channel(this.#suite, channel)
-    const front = record.subarray(0, HEADER_BYTES)
-    const body = await key.open(nonceOf(iv, front), front, record.subarray(HEADER_BYTES))
+    const headerBytes = record.subarray(0, HEADER_BYTES)
+    const body = await key.open(recordNonce(iv, headerBytes), headerBytes, record.subarray(HEADER_BYTES))
     if (body === undefined) {
-      for (const keys of candidate.chain) {
-        if (keys !== this.#fresh) {
-          keys.erase()
-        }
-      }
-
+      this.#discard(candidate)
       return dropped('unopened')
     }
 
+    // The record is authentic, so we can now keep the keys that we derived for it.
     const renewed = candidate.keys.generation > this.#keys.generation
-    if (candidate.after === undefined) {
-      this.#move(candidate.chain, nowMs)
+    if (candidate.derivedFrom === undefined) {
+      this.#advance(candidate.chain, nowMs)
     } else {
-      this.#remember(candidate.chain, candidate.after)
+      this.#retainLateKeys(candidate.chain, candidate.derivedFrom)
     }
 
-    if (!this.#isNew(channel, ordered, header)) {
+    if (!this.#markReceived(channel, ordered, header)) {
       return dropped('replayed')
     }
 
@@ -114,67 +117,77 @@ export class RecordReceiver {
 
   /** Takes ownership of a new secret, which the peer may use from now on. */
   renew(secret: Uint8Array): void {
-    this.#fresh = new EpochKeys(secret, this.#keys.generation + 1, 0)
+    this.#upcoming = new EpochKeys(secret, this.#keys.generation + 1, 0)
   }
 
+  /** Erases the retired keys that have expired. */
   sweep(nowMs: number): void {
-    for (const { keys, untilMs } of this.#old) {
+    for (const { keys, untilMs } of this.#retired) {
       if (nowMs >= untilMs) {
         keys.erase()
       }
     }
 
-    this.#old = this.#old.filter(({ untilMs }) => nowMs < untilMs)
+    this.#retired = this.#retired.filter(({ untilMs }) => nowMs < untilMs)
   }
 
   erase(): void {
-    for (const keys of [this.#keys, this.#fresh, ...this.#old.map(({ keys }) => keys)]) {
-      keys?.erase()
+    this.#keys.erase()
+    this.#upcoming?.erase()
+    for (const { keys } of this.#retired) {
+      keys.erase()
     }
 
-    this.#old = []
-    this.#fresh = undefined
+    this.#retired = []
+    this.#upcoming = undefined
   }
 
-  async #find(byte: number): Promise<Candidate | undefined> {
-    const had = [this.#keys, ...this.#old.map(({ keys }) => keys)].find(
-      (keys) => keys.byte === byte,
-    )
-    if (had !== undefined) {
-      return { keys: had, chain: [] }
+  // ---- finding a record's keys ------------------------------------------------------------------
+
+  async #findKeys(epochByte: number): Promise<Candidate | undefined> {
+    const allKeys = [this.#keys, ...this.#retired.map(({ keys }) => keys)]
+    const existing = allKeys.find((keys) => keys.byte === epochByte)
+    if (existing !== undefined) {
+      return { keys: existing, chain: [] }
     }
 
-    const ahead = this.#keys.stepsTo(byte)
-    if (ahead !== undefined) {
-      return ahead > STEPS_AHEAD_MAX ? undefined : this.#walk(this.#keys, ahead, [])
+    // The sender may have ratcheted forward within the current generation.
+    const stepsAhead = this.#keys.stepsTo(epochByte)
+    if (stepsAhead !== undefined) {
+      return stepsAhead > STEPS_AHEAD_MAX ? undefined : this.#ratchet(this.#keys, stepsAhead, [])
     }
 
-    const beyond = this.#fresh?.stepsTo(byte)
-    if (this.#fresh !== undefined && beyond !== undefined && beyond <= STEPS_AHEAD_MAX) {
-      return this.#walk(this.#fresh, beyond, [this.#fresh])
+    // Or it may have moved on to the next generation.
+    const upcoming = this.#upcoming
+    const upcomingSteps = upcoming?.stepsTo(epochByte)
+    if (upcoming !== undefined && upcomingSteps !== undefined && upcomingSteps <= STEPS_AHEAD_MAX) {
+      return this.#ratchet(upcoming, upcomingSteps, [upcoming])
     }
 
-    return this.#findLate(byte)
+    return this.#findLateKeys(epochByte)
   }
 
   /**
    * Finds the keys for a late record of the previous generation. One channel may deliver records
    * with the new keys while another still delivers older ones.
    */
-  async #findLate(byte: number): Promise<Candidate | undefined> {
-    const after = this.#old.find(({ keys }) => keys.stepsTo(byte) !== undefined)
-    if (after === undefined || after.keys.generation === this.#keys.generation) {
+  async #findLateKeys(epochByte: number): Promise<Candidate | undefined> {
+    const retired = this.#retired.find(({ keys }) => keys.stepsTo(epochByte) !== undefined)
+    if (retired === undefined || retired.keys.generation === this.#keys.generation) {
       return undefined
     }
 
-    const steps = after.keys.stepsTo(byte) ?? 0
-    return steps > STEPS_AHEAD_MAX
-      ? undefined
-      : { ...(await this.#walk(after.keys, steps, [])), after }
+    const steps = retired.keys.stepsTo(epochByte) ?? 0
+    if (steps > STEPS_AHEAD_MAX) {
+      return undefined
+    }
+
+    const { keys, chain } = await this.#ratchet(retired.keys, steps, [])
+    return { keys, chain, derivedFrom: retired }
   }
 
-  async #walk(from: EpochKeys, steps: number, first: readonly EpochKeys[]): Promise<Candidate> {
-    const chain = [...first]
+  async #ratchet(from: EpochKeys, steps: number, start: readonly EpochKeys[]): Promise<Candidate> {
+    const chain = [...start]
     let keys = from
 
     for (let step = 0; step < steps; step++) {
@@ -185,21 +198,32 @@ export class RecordReceiver {
     return { keys, chain }
   }
 
+  // ---- updating the state -----------------------------------------------------------------------
+
+  /** Erases the keys that were derived for a record which turned out to be invalid. */
+  #discard({ chain }: Candidate): void {
+    for (const keys of chain) {
+      if (keys !== this.#upcoming) {
+        keys.erase()
+      }
+    }
+  }
+
   /** Advances to the last keys of the chain, and retires all earlier ones. */
-  #move(chain: readonly EpochKeys[], nowMs: number): void {
+  #advance(chain: readonly EpochKeys[], nowMs: number): void {
     const latest = chain.at(-1)
     if (latest === undefined) {
       return
     }
 
-    const passed = [...chain.slice(0, -1).reverse(), this.#keys]
-    const old = [...passed.map((keys) => ({ keys, untilMs: nowMs + OLD_EPOCH_MS })), ...this.#old]
-    this.#keep(old)
+    const skipped = chain.slice(0, -1).reverse()
+    const untilMs = nowMs + OLD_EPOCH_MS
+    const newlyRetired = [...skipped, this.#keys].map((keys) => ({ keys, untilMs }))
+    this.#setRetired([...newlyRetired, ...this.#retired])
 
     if (latest.generation > this.#keys.generation) {
-      this.#fresh = undefined
+      this.#upcoming = undefined
     }
-
     this.#keys = latest
   }
 
@@ -207,81 +231,30 @@ export class RecordReceiver {
    * Stores the keys that were derived for a late record of an old generation. They expire together
    * with the keys that they were derived from.
    */
-  #remember(chain: readonly EpochKeys[], after: Old): void {
-    const at = this.#old.indexOf(after)
-    const late = chain.map((keys) => ({ keys, untilMs: after.untilMs })).reverse()
-    this.#keep([...this.#old.slice(0, at), ...late, ...this.#old.slice(at)])
+  #retainLateKeys(chain: readonly EpochKeys[], derivedFrom: RetiredKeys): void {
+    const late = chain.map((keys) => ({ keys, untilMs: derivedFrom.untilMs })).reverse()
+    const index = this.#retired.indexOf(derivedFrom)
+    this.#setRetired([...this.#retired.slice(0, index), ...late, ...this.#retired.slice(index)])
   }
 
   /** Retains only as many old keys as a record header can distinguish, and erases the rest. */
-  #keep(old: readonly Old[]): void {
-    for (const { keys } of old.slice(EPOCHS_BEHIND_MAX)) {
+  #setRetired(retired: readonly RetiredKeys[]): void {
+    for (const { keys } of retired.slice(EPOCHS_BEHIND_MAX)) {
       keys.erase()
     }
 
-    this.#old = old.slice(0, EPOCHS_BEHIND_MAX)
+    this.#retired = retired.slice(0, EPOCHS_BEHIND_MAX)
   }
 
-  #isNew(channel: number, ordered: boolean, { sequence }: Header): boolean {
+  /** Returns false if the channel has already received a record with this sequence number. */
+  #markReceived(channel: number, ordered: boolean, { sequence }: Header): boolean {
     if (ordered) {
-      this.#next.set(channel, sequence + 1)
+      this.#nextSequences.set(channel, sequence + 1)
       return true
     }
 
     const window = this.#windows.get(channel) ?? new ReplayWindow()
     this.#windows.set(channel, window)
     return window.take(sequence)
-  }
-}
-
-/**
- * The size of the replay window. Relays and data channels reorder records by far fewer positions
- * than this, so a record older than the window counts as lost.
- */
-export const WINDOW = 1024
-const WORD = 32
-
-/**
- * A sliding window over sequence numbers: the highest number seen, and a bitmap of the numbers just
- * below it.
- */
-export class ReplayWindow {
-  readonly #bits = new Uint32Array(WINDOW / WORD)
-  #highest = -1
-
-  /**
-   * Returns true the first time that it sees a number. Call it only after the record has been
-   * authenticated.
-   */
-  take(sequence: number): boolean {
-    if (sequence <= this.#highest - WINDOW) {
-      return false
-    }
-
-    this.#advance(sequence)
-    const word = Math.floor(sequence / WORD) % this.#bits.length
-    const bit = 1 << (sequence % WORD)
-    const had = this.#bits[word] ?? 0
-    if ((had & bit) !== 0) {
-      return false
-    }
-
-    this.#bits[word] = had | bit
-    return true
-  }
-
-  /** Slides the window forward, clearing the bits that the new numbers reuse. */
-  #advance(sequence: number): void {
-    if (sequence <= this.#highest) {
-      return
-    }
-
-    const from = sequence - this.#highest > WINDOW ? sequence - WINDOW + 1 : this.#highest + 1
-    for (let passed = from; passed <= sequence; passed++) {
-      const word = Math.floor(passed / WORD) % this.#bits.length
-      this.#bits[word] = (this.#bits[word] ?? 0) & ~(1 << (passed % WORD))
-    }
-
-    this.#highest = sequence
   }
 }

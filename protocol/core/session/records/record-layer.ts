@@ -24,18 +24,19 @@ const PATH_MAX = 0xffff
 const LANE_MAX = 0xff
 
 /** The traffic secrets of a new generation. The record layer takes ownership of them. */
-export interface Traffic {
+export interface TrafficSecrets {
   readonly send: Uint8Array
   readonly receive: Uint8Array
 }
 
 export class RecordLayer {
-  readonly #sending: RecordSender
-  readonly #receiving: RecordReceiver
-  readonly #over = new Set<number>()
-  readonly #seals = new SerialQueue()
-  readonly #opens = new SerialQueue()
-  #waiting: Uint8Array | undefined
+  readonly #sender: RecordSender
+  readonly #receiver: RecordReceiver
+  readonly #closedPaths = new Set<number>()
+  readonly #sealQueue = new SerialQueue()
+  readonly #openQueue = new SerialQueue()
+  /** The secret that we will send with, as soon as we know that the peer has it too. */
+  #nextSendSecret: Uint8Array | undefined
   #closed = false
   #bytes = 0
 
@@ -43,8 +44,8 @@ export class RecordLayer {
    * Takes ownership of the session's traffic secrets, so a session can have only one record layer.
    */
   constructor(suite: Suite, session: Pick<Session, 'send' | 'receive'>) {
-    this.#sending = new RecordSender(suite, takeSecret(session.send))
-    this.#receiving = new RecordReceiver(suite, takeSecret(session.receive))
+    this.#sender = new RecordSender(suite, takeSecret(session.send))
+    this.#receiver = new RecordReceiver(suite, takeSecret(session.receive))
   }
 
   /** Bytes sent and received since the last new secret. */
@@ -54,11 +55,11 @@ export class RecordLayer {
 
   /** True if both sides use the newest secret, as far as we know. */
   get settled(): boolean {
-    return !this.#receiving.awaiting && this.#waiting === undefined
+    return !this.#receiver.awaiting && this.#nextSendSecret === undefined
   }
 
   get wakeAtMs(): number | undefined {
-    return this.#receiving.wakeAtMs
+    return this.#receiver.wakeAtMs
   }
 
   /**
@@ -71,14 +72,14 @@ export class RecordLayer {
     body: Uint8Array,
     nowMs: number,
   ): Promise<Uint8Array> {
-    const number = numberOf(channel)
-    return this.#seals.run(() => {
-      if (this.#closed || this.#over.has(channel.path)) {
+    const number = channelNumber(channel)
+    return this.#sealQueue.run(() => {
+      if (this.#closed || this.#closedPaths.has(channel.path)) {
         throw new TypeError('this link or path is closed')
       }
 
       this.#bytes += body.length
-      return this.#sending.seal(number, type, body, nowMs)
+      return this.#sender.seal(number, type, body, nowMs)
     })
   }
 
@@ -87,23 +88,26 @@ export class RecordLayer {
    * before the promise resolves.
    */
   open(channel: RecordChannel, bytes: Uint8Array, nowMs: number): Promise<OpenedRecord | Dropped> {
-    const number = numberOf(channel)
+    const number = channelNumber(channel)
 
     // Copy a record that is a small part of a large message, so that the message can be
     // garbage-collected.
-    const record = bytes.buffer.byteLength > 2 * bytes.length ? bytes.slice() : bytes
-    return this.#opens.run(async (): Promise<OpenedRecord | Dropped> => {
-      if (this.#closed || this.#over.has(channel.path)) {
+    const isSmallPart = bytes.buffer.byteLength > 2 * bytes.length
+    const record = isSmallPart ? bytes.slice() : bytes
+
+    return this.#openQueue.run(async (): Promise<OpenedRecord | Dropped> => {
+      if (this.#closed || this.#closedPaths.has(channel.path)) {
         return { kind: 'drop', reason: 'closed' }
       }
 
-      const result = await this.#receiving.open(number, channel.ordered, record, nowMs)
-      if (result.kind === 'opened') {
-        this.#bytes += result.body.length
+      const result = await this.#receiver.open(number, channel.ordered, record, nowMs)
+      if (result.kind !== 'opened') {
+        return result
       }
 
-      if (result.kind === 'opened' && result.renewed) {
-        this.#sendUnderFresh()
+      this.#bytes += result.body.length
+      if (result.renewed) {
+        this.#switchSendingKeys()
       }
 
       return result
@@ -114,29 +118,29 @@ export class RecordLayer {
    * Starts a new generation. If `peerHasIt` is true, we send with the new keys immediately. If it
    * is false, we wait until the peer has used the new keys. Call this only while `settled` is true.
    */
-  renew(traffic: Traffic, peerHasIt: boolean): void {
+  renew(traffic: TrafficSecrets, peerHasIt: boolean): void {
     if (this.#closed || !this.settled) {
       wipe(traffic.send, traffic.receive)
       throw new TypeError('the link is closed, or a key update is pending')
     }
 
-    this.#receiving.renew(traffic.receive)
-    this.#waiting = traffic.send
+    this.#receiver.renew(traffic.receive)
+    this.#nextSendSecret = traffic.send
     this.#bytes = 0
 
     if (peerHasIt) {
-      this.#sendUnderFresh()
+      this.#switchSendingKeys()
     }
   }
 
   /** Stops sending and receiving records on a path. Path numbers are never reused. */
   closePath(path: number): void {
-    this.#over.add(path)
+    this.#closedPaths.add(path)
   }
 
   /** Erases old keys. Call this at `wakeAtMs`. */
   sweep(nowMs: number): Promise<void> {
-    return this.#opens.run(() => this.#receiving.sweep(nowMs))
+    return this.#openQueue.run(() => this.#receiver.sweep(nowMs))
   }
 
   /**
@@ -144,32 +148,35 @@ export class RecordLayer {
    */
   close(): void {
     this.#closed = true
-    void this.#seals.run(() => this.#sending.erase())
-    void this.#opens.run(() => this.#receiving.erase())
-    wipe(this.#waiting)
-    this.#waiting = undefined
+    void this.#sealQueue.run(() => this.#sender.erase())
+    void this.#openQueue.run(() => this.#receiver.erase())
+    wipe(this.#nextSendSecret)
+    this.#nextSendSecret = undefined
   }
 
   get closed(): boolean {
     return this.#closed
   }
 
-  #sendUnderFresh(): void {
-    const secret = this.#waiting
-    this.#waiting = undefined
-
+  #switchSendingKeys(): void {
+    const secret = this.#nextSendSecret
     if (secret === undefined) {
       return
     }
+    this.#nextSendSecret = undefined
 
     // Queued, so that the keys do not change while a record is being encrypted.
-    void this.#seals.run(() => this.#sending.renew(secret))
+    void this.#sealQueue.run(() => this.#sender.renew(secret))
   }
 }
 
-function numberOf({ path, lane }: RecordChannel): number {
-  const good = (value: number, max: number) => Number.isInteger(value) && value >= 0 && value <= max
-  if (!good(path, PATH_MAX) || !good(lane, LANE_MAX)) {
+function isInRange(value: number, max: number): boolean {
+  return Number.isInteger(value) && value >= 0 && value <= max
+}
+
+/** Returns the number from which a channel's keys are derived: `path 2 ‖ lane 1`. */
+function channelNumber({ path, lane }: RecordChannel): number {
+  if (!isInRange(path, PATH_MAX) || !isInRange(lane, LANE_MAX)) {
     throw new RangeError(`path ${path} or lane ${lane} is out of range`)
   }
 

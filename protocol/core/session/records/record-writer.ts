@@ -33,7 +33,7 @@ export class RecordWriter {
   #frames: Pieces[] = []
   /** The reusable buffer for large bodies. It becomes the spare when the writer is idle. */
   #buffer: Uint8Array<ArrayBuffer> | undefined
-  #busy = false
+  #isWriting = false
   #isClosed = false
   #needsEmptyRecord = false
 
@@ -53,13 +53,13 @@ export class RecordWriter {
 
   push(frame: Pieces): void {
     this.#frames.push(frame)
-    this.#start()
+    this.#scheduleWrite()
   }
 
   /** Sends a record even if there is no frame. */
   sendEmpty(): void {
     this.#needsEmptyRecord = true
-    this.#start()
+    this.#scheduleWrite()
   }
 
   close(): void {
@@ -67,22 +67,22 @@ export class RecordWriter {
     this.#frames = []
   }
 
-  #start(): void {
-    if (this.#busy || this.#isClosed) {
+  #scheduleWrite(): void {
+    if (this.#isWriting || this.#isClosed) {
       return
     }
 
-    this.#busy = true
+    this.#isWriting = true
 
     // Wait for one microtask, so that frames pushed in the same turn share the record.
-    void Promise.resolve().then(() => this.#run())
+    void Promise.resolve().then(() => this.#writeRecords())
   }
 
-  async #run(): Promise<void> {
+  async #writeRecords(): Promise<void> {
     try {
       while (!this.#isClosed && (this.#frames.length > 0 || this.#needsEmptyRecord)) {
         this.#needsEmptyRecord = false
-        const sealing = this.#layer.seal(this.#channel, 'data', this.#next(), this.#nowMs())
+        const sealing = this.#layer.seal(this.#channel, 'data', this.#takeBody(), this.#nowMs())
         this.#sink.expect?.(sealing)
 
         const record = await sealing
@@ -94,32 +94,44 @@ export class RecordWriter {
       // The keys have been erased. The link will resend any unacknowledged frames on another path.
       this.close()
     } finally {
-      this.#busy = false
-      spareBuffer = this.#buffer?.fill(0) ?? spareBuffer
-      this.#buffer = undefined
+      this.#isWriting = false
+      this.#releaseBuffer()
     }
   }
 
-  #next(): Uint8Array {
+  /** Removes as many queued frames as fit into one record, and returns them as its body. */
+  #takeBody(): Uint8Array {
     if (this.#frames.length === 0) {
       return NO_BYTES
     }
 
-    const { message, count } = packMessage(this.#frames, this.#bytesMax, (bytes) => {
-      if (bytes < SHARED_FROM_BYTES || bytes > this.#bytesMax) {
-        return new Uint8Array(bytes)
-      }
-
-      if (this.#buffer === undefined) {
-        this.#buffer =
-          spareBuffer?.length === this.#bytesMax ? spareBuffer : new Uint8Array(this.#bytesMax)
-        spareBuffer = undefined
-      }
-
-      return this.#buffer
-    })
-
+    const { message, count } = packMessage(this.#frames, this.#bytesMax, (bytes) =>
+      this.#allocate(bytes),
+    )
     this.#frames.splice(0, count)
     return message
+  }
+
+  #allocate(bytes: number): Uint8Array<ArrayBuffer> {
+    if (bytes < SHARED_FROM_BYTES || bytes > this.#bytesMax) {
+      return new Uint8Array(bytes)
+    }
+
+    if (this.#buffer === undefined) {
+      this.#buffer =
+        spareBuffer?.length === this.#bytesMax ? spareBuffer : new Uint8Array(this.#bytesMax)
+      spareBuffer = undefined
+    }
+
+    return this.#buffer
+  }
+
+  /** Erases the plaintext in our buffer, and leaves the buffer for the next writer. */
+  #releaseBuffer(): void {
+    if (this.#buffer !== undefined) {
+      this.#buffer.fill(0)
+      spareBuffer = this.#buffer
+      this.#buffer = undefined
+    }
   }
 }

@@ -4,7 +4,7 @@
 import type { Suite } from '../../crypto/suite.ts'
 import { EpochKeys } from './epoch.ts'
 import {
-  nonceOf,
+  recordNonce,
   RECORD_FRONT_BYTES,
   type RecordType,
   SEQUENCE_MAX,
@@ -23,10 +23,10 @@ export const STEP_MS = 60_000
 
 export class RecordSender {
   readonly #suite: Suite
-  readonly #sequences = new Map<number, number>()
+  readonly #nextSequences = new Map<number, number>()
   #keys: EpochKeys
-  #records = 0
-  #sinceMs: number | undefined
+  #recordsInEpoch = 0
+  #epochStartMs: number | undefined
 
   constructor(suite: Suite, secret: Uint8Array) {
     this.#suite = suite
@@ -40,24 +40,25 @@ export class RecordSender {
     body: Uint8Array,
     nowMs: number,
   ): Promise<Uint8Array> {
-    const sequence = this.#sequences.get(channel) ?? 0
+    const sequence = this.#nextSequences.get(channel) ?? 0
     if (sequence > SEQUENCE_MAX) {
       throw new RangeError('the sequence number is too large')
     }
 
     // Increment first, so that a sequence number is never reused, even after a failure.
-    this.#sequences.set(channel, sequence + 1)
+    this.#nextSequences.set(channel, sequence + 1)
     await this.#stepIfDue(nowMs)
 
     const { key, iv } = await this.#keys.channel(this.#suite, channel)
     const header = writeHeader({ type, epoch: this.#keys.byte, sequence })
-    return joined(header, await key.seal(nonceOf(iv, header), header, body))
+    const sealed = await key.seal(recordNonce(iv, header), header, body)
+    return assembleRecord(header, sealed)
   }
 
   /** Takes ownership of a new secret, and uses it for all following records. */
   renew(secret: Uint8Array): void {
     const { generation } = this.#keys
-    this.#replace(new EpochKeys(secret, generation + 1, 0))
+    this.#replaceKeys(new EpochKeys(secret, generation + 1, 0))
   }
 
   erase(): void {
@@ -65,25 +66,26 @@ export class RecordSender {
   }
 
   async #stepIfDue(nowMs: number): Promise<void> {
-    this.#sinceMs ??= nowMs
+    this.#epochStartMs ??= nowMs
 
-    if (this.#records >= STEP_RECORDS || nowMs - this.#sinceMs >= STEP_MS) {
-      this.#replace(await this.#keys.next(this.#suite.hash))
-      this.#sinceMs = nowMs
+    if (this.#recordsInEpoch >= STEP_RECORDS || nowMs - this.#epochStartMs >= STEP_MS) {
+      this.#replaceKeys(await this.#keys.next(this.#suite.hash))
+      this.#epochStartMs = nowMs
     }
 
-    this.#records++
+    this.#recordsInEpoch++
   }
 
-  #replace(keys: EpochKeys): void {
+  #replaceKeys(keys: EpochKeys): void {
     this.#keys.erase()
     this.#keys = keys
-    this.#records = 0
-    this.#sinceMs = undefined
+    this.#recordsInEpoch = 0
+    this.#epochStartMs = undefined
   }
 }
 
-function joined(header: Uint8Array, sealed: Uint8Array): Uint8Array {
+/** Leaves free space in front of the record, where a relay header can be added without a copy. */
+function assembleRecord(header: Uint8Array, sealed: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(RECORD_FRONT_BYTES + header.length + sealed.length)
   bytes.set(header, RECORD_FRONT_BYTES)
   bytes.set(sealed, RECORD_FRONT_BYTES + header.length)

@@ -21,7 +21,7 @@ export interface Ends {
   readonly theirs: Uint8Array
 }
 
-interface Received {
+interface ReceivedMessage {
   readonly kind: 'received'
   readonly bytes: Uint8Array
   readonly via: 'signal' | 'connection'
@@ -33,7 +33,7 @@ export type BindingInput =
   | { readonly kind: 'opened'; readonly ends: Ends | undefined }
   /** The key exchange has a join or an accept for the peer. */
   | { readonly kind: 'send'; readonly bytes: Uint8Array }
-  | Received
+  | ReceivedMessage
   /** The key exchange has stopped using this path. */
   | { readonly kind: 'abandoned' }
   /** The link may have finished its handshake. */
@@ -42,7 +42,7 @@ export type BindingInput =
 export type BindingEffect =
   | { readonly kind: 'addPath'; readonly ends: Ends }
   | { readonly kind: 'removePath' }
-  | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly via: Received['via'] }
+  | { readonly kind: 'send'; readonly bytes: Uint8Array; readonly via: ReceivedMessage['via'] }
   /** Pass the peer's message to the key exchange. */
   | { readonly kind: 'deliver'; readonly bytes: Uint8Array }
   | { readonly kind: 'giveUp' }
@@ -52,12 +52,12 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   readonly wakeAtMs = undefined
   readonly #hasSession: () => boolean
   #ends: Ends | undefined
-  #isAdded = false
+  #isPathAdded = false
   #isOpen = false
   /** Our last signal. It is repeated when the connection opens, in case it is lost or slow. */
-  #signalled: Uint8Array | undefined
-  /** The peer's last message, if the key exchange cannot use it yet. */
-  #held: Received | undefined
+  #lastSignal: Uint8Array | undefined
+  /** The peer's last message, which we hold until the key exchange can use it. */
+  #undelivered: ReceivedMessage | undefined
   /** A signal that we have delivered, and that the peer may repeat on the connection. */
   #expectedCopy: Uint8Array | undefined
   #effects: BindingEffect[] = []
@@ -68,25 +68,25 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
 
   receive(input: BindingInput): readonly BindingEffect[] {
     this.#effects = []
-    this.#receive(input)
+    this.#dispatch(input)
     this.#deliverIfReady()
 
     return this.#effects
   }
 
-  #receive(input: BindingInput): void {
+  #dispatch(input: BindingInput): void {
     switch (input.kind) {
       case 'described':
         this.#bind(input.ends)
         return
       case 'opened':
-        return this.#opened(input.ends)
+        return this.#onOpened(input.ends)
       case 'send':
         return this.#send(input.bytes)
       case 'received':
-        return this.#received(input)
+        return this.#onMessage(input)
       case 'abandoned':
-        return this.#abandoned()
+        return this.#onAbandoned()
       case 'wake':
         return
     }
@@ -100,29 +100,30 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
   #bind(ends: Ends | undefined): boolean {
     this.#ends ??= ends
 
-    if (ends === undefined || this.#ends === undefined || !areSame(ends, this.#ends)) {
-      this.#held = undefined
+    const isUnchanged = ends !== undefined && areSameEnds(ends, this.#ends ?? ends)
+    if (!isUnchanged) {
+      this.#undelivered = undefined
       this.#effects.push({ kind: 'drop', reason: 'wrong-peer' }, { kind: 'giveUp' })
       return false
     }
 
-    if (!this.#isAdded) {
-      this.#isAdded = true
+    if (!this.#isPathAdded) {
+      this.#isPathAdded = true
       this.#effects.push({ kind: 'addPath', ends })
     }
 
     return true
   }
 
-  #opened(ends: Ends | undefined): void {
+  #onOpened(ends: Ends | undefined): void {
     if (!this.#bind(ends)) {
       return
     }
 
     this.#isOpen = true
 
-    if (this.#signalled !== undefined && !this.#holdsAccept) {
-      this.#send(this.#signalled)
+    if (this.#lastSignal !== undefined && !this.#holdsAccept) {
+      this.#send(this.#lastSignal)
     }
   }
 
@@ -134,24 +135,24 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
 
     if (this.#holdsAccept) {
       // The key exchange repeats its join because we have not passed on the answer.
-      if (this.#signalled !== undefined && equalBytes(bytes, this.#signalled)) {
+      if (this.#lastSignal !== undefined && equalBytes(bytes, this.#lastSignal)) {
         return
       }
 
-      this.#held = undefined
+      this.#undelivered = undefined
     }
 
-    this.#signalled = bytes
+    this.#lastSignal = bytes
 
     // The room takes ownership of what it sends.
     this.#effects.push({ kind: 'send', bytes: bytes.slice(), via: 'signal' })
   }
 
-  #received(message: Received): void {
+  #onMessage(message: ReceivedMessage): void {
     if (message.via === 'signal') {
       // Once the connection is open, the peer repeats its last signal there.
       if (!this.#isOpen) {
-        this.#held = message
+        this.#undelivered = message
       }
 
       return
@@ -161,45 +162,46 @@ export class BindingMachine implements Machine<BindingInput, BindingEffect> {
     this.#expectedCopy = undefined
 
     if (!isCopy) {
-      this.#held = message
+      this.#undelivered = message
     }
   }
 
   /** ICE may take longer than the key exchange waits, so we start again when it has finished. */
-  #abandoned(): void {
+  #onAbandoned(): void {
     if (this.#isOpen) {
       this.#effects.push({ kind: 'giveUp' })
       return
     }
 
-    this.#isAdded = false
-    this.#signalled = undefined
-    this.#held = undefined
+    this.#isPathAdded = false
+    this.#lastSignal = undefined
+    this.#undelivered = undefined
     this.#effects.push({ kind: 'removePath' })
   }
 
   /** A join often arrives while we are still verifying the handshake's last message. */
   #deliverIfReady(): void {
-    const held = this.#held
-    if (held === undefined || !this.#isAdded) {
+    const message = this.#undelivered
+    if (message === undefined || !this.#isPathAdded) {
       return
     }
 
+    // Before the connection opens, an accept must wait (invariant 2), and a join needs a session.
     if (!this.#isOpen && (this.#holdsAccept || !this.#hasSession())) {
       return
     }
 
-    this.#held = undefined
+    this.#undelivered = undefined
 
-    if (held.via === 'signal') {
-      this.#expectedCopy = held.bytes
+    if (message.via === 'signal') {
+      this.#expectedCopy = message.bytes
     }
 
-    this.#effects.push({ kind: 'deliver', bytes: held.bytes })
+    this.#effects.push({ kind: 'deliver', bytes: message.bytes })
   }
 
   get #holdsAccept(): boolean {
-    return this.#held !== undefined && typeOf(this.#held.bytes) === 'accept'
+    return this.#undelivered !== undefined && typeOf(this.#undelivered.bytes) === 'accept'
   }
 }
 
@@ -209,6 +211,6 @@ export function isBindingMessage(bytes: Uint8Array): boolean {
   return type === 'join' || type === 'accept'
 }
 
-function areSame(a: Ends, b: Ends): boolean {
+function areSameEnds(a: Ends, b: Ends): boolean {
   return equalBytes(a.ours, b.ours) && equalBytes(a.theirs, b.theirs)
 }

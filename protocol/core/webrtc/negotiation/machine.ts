@@ -68,6 +68,13 @@ export const ATTEMPT_RETRY_MAX_MS = 300_000
  * frame.
  */
 const CANDIDATE_GATHER_MS = 20
+/** The polite peer acts this much later than the other, so that their offers rarely cross. */
+const POLITE_DELAY_MS = 1_000
+/** After an open connection has closed, the next attempt follows after this delay and a jitter. */
+const RECONNECT_DELAY_MS = 500
+const RECONNECT_JITTER_MS = 1_000
+
+type IceState = 'connected' | 'disconnected' | 'failed' | 'closed'
 
 export type FailureReason =
   | 'no-answer' // the peer did not answer our offer
@@ -99,11 +106,7 @@ export type NegotiationInput =
     }
   | { readonly kind: 'candidate'; readonly connection: number; readonly candidate: string }
   | { readonly kind: 'broken'; readonly connection: number }
-  | {
-      readonly kind: 'iceState'
-      readonly connection: number
-      readonly state: 'connected' | 'disconnected' | 'failed' | 'closed'
-    }
+  | { readonly kind: 'iceState'; readonly connection: number; readonly state: IceState }
   | { readonly kind: 'channelsOpen'; readonly connection: number }
   | { readonly kind: 'channelsClosed'; readonly connection: number }
   /** The link has stopped receiving on the open connection, or has started again. */
@@ -145,6 +148,11 @@ export type NegotiationEffect =
   | { readonly kind: 'failed'; readonly reason: FailureReason }
   | { readonly kind: 'drop'; readonly reason: DropReason }
 
+/** The inputs that report an event of one particular connection. */
+type ConnectionInput = Extract<NegotiationInput, { connection: number }>
+
+type Description = Extract<NegotiationInput, { kind: 'described' }>
+
 type NegotiationState =
   | { readonly kind: 'idle' }
   | { readonly kind: 'attempting' }
@@ -159,16 +167,16 @@ interface Connection {
    * Our offer in this round, until it is answered. `frame` is set once the browser has created the
    * offer.
    */
-  offering: { frame: FrameOf<'offer'> | undefined; resendAtMs: number } | undefined
+  pendingOffer: { frame: FrameOf<'offer'> | undefined; resendAtMs: number } | undefined
   /** The peer's last round that we answered. The answer is kept in case it must be resent. */
-  answered: { readonly round: number; frame: FrameOf<'answer'> | undefined } | undefined
+  lastAnswer: { readonly round: number; frame: FrameOf<'answer'> | undefined } | undefined
   /** True once we have received a description from the peer. */
-  met: boolean
-  open: boolean
+  hasPeerDescription: boolean
+  isOpen: boolean
   /** True if the connection is open but the link receives nothing on it. */
-  silent: boolean
+  isSilent: boolean
   /** True if the connection is open but ICE reports it as disconnected. */
-  disconnected: boolean
+  isDisconnected: boolean
   /** The attempt or restart fails at this time. */
   deadlineMs: number | undefined
   /** ICE restarts at this time, unless the connection recovers. */
@@ -183,12 +191,12 @@ function newConnection(id: number, deadlineMs: number): Connection {
   return {
     id,
     round: 0,
-    offering: undefined,
-    answered: undefined,
-    met: false,
-    open: false,
-    silent: false,
-    disconnected: false,
+    pendingOffer: undefined,
+    lastAnswer: undefined,
+    hasPeerDescription: false,
+    isOpen: false,
+    isSilent: false,
+    isDisconnected: false,
     deadlineMs,
     restartAtMs: undefined,
     candidates: [],
@@ -202,20 +210,21 @@ function newConnection(id: number, deadlineMs: number): Connection {
  * unlikely to arrive, because each connection lasts at least a round trip.
  */
 const CLOSED_IDS_MAX = 8
-const RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
+const OFFER_RATE = { perSecond: OFFERS_PER_SECOND, burst: OFFERS_BURST }
 
 export class NegotiationMachine implements Machine<NegotiationInput, NegotiationEffect> {
   readonly #config: NegotiationConfig
   #connection: Connection | undefined
+  /** The state while there is no connection. */
   #closedState: NegotiationState = { kind: 'idle' }
   /** True if an attempt is due, but waits until signals can reach the peer. */
   #isPostponed = false
   #failures = 0
-  #openAtMs = Number.NEGATIVE_INFINITY
+  #lastOpenAtMs = Number.NEGATIVE_INFINITY
   /** The ids of recently closed connections, which late frames must not reopen. */
   #closedIds: number[] = []
   /** The token bucket that limits how often the peer may start a connection. */
-  #paidUntilMs = FULL
+  #offersPaidUntilMs = FULL
   #effects: NegotiationEffect[] = []
 
   constructor(config: NegotiationConfig) {
@@ -235,117 +244,105 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return undefined
     }
 
-    const c = this.#connection
-    if (c === undefined) {
+    const connection = this.#connection
+    if (connection === undefined) {
       return this.#closedState.kind === 'failed' ? this.#closedState.retryAtMs : undefined
     }
 
-    const resendAtMs = c.offering?.frame === undefined ? undefined : c.offering.resendAtMs
-    const due = [c.deadlineMs, c.restartAtMs, c.candidatesDueAtMs, resendAtMs].filter(
-      (time) => time !== undefined,
-    )
-
-    return due.length === 0 ? undefined : Math.min(...due)
+    const { deadlineMs, restartAtMs, candidatesDueAtMs } = connection
+    const times = [deadlineMs, restartAtMs, candidatesDueAtMs, offerResendAtMs(connection)]
+    const deadlines = times.filter((time) => time !== undefined)
+    return deadlines.length === 0 ? undefined : Math.min(...deadlines)
   }
 
   receive(input: NegotiationInput, nowMs: number): readonly NegotiationEffect[] {
     this.#effects = []
 
-    const c = this.#connection
-    if ('connection' in input && input.connection !== c?.id) {
-      return []
+    if (!('connection' in input)) {
+      this.#dispatch(input, nowMs)
+    } else if (input.connection === this.#connection?.id) {
+      this.#dispatchToConnection(this.#connection, input, nowMs)
     }
 
-    this.#receive(input, c, nowMs)
     return this.#effects
   }
 
-  #receive(input: NegotiationInput, c: Connection | undefined, nowMs: number): void {
+  #dispatch(input: Exclude<NegotiationInput, ConnectionInput>, nowMs: number): void {
+    const connection = this.#connection
+
     switch (input.kind) {
       case 'connect':
-        if (c === undefined && this.#closedState.kind === 'idle') {
-          this.#attempt(nowMs)
+        if (connection === undefined && this.#closedState.kind === 'idle') {
+          this.#beginAttempt(nowMs)
         }
         return
 
       case 'signal':
-        return this.#signal(input.frame, nowMs)
-
-      case 'described':
-        return this.#described(c as Connection, input.as, input.round, input.sdp, nowMs)
-
-      case 'candidate':
-        return this.#candidate(c as Connection, input.candidate, nowMs)
-
-      case 'broken':
-        return this.#fail('not-supported', nowMs)
-
-      case 'iceState':
-        return this.#iceState(c as Connection, input.state, nowMs)
-
-      case 'channelsOpen':
-        return this.#opened(c as Connection)
-
-      case 'channelsClosed':
-        return this.#lost(nowMs)
+        return this.#onSignal(input.frame, nowMs)
 
       case 'silent':
-        if (c?.open) {
-          c.silent = true
-          c.restartAtMs ??= nowMs + ICE_RESTART_SILENT_MS + this.#politeDelayMs()
+        if (connection?.isOpen) {
+          connection.isSilent = true
+          connection.restartAtMs ??= nowMs + ICE_RESTART_SILENT_MS + this.#politeDelayMs()
         }
-
         return
 
       case 'responsive':
-        if (c?.open) {
-          this.#recovered(c)
+        if (connection?.isOpen) {
+          this.#markWorking(connection)
         }
         return
 
       case 'reachable':
-        return this.#isPostponed ? this.#attempt(nowMs) : this.#repeat(nowMs)
-
-      case 'renewed':
-        if (c?.open) {
-          this.#restart(c, nowMs)
-        }
-        return
+        return this.#isPostponed ? this.#beginAttempt(nowMs) : this.#resendSignals(nowMs)
 
       case 'networkChanged':
-        if (c?.open) {
-          return this.#restart(c, nowMs)
-        }
-
-        if (c === undefined && this.#closedState.kind !== 'failed') {
-          return
-        }
-
-        this.#destroy()
-        return this.#attempt(nowMs)
+        return this.#onNetworkChanged(nowMs)
 
       case 'skip':
-        if (!c?.open) {
+        if (!connection?.isOpen) {
           this.#fail(input.reason, nowMs, ATTEMPT_RETRY_MAX_MS)
         }
         return
 
       case 'close':
         this.#isPostponed = false
-        this.#destroy()
+        this.#destroyConnection()
         this.#closedState = { kind: 'idle' }
         return
 
       case 'wake':
-        return this.#wake(c, nowMs)
+        return this.#onWake(connection, nowMs)
+    }
+  }
+
+  #dispatchToConnection(connection: Connection, input: ConnectionInput, nowMs: number): void {
+    switch (input.kind) {
+      case 'described':
+        return input.as === 'offer'
+          ? this.#sendOffer(connection, input, nowMs)
+          : this.#sendAnswer(connection, input, nowMs)
+      case 'candidate':
+        return this.#onLocalCandidate(connection, input.candidate, nowMs)
+      case 'iceState':
+        return this.#onIceState(connection, input.state, nowMs)
+      case 'channelsOpen':
+        return this.#onChannelsOpen(connection)
+      case 'channelsClosed':
+        return this.#onConnectionLost(connection, nowMs)
+      case 'broken':
+        return this.#fail('not-supported', nowMs)
+      case 'renewed':
+        if (connection.isOpen) {
+          this.#restartIce(connection, nowMs)
+        }
     }
   }
 
   // ---- attempts ---------------------------------------------------------------------------------
 
-  #attempt(nowMs: number): void {
+  #beginAttempt(nowMs: number): void {
     this.#isPostponed = !this.#config.canSignal()
-
     if (this.#isPostponed) {
       return
     }
@@ -356,10 +353,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     }
 
     const id = randomU32(this.#config.random) || 1
-    this.#offer(this.#create(id, nowMs), false, nowMs)
+    const connection = this.#createConnection(id, nowMs)
+    this.#makeOffer(connection, { restart: false }, nowMs)
   }
 
-  #create(id: number, nowMs: number): Connection {
+  #createConnection(id: number, nowMs: number): Connection {
     const connection = newConnection(id, nowMs + ATTEMPT_TIMEOUT_MS)
     this.#connection = connection
     this.#isPostponed = false
@@ -368,64 +366,72 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
     return connection
   }
 
-  #offer(c: Connection, restart: boolean, nowMs: number): void {
-    c.round++
-    c.offering = { frame: undefined, resendAtMs: nowMs + SIGNAL_RESEND_MS }
-    c.candidates = []
-    c.candidatesSent = 0
-    this.#emit({ kind: 'makeOffer', connection: c.id, round: c.round, restart })
+  #makeOffer(connection: Connection, { restart }: { restart: boolean }, nowMs: number): void {
+    connection.round++
+    connection.pendingOffer = { frame: undefined, resendAtMs: nowMs + SIGNAL_RESEND_MS }
+    connection.candidates = []
+    connection.candidatesSent = 0
+    this.#emit({ kind: 'makeOffer', connection: connection.id, round: connection.round, restart })
   }
 
-  #restart(c: Connection, nowMs: number): void {
-    c.restartAtMs = undefined
+  #restartIce(connection: Connection, nowMs: number): void {
+    connection.restartAtMs = undefined
 
-    if (c.offering !== undefined) {
+    if (connection.pendingOffer !== undefined) {
       return // A restart is in progress.
     }
 
-    c.deadlineMs = nowMs + RESTART_TIMEOUT_MS
-    this.#offer(c, true, nowMs)
+    connection.deadlineMs = nowMs + RESTART_TIMEOUT_MS
+    this.#makeOffer(connection, { restart: true }, nowMs)
   }
 
-  #opened(c: Connection): void {
-    this.#failures = 0
-    c.open = true
-    this.#recovered(c)
-    this.#emit({ kind: 'opened', connection: c.id })
-  }
+  #onNetworkChanged(nowMs: number): void {
+    if (this.#connection?.isOpen) {
+      return this.#restartIce(this.#connection, nowMs)
+    }
 
-  #recovered(c: Connection): void {
-    c.silent = false
-    c.disconnected = false
-    c.restartAtMs = undefined
-
-    if (c.offering === undefined) {
-      c.deadlineMs = undefined
+    // An attempt that is unfinished or has failed may succeed on the new network.
+    if (this.#connection !== undefined || this.#closedState.kind === 'failed') {
+      this.#destroyConnection()
+      this.#beginAttempt(nowMs)
     }
   }
 
-  #iceState(
-    c: Connection,
-    state: 'connected' | 'disconnected' | 'failed' | 'closed',
-    nowMs: number,
-  ): void {
+  #onChannelsOpen(connection: Connection): void {
+    this.#failures = 0
+    connection.isOpen = true
+    this.#markWorking(connection)
+    this.#emit({ kind: 'opened', connection: connection.id })
+  }
+
+  #markWorking(connection: Connection): void {
+    connection.isSilent = false
+    connection.isDisconnected = false
+    connection.restartAtMs = undefined
+
+    if (connection.pendingOffer === undefined) {
+      connection.deadlineMs = undefined
+    }
+  }
+
+  #onIceState(connection: Connection, state: IceState, nowMs: number): void {
     if (state === 'closed') {
-      return this.#lost(nowMs)
+      return this.#onConnectionLost(connection, nowMs)
     }
 
     if (state === 'connected') {
-      c.disconnected = false
+      connection.isDisconnected = false
 
       // ICE can report `connected` although no data gets through. If the link has reported silence,
       // only the link can confirm that the path works again.
-      if (c.open && !c.silent) {
-        this.#recovered(c)
+      if (connection.isOpen && !connection.isSilent) {
+        this.#markWorking(connection)
       }
 
       return
     }
 
-    if (!c.open) {
+    if (!connection.isOpen) {
       if (state === 'failed') {
         this.#fail('ice-failed', nowMs)
       }
@@ -433,192 +439,182 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return
     }
 
-    c.disconnected = true
+    connection.isDisconnected = true
     const waitMs = state === 'failed' ? 0 : ICE_RESTART_AFTER_MS
-    c.restartAtMs = Math.min(c.restartAtMs ?? NEVER, nowMs + waitMs + this.#politeDelayMs())
+    const restartAtMs = nowMs + waitMs + this.#politeDelayMs()
+    connection.restartAtMs = Math.min(connection.restartAtMs ?? NEVER, restartAtMs)
   }
 
-  /**
-   * The polite peer restarts ICE later than the other peer, so that they rarely send offers at the
-   * same time.
-   */
   #politeDelayMs(): number {
-    return this.#config.polite ? 1_000 : 0
+    return this.#config.polite ? POLITE_DELAY_MS : 0
   }
 
-  #lost(nowMs: number): void {
-    const wasOpen = this.#connection?.open === true
-    if (!wasOpen) {
+  #onConnectionLost(connection: Connection, nowMs: number): void {
+    if (!connection.isOpen) {
       return this.#fail('ice-failed', nowMs)
     }
 
-    this.#openAtMs = nowMs
-    this.#destroy()
-    this.#closedState = {
-      kind: 'failed',
-      reason: 'no-path',
-      retryAtMs: nowMs + 500 + this.#config.random() * 1_000 + this.#politeDelayMs(),
-    }
+    this.#lastOpenAtMs = nowMs
+    this.#destroyConnection()
+
+    const jitterMs = this.#config.random() * RECONNECT_JITTER_MS
+    const retryAtMs = nowMs + RECONNECT_DELAY_MS + jitterMs + this.#politeDelayMs()
+    this.#closedState = { kind: 'failed', reason: 'no-path', retryAtMs }
   }
 
+  /** Ends the attempt and schedules the next. A failure with a fixed delay skips the backoff. */
   #fail(
     reason: FailureReason,
     nowMs: number,
-    delayMs = retryDelayMs(this.#failures++, nowMs - this.#openAtMs),
+    fixedDelayMs?: number,
   ): void {
-    this.#destroy()
+    this.#destroyConnection()
+
+    const delayMs = fixedDelayMs ?? retryDelayMs(this.#failures++, nowMs - this.#lastOpenAtMs)
     const waitMs = delayMs * (1 + this.#config.random() / 4)
     this.#closedState = { kind: 'failed', reason, retryAtMs: nowMs + waitMs }
     this.#emit({ kind: 'failed', reason })
   }
 
-  #destroy(): void {
-    const c = this.#connection
-    if (c === undefined) {
+  #destroyConnection(): void {
+    const connection = this.#connection
+    if (connection === undefined) {
       return
     }
 
     this.#connection = undefined
-    this.#markClosed(c.id)
-    this.#emit({ kind: 'destroy', connection: c.id })
+    this.#markClosed(connection.id)
+    this.#emit({ kind: 'destroy', connection: connection.id })
   }
 
   #markClosed(id: number): void {
     this.#closedIds = [...this.#closedIds.slice(1 - CLOSED_IDS_MAX), id]
   }
 
-  #wake(c: Connection | undefined, nowMs: number): void {
-    if (c === undefined) {
+  #onWake(connection: Connection | undefined, nowMs: number): void {
+    if (connection === undefined) {
       if (this.#closedState.kind === 'failed' && nowMs >= this.#closedState.retryAtMs) {
-        this.#attempt(nowMs)
+        this.#beginAttempt(nowMs)
       }
 
       return
     }
 
-    if (c.deadlineMs !== undefined && nowMs >= c.deadlineMs) {
-      if (c.open) {
-        this.#openAtMs = nowMs
+    if (nowMs >= (connection.deadlineMs ?? NEVER)) {
+      if (connection.isOpen) {
+        this.#lastOpenAtMs = nowMs
       }
 
-      if (!c.open || c.silent || c.disconnected) {
-        return this.#fail(c.met ? 'no-path' : 'no-answer', nowMs)
+      const isWorking = connection.isOpen && !connection.isSilent && !connection.isDisconnected
+      if (!isWorking) {
+        return this.#fail(connection.hasPeerDescription ? 'no-path' : 'no-answer', nowMs)
       }
 
-      c.deadlineMs = undefined
-
-      // The peer has not answered. The browser lets the next offer replace this one.
-      c.offering = undefined
+      // The restart has failed, but the old path still works. The browser lets the next offer
+      // replace the one that the peer has not answered.
+      connection.deadlineMs = undefined
+      connection.pendingOffer = undefined
     }
 
-    if (c.candidatesDueAtMs !== undefined && nowMs >= c.candidatesDueAtMs) {
-      this.#sendCandidates(c, nowMs)
+    if (nowMs >= (connection.candidatesDueAtMs ?? NEVER)) {
+      this.#sendCandidates(connection, nowMs)
     }
 
-    if (c.restartAtMs !== undefined && nowMs >= c.restartAtMs) {
-      this.#restart(c, nowMs)
+    if (nowMs >= (connection.restartAtMs ?? NEVER)) {
+      this.#restartIce(connection, nowMs)
     }
 
-    if (c.offering?.frame !== undefined && nowMs >= c.offering.resendAtMs) {
-      this.#repeat(nowMs)
+    if (nowMs >= (offerResendAtMs(connection) ?? NEVER)) {
+      this.#resendSignals(nowMs)
     }
   }
 
   // ---- signals to the peer ----------------------------------------------------------------------
 
-  #described(
-    c: Connection,
-    as: 'offer' | 'answer',
-    round: number,
-    sdp: string,
-    nowMs: number,
-  ): void {
-    if (as === 'offer') {
-      if (c.offering === undefined || c.round !== round) {
-        // We have abandoned this offer in the meantime.
-        return
-      }
-
-      c.offering = {
-        frame: { kind: 'offer', connection: c.id, round, sdp },
-        resendAtMs: nowMs + SIGNAL_RESEND_MS,
-      }
-      this.#send(c.offering.frame as SignalFrame)
-    } else {
-      if (c.answered?.round !== round) {
-        return
-      }
-
-      c.answered.frame = { kind: 'answer', connection: c.id, round, sdp }
-      this.#send(c.answered.frame)
+  #sendOffer(connection: Connection, { round, sdp }: Description, nowMs: number): void {
+    // We may have abandoned this offer while the browser was creating it.
+    if (connection.pendingOffer === undefined || connection.round !== round) {
+      return
     }
 
-    this.#sendCandidates(c, nowMs)
+    const frame = { kind: 'offer', connection: connection.id, round, sdp } as const
+    connection.pendingOffer = { frame, resendAtMs: nowMs + SIGNAL_RESEND_MS }
+    this.#send(frame)
+    this.#sendCandidates(connection, nowMs)
   }
 
-  #candidate(c: Connection, candidate: string, nowMs: number): void {
-    const isFirstReflexive = isReflexive(candidate) && !c.candidates.some(isReflexive)
-    const waitMs = c.candidates.length === 0 || isFirstReflexive ? 0 : CANDIDATE_GATHER_MS
+  #sendAnswer(connection: Connection, { round, sdp }: Description, nowMs: number): void {
+    if (connection.lastAnswer?.round !== round) {
+      return
+    }
 
-    c.candidates.push(candidate)
-    c.candidatesDueAtMs = Math.min(c.candidatesDueAtMs ?? NEVER, nowMs + waitMs)
+    const frame = { kind: 'answer', connection: connection.id, round, sdp } as const
+    connection.lastAnswer.frame = frame
+    this.#send(frame)
+    this.#sendCandidates(connection, nowMs)
+  }
+
+  #onLocalCandidate(connection: Connection, candidate: string, nowMs: number): void {
+    const isFirstReflexive = isReflexive(candidate) && !connection.candidates.some(isReflexive)
+    const waitMs = connection.candidates.length === 0 || isFirstReflexive ? 0 : CANDIDATE_GATHER_MS
+
+    connection.candidates.push(candidate)
+    connection.candidatesDueAtMs = Math.min(connection.candidatesDueAtMs ?? NEVER, nowMs + waitMs)
   }
 
   /**
    * Sends our ICE candidates, but only after the offer or answer that they belong to. Candidates
    * are not acknowledged, so all are repeated until the connection opens.
    */
-  #sendCandidates(c: Connection, nowMs: number): void {
-    c.candidatesDueAtMs = undefined
+  #sendCandidates(connection: Connection, nowMs: number): void {
+    connection.candidatesDueAtMs = undefined
 
-    const described = c.offering === undefined ? c.answered : c.offering
-    if (described !== undefined && described.frame === undefined) {
+    const description = connection.pendingOffer ?? connection.lastAnswer
+    const isBeingCreated = description !== undefined && description.frame === undefined
+    if (isBeingCreated) {
       return
     }
 
-    if (c.candidatesSent === c.candidates.length) {
-      if (c.deadlineMs === undefined) {
+    // Without new candidates we repeat the old ones, but only during an attempt or a restart.
+    const isNegotiating = connection.deadlineMs !== undefined
+    if (connection.candidatesSent === connection.candidates.length) {
+      if (!isNegotiating) {
         return
       }
-
-      c.candidatesSent = 0
+      connection.candidatesSent = 0
     }
 
-    if (c.candidates.length === 0) {
+    if (connection.candidates.length === 0) {
       return
     }
 
-    this.#send({
-      kind: 'candidates',
-      connection: c.id,
-      candidates: c.candidates.slice(c.candidatesSent),
-    })
+    const candidates = connection.candidates.slice(connection.candidatesSent)
+    this.#send({ kind: 'candidates', connection: connection.id, candidates })
+    connection.candidatesSent = connection.candidates.length
 
-    c.candidatesSent = c.candidates.length
-
-    if (c.deadlineMs !== undefined) {
-      c.candidatesDueAtMs = nowMs + SIGNAL_RESEND_MS
+    if (isNegotiating) {
+      connection.candidatesDueAtMs = nowMs + SIGNAL_RESEND_MS
     }
   }
 
   /** Repeats everything that the peer may have missed. */
-  #repeat(nowMs: number): void {
-    const c = this.#connection
-    if (c === undefined) {
+  #resendSignals(nowMs: number): void {
+    const connection = this.#connection
+    if (connection === undefined) {
       return
     }
 
-    if (c.offering?.frame !== undefined) {
-      c.offering.resendAtMs = nowMs + SIGNAL_RESEND_MS
-      this.#send(c.offering.frame)
-    } else if (c.deadlineMs === undefined) {
+    if (connection.pendingOffer?.frame !== undefined) {
+      connection.pendingOffer.resendAtMs = nowMs + SIGNAL_RESEND_MS
+      this.#send(connection.pendingOffer.frame)
+    } else if (connection.deadlineMs === undefined) {
       return // The connection is open, and no restart is in progress.
-    } else if (c.answered?.round === c.round && c.answered.frame !== undefined) {
-      this.#send(c.answered.frame)
+    } else if (connection.lastAnswer?.round === connection.round && connection.lastAnswer.frame !== undefined) {
+      this.#send(connection.lastAnswer.frame)
     }
 
-    c.candidatesSent = 0
-    this.#sendCandidates(c, nowMs)
+    connection.candidatesSent = 0
+    this.#sendCandidates(connection, nowMs)
   }
 
   #send(frame: SignalFrame): void {
@@ -627,124 +623,127 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
 
   // ---- signals from the peer --------------------------------------------------------------------
 
-  #signal(frame: SignalFrame, nowMs: number): void {
-    const c = this.#connection
-    switch (frame.kind) {
-      case 'offer':
-        return this.#offered(frame, nowMs)
+  #onSignal(frame: SignalFrame, nowMs: number): void {
+    if (frame.kind === 'offer') {
+      return this.#onOffer(frame, nowMs)
+    }
 
+    // Only an offer can be about another connection than the current one.
+    const connection = this.#connection
+    if (connection?.id !== frame.connection) {
+      return this.#dropStale()
+    }
+
+    switch (frame.kind) {
       case 'answer':
-        if (c?.id !== frame.connection || c.offering === undefined || c.round !== frame.round) {
-          return this.#stale()
+        if (connection.pendingOffer === undefined || connection.round !== frame.round) {
+          return this.#dropStale()
         }
 
-        c.offering = undefined
-        c.met = true
-        return this.#emit({ kind: 'acceptAnswer', connection: c.id, sdp: frame.sdp })
+        connection.pendingOffer = undefined
+        connection.hasPeerDescription = true
+        return this.#emit({ kind: 'acceptAnswer', connection: connection.id, sdp: frame.sdp })
 
       case 'candidates':
-        if (c?.id !== frame.connection) {
-          return this.#stale()
-        }
-        return this.#emit({ kind: 'addCandidates', connection: c.id, candidates: frame.candidates })
+        return this.#emit({ kind: 'addCandidates', connection: connection.id, candidates: frame.candidates })
 
       case 'decline':
-        if (c?.id !== frame.connection) {
-          return this.#stale()
-        }
-
-        this.#destroy()
+        this.#destroyConnection()
         this.#closedState = { kind: 'declined', reason: frame.reason }
         return
     }
   }
 
-  #offered(offer: FrameOf<'offer'>, nowMs: number): void {
+  #onOffer(offer: FrameOf<'offer'>, nowMs: number): void {
     if (this.#closedIds.includes(offer.connection)) {
-      return this.#stale()
+      return this.#dropStale()
     }
 
-    const c = this.#connection
-    if (c?.id === offer.connection) {
-      return this.#offeredAgain(c, offer, nowMs)
+    const connection = this.#connection
+    if (connection?.id === offer.connection) {
+      return this.#onFurtherOffer(connection, offer, nowMs)
     }
 
     // An offer that replaces an existing connection is never declined.
-    const reason = c === undefined ? this.#config.declineReason() : undefined
+    const reason = connection === undefined ? this.#config.declineReason() : undefined
     if (reason !== undefined) {
       return this.#send({ kind: 'decline', connection: offer.connection, reason })
     }
 
     // Both peers started a connection. The polite one gives up its own.
-    const crossed = c !== undefined && !c.met
-    if (crossed && !this.#config.polite) {
+    const haveOffersCrossed = connection !== undefined && !connection.hasPeerDescription
+    if (haveOffersCrossed && !this.#config.polite) {
       this.#markClosed(offer.connection)
-      return this.#stale()
+      return this.#dropStale()
     }
 
-    const taken = take(this.#paidUntilMs, RATE, 1, nowMs)
+    const taken = take(this.#offersPaidUntilMs, OFFER_RATE, 1, nowMs)
     if (!taken.ok) {
       return this.#emit({ kind: 'drop', reason: 'rate-limited' })
     }
 
-    this.#paidUntilMs = taken.paidUntilMs
-    this.#destroy()
-    this.#accept(this.#create(offer.connection, nowMs), offer)
+    this.#offersPaidUntilMs = taken.paidUntilMs
+    this.#destroyConnection()
+
+    const replacement = this.#createConnection(offer.connection, nowMs)
+    this.#acceptOffer(replacement, offer)
   }
 
   /**
    * Handles another offer for the current connection. It is either a duplicate, an ICE restart, or
    * an offer that was sent at the same time as ours.
    */
-  #offeredAgain(c: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
-    if (c.answered?.round === offer.round) {
+  #onFurtherOffer(connection: Connection, offer: FrameOf<'offer'>, nowMs: number): void {
+    if (connection.lastAnswer?.round === offer.round) {
       // The peer did not receive our answer, and must receive it before any newer offer from us.
-      if (c.answered.frame !== undefined) {
-        this.#send(c.answered.frame)
+      if (connection.lastAnswer.frame !== undefined) {
+        this.#send(connection.lastAnswer.frame)
       }
 
-      if (c.offering === undefined) {
-        c.candidatesSent = 0
+      if (connection.pendingOffer === undefined) {
+        connection.candidatesSent = 0
       }
 
-      return this.#sendCandidates(c, nowMs)
+      return this.#sendCandidates(connection, nowMs)
     }
 
-    if (offer.round < c.round || (offer.round === c.round && c.offering === undefined)) {
-      return this.#stale()
+    const isOffering = connection.pendingOffer !== undefined
+    const isOutdated = isOffering ? offer.round < connection.round : offer.round <= connection.round
+    if (isOutdated || (isOffering && !this.#config.polite)) {
+      return this.#dropStale()
     }
 
-    if (c.offering !== undefined) {
-      if (!this.#config.polite) {
-        return this.#stale()
-      }
+    // If we were offering too, the browser rolls back our offer when it accepts the peer's.
+    connection.pendingOffer = undefined
 
-      c.offering = undefined // The browser rolls back our offer when it accepts the peer's.
+    if (connection.isOpen) {
+      connection.deadlineMs = nowMs + ATTEMPT_TIMEOUT_MS
     }
 
-    if (c.open) {
-      c.deadlineMs = nowMs + ATTEMPT_TIMEOUT_MS
-    }
-
-    this.#accept(c, offer)
+    this.#acceptOffer(connection, offer)
   }
 
-  #accept(c: Connection, offer: FrameOf<'offer'>): void {
-    c.met = true
-    c.round = offer.round
-    c.answered = { round: offer.round, frame: undefined }
-    c.candidates = []
-    c.candidatesSent = 0
-    this.#emit({ kind: 'acceptOffer', connection: c.id, round: offer.round, sdp: offer.sdp })
+  #acceptOffer(connection: Connection, offer: FrameOf<'offer'>): void {
+    connection.hasPeerDescription = true
+    connection.round = offer.round
+    connection.lastAnswer = { round: offer.round, frame: undefined }
+    connection.candidates = []
+    connection.candidatesSent = 0
+    this.#emit({ kind: 'acceptOffer', connection: connection.id, round: offer.round, sdp: offer.sdp })
   }
 
-  #stale(): void {
+  #dropStale(): void {
     this.#emit({ kind: 'drop', reason: 'stale' })
   }
 
   #emit(effect: NegotiationEffect): void {
     this.#effects.push(effect)
   }
+}
+
+/** An offer can be resent only once the browser has created it. */
+function offerResendAtMs({ pendingOffer }: Connection): number | undefined {
+  return pendingOffer?.frame === undefined ? undefined : pendingOffer.resendAtMs
 }
 
 function isReflexive(candidate: string): boolean {

@@ -24,6 +24,7 @@ export interface Candidate {
   readonly foundation: string
 }
 
+/** The result of one round of ICE gathering. */
 export interface Gathered {
   readonly candidates: readonly Candidate[]
   /** True if gathering completed in time, meaning that every server answered or refused. */
@@ -34,22 +35,26 @@ export interface Gathered {
   readonly servers: number
 }
 
-/**
- * Returns the servers to ask for our address: those that answer STUN over UDP, including TURN
- * servers. There are at most three, because a long list slows the browser down and two responses
- * are enough.
- */
+const SERVER_URL = /^(?:stun|turn):([^?]+)(?:\?transport=(\w+))?$/
+const STUN_PORT = 3478
+/** A long list of servers slows the browser down, and two responses are enough. */
+const STUN_SERVERS_MAX = 3
+
+/** Returns the servers to ask for our address. TURN servers qualify too, if they use UDP. */
 export function stunUrls(servers: readonly IceServer[]): string[] {
-  const found = new Set<string>()
-  for (const url of servers.flatMap(({ urls }) => urls)) {
-    const [, scheme, host, transport] =
-      /^(stun|turn):([^?]+)(?:\?transport=(\w+))?$/.exec(url) ?? []
-    if (scheme !== undefined && host !== undefined && transport !== 'tcp') {
-      found.add(`stun:${/:\d+$/.test(host) ? host : `${host}:3478`}`)
+  const urls = new Set<string>()
+
+  for (const url of servers.flatMap((server) => server.urls)) {
+    const [, host, transport] = SERVER_URL.exec(url) ?? []
+    if (host === undefined || transport === 'tcp') {
+      continue
     }
+
+    const hasPort = /:\d+$/.test(host)
+    urls.add(hasPort ? `stun:${host}` : `stun:${host}:${STUN_PORT}`)
   }
 
-  return [...found].slice(0, 3)
+  return [...urls].slice(0, STUN_SERVERS_MAX)
 }
 
 const GLOBAL_IPV6 = /^[23][\da-f]{3}:/i
@@ -61,24 +66,25 @@ export function natOf({ candidates, finished, errors, servers }: Gathered): NatT
     return 'unknown'
   }
 
-  const mapped = candidates.filter(({ type }) => type === 'srflx')
+  const reflexive = candidates.filter(({ type }) => type === 'srflx')
   const isComplete = finished && errors === 0
 
   // All servers answered and saw the device's own address, so there is no NAT.
-  if (mapped.length === 0 && isComplete && candidates.length > 0) {
+  if (reflexive.length === 0 && isComplete && candidates.length > 0) {
     return 'open'
   }
 
   // Mobile networks often have a symmetric NAT for IPv4, and none for IPv6.
   const hasIpv6 = candidates.some(({ address }) => GLOBAL_IPV6.test(address))
-  if (mapped.length === 0) {
+  if (reflexive.length === 0) {
     return hasIpv6 ? 'unknown' : 'udp-blocked'
   }
 
-  // Each network interface has its own foundation and its own mapping.
-  const mappings = new Set(mapped.map(({ foundation, address }) => `${foundation} ${address}`))
+  // Each network interface has its own foundation and its own mapping. A mapping with several ports
+  // reveals a symmetric NAT.
+  const mappings = new Set(reflexive.map(({ foundation, address }) => `${foundation} ${address}`))
   const ports = new Set(
-    mapped.map(({ foundation, address, port }) => `${foundation} ${address} ${port}`),
+    reflexive.map(({ foundation, address, port }) => `${foundation} ${address} ${port}`),
   )
   if (ports.size > mappings.size) {
     return hasIpv6 ? 'unknown' : 'symmetric'
@@ -91,7 +97,7 @@ export function natOf({ candidates, finished, errors, servers }: Gathered): NatT
  * Predicts whether two networks can connect directly. `uncertain` means that the NAT types alone do
  * not determine the outcome.
  */
-export function outlookOf(
+export function predictOutcome(
   one: NatType,
   other: NatType,
 ): 'direct' | 'uncertain' | 'udp-blocked' | 'symmetric-nats' {

@@ -78,35 +78,37 @@ const LONG_AGO = Number.NEGATIVE_INFINITY
 const FIRST_TOKEN = 2 ** 31
 
 export class PathChoice {
+  /** The path on which we send. */
   path: PathName = 'webrtc'
   readonly #prices: PathPrices
   /** The estimated round trip of the direct path. It is undefined unless both paths work. */
   #directMs: number | undefined
   #comparison: Comparison | undefined
-  #token = FIRST_TOKEN
+  #lastToken = FIRST_TOKEN
   #comparedAtMs = LONG_AGO
   /**
    * The number of comparisons since the direct path opened. A temporary silence does not reset the
    * count.
    */
   #comparisons = 0
+  /** How many comparisons in a row the unused path has won. */
   #wins = 0
-  #last: PerPath | undefined
+  #lastRoundTripMs: PerPath | undefined
   /**
    * The path whose pong was late in the last comparison. It is undefined if both pongs were late,
    * or neither was.
    */
-  #late: PathName | undefined
-  readonly #loss: PerPath = { webrtc: 0, relay: 0 }
-  /** How many application frames the link has carried since the last comparison began. */
-  #messages = 0
+  #latePath: PathName | undefined
+  readonly #lossRate: PerPath = { webrtc: 0, relay: 0 }
+  #messagesSinceComparison = 0
   #carriedAtMs = LONG_AGO
   /** True if the last two application frames were less than `COMPARE_OFTEN_MS` apart. */
   #isBusy = false
-  #second = { fromMs: LONG_AGO, bytes: 0 }
+  /** The bytes that the link has carried in the current second. */
+  #throughput = { fromMs: LONG_AGO, bytes: 0 }
   #pausedUntilMs = LONG_AGO
   /** When we sent the oldest unanswered data on the relay, while the relay is the chosen path. */
-  #owedSinceMs: number | undefined
+  #relayUnansweredSinceMs: number | undefined
 
   constructor(prices: PathPrices) {
     this.#prices = prices
@@ -116,23 +118,24 @@ export class PathChoice {
     return Math.min(this.#relaySilentAtMs(), this.#dueAtMs())
   }
 
+  /** Records that a new direct path has opened. */
   opened(): void {
     this.#comparisons = 0
   }
 
   /** Records application data that was sent or received. */
   carried(bytes: number, nowMs: number): void {
-    this.#messages++
+    this.#messagesSinceComparison++
     this.#isBusy = nowMs - this.#carriedAtMs < COMPARE_OFTEN_MS
     this.#carriedAtMs = nowMs
 
-    if (nowMs - this.#second.fromMs >= 1_000) {
-      this.#second = { fromMs: nowMs, bytes: 0 }
+    if (nowMs - this.#throughput.fromMs >= 1_000) {
+      this.#throughput = { fromMs: nowMs, bytes: 0 }
     }
 
-    this.#second.bytes += bytes
+    this.#throughput.bytes += bytes
 
-    if (this.#second.bytes > BULK_BYTES_PER_SECOND) {
+    if (this.#throughput.bytes > BULK_BYTES_PER_SECOND) {
       this.#pause(nowMs + COMPARE_OFTEN_MS)
     }
   }
@@ -140,12 +143,12 @@ export class PathChoice {
   /** Records that a frame which expects a response was sent on the relay. */
   sentOnRelay(nowMs: number): void {
     if (this.path === 'relay') {
-      this.#owedSinceMs ??= nowMs
+      this.#relayUnansweredSinceMs ??= nowMs
     }
   }
 
-  answeredOnRelay(nowMs: number, moreOwed: boolean): void {
-    this.#owedSinceMs = moreOwed && this.path === 'relay' ? nowMs : undefined
+  answeredOnRelay(nowMs: number, isMoreUnanswered: boolean): void {
+    this.#relayUnansweredSinceMs = isMoreUnanswered && this.path === 'relay' ? nowMs : undefined
   }
 
   /** Returns the round trip, if the pong belongs to the current comparison. */
@@ -159,11 +162,11 @@ export class PathChoice {
     roundTripMs[path] = nowMs - this.#comparedAtMs
 
     if (path === 'relay') {
-      this.#owedSinceMs = undefined
+      this.#relayUnansweredSinceMs = undefined
     }
 
     if ('relay' in roundTripMs && 'webrtc' in roundTripMs) {
-      this.#compare(comparison)
+      this.#finishComparison(comparison)
     }
 
     return roundTripMs[path]
@@ -190,20 +193,21 @@ export class PathChoice {
       this.#pause(nowMs + COMPARE_EVERY_MS)
     }
 
+    // A comparison that has timed out ends with the pongs that have arrived.
     if (this.#comparison !== undefined && nowMs >= this.#dueAtMs()) {
-      this.#compare(this.#comparison)
+      this.#finishComparison(this.#comparison)
     }
 
     if (nowMs < this.#dueAtMs()) {
       return undefined
     }
 
-    this.#comparison = { token: ++this.#token, roundTripMs: {} }
+    this.#comparison = { token: ++this.#lastToken, roundTripMs: {} }
     this.#comparedAtMs = nowMs
-    this.#messages = 0
+    this.#messagesSinceComparison = 0
     this.sentOnRelay(nowMs)
 
-    return this.#token
+    return this.#lastToken
   }
 
   /** Returns to WebRTC, and suspends comparisons until the given time. */
@@ -216,19 +220,24 @@ export class PathChoice {
   #moveTo(path: PathName): void {
     this.path = path
     this.#wins = 0
-    this.#owedSinceMs = undefined
+    this.#relayUnansweredSinceMs = undefined
   }
 
-  #compare({ roundTripMs }: Comparison): void {
-    const ms = { webrtc: COMPARE_TIMEOUT_MS, relay: COMPARE_TIMEOUT_MS, ...roundTripMs }
-    this.#countLoss(ms)
-    this.#last = ms
+  #finishComparison(comparison: Comparison): void {
+    const roundTripMs = {
+      webrtc: comparison.roundTripMs.webrtc ?? COMPARE_TIMEOUT_MS,
+      relay: comparison.roundTripMs.relay ?? COMPARE_TIMEOUT_MS,
+    }
+
+    this.#countLoss(roundTripMs)
+    this.#lastRoundTripMs = roundTripMs
     this.#comparison = undefined
-    this.#wins = this.#otherWins(ms) ? this.#wins + 1 : 0
+
+    this.#wins = this.#doesOtherPathWin(roundTripMs) ? this.#wins + 1 : 0
     this.#comparisons++
 
     if (this.#wins === MOVE_WINS) {
-      this.#moveTo(otherThan(this.path))
+      this.#moveTo(otherPath(this.path))
     }
   }
 
@@ -237,23 +246,28 @@ export class PathChoice {
    * a page was busy, and if the next pong is late too, the route has changed. Neither counts as
    * loss.
    */
-  #countLoss(ms: PerPath): void {
-    const riseOf = (path: PathName) => ms[path] - (this.#last?.[path] ?? ms[path])
+  #countLoss(roundTripMs: PerPath): void {
+    const previousMs = this.#lastRoundTripMs ?? roundTripMs
+    const riseMs = (path: PathName) => roundTripMs[path] - previousMs[path]
+
     for (const path of PATHS) {
-      const wasLost = this.#late === path && riseOf(path) < -RETRANSMITTED_MS
-      this.#loss[path] += (Number(wasLost) - this.#loss[path]) / LOSS_COMPARISONS
+      const wasLost = this.#latePath === path && riseMs(path) < -RETRANSMITTED_MS
+      const sample = wasLost ? 1 : 0
+      this.#lossRate[path] += (sample - this.#lossRate[path]) / LOSS_COMPARISONS
     }
 
-    const late = PATHS.filter((path) => riseOf(path) > RETRANSMITTED_MS)
-    this.#late = late.length === 1 ? late[0] : undefined
+    const late = PATHS.filter((path) => riseMs(path) > RETRANSMITTED_MS)
+    this.#latePath = late.length === 1 ? late[0] : undefined
   }
 
-  #otherWins(roundTripMs: PerPath): boolean {
+  #doesOtherPathWin(roundTripMs: PerPath): boolean {
     // A single lost packet says nothing about the loss rate, so one loss is ignored.
-    const lossOf = (path: PathName) => Math.max(0, this.#loss[path] - 1 / LOSS_COMPARISONS)
-    const costOf = (path: PathName) => roundTripMs[path] + 100 * lossOf(path) * LOSS_PERCENT_MS
-    const other = otherThan(this.path)
-    const gainMs = costOf(this.path) - costOf(other)
+    const lossRate = (path: PathName) => Math.max(0, this.#lossRate[path] - 1 / LOSS_COMPARISONS)
+    const costMs = (path: PathName) => roundTripMs[path] + 100 * lossRate(path) * LOSS_PERCENT_MS
+
+    const other = otherPath(this.path)
+    const gainMs = costMs(this.path) - costMs(other)
+
     const cents = this.#prices()
     if (cents[other] < cents[this.path]) {
       return gainMs >= -CHEAPER_WITHIN_MS
@@ -261,8 +275,9 @@ export class PathChoice {
 
     // Requiring a relative gain keeps a link from flapping between paths. That margin does not
     // apply to the first decision after WebRTC has opened.
-    const share = this.#comparisons === this.#wins ? 0 : MOVE_GAIN
-    return gainMs > CHEAPER_WITHIN_MS + MOVE_GAIN_MS && gainMs >= share * costOf(this.path)
+    const isFirstDecision = this.#comparisons === this.#wins
+    const relativeMarginMs = isFirstDecision ? 0 : MOVE_GAIN * costMs(this.path)
+    return gainMs > CHEAPER_WITHIN_MS + MOVE_GAIN_MS && gainMs >= relativeMarginMs
   }
 
   /** Returns when the current comparison times out, or when the next one begins. */
@@ -276,14 +291,18 @@ export class PathChoice {
     }
 
     const intervalMs = this.#intervalMs(this.#directMs)
-    return intervalMs === NEVER
-      ? NEVER
-      : Math.max(this.#pausedUntilMs, this.#comparedAtMs + intervalMs)
+    if (intervalMs === NEVER) {
+      return NEVER
+    }
+
+    return Math.max(this.#pausedUntilMs, this.#comparedAtMs + intervalMs)
   }
 
   #intervalMs(directMs: number): number {
     const isOnRelay = this.path === 'relay'
-    if (!isOnRelay && !this.#otherWins({ webrtc: directMs, relay: 0 })) {
+
+    // There is nothing to compare if even a relay without any delay would lose.
+    if (!isOnRelay && !this.#doesOtherPathWin({ webrtc: directMs, relay: 0 })) {
       return NEVER
     }
 
@@ -291,33 +310,35 @@ export class PathChoice {
       return COMPARE_SOON_MS
     }
 
-    if (this.#messages === 0) {
+    if (this.#messagesSinceComparison === 0) {
       return NEVER
     }
 
-    const isMoveLikely = this.#otherWins({ webrtc: directMs, relay: this.#last?.relay ?? 0 })
+    const relayMs = this.#lastRoundTripMs?.relay ?? 0
+    const isMoveLikely = this.#doesOtherPathWin({ webrtc: directMs, relay: relayMs })
     if (this.#isBusy && (isOnRelay || isMoveLikely)) {
       return COMPARE_OFTEN_MS
     }
 
-    return this.#messages < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
+    return this.#messagesSinceComparison < COMPARE_AFTER_MESSAGES ? NEVER : COMPARE_EVERY_MS
   }
 
   /** A relay that stops answering is abandoned as quickly as a silent direct path. */
   #relaySilentAtMs(): number {
-    return (this.#owedSinceMs ?? NEVER) + silentAfterMs(this.#last?.relay ?? 0, 0)
+    const relayMs = this.#lastRoundTripMs?.relay ?? 0
+    return (this.#relayUnansweredSinceMs ?? NEVER) + silentAfterMs(relayMs, 0)
   }
 }
 
-function otherThan(path: PathName): PathName {
+function otherPath(path: PathName): PathName {
   return path === 'relay' ? 'webrtc' : 'relay'
 }
 
 /** Returns how long an answer may be outstanding before the path counts as silent. */
 export function silentAfterMs(roundTripMs: number, jitterMs: number): number {
   const usualMs = Math.min(PATH_SILENCE_USUAL_MAX_MS, 4 * roundTripMs + 4 * jitterMs)
-  return Math.min(
-    PATH_SILENCE_MS,
-    Math.max(PATH_SILENCE_MIN_MS, usualMs, 2 * roundTripMs + 4 * jitterMs),
-  )
+
+  // A very slow path gets more time than the usual maximum, or it would always count as silent.
+  const slowPathMs = 2 * roundTripMs + 4 * jitterMs
+  return Math.min(PATH_SILENCE_MS, Math.max(PATH_SILENCE_MIN_MS, usualMs, slowPathMs))
 }

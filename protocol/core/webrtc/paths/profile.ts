@@ -5,7 +5,7 @@
 
 import { utf8 } from '../../base/bytes.ts'
 import { KIB } from '../../base/units.ts'
-import { isNatType, type NatType, outlookOf } from './nat.ts'
+import { isNatType, type NatType, predictOutcome } from './nat.ts'
 
 /** How many TURN servers a pair of peers measures. */
 const TURN_SERVERS_TIMED = 3
@@ -15,33 +15,7 @@ const TURN_SERVERS_TIMED = 3
  */
 const PROFILE_BYTES_MAX = 16 * KIB
 
-/**
- * Returns the TURN servers that both peers should measure, which are those with the highest
- * combined score.
- */
-export function serversToTime(ownScores: PerServer, peerScores: PerServer): string[] {
-  return bySum(ownScores, peerScores).slice(-TURN_SERVERS_TIMED)
-}
-
-/**
- * Returns the server with the lowest combined round-trip time, or undefined if no server responded
- * to both peers.
- */
-export function fastestServer(ownMs: PerServer, peerMs: PerServer): string | undefined {
-  return bySum(ownMs, peerMs)[0]
-}
-
-/**
- * Returns the hosts that both peers know, sorted by the sum of their two values and then by name.
- */
-function bySum(own: PerServer, peer: PerServer): string[] {
-  const sumOf = (host: string) => (own[host] ?? 0) + (peer[host] ?? 0)
-  return Object.keys(own)
-    .filter((host) => Object.hasOwn(peer, host))
-    .sort()
-    .sort((one, other) => sumOf(one) - sumOf(other))
-}
-
+/** The first byte of a signal that carries a profile. */
 export const PROFILE_SIGNAL = 0x46
 
 const SKIP_REASONS = ['udp-blocked', 'symmetric-nats', 'rarely-works'] as const
@@ -85,24 +59,24 @@ export function decodeProfile(signal: Uint8Array): Profile | undefined {
   }
 
   try {
-    const { nat, site, ticket, isNode, skip, turnScores, turnMs } = JSON.parse(
-      new TextDecoder().decode(signal.subarray(1)),
-    )
+    const json = new TextDecoder().decode(signal.subarray(1))
+    const { nat, site, ticket, isNode, skip, turnScores, turnMs } = JSON.parse(json)
+
     return {
       nat: isNatType(nat) ? nat : undefined,
       site: typeof site === 'string' ? site : undefined,
       ticket: typeof ticket === 'string' ? ticket : undefined,
-      isNode: isNode === true || undefined,
+      isNode: isNode === true ? true : undefined,
       skip: SKIP_REASONS.find((reason) => reason === skip),
-      turnScores: perServer(turnScores),
-      turnMs: perServer(turnMs),
+      turnScores: parsePerServer(turnScores),
+      turnMs: parsePerServer(turnMs),
     }
   } catch {
     return undefined
   }
 }
 
-function perServer(value: unknown): PerServer | undefined {
+function parsePerServer(value: unknown): PerServer | undefined {
   const isValid =
     typeof value === 'object' && value !== null && Object.values(value).every(Number.isFinite)
   return isValid ? (value as PerServer) : undefined
@@ -112,7 +86,7 @@ function perServer(value: unknown): PerServer | undefined {
  * Peers with the same public address may share a LAN, where they can connect regardless of their
  * NAT.
  */
-function areApart(own: Profile, peer: Profile): boolean {
+function haveDifferentAddresses(own: Profile, peer: Profile): boolean {
   return own.site !== undefined && peer.site !== undefined && own.site !== peer.site
 }
 
@@ -122,15 +96,17 @@ function areApart(own: Profile, peer: Profile): boolean {
  * attempt cannot be classified. The statistics describe only browsers.
  */
 export function attemptKind(own: Profile, peer: Profile): string | undefined {
-  if (!areApart(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) {
+  if (!haveDifferentAddresses(own, peer) || !own.nat || !peer.nat || !own.ticket || !peer.ticket) {
     return undefined
   }
 
-  if (own.isNode || peer.isNode || outlookOf(own.nat, peer.nat) !== 'uncertain') {
+  if (own.isNode || peer.isNode || predictOutcome(own.nat, peer.nat) !== 'uncertain') {
     return undefined
   }
 
-  return `${own.nat} ${Number.parseInt(peer.ticket, 10)} ${peer.nat}`
+  // A ticket begins with the number of the network provider.
+  const provider = Number.parseInt(peer.ticket, 10)
+  return `${own.nat} ${provider} ${peer.nat}`
 }
 
 /**
@@ -142,14 +118,40 @@ export function skipReason(
   peer: Profile,
   rarelyWorking: readonly string[],
 ): SkipReason | undefined {
-  if (!areApart(own, peer) || (own.isNode && peer.isNode)) {
+  if (!haveDifferentAddresses(own, peer) || (own.isNode && peer.isNode)) {
     return undefined
   }
 
-  const outlook = outlookOf(own.nat ?? 'unknown', peer.nat ?? 'unknown')
-  if (outlook !== 'direct' && outlook !== 'uncertain') {
-    return outlook
+  const outcome = predictOutcome(own.nat ?? 'unknown', peer.nat ?? 'unknown')
+  if (outcome !== 'direct' && outcome !== 'uncertain') {
+    return outcome
   }
 
-  return rarelyWorking.some((kind) => kind === attemptKind(own, peer)) ? 'rarely-works' : undefined
+  const kind = attemptKind(own, peer)
+  return kind !== undefined && rarelyWorking.includes(kind) ? 'rarely-works' : undefined
+}
+
+/**
+ * Returns the TURN servers that both peers should measure, which are those with the highest
+ * combined score.
+ */
+export function serversToTime(ownScores: PerServer, peerScores: PerServer): string[] {
+  return sortHostsBySum(ownScores, peerScores).slice(-TURN_SERVERS_TIMED)
+}
+
+/**
+ * Returns the server with the lowest combined round-trip time, or undefined if no server responded
+ * to both peers.
+ */
+export function fastestServer(ownMs: PerServer, peerMs: PerServer): string | undefined {
+  return sortHostsBySum(ownMs, peerMs)[0]
+}
+
+/** Returns the hosts that both peers know, sorted by the sum of their two values. */
+function sortHostsBySum(own: PerServer, peer: PerServer): string[] {
+  const sharedHosts = Object.keys(own).filter((host) => Object.hasOwn(peer, host))
+  const sum = (host: string) => (own[host] ?? 0) + (peer[host] ?? 0)
+
+  // Sorting by name first makes both peers break ties in the same way.
+  return sharedHosts.sort().sort((one, other) => sum(one) - sum(other))
 }

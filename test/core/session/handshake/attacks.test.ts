@@ -16,7 +16,7 @@ import {
 import { readAuth } from '../../../../protocol/core/session/handshake/layout.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { type Claim, Forger, forgedM2 } from './forgery.ts'
-import { type Cast, cast, DTLS, dial, drop, listen, m2Of, meet, RELAY } from './peer-pair.ts'
+import { type Cast, cast, DTLS, dial, drop, listen, answerM1, meet, RELAY } from './peer-pair.ts'
 
 let suite: Suite
 let peers: Cast
@@ -61,7 +61,7 @@ describe('when the responder is impersonated, the initiator', () => {
 
   it('drops an M2 with a signature from another handshake', async () => {
     const forger = await Forger.dialling(suite, RELAY)
-    const { content } = await forger.read(await m2Of(await listen(suite, peers.bob), forger.m1))
+    const { content } = await forger.read(await answerM1(await listen(suite, peers.bob), forger.m1))
     const theirs = readAuth(content ?? new Uint8Array())
     if (theirs === undefined) {
       throw new Error('the M2 contains no proof of identity')
@@ -83,7 +83,7 @@ describe('when the responder is impersonated, the initiator', () => {
     expect(Object.keys(await initiator.receive(forged))).toEqual(['kind', 'reason'])
 
     // A forged M2 does not end the handshake. The real one is still accepted.
-    const real = await m2Of(await listen(suite, peers.bob), initiator.m1)
+    const real = await answerM1(await listen(suite, peers.bob), initiator.m1)
     expect(await initiator.receive(real)).toMatchObject({ kind: 'established' })
   })
 })
@@ -92,7 +92,7 @@ describe('when the initiator is impersonated, the responder', () => {
   const dialled = async (claim: Claim) => {
     const forger = await Forger.dialling(suite, RELAY)
     const responder = await listen(suite, peers.bob)
-    const m2 = await m2Of(responder, forger.m1)
+    const m2 = await answerM1(responder, forger.m1)
 
     return responder.receive(await forger.claiming(m2, claim))
   }
@@ -126,7 +126,7 @@ describe('when the initiator is impersonated, the responder', () => {
 
   it('drops an M3 with a signature from an earlier handshake', async () => {
     const first = await Forger.dialling(suite, RELAY)
-    const { h3 } = await first.read(await m2Of(await listen(suite, peers.bob), first.m1))
+    const { h3 } = await first.read(await answerM1(await listen(suite, peers.bob), first.m1))
     const before = await signed(peers.alice, SIGN_INITIATOR)(h3)
     expect(await dialled(async () => before)).toEqual(drop('signature'))
   })
@@ -139,7 +139,7 @@ describe('a man in the middle', () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const forger = await Forger.dialling(suite, RELAY)
-    const m2 = await m2Of(bob, forger.m1)
+    const m2 = await answerM1(bob, forger.m1)
     const bobs = readAuth((await forger.read(m2)).content ?? new Uint8Array())
     if (bobs === undefined) {
       throw new Error('the M2 contains no proof of identity')
@@ -152,15 +152,15 @@ describe('a man in the middle', () => {
   it('cannot substitute its own identity in the handshake of two other peers (unknown key-share)', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
-    const m2 = await m2Of(bob, alice.m1)
+    const m2 = await answerM1(bob, alice.m1)
     const mine = await Forger.dialling(suite, RELAY)
     const m3 = await mine.claiming(
-      await m2Of(await listen(suite, peers.bob), mine.m1),
+      await answerM1(await listen(suite, peers.bob), mine.m1),
       signed(peers.mallory, SIGN_INITIATOR),
     )
     expect(await bob.receive(m3)).toEqual(drop('unopened'))
-    const told = await alice.receive(m2)
-    expect(await bob.receive('m3' in told ? told.m3 : m2)).toMatchObject({
+    const result = await alice.receive(m2)
+    expect(await bob.receive('m3' in result ? result.m3 : m2)).toMatchObject({
       kind: 'established',
       session: { peer: peers.alice.id },
     })
@@ -171,7 +171,7 @@ describe('a man in the middle', () => {
     const mallorys = await listen(suite, peers.mallory)
     // Here Mallory is an honest peer to whom the M1 was redirected, so Alice gets a response from a
     // peer that she did not dial.
-    expect(await alice.receive(await m2Of(mallorys, alice.m1))).toEqual(drop('wrong-peer'))
+    expect(await alice.receive(await answerM1(mallorys, alice.m1))).toEqual(drop('wrong-peer'))
   })
 
   const otherBindings: readonly (readonly [string, Binding, Binding])[] = [
@@ -206,7 +206,7 @@ describe('a man in the middle', () => {
     async (_, alices, bobs) => {
       const alice = await dial(suite, peers.alice, peers.bob, { binding: alices })
       const bob = await listen(suite, peers.bob, { binding: bobs })
-      expect(await alice.receive(await m2Of(bob, alice.m1))).toEqual(drop('unopened'))
+      expect(await alice.receive(await answerM1(bob, alice.m1))).toEqual(drop('unopened'))
     },
   )
 })
@@ -229,17 +229,17 @@ describe('reflected and repeated messages', () => {
 
     // The responder acts like another tab of Alice, with the two ends of the path swapped.
     const alices = await listen(suite, peers.alice, { binding: swapped(RELAY) })
-    expect(await alice.receive(await m2Of(alices, alice.m1))).toEqual(drop('unopened'))
+    expect(await alice.receive(await answerM1(alices, alice.m1))).toEqual(drop('unopened'))
     expect(await alice.receive(alice.m1)).toEqual(drop('malformed'))
   })
 
   it('M2 and M3 are dropped if they are reflected to their sender', async () => {
     const bob = await listen(suite, peers.bob)
     const alice = await dial(suite, peers.alice, peers.bob)
-    const m2 = await m2Of(bob, alice.m1)
+    const m2 = await answerM1(bob, alice.m1)
     expect(await bob.receive(m2)).toEqual(drop('malformed'))
-    const told = await alice.receive(m2)
-    expect(await alice.receive('m3' in told ? told.m3 : m2)).toEqual(drop('malformed'))
+    const result = await alice.receive(m2)
+    expect(await alice.receive('m3' in result ? result.m3 : m2)).toEqual(drop('malformed'))
   })
 
   it('M1, M2 and M3 are dropped in a new handshake if they come from an old one', async () => {
@@ -249,7 +249,7 @@ describe('reflected and repeated messages', () => {
     )
     const bob = await listen(suite, peers.bob)
     expect(await bob.receive(old.m3)).toEqual(drop('unexpected'))
-    await m2Of(bob, old.m1)
+    await answerM1(bob, old.m1)
     expect(await bob.receive(old.m3)).toEqual(drop('unopened'))
     const alice = await dial(suite, peers.alice, peers.bob)
     expect(await alice.receive(old.m2)).toEqual(drop('unopened'))

@@ -11,7 +11,7 @@ import type { Session } from '../../../../protocol/core/session/handshake/sessio
 import { isErased, watchSecrets } from '../../crypto/erasure.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { forgedM2 } from './forgery.ts'
-import { cast, DTLS, dial, drop, flipped, listen, m2Of, meet, RELAY } from './peer-pair.ts'
+import { cast, DTLS, dial, drop, flipped, listen, answerM1, meet, RELAY } from './peer-pair.ts'
 
 const plain = await suiteOf('native')
 const { alice, bob, mallory } = await cast(plain)
@@ -59,8 +59,8 @@ describe('the initiator', () => {
     signature: await mallory.key.sign(SIGN_RESPONDER, h2),
   })
   it.each<[string, (m1: Uint8Array) => Promise<Uint8Array>]>([
-    ['unopened', async (m1) => flipped(await m2Of(await listen(plain, bob), m1), 8 * 2_000)],
-    ['wrong-peer', async (m1) => m2Of(await listen(plain, mallory), m1)],
+    ['unopened', async (m1) => flipped(await answerM1(await listen(plain, bob), m1), 8 * 2_000)],
+    ['wrong-peer', async (m1) => answerM1(await listen(plain, mallory), m1)],
     ['signature', (m1) => forgedM2(plain, m1, RELAY, wronglySigned)],
   ])('erases the keys of an M2 that it drops as %s', async (reason, answer) => {
     const { suite, derived } = watched()
@@ -72,7 +72,7 @@ describe('the initiator', () => {
   it('erases the session if it is closed while it verifies M2', async () => {
     const { suite, derived } = watched()
     const initiator = await dial(suite, alice, bob)
-    const receiving = initiator.receive(await m2Of(await listen(plain, bob), initiator.m1))
+    const receiving = initiator.receive(await answerM1(await listen(plain, bob), initiator.m1))
     initiator.close()
     expect(await receiving).toEqual(drop('unexpected'))
     expect(derived()).toEqual([])
@@ -89,7 +89,7 @@ describe('the responder', () => {
   it('keeps two keys while it waits for M3, and erases them when it is closed', async () => {
     const { suite, derived } = watched()
     const responder = await listen(suite, bob)
-    await m2Of(responder, (await dial(plain, alice, bob)).m1)
+    await answerM1(responder, (await dial(plain, alice, bob)).m1)
     expect(derived()).toHaveLength(2)
     responder.close()
     expect(derived()).toEqual([])

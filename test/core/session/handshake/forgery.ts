@@ -22,7 +22,7 @@ import {
 /** Creates a proof of identity for the given transcript. */
 export type Claim = (transcript: Uint8Array) => Promise<Auth>
 
-async function transcriptOf(suite: Suite, m1: Uint8Array, binding: Binding): Promise<Uint8Array> {
+async function hashTranscript(suite: Suite, m1: Uint8Array, binding: Binding): Promise<Uint8Array> {
   return suite.hash.sha256(NAME, await encodeBinding(suite.hash, binding), m1)
 }
 
@@ -32,17 +32,18 @@ export async function forgedM2(
   binding: Binding,
   claim: Claim,
 ): Promise<Uint8Array> {
-  const made = await suite.kem.encapsulate(readM1(m1) ?? new Uint8Array())
-  if (made === undefined) {
+  const encapsulated = await suite.kem.encapsulate(readM1(m1) ?? new Uint8Array())
+  if (encapsulated === undefined) {
     throw new Error('the M1 contains no valid public key')
   }
 
-  const front = coveredM2(suite.random(32), made.ciphertext)
-  const h2 = await suite.hash.sha256(await transcriptOf(suite, m1, binding), front)
-  const keys = await boxKeys(suite.hash, made.sharedSecret, h2)
+  const m2Prefix = coveredM2(suite.random(32), encapsulated.ciphertext)
+  const h2 = await suite.hash.sha256(await hashTranscript(suite, m1, binding), m2Prefix)
+  const keys = await boxKeys(suite.hash, encapsulated.sharedSecret, h2)
   const content = writeAuth(await claim(h2))
 
-  return concat([front, await (await suite.aead.key(keys.responder)).seal(NONCE_0, h2, content)])
+  const boxKey = await suite.aead.key(keys.responder)
+  return concat([m2Prefix, await boxKey.seal(NONCE_0, h2, content)])
 }
 
 /**
@@ -78,20 +79,20 @@ export class Forger {
     const { hash, aead } = this.#suite
     const secret = await this.#pair.decapsulate(m2.ciphertext)
     const h2 = await hash.sha256(
-      await transcriptOf(this.#suite, this.m1, this.#binding),
+      await hashTranscript(this.#suite, this.m1, this.#binding),
       m2.covered,
     )
     const keys = await boxKeys(hash, secret ?? new Uint8Array(), h2)
-    const content = await (await aead.key(keys.responder)).open(NONCE_0, h2, m2.box)
+    const boxKey = await aead.key(keys.responder)
+    const content = await boxKey.open(NONCE_0, h2, m2.box)
 
     return { h2, h3: await hash.sha256(h2, m2.box), keys, content }
   }
 
   async m3(m2: Uint8Array, content: (h3: Uint8Array) => Promise<Uint8Array>): Promise<Uint8Array> {
     const { h3, keys } = await this.read(m2)
-    return writeM3(
-      await (await this.#suite.aead.key(keys.initiator)).seal(NONCE_0, h3, await content(h3)),
-    )
+    const boxKey = await this.#suite.aead.key(keys.initiator)
+    return writeM3(await boxKey.seal(NONCE_0, h3, await content(h3)))
   }
 
   claiming(m2: Uint8Array, claim: Claim): Promise<Uint8Array> {

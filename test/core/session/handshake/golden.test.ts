@@ -9,11 +9,11 @@ import type { Session } from '../../../../protocol/core/session/handshake/sessio
 import { KeyUpdater } from '../../../../protocol/core/session/records/key-update.ts'
 import { RecordLayer } from '../../../../protocol/core/session/records/record-layer.ts'
 import { digest, fixedSuite, hex } from '../../crypto/golden.ts'
-import { type Cast, cast, DTLS, dial, listen, type Met, meet, NOW, RELAY } from './peer-pair.ts'
+import { type Cast, cast, DTLS, dial, listen, type CompletedHandshake, meet, NOW, RELAY } from './peer-pair.ts'
 
 const suite = fixedSuite('golden handshake')
 let peers: Cast
-let met: Met
+let met: CompletedHandshake
 beforeAll(async () => {
   peers = await cast(suite)
   met = await meet(await dial(suite, peers.alice, peers.bob), await listen(suite, peers.bob))

@@ -7,7 +7,7 @@ import { makeHello } from '../../../../protocol/core/session/handshake/hello.ts'
 import { LENGTH, typeOf } from '../../../../protocol/core/session/handshake/layout.ts'
 import { eraseSession, type Session } from '../../../../protocol/core/session/handshake/session.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
-import { type Cast, cast, DTLS, dial, drop, listen, m2Of, meet, RELAY } from './peer-pair.ts'
+import { type Cast, cast, DTLS, dial, drop, listen, answerM1, meet, RELAY } from './peer-pair.ts'
 
 /** The channel binding for another member of the same room. */
 const ELSEWHERE = {
@@ -79,8 +79,8 @@ describe('a handshake', () => {
     const { alice, bob } = casts.native
     const initiator = await dial(suites.native, alice, bob)
     const responder = await listen(suites.native, bob)
-    const lost = await m2Of(responder, initiator.m1)
-    const m2 = await m2Of(responder, initiator.m1)
+    const lost = await answerM1(responder, initiator.m1)
+    const m2 = await answerM1(responder, initiator.m1)
     expect(m2).toEqual(lost)
     const first = await initiator.receive(m2)
     const again = await initiator.receive(m2)
@@ -99,8 +99,8 @@ describe('a handshake', () => {
       answer.kind === 'answer' ? [answer.m2] : [],
     )[0] as Uint8Array
     expect(answers.filter(({ kind }) => kind === 'answer')).toHaveLength(1)
-    const told = await Promise.all([1, 2, 3].map(() => initiator.receive(m2)))
-    const m3s = told.flatMap((answer) => (answer.kind === 'established' ? [answer.m3] : []))
+    const result = await Promise.all([1, 2, 3].map(() => initiator.receive(m2)))
+    const m3s = result.flatMap((answer) => (answer.kind === 'established' ? [answer.m3] : []))
     expect(m3s).toHaveLength(1)
     const done = await Promise.all([1, 2, 3].map(() => responder.receive(m3s[0] as Uint8Array)))
     expect(done.filter(({ kind }) => kind === 'established')).toHaveLength(1)
@@ -126,7 +126,7 @@ describe('a handshake', () => {
       await dial(suites.native, alice, bob),
       await listen(suites.native, bob),
     ]
-    const m2 = await m2Of(responder, initiator.m1)
+    const m2 = await answerM1(responder, initiator.m1)
     initiator.close()
     expect(await initiator.receive(m2)).toEqual(drop('unexpected'))
     responder.close()
@@ -176,7 +176,7 @@ describe('one hello for several peers', () => {
     const suite = suites.native
     const hello = await makeHello(suite)
     const toMallory = await dial(suite, alice, mallory, { hello, binding: ELSEWHERE })
-    const bobs = await m2Of(await listen(suite, bob), hello.m1)
+    const bobs = await answerM1(await listen(suite, bob), hello.m1)
     expect(await toMallory.receive(bobs)).toEqual(drop('unopened'))
   })
 })

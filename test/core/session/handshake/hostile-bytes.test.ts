@@ -16,7 +16,7 @@ import {
   drop,
   flipped,
   listen,
-  m2Of,
+  answerM1,
   meet,
   patched,
   RELAY,
@@ -66,7 +66,7 @@ describe('bit flips', () => {
 
   it('M2 is dropped with any flipped bit', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
-    const m2 = await m2Of(await listen(suite, peers.bob), alice.m1)
+    const m2 = await answerM1(await listen(suite, peers.bob), alice.m1)
     const refused = async (bit: number) => {
       expect(await alice.receive(flipped(m2, bit))).toMatchObject({ kind: 'drop' })
     }
@@ -77,16 +77,16 @@ describe('bit flips', () => {
   it('M3 is dropped with any flipped bit', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
-    const told = await alice.receive(await m2Of(bob, alice.m1))
-    if (told.kind !== 'established') {
+    const result = await alice.receive(await answerM1(bob, alice.m1))
+    if (result.kind !== 'established') {
       throw new Error('the initiator produced no M3')
     }
 
     const refused = async (bit: number) => {
-      expect(await bob.receive(flipped(told.m3, bit))).toMatchObject({ kind: 'drop' })
+      expect(await bob.receive(flipped(result.m3, bit))).toMatchObject({ kind: 'drop' })
     }
     await fc.assert(fc.asyncProperty(anyBit(LENGTH.m3), refused), many(M3_EDGES))
-    expect(await bob.receive(told.m3)).toMatchObject({ kind: 'established' })
+    expect(await bob.receive(result.m3)).toMatchObject({ kind: 'established' })
   })
 })
 
@@ -94,7 +94,7 @@ describe('wrong lengths', () => {
   it('a handshake message with the wrong length is dropped', async () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
-    const m2 = await m2Of(await listen(suite, peers.bob), alice.m1)
+    const m2 = await answerM1(await listen(suite, peers.bob), alice.m1)
 
     for (const length of [0, 1, 4, 5, 6, 1261, 1263, 5542, 6696, 65_535]) {
       const resized = (bytes: Uint8Array) =>
@@ -138,7 +138,7 @@ describe('random bytes', () => {
     const alice = await dial(suite, peers.alice, peers.bob)
     const bob = await listen(suite, peers.bob)
     const answered = await listen(suite, peers.bob)
-    await m2Of(answered, alice.m1)
+    await answerM1(answered, alice.m1)
     const joins = new PathJoiner(suite, bobs)
     const join = await joins.start(RELAY)
     await fc.assert(
@@ -165,7 +165,7 @@ describe('random bytes', () => {
 
       for (const filling of [0, 1, 255]) {
         const alice = await dial(own, ours.alice, theirs.bob)
-        const m2 = await m2Of(await listen(suite, theirs.bob), alice.m1)
+        const m2 = await answerM1(await listen(suite, theirs.bob), alice.m1)
 
         for (const [from, to] of [
           [38, 1158],

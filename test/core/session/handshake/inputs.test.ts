@@ -9,7 +9,7 @@ import {
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { COVERED, LENGTH } from '../../../../protocol/core/session/handshake/layout.ts'
 import { suiteOf } from '../../crypto/suites.ts'
-import { cast, dial, drop, listen, m2Of, patched, RELAY } from './peer-pair.ts'
+import { cast, dial, drop, listen, answerM1, patched, RELAY } from './peer-pair.ts'
 
 const suite = await suiteOf('native')
 const { alice, bob } = await cast(suite)
@@ -30,8 +30,8 @@ it('a caller may reuse its buffers', async () => {
     await listen(suite, bob),
   ]
   id.fill(0)
-  const m2 = await reusing(initiator.m1, (bytes) => m2Of(responder, bytes))
-  expect(await m2Of(responder, initiator.m1)).toEqual(m2)
+  const m2 = await reusing(initiator.m1, (bytes) => answerM1(responder, bytes))
+  expect(await answerM1(responder, initiator.m1)).toEqual(m2)
   expect(await reusing(m2, (bytes) => initiator.receive(bytes))).toMatchObject({
     session: { peer: bob.id },
   })
@@ -44,7 +44,7 @@ it('a curve point of small order is dropped, and the handshake can still finish'
   expect(await responder.receive(patched(initiator.m1, LENGTH.m1 - 32, zero))).toEqual(
     drop('not-a-key'),
   )
-  const m2 = await m2Of(responder, initiator.m1)
+  const m2 = await answerM1(responder, initiator.m1)
   expect(await initiator.receive(patched(m2, COVERED.m2 - 32, zero))).toEqual(drop('not-a-key'))
   expect(await initiator.receive(m2)).toMatchObject({ kind: 'established' })
   initiator.close()
@@ -53,7 +53,7 @@ it('a curve point of small order is dropped, and the handshake can still finish'
 
 it('only the first of two concurrent M3s yields a session', async () => {
   const [initiator, responder] = [await dial(suite, alice, bob), await listen(suite, bob)]
-  const answer = await initiator.receive(await m2Of(responder, initiator.m1))
+  const answer = await initiator.receive(await answerM1(responder, initiator.m1))
   if (answer.kind !== 'established') {
     throw new Error('the initiator dropped M2')
   }
@@ -66,7 +66,7 @@ it('a failure to hash the transcript is reported by receive(), and is not an unh
   const sha256: typeof suite.hash.sha256 = (...parts) =>
     parts.length === 3 ? Promise.reject(new Error('no hash')) : suite.hash.sha256(...parts)
   const initiator = await dial({ ...suite, hash: { ...suite.hash, sha256 } }, alice, bob)
-  const m2 = await m2Of(await listen(suite, bob), initiator.m1)
+  const m2 = await answerM1(await listen(suite, bob), initiator.m1)
   await expect(initiator.receive(m2)).rejects.toThrow('no hash')
 })
 

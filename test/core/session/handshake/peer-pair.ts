@@ -63,7 +63,7 @@ export const dial = (
 export const listen = (suite: Suite, identity: Identity, more: Partial<ResponderOptions> = {}) =>
   Responder.listen(suite, { identity, binding: RELAY, ...more })
 
-export async function m2Of(responder: Responder, m1: Uint8Array): Promise<Uint8Array> {
+export async function answerM1(responder: Responder, m1: Uint8Array): Promise<Uint8Array> {
   const answer = await responder.receive(m1)
   if (answer.kind !== 'answer') {
     throw new Error(`expected an M2, but got ${JSON.stringify(answer)}`)
@@ -72,7 +72,7 @@ export async function m2Of(responder: Responder, m1: Uint8Array): Promise<Uint8A
   return answer.m2
 }
 
-export interface Met {
+export interface CompletedHandshake {
   readonly m1: Uint8Array
   readonly m2: Uint8Array
   readonly m3: Uint8Array
@@ -80,19 +80,19 @@ export interface Met {
   readonly bobs: Session
 }
 
-export async function meet(initiator: Initiator, responder: Responder): Promise<Met> {
-  const m2 = await m2Of(responder, initiator.m1)
-  const told = await initiator.receive(m2)
-  if (told.kind !== 'established') {
-    throw new Error(`expected an M3, but got ${JSON.stringify(told)}`)
+export async function meet(initiator: Initiator, responder: Responder): Promise<CompletedHandshake> {
+  const m2 = await answerM1(responder, initiator.m1)
+  const result = await initiator.receive(m2)
+  if (result.kind !== 'established') {
+    throw new Error(`expected an M3, but got ${JSON.stringify(result)}`)
   }
 
-  const done = await responder.receive(told.m3)
+  const done = await responder.receive(result.m3)
   if (done.kind !== 'established') {
     throw new Error(`expected a session, but got ${JSON.stringify(done)}`)
   }
 
-  return { m1: initiator.m1, m2, m3: told.m3, alices: told.session, bobs: done.session }
+  return { m1: initiator.m1, m2, m3: result.m3, alices: result.session, bobs: done.session }
 }
 
 export function flipped(bytes: Uint8Array, bit: number): Uint8Array {

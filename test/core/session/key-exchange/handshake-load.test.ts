@@ -3,41 +3,41 @@
 
 import { expect, it } from 'vitest'
 import { HandshakeLoad } from '../../../../protocol/core/session/key-exchange/handshake-load.ts'
-import { Script } from './machine-driver.ts'
+import { MachineDriver } from './machine-driver.ts'
 
 function inRoom(present: number) {
-  const script = new Script()
+  const driver = new MachineDriver()
   const load = new HandshakeLoad({ present })
-  script.give({ kind: 'pathUp', path: 1, via: 'relay', load })
+  driver.dispatch({ kind: 'pathUp', path: 1, via: 'relay', load })
   const dial = () => {
-    script.wants()
-    script.says(1, 'm1')
+    driver.requestKeys()
+    driver.taskSends(1, 'm1')
   }
 
   /** Lets time pass while our other handshakes keep advancing. */
   const busyFor = (seconds: number) =>
     Array.from({ length: seconds }).flatMap(() => {
       for (let step = 0; step < 20; step++) {
-        load.advanced(script.nowMs)
+        load.advanced(driver.nowMs)
       }
 
-      return script.after(1_000)
+      return driver.after(1_000)
     })
 
-  return { script, dial, busyFor }
+  return { driver, dial, busyFor }
 }
 
 it('repeats the M1 of a single handshake as quickly as in a small room', () => {
-  const { script, dial } = inRoom(1_000)
+  const { driver, dial } = inRoom(1_000)
   dial()
-  expect(script.after(3_000)).toEqual(['1: say m1 on 1', '3: say m1 on 1'])
+  expect(driver.after(3_000)).toEqual(['1: say m1 on 1', '3: say m1 on 1'])
 })
 
 it('repeats M1 only once our other handshakes have stopped advancing', () => {
-  const { script, dial, busyFor } = inRoom(1_000)
+  const { driver, dial, busyFor } = inRoom(1_000)
   dial()
   expect(busyFor(20)).toEqual([])
-  expect(script.after(5_000)).toEqual(['4: say m1 on 1'])
+  expect(driver.after(5_000)).toEqual(['4: say m1 on 1'])
 })
 
 it.each([
@@ -52,31 +52,31 @@ it.each([
 })
 
 it('waits for a slow initiator, but answers a repeated M1 and eventually gives up', () => {
-  const { script } = inRoom(100)
-  script.hears(1, 'm1')
-  script.says(1, 'm2')
-  expect(script.after(40_000)).toEqual([])
-  script.hears(1, 'm1')
-  expect(script.says(1, 'm2')).toEqual(['say m2 on 1'])
-  expect(script.after(20_000)).toEqual(['5: say m2 on 1', '9: end 1'])
+  const { driver } = inRoom(100)
+  driver.onMessage(1, 'm1')
+  driver.taskSends(1, 'm2')
+  expect(driver.after(40_000)).toEqual([])
+  driver.onMessage(1, 'm1')
+  expect(driver.taskSends(1, 'm2')).toEqual(['say m2 on 1'])
+  expect(driver.after(20_000)).toEqual(['5: say m2 on 1', '9: end 1'])
 })
 
 it('repeats M3 when a new session is unanswered, and starts over only once it cannot be queued', () => {
-  const { script, dial, busyFor } = inRoom(100)
+  const { driver, dial, busyFor } = inRoom(100)
   dial()
-  script.established(1, 'initiator', 'm3')
+  driver.established(1, 'initiator', 'm3')
   busyFor(8)
-  expect(script.give({ kind: 'unanswered' })).toEqual([])
-  script.after(8_000)
-  expect(script.give({ kind: 'unanswered' })).toEqual(['say m3 on 1'])
-  script.after(30_000)
-  expect(script.give({ kind: 'unanswered' })).toEqual(['dial 2 on 1'])
+  expect(driver.dispatch({ kind: 'unanswered' })).toEqual([])
+  driver.after(8_000)
+  expect(driver.dispatch({ kind: 'unanswered' })).toEqual(['say m3 on 1'])
+  driver.after(30_000)
+  expect(driver.dispatch({ kind: 'unanswered' })).toEqual(['dial 2 on 1'])
 })
 
 it('repeats an unconfirmed M3 once, even if the link sends nothing that could go unanswered', () => {
-  const { script, dial, busyFor } = inRoom(200)
+  const { driver, dial, busyFor } = inRoom(200)
   dial()
-  script.established(1, 'initiator', 'm3')
+  driver.established(1, 'initiator', 'm3')
   expect(busyFor(12)).toEqual([])
-  expect(script.after(60_000)).toEqual(['8: say m3 on 1'])
+  expect(driver.after(60_000)).toEqual(['8: say m3 on 1'])
 })

@@ -4,14 +4,10 @@
 import type { PathName } from '../../../../protocol/core/base/traffic.ts'
 import type { MessageType } from '../../../../protocol/core/session/handshake/header.ts'
 import type { Role } from '../../../../protocol/core/session/handshake/session.ts'
-import {
-  type KeyExchangeEffect,
-  type KeyExchangeInput,
-  KeyExchangeMachine,
-  type TaskResult,
-} from '../../../../protocol/core/session/key-exchange/machine.ts'
+import { KeyExchangeMachine } from '../../../../protocol/core/session/key-exchange/machine.ts'
+import type { KeyExchangeEffect, KeyExchangeInput, TaskResult } from '../../../../protocol/core/session/key-exchange/types.ts'
 
-export class Script {
+export class MachineDriver {
   readonly machine: KeyExchangeMachine
   nowMs = 1_000_000
   readonly #begun: Extract<KeyExchangeEffect, { kind: 'begin' }>[] = []
@@ -20,7 +16,7 @@ export class Script {
     this.machine = new KeyExchangeMachine({ wins })
   }
 
-  give(input: KeyExchangeInput): string[] {
+  dispatch(input: KeyExchangeInput): string[] {
     const effects = this.machine.receive(input, this.nowMs)
     for (const effect of effects) {
       if (effect.kind === 'begin') {
@@ -28,7 +24,7 @@ export class Script {
       }
     }
 
-    return effects.map(inWords)
+    return effects.map(describeEffect)
   }
 
   /**
@@ -45,30 +41,30 @@ export class Script {
   }
 
   up(path: number, via: PathName = 'relay'): string[] {
-    return this.give({ kind: 'pathUp', path, via })
+    return this.dispatch({ kind: 'pathUp', path, via })
   }
 
   down(path: number): string[] {
-    return this.give({ kind: 'pathDown', path })
+    return this.dispatch({ kind: 'pathDown', path })
   }
 
-  wants(): string[] {
-    return this.give({ kind: 'wanted' })
+  requestKeys(): string[] {
+    return this.dispatch({ kind: 'wanted' })
   }
 
-  hears(path: number, type: MessageType, text: string = type): string[] {
-    return this.give({ kind: 'message', path, type, bytes: new TextEncoder().encode(text) })
+  onMessage(path: number, type: MessageType, text: string = type): string[] {
+    return this.dispatch({ kind: 'message', path, type, bytes: new TextEncoder().encode(text) })
   }
 
   result(task: number, result: TaskResult): string[] {
-    return this.give({ kind: 'result', task, result })
+    return this.dispatch({ kind: 'result', task, result })
   }
 
-  says(task: number, text: string): string[] {
+  taskSends(task: number, text: string): string[] {
     return this.result(task, { kind: 'send', bytes: new TextEncoder().encode(text) })
   }
 
-  drops(task: number, reason: Extract<TaskResult, { kind: 'drop' }>['reason'] = 'mac'): string[] {
+  taskDrops(task: number, reason: Extract<TaskResult, { kind: 'drop' }>['reason'] = 'mac'): string[] {
     return this.result(task, { kind: 'drop', reason })
   }
 
@@ -88,7 +84,7 @@ export class Script {
   after(ms: number): string[] {
     const sinceMs = this.nowMs
     const untilMs = sinceMs + ms
-    const said: string[] = []
+    const log: string[] = []
 
     for (let wakes = 0; ; wakes++) {
       const atMs = this.machine.wakeAtMs
@@ -103,38 +99,38 @@ export class Script {
       this.nowMs = Math.max(this.nowMs, atMs)
 
       const seconds = (this.nowMs - sinceMs) / 1_000
-      for (const effect of this.give({ kind: 'wake' })) {
-        said.push(`${seconds}: ${effect}`)
+      for (const effect of this.dispatch({ kind: 'wake' })) {
+        log.push(`${seconds}: ${effect}`)
       }
     }
 
     this.nowMs = untilMs
-    return said
+    return log
   }
 
-  /** Returns a script that has already established a session in the given role, over path 1. */
-  static with(role: Role): Script {
-    const script = new Script()
-    script.up(1)
+  /** Returns a driver that has already established a session in the given role, over path 1. */
+  static with(role: Role): MachineDriver {
+    const driver = new MachineDriver()
+    driver.up(1)
 
     if (role === 'initiator') {
-      script.wants()
-      script.says(script.task('dial'), 'm1')
-      script.hears(1, 'm2')
-      script.established(script.task('dial'), 'initiator', 'm3')
+      driver.requestKeys()
+      driver.taskSends(driver.task('dial'), 'm1')
+      driver.onMessage(1, 'm2')
+      driver.established(driver.task('dial'), 'initiator', 'm3')
     } else {
-      script.hears(1, 'm1')
-      script.says(script.task('answer'), 'm2')
-      script.hears(1, 'm3')
-      script.established(script.task('answer'), 'responder')
+      driver.onMessage(1, 'm1')
+      driver.taskSends(driver.task('answer'), 'm2')
+      driver.onMessage(1, 'm3')
+      driver.established(driver.task('answer'), 'responder')
     }
 
-    script.give({ kind: 'received', session: script.task(), path: 1 })
-    return script
+    driver.dispatch({ kind: 'received', session: driver.task(), path: 1 })
+    return driver
   }
 }
 
-function inWords(effect: KeyExchangeEffect): string {
+function describeEffect(effect: KeyExchangeEffect): string {
   const text = (bytes: Uint8Array) => new TextDecoder().decode(bytes)
   switch (effect.kind) {
     case 'begin':

@@ -3,12 +3,8 @@
 
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
-import {
-  type KeyExchangeEffect,
-  type KeyExchangeInput,
-  KeyExchangeMachine,
-  type TaskResult,
-} from '../../../../protocol/core/session/key-exchange/machine.ts'
+import { KeyExchangeMachine } from '../../../../protocol/core/session/key-exchange/machine.ts'
+import type { KeyExchangeEffect, KeyExchangeInput, TaskResult } from '../../../../protocol/core/session/key-exchange/types.ts'
 import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { KEY_EXCHANGE } from '../../resources.ts'
@@ -142,7 +138,7 @@ class Run {
     this.machine = new KeyExchangeMachine({ wins })
   }
 
-  give(input: KeyExchangeInput): void {
+  dispatch(input: KeyExchangeInput): void {
     for (const effect of this.machine.receive(input, this.nowMs)) {
       this.watch.see(effect)
     }
@@ -153,16 +149,16 @@ class Run {
     switch (what) {
       case 'up':
         this.#lastPath++
-        return this.give({ kind: 'pathUp', path: this.#lastPath, via: a % 3 ? 'relay' : 'webrtc' })
+        return this.dispatch({ kind: 'pathUp', path: this.#lastPath, via: a % 3 ? 'relay' : 'webrtc' })
 
       case 'down':
         // A real host also stops all records on the path before it informs the machine.
         this.watch.attached.delete(path)
         this.watch.open.delete(path)
-        return this.give({ kind: 'pathDown', path })
+        return this.dispatch({ kind: 'pathDown', path })
 
       case 'message':
-        return this.give({
+        return this.dispatch({
           kind: 'message',
           path,
           type: TYPES[a % TYPES.length] as 'm1',
@@ -176,17 +172,17 @@ class Run {
         const sessions = [...this.watch.sessions]
         return sessions.length === 0
           ? undefined
-          : this.give({ kind: 'received', session: sessions[a % sessions.length] as number, path })
+          : this.dispatch({ kind: 'received', session: sessions[a % sessions.length] as number, path })
       }
 
       case 'broken':
-        return this.give({ kind: 'broken', path })
+        return this.dispatch({ kind: 'broken', path })
 
       case 'wait':
         return this.waits(WAITS[a % WAITS.length] as number)
 
       default:
-        return this.give({ kind: what })
+        return this.dispatch({ kind: what })
     }
   }
 
@@ -195,7 +191,7 @@ class Run {
     const tasks = [...this.watch.tasks.values()]
     const begun = tasks[a % Math.max(1, tasks.length)]
     if (begun === undefined) {
-      return this.give({ kind: 'result', task: b, result: { kind: 'impossible' } })
+      return this.dispatch({ kind: 'result', task: b, result: { kind: 'impossible' } })
     }
 
     const { as, task } = begun
@@ -216,7 +212,7 @@ class Run {
       const role = as === 'dial' ? 'initiator' : 'responder'
       const said = as === 'answer' ? undefined : bytes(c)
       const known = this.watch.sessions.size
-      this.give({
+      this.dispatch({
         kind: 'result',
         task,
         result: { kind: 'established', role, reply: said },
@@ -229,7 +225,7 @@ class Run {
       return
     }
 
-    this.give({ kind: 'result', task, result: result[b % result.length] as TaskResult })
+    this.dispatch({ kind: 'result', task, result: result[b % result.length] as TaskResult })
   }
 
   waits(ms: number): void {
@@ -240,7 +236,7 @@ class Run {
       at = this.machine.wakeAtMs
     ) {
       this.nowMs = Math.max(this.nowMs, at)
-      this.give({ kind: 'wake' })
+      this.dispatch({ kind: 'wake' })
       const next = this.machine.wakeAtMs
       if (next !== undefined && next <= this.nowMs) {
         throw new Error(`woken at ${this.nowMs}, and again at ${next}`)

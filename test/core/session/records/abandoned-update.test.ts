@@ -4,9 +4,9 @@ import { expect, it } from 'vitest'
 import { watchSecrets } from '../../crypto/erasure.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { drop } from '../handshake/peer-pair.ts'
-import { type End, ends } from './record-pair.ts'
+import { type LinkEnd, ends } from './record-pair.ts'
 
-function close(end: End): void {
+function close(end: LinkEnd): void {
   end.rekeying.close()
   end.layer.close()
 }

@@ -9,7 +9,7 @@ import { STEP_MS } from '../../../../protocol/core/session/records/sender.ts'
 import { isErased, watchSecrets } from '../../crypto/erasure.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
-import { End, exchange, GOSSIP, passes } from './record-pair.ts'
+import { LinkEnd, exchange, GOSSIP, advanceTime } from './record-pair.ts'
 
 const plain = await suiteOf('native')
 
@@ -31,39 +31,39 @@ function watched(role: 'initiator' | 'responder') {
       (bytes) => bytes.length === SIZES.hash && !isErased(bytes),
     ).length
 
-  return Object.assign(new End({ ...suite, hash }, role), { secrets, remaining })
+  return Object.assign(new LinkEnd({ ...suite, hash }, role), { secrets, remaining })
 }
 
 const pair = () => ({ alice: watched('initiator'), bob: watched('responder') })
 
-async function close(...ends: readonly End[]): Promise<void> {
+async function close(...ends: readonly LinkEnd[]): Promise<void> {
   for (const end of ends) {
     end.rekeying.close()
     end.layer.close()
-    expect(await end.hears(new Uint8Array())).toBe('closed')
+    expect(await end.open(new Uint8Array())).toBe('closed')
   }
 }
 
-function step(sender: End): Promise<Uint8Array> {
-  passes(STEP_MS, sender)
-  return sender.says('step', GOSSIP)
+function step(sender: LinkEnd): Promise<Uint8Array> {
+  advanceTime(STEP_MS, sender)
+  return sender.seal('step', GOSSIP)
 }
 
 it('a sender keeps one secret, and a receiver keeps a limited number for a limited time', async () => {
   const { alice, bob } = pair()
   for (let steps = 0; steps < EPOCHS_BEHIND_MAX + 3; steps++) {
-    await bob.hears(await step(alice), GOSSIP)
+    await bob.open(await step(alice), GOSSIP)
     expect([alice.secrets(), bob.secrets()]).toEqual([1, 1 + Math.min(steps, EPOCHS_BEHIND_MAX)])
   }
 
   bob.nowMs = 1
-  await bob.hears(await step(alice), GOSSIP)
+  await bob.open(await step(alice), GOSSIP)
   expect(bob.layer.wakeAtMs).toBe(OLD_EPOCH_MS)
   await bob.layer.sweep(OLD_EPOCH_MS - 1)
   expect(bob.secrets()).toBe(1 + EPOCHS_BEHIND_MAX)
   await bob.layer.sweep(OLD_EPOCH_MS)
   expect([bob.secrets(), bob.layer.wakeAtMs]).toEqual([2, OLD_EPOCH_MS + 1])
-  await alice.says('a second record in this epoch', GOSSIP)
+  await alice.seal('a second record in this epoch', GOSSIP)
   await close(alice, bob)
   expect([
     ...alice.remaining('expanded'),
@@ -74,17 +74,17 @@ it('a sender keeps one secret, and a receiver keeps a limited number for a limit
 
 it('the secrets that were derived for a forged record are erased', async () => {
   const { alice, bob } = pair()
-  await bob.hears(await step(alice), GOSSIP)
+  await bob.open(await step(alice), GOSSIP)
   await step(alice)
-  expect(await bob.hears(flipped(await step(alice), 100), GOSSIP)).toBe('unopened')
+  expect(await bob.open(flipped(await step(alice), 100), GOSSIP)).toBe('unopened')
   expect(bob.secrets()).toBe(1)
 })
 
 it('a key update leaves only the new root and the new traffic secrets', async () => {
   const { alice, bob } = pair()
   const talk = async () => [
-    await bob.hears(await alice.says('a')),
-    await alice.hears(await bob.says('b')),
+    await bob.open(await alice.seal('a')),
+    await alice.open(await bob.seal('b')),
   ]
   await talk()
   await exchange(alice, bob)

@@ -8,7 +8,7 @@ import { OLD_EPOCH_MS } from '../../../../protocol/core/session/records/receiver
 import { STEP_MS } from '../../../../protocol/core/session/records/sender.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import { drop } from '../handshake/peer-pair.ts'
-import { BULK, CONTROL, End, ends, exchange, GOSSIP, offered, passes, sent } from './record-pair.ts'
+import { BULK, CONTROL, LinkEnd, ends, exchange, GOSSIP, offered, advanceTime, sent } from './record-pair.ts'
 
 const suites = {} as Record<Backend, Suite>
 let suite: Suite
@@ -29,21 +29,21 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
       const { alice, bob } = ends(suites[one], suites[other])
       for (let generation = 1; generation <= 3; generation++) {
         await exchange(alice, bob)
-        const before = await bob.says('old keys still')
+        const before = await bob.seal('old keys still')
         expect(generationOf(before)).toBe(generation - 1)
-        const done = await alice.says('', CONTROL, 'rekeyDone')
+        const done = await alice.seal('', CONTROL, 'rekeyDone')
         expect(generationOf(done)).toBe(generation)
-        expect(await alice.hears(before)).toBe('old keys still')
-        expect(await bob.hears(done)).toBe('')
+        expect(await alice.open(before)).toBe('old keys still')
+        expect(await bob.open(done)).toBe('')
         expect(await bob.rekeying.receive('rekeyDone', new Uint8Array(), 0)).toMatchObject({
           kind: 'send',
         })
         expect(await alice.rekeying.receive('rekeyDone', new Uint8Array(), 0)).toEqual({
           kind: 'nothing',
         })
-        const after = await bob.says('new keys')
+        const after = await bob.seal('new keys')
         expect(generationOf(after)).toBe(generation)
-        expect(await alice.hears(after)).toBe('new keys')
+        expect(await alice.open(after)).toBe('new keys')
         expect(alice.layer.settled && bob.layer.settled).toBe(true)
       }
     })
@@ -53,9 +53,9 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
 describe('key updates', () => {
   it('an update is due after ten minutes of use or REKEY_BYTES of data, and only at the initiator', async () => {
     const { alice, bob } = ends(suite)
-    passes(REKEY_MS, alice, bob)
+    advanceTime(REKEY_MS, alice, bob)
     expect(alice.rekeying.due(alice.nowMs)).toBe(false)
-    await bob.hears(await alice.says('used', GOSSIP), GOSSIP)
+    await bob.open(await alice.seal('used', GOSSIP), GOSSIP)
     expect(alice.rekeying.due(REKEY_MS - 1)).toBe(false)
     expect(alice.rekeying.due(REKEY_MS)).toBe(true)
     expect(bob.rekeying.due(REKEY_MS)).toBe(false)
@@ -68,7 +68,7 @@ describe('key updates', () => {
 
     for (let sentBytes = 0; sentBytes < REKEY_BYTES; sentBytes += piece.length) {
       expect(busy.alice.rekeying.due(0)).toBe(false)
-      await busy.alice.says(piece, GOSSIP)
+      await busy.alice.seal(piece, GOSSIP)
     }
 
     expect(busy.alice.rekeying.due(0)).toBe(true)
@@ -95,11 +95,11 @@ describe('key updates', () => {
     const sharedSecret = knows === 'the fresh secret' ? known.sharedSecret : new Uint8Array(32)
     const guessing: Kem = { ...suite.kem, encapsulate: async () => ({ ...known, sharedSecret }) }
     const root = new Uint8Array(32).fill(knows === 'the keys before' ? 3 : 9)
-    const thief = new End({ ...suite, kem: guessing }, 'responder', root)
+    const thief = new LinkEnd({ ...suite, kem: guessing }, 'responder', root)
     expect(await sent(thief.rekeying.receive('rekeyOffer', offer, 0))).toEqual(answer)
-    const record = await alice.says('not for thieves')
-    const stolen = await thief.hears(record)
-    expect(await bob.hears(record)).toBe('not for thieves')
+    const record = await alice.seal('not for thieves')
+    const stolen = await thief.open(record)
+    expect(await bob.open(record)).toBe('not for thieves')
 
     return stolen
   }
@@ -122,11 +122,11 @@ describe('key updates', () => {
     expect(await alice.rekeying.receive('rekeyAnswer', answer, 0)).toEqual(drop('unexpected'))
 
     // The rekeyDone message was lost. The next record with the new keys has the same effect.
-    expect(await bob.hears(await alice.says('hello'))).toBe('hello')
+    expect(await bob.open(await alice.seal('hello'))).toBe('hello')
     expect(await alice.rekeying.offer()).toBeUndefined()
-    const record = await bob.says('heard')
+    const record = await bob.seal('heard')
     expect(generationOf(record)).toBe(1)
-    expect(await alice.hears(record)).toBe('heard')
+    expect(await alice.open(record)).toBe('heard')
     const again = await offered(alice)
     expect(await alice.rekeying.receive('rekeyAnswer', answer, 0)).toEqual(drop('unexpected'))
     expect(await bob.rekeying.receive('rekeyOffer', again, 0)).toMatchObject({ kind: 'send' })
@@ -147,55 +147,55 @@ describe('key updates', () => {
       [1, 2].map(() => alice.rekeying.receive('rekeyAnswer', answer, 0)),
     )
     expect(done.filter(({ kind }) => kind === 'send')).toHaveLength(1)
-    expect(await bob.hears(await alice.says('hello'))).toBe('hello')
-    expect(await alice.hears(await bob.says('hello'))).toBe('hello')
+    expect(await bob.open(await alice.seal('hello'))).toBe('hello')
+    expect(await alice.open(await bob.seal('hello'))).toBe('hello')
   })
 
   it('old keys are erased after thirty seconds, on each channel', async () => {
     const { alice, bob } = ends(suite)
-    const [late, later] = [await alice.says('late', GOSSIP), await alice.says('later', GOSSIP)]
+    const [late, later] = [await alice.seal('late', GOSSIP), await alice.seal('later', GOSSIP)]
     await exchange(alice, bob)
-    expect(await bob.hears(await alice.says('new', BULK), BULK)).toBe('new')
-    expect(await bob.hears(late, GOSSIP)).toBe('late')
-    passes(OLD_EPOCH_MS, bob)
-    expect(await bob.hears(later, GOSSIP)).toBe('epoch')
+    expect(await bob.open(await alice.seal('new', BULK), BULK)).toBe('new')
+    expect(await bob.open(late, GOSSIP)).toBe('late')
+    advanceTime(OLD_EPOCH_MS, bob)
+    expect(await bob.open(later, GOSSIP)).toBe('epoch')
   })
 
   it('late records can still be decrypted if they use the final ratchet steps of the old keys', async () => {
     const { alice, bob } = ends(suite)
-    passes(1, alice)
-    await bob.hears(await alice.says('0'))
+    advanceTime(1, alice)
+    await bob.open(await alice.seal('0'))
     const slow: Uint8Array[] = []
 
     for (let step = 1; step <= 3; step++) {
-      passes(STEP_MS, alice)
-      slow.push(await alice.says(`${step}`, BULK))
+      advanceTime(STEP_MS, alice)
+      slow.push(await alice.seal(`${step}`, BULK))
     }
 
     await exchange(alice, bob)
-    expect(await bob.hears(await alice.says('new'))).toBe('new')
+    expect(await bob.open(await alice.seal('new'))).toBe('new')
 
     for (const [i, record] of slow.entries()) {
-      expect(await bob.hears(record, BULK)).toBe(`${i + 1}`)
+      expect(await bob.open(record, BULK)).toBe(`${i + 1}`)
     }
 
-    const [, ahead] = [await alice.says('a', GOSSIP), (await alice.says('b', GOSSIP)).slice()]
+    const [, ahead] = [await alice.seal('a', GOSSIP), (await alice.seal('b', GOSSIP)).slice()]
     ahead[1] = 0x05
-    expect(await bob.hears(ahead, GOSSIP)).toBe('unopened')
-    passes(OLD_EPOCH_MS, bob)
+    expect(await bob.open(ahead, GOSSIP)).toBe('unopened')
+    advanceTime(OLD_EPOCH_MS, bob)
     ahead[1] = 0x03
-    expect(await bob.hears(ahead, GOSSIP)).toBe('epoch')
+    expect(await bob.open(ahead, GOSSIP)).toBe('epoch')
     expect(bob.layer.wakeAtMs).toBeUndefined()
   })
 
   it('new keys can ratchet forward before their first record arrives', async () => {
     const { alice, bob } = ends(suite)
     await exchange(alice, bob)
-    await alice.says('lost', GOSSIP)
-    passes(STEP_MS, alice)
-    const record = await alice.says('stepped', GOSSIP)
+    await alice.seal('lost', GOSSIP)
+    advanceTime(STEP_MS, alice)
+    const record = await alice.seal('stepped', GOSSIP)
     expect(record[1]).toBe(0x11)
-    expect(await bob.hears(record, GOSSIP)).toBe('stepped')
+    expect(await bob.open(record, GOSSIP)).toBe('stepped')
     expect(bob.layer.settled).toBe(true)
   })
 

@@ -16,7 +16,7 @@ export const GOSSIP: RecordChannel = { path: 0, lane: 2, ordered: false }
 
 const secret = (filling: number) => new Uint8Array(32).fill(filling)
 
-export class End {
+export class LinkEnd {
   readonly layer: RecordLayer
   readonly rekeying: KeyUpdater
   nowMs = 0
@@ -27,7 +27,7 @@ export class End {
     this.rekeying = new KeyUpdater(suite, this.layer, { role, root }, 0)
   }
 
-  says(
+  seal(
     what: string | Uint8Array,
     channel = CONTROL,
     type: RecordType = 'data',
@@ -36,23 +36,23 @@ export class End {
   }
 
   /** Returns the text of the record, or the reason why it was dropped. */
-  async hears(record: Uint8Array, channel = CONTROL): Promise<string> {
+  async open(record: Uint8Array, channel = CONTROL): Promise<string> {
     const opened = await this.layer.open(channel, record, this.nowMs)
     return opened.kind === 'drop' ? opened.reason : Buffer.from(opened.body).toString()
   }
 }
 
-export function ends(suite: Suite, other = suite): { readonly alice: End; readonly bob: End } {
-  return { alice: new End(suite, 'initiator'), bob: new End(other, 'responder') }
+export function ends(suite: Suite, other = suite): { readonly alice: LinkEnd; readonly bob: LinkEnd } {
+  return { alice: new LinkEnd(suite, 'initiator'), bob: new LinkEnd(other, 'responder') }
 }
 
-export function passes(ms: number, ...who: readonly End[]): void {
+export function advanceTime(ms: number, ...who: readonly LinkEnd[]): void {
   for (const end of who) {
     end.nowMs += ms
   }
 }
 
-export async function offered(alice: End): Promise<Uint8Array> {
+export async function offered(alice: LinkEnd): Promise<Uint8Array> {
   const offer = await alice.rekeying.offer()
   if (offer === undefined) {
     throw new Error('the key updater made no offer')
@@ -61,7 +61,7 @@ export async function offered(alice: End): Promise<Uint8Array> {
   return offer
 }
 
-export async function sent(answer: ReturnType<End['rekeying']['receive']>): Promise<Uint8Array> {
+export async function sent(answer: ReturnType<LinkEnd['rekeying']['receive']>): Promise<Uint8Array> {
   const what = await answer
   if (what.kind !== 'send') {
     throw new Error(`expected a message to send, but got ${JSON.stringify(what)}`)
@@ -71,7 +71,7 @@ export async function sent(answer: ReturnType<End['rekeying']['receive']>): Prom
 }
 
 /** Exchanges the offer and the answer. No record uses the new keys yet. */
-export async function exchange(alice: End, bob: End) {
+export async function exchange(alice: LinkEnd, bob: LinkEnd) {
   const offer = await offered(alice)
   const answer = await sent(bob.rekeying.receive('rekeyOffer', offer, bob.nowMs))
   await sent(alice.rekeying.receive('rekeyAnswer', answer, alice.nowMs))

@@ -16,15 +16,14 @@ import {
 } from '../../../../protocol/core/session/records/layout.ts'
 import {
   OLD_EPOCH_MS,
-  ReplayWindow,
-  WINDOW,
 } from '../../../../protocol/core/session/records/receiver.ts'
+import { ReplayWindow, WINDOW } from '../../../../protocol/core/session/records/replay-window.ts'
 import { RecordLayer } from '../../../../protocol/core/session/records/record-layer.ts'
 import { STEP_MS, STEP_RECORDS } from '../../../../protocol/core/session/records/sender.ts'
 import { cases } from '../../../support/cases.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
-import { BULK, CONTROL, ends, GOSSIP, passes } from './record-pair.ts'
+import { BULK, CONTROL, ends, GOSSIP, advanceTime } from './record-pair.ts'
 
 const suites = {} as Record<Backend, Suite>
 let suite: Suite
@@ -45,11 +44,11 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
       const { alice, bob } = ends(suites[one], suites[other])
       for (let minute = 0; minute < 3; minute++) {
         for (const channel of [CONTROL, BULK, GOSSIP]) {
-          expect(await bob.hears(await alice.says('to bob', channel), channel)).toBe('to bob')
-          expect(await alice.hears(await bob.says('', channel), channel)).toBe('')
+          expect(await bob.open(await alice.seal('to bob', channel), channel)).toBe('to bob')
+          expect(await alice.open(await bob.seal('', channel), channel)).toBe('')
         }
 
-        passes(STEP_MS, alice, bob)
+        advanceTime(STEP_MS, alice, bob)
       }
     })
   },
@@ -57,7 +56,7 @@ describe.each(BACKENDS.flatMap((one) => BACKENDS.map((other) => [one, other] as 
 
 describe('a record', () => {
   it('is longer than its content by an eight-byte header and an authentication tag', async () => {
-    const record = await ends(suite).alice.says(new Uint8Array(100))
+    const record = await ends(suite).alice.seal(new Uint8Array(100))
     expect(record.length).toBe(100 + OVERHEAD_BYTES)
     expect(record.byteOffset).toBe(RECORD_FRONT_BYTES)
     expect([...record.subarray(0, HEADER_BYTES)]).toEqual([1, 0, 0, 0, 0, 0, 0, 0])
@@ -65,27 +64,27 @@ describe('a record', () => {
 
   it('decrypts only on its own channel, at the other end of its link', async () => {
     const { alice, bob } = ends(suite)
-    const record = await alice.says('hello')
-    expect(await bob.hears(record, BULK)).toBe('unopened')
-    expect(await bob.hears(record, { ...CONTROL, path: 2 })).toBe('unopened')
-    expect(await alice.hears(record)).toBe('unopened')
+    const record = await alice.seal('hello')
+    expect(await bob.open(record, BULK)).toBe('unopened')
+    expect(await bob.open(record, { ...CONTROL, path: 2 })).toBe('unopened')
+    expect(await alice.open(record)).toBe('unopened')
     const zeros = new Uint8Array(SIZES.hash)
-    expect(await bob.hears(record.slice().fill(0, HEADER_BYTES))).toBe('unopened')
+    expect(await bob.open(record.slice().fill(0, HEADER_BYTES))).toBe('unopened')
     expect(await new EpochKeys(zeros, 0, 0).channel(suite, 0)).toBeDefined()
-    expect(await bob.hears(record)).toBe('hello')
+    expect(await bob.open(record)).toBe('hello')
   })
 
   it('fails to decrypt if any bit is flipped', async () => {
     for (const channel of [CONTROL, GOSSIP]) {
       const { alice, bob } = ends(suite)
-      const record = await alice.says('a few words', channel)
+      const record = await alice.seal('a few words', channel)
       for (let bit = 0; bit < record.length * 8; bit++) {
         expect(['malformed', 'out-of-order', 'epoch', 'unopened']).toContain(
-          await bob.hears(flipped(record, bit), channel),
+          await bob.open(flipped(record, bit), channel),
         )
       }
 
-      expect(await bob.hears(record, channel)).toBe('a few words')
+      expect(await bob.open(record, channel)).toBe('a few words')
     }
   })
 
@@ -95,7 +94,7 @@ describe('a record', () => {
     const seen = new Set<string>()
 
     for (const channel of [CONTROL, CONTROL, BULK, GOSSIP, GOSSIP]) {
-      seen.add(String((await alice.says(zeros, channel)).subarray(HEADER_BYTES, HEADER_BYTES + 64)))
+      seen.add(String((await alice.seal(zeros, channel)).subarray(HEADER_BYTES, HEADER_BYTES + 64)))
     }
 
     expect(seen.size).toBe(5)
@@ -103,12 +102,12 @@ describe('a record', () => {
 
   it('fails to decrypt if it is truncated or extended', async () => {
     const { alice, bob } = ends(suite)
-    const record = await alice.says('words')
+    const record = await alice.seal('words')
     for (let length = 0; length < record.length; length++) {
-      expect(['malformed', 'unopened']).toContain(await bob.hears(record.subarray(0, length)))
+      expect(['malformed', 'unopened']).toContain(await bob.open(record.subarray(0, length)))
     }
 
-    expect(await bob.hears(Uint8Array.of(...record, 0))).toBe('unopened')
+    expect(await bob.open(Uint8Array.of(...record, 0))).toBe('unopened')
   })
 
   it('of random bytes is dropped without an exception', async () => {
@@ -128,13 +127,13 @@ describe('a record', () => {
       { numRuns: cases(300) },
     )
 
-    expect(await bob.hears(await alice.says('still here'))).toBe('still here')
+    expect(await bob.open(await alice.seal('still here'))).toBe('still here')
   })
 
   it('is processed in call order, even if the caller does not await each call', async () => {
     const { alice, bob } = ends(suites.native)
-    const records = await Promise.all(Array.from({ length: 50 }, (_, i) => alice.says(`${i}`)))
-    const heard = await Promise.all(records.map((record) => bob.hears(record)))
+    const records = await Promise.all(Array.from({ length: 50 }, (_, i) => alice.seal(`${i}`)))
+    const heard = await Promise.all(records.map((record) => bob.open(record)))
     expect(heard).toEqual(Array.from({ length: 50 }, (_, i) => `${i}`))
   })
 })
@@ -143,50 +142,50 @@ describe('an ordered channel', () => {
   it('accepts only the next record', async () => {
     const { alice, bob } = ends(suite)
     const [first, second, third] = [
-      await alice.says('1'),
-      await alice.says('2'),
-      await alice.says('3'),
+      await alice.seal('1'),
+      await alice.seal('2'),
+      await alice.seal('3'),
     ]
 
-    expect(await bob.hears(second)).toBe('out-of-order')
-    expect(await bob.hears(first)).toBe('1')
-    expect(await bob.hears(first)).toBe('out-of-order')
-    expect(await bob.hears(third)).toBe('out-of-order')
-    expect(await bob.hears(second)).toBe('2')
-    expect(await bob.hears(third)).toBe('3')
+    expect(await bob.open(second)).toBe('out-of-order')
+    expect(await bob.open(first)).toBe('1')
+    expect(await bob.open(first)).toBe('out-of-order')
+    expect(await bob.open(third)).toBe('out-of-order')
+    expect(await bob.open(second)).toBe('2')
+    expect(await bob.open(third)).toBe('3')
   })
 })
 
 describe('an unordered channel', () => {
   it('accepts each record once, in any order', async () => {
     const { alice, bob } = ends(suite)
-    const records = await Promise.all([0, 1, 2, 3].map((i) => alice.says(`${i}`, GOSSIP)))
+    const records = await Promise.all([0, 1, 2, 3].map((i) => alice.seal(`${i}`, GOSSIP)))
 
     for (const i of [2, 0, 3, 1]) {
-      expect(await bob.hears(records[i] as Uint8Array, GOSSIP)).toBe(`${i}`)
+      expect(await bob.open(records[i] as Uint8Array, GOSSIP)).toBe(`${i}`)
     }
 
     for (const record of records) {
-      expect(await bob.hears(record, GOSSIP)).toBe('replayed')
+      expect(await bob.open(record, GOSSIP)).toBe('replayed')
     }
   })
 
   it('drops records that are older than the replay window, and does not advance the window for a forged record', async () => {
     const { alice, bob } = ends(suite)
-    const old = await alice.says('old', GOSSIP)
-    const edge = await alice.says('edge', GOSSIP)
+    const old = await alice.seal('old', GOSSIP)
+    const edge = await alice.seal('edge', GOSSIP)
 
     // the flipped bit raises the sequence number into the thousands
-    const far = flipped(await alice.says('x', GOSSIP), 8 * 6 + 4)
-    expect(await bob.hears(far, GOSSIP)).toBe('unopened')
+    const far = flipped(await alice.seal('x', GOSSIP), 8 * 6 + 4)
+    expect(await bob.open(far, GOSSIP)).toBe('unopened')
 
     for (let i = 3; i < WINDOW; i++) {
-      await alice.says('', GOSSIP)
+      await alice.seal('', GOSSIP)
     }
 
-    expect(await bob.hears(await alice.says('new', GOSSIP), GOSSIP)).toBe('new')
-    expect(await bob.hears(old, GOSSIP)).toBe('replayed')
-    expect(await bob.hears(edge, GOSSIP)).toBe('edge')
+    expect(await bob.open(await alice.seal('new', GOSSIP), GOSSIP)).toBe('new')
+    expect(await bob.open(old, GOSSIP)).toBe('replayed')
+    expect(await bob.open(edge, GOSSIP)).toBe('edge')
   })
 
   it('has a replay window that agrees with a complete list of the received sequence numbers', () => {
@@ -219,45 +218,45 @@ describe('key ratchet steps', () => {
     const channels = [CONTROL, GOSSIP]
 
     for (let i = 0; i < STEP_RECORDS; i++) {
-      const record = await alice.says('', channels[i % 2])
+      const record = await alice.seal('', channels[i % 2])
       if (i % 4_000 < 2 || i >= STEP_RECORDS - 2) {
         expect(epochOf(record)).toBe(0)
       }
 
       if (channels[i % 2] === CONTROL) {
-        await bob.hears(record)
+        await bob.open(record)
       }
     }
 
-    const record = await alice.says('next')
+    const record = await alice.seal('next')
     expect(epochOf(record)).toBe(1)
-    expect(await bob.hears(record)).toBe('next')
+    expect(await bob.open(record)).toBe('next')
   }, 60_000)
 
   it('a step happens after a minute of use, but an idle hour causes only one step', async () => {
     const { alice, bob } = ends(suite)
-    passes(3_600_000, alice, bob)
-    expect(epochOf(await alice.says('', GOSSIP))).toBe(0)
-    passes(STEP_MS - 1, alice, bob)
-    expect(epochOf(await alice.says('', GOSSIP))).toBe(0)
-    passes(1, alice, bob)
-    expect(epochOf(await alice.says('', GOSSIP))).toBe(1)
-    passes(3_600_000, alice, bob)
-    const record = await alice.says('back', GOSSIP)
+    advanceTime(3_600_000, alice, bob)
+    expect(epochOf(await alice.seal('', GOSSIP))).toBe(0)
+    advanceTime(STEP_MS - 1, alice, bob)
+    expect(epochOf(await alice.seal('', GOSSIP))).toBe(0)
+    advanceTime(1, alice, bob)
+    expect(epochOf(await alice.seal('', GOSSIP))).toBe(1)
+    advanceTime(3_600_000, alice, bob)
+    const record = await alice.seal('back', GOSSIP)
     expect(epochOf(record)).toBe(2)
-    expect(await bob.hears(record, GOSSIP)).toBe('back')
+    expect(await bob.open(record, GOSSIP)).toBe('back')
   })
 
   it('late records can be decrypted for thirty seconds after a step', async () => {
     const { alice, bob } = ends(suite)
-    const [late, later] = [await alice.says('late', GOSSIP), await alice.says('later', GOSSIP)]
-    passes(STEP_MS, alice)
-    expect(await bob.hears(await alice.says('stepped', GOSSIP), GOSSIP)).toBe('stepped')
+    const [late, later] = [await alice.seal('late', GOSSIP), await alice.seal('later', GOSSIP)]
+    advanceTime(STEP_MS, alice)
+    expect(await bob.open(await alice.seal('stepped', GOSSIP), GOSSIP)).toBe('stepped')
     expect(bob.layer.wakeAtMs).toBe(OLD_EPOCH_MS)
-    passes(OLD_EPOCH_MS - 1, bob)
-    expect(await bob.hears(late, GOSSIP)).toBe('late')
-    passes(1, bob)
-    expect(await bob.hears(later, GOSSIP)).toBe('epoch')
+    advanceTime(OLD_EPOCH_MS - 1, bob)
+    expect(await bob.open(late, GOSSIP)).toBe('late')
+    advanceTime(1, bob)
+    expect(await bob.open(later, GOSSIP)).toBe('epoch')
     expect(bob.layer.wakeAtMs).toBeUndefined()
   })
 
@@ -266,27 +265,27 @@ describe('key ratchet steps', () => {
     const records: Uint8Array[] = []
 
     for (let step = 0; step <= STEPS_AHEAD_MAX + 1; step++) {
-      records.push(await alice.says(`${step}`, GOSSIP))
-      passes(STEP_MS, alice)
+      records.push(await alice.seal(`${step}`, GOSSIP))
+      advanceTime(STEP_MS, alice)
     }
 
-    expect(await bob.hears(records[STEPS_AHEAD_MAX + 1] as Uint8Array, GOSSIP)).toBe('epoch')
-    expect(await bob.hears(records[STEPS_AHEAD_MAX] as Uint8Array, GOSSIP)).toBe(
+    expect(await bob.open(records[STEPS_AHEAD_MAX + 1] as Uint8Array, GOSSIP)).toBe('epoch')
+    expect(await bob.open(records[STEPS_AHEAD_MAX] as Uint8Array, GOSSIP)).toBe(
       `${STEPS_AHEAD_MAX}`,
     )
 
     for (let step = 0; step < STEPS_AHEAD_MAX; step++) {
-      expect(await bob.hears(records[step] as Uint8Array, GOSSIP)).toBe(`${step}`)
+      expect(await bob.open(records[step] as Uint8Array, GOSSIP)).toBe(`${step}`)
     }
   })
 
   it('the step number wraps around when it no longer fits into its four header bits', async () => {
     const { alice, bob } = ends(suite)
     for (let step = 0; step < 40; step++) {
-      const record = await alice.says(`${step}`)
+      const record = await alice.seal(`${step}`)
       expect(epochOf(record)).toBe(step % 16)
-      expect(await bob.hears(record)).toBe(`${step}`)
-      passes(STEP_MS, alice)
+      expect(await bob.open(record)).toBe(`${step}`)
+      advanceTime(STEP_MS, alice)
     }
 
     expect(EPOCHS_BEHIND_MAX + 1 + STEPS_AHEAD_MAX).toBeLessThanOrEqual(16)
@@ -294,38 +293,38 @@ describe('key ratchet steps', () => {
 
   it('a record that fails to decrypt does not cause a step', async () => {
     const { alice, bob } = ends(suite)
-    const record = await alice.says('now')
+    const record = await alice.seal('now')
     const ahead = record.slice()
     ahead[1] = 3
-    expect(await bob.hears(ahead)).toBe('unopened')
+    expect(await bob.open(ahead)).toBe('unopened')
     expect(bob.layer.wakeAtMs).toBeUndefined()
-    expect(await bob.hears(record)).toBe('now')
+    expect(await bob.open(record)).toBe('now')
   })
 })
 
 describe('closing and misuse', () => {
   it('a closed path encrypts and decrypts no further records', async () => {
     const { alice, bob } = ends(suite)
-    const [record, other] = [await alice.says('1'), await alice.says('1', { ...CONTROL, path: 2 })]
+    const [record, other] = [await alice.seal('1'), await alice.seal('1', { ...CONTROL, path: 2 })]
     bob.layer.closePath(0)
-    expect(await bob.hears(record)).toBe('closed')
-    await expect(bob.says('x')).rejects.toThrow('closed')
-    expect(await bob.hears(other, { ...CONTROL, path: 2 })).toBe('1')
+    expect(await bob.open(record)).toBe('closed')
+    await expect(bob.seal('x')).rejects.toThrow('closed')
+    expect(await bob.open(other, { ...CONTROL, path: 2 })).toBe('1')
     bob.layer.close()
-    expect(await bob.hears(other, { ...CONTROL, path: 2 })).toBe('closed')
-    await expect(bob.says('x', { ...CONTROL, path: 2 })).rejects.toThrow('closed')
+    expect(await bob.open(other, { ...CONTROL, path: 2 })).toBe('closed')
+    await expect(bob.seal('x', { ...CONTROL, path: 2 })).rejects.toThrow('closed')
   })
 
   it('records pending at close() either fail or use the real keys, never erased ones', async () => {
     const { alice, bob } = ends(suites.native)
-    const asked = [alice.says('1'), alice.says('2')]
+    const asked = [alice.seal('1'), alice.seal('2')]
     const refused = expect(Promise.all(asked)).rejects.toThrow('closed')
     alice.layer.close()
     await refused
 
     for (const outcome of await Promise.allSettled(asked)) {
       if (outcome.status === 'fulfilled') {
-        expect(['1', '2']).toContain(await bob.hears(outcome.value))
+        expect(['1', '2']).toContain(await bob.open(outcome.value))
       }
     }
   })
@@ -346,7 +345,7 @@ describe('closing and misuse', () => {
 
   it('encryption throws if the path or lane of a channel is out of range', async () => {
     const { alice } = ends(suite)
-    expect(() => alice.says('x', { path: 65_536, lane: 0, ordered: true })).toThrow(RangeError)
-    expect(() => alice.says('x', { path: 0, lane: -1, ordered: true })).toThrow(RangeError)
+    expect(() => alice.seal('x', { path: 65_536, lane: 0, ordered: true })).toThrow(RangeError)
+    expect(() => alice.seal('x', { path: 0, lane: -1, ordered: true })).toThrow(RangeError)
   })
 })

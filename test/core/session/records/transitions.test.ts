@@ -7,13 +7,12 @@ import { REKEY_MS } from '../../../../protocol/core/session/key-exchange/limits.
 import { STEPS_AHEAD_MAX } from '../../../../protocol/core/session/records/epoch.ts'
 import {
   OLD_EPOCH_MS,
-  ReplayWindow,
-  WINDOW,
 } from '../../../../protocol/core/session/records/receiver.ts'
+import { ReplayWindow, WINDOW } from '../../../../protocol/core/session/records/replay-window.ts'
 import { STEP_MS } from '../../../../protocol/core/session/records/sender.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { drop, flipped, patched } from '../handshake/peer-pair.ts'
-import { End, ends, exchange, GOSSIP, offered, passes, sent } from './record-pair.ts'
+import { LinkEnd, ends, exchange, GOSSIP, offered, advanceTime, sent } from './record-pair.ts'
 
 const suite = await suiteOf('native')
 
@@ -21,24 +20,24 @@ const suite = await suiteOf('native')
  * Returns one record for each of the sender's next ratchet steps, starting with the current one.
  * Each record's text is its index.
  */
-async function steps(sender: End, count: number): Promise<Uint8Array[]> {
+async function steps(sender: LinkEnd, count: number): Promise<Uint8Array[]> {
   const records: Uint8Array[] = []
   for (let step = 0; step < count; step++) {
-    records.push(await sender.says(`${step}`, GOSSIP))
-    passes(STEP_MS, sender)
+    records.push(await sender.seal(`${step}`, GOSSIP))
+    advanceTime(STEP_MS, sender)
   }
 
   return records
 }
 
-async function heard(
-  receiver: End,
+async function openInOrder(
+  receiver: LinkEnd,
   records: readonly Uint8Array[],
   order: readonly number[],
 ): Promise<string> {
   const results: string[] = []
   for (const at of order) {
-    results.push(await receiver.hears(records[at]!, GOSSIP))
+    results.push(await receiver.open(records[at]!, GOSSIP))
   }
 
   return results.join(' ')
@@ -49,18 +48,18 @@ describe('a responder that has answered an offer', () => {
     const { alice, bob } = ends(suite)
     const old = await steps(alice, 2)
     await exchange(alice, bob)
-    const fresh = await alice.says('new')
-    expect(await heard(bob, old, [0, 1])).toBe('0 1')
-    expect(await bob.hears(flipped(fresh, 100))).toBe('unopened')
-    expect([(await bob.says(''))[1], bob.layer.settled]).toEqual([0x00, false])
-    expect(await bob.hears(fresh)).toBe('new')
-    expect([(await bob.says(''))[1], bob.layer.settled]).toEqual([0x10, true])
+    const fresh = await alice.seal('new')
+    expect(await openInOrder(bob, old, [0, 1])).toBe('0 1')
+    expect(await bob.open(flipped(fresh, 100))).toBe('unopened')
+    expect([(await bob.seal(''))[1], bob.layer.settled]).toEqual([0x00, false])
+    expect(await bob.open(fresh)).toBe('new')
+    expect([(await bob.seal(''))[1], bob.layer.settled]).toEqual([0x10, true])
   })
 
   it('follows the new keys for a limited number of steps', async () => {
     const { alice, bob } = ends(suite)
     await exchange(alice, bob)
-    expect(await heard(bob, await steps(alice, STEPS_AHEAD_MAX + 2), [8, 7])).toBe('epoch 7')
+    expect(await openInOrder(bob, await steps(alice, STEPS_AHEAD_MAX + 2), [8, 7])).toBe('epoch 7')
   })
 })
 
@@ -69,27 +68,27 @@ describe('late records of the previous generation', () => {
     const { alice, bob } = ends(suite)
     const old = await steps(alice, 11)
     await exchange(alice, bob)
-    await heard(bob, await steps(alice, 2), [1])
+    await openInOrder(bob, await steps(alice, 2), [1])
 
     return { bob, old }
   }
 
   it('can be a limited number of steps ahead of the latest one', async () => {
     const { bob, old } = await updated()
-    expect(await heard(bob, old, [8, 2, 10, 9])).toBe('epoch 2 epoch 9')
+    expect(await openInOrder(bob, old, [8, 2, 10, 9])).toBe('epoch 2 epoch 9')
   })
 
   it('leave the skipped steps readable, until the old keys expire', async () => {
     const { bob, old } = await updated()
-    expect(await heard(bob, old, [6, 0, 3])).toBe('6 0 3')
-    passes(OLD_EPOCH_MS, bob)
-    expect(await heard(bob, old, [4])).toBe('epoch')
+    expect(await openInOrder(bob, old, [6, 0, 3])).toBe('6 0 3')
+    advanceTime(OLD_EPOCH_MS, bob)
+    expect(await openInOrder(bob, old, [4])).toBe('epoch')
   })
 })
 
 it('a receiver that skipped steps forgets the oldest of them first', async () => {
   const { alice, bob } = ends(suite)
-  expect(await heard(bob, await steps(alice, 11), [7, 10, 6, 2, 1])).toBe('7 10 6 2 unopened')
+  expect(await openInOrder(bob, await steps(alice, 11), [7, 10, 6, 2, 1])).toBe('7 10 6 2 unopened')
 })
 
 describe('the messages of a key update', () => {
@@ -97,7 +96,7 @@ describe('the messages of a key update', () => {
     const { alice, bob } = ends(suite)
     for (const generation of [1, 2]) {
       const nowMs = generation * REKEY_MS
-      await alice.hears(await bob.says('received bytes count too'))
+      await alice.open(await bob.seal('received bytes count too'))
       expect(alice.layer.bytes).toBe(24)
       expect(await alice.rekeying.offerIfDue(nowMs - 1)).toEqual({ kind: 'nothing' })
       const offer = await alice.rekeying.offerIfDue(nowMs)
@@ -112,7 +111,7 @@ describe('the messages of a key update', () => {
         answer,
       ])
       const done = await sent(alice.rekeying.receive('rekeyAnswer', answer.body, nowMs))
-      await bob.hears(await alice.says(done))
+      await bob.open(await alice.seal(done))
       expect(await bob.rekeying.receive('rekeyDone', done, nowMs)).toMatchObject({
         type: 'rekeyDone',
       })
@@ -142,12 +141,12 @@ describe('the messages of a key update', () => {
     const { alice, bob } = ends(suite, { ...suite, kem: { ...suite.kem, encapsulate } })
     const delayed = bob.rekeying.receive(
       'rekeyOffer',
-      await offered(new End(suite, 'initiator')),
+      await offered(new LinkEnd(suite, 'initiator')),
       0,
     )
 
     await exchange(alice, bob)
-    await bob.hears(await alice.says('new'))
+    await bob.open(await alice.seal('new'))
     resolve()
     expect(await delayed).toEqual(drop('unexpected'))
   })
@@ -157,7 +156,7 @@ it('the highest path and lane can be used, and a new link has no keys to expire'
   const { alice, bob } = ends(suite)
   const channel = { path: 0xffff, lane: 0xff, ordered: true }
   expect(bob.layer.wakeAtMs).toBeUndefined()
-  expect(await bob.hears(await alice.says('last', channel), channel)).toBe('last')
+  expect(await bob.open(await alice.seal('last', channel), channel)).toBe('last')
 })
 
 it('a replay window rejects a replay after it has slid past that number and cleared its bit', () => {

@@ -28,7 +28,7 @@ describe('connecting', () => {
       pair.connects(pair[who])
       pair.after(1_000)
       expect(pair.bothOpen).toBe(true)
-      expect(pair.polite.told).toEqual(['opened'])
+      expect(pair.polite.outcomes).toEqual(['opened'])
       expect(pair.polite.machine.wakeAtMs ?? pair.nowMs + 60_000).toBeGreaterThan(pair.nowMs)
     }
   })
@@ -55,11 +55,11 @@ describe('connecting', () => {
     pair.after(1_000)
     const [late] = pair.polite.signals.filter(({ kind }) => kind === 'offer')
     if (late !== undefined) {
-      pair.give(pair.other, { kind: 'signal', frame: late })
+      pair.dispatch(pair.other, { kind: 'signal', frame: late })
     }
 
     pair.after(20_000)
-    expect(pair.other.told.filter((each) => !each.startsWith('drop'))).toEqual(['opened'])
+    expect(pair.other.outcomes.filter((each) => !each.startsWith('drop'))).toEqual(['opened'])
     expect(pair.bothOpen).toBe(true)
   })
 
@@ -68,11 +68,11 @@ describe('connecting', () => {
     (kind) => {
       const pair = new Pair(seeded(4))
       for (const party of pair.parties) {
-        const give = party.machine.receive.bind(party.machine)
+        const dispatch = party.machine.receive.bind(party.machine)
         let lost = false
         party.machine.receive = (input, nowMs) => {
           if (input.kind !== 'signal' || input.frame.kind !== kind || lost) {
-            return give(input, nowMs)
+            return dispatch(input, nowMs)
           }
 
           lost = true
@@ -132,11 +132,11 @@ describe('failed attempts', () => {
     pair.loss = 1
     pair.connects(pair.other)
     pair.after(ATTEMPT_TIMEOUT_MS)
-    expect(pair.other.told).toEqual(['failed no-answer'])
+    expect(pair.other.outcomes).toEqual(['failed no-answer'])
     pair.after(ATTEMPT_RETRY_MS * 1.25)
     expect(pair.other.machine.state.kind).toBe('attempting')
     pair.after(3_600_000)
-    const failures = pair.other.told.length
+    const failures = pair.other.outcomes.length
     expect(failures).toBeGreaterThan(8)
     expect(failures).toBeLessThan(20)
   })
@@ -148,7 +148,7 @@ describe('failed attempts', () => {
     pair.after(ATTEMPT_TIMEOUT_MS + 100)
     expect(pair.parties.map(({ told }) => told)).toEqual([['failed no-path'], ['failed no-path']])
     pair.network = true
-    pair.give(pair.other, { kind: 'networkChanged' })
+    pair.dispatch(pair.other, { kind: 'networkChanged' })
     pair.after(1_000)
     expect(pair.bothOpen).toBe(true)
   })
@@ -170,10 +170,10 @@ describe('failed attempts', () => {
     const pair = open()
     pair.polite.declineReason = 'too-many'
     const frame = { kind: 'offer', connection: 77, round: 1, sdp: 'anew' } as const
-    pair.give(pair.polite, { kind: 'signal', frame })
+    pair.dispatch(pair.polite, { kind: 'signal', frame })
     expect(pair.polite.browser?.id).toBe(77)
-    pair.give(pair.polite, { kind: 'close' })
-    pair.give(pair.polite, { kind: 'signal', frame: { ...frame, connection: 78 } })
+    pair.dispatch(pair.polite, { kind: 'close' })
+    pair.dispatch(pair.polite, { kind: 'signal', frame: { ...frame, connection: 78 } })
     expect(pair.polite.signals.at(-1)).toEqual({
       kind: 'decline',
       connection: 78,
@@ -184,7 +184,7 @@ describe('failed attempts', () => {
   it('closed peers make no further attempts', () => {
     const pair = open()
     for (const party of pair.parties) {
-      pair.give(party, { kind: 'close' })
+      pair.dispatch(party, { kind: 'close' })
     }
 
     expect(pair.parties.map(({ machine }) => machine.wakeAtMs)).toEqual([undefined, undefined])
@@ -200,21 +200,21 @@ describe('an open connection', () => {
 
     for (let i = 0; i < 5; i++) {
       for (const party of pair.parties) {
-        pair.give(party, { kind: 'networkChanged' })
+        pair.dispatch(party, { kind: 'networkChanged' })
       }
 
       pair.after(60_000)
     }
 
     expect(pair.other.browser?.id).toBe(id)
-    expect(pair.polite.told.filter((each) => each !== 'drop stale')).toEqual(['opened'])
+    expect(pair.polite.outcomes.filter((each) => each !== 'drop stale')).toEqual(['opened'])
   })
 
   it('survives an unnecessary ICE restart that gets no answer, and eventually stops retrying it', () => {
     const pair = open()
     pair.loss = 1
     const before = pair.other.signals.length
-    pair.give(pair.other, { kind: 'networkChanged' })
+    pair.dispatch(pair.other, { kind: 'networkChanged' })
     pair.after(3_600_000)
     expect(pair.other.machine.state.kind).toBe('open')
     expect(pair.other.signals.length - before).toBeLessThan(30)
@@ -254,7 +254,7 @@ describe('an open connection', () => {
         : receive(input, nowMs)
     pair.changesNetwork(pair.other)
     pair.after(500)
-    pair.give(pair.polite, { kind: 'responsive' })
+    pair.dispatch(pair.polite, { kind: 'responsive' })
     pair.after(SIGNAL_RESEND_MS + 1_000)
     expect([pair.bothOpen, lost]).toEqual([true, 2])
   })
@@ -269,7 +269,7 @@ describe('an open connection', () => {
         : receive(input, nowMs)
     pair.changesNetwork(pair.other)
     pair.after(500)
-    pair.give(pair.polite, { kind: 'networkChanged' })
+    pair.dispatch(pair.polite, { kind: 'networkChanged' })
     pair.after(2 * SIGNAL_RESEND_MS + 1_000)
     expect(pair.bothOpen).toBe(true)
     expect(
@@ -281,12 +281,12 @@ describe('an open connection', () => {
     const pair = open()
     const connection = pair.other.browser?.id ?? 0
     const offers = () => pair.other.signals.filter(({ kind }) => kind === 'offer')
-    pair.give(pair.other, { kind: 'renewed', connection: connection + 1 })
+    pair.dispatch(pair.other, { kind: 'renewed', connection: connection + 1 })
     expect(offers()).toHaveLength(1)
 
     // Both peers make an offer. The polite one withdraws its own.
     for (const party of pair.parties) {
-      pair.give(party, { kind: 'renewed', connection })
+      pair.dispatch(party, { kind: 'renewed', connection })
     }
 
     pair.after(60_000)
@@ -305,7 +305,7 @@ describe('an open connection', () => {
     pair.after(1_000)
     const offers = () => pair.other.signals.filter(({ kind }) => kind === 'offer').length
     const before = offers()
-    pair.give(pair.other, { kind: 'renewed', connection: pair.other.browser?.id ?? 0 })
+    pair.dispatch(pair.other, { kind: 'renewed', connection: pair.other.browser?.id ?? 0 })
     pair.after(100)
     expect([offers(), pair.other.machine.state.kind]).toEqual([before, 'attempting'])
   })
@@ -314,16 +314,16 @@ describe('an open connection', () => {
     const pair = open()
     const connection = pair.other.browser?.id ?? 0
     pair.loss = 1
-    pair.give(pair.other, { kind: 'silent' })
+    pair.dispatch(pair.other, { kind: 'silent' })
     pair.after(1_000)
-    pair.give(pair.other, { kind: 'iceState', connection, state: 'connected' })
+    pair.dispatch(pair.other, { kind: 'iceState', connection, state: 'connected' })
     pair.after(RESTART_TIMEOUT_MS + 2_500)
     expect(pair.other.machine.state.kind).not.toBe('open')
   })
 
   it('is replaced when the other peer has lost its end of the connection', () => {
     const pair = open()
-    pair.give(pair.polite, { kind: 'close' })
+    pair.dispatch(pair.polite, { kind: 'close' })
     pair.after(5_000)
     expect(pair.bothOpen).toBe(true)
   })

@@ -33,7 +33,7 @@ export class Party {
   readonly name: string
   browser: Browser | undefined
   declineReason: DeclineReason | undefined
-  readonly told: string[] = []
+  readonly outcomes: string[] = []
   readonly inputs: NegotiationInput[] = []
   readonly signals: SignalFrame[] = []
   createdAtMs = 0
@@ -82,7 +82,7 @@ export class Pair {
   }
 
   connects(party: Party): void {
-    this.give(party, { kind: 'connect' })
+    this.dispatch(party, { kind: 'connect' })
   }
 
   /**
@@ -91,7 +91,7 @@ export class Pair {
   changesNetwork(party: Party, notices = true): void {
     this.#cut()
     if (notices) {
-      this.give(party, { kind: 'networkChanged' })
+      this.dispatch(party, { kind: 'networkChanged' })
     }
   }
 
@@ -124,7 +124,7 @@ export class Pair {
     }
   }
 
-  give(party: Party, input: NegotiationInput): void {
+  dispatch(party: Party, input: NegotiationInput): void {
     party.inputs.push(input)
 
     if (party.inputs.length > 1) {
@@ -147,7 +147,7 @@ export class Pair {
         continue
       }
 
-      this.give(party, { kind: 'wake' })
+      this.dispatch(party, { kind: 'wake' })
 
       const after = party.machine.wakeAtMs
       if (after !== undefined && after <= this.nowMs) {
@@ -173,26 +173,26 @@ export class Pair {
         return
 
       case 'makeOffer':
-        return this.#work(party, (browser) => {
+        return this.#queueBrowserStep(party, (browser) => {
           const sdp = `${party.name} ${++this.#descriptions}`
           browser.pending = sdp
           browser.candidates = 0
-          this.#describes(party, 'offer', effect.round, sdp)
+          this.#reportDescription(party, 'offer', effect.round, sdp)
         })
 
       case 'acceptOffer':
-        return this.#work(party, (browser) => {
+        return this.#queueBrowserStep(party, (browser) => {
           browser.pending = undefined // any pending offer is rolled back
           browser.candidates = 0
           const sdp = `${party.name} ${++this.#descriptions} to ${effect.sdp}`
           browser.agreed = `${effect.sdp} | ${sdp}`
-          this.#describes(party, 'answer', effect.round, sdp)
+          this.#reportDescription(party, 'answer', effect.round, sdp)
         })
 
       case 'acceptAnswer':
-        return this.#work(party, (browser) => {
+        return this.#queueBrowserStep(party, (browser) => {
           if (browser.pending === undefined || !effect.sdp.endsWith(` to ${browser.pending}`)) {
-            return this.give(party, { kind: 'broken', connection: browser.id })
+            return this.dispatch(party, { kind: 'broken', connection: browser.id })
           }
 
           browser.agreed = `${browser.pending} | ${effect.sdp}`
@@ -200,7 +200,7 @@ export class Pair {
         })
 
       case 'addCandidates':
-        return this.#work(party, (browser) => {
+        return this.#queueBrowserStep(party, (browser) => {
           if (browser.agreed !== undefined) {
             browser.candidates += effect.candidates.length
           }
@@ -210,24 +210,24 @@ export class Pair {
         return this.#destroy(party)
 
       case 'signal':
-        return this.#carry(party, effect.frame)
+        return this.#relaySignal(party, effect.frame)
 
       case 'opened':
-        party.told.push(effect.kind)
+        party.outcomes.push(effect.kind)
         return
 
       case 'failed':
-        party.told.push(`failed ${effect.reason}`)
+        party.outcomes.push(`failed ${effect.reason}`)
         return
 
       case 'drop':
-        party.told.push(`drop ${effect.reason}`)
+        party.outcomes.push(`drop ${effect.reason}`)
         return
     }
   }
 
   /** Browser calls take a few milliseconds, and run one after another. */
-  #work(party: Party, step: (browser: Browser) => void): void {
+  #queueBrowserStep(party: Party, step: (browser: Browser) => void): void {
     const { browser } = party
     if (browser === undefined) {
       throw new Error('the machine emitted an effect while it had no connection')
@@ -240,22 +240,22 @@ export class Pair {
       }
 
       step(browser)
-      this.#look()
+      this.#updateIce()
     })
   }
 
-  #describes(party: Party, as: 'offer' | 'answer', round: number, sdp: string): void {
+  #reportDescription(party: Party, as: 'offer' | 'answer', round: number, sdp: string): void {
     const connection = party.browser?.id ?? 0
-    this.give(party, { kind: 'described', connection, as, round, sdp })
+    this.dispatch(party, { kind: 'described', connection, as, round, sdp })
 
     for (const each of [1, 30]) {
       this.#clock.after(each, () => {
-        this.give(party, { kind: 'candidate', connection, candidate: `${party.name} ${each}` })
+        this.dispatch(party, { kind: 'candidate', connection, candidate: `${party.name} ${each}` })
       })
     }
   }
 
-  #look(): void {
+  #updateIce(): void {
     const [a, b] = this.parties.map(({ browser }) => browser)
     if (!this.network || a === undefined || b === undefined || a.id !== b.id || a.over || b.over) {
       return
@@ -294,12 +294,12 @@ export class Pair {
 
     browser.connected = agreed
     const connection = browser.id
-    this.give(party, { kind: 'iceState', connection, state: 'connected' })
+    this.dispatch(party, { kind: 'iceState', connection, state: 'connected' })
 
     if (!browser.opened) {
-      this.give(party, { kind: 'channelsOpen', connection })
+      this.dispatch(party, { kind: 'channelsOpen', connection })
     } else {
-      this.give(party, { kind: 'responsive' })
+      this.dispatch(party, { kind: 'responsive' })
     }
 
     browser.opened = true
@@ -317,7 +317,7 @@ export class Pair {
 
       // Candidates with the old addresses do not help.
       browser.candidates = 0
-      this.give(party, { kind: 'silent' })
+      this.dispatch(party, { kind: 'silent' })
 
       for (const [ms, state] of [
         [5_000, 'disconnected'],
@@ -328,7 +328,7 @@ export class Pair {
             return
           }
 
-          this.give(party, { kind: 'iceState', connection: browser.id, state })
+          this.dispatch(party, { kind: 'iceState', connection: browser.id, state })
         })
       }
     }
@@ -352,12 +352,12 @@ export class Pair {
     theirs.connected = undefined
     this.#clock.after(this.delayMs, () => {
       if (!theirs.over) {
-        this.give(peer, { kind: 'channelsClosed', connection: theirs.id })
+        this.dispatch(peer, { kind: 'channelsClosed', connection: theirs.id })
       }
     })
   }
 
-  #carry(from: Party, frame: SignalFrame): void {
+  #relaySignal(from: Party, frame: SignalFrame): void {
     from.signals.push(frame)
 
     const to = from === this.polite ? this.other : this.polite
@@ -367,7 +367,7 @@ export class Pair {
       }
 
       this.#clock.after(this.delayMs + this.#random() * this.jitterMs, () => {
-        this.give(to, { kind: 'signal', frame })
+        this.dispatch(to, { kind: 'signal', frame })
       })
     }
   }

@@ -44,9 +44,9 @@ const step: fc.Arbitrary<Step> = fc.oneof(
   },
   { weight: 2, arbitrary: at((pair, party) => pair.changesNetwork(party)) },
   { weight: 1, arbitrary: at((pair, party) => pair.changesNetwork(party, false)) },
-  { weight: 1, arbitrary: at((pair, party) => pair.give(party, { kind: 'networkChanged' })) },
-  { weight: 1, arbitrary: at((pair, party) => pair.give(party, { kind: 'reachable' })) },
-  { weight: 1, arbitrary: at((pair, party) => pair.give(party, { kind: 'close' })) },
+  { weight: 1, arbitrary: at((pair, party) => pair.dispatch(party, { kind: 'networkChanged' })) },
+  { weight: 1, arbitrary: at((pair, party) => pair.dispatch(party, { kind: 'reachable' })) },
+  { weight: 1, arbitrary: at((pair, party) => pair.dispatch(party, { kind: 'close' })) },
   { weight: 1, arbitrary: fc.constant<Step>((pair) => pair.breaks()) },
   {
     weight: 1,
@@ -87,7 +87,7 @@ function lives(steps: readonly Step[], seed: number): Pair {
 /** Closing must leave neither a connection nor a pending wake-up. */
 function expectCleanClose(pair: Pair): void {
   for (const party of pair.parties) {
-    pair.give(party, { kind: 'close' })
+    pair.dispatch(party, { kind: 'close' })
     expect(party.browser).toBeUndefined()
     expect(party.machine.wakeAtMs).toBeUndefined()
   }
@@ -159,7 +159,7 @@ describe('two peers with unreliable signals', () => {
           for (const [each, connection] of frames) {
             const party = pair.other
             const id = connection === 0 ? (party.browser?.id ?? 1) : connection
-            pair.give(party, { kind: 'signal', frame: { ...each, connection: id } as never })
+            pair.dispatch(party, { kind: 'signal', frame: { ...each, connection: id } as never })
             pair.after(100)
           }
 
