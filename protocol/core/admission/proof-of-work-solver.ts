@@ -5,6 +5,7 @@
 // (client/core/edge/proof-of-work.ts). They must therefore not use imports, other constants of this
 // file, or syntax that a bundler replaces with a helper.
 
+/** The compression function of SHA-256, with the buffers that it works on. */
 export interface Sha256Block {
   /** The state before the first block. */
   readonly initial: Int32Array

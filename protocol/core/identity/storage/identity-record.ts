@@ -2,8 +2,8 @@
 // scripts cannot export that key. A locked identity's secrets are first encrypted with its
 // passphrase.
 //
-//   sealed   iv 12 ‖ AES-256-GCM( secrets 65, or 101 if encrypted with a passphrase ) 16
-//   secrets  root seed 32 ‖ storage key 32 ‖ is original 1
+//   sealed           iv 12 ‖ AES-256-GCM( secrets 65, or 101 if encrypted with a passphrase ) 16
+//   secrets          root seed 32 ‖ storage key 32 ‖ is original 1
 //   associated data  'waypost/1 persistent identity' ‖ 0 ‖ locked 1 ‖ id 32 ‖ name
 //
 // We use AES-GCM because every WebCrypto implementation offers non-extractable keys for it. The id,

@@ -236,7 +236,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return this.#closedState
     }
 
-    return this.#connection.open ? { kind: 'open' } : { kind: 'attempting' }
+    return this.#connection.isOpen ? { kind: 'open' } : { kind: 'attempting' }
   }
 
   get wakeAtMs(): number | undefined {
@@ -377,8 +377,9 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   #restartIce(connection: Connection, nowMs: number): void {
     connection.restartAtMs = undefined
 
-    if (connection.pendingOffer !== undefined) {
-      return // A restart is in progress.
+    const isRestarting = connection.pendingOffer !== undefined
+    if (isRestarting) {
+      return
     }
 
     connection.deadlineMs = nowMs + RESTART_TIMEOUT_MS
@@ -463,11 +464,7 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   /** Ends the attempt and schedules the next. A failure with a fixed delay skips the backoff. */
-  #fail(
-    reason: FailureReason,
-    nowMs: number,
-    fixedDelayMs?: number,
-  ): void {
+  #fail(reason: FailureReason, nowMs: number, fixedDelayMs?: number): void {
     this.#destroyConnection()
 
     const delayMs = fixedDelayMs ?? retryDelayMs(this.#failures++, nowMs - this.#lastOpenAtMs)
@@ -604,13 +601,15 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
       return
     }
 
-    if (connection.pendingOffer?.frame !== undefined) {
-      connection.pendingOffer.resendAtMs = nowMs + SIGNAL_RESEND_MS
-      this.#send(connection.pendingOffer.frame)
+    const { pendingOffer, lastAnswer, round } = connection
+    if (pendingOffer?.frame !== undefined) {
+      pendingOffer.resendAtMs = nowMs + SIGNAL_RESEND_MS
+      this.#send(pendingOffer.frame)
     } else if (connection.deadlineMs === undefined) {
-      return // The connection is open, and no restart is in progress.
-    } else if (connection.lastAnswer?.round === connection.round && connection.lastAnswer.frame !== undefined) {
-      this.#send(connection.lastAnswer.frame)
+      // The connection is open, and no restart is in progress.
+      return
+    } else if (lastAnswer?.round === round && lastAnswer.frame !== undefined) {
+      this.#send(lastAnswer.frame)
     }
 
     connection.candidatesSent = 0
@@ -724,12 +723,15 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
   }
 
   #acceptOffer(connection: Connection, offer: FrameOf<'offer'>): void {
+    const { round, sdp } = offer
+
     connection.hasPeerDescription = true
-    connection.round = offer.round
-    connection.lastAnswer = { round: offer.round, frame: undefined }
+    connection.round = round
+    connection.lastAnswer = { round, frame: undefined }
     connection.candidates = []
     connection.candidatesSent = 0
-    this.#emit({ kind: 'acceptOffer', connection: connection.id, round: offer.round, sdp: offer.sdp })
+
+    this.#emit({ kind: 'acceptOffer', connection: connection.id, round, sdp })
   }
 
   #dropStale(): void {
