@@ -19,7 +19,7 @@ export interface LoginRequest {
    * sends no secret, and answers with a grant for the real user.
    */
   readonly userId?: string | undefined
-  /** True if the device needs the identity secret. With `replace`, that is the next one. */
+  /** True if the device needs the identity's secret. With `replace`, it gets the new identity's. */
   readonly wantsSecret?: boolean | undefined
   /** With `add-user`, the user whom the page has not found in the directory. */
   readonly missingUserId?: string | undefined

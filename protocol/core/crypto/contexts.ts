@@ -13,7 +13,7 @@ export const CONTEXTS = {
   // other side's signature.
   handshakeResponder: utf8('waypost/1 handshake responder'),
   handshakeInitiator: utf8('waypost/1 handshake initiator'),
-  // This one is for compact signatures.
+  // The frames of a room carry compact signatures.
   roomFrame: utf8('waypost/1 room frame'),
 } as const
 

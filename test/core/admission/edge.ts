@@ -36,7 +36,7 @@ export const hex = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 export const keysOf = (fill: number): Promise<EdgeKeys> =>
   edgeKeys(hash, new Uint8Array(32).fill(fill))
 
-export function proofOfWorkOf(challenge: Challenge, binding: Uint8Array): Uint8Array {
+export function solveProofOfWork(challenge: Challenge, binding: Uint8Array): Uint8Array {
   const searcher = nonceSearcher(
     sha256Block(),
     challenge.bytes,
@@ -49,11 +49,11 @@ export function proofOfWorkOf(challenge: Challenge, binding: Uint8Array): Uint8A
   return searcher.proofOfWork()
 }
 
-export async function deskWith(keys: EdgeKeys, previous?: EdgeKeys): Promise<PassIssuer> {
+export async function createIssuer(keys: EdgeKeys, previous?: EdgeKeys): Promise<PassIssuer> {
   return { ...suite, ring: { current: keys, previous }, spent: new ReplayCache() }
 }
 
-export interface Asked {
+export interface RequestOptions {
   readonly keys: EdgeKeys
   readonly key: IdentityKey
   readonly nowMs?: number
@@ -69,7 +69,7 @@ export interface Asked {
  * Builds the pass request of an honest client, using a challenge that the edge at ORIGIN issued for
  * NETWORK.
  */
-export async function requestOf({ keys, key, nowMs = NOW_MS, bits = 4, origin, network }: Asked) {
+export async function requestOf({ keys, key, nowMs = NOW_MS, bits = 4, origin, network }: RequestOptions) {
   const resource = await audienceOf(hash, ORIGIN, NETWORK)
   const given = await makeChallenge(
     hash,
@@ -82,13 +82,13 @@ export async function requestOf({ keys, key, nowMs = NOW_MS, bits = 4, origin, n
 
   const challenge = readChallenge(given)!
   const bid = await bidForPass(hash, origin ?? ORIGIN, network ?? NETWORK, key.publicKey)
-  return encodePassRequest(challenge, bid.audience, proofOfWorkOf(challenge, bid.binding), key)
+  return encodePassRequest(challenge, bid.audience, solveProofOfWork(challenge, bid.binding), key)
 }
 
 export const decide = (
-  desk: PassIssuer,
+  issuer: PassIssuer,
   body: Uint8Array,
   nowMs = NOW_MS,
   origin = ORIGIN,
   network = NETWORK,
-) => decidePass(desk, body, { origin, network, takeFree: () => true }, nowMs)
+) => decidePass(issuer, body, { origin, network, takeFree: () => true }, nowMs)

@@ -16,7 +16,7 @@ import { random } from '../crypto/suites.ts'
 import {
   counting,
   decide,
-  deskWith,
+  createIssuer,
   hash,
   keysOf,
   NETWORK,
@@ -27,7 +27,7 @@ import {
 } from './edge.ts'
 
 const keys = await keysOf(1)
-const desk = await deskWith(keys)
+const issuer = await createIssuer(keys)
 const audience = await audienceOf(hash, ORIGIN, NETWORK)
 const NO_WORK = new Uint8Array(PROOF_OF_WORK_BYTES)
 
@@ -50,25 +50,25 @@ it('an ephemeral identity gets a pass without an ML-DSA signature', async () => 
 
   const request = await requestOf({ keys, key })
 
-  expect(await decide(desk, request)).toMatchObject({ subject: ephemeral.id })
+  expect(await decide(issuer, request)).toMatchObject({ subject: ephemeral.id })
 })
 
 it('a persistent identity gets no pass for a valid compact signature', async () => {
   const request = await compactRequest(persistent.key.preimage, persistent.key)
 
-  expect(await decide(desk, request)).toBe('malformed')
+  expect(await decide(issuer, request)).toBe('malformed')
 })
 
 it('an unknown kind does not count as ephemeral', async () => {
   const request = await compactRequest(ephemeral.key.preimage.with(0, 2))
 
-  expect(await decide(desk, request)).toBe('malformed')
+  expect(await decide(issuer, request)).toBe('malformed')
 })
 
 it('calling a persistent identity ephemeral yields a pass for another id', async () => {
   const request = await compactRequest(persistent.key.preimage.with(0, 0))
 
-  expect(await decide(desk, request)).toMatchObject({ subject: ephemeral.id })
+  expect(await decide(issuer, request)).toMatchObject({ subject: ephemeral.id })
   expect(ephemeral.id).not.toEqual(persistent.id)
 })
 
@@ -84,7 +84,7 @@ it('a compact signature is valid only for its preimage and its context', async (
   ]
 
   for (const request of requests) {
-    expect(await decide(desk, request)).toBe('wrong-signature')
+    expect(await decide(issuer, request)).toBe('wrong-signature')
   }
 })
 
@@ -94,7 +94,7 @@ it('a compact request is valid once, and only for its edge and its socket', asyn
     encodePassRequest(makeClientChallenge(NOW_MS, random), audience, NO_WORK, ephemeral.key, socket)
   const submit = (request: Uint8Array, changes = {}) => {
     const terms = { origin: ORIGIN, network: NETWORK, socket, takeFree: () => true, ...changes }
-    return decidePass(desk, request, terms, NOW_MS)
+    return decidePass(issuer, request, terms, NOW_MS)
   }
 
   const request = await newRequest()

@@ -12,7 +12,7 @@ import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { bidForPass } from '../../support/passes.ts'
-import { counting, hash, hex, NETWORK, NOW_MS, ORIGIN, proofOfWorkOf, signatures } from './edge.ts'
+import { counting, hash, hex, NETWORK, NOW_MS, ORIGIN, solveProofOfWork, signatures } from './edge.ts'
 
 const sha256 = (...parts: (string | Uint8Array)[]) => {
   const digest = createHash('sha256')
@@ -104,15 +104,15 @@ it('a proof of work consists of the first valid nonce of each puzzle', async () 
     }
   })
 
-  expect(hex(proofOfWorkOf(challenge, binding))).toBe(hex(Buffer.concat(nonces)))
-  expect(hex(proofOfWorkOf(challenge, binding))).toBe(GOLDEN.proofOfWork)
+  expect(hex(solveProofOfWork(challenge, binding))).toBe(hex(Buffer.concat(nonces)))
+  expect(hex(solveProofOfWork(challenge, binding))).toBe(GOLDEN.proofOfWork)
 })
 
 it('a pass request is signed over the challenge and the audience', async () => {
   const bytes = await made()
   const challenge = readChallenge(bytes)!
   const bid = await bidForPass(hash, ORIGIN, NETWORK, key.publicKey)
-  const proofOfWork = proofOfWorkOf(challenge, bid.binding)
+  const proofOfWork = solveProofOfWork(challenge, bid.binding)
   const request = await encodePassRequest(challenge, bid.audience, proofOfWork, key)
   expect(request.length).toBe(5_390)
   expect(hex(request.subarray(0, 32 + 64 + 1985))).toBe(

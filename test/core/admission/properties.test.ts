@@ -29,20 +29,20 @@ import { random } from '../crypto/suites.ts'
 import {
   counting,
   decide,
-  deskWith,
+  createIssuer,
   hash,
   keysOf,
   NETWORK,
   NOW_MS,
   ORIGIN,
-  proofOfWorkOf,
+  solveProofOfWork,
   requestOf,
   signatures,
 } from './edge.ts'
 
 const keys = await keysOf(1)
 const key = await signatures.signingKey(counting(32))
-const desk = await deskWith(keys)
+const issuer = await createIssuer(keys)
 const bytes = (length: number) => fc.uint8Array({ minLength: length, maxLength: length })
 
 it('refuses a pass request of random bytes with a known reason', async () => {
@@ -54,7 +54,7 @@ it('refuses a pass request of random bytes with a known reason', async () => {
 
   await fc.assert(
     fc.asyncProperty(any, async (body) => {
-      expect(ADMISSION_REFUSALS).toContain(await decide(desk, body))
+      expect(ADMISSION_REFUSALS).toContain(await decide(issuer, body))
     }),
   )
 })
@@ -65,7 +65,7 @@ it('refuses a pass request that has random bytes after a valid challenge', async
     fc.asyncProperty(bytes(PASS_REQUEST_BYTES - 32), async (rest) => {
       const body = Uint8Array.from(good)
       body.set(rest, 32)
-      expect(['wrong-signature', 'spent']).toContain(await decide(desk, body))
+      expect(['wrong-signature', 'spent']).toContain(await decide(issuer, body))
     }),
     { numRuns: 20 },
   )
@@ -129,7 +129,7 @@ it('the platform’s SHA-256 accepts the nonces that our solver finds', async ()
       fc.integer({ min: 0, max: 10 }),
       async (challenge, binding, bits) => {
         const proven = { bytes: challenge, bits, scope: 1, timeMs: 0 }
-        const proofOfWork = proofOfWorkOf(proven, binding)
+        const proofOfWork = solveProofOfWork(proven, binding)
         expect(await isValidProofOfWork(hash, proven, binding, proofOfWork)).toBe(true)
         expect(await isValidProofOfWork(hash, proven, binding, proofOfWork.subarray(1))).toBe(false)
         const elsewhere = binding.map((byte) => byte ^ 1)

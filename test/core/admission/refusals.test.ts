@@ -18,7 +18,7 @@ import { random } from '../crypto/suites.ts'
 import {
   counting,
   decide,
-  deskWith,
+  createIssuer,
   hash,
   keysOf,
   NETWORK,
@@ -200,10 +200,10 @@ describe('a pass', () => {
 
 describe('a pass request', () => {
   const refusal = async (body: Uint8Array, wanted: AdmissionRefusal, nowMs = NOW_MS) =>
-    expect(await decide(await deskWith(keys), body, nowMs)).toBe(wanted)
+    expect(await decide(await createIssuer(keys), body, nowMs)).toBe(wanted)
 
   it('yields a pass for its key if the proof of work and the signature are valid', async () => {
-    const given = await decide(await deskWith(keys), await requestOf({ keys, key }))
+    const given = await decide(await createIssuer(keys), await requestOf({ keys, key }))
     const subject = await peerIdOf(hash, key.publicKey)
     expect(given).toEqual({ pass: expect.any(String), expiresAtMs: NOW_MS + 3_600_000, subject })
     const pass = typeof given === 'string' ? '' : given.pass
@@ -247,8 +247,8 @@ describe('a pass request', () => {
       'wrong-signature',
     )
     const body = await requestOf({ keys, key })
-    expect(await decide(await deskWith(keys), body, NOW_MS, 'https://evil.example')).toBe('foreign')
-    expect(await decide(await deskWith(keys), body, NOW_MS, ORIGIN, 'other')).toBe('foreign')
+    expect(await decide(await createIssuer(keys), body, NOW_MS, 'https://evil.example')).toBe('foreign')
+    expect(await decide(await createIssuer(keys), body, NOW_MS, ORIGIN, 'other')).toBe('foreign')
   })
 
   it('is refused if its public key is swapped for another peer’s, even when no proof of work is required', async () => {
@@ -260,23 +260,23 @@ describe('a pass request', () => {
   })
 
   it('can be repeated for the same peer, up to CHALLENGE_TRIES_MAX times', async () => {
-    const desk = await deskWith(keys)
+    const issuer = await createIssuer(keys)
     const body = await requestOf({ keys, key })
     const subject = await peerIdOf(hash, key.publicKey)
 
     for (let i = 0; i < CHALLENGE_TRIES_MAX; i++) {
-      const given = await decide(desk, body, NOW_MS + i * 1_000)
+      const given = await decide(issuer, body, NOW_MS + i * 1_000)
       const pass = typeof given === 'string' ? '' : given.pass
       expect(
         await checkPass(hash, { current: keys }, pass, { network: NETWORK, subject }, NOW_MS),
       ).toBeTypeOf('object')
     }
 
-    expect(await decide(desk, body)).toBe('spent')
+    expect(await decide(issuer, body)).toBe('spent')
 
     // The limit also holds for simultaneous requests.
     const again = await requestOf({ keys, key })
-    const atOnce = await Promise.all(Array.from({ length: 20 }, () => decide(desk, again)))
+    const atOnce = await Promise.all(Array.from({ length: 20 }, () => decide(issuer, again)))
     expect(atOnce.filter((answer) => answer === 'spent')).toHaveLength(20 - CHALLENGE_TRIES_MAX)
 
     // The limit also holds for requests that reuse one valid proof of work with invalid signatures.
@@ -284,7 +284,7 @@ describe('a pass request', () => {
     const answers: unknown[] = []
 
     for (let i = 0; i <= CHALLENGE_TRIES_MAX; i++) {
-      answers.push(await decide(desk, wrong))
+      answers.push(await decide(issuer, wrong))
     }
 
     expect(answers.filter((answer) => answer === 'wrong-signature')).toHaveLength(
@@ -294,7 +294,7 @@ describe('a pass request', () => {
   })
 
   it('is accepted if its challenge was issued before the secret was rotated', async () => {
-    const rotated = await deskWith(await keysOf(2), keys)
+    const rotated = await createIssuer(await keysOf(2), keys)
     expect(await decide(rotated, await requestOf({ keys, key }))).toMatchObject({
       pass: expect.any(String),
     })

@@ -28,7 +28,7 @@ import { bidForPass } from '../../support/passes.ts'
 import { random } from '../crypto/suites.ts'
 import {
   counting,
-  deskWith,
+  createIssuer,
   hash,
   keysOf,
   NETWORK,
@@ -51,7 +51,7 @@ const NO_WORK = new Uint8Array(PROOF_OF_WORK_BYTES)
  * refusal.
  */
 async function edge() {
-  const issuer = await deskWith(keys)
+  const issuer = await createIssuer(keys)
   return async (body: Uint8Array, terms: Partial<PassTerms> = {}) => {
     const all = { origin: ORIGIN, network: NETWORK, takeFree: () => true, ...terms }
     const result = await decidePass(issuer, body, all, NOW_MS)

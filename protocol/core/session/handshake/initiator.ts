@@ -14,7 +14,7 @@ import {
   type BoxKeys,
   boxKeys,
   NAME,
-  NONCE_0,
+  ZERO_NONCE,
   SIGN_INITIATOR,
   SIGN_RESPONDER,
   wipe,
@@ -167,7 +167,7 @@ export class Initiator {
 
     const keys = await boxKeys(hash, sharedSecret, h2)
     const boxKey = await aead.key(keys.responder)
-    const content = await boxKey.open(NONCE_0, h2, m2.box)
+    const content = await boxKey.open(ZERO_NONCE, h2, m2.box)
     wipe(sharedSecret, keys.responder)
 
     if (content === undefined) {
@@ -198,7 +198,7 @@ export class Initiator {
 
     const content = writeAuth({ publicKey: identity.key.publicKey, signature })
     const boxKey = await aead.key(keys.initiator)
-    const box = await boxKey.seal(NONCE_0, h3, content)
+    const box = await boxKey.seal(ZERO_NONCE, h3, content)
     wipe(keys.initiator)
 
     const h4 = await hash.sha256(h3, box)

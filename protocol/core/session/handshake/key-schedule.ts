@@ -59,7 +59,7 @@ export const REKEY = utf8('waypost/1 rekey')
 
 const NO_SALT = new Uint8Array(SIZES.hash)
 /** Each of the handshake's keys encrypts only one message, so the nonce can be zero. */
-export const NONCE_0 = new Uint8Array(SIZES.nonce)
+export const ZERO_NONCE = new Uint8Array(SIZES.nonce)
 
 /**
  * Overwrites secrets with zeros. This cannot erase any copies that the JavaScript engine has made.

@@ -3,24 +3,24 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES } from '../../crypto/suite.ts'
-import { head, MAGIC, type MessageType, NO_FLAGS, RANDOM_BYTES, TYPE } from './header.ts'
+import { encodeHeader, MAGIC, type MessageType, NO_FLAGS, RANDOM_BYTES, TYPE } from './header.ts'
 
 export const LINK_ID_BYTES = 16
 export const HANDSHAKE_MAC_BYTES = SIZES.hash
 
-export const HEAD = MAGIC.length + 2 // magic ‖ type ‖ flags
+export const HEADER_BYTES = MAGIC.length + 2 // magic ‖ type ‖ flags
 const BOX_BYTES = SIZES.signaturePublicKey + SIZES.signature + SIZES.tag
 
 /** How many leading bytes of each message are covered by its hash or MAC. */
 export const COVERED = {
-  m2: HEAD + RANDOM_BYTES + SIZES.kemCiphertext, // by h2, before the box: 1158
-  m3: HEAD, // before the box: 6
-  join: HEAD + 2 + LINK_ID_BYTES + RANDOM_BYTES, // by the MAC: 56
-  accept: HEAD + 2 + LINK_ID_BYTES + RANDOM_BYTES, // 56
+  m2: HEADER_BYTES + RANDOM_BYTES + SIZES.kemCiphertext, // by h2, before the box: 1158
+  m3: HEADER_BYTES, // before the box: 6
+  join: HEADER_BYTES + 2 + LINK_ID_BYTES + RANDOM_BYTES, // by the MAC: 56
+  accept: HEADER_BYTES + 2 + LINK_ID_BYTES + RANDOM_BYTES, // 56
 } as const
 
 export const LENGTH = {
-  m1: HEAD + RANDOM_BYTES + SIZES.kemPublicKey, // 1254
+  m1: HEADER_BYTES + RANDOM_BYTES + SIZES.kemPublicKey, // 1254
   m2: COVERED.m2 + BOX_BYTES, // 6468
   m3: COVERED.m3 + BOX_BYTES, // 5316
   join: COVERED.join + HANDSHAKE_MAC_BYTES, // 88
@@ -45,7 +45,7 @@ export function isMessage(type: MessageType, bytes: Uint8Array): boolean {
 
 /** Returns the initiator's ephemeral public key. */
 export function readM1(bytes: Uint8Array): Uint8Array | undefined {
-  return isMessage('m1', bytes) ? bytes.subarray(HEAD + RANDOM_BYTES) : undefined
+  return isMessage('m1', bytes) ? bytes.subarray(HEADER_BYTES + RANDOM_BYTES) : undefined
 }
 
 export interface M2 {
@@ -57,7 +57,7 @@ export interface M2 {
 
 /** Returns the part of M2 that precedes the box. */
 export function coveredM2(random: Uint8Array, ciphertext: Uint8Array): Uint8Array {
-  return concat([head('m2'), random, ciphertext])
+  return concat([encodeHeader('m2'), random, ciphertext])
 }
 
 export function readM2(bytes: Uint8Array): M2 | undefined {
@@ -67,14 +67,14 @@ export function readM2(bytes: Uint8Array): M2 | undefined {
 
   const covered = bytes.subarray(0, COVERED.m2)
   return {
-    ciphertext: covered.subarray(HEAD + RANDOM_BYTES),
+    ciphertext: covered.subarray(HEADER_BYTES + RANDOM_BYTES),
     covered,
     box: bytes.subarray(COVERED.m2),
   }
 }
 
 export function writeM3(box: Uint8Array): Uint8Array {
-  return concat([head('m3'), box])
+  return concat([encodeHeader('m3'), box])
 }
 
 /** Returns the encrypted box. */

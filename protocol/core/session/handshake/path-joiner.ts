@@ -7,9 +7,9 @@ import { concat, equalBytes, Reader } from '../../base/bytes.ts'
 import { equalMacs } from '../../crypto/equal-macs.ts'
 import type { Suite } from '../../crypto/suite.ts'
 import { type Binding, encodeBinding } from './channel-binding.ts'
-import { head, RANDOM_BYTES } from './header.ts'
+import { encodeHeader, RANDOM_BYTES } from './header.ts'
 import { expand, PATH_ACCEPT, PATH_JOIN, takeSecret, wipe } from './key-schedule.ts'
-import { COVERED, HEAD, isMessage, LINK_ID_BYTES } from './layout.ts'
+import { COVERED, HEADER_BYTES, isMessage, LINK_ID_BYTES } from './layout.ts'
 import { type Dropped, dropped, otherRole, type Role, type Session } from './session.ts'
 
 /** The number of the path on which the handshake ran. */
@@ -227,7 +227,7 @@ export function coveredJoining(
   link: Uint8Array,
   random: Uint8Array,
 ): Uint8Array {
-  return concat([head(type), Uint8Array.of(path >>> 8, path), link, random])
+  return concat([encodeHeader(type), Uint8Array.of(path >>> 8, path), link, random])
 }
 
 export function readJoining(type: 'join' | 'accept', bytes: Uint8Array): JoinMessage | undefined {
@@ -235,7 +235,7 @@ export function readJoining(type: 'join' | 'accept', bytes: Uint8Array): JoinMes
     return undefined
   }
 
-  const reader = new Reader(bytes.subarray(HEAD))
+  const reader = new Reader(bytes.subarray(HEADER_BYTES))
   const path = reader.u16()
   const link = reader.bytes(LINK_ID_BYTES)
 

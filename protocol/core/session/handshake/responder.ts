@@ -14,7 +14,7 @@ import {
   type BoxKeys,
   boxKeys,
   NAME,
-  NONCE_0,
+  ZERO_NONCE,
   SIGN_INITIATOR,
   SIGN_RESPONDER,
   wipe,
@@ -115,7 +115,7 @@ export class Responder {
     wipe(encapsulated.sharedSecret)
 
     const boxKey = await aead.key(keys.responder)
-    const box = await boxKey.seal(NONCE_0, h2, content)
+    const box = await boxKey.seal(ZERO_NONCE, h2, content)
     wipe(keys.responder)
 
     const m2 = concat([m2Prefix, box])
@@ -148,7 +148,7 @@ export class Responder {
     const { h3, keys } = state
 
     const boxKey = await aead.key(keys.initiator)
-    const content = await boxKey.open(NONCE_0, h3, box)
+    const content = await boxKey.open(ZERO_NONCE, h3, box)
     if (content === undefined) {
       return dropped('unopened')
     }

@@ -29,7 +29,10 @@ export const HELD_RECORDS_BYTES_MAX = MIB
  */
 export const OPENING_BYTES_MAX = 10 * MIB
 export const OPENING_OVERHEAD_BYTES = 256
-/** Maximum size of a record body, chosen so that the record fits into one relayed frame. */
+/**
+ * Maximum size of a record body, chosen so that the record fits into one relayed frame. The frame's
+ * header takes 5 bytes, and the record's header and tag take 24.
+ */
 export const RECORD_BODY_BYTES_MAX = MESSAGE_BYTES_MAX - 5 - 24
 /**
  * Maximum number of datagrams that may wait for a new link's keys, and the maximum time that they

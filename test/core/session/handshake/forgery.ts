@@ -9,7 +9,7 @@ import {
   encodeBinding,
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { writeM1 } from '../../../../protocol/core/session/handshake/header.ts'
-import { boxKeys, NAME, NONCE_0 } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import { boxKeys, NAME, ZERO_NONCE } from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {
   type Auth,
   coveredM2,
@@ -43,7 +43,7 @@ export async function forgedM2(
   const content = writeAuth(await claim(h2))
 
   const boxKey = await suite.aead.key(keys.responder)
-  return concat([m2Prefix, await boxKey.seal(NONCE_0, h2, content)])
+  return concat([m2Prefix, await boxKey.seal(ZERO_NONCE, h2, content)])
 }
 
 /**
@@ -84,7 +84,7 @@ export class Forger {
     )
     const keys = await boxKeys(hash, secret ?? new Uint8Array(), h2)
     const boxKey = await aead.key(keys.responder)
-    const content = await boxKey.open(NONCE_0, h2, m2.box)
+    const content = await boxKey.open(ZERO_NONCE, h2, m2.box)
 
     return { h2, h3: await hash.sha256(h2, m2.box), keys, content }
   }
@@ -92,7 +92,7 @@ export class Forger {
   async m3(m2: Uint8Array, content: (h3: Uint8Array) => Promise<Uint8Array>): Promise<Uint8Array> {
     const { h3, keys } = await this.read(m2)
     const boxKey = await this.#suite.aead.key(keys.initiator)
-    return writeM3(await boxKey.seal(NONCE_0, h3, await content(h3)))
+    return writeM3(await boxKey.seal(ZERO_NONCE, h3, await content(h3)))
   }
 
   claiming(m2: Uint8Array, claim: Claim): Promise<Uint8Array> {

@@ -1,13 +1,13 @@
 // Tests how the messages that bind a direct connection travel, and when the connection is given up.
 
 import { describe, expect, it } from 'vitest'
-import { head } from '../../../../protocol/core/session/handshake/header.ts'
+import { encodeHeader } from '../../../../protocol/core/session/handshake/header.ts'
 import { LENGTH } from '../../../../protocol/core/session/handshake/layout.ts'
 import { BindingMachine } from '../../../../protocol/core/webrtc/negotiation/binding.ts'
 
 function message(type: 'join' | 'accept', filler = 0): Uint8Array {
   const bytes = new Uint8Array(LENGTH[type]).fill(filler)
-  bytes.set(head(type))
+  bytes.set(encodeHeader(type))
   return bytes
 }
 

@@ -24,7 +24,7 @@ interface Browser {
   candidates: number
   connected: string | undefined
   opened: boolean
-  over: boolean
+  isClosed: boolean
   busyUntilMs: number
 }
 
@@ -167,7 +167,7 @@ export class Pair {
           candidates: 0,
           connected: undefined,
           opened: false,
-          over: false,
+          isClosed: false,
           busyUntilMs: 0,
         }
         return
@@ -235,7 +235,7 @@ export class Pair {
 
     browser.busyUntilMs = Math.max(browser.busyUntilMs, this.nowMs) + 1 + this.#random() * 5
     this.#clock.at(browser.busyUntilMs, () => {
-      if (browser.over) {
+      if (browser.isClosed) {
         return
       }
 
@@ -248,16 +248,17 @@ export class Pair {
     const connection = party.browser?.id ?? 0
     this.dispatch(party, { kind: 'described', connection, as, round, sdp })
 
-    for (const each of [1, 30]) {
-      this.#clock.after(each, () => {
-        this.dispatch(party, { kind: 'candidate', connection, candidate: `${party.name} ${each}` })
+    for (const delayMs of [1, 30]) {
+      this.#clock.after(delayMs, () => {
+        this.dispatch(party, { kind: 'candidate', connection, candidate: `${party.name} ${delayMs}` })
       })
     }
   }
 
+  /** Connects the two browsers once they agree on the descriptions and both have candidates. */
   #updateIce(): void {
     const [a, b] = this.parties.map(({ browser }) => browser)
-    if (!this.network || a === undefined || b === undefined || a.id !== b.id || a.over || b.over) {
+    if (!this.network || a === undefined || b === undefined || a.id !== b.id || a.isClosed || b.isClosed) {
       return
     }
 
@@ -276,7 +277,7 @@ export class Pair {
     }
 
     this.#clock.after(100, () => {
-      if (!this.network || a.over || b.over || a.agreed !== agreed || b.agreed !== agreed) {
+      if (!this.network || a.isClosed || b.isClosed || a.agreed !== agreed || b.agreed !== agreed) {
         return
       }
 
@@ -324,7 +325,7 @@ export class Pair {
         [15_000, 'failed'],
       ] as const) {
         this.#clock.after(ms, () => {
-          if (browser.over || browser.connected !== undefined || browser.agreed !== agreed) {
+          if (browser.isClosed || browser.connected !== undefined || browser.agreed !== agreed) {
             return
           }
 
@@ -340,10 +341,10 @@ export class Pair {
       return
     }
 
-    browser.over = true
+    browser.isClosed = true
     party.browser = undefined
 
-    const peer = this.parties.find((each) => each !== party)
+    const peer = this.parties.find((other) => other !== party)
     const theirs = peer?.browser
     if (peer === undefined || theirs?.id !== browser.id || theirs.connected === undefined) {
       return
@@ -351,7 +352,7 @@ export class Pair {
 
     theirs.connected = undefined
     this.#clock.after(this.delayMs, () => {
-      if (!theirs.over) {
+      if (!theirs.isClosed) {
         this.dispatch(peer, { kind: 'channelsClosed', connection: theirs.id })
       }
     })
