@@ -106,20 +106,20 @@ describe('several processes', () => {
       say(id)
       setInterval(() => {}, 1_000)`
     const all = Array.from({ length: 3 }, () => program(source))
-    await expect.poll(() => all.every(({ says }) => says().length === 1), SLOWLY).toBe(true)
+    await expect.poll(() => all.every(({ output }) => output().length === 1), SLOWLY).toBe(true)
     const { id } = await openClient(url, as('alice'))
-    expect(all.map(({ says }) => says()[0])).toEqual([id, id, id])
+    expect(all.map(({ output }) => output()[0])).toEqual([id, id, id])
   })
 
   it('release their locks when they are killed', async () => {
-    const { child, says } =
+    const { child, output } =
       program(`const { openPersistentIdentity } = await import('./client/core/identity/identity-manager.ts')
       const { storage } = await openPersistentIdentity({ name: 'alice', directory })
       await storage.lock('tab')
       say('locked')
       setInterval(() => {}, 1_000)`)
 
-    await expect.poll(() => says(), SLOWLY).toEqual(['locked'])
+    await expect.poll(() => output(), SLOWLY).toEqual(['locked'])
     const { storage, release } = await openPersistentIdentity({ name: 'alice', directory })
     let isHeld = false
     const locking = storage.lock('tab').then(() => {

@@ -81,10 +81,10 @@ export async function kill(child: ChildProcess): Promise<void> {
 }
 
 /**
- * Runs `source` in a child process in which `url` and `directory` are defined. `says` returns the
+ * Runs `source` in a child process in which `url` and `directory` are defined. `output` returns the
  * lines that it has printed.
  */
-export function program(source: string): { child: ChildProcess; says: () => string[] } {
+export function program(source: string): { child: ChildProcess; output: () => string[] } {
   const head = `import { connect } from './test/support/relay-client.ts'
     const [url, directory] = process.argv.slice(1)
     const say = (text) => console.log(text)
@@ -102,5 +102,5 @@ export function program(source: string): { child: ChildProcess; says: () => stri
     text += chunk.toString()
   })
 
-  return { child, says: () => text.split('\n').slice(0, -1) }
+  return { child, output: () => text.split('\n').slice(0, -1) }
 }

@@ -66,18 +66,18 @@ describe('a process that is killed while it commits', () => {
     let last = 0
 
     for (let round = 0; round < ROUNDS; round++) {
-      const { child, says } = program(source)
+      const { child, output } = program(source)
       const ended = new Promise((resolve) => child.stdout?.once('end', resolve))
 
       // In some rounds the process is killed while it opens the storage.
       if (round % 4 !== 3) {
-        await expect.poll(() => says().length, { interval: 5, timeout: 120_000 }).toBeGreaterThan(0)
+        await expect.poll(() => output().length, { interval: 5, timeout: 120_000 }).toBeGreaterThan(0)
       }
 
       await new Promise((resolve) => setTimeout(resolve, Math.random() * 250))
       await kill(child)
       await ended
-      const said = Number(says().at(-1) ?? last)
+      const said = Number(output().at(-1) ?? last)
       const found = await check()
       expect(
         found,
