@@ -20,7 +20,10 @@ import {
   HANDSHAKES_OF_PEER_PER_SECOND,
   HANDSHAKES_PER_SECOND,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
-import type { KeyExchangeEffect, TaskResult } from '../../../protocol/core/session/key-exchange/types.ts'
+import type {
+  KeyExchangeEffect,
+  TaskResult,
+} from '../../../protocol/core/session/key-exchange/types.ts'
 import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Path } from '../base/path.ts'
 import { LaterKeys, type Task } from './later-keys.ts'

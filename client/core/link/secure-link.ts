@@ -17,7 +17,10 @@ import {
   REKEY_MS,
 } from '../../../protocol/core/session/key-exchange/limits.ts'
 import { KeyExchangeMachine } from '../../../protocol/core/session/key-exchange/machine.ts'
-import type { KeyExchangeEffect, KeyExchangeInput } from '../../../protocol/core/session/key-exchange/types.ts'
+import type {
+  KeyExchangeEffect,
+  KeyExchangeInput,
+} from '../../../protocol/core/session/key-exchange/types.ts'
 import { RECORD_FRONT_BYTES } from '../../../protocol/core/session/records/layout.ts'
 import type { OpenedRecord } from '../../../protocol/core/session/records/receiver.ts'
 import type {

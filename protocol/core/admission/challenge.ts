@@ -11,7 +11,7 @@
 import { equalBytes, Reader, Writer } from '../base/bytes.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'
 import type { Hash } from '../crypto/suite.ts'
-import { type EdgeKeys, type KeyRing, mac, acceptedKeys } from './keys.ts'
+import { acceptedKeys, type EdgeKeys, type KeyRing, mac } from './keys.ts'
 import {
   CHALLENGE_BYTES,
   CHALLENGE_LIFETIME_MS,

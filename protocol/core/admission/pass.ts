@@ -12,7 +12,7 @@ import { NETWORK_LABEL } from '../crypto/contexts.ts'
 import { equalMacs } from '../crypto/equal-macs.ts'
 import { checkSize, type Hash, SIZES } from '../crypto/suite.ts'
 import type { AdmissionRefusal } from './challenge.ts'
-import { type EdgeKeys, type KeyRing, MAC_BYTES, mac, acceptedKeys } from './keys.ts'
+import { acceptedKeys, type EdgeKeys, type KeyRing, MAC_BYTES, mac } from './keys.ts'
 
 const VERSION = 1
 /**

@@ -39,7 +39,8 @@ export function nativeEd25519(subtle: Subtle): Ed25519 {
 
     async verify(publicKey, signature, signed) {
       const key =
-        importedKeys.get(publicKey) ?? subtle.importKey('raw', publicKey, 'Ed25519', false, ['verify'])
+        importedKeys.get(publicKey) ??
+        subtle.importKey('raw', publicKey, 'Ed25519', false, ['verify'])
       importedKeys.set(publicKey, key)
       return subtle.verify('Ed25519', await key, signature, signed)
     },

@@ -87,7 +87,12 @@ export function mixedKem(subtle: Subtle, mlkem: Lattice, random: Suite['random']
 
         return {
           ciphertext: concat([lattice.ciphertext, ephemeral.publicKey]),
-          sharedSecret: combineKem(lattice.secret, curveSecret, ephemeral.publicKey, curvePublicKey),
+          sharedSecret: combineKem(
+            lattice.secret,
+            curveSecret,
+            ephemeral.publicKey,
+            curvePublicKey,
+          ),
         }
       } catch {
         return undefined

@@ -69,7 +69,14 @@ export interface RequestOptions {
  * Builds the pass request of an honest client, using a challenge that the edge at ORIGIN issued for
  * NETWORK.
  */
-export async function requestOf({ keys, key, nowMs = NOW_MS, bits = 4, origin, network }: RequestOptions) {
+export async function requestOf({
+  keys,
+  key,
+  nowMs = NOW_MS,
+  bits = 4,
+  origin,
+  network,
+}: RequestOptions) {
   const resource = await audienceOf(hash, ORIGIN, NETWORK)
   const given = await makeChallenge(
     hash,

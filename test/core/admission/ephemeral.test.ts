@@ -15,8 +15,8 @@ import { identityFromSeed } from '../../../protocol/core/identity/keys.ts'
 import { random } from '../crypto/suites.ts'
 import {
   counting,
-  decide,
   createIssuer,
+  decide,
   hash,
   keysOf,
   NETWORK,

@@ -12,7 +12,16 @@ import { CONTEXTS } from '../../../protocol/core/crypto/contexts.ts'
 import { peerIdOf } from '../../../protocol/core/identity/keys.ts'
 import { identityFromRoot } from '../../../protocol/core/identity/root-key.ts'
 import { bidForPass } from '../../support/passes.ts'
-import { counting, hash, hex, NETWORK, NOW_MS, ORIGIN, solveProofOfWork, signatures } from './edge.ts'
+import {
+  counting,
+  hash,
+  hex,
+  NETWORK,
+  NOW_MS,
+  ORIGIN,
+  signatures,
+  solveProofOfWork,
+} from './edge.ts'
 
 const sha256 = (...parts: (string | Uint8Array)[]) => {
   const digest = createHash('sha256')

@@ -28,16 +28,16 @@ import { cases } from '../../support/cases.ts'
 import { random } from '../crypto/suites.ts'
 import {
   counting,
-  decide,
   createIssuer,
+  decide,
   hash,
   keysOf,
   NETWORK,
   NOW_MS,
   ORIGIN,
-  solveProofOfWork,
   requestOf,
   signatures,
+  solveProofOfWork,
 } from './edge.ts'
 
 const keys = await keysOf(1)

@@ -17,8 +17,8 @@ import { readPass } from '../../support/passes.ts'
 import { random } from '../crypto/suites.ts'
 import {
   counting,
-  decide,
   createIssuer,
+  decide,
   hash,
   keysOf,
   NETWORK,
@@ -247,7 +247,9 @@ describe('a pass request', () => {
       'wrong-signature',
     )
     const body = await requestOf({ keys, key })
-    expect(await decide(await createIssuer(keys), body, NOW_MS, 'https://evil.example')).toBe('foreign')
+    expect(await decide(await createIssuer(keys), body, NOW_MS, 'https://evil.example')).toBe(
+      'foreign',
+    )
     expect(await decide(await createIssuer(keys), body, NOW_MS, ORIGIN, 'other')).toBe('foreign')
   })
 

@@ -40,7 +40,13 @@ const CONTROL = { path: 0, lane: 0, ordered: true } as const
  * Sends a record in each direction, updates the keys, and sends again. This consumes the sessions'
  * secrets.
  */
-async function exchangeRecords(one: Suite, other: Suite, alices: Session, bobs: Session, findings: Findings) {
+async function exchangeRecords(
+  one: Suite,
+  other: Suite,
+  alices: Session,
+  bobs: Session,
+  findings: Findings,
+) {
   const [alice, bob] = [new RecordLayer(one, alices), new RecordLayer(other, bobs)]
   const [offering, answering] = [
     new KeyUpdater(one, alice, alices, NOW),

@@ -60,7 +60,11 @@ class Scene {
 
       if (answer !== undefined && answer.atMs <= atMs) {
         this.#answers.shift()
-        this.dispatch({ kind: 'tested', edge: answer.edge, answered: this.there[answer.edge] === true })
+        this.dispatch({
+          kind: 'tested',
+          edge: answer.edge,
+          answered: this.there[answer.edge] === true,
+        })
       } else {
         this.dispatch({ kind: 'wake' })
       }

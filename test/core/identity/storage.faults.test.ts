@@ -71,7 +71,9 @@ describe('a process that is killed while it commits', () => {
 
       // In some rounds the process is killed while it opens the storage.
       if (round % 4 !== 3) {
-        await expect.poll(() => output().length, { interval: 5, timeout: 120_000 }).toBeGreaterThan(0)
+        await expect
+          .poll(() => output().length, { interval: 5, timeout: 120_000 })
+          .toBeGreaterThan(0)
       }
 
       await new Promise((resolve) => setTimeout(resolve, Math.random() * 250))

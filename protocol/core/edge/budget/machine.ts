@@ -295,7 +295,8 @@ export class Ledger {
   /** Describes the budget that cannot cover `amount`, or returns undefined if all of them can. */
   #findExhaustedBudget(payer: number | undefined, amount: Amount): string | undefined {
     const storageShare = this.#storageShare()
-    const storageNote = storageShare < 1 ? '; it has been reduced because storage is nearly full' : ''
+    const storageNote =
+      storageShare < 1 ? '; it has been reduced because storage is nearly full' : ''
 
     const deploymentBudget = this.#scaled(DEPLOYMENT_BUDGET, storageShare)
     const total = plus(this.state.total, amount)

@@ -119,7 +119,9 @@ export async function openSecrets(
   }
 
   const plain =
-    passphrase === undefined ? inner : await unlockBox(storageCrypto, passphrase, associatedData, inner)
+    passphrase === undefined
+      ? inner
+      : await unlockBox(storageCrypto, passphrase, associatedData, inner)
   if (plain === undefined) {
     return 'wrong-passphrase'
   }

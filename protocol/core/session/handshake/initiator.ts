@@ -14,10 +14,10 @@ import {
   type BoxKeys,
   boxKeys,
   NAME,
-  ZERO_NONCE,
   SIGN_INITIATOR,
   SIGN_RESPONDER,
   wipe,
+  ZERO_NONCE,
 } from './key-schedule.ts'
 import { type Auth, type M2, readAuth, readM2, writeAuth, writeM3 } from './layout.ts'
 import { type Dropped, dropped, eraseSession, makeSession, type Session } from './session.ts'

@@ -14,10 +14,10 @@ import {
   type BoxKeys,
   boxKeys,
   NAME,
-  ZERO_NONCE,
   SIGN_INITIATOR,
   SIGN_RESPONDER,
   wipe,
+  ZERO_NONCE,
 } from './key-schedule.ts'
 import { coveredM2, readAuth, readM1, readM3, writeAuth } from './layout.ts'
 import { type Dropped, dropped, makeSession, type Session } from './session.ts'

@@ -22,7 +22,13 @@ import type { Machine } from '../../base/machine-interface.ts'
 import { DAY_MS } from '../../base/units.ts'
 import type { Role } from '../handshake/session.ts'
 import type { HandshakeLoad } from './handshake-load.ts'
-import { HANDSHAKE_RESEND_MS, isDue, PathKeys, type ResendingTask, type SessionState } from './path-keys.ts'
+import {
+  HANDSHAKE_RESEND_MS,
+  isDue,
+  PathKeys,
+  type ResendingTask,
+  type SessionState,
+} from './path-keys.ts'
 import type { KeyExchangeEffect, KeyExchangeInput, TaskResult } from './types.ts'
 
 /**

@@ -99,4 +99,3 @@ export type KeyExchangeEffect =
   /** The path is unusable. If it is a direct connection, it must be set up again. */
   | { readonly kind: 'giveUp'; readonly path: number }
   | { readonly kind: 'drop'; readonly reason: DropReason }
-

@@ -9,7 +9,7 @@
 
 import { concat, equalBytes } from '../../base/bytes.ts'
 import { SIZES, type Suite } from '../../crypto/suite.ts'
-import { type SecretKey, generateSecretKey } from '../handshake/hello.ts'
+import { generateSecretKey, type SecretKey } from '../handshake/hello.ts'
 import {
   expand,
   REKEY,

@@ -5,7 +5,7 @@
 import type { Suite } from '../../crypto/suite.ts'
 import { type Dropped, dropped } from '../handshake/session.ts'
 import { EPOCHS_BEHIND_MAX, EpochKeys, STEPS_AHEAD_MAX } from './epoch.ts'
-import { HEADER_BYTES, type Header, recordNonce, type RecordType, readHeader } from './layout.ts'
+import { HEADER_BYTES, type Header, type RecordType, readHeader, recordNonce } from './layout.ts'
 import { ReplayWindow } from './replay-window.ts'
 
 /**
@@ -94,7 +94,11 @@ export class RecordReceiver {
 
     const { key, iv } = await candidate.keys.channel(this.#suite, channel)
     const headerBytes = record.subarray(0, HEADER_BYTES)
-    const body = await key.open(recordNonce(iv, headerBytes), headerBytes, record.subarray(HEADER_BYTES))
+    const body = await key.open(
+      recordNonce(iv, headerBytes),
+      headerBytes,
+      record.subarray(HEADER_BYTES),
+    )
     if (body === undefined) {
       this.#discard(candidate)
       return dropped('unopened')

@@ -4,9 +4,9 @@
 import type { Suite } from '../../crypto/suite.ts'
 import { EpochKeys } from './epoch.ts'
 import {
-  recordNonce,
   RECORD_FRONT_BYTES,
   type RecordType,
+  recordNonce,
   SEQUENCE_MAX,
   writeHeader,
 } from './layout.ts'

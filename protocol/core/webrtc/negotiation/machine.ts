@@ -644,7 +644,11 @@ export class NegotiationMachine implements Machine<NegotiationInput, Negotiation
         return this.#emit({ kind: 'acceptAnswer', connection: connection.id, sdp: frame.sdp })
 
       case 'candidates':
-        return this.#emit({ kind: 'addCandidates', connection: connection.id, candidates: frame.candidates })
+        return this.#emit({
+          kind: 'addCandidates',
+          connection: connection.id,
+          candidates: frame.candidates,
+        })
 
       case 'decline':
         this.#destroyConnection()

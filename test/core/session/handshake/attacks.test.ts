@@ -16,7 +16,7 @@ import {
 import { readAuth } from '../../../../protocol/core/session/handshake/layout.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { type Claim, Forger, forgedM2 } from './forgery.ts'
-import { type Cast, cast, DTLS, dial, drop, listen, answerM1, meet, RELAY } from './peer-pair.ts'
+import { answerM1, type Cast, cast, DTLS, dial, drop, listen, meet, RELAY } from './peer-pair.ts'
 
 let suite: Suite
 let peers: Cast

@@ -11,7 +11,7 @@ import type { Session } from '../../../../protocol/core/session/handshake/sessio
 import { isErased, watchSecrets } from '../../crypto/erasure.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { forgedM2 } from './forgery.ts'
-import { cast, DTLS, dial, drop, flipped, listen, answerM1, meet, RELAY } from './peer-pair.ts'
+import { answerM1, cast, DTLS, dial, drop, flipped, listen, meet, RELAY } from './peer-pair.ts'
 
 const plain = await suiteOf('native')
 const { alice, bob, mallory } = await cast(plain)

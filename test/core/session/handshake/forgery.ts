@@ -9,7 +9,11 @@ import {
   encodeBinding,
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { writeM1 } from '../../../../protocol/core/session/handshake/header.ts'
-import { boxKeys, NAME, ZERO_NONCE } from '../../../../protocol/core/session/handshake/key-schedule.ts'
+import {
+  boxKeys,
+  NAME,
+  ZERO_NONCE,
+} from '../../../../protocol/core/session/handshake/key-schedule.ts'
 import {
   type Auth,
   coveredM2,

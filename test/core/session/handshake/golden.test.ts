@@ -9,7 +9,17 @@ import type { Session } from '../../../../protocol/core/session/handshake/sessio
 import { KeyUpdater } from '../../../../protocol/core/session/records/key-update.ts'
 import { RecordLayer } from '../../../../protocol/core/session/records/record-layer.ts'
 import { digest, fixedSuite, hex } from '../../crypto/golden.ts'
-import { type Cast, cast, DTLS, dial, listen, type CompletedHandshake, meet, NOW, RELAY } from './peer-pair.ts'
+import {
+  type Cast,
+  type CompletedHandshake,
+  cast,
+  DTLS,
+  dial,
+  listen,
+  meet,
+  NOW,
+  RELAY,
+} from './peer-pair.ts'
 
 const suite = fixedSuite('golden handshake')
 let peers: Cast

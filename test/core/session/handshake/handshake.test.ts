@@ -7,7 +7,7 @@ import { makeHello } from '../../../../protocol/core/session/handshake/hello.ts'
 import { LENGTH, typeOf } from '../../../../protocol/core/session/handshake/layout.ts'
 import { eraseSession, type Session } from '../../../../protocol/core/session/handshake/session.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
-import { type Cast, cast, DTLS, dial, drop, listen, answerM1, meet, RELAY } from './peer-pair.ts'
+import { answerM1, type Cast, cast, DTLS, dial, drop, listen, meet, RELAY } from './peer-pair.ts'
 
 /** The channel binding for another member of the same room. */
 const ELSEWHERE = {

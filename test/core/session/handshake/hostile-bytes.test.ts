@@ -10,13 +10,13 @@ import { PathJoiner, readJoining } from '../../../../protocol/core/session/hands
 import { cases } from '../../../support/cases.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import {
+  answerM1,
   type Cast,
   cast,
   dial,
   drop,
   flipped,
   listen,
-  answerM1,
   meet,
   patched,
   RELAY,

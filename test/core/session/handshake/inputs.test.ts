@@ -9,7 +9,7 @@ import {
 } from '../../../../protocol/core/session/handshake/channel-binding.ts'
 import { COVERED, LENGTH } from '../../../../protocol/core/session/handshake/layout.ts'
 import { suiteOf } from '../../crypto/suites.ts'
-import { cast, dial, drop, listen, answerM1, patched, RELAY } from './peer-pair.ts'
+import { answerM1, cast, dial, drop, listen, patched, RELAY } from './peer-pair.ts'
 
 const suite = await suiteOf('native')
 const { alice, bob } = await cast(suite)

@@ -80,7 +80,10 @@ export interface CompletedHandshake {
   readonly bobs: Session
 }
 
-export async function meet(initiator: Initiator, responder: Responder): Promise<CompletedHandshake> {
+export async function meet(
+  initiator: Initiator,
+  responder: Responder,
+): Promise<CompletedHandshake> {
   const m2 = await answerM1(responder, initiator.m1)
   const result = await initiator.receive(m2)
   if (result.kind !== 'established') {

@@ -5,7 +5,11 @@ import type { PathName } from '../../../../protocol/core/base/traffic.ts'
 import type { MessageType } from '../../../../protocol/core/session/handshake/header.ts'
 import type { Role } from '../../../../protocol/core/session/handshake/session.ts'
 import { KeyExchangeMachine } from '../../../../protocol/core/session/key-exchange/machine.ts'
-import type { KeyExchangeEffect, KeyExchangeInput, TaskResult } from '../../../../protocol/core/session/key-exchange/types.ts'
+import type {
+  KeyExchangeEffect,
+  KeyExchangeInput,
+  TaskResult,
+} from '../../../../protocol/core/session/key-exchange/types.ts'
 
 export class MachineDriver {
   readonly machine: KeyExchangeMachine
@@ -64,7 +68,10 @@ export class MachineDriver {
     return this.result(task, { kind: 'send', bytes: new TextEncoder().encode(text) })
   }
 
-  taskDrops(task: number, reason: Extract<TaskResult, { kind: 'drop' }>['reason'] = 'mac'): string[] {
+  taskDrops(
+    task: number,
+    reason: Extract<TaskResult, { kind: 'drop' }>['reason'] = 'mac',
+  ): string[] {
     return this.result(task, { kind: 'drop', reason })
   }
 

@@ -116,7 +116,11 @@ describe('answering', () => {
     driver.up(1)
     driver.onMessage(1, 'm1')
     expect(driver.onMessage(1, 'm1')).toEqual(['feed 1 m1'])
-    expect(driver.onMessage(1, 'm1', 'another')).toEqual(['end 1', 'answer 2 on 1', 'feed 2 another'])
+    expect(driver.onMessage(1, 'm1', 'another')).toEqual([
+      'end 1',
+      'answer 2 on 1',
+      'feed 2 another',
+    ])
   })
 
   it('completes on M3, and then waits for the peer’s first record', () => {

@@ -4,7 +4,11 @@
 import fc from 'fast-check'
 import { describe, expect, it } from 'vitest'
 import { KeyExchangeMachine } from '../../../../protocol/core/session/key-exchange/machine.ts'
-import type { KeyExchangeEffect, KeyExchangeInput, TaskResult } from '../../../../protocol/core/session/key-exchange/types.ts'
+import type {
+  KeyExchangeEffect,
+  KeyExchangeInput,
+  TaskResult,
+} from '../../../../protocol/core/session/key-exchange/types.ts'
 import { cases } from '../../../support/cases.ts'
 import { expectReleased } from '../../../support/released.ts'
 import { KEY_EXCHANGE } from '../../resources.ts'
@@ -149,7 +153,11 @@ class Run {
     switch (what) {
       case 'up':
         this.#lastPath++
-        return this.dispatch({ kind: 'pathUp', path: this.#lastPath, via: a % 3 ? 'relay' : 'webrtc' })
+        return this.dispatch({
+          kind: 'pathUp',
+          path: this.#lastPath,
+          via: a % 3 ? 'relay' : 'webrtc',
+        })
 
       case 'down':
         // A real host also stops all records on the path before it informs the machine.
@@ -172,7 +180,11 @@ class Run {
         const sessions = [...this.watch.sessions]
         return sessions.length === 0
           ? undefined
-          : this.dispatch({ kind: 'received', session: sessions[a % sessions.length] as number, path })
+          : this.dispatch({
+              kind: 'received',
+              session: sessions[a % sessions.length] as number,
+              path,
+            })
       }
 
       case 'broken':

@@ -4,7 +4,7 @@ import { expect, it } from 'vitest'
 import { watchSecrets } from '../../crypto/erasure.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { drop } from '../handshake/peer-pair.ts'
-import { type LinkEnd, ends } from './record-pair.ts'
+import { ends, type LinkEnd } from './record-pair.ts'
 
 function close(end: LinkEnd): void {
   end.rekeying.close()

@@ -9,7 +9,7 @@ import { STEP_MS } from '../../../../protocol/core/session/records/sender.ts'
 import { isErased, watchSecrets } from '../../crypto/erasure.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
-import { LinkEnd, exchange, GOSSIP, advanceTime } from './record-pair.ts'
+import { advanceTime, exchange, GOSSIP, LinkEnd } from './record-pair.ts'
 
 const plain = await suiteOf('native')
 

@@ -8,7 +8,17 @@ import { OLD_EPOCH_MS } from '../../../../protocol/core/session/records/receiver
 import { STEP_MS } from '../../../../protocol/core/session/records/sender.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import { drop } from '../handshake/peer-pair.ts'
-import { BULK, CONTROL, LinkEnd, ends, exchange, GOSSIP, offered, advanceTime, sent } from './record-pair.ts'
+import {
+  advanceTime,
+  BULK,
+  CONTROL,
+  ends,
+  exchange,
+  GOSSIP,
+  LinkEnd,
+  offered,
+  sent,
+} from './record-pair.ts'
 
 const suites = {} as Record<Backend, Suite>
 let suite: Suite

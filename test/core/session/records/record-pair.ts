@@ -42,7 +42,10 @@ export class LinkEnd {
   }
 }
 
-export function ends(suite: Suite, other = suite): { readonly alice: LinkEnd; readonly bob: LinkEnd } {
+export function ends(
+  suite: Suite,
+  other = suite,
+): { readonly alice: LinkEnd; readonly bob: LinkEnd } {
   return { alice: new LinkEnd(suite, 'initiator'), bob: new LinkEnd(other, 'responder') }
 }
 
@@ -61,7 +64,9 @@ export async function offered(alice: LinkEnd): Promise<Uint8Array> {
   return offer
 }
 
-export async function sent(answer: ReturnType<LinkEnd['rekeying']['receive']>): Promise<Uint8Array> {
+export async function sent(
+  answer: ReturnType<LinkEnd['rekeying']['receive']>,
+): Promise<Uint8Array> {
   const what = await answer
   if (what.kind !== 'send') {
     throw new Error(`expected a message to send, but got ${JSON.stringify(what)}`)

@@ -14,16 +14,14 @@ import {
   OVERHEAD_BYTES,
   RECORD_FRONT_BYTES,
 } from '../../../../protocol/core/session/records/layout.ts'
-import {
-  OLD_EPOCH_MS,
-} from '../../../../protocol/core/session/records/receiver.ts'
-import { ReplayWindow, WINDOW } from '../../../../protocol/core/session/records/replay-window.ts'
+import { OLD_EPOCH_MS } from '../../../../protocol/core/session/records/receiver.ts'
 import { RecordLayer } from '../../../../protocol/core/session/records/record-layer.ts'
+import { ReplayWindow, WINDOW } from '../../../../protocol/core/session/records/replay-window.ts'
 import { STEP_MS, STEP_RECORDS } from '../../../../protocol/core/session/records/sender.ts'
 import { cases } from '../../../support/cases.ts'
 import { BACKENDS, suiteOf } from '../../crypto/suites.ts'
 import { flipped } from '../handshake/peer-pair.ts'
-import { BULK, CONTROL, ends, GOSSIP, advanceTime } from './record-pair.ts'
+import { advanceTime, BULK, CONTROL, ends, GOSSIP } from './record-pair.ts'
 
 const suites = {} as Record<Backend, Suite>
 let suite: Suite

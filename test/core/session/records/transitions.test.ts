@@ -5,14 +5,12 @@ import { describe, expect, it } from 'vitest'
 import type { Suite } from '../../../../protocol/core/crypto/suite.ts'
 import { REKEY_MS } from '../../../../protocol/core/session/key-exchange/limits.ts'
 import { STEPS_AHEAD_MAX } from '../../../../protocol/core/session/records/epoch.ts'
-import {
-  OLD_EPOCH_MS,
-} from '../../../../protocol/core/session/records/receiver.ts'
+import { OLD_EPOCH_MS } from '../../../../protocol/core/session/records/receiver.ts'
 import { ReplayWindow, WINDOW } from '../../../../protocol/core/session/records/replay-window.ts'
 import { STEP_MS } from '../../../../protocol/core/session/records/sender.ts'
 import { suiteOf } from '../../crypto/suites.ts'
 import { drop, flipped, patched } from '../handshake/peer-pair.ts'
-import { LinkEnd, ends, exchange, GOSSIP, offered, advanceTime, sent } from './record-pair.ts'
+import { advanceTime, ends, exchange, GOSSIP, LinkEnd, offered, sent } from './record-pair.ts'
 
 const suite = await suiteOf('native')
 

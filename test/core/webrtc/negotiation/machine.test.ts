@@ -41,9 +41,9 @@ describe('connecting', () => {
 
     pair.after(1_000)
     expect(pair.bothOpen).toBe(true)
-    expect(pair.parties.map(({ told }) => told.filter((each) => each === 'opened').length)).toEqual(
-      [1, 1],
-    )
+    expect(
+      pair.parties.map(({ outcomes }) => outcomes.filter((each) => each === 'opened').length),
+    ).toEqual([1, 1])
   })
 
   it('is not disturbed by a late copy of the offer that lost the collision', () => {
@@ -146,7 +146,10 @@ describe('failed attempts', () => {
     pair.network = false
     pair.connects(pair.other)
     pair.after(ATTEMPT_TIMEOUT_MS + 100)
-    expect(pair.parties.map(({ told }) => told)).toEqual([['failed no-path'], ['failed no-path']])
+    expect(pair.parties.map(({ outcomes }) => outcomes)).toEqual([
+      ['failed no-path'],
+      ['failed no-path'],
+    ])
     pair.network = true
     pair.dispatch(pair.other, { kind: 'networkChanged' })
     pair.after(1_000)
@@ -273,7 +276,7 @@ describe('an open connection', () => {
     pair.after(2 * SIGNAL_RESEND_MS + 1_000)
     expect(pair.bothOpen).toBe(true)
     expect(
-      pair.parties.flatMap(({ told }) => told).filter((each) => each.startsWith('failed')),
+      pair.parties.flatMap(({ outcomes }) => outcomes).filter((each) => each.startsWith('failed')),
     ).toEqual([])
   })
 
@@ -294,7 +297,7 @@ describe('an open connection', () => {
     expect(pair.bothOpen).toBe(true)
     expect(pair.other.browser?.id).toBe(connection)
     expect(
-      pair.parties.flatMap(({ told }) => told).filter((each) => !each.startsWith('drop')),
+      pair.parties.flatMap(({ outcomes }) => outcomes).filter((each) => !each.startsWith('drop')),
     ).toEqual(['opened', 'opened'])
   })
 

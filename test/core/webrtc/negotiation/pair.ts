@@ -250,7 +250,11 @@ export class Pair {
 
     for (const delayMs of [1, 30]) {
       this.#clock.after(delayMs, () => {
-        this.dispatch(party, { kind: 'candidate', connection, candidate: `${party.name} ${delayMs}` })
+        this.dispatch(party, {
+          kind: 'candidate',
+          connection,
+          candidate: `${party.name} ${delayMs}`,
+        })
       })
     }
   }
@@ -258,7 +262,14 @@ export class Pair {
   /** Connects the two browsers once they agree on the descriptions and both have candidates. */
   #updateIce(): void {
     const [a, b] = this.parties.map(({ browser }) => browser)
-    if (!this.network || a === undefined || b === undefined || a.id !== b.id || a.isClosed || b.isClosed) {
+    if (
+      !this.network ||
+      a === undefined ||
+      b === undefined ||
+      a.id !== b.id ||
+      a.isClosed ||
+      b.isClosed
+    ) {
       return
     }
 
