@@ -15,7 +15,7 @@ export const STREAMS: Resources = ['#streams', '#mine', '#unsettled', '#unsettle
 
 export const SEND_QUEUE: Resources = ['#urgent', '#relayed', '#bytes', '#relayedCost']
 
-export const KEY_EXCHANGE: Resources = ['#answers', { '#paths': ['#paths', '#accepting'] }]
+export const KEY_EXCHANGE: Resources = ['#answers', { '#paths': ['#paths', '#incomingJoins'] }]
 
 export const GROUP_SESSION: Resources = ['#openingBytes', { '#budget': ['#bytes'] }]
 
