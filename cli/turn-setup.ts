@@ -79,7 +79,7 @@ export async function setUpTurn(setup: TurnSetup): Promise<TurnSetupResult> {
   }
 
   const key = supplied ?? (await createKey(setup))
-  const servers = await requestCredentials(key, vars)
+  const servers = await requestCredentials(key, env)
   const result = await testTurn(servers)
 
   // A server that does not answer is only reported, because this network may block UDP.
@@ -168,8 +168,8 @@ async function createKey({ env, accountId, workerName }: TurnSetup): Promise<Tur
 }
 
 /** Asks for credentials as the edge will. A closed edge would not give us any without a token. */
-async function requestCredentials(key: TurnKey, vars: TurnSetup['vars']): Promise<IceServer[]> {
-  const base = String(vars.TURN_API_BASE || TURN_API_BASE).replace(/\/+$/, '')
+async function requestCredentials(key: TurnKey, env: TurnSetup['env']): Promise<IceServer[]> {
+  const base = env.CLOUDFLARE_TURN_API_BASE_URL ?? TURN_API_BASE
   const url = turnCredentialsUrl(base, key.id)
   const { ok, status, body } = await post<{ iceServers?: IceServer[] }>(url, key.token, {
     ttl: TEST_CREDENTIALS_SECONDS,

@@ -6,6 +6,7 @@
 // device's key.
 
 import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { orAborted } from '../../protocol/core/base/promises.ts'
 import {
   checkOptions,
@@ -25,8 +26,6 @@ export interface ReplaceOptions {
    * default is the next secret from your server.
    */
   readonly secret?: IdentitySecret
-  /** Pass `false` to leave the user's documents behind. Default: `moveDocuments`. */
-  readonly documents?: DocumentMover | false
 }
 
 /** What `replaceIdentity()` resolves to. */
@@ -42,13 +41,13 @@ export interface ReplaceResult {
   readonly unrotated: string[]
 }
 
-/** Implements `replaceIdentity()`, which passes the default of the option `documents`. */
+/** Implements `replaceIdentity()`, which passes the code that moves the documents. */
 export async function runReplacement(
   waypost: Waypost,
   options: ReplaceOptions,
-  loadMover: () => Promise<DocumentMover | false>,
+  loadMover: () => Promise<DocumentMover | undefined>,
 ): Promise<ReplaceResult> {
-  checkOptions('replaceIdentity', options, ['secret', 'documents'])
+  checkOptions('replaceIdentity', options, ['secret'])
   const host = getFeatureHost(waypost, 'users')
   const { edge, signal } = host
   const account = getAccount(host)
@@ -59,11 +58,7 @@ export async function runReplacement(
     throw new TypeError('replaceIdentity: secret must be a function')
   }
 
-  const { documents = await loadMover() } = options
-  if (typeof documents !== 'function' && documents !== false) {
-    throw new TypeError('replaceIdentity: documents must be `moveDocuments` or false')
-  }
-
+  const moveDocuments = await loadMover()
   signal.throwIfAborted()
 
   if (replaceIdentity === undefined) {
@@ -85,7 +80,7 @@ export async function runReplacement(
   const replacing = replaceIdentity(
     () => orAborted(Promise.resolve(secret()), signal),
     async (next) => {
-      const moved = documents ? await documents(waypost, next) : undefined
+      const moved = await moveDocuments?.(waypost, next)
 
       // The note tells the user's new devices to wait for the list of the moved documents.
       const note = moved && { note: Uint8Array.of(1) }
@@ -101,7 +96,7 @@ export async function runReplacement(
   // leave the page, before we have finished.
   host.onClose(() => Promise.allSettled([replacing]))
   const result = await replacing
-  void account.close(new WaypostError('identity-replaced', 'this identity has been replaced'))
+  void account.close(identityError('identity-replaced', 'this identity has been replaced'))
 
   return result
 }

@@ -4,12 +4,7 @@ import { afterAll, afterEach, beforeAll, expect, it, vi } from 'vitest'
 import * as Y from 'yjs'
 import { getFeatureHost } from '../../client/core/host/feature-registry.ts'
 import { syncClosedDocuments } from '../../client/documents/catalogue.ts'
-import {
-  listDocuments,
-  moveDocuments,
-  openDocument,
-  type SharedDocument,
-} from '../../client/documents/index.ts'
+import { listDocuments, openDocument, type SharedDocument } from '../../client/documents/index.ts'
 import { LogConnection } from '../../client/documents/log-content.ts'
 import type { DocumentAccess } from '../../client/documents/membership.ts'
 import { OpenDocuments } from '../../client/documents/open-documents.ts'
@@ -35,7 +30,6 @@ const roles = ({ members }: SharedDocument) => members.list().map(({ role }) => 
 const replace = (waypost: Waypost, version = 2) =>
   replaceIdentity(waypost, {
     secret: () => secretOf(waypost.userId ?? '', version),
-    documents: moveDocuments,
   })
 const { append } = LogConnection.prototype
 

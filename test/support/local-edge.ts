@@ -17,6 +17,7 @@ import { sourceConfig, workerBundle } from '../../scripts/source-edge.ts'
 import { bundled } from './bundles.ts'
 import { cheapNodeIdsBundled } from './cheap-node-ids.ts'
 import { logText } from './child-output.ts'
+import { ALLOW_LIMIT_OVERRIDES } from './limit-overrides.ts'
 import { TEST_SECRET } from './passes.ts'
 
 export type EdgeVars = Readonly<Record<string, string | number>>
@@ -243,8 +244,9 @@ export async function buildFromSource(
     return files.get('stdin.js') ?? ''
   }
 
+  const edgeEntry = `export * from './${classes}'\nexport { default } from './${entry}'`
   const [edge, platform] = await Promise.all([
-    bundle(`export * from './${classes}'\nexport { default } from './${entry}'`, 'cjs'),
+    bundle(edgeEntry + ALLOW_LIMIT_OVERRIDES, 'cjs'),
     bundle(`export * from './workers/testing/platform.ts'`, 'esm'),
   ])
 
@@ -299,5 +301,6 @@ function entryOf(classes: readonly string[], entry = 'workers/index.ts'): string
   return `import * as own from ${JSON.stringify(`./${entry}`)}
 import * as all from './workers/index.ts'
 export const { ${classes} } = { ...all, ...own }
-export default own.default`
+export default own.default
+${ALLOW_LIMIT_OVERRIDES}`
 }

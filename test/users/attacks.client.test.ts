@@ -7,16 +7,11 @@ import { meet } from '../../client/core/host/meeting.ts'
 import { getFeatureHost } from '../../client/core/index.ts'
 import type { Waypost } from '../../client/index.ts'
 import { type Access, createToken } from '../../client/server/index.ts'
+import { runReplacement } from '../../client/users/api.ts'
 import { usersOf } from '../../client/users/index.ts'
 import { Users } from '../../client/users/users.ts'
-import {
-  findUser,
-  listDevices,
-  removeDevice,
-  replaceIdentity,
-  verifyUser,
-} from '../../client/users.ts'
-import { WaypostError } from '../../protocol/core/base/errors.ts'
+import { findUser, listDevices, removeDevice, verifyUser } from '../../client/users.ts'
+import { identityError } from '../../protocol/core/base/identity-errors.ts'
 import { codeOf, newRoom, openClient } from '../support/clients.ts'
 import { LocalEdge } from '../support/local-edge.ts'
 import { reportOf } from '../support/report.ts'
@@ -111,11 +106,11 @@ it('lets a restricted token replace an identity only if it says so', async () =>
     expect(await codeOf(replace(access))).toBe('not-allowed')
   }
 
-  const documents = vi.fn()
-  expect(await codeOf(replaceIdentity(bob, { secret: () => secretOf(bobId, 2), documents }))).toBe(
-    'not-allowed',
-  )
-  expect(documents).not.toHaveBeenCalled()
+  const moveDocuments = vi.fn()
+  const secret = () => secretOf(bobId, 2)
+  const replacing = runReplacement(bob, { secret }, async () => moveDocuments)
+  expect(await codeOf(replacing)).toBe('not-allowed')
+  expect(moveDocuments).not.toHaveBeenCalled()
   expect((await replace({ rooms: ['lobby'], mayReplaceIdentity: true })).userId).toBe(bobId)
 })
 
@@ -259,7 +254,7 @@ it('keeps the outbox when secret() gives a wrong answer', async () => {
 
   // An edge can simply assert this.
   const closed = closeCodeOf(offline)
-  usersOf(offline).closeIfFatal(new WaypostError('identity-replaced', 'a lie'))
+  usersOf(offline).closeIfFatal(identityError('identity-replaced', 'a lie'))
   await closed
 
   for (const version of [7, 8]) {

@@ -3,6 +3,7 @@
 
 import { DEVICE_KEY_HEADER, presentedDeviceKey } from '../../protocol/core/access/device-key.ts'
 import { fromBase64url } from '../../protocol/core/base/encoding.ts'
+import { fixedLimits } from '../../protocol/core/edge/settings/fixed-limits.ts'
 import { readSettings } from '../../protocol/core/edge/settings/setting-types.ts'
 import { type PeerId, peerIdText } from '../../protocol/core/identity/peer-id.ts'
 import { parsePeerId } from '../../protocol/core/identity/peer-id-codec.ts'
@@ -19,7 +20,7 @@ import {
   PREVIOUS_IDS_MAX,
 } from '../../protocol/users/directory.ts'
 import { mayEndLogin } from '../../protocol/users/logins.ts'
-import { VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
+import { VOUCH_AFTER_MS, VOUCHER_COST, VOUCHER_SETTINGS } from '../../protocol/users/vouchers.ts'
 import { makeVoucher } from '../core/admission.ts'
 import { hash } from '../core/admission-context.ts'
 import { paidWrite, pay, payerOf } from '../core/budget.ts'
@@ -406,10 +407,8 @@ async function removeDevice(c: EdgeContext): Promise<Response> {
 }
 
 async function vouch(c: EdgeContext): Promise<Response> {
-  const { VOUCHERS_PER_DAY: quota, VOUCH_AFTER_MS: afterMs } = readSettings(
-    VOUCHER_SETTINGS,
-    c.env as object,
-  )
+  const quota = readSettings(VOUCHER_SETTINGS, c.env as object).VOUCHERS_PER_DAY
+  const afterMs = fixedLimits({ VOUCH_AFTER_MS }, c.env).VOUCH_AFTER_MS
   if (quota === 0) {
     return refuse(c, 403, 'not-allowed', 'vouching is off, because VOUCHERS_PER_DAY is 0')
   }

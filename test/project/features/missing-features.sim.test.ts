@@ -40,7 +40,9 @@ describe('a call that needs a feature', () => {
     expect(await hintOf(() => room.on('media', () => {}))).toContain(calls)
 
     const edges = ['https://one.example/edge', 'https://two.example/edge']
-    expect(await hintOf(() => team.sdk.connect(edges, BARE))).toContain("'waypost/failover'")
+    expect(await hintOf(() => team.sdk.connect(edges, BARE))).toContain(
+      "{ failover } from 'waypost'",
+    )
   })
 })
 
@@ -110,7 +112,7 @@ describe('without any feature', () => {
     const laptop = await team.device('ada', 'laptop').open()
     const phone = await team.device('ada', 'phone').open(BARE)
     const closed: unknown[] = []
-    await phone.run((waypost) => waypost.on('close', (error) => closed.push(error?.code)))
+    await phone.run((waypost) => waypost.on('close', (error) => closed.push(error?.reason)))
     await join(phone)
 
     if (state === 'offline') {
