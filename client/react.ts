@@ -4,9 +4,13 @@
 // This file adds the hooks of the optional features to those of the core. Each one imports its
 // feature when it is first used, so a page downloads only the features that it needs.
 
+import type {
+  ChannelName,
+  DeclaredMessage,
+  NameArgument,
+} from '../protocol/core/base/declarations.ts'
 import { WaypostError } from '../protocol/core/base/errors.ts'
 import { orAborted, sleep } from '../protocol/core/base/promises.ts'
-import type { Agreement, AgreementOptions, openAgreement } from './agreement/index.ts'
 import type { Connecting, ConnectOptions, LoggedInWaypost, Room, Waypost } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 import { oncePer } from './core/base/once-per.ts'
@@ -304,7 +308,7 @@ const HISTORIES: Kind<
   Pick<MailHistory, 'messages'>
 > = {
   open: async (waypost, name, options) =>
-    (await loadDocuments()).openMailHistory(waypost, name, options),
+    (await loadDocuments()).openMailHistory<unknown>(waypost, name, options),
   watch: (history, changed) => [history.on('change', changed)],
   read: ({ state, error, messages }) => ({ state, error, messages }),
   isReadableWhenClosed: true,
@@ -318,15 +322,17 @@ const HISTORIES: Kind<
  * const [history, { messages = [] }] = useMailHistory<string>(waypost, 'dm')
  * const greet = () => history?.send('Hi', { to: { userId: 'bob' } })
  */
-export function useMailHistory<Content = unknown>(
+export function useMailHistory<Content = unknown, Name extends ChannelName = never>(
   waypost: Pending<Waypost>,
-  name: string | null | undefined,
-  options?: MailHistoryOptions<Content>,
+  name: NameArgument<Name> | null | undefined,
+  options?: MailHistoryOptions<DeclaredMessage<Name, Content>>,
 ): [
-  MailHistory<Content> | undefined,
-  HandleStatus & Partial<Pick<MailHistory<Content>, 'messages'>>,
+  MailHistory<DeclaredMessage<Name, Content>> | undefined,
+  HandleStatus & Partial<Pick<MailHistory<DeclaredMessage<Name, Content>>, 'messages'>>,
 ] {
-  return useHandle(HISTORIES, waypost, name, options) as ReturnType<typeof useMailHistory<Content>>
+  return useHandle(HISTORIES, waypost, name, options) as ReturnType<
+    typeof useMailHistory<Content, Name>
+  >
 }
 
 const followDocuments: Follow<Waypost, ListedDocument> = async (waypost, show, signal) => {
@@ -400,41 +406,4 @@ export function useTopic<Message = unknown>(
   options?: TopicOptions<Message>,
 ): [Topic<Message> | undefined, HandleStatus & Partial<Pick<Topic, 'size'>>] {
   return useHandle(TOPICS, waypost, name, options) as ReturnType<typeof useTopic<Message>>
-}
-
-/**
- * What `useAgreement` accepts: a room for that room's agreement, or the client for the network-wide
- * one.
- */
-export type AgreementScope = Parameters<typeof openAgreement>[0] | Waypost
-
-/** The details of an agreement that `useAgreement` returns beside it. */
-export type AgreementDetails = Pick<Agreement, 'members' | 'canVote'>
-
-const AGREEMENTS: Kind<AgreementScope, true, AgreementOptions, Agreement, AgreementDetails> = {
-  open: async (scope, _, options) =>
-    (await loadCode(() => import('./agreement/index.ts'))).openAgreement(scope, options),
-  watch: (agreement, changed) => [
-    agreement.on('state', changed),
-    agreement.on('decision', changed),
-  ],
-  read: ({ state, error, members, canVote }) => ({ state, error, members, canVote }),
-  isReadableWhenClosed: true,
-}
-
-/**
- * Opens the agreement of a room, or that of the network, while the component is mounted. Read its
- * decisions with `useValue`.
- *
- * @example
- * const [agreement, { members }] = useAgreement<string>(room)
- * const owner = useValue(agreement, 'decision', (agreement) => agreement.get('owner')?.value)
- */
-export function useAgreement<Value = unknown>(
-  scope: Pending<AgreementScope>,
-  options?: AgreementOptions<Value>,
-): [Agreement<Value> | undefined, HandleStatus & Partial<AgreementDetails>] {
-  return useHandle(AGREEMENTS, scope, true, options as AgreementOptions) as ReturnType<
-    typeof useAgreement<Value>
-  >
 }

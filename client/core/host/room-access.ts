@@ -30,7 +30,7 @@ export interface ApplicationRoom {
    */
   emitFrom(
     member: Endpoint,
-    emit: (listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>, from: Peer) => void,
+    emit: (listeners: Pick<Listeners<RoomEvents<Fields>>, 'emit'>, from: Peer<Fields>) => void,
   ): void
   /** Like `emitFrom`, but for our own news about a member, which needs no right to send. */
   emitAbout: ApplicationRoom['emitFrom']
@@ -85,7 +85,7 @@ export function roomAccess(client: WaypostClient, name: string, isOpen = true): 
         from: member,
         bytes: 0,
         followsJoin: true,
-        proceed: ({ peer }) => emit(view.shared, peer as Peer),
+        proceed: ({ peer }) => emit(view.shared, peer as Peer<Fields>),
         refuse: () => {}, // The application does not see this member.
       }),
   }

@@ -12,6 +12,7 @@ import type * as Y from 'yjs'
 import type { getFeatureHost } from '../../../client/core/index.ts'
 import type { getEdges } from '../../../client/core/internals.ts'
 import type * as Tokens from '../../../client/create-token.ts'
+import type { moveDocuments } from '../../../client/document-mover.ts'
 import type { syncClosedDocuments } from '../../../client/documents/catalogue.ts'
 import type * as DocumentAccess from '../../../client/documents/document-access.ts'
 import type * as DocumentUrls from '../../../client/documents/document-url.ts'
@@ -24,6 +25,7 @@ import type {
   Waypost,
   WaypostError,
 } from '../../../client/index.ts'
+import type { runReplacement } from '../../../client/users/api.ts'
 import type { usersOf } from '../../../client/users/index.ts'
 import type * as Users from '../../../client/users.ts'
 import { SIZES } from '../../../protocol/core/crypto/suite.ts'
@@ -52,6 +54,8 @@ const ENTRY = `
   export * from './client/documents/index.ts'
   export * from './client/create-token.ts'
   export * from './client/users.ts'
+  export { moveDocuments } from './client/document-mover.ts'
+  export { runReplacement } from './client/users/api.ts'
   export { getFeatureHost } from './client/core/index.ts'
   export { getEdges } from './client/core/internals.ts'
   export { usersOf } from './client/users/index.ts'
@@ -75,6 +79,8 @@ interface Internals {
   readonly getFeatureHost: typeof getFeatureHost
   readonly getEdges: typeof getEdges
   readonly usersOf: typeof usersOf
+  readonly moveDocuments: typeof moveDocuments
+  readonly runReplacement: typeof runReplacement
   readonly OpenDocuments: typeof OpenDocuments
   readonly syncClosedDocuments: typeof syncClosedDocuments
 }
