@@ -4,6 +4,7 @@ import type { Identities } from './core/api.ts'
 import { loadCode } from './core/base/lazy-code.ts'
 
 export { SERVER_USER_ID } from '../protocol/core/access/server-user.ts'
+export type { Channels, Claims, Fields, Presence } from '../protocol/core/base/declarations.ts'
 export { type ErrorCode, type ErrorReason, WaypostError } from '../protocol/core/base/errors.ts'
 export { VERSION as version } from '../protocol/core/base/version.ts'
 export { connect } from './connect.ts'
@@ -11,12 +12,10 @@ export type {
   ByteStream,
   Channel,
   ChannelOptions,
-  Claims,
   Connecting,
   ConnectOptions,
   Contact,
   Feature,
-  Fields,
   FileOptions,
   FileResult,
   Handle,
@@ -52,6 +51,7 @@ export type {
   Via,
   Waypost,
 } from './core/api.ts'
+export { failover } from './failover.ts'
 
 const loadIdentities = () => loadCode(() => import('./core/identity/identity-manager.ts'))
 const load = async () => (await loadIdentities()).identitiesIn()

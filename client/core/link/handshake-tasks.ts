@@ -23,7 +23,7 @@ import {
 import type {
   KeyExchangeEffect,
   TaskResult,
-} from '../../../protocol/core/session/key-exchange/machine.ts'
+} from '../../../protocol/core/session/key-exchange/types.ts'
 import { RecordLayer } from '../../../protocol/core/session/records/record-layer.ts'
 import type { Path } from '../base/path.ts'
 import { LaterKeys, type Task } from './later-keys.ts'
