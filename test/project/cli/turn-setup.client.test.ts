@@ -56,7 +56,7 @@ it('takes a key from the environment, and keeps one that the Worker has', async 
   using api = new CloudflareApi()
   const setup = await closedEdge(api)
 
-  const supplied = await setUpTurn({ ...setup, env: KEY_SECRETS })
+  const supplied = await setUpTurn({ ...setup, env: { ...setup.env, ...KEY_SECRETS } })
   const kept = await setUpTurn({ ...setup, secrets: ['TOKEN_SECRET', ...Object.keys(KEY_SECRETS)] })
 
   expect([supplied.secrets, kept.secrets]).toEqual([KEY_SECRETS, {}])
